@@ -1,6 +1,6 @@
 //! Three nodes on this machine, ours or etcd's, each with a fresh directory on a real disk.
 
-use rustix::fs::statfs;
+use rustix::fs::{statfs, sync};
 use serde_json::Value;
 use std::fs;
 use std::io::{self, Read, Write};
@@ -76,6 +76,8 @@ impl Cluster {
                 dir.display()
             ));
         }
+        // What the cluster before has left the disk to do is not this one's cost.
+        sync();
         let ports = free_ports().map_err(failed)?;
         let mut cluster =
             Self { system, programs: programs.clone(), dir, ports, nodes: [const { None }; NODES] };
@@ -201,6 +203,19 @@ impl Cluster {
                 status["raftAppliedIndex"].as_str()?.parse().ok()
             }
         }
+    }
+
+    /// Up to which entry the newest snapshot of a node of ours goes, if it answers.
+    pub(crate) fn snapshot(&self, node: usize) -> Option<u64> {
+        ask(self.ports[node].0, "GET", "/v1/status", "").ok()?["snapshot_index"].as_u64()
+    }
+
+    /// Whether a node of ours has stored its snapshot up to `index`, and has no file of another.
+    pub(crate) fn stores_only(&self, node: usize, index: u64) -> bool {
+        let files = fs::read_dir(self.dir.join(format!("data-{node}"))).into_iter().flatten();
+        let names = files.flatten().filter_map(|file| file.file_name().into_string().ok());
+        let snapshots: Vec<String> = names.filter(|name| name.starts_with("snapshot-")).collect();
+        matches!(&snapshots[..], [only] if only.ends_with(&format!("{index:016x}.snap")))
     }
 
     /// What each node has on its disk, in bytes.

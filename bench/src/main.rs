@@ -5,7 +5,9 @@ mod cluster;
 mod curve;
 mod etcd;
 mod measure;
+mod pauses;
 mod report;
+mod targets;
 mod trials;
 mod witness;
 
@@ -131,7 +133,8 @@ async fn run(arguments: &Arguments) -> Result<(), String> {
     }
     let mut findings = Vec::new();
     for trial in Trial::ALL.into_iter().filter(|trial| trial.name().contains(&arguments.only)) {
-        findings.extend(trial.run(&programs, &arguments.dir, arguments.value_bytes).await?);
+        let Arguments { dir, value_bytes, repetitions, .. } = arguments;
+        findings.extend(trial.run(&programs, dir, *value_bytes, *repetitions).await?);
     }
     report::write(&machine, &rows, &findings, &arguments.dir)
 }

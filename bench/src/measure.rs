@@ -7,10 +7,16 @@ use raft_native::bench::{CLIENTS_EACH, Load, Operation, Report};
 use raft_native::socket::Form;
 use serde::Serialize;
 use std::process::{Child, Command, Stdio};
+use std::thread;
 use std::time::Duration;
+use tokio::runtime;
+use tokio::sync::oneshot;
 
 /// How long a load lasts before it is measured.
 const WARM_UP: Duration = Duration::from_secs(1);
+
+/// Longer than anything is waited for.
+const ENDLESS: Duration = Duration::from_secs(86_400);
 
 /// What is asked, and by how many.
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -24,7 +30,7 @@ pub(crate) struct Workload {
 }
 
 /// What came of it.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Point {
     /// Requests carried out per second.
     pub(crate) ops_per_second: f64,
@@ -114,6 +120,30 @@ pub(crate) async fn measure(
         resident_mib: resident as f64 / f64::from(1 << 20),
         failed: report.failed.values().sum(),
     })
+}
+
+/// Does something while a workload keeps a cluster of ours busy.
+pub(crate) fn under_load<T>(
+    cluster: &Cluster,
+    workload: Workload,
+    keys: u64,
+    value_bytes: usize,
+    act: impl FnOnce() -> Result<T, String>,
+) -> Result<T, String> {
+    let (leader, load) = (leader_address(cluster)?, workload.load(keys, value_bytes, ENDLESS));
+    let (stop, stopped) = oneshot::channel::<()>();
+    let busy = thread::spawn(move || {
+        let runtime = runtime::Builder::new_current_thread().enable_all().build();
+        runtime.map_err(|error| error.to_string())?.block_on(async {
+            tokio::select! {
+                ended = run(System::Ours, &load, &leader) => ended.map(drop),
+                _ = stopped => Ok(()),
+            }
+        })
+    });
+    let result = act();
+    drop(stop);
+    busy.join().expect("a load does not panic").and(result)
 }
 
 async fn run(system: System, load: &Load, leader: &[String]) -> Result<Report, String> {

@@ -3,6 +3,7 @@
 use crate::cluster::{Programs, System};
 use crate::curve::{self, Curve};
 use crate::measure::{Point, Workload};
+use crate::targets;
 use crate::witness::usual_sync;
 use raft_native::bench::Operation;
 use serde::Serialize;
@@ -27,8 +28,8 @@ pub(crate) struct Machine {
 pub(crate) struct Row {
     /// The workload.
     pub(crate) workload: Workload,
-    ours: Vec<Point>,
-    etcd: Vec<Point>,
+    pub(crate) ours: Vec<Point>,
+    pub(crate) etcd: Vec<Point>,
 }
 
 /// A figure of a trial.
@@ -36,8 +37,8 @@ pub(crate) struct Row {
 pub(crate) struct Finding {
     /// What was measured, and its unit.
     pub(crate) name: &'static str,
-    ours: Vec<f64>,
-    etcd: Vec<f64>,
+    pub(crate) ours: Vec<f64>,
+    pub(crate) etcd: Vec<f64>,
 }
 
 impl Machine {
@@ -151,6 +152,9 @@ fn compared(ours: Option<Vec<f64>>, etcd: Option<Vec<f64>>, digits: usize) -> St
             let (low, high) = (ours.least / etcd.most, ours.most / etcd.least);
             format!("**{:.2}x** ({low:.2}-{high:.2})", ours.median / etcd.median)
         }
+        (Some(Spread { least, most, .. }), None) if least < most => {
+            format!("- ({least:.digits$}-{most:.digits$})")
+        }
         _ => "-".to_owned(),
     };
     format!(" {} | {} | {ratio} |", shown(&ours), shown(&etcd))
@@ -172,6 +176,11 @@ impl Spread {
         let (least, most) = (*figures.first()?, *figures.last()?);
         Some(Self { least, median: figures[figures.len() / 2], most })
     }
+}
+
+/// The middle one of some figures; `None` of none.
+pub(crate) fn median(figures: &[f64]) -> Option<f64> {
+    Spread::of(figures.to_vec()).map(|spread| spread.median)
 }
 
 /// Prints the table, and leaves it beside the raw figures in `dir`.
@@ -198,6 +207,8 @@ pub(crate) fn write(
             let _ = writeln!(table, "{}", finding.line());
         }
     }
+    let targets = targets::judge(rows, findings, median(&machine.sync_ms));
+    table.push_str(&targets::table(&targets));
     println!("\n{table}");
     fs::create_dir_all(dir).map_err(|error| format!("cannot make {} ({error})", dir.display()))?;
     let save = |name: &str, text: &str| {
@@ -215,7 +226,7 @@ pub(crate) fn write(
     if curves[0].points.len() > 1 {
         save("puts.svg", &curve::draw(&curves))?;
     }
-    let raw = serde_json::json!({ "machine": machine, "rows": rows, "findings": findings });
+    let raw = serde_json::json!({ "machine": machine, "rows": rows, "findings": findings, "targets": targets });
     save("bench.json", &format!("{raw:#}\n"))
 }
 

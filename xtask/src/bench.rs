@@ -13,10 +13,11 @@ turn: three nodes each on this machine, fresh directories on a real disk, the
 same load from the same generator. Prints requests per second, latencies,
 processor time, syncs, and the ratios with their spread; then how long a killed
 leader is missed, how a node catches up, what many keys take, and what many
-writes leave behind. Leaves the tables in DIR/bench.md, the figures in DIR/bench.json, and the curve of writes
-over clients in DIR/puts.svg. Uses the etcd that ETCD names,
-or the machine's, or Debian's package, unpacked into target/tools. Leave the
-machine alone meanwhile.
+writes leave behind; and last, which of the project's targets hold. Leaves the
+tables in DIR/bench.md, the figures in DIR/bench.json, and the curve of writes
+over clients in DIR/puts.svg. Uses the etcd that ETCD names, or the machine's,
+or Debian's package, unpacked into target/tools. Leave the machine alone
+meanwhile.
 
   cargo xtask bench                          about a quarter of an hour
   cargo xtask bench --only put --repetitions 1
