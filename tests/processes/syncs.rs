@@ -108,6 +108,26 @@ fn segments_and_their_names_are_durable_before_what_is_written_there_is_promised
     assert!(opened > 5 && reused > 0, "{opened} segments, {reused} of them used before");
 }
 
+/// The system would read the rest of a page from the disk first, while clients wait.
+#[test]
+fn every_write_to_the_log_ends_with_a_page() {
+    let cluster = Cluster::start_of(1, 0);
+    let calls = cluster.dir().join("calls");
+    let traced = ["-s", "0", "-e", "trace=pwrite64"];
+    let Some(tracer) = Tracer::start(&cluster, 1, &traced, &calls) else { return };
+    for length in [1, 5_000, 100] {
+        assert_eq!(cluster.cli(["set", "name", &"a".repeat(length)]).code, 0);
+    }
+    drop(tracer);
+    let calls = completed(&fs::read_to_string(calls).unwrap());
+    assert!(calls.len() >= 3, "{calls:?}");
+    for call in &calls[..3] {
+        let length_and_offset = call.split([',', ')']).skip(2).take(2);
+        let end: u64 = length_and_offset.map(|number| number.trim().parse::<u64>().unwrap()).sum();
+        assert!(end > 0 && end.is_multiple_of(4 << 10), "{call}");
+    }
+}
+
 /// What a killed process wrote may be in the system's cache alone, and the next one vouches for all that it reads.
 #[test]
 fn a_node_that_was_killed_syncs_its_log_before_it_says_a_word() {

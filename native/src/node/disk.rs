@@ -41,6 +41,9 @@ const SNAPSHOT_RETRY: Duration = Duration::from_secs(10);
 /// writes of clients may have to wait.
 const SNAPSHOT_PIECE_BYTES: usize = 1 << 20;
 
+/// What the system caches of a file in one piece, in bytes, on most machines.
+const PAGE_BYTES: u64 = 4 << 10;
+
 /// How far the disk is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskState {
@@ -240,9 +243,11 @@ impl Writer {
                     self.once_there_is_room(|_| store_snapshot(&dir, &snapshot))?;
                 }
                 Op::OpenSegment { number, header, .. } => {
+                    let header = padded(0, header);
                     self.once_there_is_room(|writer| writer.open(number, &header))?;
                 }
                 Op::Write { number, offset, bytes } => {
+                    let bytes = padded(offset, bytes);
                     // File systems that copy on write need room for this, too.
                     self.once_there_is_room(|writer| writer.write(number, offset, &bytes))?;
                     (self.has_unsynced, self.is_marked) = (true, false);
@@ -379,6 +384,16 @@ impl Writer {
             }
         }
     }
+}
+
+/// What is to be written at `offset`, the end of the log, and zeros up to the end of its last page. Else the system first reads
+/// the rest of that page from the disk, if it has dropped the segment from its cache since it was filled.
+fn padded(offset: u64, mut bytes: Vec<u8>) -> Vec<u8> {
+    let end = (offset + bytes.len() as u64).next_multiple_of(PAGE_BYTES);
+    let length = (end - offset) as usize;
+    bytes.reserve_exact(length - bytes.len());
+    bytes.resize(length, 0);
+    bytes
 }
 
 fn stored(thread: JoinHandle<Stored>) -> Stored {
