@@ -115,7 +115,7 @@ pub struct Limits {
     pub append_entries_max: usize,
     /// Most AppendEntries under way to one follower.
     pub append_messages_max: usize,
-    /// Most bytes of entries under way to one follower.
+    /// Most bytes of entries, or of a snapshot, under way to one follower, beside the newest message.
     pub append_window_bytes_max: usize,
     /// Most writes handed to the driver and not yet durable; beyond it the next write waits and grows.
     pub writes_max: usize,

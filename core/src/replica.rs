@@ -358,11 +358,12 @@ impl Replica {
         if encoder.snapshot().meta.last != wanted.last {
             return;
         }
-        match encoder.piece(wanted.offset) {
+        let next = match encoder.piece(wanted.offset) {
             Some((data, done)) => self.raft.send_chunk(wanted, data.into(), done),
             // It is a long way there, and the next call goes on.
-            None => drop(self.chunks.insert(to, wanted)),
-        }
+            None => Some(wanted),
+        };
+        self.chunks.extend(next.map(|next| (to, next)));
         for (to, message) in self.raft.take_messages() {
             self.send(to, PeerBody::Raft(message));
         }

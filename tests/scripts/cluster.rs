@@ -6,7 +6,8 @@ use crate::show;
 use raft_core::config::{Config, Limits, Timing};
 use raft_core::id::{Incarnation, NodeId, Ticket};
 use raft_core::raft::membership::Member;
-use raft_core::replica::{Effects, Envelope, Input, Replica};
+use raft_core::raft::message::{Body, Message};
+use raft_core::replica::{Effects, Envelope, Input, PeerBody, Replica};
 use raft_core::request::Request;
 use raft_core::time::Instant;
 use raft_core::wal::{Wal, Write};
@@ -149,6 +150,10 @@ impl Cluster {
             let Effects { write, send, reply, events, .. } = self.replica(id)?.effects();
             for event in events {
                 self.say(format!("n{id} {event}"));
+            }
+            // A node makes one chunk at a time, and is asked for the next at once.
+            if send.iter().any(is_chunk) {
+                self.stepped.insert(id);
             }
             self.send(id, send);
             for (ticket, response) in reply {
@@ -334,4 +339,8 @@ impl Node {
 /// A node in its first life.
 pub(crate) fn member(id: NodeId) -> Member {
     Member { id, address: format!("n{id}:8000"), incarnation: Incarnation(id.0) }
+}
+
+fn is_chunk(envelope: &Envelope) -> bool {
+    matches!(&envelope.body, PeerBody::Raft(Message { body: Body::InstallSnapshot { .. }, .. }))
 }

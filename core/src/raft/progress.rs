@@ -1,5 +1,9 @@
 //! One follower as its leader sees it (the thesis's `nextIndex` and `matchIndex`, and what is under way).
 
+mod chunks;
+
+pub use chunks::Chunks;
+
 use crate::config::{Config, Limits};
 use crate::id::{EntryId, Epoch, Incarnation, Index, Round};
 use crate::queue::Queue;
@@ -8,9 +12,6 @@ use std::time::Duration;
 
 /// How many entries gather at most for a follower that no commit waits for.
 const GATHERED_ENTRIES_MAX: u64 = 512;
-
-/// How often the wait for a reply to a chunk is doubled at most.
-const DOUBLED_MAX: u32 = 3;
 
 /// Invariant: `match_index < next_index`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,14 +62,8 @@ pub enum Mode {
     Snapshot {
         /// Which snapshot.
         last: EntryId,
-        /// The next chunk's place in it, in bytes.
-        offset: u64,
-        /// The leader's round when it moved there. Answers to older chunks carry no later one.
-        since: Round,
-        /// When to send the chunk, again if no reply has come by then.
-        due: Instant,
-        /// How often the wait for a reply is doubled: each copy adds one, and each reply takes two away.
-        doubled: u32,
+        /// How much of it has arrived, and is under way.
+        chunks: Chunks,
     },
 }
 
@@ -98,10 +93,10 @@ impl Progress {
     pub fn heard(&mut self, now: Instant, patience: Duration) {
         let was_silent = self.heard_at.is_none_or(|at| now - at > patience);
         self.heard_at = Some(now);
-        if let Mode::Snapshot { due, doubled, .. } = &mut self.mode
+        if let Mode::Snapshot { chunks, .. } = &mut self.mode
             && was_silent
         {
-            (*due, *doubled) = (now, 0);
+            chunks.resume();
         }
     }
 
@@ -188,7 +183,7 @@ impl Progress {
                 self.mode = Mode::Probe { asked: true };
             }
             // It has thrown the chunk away, and wants it when it has room.
-            Mode::Snapshot { due, .. } => *due = Instant::default(),
+            Mode::Snapshot { chunks, .. } => chunks.go_back(),
             Mode::Probe { .. } => {}
         }
     }
@@ -197,24 +192,29 @@ impl Progress {
     /// that is under way.
     pub fn send_snapshot(&mut self, snapshot: EntryId, since: Round) {
         if !matches!(self.mode, Mode::Snapshot { last, .. } if last == snapshot) {
-            let due = Instant::default();
-            self.mode = Mode::Snapshot { last: snapshot, offset: 0, since, due, doubled: 0 };
+            self.mode = Mode::Snapshot { last: snapshot, chunks: Chunks::new(since) };
             self.window.0.clear();
             (self.window_bytes, self.snapshot_bytes) = (0, Some(0));
         }
     }
 
-    /// The place of the chunk that is due, if one is: one that may be lost is sent again after `patience`, and later if the
-    /// way there is long. Copies would only make it longer.
-    pub fn due_chunk(&mut self, now: Instant, patience: Duration) -> Option<u64> {
-        let Mode::Snapshot { offset, due, doubled, .. } = &mut self.mode else { return None };
-        // A full disk keeps no chunk: none goes there until an answer says that it has room.
-        if self.is_full || now < *due {
-            return None;
+    /// The place of the snapshot's chunk that is due, if one is.
+    pub fn due_chunk(&mut self, now: Instant, config: &Config) -> Option<u64> {
+        let ahead_max = config.limits.append_window_bytes_max as u64;
+        match &mut self.mode {
+            // A full disk keeps no chunk: none goes there until an answer says that it has room.
+            Mode::Snapshot { chunks, .. } if !self.is_full => {
+                chunks.due(now, config.timing.election_timeout_max, ahead_max)
+            }
+            Mode::Snapshot { .. } | Mode::Probe { .. } | Mode::Replicate => None,
         }
-        *due = now + patience * (1 << *doubled);
-        *doubled = (*doubled + 1).min(DOUBLED_MAX);
-        Some(*offset)
+    }
+
+    /// The chunk at `offset` was sent, and another follows it at `end`.
+    pub fn sent_chunk(&mut self, offset: u64, end: u64) {
+        if let Mode::Snapshot { chunks, .. } = &mut self.mode {
+            chunks.sent(offset, end);
+        }
     }
 
     /// The follower wants to go on with `snapshot` at `next_offset`, as it says in `round`; the newest is `newest`.
@@ -225,15 +225,11 @@ impl Progress {
         round: Round,
         newest: Round,
     ) {
-        // A late or doubled answer must not start a second row of chunks. One that asks for less than is
-        // known to be there is believed if it is newer: the follower has lost what it had.
-        if let Mode::Snapshot { last, offset, since, due, doubled } = &mut self.mode
+        if let Mode::Snapshot { last, chunks } = &mut self.mode
             && *last == snapshot
-            && (next_offset > *offset || (next_offset < *offset && round > *since))
         {
-            (*offset, *since, *due) = (next_offset, newest, Instant::default());
-            *doubled = doubled.saturating_sub(2);
-            self.snapshot_bytes = Some(next_offset);
+            chunks.answered(next_offset, round, newest);
+            self.snapshot_bytes = Some(chunks.arrived);
         }
     }
 

@@ -168,7 +168,7 @@ impl Raft {
                 }
                 Mode::Snapshot { last, .. } => {
                     let last = *last;
-                    let due = progress.due_chunk(self.now, self.config.timing.election_timeout_max);
+                    let due = progress.due_chunk(self.now, &self.config);
                     let chunk = due.map(|offset| ChunkWanted { to: *node, last, offset });
                     self.output.chunks.extend(chunk);
                     if announce {

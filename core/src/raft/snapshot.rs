@@ -130,14 +130,24 @@ impl Raft {
         leader.followers.values().any(is_in_need)
     }
 
-    /// Sends the piece that a [`ChunkWanted`] asked for.
-    pub fn send_chunk(&mut self, wanted: ChunkWanted, data: Bytes, done: bool) {
+    /// Sends the piece that a [`ChunkWanted`] asked for. Returns the next, if that need not wait for an answer.
+    pub fn send_chunk(
+        &mut self,
+        wanted: ChunkWanted,
+        data: Bytes,
+        done: bool,
+    ) -> Option<ChunkWanted> {
         let ChunkWanted { to, last, offset } = wanted;
-        let Role::Leader(leader) = &self.role else { return };
-        let Some(progress) = leader.followers.get(&to) else { return };
-        let Some(meta) = self.snapshot.clone().filter(|meta| meta.last == last) else { return };
+        let Role::Leader(leader) = &mut self.role else { return None };
+        let progress = leader.followers.get_mut(&to)?;
+        let meta = self.snapshot.clone().filter(|meta| meta.last == last)?;
+        if !done {
+            progress.sent_chunk(offset, offset + data.len() as u64);
+        }
+        let next = progress.due_chunk(self.now, &self.config);
         let (epoch, round) = (progress.epoch, leader.reads.round());
         self.send(to, Body::InstallSnapshot { epoch, round, meta, offset, data, done });
+        next.map(|offset| ChunkWanted { offset, ..wanted })
     }
 
     /// InstallSnapshot, receiver implementation (Figure 13).

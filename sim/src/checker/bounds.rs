@@ -91,7 +91,20 @@ pub(super) fn check_message(
                 format!("leader {node} sends more while {under_way} bytes are under way to {to}")
             })
         }
-        Body::InstallSnapshot { data, .. } => {
+        Body::InstallSnapshot { data, offset, .. } => {
+            let mode = view.leads.and_then(|followers| followers.get(&to)).map(|p| p.mode);
+            if let Some(Mode::Snapshot { chunks, .. }) = mode {
+                let under_way = offset.saturating_sub(chunks.arrived);
+                ensure(
+                    under_way <= limits.append_window_bytes_max as u64,
+                    Property::Bounds,
+                    || {
+                        format!(
+                            "leader {node} sends more while {under_way} bytes are under way to {to}"
+                        )
+                    },
+                )?;
+            }
             ensure(data.len() <= limits.snapshot_chunk_bytes, Property::Bounds, || {
                 format!("leader {node} sends {} bytes of its snapshot at once", data.len())
             })

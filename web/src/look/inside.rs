@@ -166,7 +166,9 @@ fn followers(run: &Run, node: &Node, raft: &Raft) -> Vec<Fact> {
         let sends = match progress.mode {
             Mode::Probe { .. } => "asks where the logs agree".to_owned(),
             Mode::Replicate => "sends as entries come".to_owned(),
-            Mode::Snapshot { offset, .. } => format!("sends a snapshot, from byte {offset} on"),
+            Mode::Snapshot { chunks, .. } => {
+                format!("sends a snapshot, from byte {} on", chunks.arrived)
+            }
         };
         let heard = progress.heard_at.map_or_else(
             || "not heard".to_owned(),
