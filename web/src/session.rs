@@ -9,11 +9,11 @@ use raft_sim::options::PLAYGROUND_NODES_MAX;
 use raft_sim::replay::Replay;
 use raft_sim::{Command, Options, Sim};
 
-/// The most commands a link may carry: more than a person gives, and little to hold.
-const COMMANDS_MAX: usize = 1_000;
+/// The most commands a link may carry: one click may give dozens, as when it splits nine nodes.
+const COMMANDS_MAX: usize = 20_000;
 
-/// The longest link that is read, in bytes: [`COMMANDS_MAX`] of the longest commands fit.
-const LINK_BYTES_MAX: usize = 100_000;
+/// The longest link that is read, in bytes: browsers take few that are longer.
+const LINK_BYTES_MAX: usize = 1_000_000;
 
 /// A session from beginning to end.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -281,6 +281,14 @@ mod tests {
         assert_eq!(Session::from_link("#v1"), Ok(Session::default()));
         let seven = Session::new(7, Cluster::Playground(5));
         assert_eq!(Session::from_link("#v1.seed=7"), Ok(seven));
+    }
+
+    #[test]
+    fn a_link_holds_an_hour_of_clicking() {
+        let commands = commands().into_iter().cycle().take(10_000);
+        let commands = (0..).map(|n| Instant(n * 360_000)).zip(commands).collect();
+        let session = Session { commands, ..Session::default() };
+        assert!(Session::from_link(&session.to_link()) == Ok(session));
     }
 
     #[test]

@@ -172,6 +172,10 @@ impl State {
     /// Puts a link to this moment into the address, and says so.
     pub(super) fn share(&mut self) -> Result<()> {
         self.playing = false;
+        if Session::from_link(&self.run().session().to_link()).is_err() {
+            return self
+                .complain("More was done here than a link can hold. Pictures can still be saved.");
+        }
         self.complain(match self.write_moment()? {
             true => "The address is a link to this moment now: copy it.",
             false => {
