@@ -98,10 +98,15 @@ async fn run(arguments: &Arguments) -> Result<(), String> {
     let mut rows: Vec<Row> = chosen.iter().map(|workload| Row::new(*workload)).collect();
     let repetitions = if rows.is_empty() { 0 } else { arguments.repetitions };
     for repetition in 1..=repetitions {
+        let mut clusters = Vec::new();
         for system in [System::Ours, System::Etcd] {
             let cluster = Cluster::start(system, &programs, &arguments.dir)?;
             fill(&cluster, system, arguments.keys, arguments.value_bytes).await?;
-            for row in &mut rows {
+            clusters.push((system, cluster));
+        }
+        // One right after the other, while the machine is in the same mood; the other's nodes rest meanwhile.
+        for row in &mut rows {
+            for &(system, ref cluster) in &clusters {
                 if system == System::Etcd && row.workload.json {
                     continue;
                 }
@@ -114,7 +119,7 @@ async fn run(arguments: &Arguments) -> Result<(), String> {
                     machine.look_at_disk(&arguments.dir)?;
                 }
                 let point =
-                    measure(&cluster, system, row.workload, keys, value_bytes, duration).await?;
+                    measure(cluster, system, row.workload, keys, value_bytes, duration).await?;
                 if waits_for_disk {
                     machine.look_at_disk(&arguments.dir)?;
                 }

@@ -6,6 +6,7 @@ use raft_native::bench::wire::ToNode;
 use raft_native::bench::{CLIENTS_EACH, Load, Operation, Report};
 use raft_native::socket::Form;
 use serde::Serialize;
+use std::io::Read as _;
 use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::Duration;
@@ -102,8 +103,11 @@ pub(crate) async fn measure(
     duration: Duration,
 ) -> Result<Point, String> {
     let leader = leader_address(cluster)?;
-    run(system, &workload.load(keys, value_bytes, WARM_UP), &leader).await?;
-    let syncs = Syncs::count(&cluster.pids(), duration);
+    // To count syncs makes every system call slower, so it is done before the time is taken.
+    let syncs = Syncs::count(&cluster.pids());
+    let warm_up = run(system, &workload.load(keys, value_bytes, WARM_UP), &leader).await?;
+    let syncs_each =
+        syncs.and_then(Syncs::end).map(|syncs| syncs as f64 / warm_up.latency_us.len() as f64);
     let before = cluster.cpu()?;
     let report = run(system, &workload.load(keys, value_bytes, duration), &leader).await?;
     let cpu = (cluster.cpu()? - before).as_secs_f64();
@@ -116,7 +120,7 @@ pub(crate) async fn measure(
         p99_ms: ms(0.99),
         longest_ms: ms(1.0),
         cpu_seconds_per_1000: cpu / operations * 1_000.0,
-        syncs_each: syncs.and_then(Syncs::end).map(|syncs| syncs as f64 / operations),
+        syncs_each,
         resident_mib: resident as f64 / f64::from(1 << 20),
         failed: report.failed.values().sum(),
     })
@@ -158,22 +162,25 @@ fn leader_address(cluster: &Cluster) -> Result<Vec<String>, String> {
     Ok(vec![cluster.addresses().swap_remove(cluster.leader()?)])
 }
 
-/// Counts system calls without slowing them, where `perf` is installed and may.
+/// Counts system calls, where `perf` is installed and may.
 struct Syncs(Child);
 
 impl Syncs {
-    fn count(pids: &[u32], duration: Duration) -> Option<Self> {
+    fn count(pids: &[u32]) -> Option<Self> {
         let pids: Vec<String> = pids.iter().map(ToString::to_string).collect();
         let events = "syscalls:sys_enter_fsync,syscalls:sys_enter_fdatasync";
-        Command::new("perf")
+        let mut perf = Command::new("perf")
             .args(["stat", "--field-separator", ",", "--event", events, "--pid", &pids.join(",")])
-            .args(["--timeout", &duration.as_millis().to_string()])
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
+            // It counts from before this says a word until its input is closed.
+            .args(["--", "sh", "-c", "echo; cat"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
-            .ok()
-            .map(Self)
+            .ok()?;
+        // If it may not count it says nothing, and ends with an error.
+        let _ = perf.stdout.as_mut()?.read_exact(&mut [0]);
+        Some(Self(perf))
     }
 
     fn end(self) -> Option<u64> {

@@ -16,8 +16,8 @@ leader is missed, how a node catches up, what many keys take, and what many
 writes leave behind; and last, which of the project's targets hold. Leaves the
 tables in DIR/bench.md, the figures in DIR/bench.json, and the curve of writes
 over clients in DIR/puts.svg. Uses the etcd that ETCD names, or the machine's,
-or Debian's package, unpacked into target/tools. Leave the machine alone
-meanwhile.
+or Debian's package, unpacked into target/tools. Syncs are counted by perf, which
+is installed where that may be done. Leave the machine alone meanwhile.
 
   cargo xtask bench                          about a quarter of an hour
   cargo xtask bench --only put --repetitions 1
@@ -26,6 +26,9 @@ meanwhile.
 ";
 
 pub(crate) fn run(arguments: &[&str]) -> Result {
+    if let Err(error) = tools::perf() {
+        eprintln!("syncs are not counted: {error}");
+    }
     let etcd = tools::etcd()?;
     let packages = ["--package", "raft-native", "--package", "raft-bench"];
     run::run(cargo(["build", "--release"]).args(packages).args([

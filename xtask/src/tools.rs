@@ -145,6 +145,14 @@ pub(crate) fn valgrind() -> Result {
     }
 }
 
+/// The program that counts syncs, where it can be had: without it they are not counted.
+pub(crate) fn perf() -> Result {
+    match output(Command::new("perf").arg("--version")) {
+        Some(_) => Ok(()),
+        None => apt_install(&["linux-perf"]),
+    }
+}
+
 /// etcd: the one that `ETCD` names, the machine's own, or Debian's, unpacked into target/tools: installed,
 /// it would run as a service.
 pub(crate) fn etcd() -> Result<PathBuf> {

@@ -153,7 +153,7 @@ impl<W: Wire> Lane<W> {
                 _ => return Ok(()),
             },
         };
-        let key = Bytes::from(format!("bench/{number:010}"));
+        let key = key(number);
         let is_put = match self.load.operation {
             Operation::Put => true,
             Operation::Get | Operation::LocalGet => false,
@@ -175,6 +175,28 @@ impl<W: Wire> Lane<W> {
             Keys::InTurn { next } => {
                 next.load(Ordering::Relaxed) >= self.load.keys || lost_at.elapsed() > SILENCE_MAX
             }
+        }
+    }
+}
+
+/// `bench/` and ten digits or more. By hand, since the load shares its processors with what it measures.
+fn key(mut number: u64) -> Bytes {
+    const PREFIX: &[u8] = b"bench/";
+    let digits = 10.max(number.max(1).ilog10() as usize + 1);
+    Bytes::filled(PREFIX.len() + digits, |key| {
+        key[..PREFIX.len()].copy_from_slice(PREFIX);
+        for digit in key[PREFIX.len()..].iter_mut().rev() {
+            (*digit, number) = (b'0' + (number % 10) as u8, number / 10);
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_key_is_its_number_in_ten_digits_or_more() {
+        for number in [0, 42, 9_999_999_999, 10_000_000_000, u64::MAX] {
+            assert_eq!(super::key(number), format!("bench/{number:010}").into());
         }
     }
 }
