@@ -16,6 +16,9 @@ impl<K: Ord, V> Queue<K, V> {
 
     /// Takes what has this name.
     pub fn take(&mut self, name: K) -> Option<V> {
+        if let Some((_, first)) = self.0.pop_front_if(|(own, _)| *own == name) {
+            return Some(first);
+        }
         let place = self.0.binary_search_by(|(own, _)| own.cmp(&name)).ok()?;
         self.0.remove(place).map(|(_, value)| value)
     }

@@ -140,6 +140,13 @@ impl Frame {
         binary::encode(&[VERSION], self)
     }
 
+    /// The same behind `room` zeros, which are no part of it.
+    pub fn encode_behind(&self, room: usize) -> Vec<u8> {
+        let mut prefix = vec![0; room + 1];
+        prefix[room] = VERSION;
+        binary::encode(&prefix, self)
+    }
+
     /// A binary message as a frame. Allocates no more than a small multiple of `bytes`.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (version, body) = bytes.split_first().ok_or(DecodeError::Empty)?;

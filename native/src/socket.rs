@@ -1,8 +1,10 @@
 //! What peers' and clients' connections have in common: WebSocket messages as frames, in two forms.
 
+use futures_util::future::poll_immediate;
 use futures_util::{SinkExt, StreamExt};
 use raft_core::error::Error;
 use raft_core::wire::{DecodeError, Frame, VERSION};
+use std::pin::pin;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -60,7 +62,13 @@ pub async fn in_time(
     patience: Duration,
     sending: impl Future<Output = Result<(), tungstenite::Error>>,
 ) -> Result<(), Fault> {
-    match timeout(patience, sending).await {
+    let mut sending = pin!(sending);
+    // Most of it only goes into a buffer, and is not worth a look at the clock.
+    let sent = match poll_immediate(&mut sending).await {
+        Some(sent) => Ok(sent),
+        None => timeout(patience, sending).await,
+    };
+    match sent {
         Ok(sent) => sent.map_err(|error| Fault::Gone(error.to_string())),
         Err(_) => Err(Fault::Gone("it takes nothing in".to_owned())),
     }

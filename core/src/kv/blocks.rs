@@ -28,7 +28,8 @@ impl<K: Ord + Clone, V: Clone> Blocks<K, V> {
 
     pub(crate) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         let place = self.place(key);
-        Arc::make_mut(&mut self.blocks.get_mut(place)?.entries).get_mut(key)
+        let entries = Arc::make_mut(&mut self.blocks.get_mut(place)?.entries);
+        entries.scan_mut(key)
     }
 
     pub(crate) fn insert(&mut self, key: K, value: V) {

@@ -106,12 +106,14 @@ impl Table {
     /// Looks where these keys lie, all of them in each step, so that the processor waits for memory once for all
     /// and not once for each. They are found at once afterwards.
     pub(crate) fn look_up<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
-        let mut places = [None; TOGETHER];
-        for (place, key) in places.iter_mut().zip(keys) {
-            let hash = self.hasher.hash_one(key) as u32;
-            *place = self.index[part(hash)].find(spread(hash), |place| place.hash == hash);
+        let mut hashes = [None; TOGETHER];
+        for (hash, key) in hashes.iter_mut().zip(keys) {
+            *hash = Some(self.hasher.hash_one(key) as u32);
         }
-        let records = places.map(|place| self.record(place?.slot));
+        // The first that may be it: to make sure would be to wait for each in turn.
+        let places = hashes.map(|hash| self.index[part(hash?)].find(spread(hash?), |_| true));
+        let slots = places.map(|place| place.map(|place| place.slot));
+        let records = slots.map(|slot| self.record(slot?));
         let counters = records.map(|record| record.map_or(0, |record| record.value.sharers()));
         std::hint::black_box(counters);
     }

@@ -173,7 +173,9 @@ impl Log {
         if forgotten < self.entries.len() / 2 {
             return self.entries.drain(..forgotten).collect();
         }
-        let kept = self.entries.split_off(forgotten);
+        // It will be as long again, and would be copied each time that it doubles.
+        let mut kept = VecDeque::with_capacity(self.entries.len() + self.entries.len() / 8);
+        kept.append(&mut self.entries.split_off(forgotten));
         std::mem::replace(&mut self.entries, kept)
     }
 

@@ -33,6 +33,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// goodbye comes back, and it is zeroed whenever there is something to send, since the socket is looked at first.
 const READ_BUFFER_BYTES: usize = 1 << 10;
 
+/// The longest header of a WebSocket message, in bytes. A batch is copied behind one, and lies as far into its own memory: a copy
+/// to a place a few bytes further into a page takes AMD's Zen 3 twenty times as long.
+const HEADER_BYTES_MAX: usize = 14;
+
 /// Batches taken from the queue for one flush.
 const BATCHES_MAX: usize = 32;
 
@@ -309,9 +313,10 @@ fn encode_batch(mut batch: Vec<Envelope>, messages: &mut Vec<Message>) {
         return encode_batch(rest, messages);
     }
     let frame = Frame::Peer(batch);
-    let bytes = frame.encode();
+    let bytes =
+        tungstenite::Bytes::from(frame.encode_behind(HEADER_BYTES_MAX)).slice(HEADER_BYTES_MAX..);
     match frame {
-        _ if bytes.len() <= PEER_FRAME_BYTES_MAX => messages.push(Message::Binary(bytes.into())),
+        _ if bytes.len() <= PEER_FRAME_BYTES_MAX => messages.push(Message::Binary(bytes)),
         Frame::Peer(mut batch) if batch.len() > 1 => {
             let rest = batch.split_off(batch.len() / 2);
             encode_batch(batch, messages);
