@@ -82,19 +82,20 @@ impl Raft {
     }
 
     /// A learner gets a vote once it has what the others have: until then it could only delay them
-    /// (thesis §4.2.1).
-    fn has_caught_up(&self, learner: NodeId) -> Result<(), Refusal> {
+    /// (thesis §4.2.1). So could a voter that a change counts on.
+    fn has_caught_up(&self, node: NodeId) -> Result<(), Refusal> {
         let Role::Leader(leader) = &self.role else { return Ok(()) };
-        let Some(progress) = leader.followers.get(&learner) else { return Ok(()) };
+        let Some(progress) = leader.followers.get(&node) else { return Ok(()) };
         // One that has just died must not be counted on.
         let silence_max = self.config.timing.heartbeat_interval * 3;
         if progress.heard_at.is_none_or(|at| self.now - at > silence_max) {
-            return Err(Refusal::Silent(learner));
+            return Err(Refusal::Silent(node));
         }
         let entries = self.log.last().index.0 - progress.match_index.0;
-        // It must know of itself that it is a member.
-        let knows = progress.match_index >= self.configurations.newest().0;
-        let follows = progress.mode == Mode::Replicate && knows;
+        // It must know of itself that it is a member. A voter does, though the last change may be committed without it.
+        let (index, newest) = self.configurations.newest();
+        let knows = newest.is_voter(node) || progress.match_index >= *index;
+        let follows = progress.mode == Mode::Replicate && knows && !progress.lost;
         let limits = &self.config.limits;
         let is_behind = !follows || entries > limits.promotion_lag_max || {
             // What is not committed yet the voters lack as well.
@@ -103,7 +104,7 @@ impl Raft {
             missing.map(Entry::size).sum::<usize>() > limits.append_window_bytes_max
         };
         match is_behind {
-            true => Err(Refusal::Lagging { node: learner, entries }),
+            true => Err(Refusal::Lagging { node, entries }),
             false => Ok(()),
         }
     }
