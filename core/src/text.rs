@@ -84,29 +84,26 @@ pub mod option {
 
 /// Lower-case hexadecimal, two digits a byte.
 pub fn base16(bytes: &[u8]) -> String {
-    let digit = |value: u8| b"0123456789abcdef"[usize::from(value)];
-    let digits = bytes.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]).collect();
-    String::from_utf8(digits).expect("digits are ASCII")
+    // Reckoned and not looked up: the processor does that for sixteen at once.
+    let digit = |value: u8| value + if value < 10 { b'0' } else { b'a' - 10 };
+    let pairs: Vec<_> = bytes.iter().map(|byte| [digit(byte >> 4), digit(byte & 15)]).collect();
+    String::from_utf8(pairs.into_flattened()).expect("digits are ASCII")
 }
 
 /// The inverse of [`base16`]; `None` if `text` is not pairs of hexadecimal digits.
 pub fn from_base16(text: &str) -> Option<Bytes> {
     let (pairs, []) = text.as_bytes().as_chunks() else { return None };
-    let value = |digit: u8| match digit {
-        b'0'..=b'9' => digit - b'0',
-        b'a'..=b'f' => digit - b'a' + 10,
-        b'A'..=b'F' => digit - b'A' + 10,
-        _ => u8::MAX,
+    // With nothing to decide at each digit, the processor takes sixteen at once.
+    let are_digits = text.bytes().fold(true, |all, digit| all & digit.is_ascii_hexdigit());
+    let fill = |bytes: &mut [u8]| {
+        for (byte, pair) in bytes.iter_mut().zip(pairs) {
+            // A letter has bit 6, and in its lowest four 9 less than it is worth.
+            let pair = u16::from_le_bytes(*pair);
+            let values = (pair & 0x0f0f) + 9 * (pair >> 6 & 0x0101);
+            *byte = (values << 4 | values >> 8) as u8;
+        }
     };
-    // Looked at once in the end: to stop at the first that is no digit takes three times as long.
-    let mut all = 0;
-    let bytes = pairs.iter().map(|[high, low]| {
-        let (high, low) = (value(*high), value(*low));
-        all |= high | low;
-        high << 4 | low
-    });
-    let bytes: Vec<u8> = bytes.collect();
-    (all < 16).then(|| bytes.into())
+    are_digits.then(|| Bytes::filled(pairs.len(), fill))
 }
 
 /// Bytes for a line of trace or a message to a person: UTF-8 as it is, anything else as hexadecimal.
