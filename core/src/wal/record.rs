@@ -6,6 +6,7 @@ use crate::id::Index;
 use crate::raft::HardState;
 use crate::raft::message::{Entry, SnapshotMeta};
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 
 /// The version of the record format.
 pub(crate) const VERSION: u8 = 2;
@@ -21,12 +22,12 @@ pub(crate) const ALIGN: usize = 8;
 
 /// What a record says.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Body {
+pub(crate) struct Body<'a> {
     pub(crate) hard_state: Option<HardState>,
     pub(crate) snapshot: Option<SnapshotMeta>,
     pub(crate) replaces_log: bool,
     pub(crate) first: Index,
-    pub(crate) entries: Vec<Entry>,
+    pub(crate) entries: Cow<'a, [Entry]>,
     pub(crate) commit: Index,
 }
 
@@ -41,7 +42,7 @@ pub(crate) struct Record {
     pub(crate) link: u32,
     /// Its own checksum.
     pub(crate) crc: u32,
-    pub(crate) body: Body,
+    pub(crate) body: Body<'static>,
     /// Bytes from its start to the start of the next.
     pub(crate) bytes: usize,
 }
@@ -49,13 +50,15 @@ pub(crate) struct Record {
 /// A record as bytes, and its checksum, which begins with the log's `salt`: a value of a client that stands where a record
 /// will be looked for cannot pass for one.
 pub(crate) fn encode(
-    body: &Body,
+    body: &Body<'_>,
     salt: u32,
     position: u64,
     synced: u64,
     link: u32,
 ) -> (Vec<u8>, u32) {
-    let mut record = binary::encode(&[0; HEADER_BYTES], body);
+    let mut record = Vec::with_capacity(HEADER_BYTES + binary::length(body) + ALIGN);
+    record.resize(HEADER_BYTES, 0);
+    binary::append(body, &mut record);
     let length = u32::try_from(record.len() - HEADER_BYTES).expect("writes are below 4 GiB");
     record[0..4].copy_from_slice(&length.to_le_bytes());
     record[8..16].copy_from_slice(&position.to_le_bytes());
@@ -83,7 +86,7 @@ pub(crate) fn decode(bytes: &[u8], salt: u32, position: u64) -> Option<Record> {
         return None;
     }
     let (body, rest) = postcard::take_from_bytes(&whole[HEADER_BYTES..]).ok()?;
-    let body: Body = body;
+    let body: Body<'_> = body;
     // A forged record could name places in the log that no number reaches.
     let last = body.snapshot.as_ref().map_or(body.first, |meta| meta.last.index.max(body.first));
     if !rest.is_empty() || last.0.checked_add(body.entries.len() as u64 + 1).is_none() {
@@ -121,15 +124,18 @@ mod tests {
 
     const SALT: u32 = 7;
 
-    fn read(body: &Body) -> Option<Body> {
+    fn read(body: &Body<'_>) -> Option<Body<'static>> {
         decode(&encode(body, SALT, 8, 8, 0).0, SALT, 8).map(|record| record.body)
     }
 
     #[test]
     fn a_record_that_reaches_beyond_the_last_index_is_none() {
         let entry = Entry { term: Term(1), time: ClusterTime(0), payload: Payload::Noop };
-        let from =
-            |first| Body { first: Index(first), entries: vec![entry.clone()], ..Body::default() };
+        let from = |first| Body {
+            first: Index(first),
+            entries: vec![entry.clone()].into(),
+            ..Body::default()
+        };
         assert_eq!(read(&from(u64::MAX - 2)), Some(from(u64::MAX - 2)));
         assert_eq!(read(&from(u64::MAX - 1)), None);
         let behind = |index| {

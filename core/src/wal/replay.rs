@@ -212,7 +212,7 @@ fn read_segment(replayed: &mut Replayed, salt: u32, bytes: &[u8]) -> Result<(), 
 
 /// What one record changes. Entries may begin behind the snapshot known so far: what came before them
 /// was in segments that a later snapshot made needless.
-fn fold(replayed: &mut Replayed, body: Body) -> Result<(), Damage> {
+fn fold(replayed: &mut Replayed, body: Body<'_>) -> Result<(), Damage> {
     replayed.commit = body.commit;
     if let Some(hard_state) = body.hard_state {
         replayed.hard_state = hard_state;
@@ -239,12 +239,12 @@ fn fold(replayed: &mut Replayed, body: Body) -> Result<(), Damage> {
             replayed.first = replayed.first.max(body.first);
         }
     } else if is_empty || body.first < replayed.first {
-        (replayed.first, replayed.entries) = (body.first, body.entries);
+        (replayed.first, replayed.entries) = (body.first, body.entries.into_owned());
     } else {
         if !makes(Bug::ReplayKeepsReplaced) {
             replayed.entries.truncate((body.first.0 - replayed.first.0) as usize);
         }
-        replayed.entries.extend(body.entries);
+        replayed.entries.extend(body.entries.into_owned());
     }
     Ok(())
 }

@@ -135,7 +135,7 @@ impl Wal {
                 snapshot: write.snapshot.as_ref().map(|snapshot| snapshot.meta.clone()),
                 replaces_log: write.replaces_log,
                 first: write.first,
-                entries: write.entries.clone(),
+                entries: write.entries[..].into(),
                 commit: write.commit,
             },
             &mut ops,
@@ -171,7 +171,7 @@ impl Wal {
         self.commit.next() >= self.end
     }
 
-    fn append_record(&mut self, mut body: Body, ops: &mut Vec<Op>) {
+    fn append_record(&mut self, mut body: Body<'_>, ops: &mut Vec<Op>) {
         self.is_marked = false;
         let has_snapshot = body.snapshot.is_some();
         self.hard_state = body.hard_state.unwrap_or(self.hard_state);
@@ -224,7 +224,7 @@ impl Wal {
         self.synced = self.position;
     }
 
-    fn encode(&self, body: &Body) -> (Vec<u8>, u32) {
+    fn encode(&self, body: &Body<'_>) -> (Vec<u8>, u32) {
         record::encode(body, self.salt, self.position, self.synced, self.link)
     }
 

@@ -27,6 +27,9 @@ const REQUESTS_BYTES_MAX: usize = 4 << 20;
 /// Most requests handed to the loop in one piece, so that one client keeps it from others only briefly.
 const BATCH_MAX: usize = 256;
 
+/// For so many there is room from the start.
+const BATCH_USUAL: usize = 16;
+
 /// A client that says nothing for this long is pinged.
 const PING_INTERVAL: Duration = Duration::from_secs(15);
 
@@ -128,7 +131,7 @@ impl<'a> Session<'a> {
         socket: &mut Socket,
         mut received: Option<Result<Message, tungstenite::Error>>,
     ) -> Result<(), Fault> {
-        let mut requests = Vec::new();
+        let mut requests = Vec::with_capacity(BATCH_USUAL);
         let result = loop {
             match self.take_request(received) {
                 Ok(request) => requests.extend(request),

@@ -1,5 +1,6 @@
 //! From a state to bytes, a piece at a time and from any place on.
 
+use crate::binary;
 use crate::bytes::Bytes;
 use crate::checksum::crc32;
 use crate::id::ClientId;
@@ -64,7 +65,9 @@ impl Encoder {
         let end = offset.saturating_add(self.limit as u64);
         let mut block = self.marks.partition_point(|mark| mark.offset <= offset) - 1;
         let start = self.marks[block].offset;
-        let (mut bytes, mut is_whole) = (Vec::new(), false);
+        // A snapshot that has filled one piece is likely to fill the next.
+        let room = if start < self.limit as u64 { 0 } else { self.limit + 2 * self.block_bytes() };
+        let (mut bytes, mut is_whole) = (Vec::with_capacity(room), false);
         for _ in 0..self.limit / self.block_bytes() + 2 {
             if is_whole || start + bytes.len() as u64 >= end {
                 break;
@@ -142,7 +145,7 @@ fn parts_after<'a>(
 fn append_part(part: &Part<&Key, &Bytes>, bytes: &mut Vec<u8>) {
     let start = bytes.len();
     bytes.extend_from_slice(&[0; LENGTH_BYTES]);
-    *bytes = postcard::to_extend(part, std::mem::take(bytes)).expect("parts always encode");
+    binary::append(part, bytes);
     let (length, part) = bytes[start..].split_at_mut(LENGTH_BYTES);
     let part_bytes = u32::try_from(part.len()).expect("keys and values are far below 4 GiB");
     length.copy_from_slice(&part_bytes.to_le_bytes());
