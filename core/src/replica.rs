@@ -272,7 +272,10 @@ impl Replica {
         while self.applied.index < last {
             // A few at a time, so that the store finds their keys together.
             let first = self.applied.index.next();
-            let batch = (first.0..=last.0).take(Store::TOGETHER).map(|index| {
+            let indexes = (first.0..=last.0).take(Store::TOGETHER);
+            let entries = indexes.clone().filter_map(|index| self.raft.log().entry(Index(index)));
+            entries.for_each(Entry::touch);
+            let batch = indexes.map(|index| {
                 let entry = self.raft.log().entry(Index(index));
                 let entry = entry.expect("entries stay until they are applied");
                 let command =
@@ -287,7 +290,7 @@ impl Replica {
             });
             let batch: Vec<(EntryId, Option<Command>)> = batch.collect();
             let commands = batch.iter().filter_map(|(_, command)| command.as_ref());
-            self.store.look_up(commands.map(|command| &command.write.key()[..]));
+            self.store.prepare(commands);
             for (id, command) in batch {
                 self.carry_out_entry(id, command);
             }

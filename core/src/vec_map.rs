@@ -75,16 +75,6 @@ impl<K: Ord, V> VecMap<K, V> {
         Some(self.0.remove(place).1)
     }
 
-    /// As `get_mut`, for some dozens of keys that are not in the processor's cache. A binary search waits for memory at each
-    /// step; this looks at every eighth key at once, and then at eight.
-    pub(crate) fn scan_mut(&mut self, key: &K) -> Option<&mut V> {
-        const STRIDE: usize = 8;
-        let begun = self.0.chunks(STRIDE).filter(|some| some[0].0 <= *key).count();
-        let some = self.0.chunks_mut(STRIDE).nth(begun.checked_sub(1)?)?;
-        let place = some.iter().filter(|(own, _)| own < key).count();
-        some.get_mut(place).filter(|(own, _)| own == key).map(|(_, value)| value)
-    }
-
     /// The keys that are no less than `least`, and their values.
     pub fn at_least(&self, least: &K) -> &[(K, V)] {
         let (Ok(place) | Err(place)) = self.place(least);
@@ -153,11 +143,6 @@ impl<K, V> VecMap<K, V> {
 
     pub fn clear(&mut self) {
         self.0.clear();
-    }
-
-    /// All but the first so many entries, which stay.
-    pub fn split_off(&mut self, kept: usize) -> Self {
-        Self(self.0.split_off(kept))
     }
 }
 

@@ -1,10 +1,10 @@
 //! A map whose clones share what neither has changed since.
 
-use crate::vec_map::VecMap;
 use std::sync::Arc;
 
-/// Most keys in a block: as many are copied, at most, when a clone changes one. One more splits it.
-const BLOCK_KEYS_MAX: usize = 64;
+/// Most keys in a block: as many are copied, at most, when a clone changes one. One more splits it, and still fits into
+/// the room that its vectors have.
+const BLOCK_KEYS_MAX: usize = 63;
 
 /// A map of many keys, in blocks which clones share.
 #[derive(Clone, Debug)]
@@ -18,59 +18,85 @@ pub(crate) struct Blocks<K, V> {
 struct Block<K, V> {
     /// The highest key, here as well: a search would wait for memory at each block that it looks into.
     last: K,
-    entries: Arc<VecMap<K, V>>,
+    entries: Arc<Entries<K, V>>,
+}
+
+/// Keys in order, and apart from them their values: a search looks at a few lines of the cache.
+#[derive(Clone, Debug)]
+struct Entries<K, V> {
+    keys: Vec<K>,
+    values: Vec<V>,
 }
 
 impl<K: Ord + Clone, V: Clone> Blocks<K, V> {
     pub(crate) fn get(&self, key: &K) -> Option<&V> {
-        self.blocks.get(self.place(key))?.entries.get(key)
+        let entries = &self.blocks.get(self.place(key))?.entries;
+        entries.values.get(entries.keys.binary_search(key).ok()?)
     }
 
     pub(crate) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         let place = self.place(key);
-        let entries = Arc::make_mut(&mut self.blocks.get_mut(place)?.entries);
-        entries.scan_mut(key)
+        let entries = &mut self.blocks.get_mut(place)?.entries;
+        let at = entries.keys.binary_search(key).ok()?;
+        Arc::make_mut(entries).values.get_mut(at)
     }
 
     pub(crate) fn insert(&mut self, key: K, value: V) {
+        self.insert_with(key, |_, _| value);
+    }
+
+    /// Gives a key the value that is made of it and the value it has, with one search.
+    pub(crate) fn insert_with(&mut self, key: K, make: impl FnOnce(&K, Option<&V>) -> V) {
+        if self.blocks.is_empty() {
+            let entries = Arc::new(Entries { keys: Vec::new(), values: Vec::new() });
+            self.blocks.push(Block { last: key.clone(), entries });
+        }
         // What comes after all there are belongs to the last block.
-        let end = self.blocks.len().saturating_sub(1);
+        let end = self.blocks.len() - 1;
         let place = self.place(&key).min(end);
-        let Some(block) = self.blocks.get_mut(place) else {
-            self.blocks.extend(Block::new(VecMap::from([(key, value)])));
-            self.len += 1;
-            return;
+        let block = &mut self.blocks[place];
+        let Entries { keys, values } = Arc::make_mut(&mut block.entries);
+        let found = keys.binary_search(&key);
+        let value = make(&key, found.ok().map(|at| &values[at]));
+        let at = match found {
+            Ok(at) => return values[at] = value,
+            Err(at) => at,
         };
-        if block.last < key {
+        if at == keys.len() {
             block.last.clone_from(&key);
         }
-        let entries = Arc::make_mut(&mut block.entries);
-        self.len += usize::from(entries.insert(key, value).is_none());
-        if entries.len() > BLOCK_KEYS_MAX {
+        keys.insert(at, key);
+        values.insert(at, value);
+        self.len += 1;
+        if keys.len() > BLOCK_KEYS_MAX {
             // What comes in order fills its blocks.
-            let kept = if place == end { BLOCK_KEYS_MAX } else { BLOCK_KEYS_MAX / 2 };
-            let rest = entries.split_off(kept);
-            let parts = [Block::new(std::mem::take(entries)), Block::new(rest)];
-            self.blocks.splice(place..=place, parts.into_iter().flatten());
+            let is_last = place == end && at == BLOCK_KEYS_MAX;
+            let kept = if is_last { BLOCK_KEYS_MAX } else { keys.len() / 2 };
+            let rest = Entries { keys: keys.split_off(kept), values: values.split_off(kept) };
+            let last = std::mem::replace(&mut block.last, keys[kept - 1].clone());
+            self.blocks.insert(place + 1, Block { last, entries: Arc::new(rest) });
         }
     }
 
     pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
         let place = self.place(key);
         let block = self.blocks.get_mut(place)?;
-        let entries = Arc::make_mut(&mut block.entries);
-        let value = entries.remove(key)?;
+        let at = block.entries.keys.binary_search(key).ok()?;
+        let Entries { keys, values } = Arc::make_mut(&mut block.entries);
+        keys.remove(at);
+        let value = values.remove(at);
         self.len -= 1;
-        match entries.last() {
-            Some((last, _)) if *last < block.last => block.last.clone_from(last),
-            Some(_) => {}
+        match keys.last() {
+            Some(last) => block.last.clone_from(last),
             None => drop(self.blocks.remove(place)),
         }
         for place in [place, place.saturating_sub(1)] {
             if let Some([block, next]) = self.blocks.get_mut(place..place + 2)
-                && block.entries.len() + next.entries.len() <= BLOCK_KEYS_MAX / 2
+                && block.entries.keys.len() + next.entries.keys.len() <= BLOCK_KEYS_MAX / 2
             {
-                Arc::make_mut(&mut block.entries).extend(next.entries.iter().cloned());
+                let Entries { keys, values } = Arc::make_mut(&mut block.entries);
+                keys.extend_from_slice(&next.entries.keys);
+                values.extend_from_slice(&next.entries.values);
                 block.last.clone_from(&next.last);
                 self.blocks.remove(place + 1);
             }
@@ -78,11 +104,12 @@ impl<K: Ord + Clone, V: Clone> Blocks<K, V> {
         Some(value)
     }
 
-    /// The lowest key and its value.
-    pub(crate) fn pop_first(&mut self) -> Option<(K, V)> {
-        let key = self.iter().next()?.0.clone();
-        let value = self.remove(&key)?;
-        Some((key, value))
+    /// Takes a block out: the lowest keys, and their values.
+    pub(crate) fn pop_block(&mut self) -> Option<(Vec<K>, Vec<V>)> {
+        let first = (!self.is_empty()).then(|| self.blocks.remove(0))?;
+        let Entries { keys, values } = Arc::unwrap_or_clone(first.entries);
+        self.len -= keys.len();
+        Some((keys, values))
     }
 
     /// The block that has the key, if any has.
@@ -91,11 +118,9 @@ impl<K: Ord + Clone, V: Clone> Blocks<K, V> {
     }
 }
 
-impl<K: Clone, V> Block<K, V> {
-    /// One of these; none of nothing.
-    fn new(entries: VecMap<K, V>) -> Option<Self> {
-        let last = entries.last()?.0.clone();
-        Some(Self { last, entries: Arc::new(entries) })
+impl<K, V> Block<K, V> {
+    fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+        self.entries.keys.iter().zip(&self.entries.values)
     }
 }
 
@@ -108,22 +133,22 @@ impl<K, V> Blocks<K, V> {
         self.len == 0
     }
 
-    /// The highest key and its value.
-    pub(crate) fn last(&self) -> Option<&(K, V)> {
-        self.blocks.last()?.entries.last()
+    /// The highest key.
+    pub(crate) fn last(&self) -> Option<&K> {
+        self.blocks.last().map(|block| &block.last)
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &(K, V)> {
-        self.blocks.iter().flat_map(|block| block.entries.iter())
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+        self.blocks.iter().flat_map(Block::iter)
     }
 
     /// Everything from the first key on that does not come before what is looked for.
     pub(crate) fn from<'a>(
         &'a self,
         is_before: impl Fn(&K) -> bool + 'a,
-    ) -> impl Iterator<Item = &'a (K, V)> {
+    ) -> impl Iterator<Item = (&'a K, &'a V)> {
         let first = self.blocks.partition_point(|block| is_before(&block.last));
-        let blocks = self.blocks[first..].iter().flat_map(|block| block.entries.iter());
+        let blocks = self.blocks[first..].iter().flat_map(Block::iter);
         blocks.skip_while(move |(key, _)| is_before(key))
     }
 }
@@ -166,21 +191,26 @@ mod tests {
             let (blocks, plain) = &mut pairs[at];
             assert_eq!(blocks.get(&key), plain.get(&key));
             assert_eq!(blocks.get_mut(&key), plain.get_mut(&key));
-            match (comes, key % 7) {
+            match (comes, key % 300) {
                 (true, _) => {
                     blocks.insert(key, round);
                     plain.insert(key, round);
                 }
-                (false, 0) => assert_eq!(blocks.pop_first(), plain.pop_first()),
+                (false, 0) => {
+                    let (keys, values) = blocks.pop_block().unwrap_or_default();
+                    assert_eq!(keys.is_empty(), plain.is_empty());
+                    let mut popped = keys.into_iter().zip(values);
+                    assert!(popped.all(|pair| Some(pair) == plain.pop_first()));
+                }
                 (false, _) => assert_eq!(blocks.remove(&key), plain.remove(&key)),
             }
             if round % 100 == 0 {
                 for (blocks, plain) in &pairs {
                     let mut parts = blocks.blocks.iter();
-                    assert!(parts.all(|part| part.entries.last().unwrap().0 == part.last));
+                    assert!(parts.all(|part| part.entries.keys.last() == Some(&part.last)));
                     assert_eq!((blocks.len(), blocks.is_empty()), (plain.len(), plain.is_empty()));
-                    assert_eq!(blocks.last().map(|(key, _)| key), plain.keys().next_back());
-                    let from = blocks.from(|other| *other < key).map(|(key, value)| (key, value));
+                    assert_eq!(blocks.last(), plain.keys().next_back());
+                    let from = blocks.from(|other| *other < key);
                     assert!(from.eq(plain.range(key..)));
                 }
             }

@@ -69,6 +69,7 @@ impl PartialOrd for Key {
 impl Ord for Key {
     /// As their bytes. Short keys, which the search of a tree compares many of, a few words at a time: what they
     /// are filled up with is the least there is, so that only of two that are equal so far the shorter comes first.
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         let (Self::Short { length, bytes }, Self::Short { length: others, bytes: theirs }) =
             (self, other)

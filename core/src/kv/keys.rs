@@ -8,13 +8,10 @@ use crate::bytes::Bytes;
 use crate::id::Index;
 use crate::kv::blocks::Blocks;
 use crate::kv::key::Key;
-use crate::kv::table::{Sorted, Table};
+use crate::kv::table::{Sorted, TOGETHER, Table};
 use std::cmp::Ordering;
 use std::ops::Bound;
 use std::sync::Arc;
-
-/// How many of the changes beside the table each further change takes in.
-const TAKEN_IN: usize = 2;
 
 /// What there is of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,9 +56,12 @@ impl Keys {
                 false
             }
         } else {
-            let created = self.get(&key).map(|record| record.created);
-            let record = Record { value, created: created.unwrap_or(index), modified: index };
-            self.beside.insert(key, Some(record));
+            let mut created = None;
+            self.beside.insert_with(key, |key, change| {
+                let before = change.map_or_else(|| self.table.get(key), Option::as_ref);
+                created = before.map(|record| record.created);
+                Some(Record { value, created: created.unwrap_or(index), modified: index })
+            });
             created.is_some()
         };
         self.len += usize::from(!existed);
@@ -88,22 +88,27 @@ impl Keys {
 
     /// The table, if a change of the key belongs there and not beside it.
     fn table_for(&mut self, key: &Key) -> Option<&mut Table> {
-        self.take_in(TAKEN_IN);
         let table = Arc::get_mut(&mut self.table)?;
         (self.beside.is_empty() || self.beside.get(key).is_none()).then_some(table)
     }
 
-    /// Takes in some of what is beside the table, if that is nobody else's any more: whoever lists keys walks over it.
+    /// Takes in so many of the changes beside the table, or some dozens more, if that is nobody else's any more: whoever
+    /// lists keys walks over them.
     pub(crate) fn take_in(&mut self, changes: usize) {
         if self.beside.is_empty() {
             return;
         }
         let Some(table) = Arc::get_mut(&mut self.table) else { return };
-        for _ in 0..changes {
-            match self.beside.pop_first() {
-                Some((key, Some(record))) => table.insert(key, record),
-                Some((key, None)) => drop(table.remove(&key)),
-                None => return,
+        let left = self.beside.len().saturating_sub(changes);
+        while self.beside.len() > left
+            && let Some((keys, records)) = self.beside.pop_block()
+        {
+            keys.chunks(TOGETHER).for_each(|keys| table.look_up(keys.iter().map(Key::as_bytes)));
+            for (key, record) in keys.into_iter().zip(records) {
+                match record {
+                    Some(record) => table.insert(key, record),
+                    None => drop(table.remove(&key)),
+                }
             }
         }
     }
@@ -194,7 +199,7 @@ mod tests {
         assert_eq!(keys.beside.len(), 1_000, "the table is the clone's, too");
         drop(clone);
         keys.take_in(400);
-        assert_eq!((keys.beside.len(), keys.table.len()), (600, 600));
+        assert!((537..=600).contains(&keys.beside.len()) && keys.table.len() == keys.beside.len());
         keys.take_in(1_000);
         assert!(keys.beside.is_empty() && keys.iter().next().is_none());
     }
@@ -216,6 +221,7 @@ mod tests {
             }
             let at = at.min(pairs.len() - 1);
             let (keys, plain) = &mut pairs[at];
+            keys.take_in(usize::from(below(20) == 0));
             let (name, index) = (name(below(60)), Index(round));
             if below(3) == 0 {
                 let existed = plain.remove(&name).is_some();
@@ -257,6 +263,7 @@ mod tests {
         assert!(clone.iter().all(|(_, record)| record.modified == Index(1)));
         drop(clone);
         set(&mut keys, 0..100, 3);
+        keys.take_in(100);
         assert_eq!((keys.beside.len(), keys.table.len()), (0, 100));
         assert!(keys.iter().all(|(_, record)| record.modified == Index(3)));
     }

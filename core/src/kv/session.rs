@@ -14,6 +14,7 @@ use crate::error::Error;
 use crate::id::{ClientId, Index, Sequence};
 use crate::kv::blocks::Blocks;
 use crate::kv::command::{Session, Written};
+use crate::kv::table::TOGETHER;
 use crate::seeded::{Bug, makes};
 
 /// One in so many sessions is forgotten when there are too many.
@@ -67,6 +68,16 @@ impl Sessions {
             self.forget_oldest();
         }
         result
+    }
+
+    /// Looks at sessions that write next, so that the processor waits for memory once for all.
+    pub(crate) fn look_up<'a>(&self, sessions: impl Iterator<Item = &'a Session>) {
+        let mut found = [None; TOGETHER];
+        for (known, session) in found.iter_mut().zip(sessions) {
+            *known = self.by_client.get(&session.client);
+        }
+        let seen = |known: &Remembered| (known.sequence, known.result.is_ok());
+        std::hint::black_box(found.map(|known| known.map(seen)));
     }
 
     /// Forgets one in [`FORGOTTEN_SHARE`] of the sessions. To look at all of them for that is cheap if it is
@@ -127,7 +138,7 @@ impl Sessions {
     /// Adds the session that comes after all there are; `false` if `client` does not, or if it should have
     /// been forgotten.
     pub(crate) fn push(&mut self, client: ClientId, remembered: Remembered) -> bool {
-        let follows = self.by_client.last().is_none_or(|(last, _)| *last < client);
+        let follows = self.by_client.last().is_none_or(|last| *last < client);
         let belongs = follows && remembered.used > self.forgotten;
         if belongs {
             self.by_client.insert(client, remembered);

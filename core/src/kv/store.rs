@@ -29,9 +29,16 @@ impl Store {
     /// How many keys are looked up together.
     pub(crate) const TOGETHER: usize = TOGETHER;
 
-    /// Looks up keys that are to be read or written next, at most [`Store::TOGETHER`] of them. Changes nothing.
+    /// Looks up keys that are to be read next, at most [`Store::TOGETHER`] of them. Changes nothing.
     pub(crate) fn look_up<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
         self.keys.look_up(keys);
+    }
+
+    /// The same before writes. It tidies up after twice as many earlier ones, so that this ends however many more come.
+    pub(crate) fn prepare<'a>(&mut self, commands: impl Iterator<Item = &'a Command> + Clone) {
+        self.keys.take_in(2 * TOGETHER);
+        self.sessions.look_up(commands.clone().filter_map(|command| command.session.as_ref()));
+        self.keys.look_up(commands.map(|command| &command.write.key()[..]));
     }
 
     /// Goes on with what changes have left to be done later, for a moment. Whoever reads sees no difference.

@@ -25,19 +25,12 @@ pub(crate) const TOGETHER: usize = 16;
 #[derive(Debug)]
 pub(crate) struct Table {
     order: Order,
-    index: Box<[HashTable<Place>; PARTS]>,
+    /// The slots, by the hashes of their keys.
+    index: Box<[HashTable<u32>; PARTS]>,
     hasher: DefaultHashBuilder,
     chunks: Vec<Vec<Slot>>,
     /// Slots that deleted keys left.
     free: Vec<u32>,
-}
-
-/// Where the record of a key is.
-#[derive(Clone, Copy, Debug)]
-struct Place {
-    /// Kept, so that the index grows without a look at the keys.
-    hash: u32,
-    slot: u32,
 }
 
 type Slot = Option<(Key, Record)>;
@@ -79,16 +72,17 @@ impl Sorted {
     /// The table. Fills one part of the index after the other: each fits into the processor's cache.
     pub(crate) fn into_table(self) -> Table {
         let mut table = Table { chunks: self.chunks, ..Table::default() };
-        let mut parts: [Vec<Place>; PARTS] = std::array::from_fn(|_| Vec::new());
+        let mut parts: [Vec<(u64, u32)>; PARTS] = std::array::from_fn(|_| Vec::new());
         for (slot, (key, _)) in (0..).zip(table.chunks.iter().flatten().flatten()) {
             let hash = table.hash(key);
-            parts[part(hash)].push(Place { hash, slot });
+            parts[part(hash)].push((hash, slot));
             table.order.push(slot);
         }
+        let hash_at = hash_at(&table.hasher, &table.chunks);
         for (index, places) in table.index.iter_mut().zip(parts) {
-            index.reserve(places.len(), |place| spread(place.hash));
-            for place in places {
-                index.insert_unique(spread(place.hash), place, |place| spread(place.hash));
+            index.reserve(places.len(), hash_at);
+            for (hash, slot) in places {
+                index.insert_unique(hash, slot, hash_at);
             }
         }
         table
@@ -97,10 +91,7 @@ impl Sorted {
 
 impl Table {
     pub(crate) fn get(&self, key: &Key) -> Option<&Record> {
-        let (hash, chunks) = (self.hash(key), &self.chunks);
-        let place =
-            self.index[part(hash)].find(spread(hash), |place| is_at(chunks, place, hash, key))?;
-        self.record(place.slot)
+        self.record(self.find(key)?)
     }
 
     /// Looks where these keys lie, all of them in each step, so that the processor waits for memory once for all
@@ -108,22 +99,19 @@ impl Table {
     pub(crate) fn look_up<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
         let mut hashes = [None; TOGETHER];
         for (hash, key) in hashes.iter_mut().zip(keys) {
-            *hash = Some(self.hasher.hash_one(key) as u32);
+            *hash = Some(self.hasher.hash_one(key));
         }
         // The first that may be it: to make sure would be to wait for each in turn.
-        let places = hashes.map(|hash| self.index[part(hash?)].find(spread(hash?), |_| true));
-        let slots = places.map(|place| place.map(|place| place.slot));
+        let places = hashes.map(|hash| self.index[part(hash?)].find(hash?, |_| true));
+        let slots = places.map(Option::<&u32>::copied);
         let records = slots.map(|slot| self.record(slot?));
         let counters = records.map(|record| record.map_or(0, |record| record.value.sharers()));
         std::hint::black_box(counters);
     }
 
     pub(crate) fn get_mut(&mut self, key: &Key) -> Option<&mut Record> {
-        let (hash, chunks) = (self.hash(key), &mut self.chunks);
-        let place =
-            self.index[part(hash)].find(spread(hash), |place| is_at(chunks, place, hash, key))?;
-        let slot =
-            &mut chunks[place.slot as usize / CHUNK_SLOTS][place.slot as usize % CHUNK_SLOTS];
+        let slot = self.find(key)? as usize;
+        let slot = &mut self.chunks[slot / CHUNK_SLOTS][slot % CHUNK_SLOTS];
         slot.as_mut().map(|(_, record)| record)
     }
 
@@ -146,9 +134,8 @@ impl Table {
             }
             None => add_slot(&mut self.chunks, content),
         };
-        let place = Place { hash, slot };
-        self.index[part(hash)].insert_unique(spread(hash), place, |place| spread(place.hash));
         let chunks = &self.chunks;
+        self.index[part(hash)].insert_unique(hash, slot, hash_at(&self.hasher, chunks));
         let added = key_at(chunks, slot);
         self.order.insert(slot, |other| key_at(chunks, other) < added);
     }
@@ -156,10 +143,10 @@ impl Table {
     /// Removes a key; returns whether it was there.
     pub(crate) fn remove(&mut self, key: &Key) -> bool {
         let (hash, chunks) = (self.hash(key), &self.chunks);
-        let found = self.index[part(hash)]
-            .find_entry(spread(hash), |place| is_at(chunks, place, hash, key));
+        let found =
+            self.index[part(hash)].find_entry(hash, |slot| key_at(chunks, *slot) == Some(key));
         let Ok(entry) = found else { return false };
-        let (Place { slot, .. }, _) = entry.remove();
+        let (slot, _) = entry.remove();
         self.order.remove(|other| key_at(chunks, other) < Some(key));
         self.chunks[slot as usize / CHUNK_SLOTS][slot as usize % CHUNK_SLOTS] = None;
         self.free.push(slot);
@@ -183,8 +170,14 @@ impl Table {
         self.from(|_| false).count()
     }
 
-    fn hash(&self, key: &Key) -> u32 {
-        self.hasher.hash_one(key.as_bytes()) as u32
+    fn hash(&self, key: &Key) -> u64 {
+        self.hasher.hash_one(key.as_bytes())
+    }
+
+    /// The slot of a key.
+    fn find(&self, key: &Key) -> Option<u32> {
+        let hash = self.hash(key);
+        self.index[part(hash)].find(hash, |slot| key_at(&self.chunks, *slot) == Some(key)).copied()
     }
 
     fn record(&self, slot: u32) -> Option<&Record> {
@@ -214,20 +207,14 @@ fn key_at(chunks: &[Vec<Slot>], slot: u32) -> Option<&Key> {
     slot_at(chunks, slot).as_ref().map(|(key, _)| key)
 }
 
-/// Whether the place is that of the key.
-fn is_at(chunks: &[Vec<Slot>], place: &Place, hash: u32, key: &Key) -> bool {
-    place.hash == hash && key_at(chunks, place.slot) == Some(key)
+/// The hash of the key in a slot, for a part of the index that grows. To keep it would double the index.
+fn hash_at(hasher: &DefaultHashBuilder, chunks: &[Vec<Slot>]) -> impl Fn(&u32) -> u64 + Copy {
+    |slot| key_at(chunks, *slot).map_or(0, |key| hasher.hash_one(key.as_bytes()))
 }
 
-/// The part of the index for a hash.
-fn part(hash: u32) -> usize {
-    hash as usize / (u32::MAX as usize / PARTS + 1)
-}
-
-/// A hash as a part of the index wants it, which looks at the low bits and at the highest. The product's
-/// highest bits come of all of the hash: those of the hash itself are the same all over the part.
-fn spread(hash: u32) -> u64 {
-    u64::from(hash).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+/// The part of the index for a hash, by bits in its middle: the part itself looks at the lowest and the highest.
+fn part(hash: u64) -> usize {
+    (hash >> 40) as usize % PARTS
 }
 
 #[cfg(test)]

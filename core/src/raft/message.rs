@@ -30,6 +30,13 @@ pub enum Payload {
 }
 
 impl Entry {
+    /// Looks at both ends of a command, so that they are at hand when it is read: between them lies its value.
+    pub(crate) fn touch(&self) {
+        if let Payload::Command(bytes) = &self.payload {
+            std::hint::black_box((bytes.first().copied(), bytes.last().copied()));
+        }
+    }
+
     /// What the entry counts for in windows and limits, in bytes: its payload and a little for itself.
     pub fn size(&self) -> usize {
         32 + match &self.payload {
