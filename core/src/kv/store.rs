@@ -231,6 +231,31 @@ mod tests {
         assert_eq!((found, clone.len()), (vec![name(keys - 1)], keys));
     }
 
+    #[test]
+    fn further_writes_free_the_values_that_were_replaced_while_a_clone_was_held() {
+        let (mut store, old, new) = (Store::default(), Bytes::from("old"), Bytes::from("new"));
+        let write_all = |store: &mut Store, value: &Bytes| {
+            let command = |number: usize| {
+                let (key, value) = (number.to_string().into(), value.clone());
+                let write = Write::Set { key, value, condition: Condition::Any };
+                Command { session: None, write }
+            };
+            for commands in (0..1_000).map(command).collect::<Vec<_>>().chunks(TOGETHER) {
+                store.prepare(commands.iter());
+                for command in commands {
+                    store.apply(Index(1), command, &Limits::default()).unwrap();
+                }
+            }
+        };
+        write_all(&mut store, &old);
+        let clone = store.clone();
+        write_all(&mut store, &new);
+        drop(clone);
+        assert_eq!(old.sharers(), 1_001);
+        write_all(&mut store, &new);
+        assert_eq!(old.sharers(), 1);
+    }
+
     fn set(key: &'static str, value: &'static str, condition: Condition) -> Write {
         Write::Set { key: key.into(), value: value.into(), condition }
     }
