@@ -27,7 +27,9 @@ pub struct Record {
     lanes: Vec<Lane>,
     arrows: Arrows,
     bands: Vec<Band>,
-    /// Operations in the simulation's history that are in `bands`, or were.
+    /// The places in the history of the bands that have not ended: [`BAND_ROWS`] at most.
+    open: Vec<usize>,
+    /// How many operations of the simulation's history were looked at.
     invoked: usize,
     happenings: Vec<Rc<Happening>>,
     broken: Option<(u64, Violation)>,
@@ -63,7 +65,7 @@ pub struct Band {
     pub place: usize,
     /// When it was asked.
     pub from: Instant,
-    /// The step and the moment of the answer, if there is one.
+    /// The step and the moment of the answer, or at which the client went on without one.
     pub until: Option<(u64, Instant)>,
     /// Whether it was carried out; `None` as long as nobody knows.
     pub done: Option<bool>,
@@ -98,6 +100,7 @@ impl Record {
             lanes: sim.nodes().map(lane).collect(),
             arrows: Arrows::default(),
             bands: Vec::new(),
+            open: Vec::new(),
             invoked: 0,
             happenings: Vec::new(),
             broken: None,
@@ -233,8 +236,10 @@ impl Record {
         self.broken = self.broken.take().filter(|(at, _)| *at <= step);
         self.happenings.retain(|happening| happening.step <= step);
         self.bands.retain(|band| band.step <= step);
+        self.open.clear();
         for band in &mut self.bands {
-            if band.until.is_some_and(|(end, _)| end > step) {
+            if band.until.is_none_or(|(end, _)| end > step) {
+                self.open.push(band.place);
                 (band.until, band.done) = (None, None);
             }
         }
@@ -263,19 +268,25 @@ impl Record {
 
     fn follow_clients(&mut self, step: u64, sim: &Sim) {
         let history = sim.history();
-        for (place, operation) in (self.invoked..).zip(history.since(self.invoked)) {
-            let from = Instant(operation.invoked);
-            let asks = look::asks(operation);
+        self.open.retain(|place| {
+            let operation = &history[*place];
+            // A client has one operation at a time: with its next it has given this one up.
+            let next = history.since(self.invoked).find(|next| next.client == operation.client);
+            let Some(end) = operation.returned.or(next.map(|next| next.invoked)) else {
+                return true;
+            };
+            if let Some(band) = self.bands.iter_mut().rfind(|band| band.place == *place) {
+                band.until = Some((step, Instant(end)));
+                band.done = operation.returned.map(|_| operation.result.is_some());
+            }
+            false
+        });
+        for place in (self.invoked..history.len()).take(BAND_ROWS - self.open.len()) {
+            let (from, asks) = (Instant(history[place].invoked), look::asks(&history[place]));
             self.bands.push(Band { step, place, from, until: None, done: None, asks });
+            self.open.push(place);
         }
         self.invoked = history.len();
-        // A client has one operation at a time, so that the open ones are among the newest.
-        for band in self.bands.iter_mut().rev().take(64).filter(|band| band.until.is_none()) {
-            if let Some(returned) = history[band.place].returned {
-                band.until = Some((step, Instant(returned)));
-                band.done = Some(history[band.place].result.is_some());
-            }
-        }
     }
 }
 
@@ -287,6 +298,9 @@ fn spell(node: &raft_sim::Node, step: u64, from: Instant, term: Term) -> Spell {
         None => Spell { step, from, role: Role::Down, term },
     }
 }
+
+/// How many operations of clients are followed at a time: as many as have room above each other.
+pub(crate) const BAND_ROWS: usize = 2;
 
 /// The spells that reach into a stretch of time.
 pub(crate) fn between(spells: &[Spell], from: Instant, until: Instant) -> &[Spell] {

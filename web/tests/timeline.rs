@@ -3,7 +3,9 @@
 
 use raft_core::id::NodeId;
 use raft_core::time::Instant;
-use raft_sim::Command;
+use raft_sim::options::{FaultOptions, WorkloadOptions};
+use raft_sim::replay::Replay;
+use raft_sim::{Command, Options};
 use raft_web::branches::Branches;
 use raft_web::controls::Action;
 use raft_web::draw::{panels, timeline as picture};
@@ -206,4 +208,39 @@ fn branches_are_shown_with_their_fork_and_their_difference() {
     branches.run_mut().seek_time(Instant(5_000_000));
     assert!(!printed(&branches).contains("Parted from A at 5.500 s;"));
     assert_eq!(Action::of_element("branch:0", &scene), Some(Action::Branch(0)));
+}
+
+/// Twenty seconds of 64 clients, of which some give up when they have waited so long.
+fn crowded(patience: Duration, give_up_ppm: u32) -> Branches {
+    let workload = Options::swarm(1).workload.map(|workload| WorkloadOptions {
+        clients: 64,
+        think_max: Duration::from_millis(10),
+        patience,
+        give_up_ppm,
+        ..workload
+    });
+    let lasting = Duration::from_secs(60);
+    let faults = Options::swarm(1).faults.map(|faults| FaultOptions { lasting, ..faults });
+    let options = Options { workload, faults, ..Options::playground(1, 3) };
+    played(&format!("v1.replay={}", Replay { options, commands: vec![] }), 20_000)
+}
+
+#[test]
+fn request_that_was_given_up_waits_no_more() {
+    let branches = crowded(Duration::from_millis(300), 1_000_000);
+    let bands = see(&branches, 0, 10_000).bands;
+    assert!(bands.iter().all(|band| band.until.is_some()));
+    assert!(bands.iter().any(|band| band.done.is_none()));
+}
+
+#[test]
+fn request_that_many_overtake_is_seen_to_end_and_bands_fill_the_window() {
+    let branches = crowded(Duration::from_secs(60), 0);
+    let run = branches.run();
+    for band in run.record().bands(Instant(0), run.sim().now()) {
+        let returned = run.sim().history()[band.place].returned;
+        assert_eq!(band.until.map(|(_, at)| at.0), returned, "{band:?}");
+    }
+    let timeline = see(&branches, 10_000, 10_000);
+    assert!(timeline.bands.iter().any(|band| band.from > Instant(18_000_000)));
 }

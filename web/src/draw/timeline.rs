@@ -4,7 +4,7 @@
 use crate::draw::{closed, is_striped, term_class};
 use crate::layout::{Point, within};
 use crate::mark::{Mark, length};
-use crate::record::{Arrow, Band, Spell};
+use crate::record::{Arrow, BAND_ROWS, Band, Spell};
 use crate::scene::timeline::{Flag, Lane, Timeline};
 use crate::scene::{Role, Turn};
 use raft_core::time::{Instant, micros};
@@ -316,7 +316,7 @@ fn arrow(timeline: &Timeline, frame: &Frame, arrow: &Arrow, stays: bool) -> Opti
 
 /// Clients' operations, from asking to the answer, in as many rows as there is room for.
 fn bands(timeline: &Timeline, frame: &Frame) -> Vec<Mark> {
-    let mut ends = [Instant(0); 2];
+    let mut ends = [Instant(0); BAND_ROWS];
     let mut marks = Vec::new();
     for band in &timeline.bands {
         let until = band.until.map_or(timeline.end, |(_, at)| at);
@@ -331,6 +331,7 @@ fn band(timeline: &Timeline, frame: &Frame, band: &Band, until: Instant, top: f6
     let from = frame.along(timeline, band.from).max(GUTTER);
     let to = frame.along(timeline, until.min(timeline.window.until())).max(from + 2.0);
     let (state, word) = match band.done {
+        None if band.until.is_some() => ("waiting", "outcome unknown"),
         None => ("waiting", "waits"),
         Some(true) => ("done", "done"),
         Some(false) => ("failed", "refused"),
