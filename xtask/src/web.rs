@@ -1,8 +1,11 @@
 //! `cargo xtask web`: the page as static files in web/dist.
 
+mod order;
+
 use crate::run::{self, Result, cargo};
 use crate::tools;
 use std::collections::HashMap;
+use std::fmt::Display;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -112,6 +115,7 @@ pub(crate) fn build() -> Result {
     }
     strip(&fresh)?;
     number(&fresh)?;
+    reorder(&fresh.join("raft_web_bg.wasm"))?;
     compress(&fresh)?;
     replace(&fresh, Path::new(DIST))
 }
@@ -161,6 +165,13 @@ fn number(folder: &Path) -> Result {
         fs::write(path, bytes).map_err(failed)?;
     }
     Ok(())
+}
+
+fn reorder(module: &Path) -> Result {
+    let failed = |error: &dyn Display| format!("cannot reorder {}: {error}", module.display());
+    let before = fs::read(module).map_err(|error| failed(&error))?;
+    let after = order::by_likeness(&before).map_err(|error| failed(&error))?;
+    fs::write(module, after).map_err(|error| failed(&error))
 }
 
 /// Puts a compressed copy beside each file: nodes hand it out, and servers such as nginx with `gzip_static` too.
