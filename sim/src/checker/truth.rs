@@ -175,7 +175,8 @@ impl Truth {
         let Operation { key, call, result, .. } = operation;
         let effects =
             || self.by_key.get(key).into_iter().flatten().map(|place| &self.effects[*place]);
-        let at = |revision: Index| effects().find(|effect| effect.index == revision);
+        // From the end: an answer is nearly always about one of the newest.
+        let at = |revision: Index| effects().rfind(|effect| effect.index == revision);
         let holds = match result {
             None | Some(Outcome::ConditionFailed { .. }) => return Ok(()),
             Some(Outcome::Written { revision, existed }) => {
