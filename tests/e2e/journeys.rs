@@ -11,6 +11,8 @@ pub(crate) const SCENES: &[Scene] = scenes![
     message_is_dropped_by_a_click,
     link_is_cut_by_pointer_by_tap_by_keys_and_from_the_menu,
     shared_link_is_the_same_run_at_the_same_moment,
+    run_that_no_link_can_hold_is_not_offered_as_one,
+    stage_that_was_patched_is_as_one_drawn_anew,
     way_back_leads_to_the_moment_that_was_left,
     phone_opens_the_panel_that_a_link_names,
     no_frames_come_while_the_page_is_paused_or_hidden,
@@ -115,6 +117,48 @@ fn shared_link_is_the_same_run_at_the_same_moment(page: &Page) {
     page.open(&format!("/{address}"));
     assert_eq!((page.hash(), browser.text("#events")), (hash, events));
     assert!(!browser.text("#sentence").contains("another version"));
+}
+
+fn run_that_no_link_can_hold_is_not_offered_as_one(page: &Page) {
+    let browser = &page.browser;
+    let commands = vec!["1-healall"; 20_000].join("~");
+    page.open(&format!("/#v1.seed=2.nodes=3.do={commands}.at=20030-0000000000000000"));
+    browser.keys("s");
+    browser.wait_for_text("#sentence", "a link to this moment now", ELECTION_MAX);
+    browser.click("[data-act=split]");
+    browser.keys("s");
+    browser.wait_for_text("#sentence", "than a link can hold", ELECTION_MAX);
+}
+
+fn stage_that_was_patched_is_as_one_drawn_anew(page: &Page) {
+    let browser = &page.browser;
+    // Places are written as text or as numbers, which differ in their last digits.
+    let stage = || {
+        let all = browser.script(
+            "const all = [...document.querySelectorAll('#stage :is(.timers, .nodes, .messages) *')]; \
+             const says = (it) => it.getAttributeNames().filter((name) => name != 'transform') \
+                 .sort().map((name) => `${name}=${it.getAttribute(name)}`); \
+             const place = (it) => it.transform?.baseVal[0]?.matrix ?? { e: 0, f: 0 }; \
+             return JSON.stringify(all.map((it) => \
+                 [`${it.tagName} ${says(it)} ${it.textContent}`, place(it).e, place(it).f]))",
+        );
+        serde_json::from_str::<Vec<(String, f64, f64)>>(&all).expect("a list of elements")
+    };
+    let open = |steps: u32| {
+        page.open(&format!("/#v1.seed=2.nodes=5.do=5000000-set-x-1.at={steps}-0000000000000000"));
+    };
+    for (from, to) in [(1, 12), (1, 30), (1, 45), (150, 28), (150, 70)] {
+        open(from);
+        let (act, times) = if from < to { ("step", to - from) } else { ("back", from - to) };
+        (0..times).for_each(|_| page.press(&format!("[data-act={act}]")));
+        let patched = stage();
+        open(to);
+        let anew = stage();
+        assert_eq!(patched.len(), anew.len(), "from {from} to {to}");
+        for (a, b) in patched.iter().zip(&anew) {
+            assert!(a.0 == b.0 && (a.1 - b.1).hypot(a.2 - b.2) < 0.1, "{a:?} is not {b:?}");
+        }
+    }
 }
 
 fn way_back_leads_to_the_moment_that_was_left(page: &Page) {

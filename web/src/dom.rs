@@ -45,6 +45,12 @@ impl Live {
         let children = std::mem::take(&mut mark.children).into_iter().map(Self::new).collect();
         Self { mark, element: OnceCell::new(), origin: None, children }
     }
+
+    /// What is known of a copy of its element.
+    fn copy(&self) -> Self {
+        let children = self.children.iter().map(Self::copy).collect();
+        Self { mark: self.mark.clone(), element: OnceCell::new(), origin: None, children }
+    }
 }
 
 /// Finds the element that holds what is looked at.
@@ -84,15 +90,25 @@ fn patch_all(
     for mark in marks {
         // A few hundred siblings at most, nearly all in their old order: the first is nearly always it.
         let known = old.iter().position(|live| is_it(live, &mark));
-        live.push(match known {
-            Some(place) => {
+        // What moves comes one at a time, and to copy its neighbour takes less than to start the browser's parser.
+        let may_copy = known.is_none() && mark.0.at.is_some() && new.is_empty();
+        let model = live.last().filter(|model| may_copy && is_built_alike(model, &mark));
+        live.push(match (known, model.and_then(|model| Some((model, model.element.get()?)))) {
+            (Some(place), _) => {
                 stands &= place >= last && new.is_empty();
                 last = place;
                 let mut known = old.remove(place);
                 patch(document, &|| Ok(parent), place, &mut known, mark)?;
                 known
             }
-            None => {
+            (None, Some((model, beside))) => {
+                let element: Element = beside.clone_node_with_deep(true)?.unchecked_into();
+                let mut copy = Live { element: element.clone().into(), ..model.copy() };
+                patch(document, &|| Ok(parent), 0, &mut copy, mark)?;
+                beside.after_with_node_1(&element)?;
+                copy
+            }
+            (None, None) => {
                 mark.print_to(&mut new);
                 Live::new(mark)
             }
@@ -203,7 +219,7 @@ fn patch(
         for (name, value) in mark.attributes {
             let old = old.attributes.iter_mut().find(|old| old.0 == name && old.1 != value);
             if let Some(old) = old {
-                element()?.set_attribute(name, &value)?;
+                element()?.set_attribute(name, &value.text())?;
                 old.1 = value;
             }
         }
@@ -212,7 +228,7 @@ fn patch(
     if old.attributes != mark.attributes {
         for (name, value) in &mark.attributes {
             if !old.attributes.iter().any(|old| old.0 == *name && old.1 == *value) {
-                element()?.set_attribute(name, value)?;
+                element()?.set_attribute(name, &value.text())?;
             }
         }
         for (name, _) in &old.attributes {
@@ -226,7 +242,9 @@ fn patch(
         // An element has text or children: those went with it.
         children.clear();
     }
-    patch_all(document, &element, children, std::mem::take(&mut mark.children))?;
+    if !(children.is_empty() && mark.children.is_empty()) {
+        patch_all(document, &element, children, std::mem::take(&mut mark.children))?;
+    }
     *old = mark;
     Ok(())
 }

@@ -11,7 +11,6 @@ mod sides;
 pub mod stage;
 pub mod timeline;
 
-use crate::layout::Point;
 use raft_core::id::Term;
 
 /// The classes that give an element its term's hue. There are seven hues that most people with any
@@ -24,15 +23,6 @@ pub fn term_class(term: Term) -> String {
             format!("term-{}{lap}", 1 + (term - 1) % 7)
         }
     }
-}
-
-/// The closed path through these corners.
-pub fn closed(corners: &[Point]) -> String {
-    let mut path = String::new();
-    for corner in corners {
-        path.push_str(&format!("{}{corner}", if path.is_empty() { "M" } else { " L" }));
-    }
-    path + " Z"
 }
 
 /// Whether a term belongs to a striped lap through the hues.

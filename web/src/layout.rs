@@ -1,7 +1,7 @@
 //! Where things are on the stage: nodes on a ring, and between each two of them one lane per direction,
 //! so that what goes there never meets what comes back.
 
-use crate::mark::length;
+use crate::mark::points;
 use raft_sim::options::PLAYGROUND_NODES_MAX;
 use std::f64::consts::FRAC_1_SQRT_2;
 use std::fmt;
@@ -18,7 +18,7 @@ pub struct Point {
 /// As in the attributes of SVG.
 impl fmt::Display for Point {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", length(self.x), length(self.y))
+        f.write_str(&points(&[*self]))
     }
 }
 

@@ -6,11 +6,11 @@ use std::borrow::Cow;
 
 /// One element of a picture, with what is inside it. As small as a pointer: a picture is made by handing its
 /// elements on and on.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Mark(pub(crate) Box<Element>);
 
 /// What an element is.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Element {
     /// Its name in SVG or HTML.
     pub(crate) tag: &'static str,
@@ -20,13 +20,30 @@ pub(crate) struct Element {
     /// Where its origin is, if it has one of its own: nothing changes as often.
     pub(crate) at: Option<Point>,
     /// The attributes, each name once.
-    pub(crate) attributes: Vec<(&'static str, Cow<'static, str>)>,
+    pub(crate) attributes: Vec<(&'static str, Value)>,
     /// The text inside; an element has text or children, not both.
     pub(crate) text: String,
     /// The elements inside.
     pub(crate) children: Vec<Mark>,
     /// Whether all that is not said of it is as it was in the last picture.
     pub(crate) stays: bool,
+}
+
+/// What an attribute says.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Value {
+    Words(Cow<'static, str>),
+    /// In tenths. Most are as in the last picture, and never become text.
+    Length(i64),
+}
+
+impl Value {
+    pub(crate) fn text(&self) -> Cow<'_, str> {
+        match self {
+            Self::Words(words) => Cow::Borrowed(words),
+            Self::Length(tenths) => Cow::Owned(length(*tenths as f64 / 10.0)),
+        }
+    }
 }
 
 impl Mark {
@@ -50,6 +67,11 @@ impl Mark {
         Self::new(tag).set("class", class)
     }
 
+    /// A shape with these corners. Unlike a path's, they change without the browser working out its style again.
+    pub fn polygon(class: impl Into<Cow<'static, str>>, corners: &[Point]) -> Self {
+        Self::of("polygon", class).set("points", points(corners))
+    }
+
     /// A button that does what [`Action::of_element`](crate::controls::Action::of_element) reads in `act`.
     pub fn button(act: impl Into<Cow<'static, str>>) -> Self {
         Self::new("button").set("type", "button").set("data-act", act)
@@ -63,7 +85,7 @@ impl Mark {
 
     /// The element with one more attribute.
     pub fn set(mut self, name: &'static str, value: impl Into<Cow<'static, str>>) -> Self {
-        self.0.attributes.push((name, value.into()));
+        self.0.attributes.push((name, Value::Words(value.into())));
         self
     }
 
@@ -79,8 +101,9 @@ impl Mark {
 
     /// The element with an attribute for each length, in units of the picture; a space stands between their names.
     pub fn place(mut self, names: &'static str, lengths: &[f64]) -> Self {
-        for (name, value) in names.split(' ').zip(lengths) {
-            self.0.attributes.push((name, length(*value).into()));
+        self.0.attributes.reserve(lengths.len());
+        for (name, value) in names.split_ascii_whitespace().zip(lengths) {
+            self.0.attributes.push((name, Value::Length((value * 10.0).round() as i64)));
         }
         self
     }
@@ -130,7 +153,7 @@ impl Mark {
             out.push(' ');
             out.push_str(name);
             out.push_str("=\"");
-            escape(value, out);
+            escape(&value.text(), out);
             out.push('"');
         }
         out.push('>');
@@ -150,37 +173,60 @@ pub fn length(value: f64) -> String {
 /// A number with so many decimals, and no more than it needs. Written by hand because formatting floats
 /// in general costs more bytes of page than everything in this file.
 pub fn decimal(value: f64, places: u32) -> String {
-    let shift = 10_i64.pow(places);
-    let rounded = (value * shift as f64).round() as i64;
+    let mut out = String::new();
+    push_decimal(value, places, &mut out);
+    out
+}
+
+/// The corners of a line or a polygon, as its attribute `points` has them.
+pub fn points(corners: &[Point]) -> String {
+    let mut out = String::with_capacity(12 * corners.len());
+    for corner in corners {
+        for length in [corner.x, corner.y] {
+            push_decimal(length, 1, &mut out);
+            out.push(' ');
+        }
+    }
+    out.pop();
+    out
+}
+
+fn push_decimal(value: f64, places: u32, out: &mut String) {
+    let rounded = (value * f64::from(10_u32.pow(places))).round() as i64;
+    if rounded < 0 {
+        out.push('-');
+    }
     // From the last digit to the first.
-    let mut digits = Vec::with_capacity(12);
+    let (mut digits, mut count) = ([0; 20], 0);
     let (mut rest, mut place) = (rounded.unsigned_abs(), 0);
     while rest > 0 || place <= places {
-        if place == places && !digits.is_empty() {
-            digits.push(b'.');
+        if place == places && count > 0 {
+            digits[count] = b'.';
+            count += 1;
         }
         // Zeros at the end of decimals say nothing.
-        if rest % 10 != 0 || place >= places || !digits.is_empty() {
-            digits.push(b'0' + (rest % 10) as u8);
+        if rest % 10 != 0 || place >= places || count > 0 {
+            digits[count] = b'0' + (rest % 10) as u8;
+            count += 1;
         }
         (rest, place) = (rest / 10, place + 1);
     }
-    if rounded < 0 {
-        digits.push(b'-');
-    }
-    digits.iter().rev().map(|digit| char::from(*digit)).collect()
+    digits[..count].iter().rev().for_each(|digit| out.push(char::from(*digit)));
 }
 
-fn escape(text: &str, out: &mut String) {
-    for c in text.chars() {
-        match c {
-            '<' => out.push_str("&lt;"),
-            '>' => out.push_str("&gt;"),
-            '&' => out.push_str("&amp;"),
-            '"' => out.push_str("&quot;"),
-            other => out.push(other),
-        }
+fn escape(mut text: &str, out: &mut String) {
+    while let Some(place) = text.bytes().position(|byte| matches!(byte, b'<' | b'>' | b'&' | b'"'))
+    {
+        out.push_str(&text[..place]);
+        out.push_str(match text.as_bytes()[place] {
+            b'<' => "&lt;",
+            b'>' => "&gt;",
+            b'&' => "&amp;",
+            _ => "&quot;",
+        });
+        text = &text[place + 1..];
     }
+    out.push_str(text);
 }
 
 #[cfg(test)]

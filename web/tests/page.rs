@@ -370,7 +370,7 @@ fn frame_writes_what_has_changed_and_nothing_else() {
         writes();
         visit.now_ms += 1_000.0 / 60.0;
         visit.page.frame(visit.now_ms).unwrap();
-        let moves = visit.count(".message") + visit.count(".node .timer");
+        let moves = visit.count(".message") + visit.count(".timer");
         most = most.max(writes().saturating_sub(moves));
     }
     assert!(most <= 40, "{most} writes besides what moves");

@@ -129,9 +129,9 @@ fn pointer_and_picture_agree_on_where_a_moment_is() {
     let timeline = see(&branches, 4_000, 8_000);
     for frame in [FRAME, DOWN] {
         let picture = picture::svg_string(&timeline, &frame);
-        let now = picture.split("class=\"now\" d=\"M").last().expect("there is a now");
+        let now = picture.split("class=\"now\" points=\"").last().expect("there is a now");
         let numbers: Vec<f64> = now
-            .split(['"', ' ', 'L'])
+            .split(['"', ' '])
             .filter(|word| !word.is_empty())
             .take(2)
             .map(|word| word.parse().expect("a number"))

@@ -1,7 +1,8 @@
 //! The shapes of messages, drawn the same on the stage and in the legend.
 
 use crate::draw::{is_striped, term_class};
-use crate::mark::Mark;
+use crate::layout::Point;
+use crate::mark::{Mark, points};
 use crate::scene::Kind;
 use raft_core::id::Term;
 
@@ -67,9 +68,6 @@ fn outline(kind: Kind, size: f64) -> Mark {
 }
 
 fn polygon(corners: &[(f64, f64)]) -> Mark {
-    let points: Vec<String> = corners
-        .iter()
-        .map(|(x, y)| format!("{},{}", crate::mark::length(*x), crate::mark::length(*y)))
-        .collect();
-    Mark::new("polygon").set("points", points.join(" "))
+    let corners: Vec<Point> = corners.iter().map(|&(x, y)| Point { x, y }).collect();
+    Mark::new("polygon").set("points", points(&corners))
 }

@@ -1,6 +1,5 @@
 //! Lines and areas round nodes: who reaches whom, and who votes while two sets of voters count.
 
-use crate::draw::closed;
 use crate::draw::stage::RING;
 use crate::layout::{Point, hull};
 use crate::mark::{Mark, length};
@@ -24,8 +23,7 @@ pub(super) fn area(scene: &Scene, side: &Side) -> Mark {
     let thick = 2.0 * (scene.layout.radius + RING + 12.0);
     let key = side.nodes.first().map_or(0, |node| node.0);
     let class = if side.quorum { "side" } else { "side minority" };
-    let area =
-        Mark::of("path", "area").set("d", closed(&hull(&points))).place("stroke-width", &[thick]);
+    let area = Mark::polygon("area", &hull(&points)).place("stroke-width", &[thick]);
     Mark::of("g", class).key(key).with(area)
 }
 

@@ -1,10 +1,13 @@
 //! The stage: the ring of nodes, the links between them and the messages on their way.
 
-use crate::draw::{closed, is_striped, shapes, sides, term_class};
+use crate::draw::{is_striped, shapes, sides, term_class};
 use crate::layout::{Layout, Point, within};
 use crate::mark::{Mark, decimal, length};
-use crate::scene::{Ballot, BallotState, Link, Message, Node, Role, Scene, Standing, Trouble};
+use crate::scene::{
+    Ballot, BallotState, Kind, Link, Message, Node, Role, Scene, Standing, Trouble,
+};
 use raft_core::id::{NodeId, Term};
+use raft_core::vec_map::VecMap;
 
 /// How far outside a node's rim its timer runs.
 pub(super) const RING: f64 = 12.0;
@@ -31,7 +34,8 @@ pub fn draw(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
         unsaid("sets", sides::sets(scene)),
         client(scene),
         unsaid("links", links(scene, before)),
-        layer("nodes", scene.nodes.iter().map(|node| self::node(scene, node)).collect()),
+        unsaid("timers", scene.nodes.iter().filter_map(|node| timer(scene, node)).collect()),
+        layer("nodes", nodes(scene, before)),
         unsaid(
             "side-names",
             scene.sides.iter().filter_map(|side| sides::name(scene, side)).collect(),
@@ -43,7 +47,7 @@ pub fn draw(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
 
 /// The loop that is being drawn.
 pub fn lasso(corners: &[Point]) -> Option<Mark> {
-    (corners.len() > 1).then(|| Mark::of("path", "lasso").set("d", closed(corners)))
+    (corners.len() > 1).then(|| Mark::polygon("lasso", corners))
 }
 
 /// The stage as a picture of its own, for files and tests; colours come from the style sheet.
@@ -197,6 +201,30 @@ fn client(scene: &Scene) -> Mark {
     ))
 }
 
+/// The ring that drains round a node. It changes with every frame, and the node seldom.
+fn timer(scene: &Scene, node: &Node) -> Option<Mark> {
+    let circle = |class| Mark::of("circle", class).place("r", &[scene.layout.radius + RING]);
+    let left = 100.0 * within(node.timer?, 0.0, 1.0);
+    let timer = circle(if left < 20.0 { "timer urgent" } else { "timer" })
+        .set("pathLength", "100")
+        .set("stroke-dasharray", format!("0 {} {}", length(100.0 - left), length(left)))
+        .set("transform", "rotate(-90)");
+    Some(Mark::new("g").key(node.id.0).at(node.at).with(circle("track")).with(timer))
+}
+
+fn nodes(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
+    let before = before.filter(|before| before.joint == scene.joint);
+    let mark = |(place, node): (usize, &Node)| {
+        let (timer, timer_us) = (node.timer, node.timer_us);
+        let known = before.and_then(|before| before.nodes.get(place));
+        match known.is_some_and(|known| Node { timer, timer_us, ..known.clone() } == *node) {
+            true => Mark::as_before("g", node.id.0),
+            false => self::node(scene, node),
+        }
+    };
+    scene.nodes.iter().enumerate().map(mark).collect()
+}
+
 fn node(scene: &Scene, node: &Node) -> Mark {
     let r = scene.layout.radius;
     let circle = |class: &'static str, r: f64| Mark::of("circle", class).place("r", &[r]);
@@ -228,16 +256,6 @@ fn node(scene: &Scene, node: &Node) -> Mark {
         )))
         .with(circle("reach", r + RING + 4.0))
         .with(Mark::of("path", "picked").set("d", corners(r + RING + 6.0)));
-    if let Some(share) = node.timer {
-        let left = 100.0 * within(share, 0.0, 1.0);
-        let class = if share < 0.2 { "timer urgent" } else { "timer" };
-        mark = mark.with(circle("track", r + RING)).with(
-            circle(class, r + RING)
-                .set("pathLength", "100")
-                .set("stroke-dasharray", format!("0 {} {}", length(100.0 - left), length(left)))
-                .set("transform", "rotate(-90)"),
-        );
-    }
     if node.role == Role::Leader {
         mark = mark.with(circle("ring", r + SECOND_RING)).with(
             Mark::of("path", "crown")
@@ -360,7 +378,8 @@ fn ballot(ballot: &Ballot, r: f64) -> Mark {
         .with_all(glyph.map(|path| Mark::new("path").set("d", path)))
 }
 
-/// In the order of sending: what is new comes last, and the browser moves no other out of its way.
+/// Those of one shape are together, in the order of sending. So what is new comes last, and at another moment each
+/// element has another message of its shape to stand for: the browser neither moves nor styles it again.
 fn messages(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
     let before = before.map_or(&[][..], |before| &before.messages);
     let mark = |message: &Message| {
@@ -370,12 +389,25 @@ fn messages(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
             false => self::message(message),
         }
     };
-    let mut marks: Vec<Mark> = Vec::new();
+    let mut layers: VecMap<u64, Vec<Mark>> = VecMap::new();
     for message in &scene.messages {
+        let marks = layers.get_or_insert_with(layer(message), Vec::new);
         let earlier = marks.partition_point(|mark| mark.0.key < Some(message.id));
         marks.insert(earlier, mark(message));
     }
-    marks
+    layers.into_iter().map(|(layer, marks)| Mark::new("g").key(layer).with_all(marks)).collect()
+}
+
+/// How far in front a message is: what is common hides nothing that is rare.
+fn layer(message: &Message) -> u64 {
+    let kind = match message.kind {
+        Kind::Heartbeat => 0,
+        Kind::Append(_) => 1,
+        Kind::Forward => 2,
+        Kind::Snapshot => 3,
+        Kind::PreVote | Kind::Vote | Kind::HandOver => 4,
+    };
+    2 * kind + u64::from(message.answer.is_none())
 }
 
 fn message(message: &Message) -> Mark {
@@ -392,8 +424,7 @@ fn message(message: &Message) -> Mark {
     let (origin, left) = (Point::default(), Point { x: message.heading.y, y: -message.heading.x });
     let tail = [(left, 4.5), (message.heading, -34.0), (left, -4.5)]
         .map(|(direction, distance)| origin.along(direction, distance));
-    let tail =
-        Mark::of("path", format!("tail {}", term_class(message.term))).set("d", closed(&tail));
+    let tail = Mark::polygon(format!("tail {}", term_class(message.term)), &tail);
     let mut mark = Mark::of("g", class)
         .key(message.id)
         .at(message.at)

@@ -1,9 +1,9 @@
 //! The space-time diagram: time runs along, nodes stand across. On a narrow screen time runs down the
 //! page, elsewhere to the right; nothing else differs.
 
-use crate::draw::{closed, is_striped, term_class};
+use crate::draw::{is_striped, term_class};
 use crate::layout::{Point, within};
-use crate::mark::{Mark, length};
+use crate::mark::{Mark, length, points};
 use crate::record::{Arrow, BAND_ROWS, Band, Spell};
 use crate::scene::timeline::{Flag, Lane, Timeline};
 use crate::scene::{Role, Turn};
@@ -80,12 +80,8 @@ impl Frame {
     }
 
     fn line(&self, class: &'static str, from: (f64, f64), to: (f64, f64)) -> Mark {
-        Mark::of("path", class).set("d", self.path(from, to))
-    }
-
-    fn path(&self, from: (f64, f64), to: (f64, f64)) -> String {
-        let (from, to) = (self.point(from.0, from.1), self.point(to.0, to.1));
-        format!("M{from} L{to}")
+        let ends = [self.point(from.0, from.1), self.point(to.0, to.1)];
+        Mark::of("polyline", class).set("points", points(&ends))
     }
 
     fn text(&self, class: &'static str, along: f64, across: f64, text: String) -> Mark {
@@ -229,7 +225,9 @@ fn spell(frame: &Frame, spell: &Spell, along: (f64, f64), middle: f64, height: f
     if is_striped(spell.term) {
         mark = mark.with(frame.rect("stripes".to_owned(), along, across));
     }
-    if along.1 - along.0 > 26.0 && (spell.role == Role::Leader || spell.term.0 > 0) {
+    // In thin lanes the numbers of neighbours would run into each other.
+    let has_room = spell.role == Role::Leader || (spell.term.0 > 0 && height >= 10.0);
+    if along.1 - along.0 > 26.0 && has_room {
         let word = match spell.role {
             Role::Leader if along.1 - along.0 > 70.0 => format!("leads {}", spell.term),
             _ => spell.term.to_string(),
@@ -369,7 +367,7 @@ fn flag(timeline: &Timeline, frame: &Frame, flag: &Flag) -> Mark {
                 .map(|(x, y)| frame.point(along + x, AXIS + y - 3.0));
             mark.with(frame.line("reach", (along, AXIS), (along, bottom)))
                 .with(frame.line("pole", (along, AXIS), (along, bottom)))
-                .with(Mark::of("path", "cloth").set("d", closed(&corners)))
+                .with(Mark::polygon("cloth", &corners))
         }
     }
 }
@@ -398,7 +396,7 @@ fn overview(timeline: &Timeline, frame: &Frame) -> Vec<Mark> {
     let now = along(timeline.now);
     let mut marks = vec![
         frame.rect("ground".to_owned(), (along(timeline.kept_from), frame.along), (top, bottom)),
-        Mark::of("path", "density").set("d", closed(&corners)),
+        Mark::polygon("density", &corners),
         frame.rect("window".to_owned(), (window.0, window.1.max(window.0 + 3.0)), (top, bottom)),
     ];
     marks.extend(timeline.branches.iter().filter_map(|tab| {
@@ -440,6 +438,6 @@ fn present(timeline: &Timeline, frame: &Frame) -> Vec<Mark> {
     }
     let tip = [(-5.0, 4.0), (5.0, 4.0), (0.0, 12.0)].map(|(x, y)| frame.point(now + x, y));
     marks.push(frame.line("now", (now, 8.0), (now, bottom)));
-    marks.push(Mark::of("path", "grip").set("d", closed(&tip)));
+    marks.push(Mark::polygon("grip", &tip));
     marks
 }

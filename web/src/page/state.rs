@@ -85,9 +85,9 @@ pub(super) struct State {
     pub(super) frame_at: Option<f64>,
     /// Simulated time that is due, less than a microsecond: dropped, it would falsify slow speeds.
     fraction_us: f64,
-    /// When panels were last drawn, and which is the next.
+    /// When panels were last drawn, and whose turn is next.
     panels_at: f64,
-    panel_next: usize,
+    turn: usize,
     sentence: (f64, String),
     /// Something to tell the visitor before anything else; empty if there is nothing.
     pub(super) complaint: String,
@@ -150,7 +150,7 @@ impl State {
             frame_at: None,
             fraction_us: 0.0,
             panels_at: 0.0,
-            panel_next: 0,
+            turn: 0,
             sentence: (0.0, String::new()),
             complaint: String::new(),
             embed,

@@ -11,6 +11,9 @@ use crate::scene::Scene;
 /// How many parts are drawn beside the stage: see [`State::draw_panel`].
 const PANELS: usize = 8;
 
+/// While time runs, a panel below the window has one of so many turns: a screen reader may be there.
+const ROUNDS: usize = 8;
+
 /// Of a real cluster, of which often nothing moves, they are drawn this often at most, in milliseconds.
 const PANELS_MS: f64 = 120.0;
 
@@ -40,24 +43,29 @@ impl State {
         let now_ms = self.frame_at.unwrap_or_default();
         let panels = match (all || !self.playing, &self.attached) {
             (true, _) => 0..PANELS,
-            (false, None) => self.panel_next..self.panel_next + 1,
+            (false, None) => self.turn % PANELS..self.turn % PANELS + 1,
             (false, Some(_)) if self.panels_due(now_ms) => 0..PANELS,
             (false, Some(_)) => 0..0,
         };
         if !panels.is_empty() {
-            (self.panels_at, self.panel_next) = (now_ms, panels.end % PANELS);
+            (self.panels_at, self.turn) = (now_ms, (self.turn + 1) % (ROUNDS * PANELS));
         }
+        // Other digits have the whole page laid out, so they have two turns of their own, beside light panels.
+        let ticks = panels.contains(&2) || panels.contains(&6);
         // Asked before anything is written: the browser would have to lay out the page for each answer.
-        let seen: Vec<usize> = panels.filter(|panel| self.is_seen(*panel)).collect();
+        let also_far = panels.len() > 1 || self.turn < PANELS;
+        let seen: Vec<usize> = panels.filter(|panel| self.is_seen(*panel, also_far)).collect();
         for panel in seen {
             self.draw_panel(panel, &scene, all)?;
+        }
+        if ticks || self.attached.is_some() {
+            self.write("#clock", &panels::seconds(scene.now))?;
+            let plural = if scene.events == 1 { "" } else { "s" };
+            self.write("#events", &format!("{} event{plural}", scene.events))?;
         }
         let mut marks = stage::draw(&scene, self.drawn.as_ref());
         marks.extend(stage::lasso(&self.lasso));
         self.show("#stage", marks)?;
-        self.write("#clock", &panels::seconds(scene.now))?;
-        let plural = if scene.events == 1 { "" } else { "s" };
-        self.write("#events", &format!("{} event{plural}", scene.events))?;
         self.drawn = Some(scene);
         Ok(())
     }
@@ -66,11 +74,13 @@ impl State {
         now_ms - self.panels_at >= PANELS_MS
     }
 
-    /// Whether a panel has a place on the page, or may be needed without one.
-    fn is_seen(&self, panel: usize) -> bool {
-        let ids = ["#logs", "#story", "#requests", "#inspector", "#timeline"];
+    /// Whether a panel has a place on the page, or may be needed without one. One below the window counts only `also_far`.
+    fn is_seen(&self, panel: usize, also_far: bool) -> bool {
+        let ids = ["#logs", "#story", "#requests", "#inspector", "#timeline", ".cluster"];
         let part = ids.get(panel).and_then(|id| find(&self.root, id).ok());
-        part.is_none_or(|part| part.get_client_rects().length() > 0)
+        let Some(part) = part else { return true };
+        let bottom = self.window.inner_height().ok().and_then(|height| height.as_f64());
+        part.get_client_rects().item(0).is_some_and(|place| also_far || Some(place.top()) < bottom)
     }
 
     /// Draws one of the parts beside the stage.
