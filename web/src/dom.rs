@@ -1,6 +1,6 @@
 //! Marks that live on in a page: what was last written is remembered, and a new picture writes only what is
 //! different. What is new is given to the browser as text, all of it at once: the browser makes elements of it
-//! many times faster than it takes calls for each.
+//! many times faster than it takes calls for each. Only what moves is copied from a neighbour that is built alike.
 
 use crate::layout::Point;
 use crate::mark::{self, Mark};
@@ -216,13 +216,6 @@ fn patch(
         old.at = mark.at;
     }
     if mark.stays {
-        for (name, value) in mark.attributes {
-            let old = old.attributes.iter_mut().find(|old| old.0 == name && old.1 != value);
-            if let Some(old) = old {
-                element()?.set_attribute(name, &value.text())?;
-                old.1 = value;
-            }
-        }
         return Ok(());
     }
     if old.attributes != mark.attributes {

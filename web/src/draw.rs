@@ -42,7 +42,7 @@ mod tests {
     use raft_core::time::Instant;
     use std::time::Duration;
 
-    /// Checks that what is only named stood in `before` as it stands in `now`, but for what is said of it. Returns
+    /// Checks that what is only named stood in `before` as it stands in `now`, but for its origin. Returns
     /// how much is only named.
     fn stays(named: &[Mark], before: &[Mark], now: &[Mark]) -> usize {
         assert_eq!(named.len(), now.len());
@@ -55,9 +55,8 @@ mod tests {
                 continue;
             }
             let Mark(old) = old.expect("only what was there stays");
-            let said = |name| named.attributes.iter().find(|said| said.0 == name);
-            let attributes = old.attributes.iter().map(|old| said(old.0).unwrap_or(old));
-            assert!(attributes.eq(&now.0.attributes), "{old:?} is not {now:?}");
+            assert!(named.attributes.is_empty(), "nobody would write those of {named:?}");
+            assert_eq!(old.attributes, now.0.attributes);
             assert_eq!(named.at.or(old.at), now.0.at);
             let inside = |children: &[Mark]| children.iter().map(Mark::print).collect::<String>();
             assert_eq!((&old.text, inside(&old.children)), (&now.0.text, inside(&now.0.children)));

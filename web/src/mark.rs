@@ -25,7 +25,7 @@ pub(crate) struct Element {
     pub(crate) text: String,
     /// The elements inside.
     pub(crate) children: Vec<Mark>,
-    /// Whether all that is not said of it is as it was in the last picture.
+    /// Whether all but its origin is as it was in the last picture.
     pub(crate) stays: bool,
 }
 
@@ -55,7 +55,7 @@ impl Mark {
         Self(Box::new(Element { tag, key, at, attributes, text, children, stays: false }))
     }
 
-    /// An element that was in the last picture, and of which nothing has changed but what is said now.
+    /// An element that was in the last picture, and of which nothing has changed but, at most, its origin.
     pub fn as_before(tag: &'static str, key: u64) -> Self {
         let mut mark = Self::new(tag).key(key);
         mark.0.stays = true;

@@ -157,7 +157,7 @@ impl Record {
         self.arrows.density(parts, self.end)
     }
 
-    /// The operations of clients that were under way in a stretch of time.
+    /// The operations of clients that were under way in a stretch of time, of those that found a free row.
     pub fn bands(&self, from: Instant, until: Instant) -> impl Iterator<Item = &Band> {
         let reached = self.bands.partition_point(|band| band.from <= until);
         let lasts = move |band: &&Band| band.until.is_none_or(|(_, end)| end >= from);

@@ -50,7 +50,7 @@ impl State {
         if !panels.is_empty() {
             (self.panels_at, self.turn) = (now_ms, (self.turn + 1) % (ROUNDS * PANELS));
         }
-        // Other digits have the whole page laid out, so they have two turns of their own, beside light panels.
+        // Writing the clock has the whole page laid out: it shares the turns of two light panels, requests and dock.
         let ticks = panels.contains(&2) || panels.contains(&6);
         // Asked before anything is written: the browser would have to lay out the page for each answer.
         let also_far = panels.len() > 1 || self.turn < PANELS;
