@@ -14,28 +14,17 @@ pub(crate) use small::crc32;
 /// The same for browsers, where the tables of a fast one are a tenth of what is to be fetched.
 #[cfg(any(test, target_arch = "wasm32"))]
 mod small {
-    /// What four bits add, which have come to the low end.
-    const NIBBLES: [u32; 16] = nibbles();
+    /// What a byte adds, which has come to the low end. Worked out, since no table of this kind can be compressed.
+    static TABLE: std::sync::LazyLock<[u32; 256]> = std::sync::LazyLock::new(|| {
+        const POLYNOMIAL: u32 = 0xEDB8_8320;
+        std::array::from_fn(|byte| {
+            (0..8).fold(byte as u32, |crc, _| (crc >> 1) ^ ((crc & 1) * POLYNOMIAL))
+        })
+    });
 
     pub(crate) fn crc32(before: u32, bytes: &[u8]) -> u32 {
-        let nibble = |crc: u32| (crc >> 4) ^ NIBBLES[(crc & 15) as usize];
-        !bytes.iter().fold(!before, |crc, byte| nibble(nibble(crc ^ u32::from(*byte))))
-    }
-
-    const fn nibbles() -> [u32; 16] {
-        const POLYNOMIAL: u32 = 0xEDB8_8320;
-        let mut table = [0; 16];
-        let mut nibble = 0;
-        while nibble < table.len() {
-            let (mut crc, mut bits) = (nibble as u32, 4);
-            while bits > 0 {
-                crc = (crc >> 1) ^ ((crc & 1) * POLYNOMIAL);
-                bits -= 1;
-            }
-            table[nibble] = crc;
-            nibble += 1;
-        }
-        table
+        let table = &*TABLE;
+        !bytes.iter().fold(!before, |crc, byte| (crc >> 8) ^ table[usize::from(crc as u8 ^ byte)])
     }
 }
 

@@ -93,10 +93,10 @@ impl Raft {
     /// The heartbeat is due (§5.2): gives up if leading makes no sense any more, and else starts a round.
     pub(super) fn on_leader_wake(&mut self) {
         let stalled = self.disk_is_stalled();
-        let (id, configuration) = (self.id(), self.configuration().clone());
+        let (id, configuration) = (self.id(), &self.configurations.newest().1);
         let has_quorum = configuration.has_quorum(|voter| self.is_answered_by(voter));
         let Role::Leader(leader) = &mut self.role else { return };
-        leader.reads.count(&configuration, id, &leader.followers);
+        leader.reads.count(configuration, id, &leader.followers);
         let patience = self.config.timing.election_timeout_max;
         let is_unanswered = leader.reads.is_unanswered(self.now, patience);
         let why = if stalled {

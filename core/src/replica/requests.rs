@@ -149,6 +149,9 @@ impl Replica {
 
     /// Requests that can no longer be answered well are answered as they stand.
     pub(super) fn give_up_lost_requests(&mut self) {
+        if self.waiting.reads() == 0 && self.waiting.others() == 0 {
+            return;
+        }
         let hint = self.raft.leader();
         let leads = hint == Some(self.config.id);
         let in_power = hint.map(|leader| (leader, self.raft.term()));

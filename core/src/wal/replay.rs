@@ -165,12 +165,12 @@ impl Replay {
         read_segment(&mut self.replayed, salt, bytes)?;
         let tail = &self.replayed.tail;
         let rest = bytes.get(tail.offset as usize..).unwrap_or_default();
-        if durable_record_in(rest, salt, tail.position, tail.position) {
+        let has_records = records_in(rest, salt, tail.position).next().is_some();
+        if has_records && durable_record_in(rest, salt, tail.position, tail.position) {
             return Err(Damage::Record { segment: number, offset: tail.offset });
         }
         // Of a torn write nothing may be left, and of the write behind it all: that must not come back.
-        self.is_followed = record::is_begun(rest, tail.position)
-            || records_in(rest, salt, tail.position).next().is_some();
+        self.is_followed = record::is_begun(rest, tail.position) || has_records;
         Ok(())
     }
 
@@ -298,11 +298,12 @@ fn durable_record_in(bytes: &[u8], salt: u32, start: u64, position: u64) -> bool
 /// The records in `bytes`, which start at position `start`, wherever they are.
 fn records_in(bytes: &[u8], salt: u32, start: u64) -> impl Iterator<Item = Record> {
     // A recycled segment is full of older records, so nothing but the position is looked at first.
-    let positions = bytes.get(record::POSITION_AT..).unwrap_or_default().chunks_exact(ALIGN);
-    let places = (0..).step_by(ALIGN).zip(positions).filter(move |(offset, position)| {
-        *position == start.wrapping_add(*offset as u64).to_le_bytes().as_slice()
-    });
-    places.filter_map(move |(offset, _)| {
-        record::decode(&bytes[offset..], salt, start.wrapping_add(offset as u64))
+    let (positions, _) = bytes.get(record::POSITION_AT..).unwrap_or_default().as_chunks::<ALIGN>();
+    positions.iter().enumerate().filter_map(move |(place, says)| {
+        let position = start.wrapping_add((place * ALIGN) as u64);
+        if u64::from_le_bytes(*says) != position {
+            return None;
+        }
+        record::decode(&bytes[place * ALIGN..], salt, position)
     })
 }
