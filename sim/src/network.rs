@@ -12,6 +12,7 @@ use raft_core::time::Instant;
 use raft_core::vec_map::{VecMap, VecSet};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Every so many-th message is kept, and so many of them at most: a sample of the whole run.
@@ -119,10 +120,10 @@ pub(crate) struct Network {
     /// Messages that stay where they are.
     held: Vec<Flight>,
     sent: u64,
-    /// When the newest message of each link arrives, if links keep the order.
-    last_arrival: VecMap<(Place, Place), Instant>,
+    /// When the newest message of each [`link`] arrives, if links keep the order.
+    last_arrival: VecMap<u64, Instant>,
     /// Some of the messages of the whole run, to arrive once more.
-    old: VecMap<u64, Box<Flight>>,
+    old: VecMap<u64, Arc<Flight>>,
 }
 
 impl Network {
@@ -162,7 +163,7 @@ impl Network {
         let flight = self.flight(now, (from, start), to, cargo, lost);
         if flight.id.is_multiple_of(OLD_EVERY) && matches!(flight.cargo, Cargo::Peer(_)) {
             // Drawn by its number, so that some of the oldest stay.
-            self.old.insert(mix(flight.id) % OLD_MAX, flight.clone());
+            self.old.insert(mix(flight.id) % OLD_MAX, Arc::new(Flight::clone(&flight)));
         }
         (flight, copy.map(|cargo| self.flight(now, (from, start), to, cargo, lost)))
     }
@@ -193,7 +194,7 @@ impl Network {
         let mut arrives_at =
             now + self.random.duration(delay_min, longest.max(delay_min)) + self.later + by;
         if self.options.in_order {
-            let last = self.last_arrival.get_or_insert_with((from, to), Default::default);
+            let last = self.last_arrival.get_or_insert_with(link(from, to), Default::default);
             // As over one connection: it comes when what was sent before it has come, and is all there.
             arrives_at = arrives_at.max(*last) + self.options.kib_time * kib(&cargo);
             *last = arrives_at;
@@ -309,6 +310,15 @@ impl Network {
         self.options.loss_ppm = 0;
         self.options.straggler_ppm = 0;
     }
+}
+
+/// A link as one number: it is looked up for every message, among a thousand where there are many clients.
+fn link(from: Place, to: Place) -> u64 {
+    let number = |place| match place {
+        Place::Node(node) => 2 * node.0,
+        Place::Client(client) => 2 * client + 1,
+    };
+    number(from) << 32 | number(to)
 }
 
 /// How much of a message is content, in KiB: entries, or a piece of a snapshot.

@@ -174,8 +174,11 @@ impl Watch {
         let past = &mut self.nodes[place(stepped)];
         (past.term, past.vote, past.commit) = (raft.term(), raft.vote(), raft.commit_index());
         (past.last, past.durable) = (raft.log().last(), raft.log().durable());
-        past.role = Some(raft.role_name());
-        if past.configuration != *raft.configuration() {
+        let has_started = past.role.replace(raft.role_name()).is_none();
+        // Members do not change without an event, and most steps have none.
+        if (has_started || !effects.events.is_empty())
+            && past.configuration != *raft.configuration()
+        {
             past.configuration = raft.configuration().clone();
         }
     }
