@@ -41,6 +41,7 @@ pub mod config;
 pub mod error;
 pub mod id;
 pub mod kv;
+pub mod pieces;
 pub mod queue;
 pub mod raft;
 pub mod replica;

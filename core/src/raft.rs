@@ -29,6 +29,7 @@ pub mod transfer;
 
 use crate::config::Config;
 use crate::id::{EntryId, Incarnation, Index, NodeId, Term};
+use crate::pieces::Pieces;
 use crate::raft::disk::{Disk, Durable, WriteOut};
 use crate::raft::election::Ballot;
 use crate::raft::event::{Event, RoleName, WhyFollower};
@@ -47,7 +48,6 @@ use crate::vec_map::VecMap;
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 use serde::{Deserialize, Serialize};
-use std::collections::VecDeque;
 use std::time::Duration;
 
 /// How far a message may be ahead of this server in terms and entries: more than any cluster gets through
@@ -152,7 +152,7 @@ pub struct Output {
     /// Pieces of the snapshot to hand to [`Raft::send_chunk`].
     pub chunks: Vec<ChunkWanted>,
     /// Entries that the log holds no more since a snapshot includes them.
-    pub forgotten: Vec<VecDeque<Entry>>,
+    pub forgotten: Vec<Pieces<Entry>>,
     /// What happened.
     pub events: Vec<Event>,
 }

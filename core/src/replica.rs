@@ -11,6 +11,7 @@ use crate::config::Config;
 use crate::id::{EntryId, Incarnation, Index, NodeId, Ticket, WriteSeq};
 use crate::kv::command::Command;
 use crate::kv::store::Store;
+use crate::pieces::Pieces;
 use crate::raft::disk::{Durable, WriteOut};
 use crate::raft::event::Event;
 use crate::raft::message::{Entry, Message, Payload};
@@ -27,7 +28,6 @@ use crate::wal::{Snapshot, Write};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 use serde::{Deserialize, Serialize};
-use std::collections::VecDeque;
 
 /// Something that happens to a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,7 +107,7 @@ pub struct Effects {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Dropped {
     /// Entries that a snapshot includes.
-    Entries(VecDeque<Entry>),
+    Entries(Pieces<Entry>),
     /// The state of an older snapshot, or from before a leader's.
     Store(Store),
 }

@@ -28,7 +28,6 @@ use crate::linearizability::certificate::Effect;
 use crate::network::{Cargo, Flight, Network, Place};
 use crate::node::Node;
 use crate::options::Options;
-use crate::pieces::Pieces;
 use crate::queue::{Event, Key, Queue};
 use crate::random::{Purpose, Random};
 use crate::sometimes::{Point, Sometimes};
@@ -36,6 +35,7 @@ use crate::trace::Trace;
 use crate::watch::Watch;
 use crate::workload::{Act, Answered, Asking, Workload};
 use raft_core::id::{ClusterId, Incarnation, NodeId};
+use raft_core::pieces::Pieces;
 use raft_core::raft::membership::{Configuration, Member, Refusal};
 use raft_core::replica::Input;
 use raft_core::request::{Consistency, Request};
@@ -288,6 +288,11 @@ impl Sim {
     /// What clients did, in the order of asking.
     pub fn history(&self) -> &Pieces<Operation> {
         self.workload.history()
+    }
+
+    /// The places in the history of what commands asked, through client 0.
+    pub fn commanded(&self) -> &[usize] {
+        &self.workload.commanded
     }
 
     /// What the client that does what commands say is about, if it is about anything.

@@ -7,6 +7,7 @@
 
 mod damage;
 mod files;
+mod pages;
 
 use crate::disk::files::{Files, Identity, written};
 use crate::random::Random;

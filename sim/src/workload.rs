@@ -7,13 +7,13 @@
 use crate::linearizability::{Call, Operation, Outcome};
 use crate::node::Node;
 use crate::options::{Options, WorkloadOptions};
-use crate::pieces::Pieces;
 use crate::random::{Purpose, Random};
 use crate::sometimes::{Point, Sometimes};
 use raft_core::bytes::Bytes;
 use raft_core::error::Error;
 use raft_core::id::{ClientId, Index, NodeId, Sequence, Ticket};
 use raft_core::kv::command::{Condition, Item, Read, Session, Write};
+use raft_core::pieces::Pieces;
 use raft_core::request::{Consistency, Reply, Request, Response};
 use raft_core::time::Instant;
 use raft_core::vec_map::VecMap;
@@ -32,6 +32,8 @@ pub(crate) struct Workload {
     random: Random,
     clients: Vec<Client>,
     history: Pieces<Operation>,
+    /// The places in it of what client 0 asked.
+    pub(crate) commanded: Vec<usize>,
     /// The newest write of each key that any client knows of.
     newest: VecMap<Bytes, Index>,
     tickets: u64,
@@ -115,6 +117,7 @@ impl Workload {
             random: Random::new(options.seed, Purpose::Workload),
             clients: vec![client; clients as usize + 1],
             history: Pieces::default(),
+            commanded: Vec::new(),
             newest: VecMap::new(),
             tickets: 0,
             sessions: 0,
@@ -347,6 +350,9 @@ impl Workload {
             refused: 0,
             waiting: None,
         });
+        if client == 0 {
+            self.commanded.push(self.history.len());
+        }
         self.history.push(Operation {
             client: client as u64,
             key,

@@ -86,7 +86,8 @@ fn no_two_entries_are_committed_at_one_index() {
 #[test]
 fn no_state_but_that_of_the_log() {
     let mut world = World::new();
-    world.commit(1, 2, &[2]).unwrap();
+    // However far behind a node is.
+    world.commit(1, 2, &[2; 100]).unwrap();
     let applied = Node { commit: 1, applied: 1, ..Node::new(2, 2, &[2]) };
     world.look(applied.clone()).unwrap();
     let mut store = Store::default();

@@ -14,17 +14,17 @@ use raft_core::vec_map::VecMap;
 use raft_sim::{Command, Sim};
 use std::rc::Rc;
 
-/// The most checkpoints kept. A cluster that a person plays with is 100 KiB, one of nine nodes with a
-/// thousand entries each 800 KiB; what only grows they share.
-const CHECKPOINTS_MAX: usize = 38;
+/// The most checkpoints kept. One of nine nodes with 64 clients and a thousand entries each is some 250 KiB: logs,
+/// disks and histories are shared.
+const CHECKPOINTS_MAX: usize = 112;
 
 /// Steps between two checkpoints in a short run. Whenever there are too many checkpoints, every second
 /// one goes and the distance doubles.
-const CHECKPOINT_STEPS_MIN: u64 = 170;
+const CHECKPOINT_STEPS_MIN: u64 = 225;
 
-/// Steps between two checkpoints in a run of 100,000 steps, which take a browser some 15 milliseconds to play. In a longer
+/// Steps between two checkpoints in a run of 100,000 steps, which take a browser some 5 milliseconds to play. In a longer
 /// one it stays so at the end, where one goes back most, and those further back stand further apart.
-const CHECKPOINT_STEPS_MAX: u64 = 16 * CHECKPOINT_STEPS_MIN;
+const CHECKPOINT_STEPS_MAX: u64 = 4 * CHECKPOINT_STEPS_MIN;
 
 /// The most steps that looking for something interesting takes: a quiet cluster has none for ever.
 const LOOK_STEPS_MAX: u64 = 2_000;

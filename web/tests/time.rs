@@ -182,7 +182,7 @@ fn checkpoints_thin_out_as_a_run_grows() {
     let mut run = Run::new(Session::new(1, Cluster::Playground(5)));
     for steps in [10_000, 20_000, 40_000, 100_000] {
         run.seek(steps);
-        assert!((steps / 4_096..=38).contains(&(run.checkpoints() as u64)), "{steps}");
+        assert!((steps / 1_024..=112).contains(&(run.checkpoints() as u64)), "{steps}");
     }
     let end = moment(&run);
     run.seek(50_000);

@@ -1,5 +1,6 @@
 //! A map whose clones share what neither has changed since.
 
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 /// Most keys in a block: as many are copied, at most, when a clone changes one. One more splits it, and still fits into
@@ -166,6 +167,13 @@ impl<K: PartialEq, V: PartialEq> PartialEq for Blocks<K, V> {
 }
 
 impl<K: Eq, V: Eq> Eq for Blocks<K, V> {}
+
+impl<K: Hash, V: Hash> Hash for Blocks<K, V> {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.len.hash(state);
+        self.iter().for_each(|pair| pair.hash(state));
+    }
+}
 
 #[cfg(test)]
 mod tests {

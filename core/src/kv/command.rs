@@ -85,7 +85,7 @@ pub enum Read {
 }
 
 /// A write that was carried out.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Written {
     /// Its revision.
     pub revision: Index,

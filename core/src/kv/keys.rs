@@ -10,11 +10,12 @@ use crate::kv::blocks::Blocks;
 use crate::kv::key::Key;
 use crate::kv::table::{Sorted, TOGETHER, Table};
 use std::cmp::Ordering;
+use std::hash::{Hash, Hasher};
 use std::ops::Bound;
 use std::sync::Arc;
 
 /// What there is of a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Record {
     pub(crate) value: Bytes,
     /// The revision that created the key.
@@ -169,6 +170,13 @@ impl PartialEq for Keys {
 }
 
 impl Eq for Keys {}
+
+impl Hash for Keys {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.len.hash(state);
+        self.iter().for_each(|(key, record)| (key.as_bytes(), record).hash(state));
+    }
+}
 
 #[cfg(test)]
 mod tests {

@@ -21,7 +21,7 @@ use crate::seeded::{Bug, makes};
 const FORGOTTEN_SHARE: usize = 16;
 
 /// The sessions of a store. Part of its state, and so of every snapshot.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Sessions {
     by_client: Blocks<ClientId, Remembered>,
     /// The newest use of any session that was forgotten.
@@ -29,7 +29,7 @@ pub struct Sessions {
 }
 
 /// The newest write of a session.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Remembered {
     /// Its log position.
     pub(crate) used: Index,

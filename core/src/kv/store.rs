@@ -19,7 +19,7 @@ const TIDIED: usize = 256;
 const PASSED_MAX: usize = 10_000;
 
 /// Keys, values and sessions, up to some entry of the log.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Store {
     keys: Keys,
     sessions: Sessions,

@@ -6,18 +6,18 @@
 //! after the truncation can then never vouch for the entries that took the place of its own.
 
 use crate::id::{EntryId, Index, Term, WriteSeq};
+use crate::pieces::Pieces;
 use crate::queue::Queue;
 use crate::raft::membership::Configuration;
 use crate::raft::message::{Entry, Payload};
 use crate::seeded::{Bug, makes};
-use std::collections::VecDeque;
 
 /// Invariant: `base.index <= last().index`, and `durable <= handed out <= last().index`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Log {
     /// The entry before the first one held.
     base: EntryId,
-    entries: VecDeque<Entry>,
+    entries: Pieces<Entry>,
     /// Entries up to here were given to a write, or came from the disk.
     handed_out: Index,
     /// Bytes of the entries after `handed_out`.
@@ -32,7 +32,7 @@ impl Log {
     /// The log as the disk remembers it: `entries` follow `base`.
     pub fn restore(base: EntryId, entries: Vec<Entry>) -> Self {
         let last = Index(base.index.0 + entries.len() as u64);
-        let (entries, under_way) = (entries.into(), Queue::default());
+        let (entries, under_way) = (entries.into_iter().collect(), Queue::default());
         Self { base, entries, handed_out: last, unwritten_bytes: 0, under_way, durable: last }
     }
 
@@ -44,7 +44,7 @@ impl Log {
     /// The last entry.
     pub fn last(&self) -> EntryId {
         let index = Index(self.base.index.0 + self.entries.len() as u64);
-        EntryId { term: self.entries.back().map_or(self.base.term, |entry| entry.term), index }
+        EntryId { term: self.entries.last().map_or(self.base.term, |entry| entry.term), index }
     }
 
     /// Entries up to here are on this node's disk.
@@ -64,8 +64,7 @@ impl Log {
 
     /// The entry at `index`, if it is held.
     pub fn entry(&self, index: Index) -> Option<&Entry> {
-        let place = index.0.checked_sub(self.base.index.0 + 1)?;
-        self.entries.get(usize::try_from(place).ok()?)
+        self.entries.get(self.place(index)?)
     }
 
     /// The configuration that the entry at `index` holds, if it holds one.
@@ -86,17 +85,16 @@ impl Log {
 
     /// Entries from `first` on, as many as fit into both limits, but at least one if there is one.
     pub fn slice(&self, first: Index, entries_max: usize, bytes_max: usize) -> Vec<Entry> {
-        let mut bytes = 0;
-        (first.0..=self.last().index.0)
-            .map_while(|index| self.entry(Index(index)))
-            .take(entries_max)
-            .enumerate()
-            .take_while(|(place, entry)| {
-                bytes += entry.size();
-                *place == 0 || bytes <= bytes_max
-            })
-            .map(|(_, entry)| entry.clone())
-            .collect()
+        let (mut slice, mut bytes) = (Vec::new(), 0);
+        let Some(place) = self.place(first) else { return slice };
+        for entry in self.entries.since(place).take(entries_max) {
+            bytes += entry.size();
+            if bytes > bytes_max && !slice.is_empty() {
+                break;
+            }
+            slice.push(entry.clone());
+        }
+        slice
     }
 
     /// The same, but only up to the first command.
@@ -110,7 +108,7 @@ impl Log {
     /// Adds an entry at the end (a leader's own; it never overwrites: Leader Append-Only).
     pub fn append(&mut self, entry: Entry) -> EntryId {
         self.unwritten_bytes += entry.size();
-        self.entries.push_back(entry);
+        self.entries.push(entry);
         self.last()
     }
 
@@ -164,25 +162,18 @@ impl Log {
 
     /// Forgets entries up to `index`, which a snapshot includes, but none that no write has carried yet:
     /// the disk's log stays whole even where the snapshot takes longer to get there. Returns them.
-    pub fn compact(&mut self, index: Index) -> VecDeque<Entry> {
+    pub fn compact(&mut self, index: Index) -> Pieces<Entry> {
         let index = index.min(self.handed_out);
-        let Some(term) = self.term_at(index) else { return VecDeque::new() };
+        let Some(term) = self.term_at(index) else { return Pieces::default() };
         let forgotten = (index.0 - self.base.index.0) as usize;
         self.base = EntryId { term, index };
-        // Only the shorter side is copied: for a follower that has got a snapshot, millions may be kept.
-        if forgotten < self.entries.len() / 2 {
-            return self.entries.drain(..forgotten).collect();
-        }
-        // It will be as long again, and would be copied each time that it doubles.
-        let mut kept = VecDeque::with_capacity(self.entries.len() + self.entries.len() / 8);
-        kept.append(&mut self.entries.split_off(forgotten));
-        std::mem::replace(&mut self.entries, kept)
+        self.entries.take_first(forgotten)
     }
 
     /// Replaces the whole log by a snapshot up to `base`. The log agreed with the leader's up to
     /// `agreed`, the commit index; beyond it, nothing on disk counts until the snapshot is there. Returns
     /// the entries that went.
-    pub fn reset(&mut self, base: EntryId, agreed: Index) -> VecDeque<Entry> {
+    pub fn reset(&mut self, base: EntryId, agreed: Index) -> Pieces<Entry> {
         (self.base, self.unwritten_bytes) = (base, 0);
         self.lower_marks(agreed);
         std::mem::take(&mut self.entries)
@@ -236,6 +227,11 @@ impl Log {
         }
     }
 
+    /// Where in `entries` an index after the base is, or would be.
+    fn place(&self, index: Index) -> Option<usize> {
+        usize::try_from(index.0.checked_sub(self.base.index.0 + 1)?).ok()
+    }
+
     fn truncate(&mut self, from: Index) {
         let unwritten = from.max(self.handed_out.next()).0..=self.last().index.0;
         let unwritten = unwritten.filter_map(|index| self.entry(Index(index)));
@@ -259,6 +255,7 @@ mod tests {
     use crate::time::ClusterTime;
     use rand_core::{Rng as _, SeedableRng as _};
     use rand_pcg::Pcg32;
+    use std::collections::VecDeque;
 
     fn entry(term: u64) -> Entry {
         Entry { term: Term(term), time: ClusterTime(0), payload: Payload::Noop }

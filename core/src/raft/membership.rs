@@ -99,7 +99,7 @@ pub enum Change {
 
 /// Why the members cannot be changed so, or leadership not be handed over, now. `Display` says what is to
 /// be done.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Refusal {
     /// One change at a time (§6).

@@ -1,13 +1,12 @@
 //! A hash for every log entry there ever was, and what the entry says.
 
+use crate::checker::fingerprint::fingerprint;
+use crate::checker::violation::{Broken, Check, Property, ensure};
 use raft_core::id::{EntryId, Index, NodeId, Term};
+use raft_core::pieces::Pieces;
 use raft_core::raft::log::Log;
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::{Entry, Payload};
-
-use crate::checker::violation::{Broken, Check, Property, ensure};
-use crate::pieces::Pieces;
-use crate::random::mix;
 
 /// The hash of an entry and of all before it. Equal chains mean equal logs.
 pub(super) type Chain = u64;
@@ -29,7 +28,7 @@ pub(super) struct Chains(Pieces<Vec<Link>>);
 #[derive(Clone, Debug, Default)]
 pub(super) struct SeenLog {
     base: (EntryId, Chain),
-    entries: Vec<(Term, Chain)>,
+    entries: Pieces<(Term, Chain)>,
 }
 
 impl Chains {
@@ -82,7 +81,7 @@ impl Chains {
         };
         let place = id.index.0 as usize - 1;
         while self.0.len() <= place {
-            self.0.push(Vec::new());
+            self.0.push(Vec::with_capacity(1));
         }
         let link = Link { chain, configured_by, entry: entry.clone() };
         self.0.get_mut(place).expect("it is there now").push(link);
@@ -97,7 +96,7 @@ impl SeenLog {
             let facts = format!("a log begins after entry {base}, which was in no log");
             return Err(Broken { property: Property::LogMatching, facts });
         };
-        Ok(Self { base: (base, chain), entries: Vec::new() })
+        Ok(Self { base: (base, chain), entries: Pieces::default() })
     }
 
     pub(super) fn base(&self) -> EntryId {
@@ -160,8 +159,10 @@ impl SeenLog {
     /// Forgets what the log has compacted away.
     pub(super) fn forget(&mut self, log: &Log) {
         let base = log.base();
-        if let Some((_, chain)) = self.at(base.index) {
-            self.entries.drain(..(base.index.0 - self.base.0.index.0) as usize);
+        if base != self.base()
+            && let Some((_, chain)) = self.at(base.index)
+        {
+            self.entries.take_first((base.index.0 - self.base.0.index.0) as usize);
             self.base = (base, chain);
         }
     }
@@ -181,22 +182,5 @@ impl SeenLog {
 }
 
 fn link(before: Chain, entry: &Entry) -> Chain {
-    let chain = mix(mix(before ^ entry.term.0) ^ entry.time.0);
-    match &entry.payload {
-        Payload::Noop => chain,
-        Payload::Command(command) => hash(mix(chain), command),
-        Payload::Configuration(configuration) => {
-            let words = postcard::to_extend(configuration, Vec::new());
-            let words = words.expect("configurations always encode");
-            hash(!mix(chain), &words)
-        }
-    }
-}
-
-fn hash(start: u64, bytes: &[u8]) -> u64 {
-    bytes.chunks(8).fold(start, |hash, chunk| {
-        let mut word = [0; 8];
-        word[..chunk.len()].copy_from_slice(chunk);
-        mix(hash ^ u64::from_le_bytes(word)).wrapping_add(chunk.len() as u64)
-    })
+    fingerprint(&(before, entry))
 }

@@ -1,10 +1,10 @@
 //! What the committed log means, worked out by one who carries out every entry once and remembers
 //! everything: which writes took effect, what each was answered, and the state after each entry.
 
+use crate::checker::fingerprint::fingerprint;
 use crate::checker::violation::{Check, Property, ensure};
 use crate::linearizability::certificate::Effect;
 use crate::linearizability::{Call, Operation, Outcome};
-use crate::pieces::Pieces;
 use crate::sometimes::{Point, Sometimes};
 use raft_core::bytes::Bytes;
 use raft_core::config::Limits;
@@ -12,13 +12,10 @@ use raft_core::error::Error;
 use raft_core::id::{ClientId, Index, NodeId, Sequence};
 use raft_core::kv::command::{Command, Condition, Session, Written};
 use raft_core::kv::store::Store;
+use raft_core::pieces::Pieces;
 use raft_core::raft::disk::Durable;
 use raft_core::raft::message::{Entry, Payload};
 use raft_core::vec_map::VecMap;
-
-/// States kept for comparison. A node further behind than the oldest is compared again at a later index.
-/// Each is a tree of its own, and a run is kept at many moments.
-const STATES_MAX: usize = 64;
 
 /// The meaning of the committed log so far.
 #[derive(Clone, Debug, Default)]
@@ -26,21 +23,23 @@ pub(super) struct Truth {
     limits: Limits,
     applied: Index,
     store: Store,
-    /// The newest states, one for each entry; the last is that of today.
-    states: Vec<Store>,
+    /// The fingerprint of the state after each entry, by its index.
+    states: Pieces<u64>,
     /// The keys once more, kept in the plainest way: values with their revisions.
     plain: VecMap<Bytes, (Bytes, Index)>,
     /// What the newest write of each session was answered when it first stood in the log.
     answers: VecMap<ClientId, (Sequence, Result<Written, Error>)>,
     /// Every write that took effect, in order.
     effects: Pieces<Effect>,
-    /// The same by key: their places in `effects`.
-    by_key: VecMap<Bytes, Vec<usize>>,
 }
 
 impl Truth {
     pub(super) fn new(limits: Limits) -> Self {
-        Self { limits, states: vec![Store::default()], ..Self::default() }
+        Self {
+            limits,
+            states: Pieces::from_iter([fingerprint(&Store::default())]),
+            ..Self::default()
+        }
     }
 
     /// The next entry is committed.
@@ -51,10 +50,7 @@ impl Truth {
                 postcard::from_bytes(bytes).expect("a leader's command is readable");
             self.carry_out(&command, sometimes)?;
         }
-        self.states.push(self.store.clone());
-        if self.states.len() > STATES_MAX {
-            self.states.remove(0);
-        }
+        self.states.push(fingerprint(&self.store));
         Ok(())
     }
 
@@ -88,9 +84,6 @@ impl Truth {
                 format!("entry {index} is a new write and leads to {result:?}, not {plain:?}")
             })?;
             if let Ok(Written { existed, .. }) = result {
-                self.by_key
-                    .get_or_insert_with(write.key().clone(), Default::default)
-                    .push(self.effects.len());
                 self.effects.push(Effect { index, key: write.key().clone(), call, existed });
             }
             if let Some(Session { client, sequence, .. }) = *session {
@@ -139,11 +132,16 @@ impl Truth {
 
     /// State Machine Safety: after the same entries, the same state.
     pub(super) fn check_state(&self, node: NodeId, applied: Index, store: &Store) -> Check {
-        let age = self.applied.0.checked_sub(applied.0);
-        let known = age.and_then(|age| self.states.iter().nth_back(age as usize));
-        ensure(known.is_none_or(|known| known == store), Property::StateMachineSafety, || {
-            format!("node {node} has another state after entry {applied} than the log makes of it")
-        })
+        let known = self.states.get(applied.0 as usize);
+        ensure(
+            known.is_none_or(|known| *known == fingerprint(store)),
+            Property::StateMachineSafety,
+            || {
+                format!(
+                    "node {node} has another state after entry {applied} than the log makes of it"
+                )
+            },
+        )
     }
 
     /// No Loss: a snapshot and the entries after it lead to the state that the log leads to.
@@ -161,22 +159,26 @@ impl Truth {
                 let _ = store.apply(index, &command, &self.limits);
             }
         }
-        ensure(index == self.applied && store == self.store, Property::NoLoss, || {
-            let applied = self.applied;
-            format!(
-                "of {applied} committed entries, the disk of node {node} leads to another state"
-            )
-        })
+        ensure(
+            index == self.applied && fingerprint(&store) == fingerprint(&self.store),
+            Property::NoLoss,
+            || {
+                let applied = self.applied;
+                format!(
+                    "of {applied} committed entries, the disk of node {node} leads to another state"
+                )
+            },
+        )
     }
 
     /// An answer to a client, `newest` being the newest write of the key that was acknowledged before it
     /// asked.
     pub(super) fn check_answer(&self, operation: &Operation, newest: Index) -> Check {
         let Operation { key, call, result, .. } = operation;
-        let effects =
-            || self.by_key.get(key).into_iter().flatten().map(|place| &self.effects[*place]);
-        // From the end: an answer is nearly always about one of the newest.
-        let at = |revision: Index| effects().rfind(|effect| effect.index == revision);
+        let since = |index: Index| {
+            self.effects.since(self.effects.partition_point(|effect| effect.index < index))
+        };
+        let at = |revision| since(revision).next().filter(|e| e.index == revision && e.key == *key);
         let holds = match result {
             None | Some(Outcome::ConditionFailed { .. }) => return Ok(()),
             Some(Outcome::Written { revision, existed }) => {
@@ -192,7 +194,7 @@ impl Truth {
             // Nothing was ever acknowledged, or something was removed since.
             Some(Outcome::NotFound) => {
                 newest == Index(0)
-                    || effects().any(|e| e.index >= newest && matches!(e.call, Call::Delete { .. }))
+                    || since(newest).any(|e| e.key == *key && matches!(e.call, Call::Delete { .. }))
             }
         };
         ensure(holds, Property::FreshReads, || {

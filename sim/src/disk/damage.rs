@@ -5,6 +5,7 @@
 //! that takes along all the records that could witness it.
 
 use crate::disk::files::Files;
+use crate::disk::pages::Pages;
 use crate::disk::{Disk, SECTOR_BYTES};
 use crate::faults::Damage;
 use crate::random::{Purpose, Random};
@@ -12,7 +13,6 @@ use raft_core::bytes::Bytes;
 use raft_core::id::EntryId;
 use raft_core::wal::{SEGMENT_HEADER_BYTES, SegmentHeader, Tail};
 use std::ops::Range;
-use std::sync::Arc;
 
 /// A record of the log, as it lies in its segment.
 struct Record {
@@ -68,7 +68,7 @@ impl Disk {
     /// Without an identity file, only a segment can tell whose directory it is. If none does, a node
     /// refuses to start, and asks a person.
     fn tells_its_owner(&self) -> bool {
-        self.synced.segments.values().any(|bytes| SegmentHeader::decode(bytes).is_some())
+        self.synced.segments.values().any(|file| SegmentHeader::decode(&file.read()).is_some())
     }
 
     fn damage_snapshot(&mut self, name: EntryId, damage: Damage, random: &mut Random) -> bool {
@@ -104,7 +104,7 @@ impl Disk {
         damage: Damage,
         random: &mut Random,
     ) -> bool {
-        let whole = self.synced.segments[&number].clone();
+        let whole = self.synced.segments[&number].read();
         if whole.is_empty() {
             return false;
         }
@@ -134,13 +134,11 @@ impl Disk {
                 (sector.clone(), Some(with(&whole, sector, &stale)))
             }
         };
-        if bytes.as_ref().is_some_and(|bytes| bytes == &*whole)
-            || !is_witnessed(number, &hit, records)
-        {
+        if bytes.as_ref() == Some(&whole) || !is_witnessed(number, &hit, records) {
             return false;
         }
         match bytes {
-            Some(bytes) => self.synced.segments.insert(number, Arc::new(bytes)),
+            Some(bytes) => self.synced.segments.insert(number, Pages::of(&bytes)),
             None => self.synced.segments.remove(&number),
         };
         true
@@ -150,16 +148,17 @@ impl Disk {
     /// by mistake).
     fn stale(&self, number: u64, sector: Range<usize>, random: &mut Random) -> Vec<u8> {
         let before = self.copy.as_ref().and_then(|copy| copy.segments.get(&number));
-        let from = match before.filter(|_| random.chance(500_000)) {
-            Some(before) => before.get(sector.clone()),
+        let (file, start) = match before.filter(|_| random.chance(500_000)) {
+            Some(before) => (before, sector.start),
             None => {
                 let others: Vec<_> = self.synced.segments.values().collect();
                 let other = random.pick(&others);
                 let place = random.below((other.len() / SECTOR_BYTES) as u64) as usize;
-                other.get(place * SECTOR_BYTES..).and_then(|bytes| bytes.get(..sector.len()))
+                (other, place * SECTOR_BYTES)
             }
         };
-        from.map_or_else(|| vec![0; sector.len()], <[u8]>::to_vec)
+        let bytes = file.read();
+        bytes.get(start..start + sector.len()).map_or_else(|| vec![0; sector.len()], <[u8]>::to_vec)
     }
 }
 
@@ -188,11 +187,11 @@ impl Files {
     fn records(&self, tail: &Tail) -> Vec<Record> {
         let mut records = Vec::new();
         for (place, (number, _)) in tail.segments.iter().enumerate() {
-            let bytes = &self.segments[number];
+            let bytes = self.segments[number].read();
             let end = match tail.segments.get(place + 1) {
                 None => tail.offset as usize,
                 Some((next, _)) => {
-                    let position = |number| SegmentHeader::decode(&self.segments[number]);
+                    let position = |number| SegmentHeader::decode(&self.segments[number].read());
                     let position = |number| position(number).map_or(0, |header| header.position);
                     (SEGMENT_HEADER_BYTES + position(next) - position(number)) as usize
                 }

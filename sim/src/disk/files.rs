@@ -1,5 +1,6 @@
 //! The files of a data directory, and what operations and crashes make of them.
 
+use crate::disk::pages::Pages;
 use crate::random::Random;
 use crate::sometimes::{Point, Sometimes};
 use raft_core::bytes::Bytes;
@@ -7,7 +8,6 @@ use raft_core::id::EntryId;
 use raft_core::vec_map::VecMap;
 use raft_core::wal::{self, Damage, Op, Replayed, SEGMENT_HEADER_BYTES, Snapshot, snapshot};
 use std::ops::Range;
-use std::sync::Arc;
 
 /// Used segments kept for recycling, as the native node keeps them.
 const SPARES_MAX: usize = 2;
@@ -16,9 +16,9 @@ const SPARES_MAX: usize = 2;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Files {
     pub(super) identity: Identity,
-    pub(super) segments: VecMap<u64, Arc<Vec<u8>>>,
+    pub(super) segments: VecMap<u64, Pages>,
     pub(super) snapshots: VecMap<EntryId, Bytes>,
-    pub(super) spares: Vec<Arc<Vec<u8>>>,
+    pub(super) spares: Vec<Pages>,
 }
 
 /// What the identity file says, besides whose it is.
@@ -47,7 +47,7 @@ impl Files {
             Op::OpenSegment { number, bytes, .. } => {
                 sometimes.hit_if(*number > 1, Point::SegmentOpened);
                 sometimes.hit_if(*bytes > usual_bytes, Point::SegmentTooShort);
-                let fits = |spare: &Arc<Vec<u8>>| spare.len() as u64 >= *bytes;
+                let fits = |spare: &Pages| spare.len() as u64 >= *bytes;
                 sometimes.hit_if(self.spares.iter().any(fits), Point::SegmentRecycled);
             }
             Op::Retire { segment, .. } => {
@@ -60,10 +60,11 @@ impl Files {
 
     /// What a node that starts reads in the log.
     pub(super) fn replay(&self, salt: u32) -> Result<Replayed, Damage> {
-        let files = self.segments.iter();
-        let segments: Vec<(u64, &[u8])> =
-            files.map(|(number, bytes)| (*number, bytes.as_slice())).collect();
-        wal::replay(salt, &segments)
+        let mut replay = wal::Replay::new(salt);
+        for (number, segment) in &self.segments {
+            replay.push(*number, &segment.read())?;
+        }
+        replay.finish()
     }
 
     pub(super) fn carry_out(&mut self, op: Op) {
@@ -73,8 +74,8 @@ impl Files {
                 self.snapshots.insert(meta.last, snapshot::encode(&meta, &store).into());
             }
             Op::OpenSegment { .. } | Op::Write { .. } => {
-                if let Some((place, bytes)) = self.place_of(op) {
-                    place.copy_from_slice(&bytes);
+                if let Some((segment, offset, bytes)) = self.place_of(op) {
+                    segment.write(offset, &bytes);
                 }
             }
             Op::Retire { segment, snapshot } => {
@@ -111,27 +112,26 @@ impl Files {
 
     /// The same, but only the bytes that `reach` the disk do.
     pub(super) fn carry_out_some(&mut self, op: Op, reaches: impl Fn(usize) -> bool) {
-        let Some((place, bytes)) = self.place_of(op) else { return };
+        let Some((segment, offset, bytes)) = self.place_of(op) else { return };
         for (at, byte) in bytes.into_iter().enumerate().filter(|(at, _)| reaches(*at)) {
-            place[at] = byte;
+            segment.write(offset + at, &[byte]);
         }
     }
 
     /// Where in a segment bytes go, and which. A write into a segment whose opening was lost is lost.
-    fn place_of(&mut self, op: Op) -> Option<(&mut [u8], Vec<u8>)> {
+    fn place_of(&mut self, op: Op) -> Option<(&mut Pages, usize, Vec<u8>)> {
         let (number, offset, bytes) = match op {
             Op::OpenSegment { number, bytes: length, header } => {
                 let spare = self.spares.iter().position(|spare| spare.len() as u64 >= length);
                 let spare = spare.map(|place| self.spares.remove(place));
-                let segment = spare.unwrap_or_else(|| Arc::new(vec![0; length as usize]));
+                let segment = spare.unwrap_or_else(|| Pages::zeros(length as usize));
                 self.segments.insert(number, segment);
                 (number, 0, header)
             }
             Op::Write { number, offset, bytes } => (number, offset as usize, bytes),
             Op::StoreSnapshot(_) | Op::Retire { .. } => return None,
         };
-        let segment = Arc::make_mut(self.segments.get_mut(&number)?);
-        Some((&mut segment[offset..offset + bytes.len()], bytes))
+        Some((self.segments.get_mut(&number)?, offset, bytes))
     }
 
     /// Removes the traces of a write that was never confirmed.
@@ -140,7 +140,7 @@ impl Files {
         self.segments.retain(|number, _| *number <= last);
         if let Some(segment) = self.segments.get_mut(&last) {
             let offset = tail.offset.max(SEGMENT_HEADER_BYTES) as usize;
-            Arc::make_mut(segment)[offset..].fill(0);
+            segment.write(offset, &vec![0; segment.len() - offset]);
         }
     }
 }

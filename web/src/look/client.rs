@@ -16,8 +16,8 @@ const ENTRIES_MAX: u64 = 64;
 /// What it asked for, newest first.
 pub(super) fn requests(sim: &Sim) -> Vec<Request> {
     let asking = sim.asking();
-    let asked = sim.history().iter().enumerate().rev();
-    let asked = asked.filter(|(_, operation)| operation.client == 0).take(REQUESTS_MAX);
+    let places = sim.commanded().iter().rev().take(REQUESTS_MAX);
+    let asked = places.map(|place| (*place, &sim.history()[*place]));
     let request = |(id, operation): (usize, &Operation)| match &asking {
         Some(asking) if asking.operation == id => Request {
             id: id as u64,

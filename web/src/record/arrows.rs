@@ -4,15 +4,13 @@
 use crate::look;
 use crate::scene::Kind;
 use raft_core::id::{NodeId, Term};
+use raft_core::pieces::Pieces;
 use raft_core::time::Instant;
 use raft_sim::{Flight, Place, Sim};
-use std::rc::Rc;
+use std::time::Duration;
 
-/// How many messages a piece holds.
-const PIECE: usize = 1_024;
-
-/// The most pieces kept: 100,000 messages, as many as there are in about as many events, in 8 MiB.
-const PIECES_MAX: usize = 98;
+/// The most messages kept: as many as there are in about as many events, in 8 MiB.
+const ARROWS_MAX: usize = 100_000;
 
 /// A message between nodes that has arrived or was lost.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -42,7 +40,9 @@ pub struct Arrow {
 /// The newest messages of a run.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Arrows {
-    pieces: Vec<Rc<Vec<Arrow>>>,
+    all: Pieces<Arrow>,
+    /// None was under way for longer.
+    longest: Duration,
     /// The moment of the last one that was forgotten.
     forgotten: Option<Instant>,
 }
@@ -60,30 +60,23 @@ impl Arrow {
 
 impl Arrows {
     pub(super) fn push(&mut self, arrow: Arrow) {
-        if self.pieces.last().is_none_or(|piece| piece.len() == PIECE) {
-            self.pieces.push(Rc::new(Vec::with_capacity(PIECE)));
-        }
-        if let Some(piece) = self.pieces.last_mut() {
-            Rc::make_mut(piece).push(arrow);
-        }
-        if self.pieces.len() > PIECES_MAX {
-            let oldest = self.pieces.remove(0);
-            self.forgotten = oldest.last().map(|arrow| arrow.arrived);
+        self.longest = self.longest.max(arrow.arrived - arrow.sent);
+        self.all.push(arrow);
+        if self.all.len() > ARROWS_MAX {
+            self.forgotten =
+                self.all.take_first(ARROWS_MAX / 100).last().map(|arrow| arrow.arrived);
         }
     }
 
     /// Forgets what came after a step.
     pub(super) fn forget_after(&mut self, step: u64) {
-        self.pieces.retain(|piece| piece[0].step <= step);
-        if let Some(piece) = self.pieces.last_mut() {
-            Rc::make_mut(piece).retain(|arrow| arrow.step <= step);
-        }
+        self.all.truncate(self.all.partition_point(|arrow| arrow.step <= step));
     }
 
     pub(super) fn between(&self, from: Instant, until: Instant) -> impl Iterator<Item = &Arrow> {
-        let first = self.before(from);
-        let pieces = self.pieces[first / PIECE..].iter();
-        let arrows = pieces.flat_map(|piece| &**piece).skip(first % PIECE);
+        let latest = until + self.longest;
+        let arrows =
+            self.all.since(self.before(from)).take_while(move |arrow| arrow.arrived <= latest);
         arrows.filter(move |arrow| arrow.sent <= until)
     }
 
@@ -97,12 +90,8 @@ impl Arrows {
         (density, self.forgotten.unwrap_or_default())
     }
 
-    /// How many arrived before a moment. Every piece but the last is full.
+    /// How many arrived before a moment.
     fn before(&self, at: Instant) -> usize {
-        let is_before = |arrow: &Arrow| arrow.arrived < at;
-        let full = &self.pieces[..self.pieces.len().saturating_sub(1)];
-        let full = full.partition_point(|piece| piece.last().is_some_and(is_before));
-        let rest = self.pieces.get(full).map_or(0, |piece| piece.partition_point(is_before));
-        full * PIECE + rest
+        self.all.partition_point(|arrow| arrow.arrived < at)
     }
 }
