@@ -75,7 +75,11 @@ fn message_is_dropped_by_a_click(page: &Page) {
     browser.wait_for(".message", ELECTION_MAX);
     browser.press_at(browser.point_of(".message:last-child .reach", 0.5), "mouse");
     browser.wait_for(".message.selected", ELECTION_MAX);
+    let tooltip = browser.attribute("#frame", "title");
+    let (_, says) = tooltip.split_once(": ").expect("the message under the pointer has a tooltip");
+    assert!(browser.text("#inspector").contains(says), "{tooltip}");
     browser.press_at(browser.point_of("#dock [data-act^='do:drop-']", 0.5), "mouse");
+    assert_eq!(browser.attribute("#frame", "title"), "");
     browser.wait_for(".message.lost", ELECTION_MAX);
     assert!(page.address().contains("-drop-"));
 }

@@ -4,15 +4,32 @@
 
 use crate::layout::Point;
 use crate::mark::{self, Mark};
-use std::cell::OnceCell;
+use std::cell::{OnceCell, RefCell};
+use wasm_bindgen::prelude::wasm_bindgen;
 use wasm_bindgen::{JsCast, JsValue};
 use web_sys::{Document, Element, HtmlElement, Node, SvgGraphicsElement, SvgTransform};
 
 /// The inside of one element of the page.
 pub struct Living {
     parent: Element,
-    document: Document,
+    writer: Writer,
     children: Vec<Live>,
+}
+
+/// What every element is written with.
+struct Writer {
+    document: Document,
+    /// The names of attributes, as the browser has them: to hand it a text takes as long as to set an attribute.
+    names: RefCell<Vec<(&'static str, JsValue)>>,
+}
+
+#[wasm_bindgen]
+extern "C" {
+    /// An element, which takes such a name.
+    type Attributed;
+
+    #[wasm_bindgen(method, js_name = setAttribute)]
+    fn set_attribute(this: &Attributed, name: &JsValue, value: &str);
 }
 
 struct Live {
@@ -31,12 +48,24 @@ impl Living {
     /// Takes an element over, and empties it.
     pub fn new(document: &Document, parent: Element) -> Self {
         parent.set_text_content(None);
-        Self { parent, document: document.clone(), children: Vec::new() }
+        let writer = Writer { document: document.clone(), names: RefCell::default() };
+        Self { parent, writer, children: Vec::new() }
     }
 
     /// Shows these marks in the element, and nothing else.
     pub fn show(&mut self, marks: Vec<Mark>) -> Result<()> {
-        patch_all(&self.document, &|| Ok(&self.parent), &mut self.children, marks)
+        patch_all(&self.writer, &|| Ok(&self.parent), &mut self.children, marks)
+    }
+}
+
+impl Writer {
+    fn set(&self, element: &Element, name: &'static str, value: &str) {
+        let mut names = self.names.borrow_mut();
+        let place = names.iter().position(|(known, _)| *known == name).unwrap_or_else(|| {
+            names.push((name, name.into()));
+            names.len() - 1
+        });
+        element.unchecked_ref::<Attributed>().set_attribute(&names[place].1, value);
     }
 }
 
@@ -57,7 +86,7 @@ impl Live {
 type Find<'a> = &'a dyn Fn() -> Result<&'a Element>;
 
 fn patch_all(
-    document: &Document,
+    writer: &Writer,
     parent: Find<'_>,
     live: &mut Vec<Live>,
     marks: Vec<Mark>,
@@ -75,7 +104,7 @@ fn patch_all(
     if !moved {
         // The usual case by far: the same elements in the same order.
         for (place, (live, mark)) in live.iter_mut().zip(marks).enumerate() {
-            patch(document, parent, place, live, mark)?;
+            patch(writer, parent, place, live, mark)?;
         }
         return Ok(());
     }
@@ -98,13 +127,13 @@ fn patch_all(
                 stands &= place >= last && new.is_empty();
                 last = place;
                 let mut known = old.remove(place);
-                patch(document, &|| Ok(parent), place, &mut known, mark)?;
+                patch(writer, &|| Ok(parent), place, &mut known, mark)?;
                 known
             }
             (None, Some((model, beside))) => {
                 let element: Element = beside.clone_node_with_deep(true)?.unchecked_into();
                 let mut copy = Live { element: element.clone().into(), ..model.copy() };
-                patch(document, &|| Ok(parent), 0, &mut copy, mark)?;
+                patch(writer, &|| Ok(parent), 0, &mut copy, mark)?;
                 beside.after_with_node_1(&element)?;
                 copy
             }
@@ -114,7 +143,7 @@ fn patch_all(
             }
         });
     }
-    let focused = document.active_element();
+    let focused = old.first().and_then(|_| writer.document.active_element());
     let mut loses_focus = false;
     for element in old.iter().filter_map(|live| live.element.get()) {
         loses_focus |= element.contains(focused.as_deref());
@@ -203,7 +232,7 @@ fn put_in_order(parent: &Element, live: &[Live]) -> Result<()> {
 }
 
 fn patch(
-    document: &Document,
+    writer: &Writer,
     parent: Find<'_>,
     place: usize,
     live: &mut Live,
@@ -221,7 +250,7 @@ fn patch(
     if old.attributes != mark.attributes {
         for (name, value) in &mark.attributes {
             if !old.attributes.iter().any(|old| old.0 == *name && old.1 == *value) {
-                element()?.set_attribute(name, &value.text())?;
+                writer.set(element()?, name, &value.text());
             }
         }
         for (name, _) in &old.attributes {
@@ -236,7 +265,7 @@ fn patch(
         children.clear();
     }
     if !(children.is_empty() && mark.children.is_empty()) {
-        patch_all(document, &element, children, std::mem::take(&mut mark.children))?;
+        patch_all(writer, &element, children, std::mem::take(&mut mark.children))?;
     }
     *old = mark;
     Ok(())

@@ -6,7 +6,7 @@ mod client;
 pub mod inside;
 mod logs;
 mod menu;
-pub(crate) mod message;
+pub mod message;
 pub mod timeline;
 
 use crate::layout::{Layout, Point};

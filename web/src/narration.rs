@@ -212,7 +212,7 @@ fn entry_of<'a>(scene: &'a Scene, node: &Node, index: Index) -> Option<(Term, &'
     let column = scene.logs.indexes.iter().position(|shown| *shown == index)?;
     match scene.logs.rows.get(row)?.cells.get(column)? {
         Cell::Entry { term, says, .. } => Some((*term, says)),
-        Cell::Empty | Cell::Folded(_) => None,
+        Cell::Empty | Cell::Behind(_) | Cell::Folded(_) => None,
     }
 }
 

@@ -212,7 +212,7 @@ impl Page {
                     return Ok(());
                 }
             }
-            "pointermove" => {}
+            "pointermove" => self.state.borrow().point_at(target.as_ref())?,
             name => {
                 let mut state = self.state.borrow_mut();
                 let taps = name == "pointerup" && event.pointer_type() == "touch";

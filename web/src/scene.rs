@@ -266,8 +266,6 @@ pub struct Message {
     pub can_double: bool,
     /// Whether the visitor has picked it.
     pub selected: bool,
-    /// What it says, in one line.
-    pub says: String,
 }
 
 /// What a client asked, and what has come of it.
@@ -465,13 +463,13 @@ impl Machine {
 }
 
 impl Message {
-    /// Whether it looks and says the same, wherever it is.
+    /// Whether it looks the same, wherever it is.
     pub fn looks_like(&self, other: &Self) -> bool {
         let looks =
             |Self { kind, answer, term, heading, lost, held, late, selected, .. }: &Self| {
                 (*kind, *answer, *term, *heading, *lost, *held, *late, *selected)
             };
-        looks(self) == looks(other) && self.says == other.says
+        looks(self) == looks(other)
     }
 }
 

@@ -1,7 +1,7 @@
 //! What there is to see, from real runs of the simulator: sessions, scenes, sentences and pictures.
 #![cfg(not(target_arch = "wasm32"))]
 
-use raft_core::id::NodeId;
+use raft_core::id::{Index, NodeId};
 use raft_core::time::Instant;
 use raft_sim::Command;
 use raft_web::controls::Action;
@@ -378,4 +378,16 @@ fn playground_in_which_all_are_down_is_not_over() {
     run.act(Command::Crash(NodeId(1)));
     let scene = see(&run);
     assert!(run.next_at().is_none() && !scene.over, "{}", narration::sentence(&scene));
+}
+
+#[test]
+fn a_log_that_is_far_behind_says_where_it_ends() {
+    let mut run = playground(42, 3);
+    until(&mut run, is_settled);
+    press(&mut run, "do:crash-3");
+    (0..12).for_each(|_| press(&mut run, "do:set-x-1"));
+    let on_disk = Index(run.on_disk(NodeId(3)).expect("it is down").entries.len() as u64);
+    let logs = until(&mut run, |scene| scene.logs.indexes[0] > on_disk).logs;
+    assert_eq!(logs.rows[2].cells[..2], [Cell::Behind(on_disk), Cell::Empty]);
+    assert!(!matches!(logs.rows[0].cells[0], Cell::Behind(_)));
 }

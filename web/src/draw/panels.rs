@@ -48,22 +48,35 @@ fn cell(cell: &Cell, index: Index, believed: Option<Believed>) -> Mark {
     let word = |is: bool, yes: &'static str, no: &'static str| if is { yes } else { no };
     let is_last_match = believed.is_some_and(|leader| leader.matching == index);
     let is_next = believed.is_some_and(|leader| leader.next == Some(index));
-    let believed = format!(
-        "{}{}",
-        word(is_last_match, "; the leader believes that it matches up to here", ""),
-        word(is_next, "; the leader sends this one next", "")
-    );
-    let (class, title, above, below) = match cell {
-        Cell::Empty => ("empty".to_owned(), "no entry seen here".to_owned(), String::new(), ""),
+    // All have the same elements inside, so that one becomes another by its words alone.
+    let with_words = |mark: Mark, above: &str, below: &str| {
+        mark.with(Mark::new("b").text(above)).with(Mark::new("span").text(below))
+    };
+    let end;
+    let nothing = "no entry seen here";
+    let (mut class, mut title, above, below) = match cell {
+        Cell::Empty if !is_last_match && !is_next => {
+            return with_words(Mark::of("td", "cell empty").set("title", nothing), "", "");
+        }
+        Cell::Empty => ("cell empty".to_owned(), nothing.to_owned(), String::new(), ""),
+        Cell::Behind(last) => {
+            end = last.to_string();
+            (
+                "cell empty quiet".to_owned(),
+                format!("the log ends before this, at entry {end}"),
+                "←".to_owned(),
+                &*end,
+            )
+        }
         Cell::Folded(up_to) => {
             let up_to = up_to
                 .map(|EntryId { index, term }| format!(", up to entry {index} of term {term}"));
             let title = format!("part of the snapshot{}", up_to.unwrap_or_default());
-            ("folded".to_owned(), title, "⋯".to_owned(), "")
+            ("cell folded".to_owned(), title, "⋯".to_owned(), "")
         }
         Cell::Entry { term, says, durable, committed, applied } => {
             let class = format!(
-                "entry {}{}{}{}",
+                "cell entry {}{}{}{}",
                 term_class(*term),
                 word(*durable, " durable", ""),
                 word(*committed, " committed", ""),
@@ -79,15 +92,19 @@ fn cell(cell: &Cell, index: Index, believed: Option<Believed>) -> Mark {
             (class, title, term.to_string(), says.as_str())
         }
     };
-    let class =
-        format!("cell {class}{}{}", word(is_last_match, " match", ""), word(is_next, " next", ""));
-    let title = title + &believed;
+    if is_last_match {
+        class += " match";
+        title += "; the leader believes that it matches up to here";
+    }
+    if is_next {
+        class += " next";
+        title += "; the leader sends this one next";
+    }
     let mut mark = Mark::of("td", class).set("title", title.clone());
     if matches!(cell, Cell::Entry { .. }) {
         mark = mark.set("data-act", format!("entry:{index}")).set("aria-label", title);
     }
-    // All have the same elements inside, so that one becomes another by its words alone.
-    mark.with(Mark::new("b").text(above)).with(Mark::new("span").text(below))
+    with_words(mark, &above, below)
 }
 
 /// What happened, newest first.
@@ -191,6 +208,9 @@ pub fn dock(scene: &Scene) -> Vec<Mark> {
 
 /// The branches, and how the one in view differs from the one it is compared with.
 pub fn branches(timeline: &Timeline) -> Vec<Mark> {
+    if timeline.branches.is_empty() {
+        return Vec::new();
+    }
     let tab = |tab: &Tab| {
         let title = match &tab.fork {
             Some((from, at)) => {
@@ -221,14 +241,8 @@ pub fn branches(timeline: &Timeline) -> Vec<Mark> {
         }
         None => String::new(),
     };
-    let tabs = timeline.branches.iter().map(tab).collect::<Vec<Mark>>();
-    let mut marks = Vec::new();
-    if !tabs.is_empty() {
-        let group = Mark::of("span", "tabs").set("role", "group").set("aria-label", "Branches");
-        marks.push(group.with_all(tabs));
-    }
-    marks.push(Mark::of("span", "quiet").text(words));
-    marks
+    let group = Mark::of("span", "tabs").set("role", "group").set("aria-label", "Branches");
+    vec![group.with_all(timeline.branches.iter().map(tab)), Mark::of("span", "quiet").text(words)]
 }
 
 /// What one can do, as a button.

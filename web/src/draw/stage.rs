@@ -429,7 +429,6 @@ fn message(message: &Message) -> Mark {
         .key(message.id)
         .at(message.at)
         .set("data-act", format!("message:{}", message.id))
-        .with(Mark::new("title").text(&*message.says))
         .with(Mark::of("circle", "reach").place("r", &[16.0]))
         .with(tail)
         .with_all(shapes::message(message.kind, message.answer, message.term));

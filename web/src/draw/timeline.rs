@@ -242,7 +242,9 @@ fn spell(frame: &Frame, spell: &Spell, along: (f64, f64), middle: f64, height: f
 
 fn name(timeline: &Timeline, frame: &Frame, place: usize, lane: &Lane) -> Mark {
     let middle = frame.lane(timeline, place);
-    let (at, now) = (frame.point(14.0, middle), stretch_at(lane, timeline.now));
+    // Where lanes are lower than a digit, their names take turns in two columns.
+    let along = if frame.lane_height(timeline) < 10.0 { [10.0, 22.0][place % 2] } else { 14.0 };
+    let (at, now) = (frame.point(along, middle), stretch_at(lane, timeline.now));
     let class = match now {
         Some(spell) => format!("name {} {}", spell.role.name(), term_class(spell.term)),
         None => "name".to_owned(),

@@ -133,6 +133,12 @@ impl Live {
         }
     }
 
+    /// What a message under way says, in one line.
+    pub fn message_says(&self, id: u64) -> Option<String> {
+        let mut shown = self.samples.between(sample::before(self.here()), self.here());
+        shown.find(|arrow| arrow.id == id).map(words::message)
+    }
+
     /// Messages that were sent a moment ago, on their way.
     fn messages(&self, view: &View, stage: &Stage) -> Vec<Message> {
         let here = self.here();
@@ -155,7 +161,6 @@ impl Live {
                 late: false,
                 can_double: false,
                 selected: view.picked == Some(Picked::Message(arrow.id)),
-                says: words::message(arrow),
             }
         };
         self.samples.between(sample::before(here), here).filter(is_shown).map(message).collect()
@@ -176,7 +181,7 @@ impl Live {
             let believed = leader.iter().flat_map(|leader| &leader.followers).find(matching);
             let believed =
                 believed.map(|known| Believed { matching: known.match_index, next: None });
-            Row { cells: indexes.iter().map(cell).collect(), believed }
+            Row::new(indexes.iter().map(cell).collect(), Index(first), node.last, believed)
         };
         Logs { rows: nodes.iter().map(row).collect(), indexes }
     }

@@ -36,7 +36,8 @@ pub(super) fn of(run: &Run, view: &View, nodes: &[Node]) -> Logs {
         };
         let believed = progress
             .map(|known| Believed { matching: known.match_index, next: Some(known.next_index) });
-        Row { cells: indexes.iter().map(cell).collect(), believed }
+        let last = log.as_ref().map(Log::last).unwrap_or_default();
+        Row::new(indexes.iter().map(cell).collect(), Index(first), last, believed)
     };
     Logs { rows: nodes.iter().zip(&logs).map(row).collect(), indexes }
 }

@@ -39,8 +39,13 @@ pub(super) fn message(sim: &Sim, view: &View, stage: &Stage, flight: &Flight) ->
         late: flight.share_ppm > 0 && !flight.held && !flight.lost,
         can_double: matches!(flight.cargo, Cargo::Peer(_)),
         selected: view.picked == Some(Picked::Message(flight.id)),
-        says: format!("{} to {}: {}", flight.from, flight.to, flight.cargo),
     })
+}
+
+/// What a message under way says, in one line.
+pub fn says(sim: &Sim, id: u64) -> Option<String> {
+    let flight = sim.flights().find(|flight| flight.id == id)?;
+    Some(format!("{} to {}: {}", flight.from, flight.to, flight.cargo))
 }
 
 /// How much of its way a message has behind it, from 0 to 1.

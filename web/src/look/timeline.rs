@@ -129,22 +129,23 @@ pub(crate) fn flags(happenings: &[Rc<Happening>], window: Window) -> Vec<Flag> {
         if !is_shown {
             continue;
         }
-        flags.push(Flag {
-            step: happening.step,
-            at: happening.at,
-            node: happening.node,
-            turn: happening.turn,
-            says: match happening.node {
-                Some(node) => format!("node {node} {}", happening.says),
-                None => format!("{}: {}", happening.by, happening.says),
-            },
-        });
+        flags.push(&**happening);
         if !crowded && flags.len() > FLAGS_MAX {
             crowded = true;
             flags.retain(|flag| flag.turn != Turn::Committed);
         }
     }
-    flags
+    let flag = |happening: &Happening| Flag {
+        step: happening.step,
+        at: happening.at,
+        node: happening.node,
+        turn: happening.turn,
+        says: match happening.node {
+            Some(node) => format!("node {node} {}", happening.says),
+            None => format!("{}: {}", happening.by, happening.says),
+        },
+    };
+    flags.into_iter().map(flag).collect()
 }
 
 fn tabs(branches: &Branches) -> Vec<Tab> {

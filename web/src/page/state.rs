@@ -67,8 +67,8 @@ pub(super) struct State {
     view: View,
     /// The timeline's size.
     frame: timeline::Frame,
-    /// Whether there are branches below the timeline, and whether words.
-    foot: (bool, bool),
+    /// Whether there are branches below the timeline.
+    foot: bool,
     panel: Panel,
     learning: Learning,
     /// What time stops at.
@@ -139,7 +139,7 @@ impl State {
             replaced: Vec::new(),
             view: View::of(in_view),
             frame: timeline::Frame { down: false, along: 1_000.0, across: 180.0 },
-            foot: (false, false),
+            foot: false,
             panel: Panel::default(),
             learning: Learning::default(),
             pause: None,

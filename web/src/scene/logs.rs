@@ -20,6 +20,21 @@ pub struct Row {
     pub believed: Option<Believed>,
 }
 
+impl Row {
+    /// The `cells` from index `first` on of a log that ends at `last`. One that is far behind does not look empty.
+    pub(crate) fn new(
+        mut cells: Vec<Cell>,
+        first: Index,
+        last: Index,
+        believed: Option<Believed>,
+    ) -> Self {
+        if let Some(cell) = cells.first_mut().filter(|_| Index(0) < last && last < first) {
+            *cell = Cell::Behind(last);
+        }
+        Self { cells, believed }
+    }
+}
+
 /// Where a follower is, as its leader sees it (Figure 2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Believed {
@@ -34,6 +49,8 @@ pub struct Believed {
 pub enum Cell {
     /// The log does not reach so far.
     Empty,
+    /// It ends at this entry, before all that are shown.
+    Behind(Index),
     /// Held only as part of a snapshot, which reaches up to the entry named here, if that is known.
     Folded(Option<EntryId>),
     /// An entry.

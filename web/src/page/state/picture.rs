@@ -7,6 +7,7 @@ use crate::look::{self, View};
 use crate::mark::length;
 use crate::narration;
 use crate::scene::Scene;
+use web_sys::Element;
 
 /// How many parts are drawn beside the stage: see [`State::draw_panel`].
 const PANELS: usize = 8;
@@ -70,13 +71,26 @@ impl State {
         Ok(())
     }
 
+    /// Gives the stage the tooltip of the message under the pointer: the words of all would be a tenth of each frame.
+    pub(crate) fn point_at(&self, target: Option<&Element>) -> Result<()> {
+        let says = target.and_then(|target| {
+            let act = target.closest(".message").ok()??.get_attribute("data-act")?;
+            let id = act.strip_prefix("message:")?.parse().ok()?;
+            match &self.attached {
+                Some(attached) => attached.live.message_says(id),
+                None => look::message::says(self.run().sim(), id),
+            }
+        });
+        self.set("#frame", "title", &says.unwrap_or_default())
+    }
+
     pub(super) fn panels_due(&self, now_ms: f64) -> bool {
         now_ms - self.panels_at >= PANELS_MS
     }
 
     /// Whether a panel has a place on the page, or may be needed without one. One below the window counts only `also_far`.
     fn is_seen(&self, panel: usize, also_far: bool) -> bool {
-        let ids = ["#logs", "#story", "#requests", "#inspector", "#timeline", ".cluster"];
+        let ids = ["#logs", "#story", "#requests", "#inspector", "#timeline", "#cluster-title"];
         let part = ids.get(panel).and_then(|id| find(&self.root, id).ok());
         let Some(part) = part else { return true };
         let bottom = self.window.inner_height().ok().and_then(|height| height.as_f64());

@@ -98,7 +98,7 @@ impl State {
         };
         self.write("#crowded", crowded)?;
         // The foot takes its line from the diagram.
-        let foot = (!timeline.branches.is_empty(), !crowded.is_empty());
+        let foot = !timeline.branches.is_empty();
         self.timed = Some((timeline, self.frame));
         if std::mem::replace(&mut self.foot, foot) == foot {
             return Ok(());
