@@ -1,6 +1,6 @@
 //! Marks that live on in a page: what was last written is remembered, and a new picture writes only what is
 //! different. What is new is given to the browser as text, all of it at once: the browser makes elements of it
-//! many times faster than it takes calls for each. Only what moves is copied from a neighbour that is built alike.
+//! many times faster than it takes calls for each. Only what moves takes the element of one that has gone.
 
 use crate::layout::Point;
 use crate::mark::{self, Mark};
@@ -9,11 +9,14 @@ use wasm_bindgen::prelude::wasm_bindgen;
 use wasm_bindgen::{JsCast, JsValue};
 use web_sys::{Document, Element, HtmlElement, Node, SvgGraphicsElement, SvgTransform};
 
+/// The most elements kept for those to come, of each parent.
+const SPARES_MAX: usize = 32;
+
 /// The inside of one element of the page.
 pub struct Living {
     parent: Element,
     writer: Writer,
-    children: Vec<Live>,
+    children: Children,
 }
 
 /// What every element is written with.
@@ -39,7 +42,14 @@ struct Live {
     element: OnceCell<Element>,
     /// What moves the element, if it has been moved.
     origin: Option<SvgTransform>,
-    children: Vec<Self>,
+    children: Children,
+}
+
+#[derive(Default)]
+struct Children {
+    shown: Vec<Live>,
+    /// Those that moved and have left the page.
+    spares: Vec<Live>,
 }
 
 type Result<T> = std::result::Result<T, JsValue>;
@@ -49,7 +59,7 @@ impl Living {
     pub fn new(document: &Document, parent: Element) -> Self {
         parent.set_text_content(None);
         let writer = Writer { document: document.clone(), names: RefCell::default() };
-        Self { parent, writer, children: Vec::new() }
+        Self { parent, writer, children: Children::default() }
     }
 
     /// Shows these marks in the element, and nothing else.
@@ -71,14 +81,9 @@ impl Writer {
 
 impl Live {
     fn new(Mark(mut mark): Mark) -> Self {
-        let children = std::mem::take(&mut mark.children).into_iter().map(Self::new).collect();
+        let shown = std::mem::take(&mut mark.children).into_iter().map(Self::new).collect();
+        let children = Children { shown, spares: Vec::new() };
         Self { mark, element: OnceCell::new(), origin: None, children }
-    }
-
-    /// What is known of a copy of its element.
-    fn copy(&self) -> Self {
-        let children = self.children.iter().map(Self::copy).collect();
-        Self { mark: self.mark.clone(), element: OnceCell::new(), origin: None, children }
     }
 }
 
@@ -88,7 +93,7 @@ type Find<'a> = &'a dyn Fn() -> Result<&'a Element>;
 fn patch_all(
     writer: &Writer,
     parent: Find<'_>,
-    live: &mut Vec<Live>,
+    Children { shown: live, spares }: &mut Children,
     marks: Vec<Mark>,
 ) -> Result<()> {
     let is_known =
@@ -119,10 +124,14 @@ fn patch_all(
     for mark in marks {
         // A few hundred siblings at most, nearly all in their old order: the first is nearly always it.
         let known = old.iter().position(|live| is_it(live, &mark));
-        // What moves comes one at a time, and to copy its neighbour takes less than to start the browser's parser.
-        let may_copy = known.is_none() && mark.0.at.is_some() && new.is_empty();
-        let model = live.last().filter(|model| may_copy && is_built_alike(model, &mark));
-        live.push(match (known, model.and_then(|model| Some((model, model.element.get()?)))) {
+        // What moves comes one at a time, and to change a spare takes less than to start the browser's parser.
+        let beside = live
+            .last()
+            .filter(|_| known.is_none() && new.is_empty())
+            .and_then(|last| last.element.get());
+        let spare =
+            beside.and_then(|_| spares.iter().rposition(|spare| is_built_alike(spare, &mark)));
+        live.push(match (known, spare.zip(beside)) {
             (Some(place), _) => {
                 stands &= place >= last && new.is_empty();
                 last = place;
@@ -130,12 +139,11 @@ fn patch_all(
                 patch(writer, &|| Ok(parent), place, &mut known, mark)?;
                 known
             }
-            (None, Some((model, beside))) => {
-                let element: Element = beside.clone_node_with_deep(true)?.unchecked_into();
-                let mut copy = Live { element: element.clone().into(), ..model.copy() };
-                patch(writer, &|| Ok(parent), 0, &mut copy, mark)?;
-                beside.after_with_node_1(&element)?;
-                copy
+            (None, Some((spare, beside))) => {
+                let mut spare = spares.remove(spare);
+                patch(writer, &|| Ok(parent), 0, &mut spare, mark)?;
+                beside.after_with_node_1(spare.element.get().ok_or("a spare has its element")?)?;
+                spare
             }
             (None, None) => {
                 mark.print_to(&mut new);
@@ -149,6 +157,8 @@ fn patch_all(
         loses_focus |= element.contains(focused.as_deref());
         element.remove();
     }
+    spares.extend(old.into_iter().filter(|live| live.mark.at.is_some()));
+    spares.truncate(SPARES_MAX);
     if !new.is_empty() {
         let before = parent.child_element_count() as usize;
         parent.insert_adjacent_html("beforeend", &new)?;
@@ -165,7 +175,7 @@ fn patch_all(
 
 /// Whether an element becomes another by its attributes and texts alone.
 fn is_built_alike(live: &Live, Mark(mark): &Mark) -> bool {
-    let inside = live.children.iter().map(|child| child.mark.tag);
+    let inside = live.children.shown.iter().map(|child| child.mark.tag);
     live.mark.tag == mark.tag && inside.eq(mark.children.iter().map(|Mark(child)| child.tag))
 }
 
@@ -262,9 +272,9 @@ fn patch(
     if old.text != mark.text {
         write(element()?, &mark.text);
         // An element has text or children: those went with it.
-        children.clear();
+        children.shown.clear();
     }
-    if !(children.is_empty() && mark.children.is_empty()) {
+    if !(children.shown.is_empty() && mark.children.is_empty()) {
         patch_all(writer, &element, children, std::mem::take(&mut mark.children))?;
     }
     *old = mark;
