@@ -64,8 +64,22 @@ impl View {
         }
     }
 
-    pub(crate) fn log_columns(&self) -> u64 {
-        if self.narrow { 6 } else { 10 }
+    /// The entry that is picked.
+    pub(crate) fn entry(&self) -> Option<Index> {
+        match self.picked {
+            Some(Picked::Entry(index)) => Some(index),
+            _ => None,
+        }
+    }
+
+    /// The indexes shown of logs of which the longest ends at `last`: the newest, or those round the picked one.
+    pub(crate) fn log_indexes(&self, last: Index) -> Vec<Index> {
+        let columns = if self.narrow { 6 } else { 10 };
+        // One column stays free: the next entry has a place to appear in.
+        let newest = last.0.saturating_add(2).saturating_sub(columns);
+        let picked = self.entry().map_or(newest, |index| index.0.saturating_sub(columns / 2));
+        let first = newest.min(picked).max(1);
+        (first..first + columns).map(Index).collect()
     }
 }
 

@@ -87,7 +87,8 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
         let does = match entry_of(scene, leader, leader.last).map(|(_, says)| says) {
             Some("no-op") => format!("Node {id} won term {term} and sends an empty first entry."),
             Some(says) => format!("Leader {id} sends entry {} ({says}) to all.", leader.last),
-            None => format!("Leader {id} sends entry {} to all.", leader.last),
+            // Out of view, where nobody can count who has it.
+            None => return format!("Leader {id} sends entry {} to all.", leader.last),
         };
         let all = scene.voters().count();
         return format!("{does} It is on {have} of {all} disks; {majority} make it committed.");

@@ -391,3 +391,23 @@ fn a_log_that_is_far_behind_says_where_it_ends() {
     assert_eq!(logs.rows[2].cells[..2], [Cell::Behind(on_disk), Cell::Empty]);
     assert!(!matches!(logs.rows[0].cells[0], Cell::Behind(_)));
 }
+
+#[test]
+fn an_old_entry_that_is_picked_is_in_view_with_those_before_it_and_with_all_who_have_it() {
+    let mut run = playground(42, 3);
+    until(&mut run, is_settled);
+    (0..20).for_each(|_| press(&mut run, "do:set-x-1"));
+    let newest = until(&mut run, |scene| is_settled(scene) && scene.logs.indexes[0] > Index(12));
+    press(&mut run, "do:crash-3");
+    let view = |index| View { picked: Some(Picked::Entry(Index(index))), ..VIEW };
+    let logs = look::scene(&run, &view(8)).logs;
+    assert_eq!((logs.indexes[0], logs.picked), (Index(3), Some(Index(8))));
+    assert_eq!(look::scene(&run, &view(u64::MAX)).logs.indexes, newest.logs.indexes);
+
+    let inside = look::inside::inside(&run, &view(8)).expect("an entry");
+    let facts: Vec<_> = inside.facts.iter().map(|fact| (fact.name, &*fact.value)).collect();
+    assert_eq!(
+        facts,
+        [("on disk", "x=1 of term 1: node 1, 2, 3"), ("committed", "known to node 1, 2")]
+    );
+}

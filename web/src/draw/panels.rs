@@ -21,6 +21,7 @@ pub fn logs(scene: &Scene) -> Vec<Mark> {
     let number = |index: &Index| {
         let act = Mark::button(format!("entry:{index}"))
             .class("index")
+            .says("aria-pressed", scene.logs.picked == Some(*index))
             .set("aria-label", format!("Entry {index}"))
             .text(index.to_string());
         Mark::new("th").key(index.0).set("scope", "col").with(act)

@@ -168,10 +168,7 @@ impl Live {
 
     fn logs(&self, view: &View, nodes: &[scene::Node]) -> Logs {
         let last = nodes.iter().map(|node| node.last).max().unwrap_or_default();
-        // One column stays free: the next entry has a place to appear in.
-        let first = last.0.saturating_add(2).saturating_sub(view.log_columns()).max(1);
-        let indexes: Vec<Index> =
-            (first..first.saturating_add(view.log_columns())).map(Index).collect();
+        let indexes = view.log_indexes(last);
         let leader = self.best(self.here()).filter(|best| best.role == RoleName::Leader);
         let row = |node: &scene::Node| {
             let seen = self.nodes.get(&node.id).and_then(|node| node.at(self.here()));
@@ -181,9 +178,9 @@ impl Live {
             let believed = leader.iter().flat_map(|leader| &leader.followers).find(matching);
             let believed =
                 believed.map(|known| Believed { matching: known.match_index, next: None });
-            Row::new(indexes.iter().map(cell).collect(), Index(first), node.last, believed)
+            Row::new(indexes.iter().map(cell).collect(), indexes[0], node.last, believed)
         };
-        Logs { rows: nodes.iter().map(row).collect(), indexes }
+        Logs { rows: nodes.iter().map(row).collect(), indexes, picked: view.entry() }
     }
 
     /// What can be done: with the view, not with the cluster.

@@ -1,12 +1,13 @@
 //! Looking inside what is picked.
 
 use super::chance::chance;
-use super::logs::says;
+use super::logs::Log;
 use super::{View, message};
 use crate::record::{Spell, newest};
 use crate::run::Run;
 use crate::scene::group::Group;
 use crate::scene::inside::{Fact, Inside, Near, Picked};
+use crate::scene::logs::Cell;
 use crate::scene::{Happening, Turn};
 use raft_core::id::{Index, NodeId};
 use raft_core::raft::disk::Durable;
@@ -309,40 +310,43 @@ fn link(run: &Run, a: NodeId, b: NodeId) -> Option<Inside> {
 
 /// An index of the log: what the nodes have there. They may have different entries.
 fn entry(run: &Run, index: Index) -> Inside {
-    let mut facts: Vec<Fact> = Vec::new();
-    let mut committed = Vec::new();
-    for node in run.sim().nodes() {
-        let Some(replica) = node.replica() else { continue };
-        let log = replica.raft().log();
-        let Some(entry) = log.entry(index) else { continue };
-        let holds = format!("{} of term {}", says(entry), entry.term);
-        let disk = if index <= log.durable() { "on disk" } else { "in memory" };
-        let word = format!("{} {disk}", node.id());
-        match facts.iter_mut().find(|fact| fact.value.starts_with(&holds)) {
-            Some(fact) => fact.value.push_str(&format!(", {word}")),
-            None => facts.push(fact("entry", format!("{holds}: node {word}"))),
-        }
-        if index <= replica.raft().commit_index() {
-            committed.push(node.id().to_string());
+    let (mut facts, mut knowing) = (Vec::<Fact>::new(), Vec::new());
+    for id in run.sim().nodes().map(Node::id) {
+        let (name, what) = match Log::of(run, id).map(|log| log.cell(index)) {
+            Some(Cell::Entry { term, says, durable, committed, .. }) => {
+                knowing.extend(committed.then(|| id.to_string()));
+                (if durable { "on disk" } else { "in memory" }, format!("{says} of term {term}: "))
+            }
+            Some(Cell::Folded(_)) => {
+                knowing.push(id.to_string());
+                ("in a snapshot", String::new())
+            }
+            _ => continue,
+        };
+        match facts.iter_mut().find(|fact| fact.name == name && fact.value.starts_with(&what)) {
+            Some(fact) => fact.value.push_str(&format!(", {id}")),
+            None => facts.push(fact(name, format!("{what}node {id}"))),
         }
     }
     if facts.is_empty() {
-        facts.push(fact("entry", "no node that is up holds it"));
+        facts.push(fact("entry", "no node holds it"));
     }
-    let words = match &*committed {
-        [] => "by none that is up".to_owned(),
-        nodes => format!("node {}", nodes.join(", ")),
-    };
     let told = run.record().happenings_before(run.steps());
-    let names = |happening: &Happening| {
-        happening.says.contains(&format!("entry {index} "))
-            || happening.says.ends_with(&format!("entry {index}"))
-    };
     // The first commit that reaches it.
     let commits =
         |told: &&Rc<Happening>| told.turn == Turn::Committed && told.reaches >= Some(index);
-    let first = told.iter().find(commits).map(|told| (told.step, told.at));
-    facts.push(since(fact("known committed", words), first));
+    let first = told.iter().find(commits);
+    let words = match (&*knowing, first) {
+        ([], None) => "not yet".to_owned(),
+        ([], Some(_)) => "yes".to_owned(),
+        (nodes, _) => format!("known to node {}", nodes.join(", ")),
+    };
+    facts.push(since(fact("committed", words), first.map(|told| (told.step, told.at))));
+    let names = |happening: &Happening| {
+        first.is_some_and(|first| first.id == happening.id)
+            || happening.says.contains(&format!("entry {index} "))
+            || happening.says.ends_with(&format!("entry {index}"))
+    };
     let why = newest(told, WHY_MAX, &names);
     Inside { title: format!("Entry {index}"), facts, why, near: Vec::new() }
 }

@@ -5,7 +5,7 @@ use crate::run::Run;
 use crate::scene::Node;
 use crate::scene::inside::Picked;
 use crate::scene::logs::{Believed, Cell, Logs, Row};
-use raft_core::id::{EntryId, Index};
+use raft_core::id::{EntryId, Index, NodeId};
 use raft_core::kv::command::{Command, Write};
 use raft_core::raft::Role;
 use raft_core::raft::disk::Durable;
@@ -15,15 +15,9 @@ use raft_core::text;
 
 /// The logs of these nodes.
 pub(super) fn of(run: &Run, view: &View, nodes: &[Node]) -> Logs {
-    let log = |node: &Node| {
-        let up = run.sim().nodes().find(|up| up.id() == node.id).and_then(raft_sim::Node::replica);
-        up.map(Log::Running).or_else(|| run.on_disk(node.id).map(Log::OnDisk))
-    };
-    let logs: Vec<Option<Log<'_>>> = nodes.iter().map(log).collect();
+    let logs: Vec<Option<Log<'_>>> = nodes.iter().map(|node| Log::of(run, node.id)).collect();
     let last = logs.iter().flatten().map(Log::last).max().unwrap_or_default();
-    // One column stays free: the next entry has a place to appear in.
-    let first = (last.0 + 2).saturating_sub(view.log_columns()).max(1);
-    let indexes: Vec<Index> = (first..first + view.log_columns()).map(Index).collect();
+    let indexes = view.log_indexes(last);
     let is_picked = |node: &&raft_sim::Node| view.picked == Some(Picked::Node(node.id()));
     let picked = run.sim().nodes().find(is_picked).filter(|node| node.leads());
     let picked = picked.and_then(raft_sim::Node::replica);
@@ -37,18 +31,24 @@ pub(super) fn of(run: &Run, view: &View, nodes: &[Node]) -> Logs {
         let believed = progress
             .map(|known| Believed { matching: known.match_index, next: Some(known.next_index) });
         let last = log.as_ref().map(Log::last).unwrap_or_default();
-        Row::new(indexes.iter().map(cell).collect(), Index(first), last, believed)
+        Row::new(indexes.iter().map(cell).collect(), indexes[0], last, believed)
     };
-    Logs { rows: nodes.iter().zip(&logs).map(row).collect(), indexes }
+    Logs { rows: nodes.iter().zip(&logs).map(row).collect(), indexes, picked: view.entry() }
 }
 
 /// A node's log: of one that is down, what is on its disk. The rest went with its memory.
-enum Log<'a> {
+pub(super) enum Log<'a> {
     Running(&'a Replica),
     OnDisk(&'a Durable),
 }
 
-impl Log<'_> {
+impl<'a> Log<'a> {
+    /// `None` of a node that was never started.
+    pub(super) fn of(run: &'a Run, id: NodeId) -> Option<Self> {
+        let up = run.sim().nodes().find(|node| node.id() == id).and_then(raft_sim::Node::replica);
+        up.map(Log::Running).or_else(|| run.on_disk(id).map(Log::OnDisk))
+    }
+
     fn last(&self) -> Index {
         match self {
             Self::Running(replica) => replica.raft().log().last().index,
@@ -72,7 +72,7 @@ impl Log<'_> {
     }
 
     /// One place of the log.
-    fn cell(&self, index: Index) -> Cell {
+    pub(super) fn cell(&self, index: Index) -> Cell {
         if index <= self.base().index {
             return Cell::Folded(Some(self.base()));
         }
@@ -89,7 +89,7 @@ impl Log<'_> {
     }
 }
 
-pub(super) fn says(entry: &Entry) -> String {
+fn says(entry: &Entry) -> String {
     match &entry.payload {
         Payload::Noop => "no-op".to_owned(),
         Payload::Configuration(_) => "config".to_owned(),

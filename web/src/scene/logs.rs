@@ -7,6 +7,8 @@ use raft_core::id::{EntryId, Index, Term};
 pub struct Logs {
     /// The indexes shown.
     pub indexes: Vec<Index>,
+    /// The one that the visitor has picked.
+    pub picked: Option<Index>,
     /// One row per node, in the order of the nodes.
     pub rows: Vec<Row>,
 }
