@@ -40,6 +40,8 @@ pub(super) fn name(scene: &Scene, side: &Side) -> Option<Mark> {
     let words = match (scene.joint.is_some(), side.quorum) {
         (true, true) => "majorities of both".to_owned(),
         (true, false) => "no majority of both".to_owned(),
+        // By code that makes a mistake.
+        (false, true) if 2 * count <= all => format!("taken for enough: {count} of {all}"),
         (false, true) => format!("a majority: {count} of {all}"),
         (false, false) => format!("no majority: {count} of {all}"),
     };

@@ -8,6 +8,7 @@ use crate::record::{Arrow, BAND_ROWS, Band, Spell};
 use crate::scene::timeline::{Flag, Lane, Timeline};
 use crate::scene::{Role, Turn};
 use raft_core::time::{Instant, micros};
+use std::borrow::Cow;
 
 /// What the names of the lanes take up, along.
 const GUTTER: f64 = 34.0;
@@ -84,7 +85,13 @@ impl Frame {
         Mark::of("polyline", class).set("points", points(&ends))
     }
 
-    fn text(&self, class: &'static str, along: f64, across: f64, text: String) -> Mark {
+    fn text(
+        &self,
+        class: impl Into<Cow<'static, str>>,
+        along: f64,
+        across: f64,
+        text: String,
+    ) -> Mark {
         let at = self.point(along, across);
         Mark::of("text", class).place("x y", &[at.x, at.y]).text(text)
     }
@@ -101,8 +108,10 @@ pub fn draw(timeline: &Timeline, frame: &Frame, before: Option<&Timeline>) -> Ve
     });
     let layer = |class, marks: Vec<Mark>| Mark::of("g", class).with_all(marks);
     let places = || timeline.lanes.iter().enumerate();
-    let mut spells = Vec::new();
-    places().for_each(|(place, lane)| spells.extend(self::lane(timeline, frame, place, lane)));
+    let (mut spells, mut terms) = (Vec::new(), Vec::new());
+    for (place, lane) in places() {
+        spells.extend(self::lane(timeline, frame, place, lane, &mut terms));
+    }
     let names = places().map(|(place, lane)| name(timeline, frame, place, lane));
     // In the same window things come one after the other, and stay in their places.
     let arrow = |(place, arrow): (usize, &Arrow)| {
@@ -124,6 +133,7 @@ pub fn draw(timeline: &Timeline, frame: &Frame, before: Option<&Timeline>) -> Ve
         layer("arrows", timeline.arrows.iter().enumerate().filter_map(arrow).collect()),
         layer("bands", bands(timeline, frame)),
         layer("flags", timeline.flags.iter().enumerate().map(flag).collect()),
+        layer("terms", terms),
         layer("names", names.collect()),
         layer("overview", overview(timeline, frame)),
         layer("present", present(timeline, frame)),
@@ -161,13 +171,15 @@ fn axis(timeline: &Timeline, frame: &Frame) -> Vec<Mark> {
     let (mut at, mut marks) = (Instant(first), Vec::new());
     while at <= timeline.window.until() {
         let along = frame.along(timeline, at);
-        let text = match step_us {
-            // Half of it would be cut off.
-            _ if !frame.down && along > frame.along - 12.0 => String::new(),
+        let mut text = match step_us {
             ..1_000 => format!("{} µs", at.0),
             1_000..1_000_000 => format!("{} ms", at.0 / 1_000),
             _ => format!("{} s", at.0 / 1_000_000),
         };
+        // Its end would be cut off.
+        if !frame.down && along + 3.2 * text.len() as f64 > frame.along {
+            text.clear();
+        }
         let word = match frame.down {
             true => frame.text("time down", along + 4.0, 2.0, text),
             false => frame.text("time", along, 11.0, text),
@@ -179,13 +191,21 @@ fn axis(timeline: &Timeline, frame: &Frame) -> Vec<Mark> {
     marks
 }
 
-fn lane(timeline: &Timeline, frame: &Frame, place: usize, lane: &Lane) -> Vec<Mark> {
+/// The words on its spells go to `terms`, which stand before the arrows.
+fn lane(
+    timeline: &Timeline,
+    frame: &Frame,
+    place: usize,
+    lane: &Lane,
+    terms: &mut Vec<Mark>,
+) -> Vec<Mark> {
     let (middle, height) = (frame.lane(timeline, place), frame.lane_height(timeline));
     let until = timeline.end.min(timeline.window.until());
     let base = frame.line("base", (GUTTER, middle), (frame.along, middle));
     let mut marks = vec![base];
     marks.extend(stretches(&lane.spells, until).map(|(spell, from, until)| {
         let along = (frame.along(timeline, from).max(GUTTER), frame.along(timeline, until));
+        terms.extend(term(frame, spell, along, middle, height));
         self::spell(frame, spell, along, middle, height)
     }));
     let edge = middle + height / 2.0;
@@ -225,19 +245,23 @@ fn spell(frame: &Frame, spell: &Spell, along: (f64, f64), middle: f64, height: f
     if is_striped(spell.term) {
         mark = mark.with(frame.rect("stripes".to_owned(), along, across));
     }
+    mark
+}
+
+/// The number of a spell's term, where there is room for it.
+fn term(frame: &Frame, spell: &Spell, along: (f64, f64), middle: f64, height: f64) -> Option<Mark> {
     // In thin lanes the numbers of neighbours would run into each other.
     let has_room = spell.role == Role::Leader || (spell.term.0 > 0 && height >= 10.0);
-    if along.1 - along.0 > 26.0 && has_room {
-        let word = match spell.role {
-            Role::Leader if along.1 - along.0 > 70.0 => format!("leads {}", spell.term),
-            _ => spell.term.to_string(),
-        };
-        mark = mark.with(match frame.down {
-            true => frame.text("term middle", along.0 + 12.0, middle, word),
-            false => frame.text("term", along.0 + 5.0, middle + 4.0, word),
-        });
-    }
-    mark
+    let word = match along.1 - along.0 {
+        long if long <= 26.0 || !has_room || !spell.role.is_up() => return None,
+        long if long > 70.0 && spell.role == Role::Leader => format!("leads {}", spell.term),
+        _ => spell.term.to_string(),
+    };
+    let class = format!("term {} {}", spell.role.name(), term_class(spell.term));
+    Some(match frame.down {
+        true => frame.text(class + " middle", along.0 + 12.0, middle, word),
+        false => frame.text(class, along.0 + 5.0, middle + 4.0, word),
+    })
 }
 
 fn name(timeline: &Timeline, frame: &Frame, place: usize, lane: &Lane) -> Mark {

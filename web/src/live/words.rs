@@ -110,9 +110,9 @@ impl Live {
         let elections = self.happenings.iter().filter(lost).count();
         let watched = time(Instant(0), Instant(here.0.min(HOUR_US)));
         state.push(match elections {
-            0 => format!("no election in {watched}"),
-            1 => format!("1 election in {watched}"),
-            many => format!("{many} elections in {watched}"),
+            0 => format!("no election in the last {watched}"),
+            1 => format!("1 election in the last {watched}"),
+            many => format!("{many} elections in the last {watched}"),
         });
         let missed = self.nodes.values().fold(0, |sum: u64, node| sum.saturating_add(node.missed));
         if missed > 0 {

@@ -56,7 +56,7 @@ fn under_way(sim: &Sim, asking: &Asking) -> String {
     };
     let more = match asking.queued {
         0 => String::new(),
-        queued => format!("; {queued} more wait"),
+        queued => format!("; {queued} more to come"),
     };
     let where_it_is = match (in_log(sim, asking), asking.node) {
         (Some(entry), _) => entry,
