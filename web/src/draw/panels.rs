@@ -70,9 +70,12 @@ fn cell(cell: &Cell, index: Index, believed: Option<Believed>) -> Mark {
             )
         }
         Cell::Folded(up_to) => {
-            let up_to = up_to
-                .map(|EntryId { index, term }| format!(", up to entry {index} of term {term}"));
-            let title = format!("part of the snapshot{}", up_to.unwrap_or_default());
+            let title = match up_to {
+                Some(EntryId { index, term }) => {
+                    format!("part of the snapshot, up to entry {index} of term {term}")
+                }
+                None => "a node tells only of its newest entries".to_owned(),
+            };
             ("cell folded".to_owned(), title, "⋯".to_owned(), "")
         }
         Cell::Entry { term, says, durable, committed, applied } => {

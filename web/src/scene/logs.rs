@@ -53,7 +53,7 @@ pub enum Cell {
     Empty,
     /// It ends at this entry, before all that are shown.
     Behind(Index),
-    /// Held only as part of a snapshot, which reaches up to the entry named here, if that is known.
+    /// Held only as part of a snapshot, which reaches up to the entry named here; or too old for a real node to tell.
     Folded(Option<EntryId>),
     /// An entry.
     Entry {
