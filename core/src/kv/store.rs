@@ -202,6 +202,25 @@ mod tests {
     use crate::id::{ClientId, Sequence};
     use crate::kv::command::Session;
 
+    /// The simulator compares states by their hashes.
+    #[test]
+    fn values_and_sessions_are_part_of_the_hash() {
+        let hasher = hashbrown::DefaultHashBuilder::default();
+        let hash = |value: &'static str, client| {
+            let session =
+                Session { client: ClientId(client), sequence: Sequence(1), opened: Index(0) };
+            let write =
+                Write::Set { key: "k".into(), value: value.into(), condition: Condition::Any };
+            let mut store = Store::default();
+            store
+                .apply(Index(1), &Command { session: Some(session), write }, &Limits::default())
+                .unwrap();
+            std::hash::BuildHasher::hash_one(&hasher, &store)
+        };
+        assert_eq!(hash("a", 1), hash("a", 1));
+        assert!(hash("a", 1) != hash("b", 1) && hash("a", 1) != hash("a", 2));
+    }
+
     /// Whoever polls the head of a queue would wait for all that was taken from it, and others with them.
     #[test]
     fn a_page_passes_only_so_many_keys_that_were_deleted_while_a_clone_is_held() {

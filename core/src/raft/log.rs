@@ -261,6 +261,13 @@ mod tests {
         Entry { term: Term(term), time: ClusterTime(0), payload: Payload::Noop }
     }
 
+    #[test]
+    fn a_slice_has_all_that_fits_and_one_entry_at_least() {
+        let (log, size) = (Log::restore(EntryId::default(), vec![entry(1); 5]), entry(1).size());
+        let counts = [0, 3 * size - 1, 3 * size].map(|bytes| log.slice(Index(1), 9, bytes).len());
+        assert_eq!(counts, [1, 2, 3]);
+    }
+
     fn log(terms: &[u64]) -> Log {
         Log::restore(EntryId::default(), terms.iter().map(|term| entry(*term)).collect())
     }
