@@ -263,6 +263,17 @@ impl Record {
             self.happenings.pop();
             happening.says = both;
         }
+        // Several nodes find out that an election had no winner; it is news once.
+        let is_lost = |told: &Happening| told.turn == Turn::NoWinner;
+        if is_lost(&happening)
+            && self
+                .happenings
+                .iter()
+                .rfind(|told| is_lost(told))
+                .is_some_and(|last| last.why == happening.why)
+        {
+            happening.turn = Turn::Campaign;
+        }
         self.happenings.push(Rc::new(happening));
     }
 

@@ -124,15 +124,23 @@ impl Told {
         let mut why = if why.is_empty() { usual } else { why }.to_owned();
         let turn = match event {
             Event::Committed { .. } => Turn::Committed,
-            Event::PreVoteStarted { .. } | Event::ElectionStarted { .. } => match before {
-                Some(Spell { role: Role::Candidate, term, .. })
-                    if !others.any(|(_, o)| o.role == Role::Leader && o.term >= term) =>
-                {
-                    why = format!("nobody won the election of term {term}");
-                    Turn::NoWinner
+            Event::PreVoteStarted { .. } | Event::ElectionStarted { .. } => {
+                let (role, term) = before.map_or((Role::Down, Term(0)), |was| (was.role, was.term));
+                let (mut stands, mut leads) = (false, false);
+                for (_, other) in others {
+                    stands |= other.role == Role::Candidate && other.term == term;
+                    leads |= other.role == Role::Leader && other.term >= term;
                 }
-                _ => Turn::Campaign,
-            },
+                // A candidate loses its patience, or a voter does and begins the next term.
+                let is_next = matches!(event, Event::ElectionStarted { .. });
+                match (role == Role::Candidate || (stands && is_next)) && !leads {
+                    true => {
+                        why = format!("nobody won the election of term {term}");
+                        Turn::NoWinner
+                    }
+                    false => Turn::Campaign,
+                }
+            }
             Event::BecameLeader { .. } => {
                 match others.find(|(_, spell)| spell.role == Role::Leader) {
                     Some((rival, Spell { term, .. })) => {

@@ -262,3 +262,20 @@ fn run_pauses_at_what_one_waits_for_and_again_when_it_is_played_again() {
         assert_eq!(moment(&run), stop, "{words}");
     }
 }
+
+#[test]
+fn time_stops_once_at_a_split_vote_whoever_loses_patience_first() {
+    let mut splits = 0;
+    for seed in 1..=40 {
+        let link = format!("v1.seed={seed}.nodes=4.do=1000000-fire-1~1000000-fire-3");
+        let mut run = Run::new(Session::from_link(&link).unwrap());
+        let mut stops = 0;
+        while run.advance(Instant(20_000_000), u64::MAX, Some(PauseWhen::NoWinner)) {
+            stops += 1;
+        }
+        let won = run.record().happenings().iter().find(|told| told.turn == Turn::Elected);
+        assert_eq!(stops, won.expect("somebody leads at last").term.0 - 1, "seed {seed}");
+        splits += stops;
+    }
+    assert!(splits >= 5, "{splits}");
+}
