@@ -10,13 +10,13 @@ use crate::scene::inside::Picked;
 use crate::scene::timeline::WINDOW_MAX;
 use crate::session::{Cluster, Session};
 use raft_core::id::{Index, NodeId};
-use raft_core::time::micros;
+use raft_core::time::{Instant, micros};
 use std::ops::RangeInclusive;
 use std::sync::LazyLock;
 use std::time::Duration;
 
 /// The furthest moment a link may name, in steps: a browser plays there in a few seconds.
-const STEPS_MAX: u64 = 200_000;
+pub(crate) const STEPS_MAX: u64 = 200_000;
 
 /// How much time a timeline may show.
 const SPANS: RangeInclusive<Duration> = Duration::from_micros(10)..=WINDOW_MAX;
@@ -42,6 +42,8 @@ pub struct Seen {
     pub steps: u64,
     /// The fingerprint of the run up to there.
     pub hash: u64,
+    /// What the clock showed: time passes between steps.
+    pub clock: Option<Instant>,
     /// What was picked.
     pub picked: Option<Picked>,
     /// Which panel was open.
@@ -74,7 +76,8 @@ const BUILD_STEPS: u32 = 1_000;
 impl Seen {
     /// A moment, with nothing chosen but what is picked.
     pub fn of(steps: u64, hash: u64, picked: Option<Picked>) -> Self {
-        Self { steps, hash, picked, panel: None, span: None, since: None, is_done: false }
+        let (clock, panel, span, since) = (None, None, None, None);
+        Self { steps, hash, clock, picked, panel, span, since, is_done: false }
     }
 }
 
@@ -112,8 +115,9 @@ impl Link {
             (None, Some(build)) => link.push_str(&format!(".build={build:08x}")),
             (None, None) => {}
         }
-        if let Some(Seen { steps, hash, picked, panel, span, since, is_done }) = self.seen {
+        if let Some(Seen { steps, hash, clock, picked, panel, span, since, is_done }) = self.seen {
             link.push_str(&format!(".at={steps}-{hash:016x}"));
+            link.extend(clock.map(|clock| format!(".clock={}", clock.0)));
             link.push_str(&match picked {
                 Some(Picked::Node(node)) => format!(".pick=node-{node}"),
                 Some(Picked::Group(group)) => format!(".pick=group-{group}"),
@@ -152,6 +156,9 @@ impl Link {
     pub fn go(seen: &Seen, run: &mut Run) -> Option<String> {
         run.seek(seen.steps);
         let is_same = run.steps() == seen.steps && run.sim().trace_hash() == seen.hash;
+        if let Some(clock) = seen.clock.filter(|clock| *clock > run.sim().now()) {
+            run.advance(clock, 0, None);
+        }
         (!is_same).then(|| {
             "This link was made by another version of the simulator: what follows is not the run that was \
              seen."
@@ -194,6 +201,7 @@ fn seen(text: &str) -> Option<Seen> {
     let mut seen = Seen::of(steps, u64::from_str_radix(hash, 16).ok()?, None);
     for field in fields {
         match field.split_once('=')? {
+            ("clock", us) => seen.clock = Some(Instant(us.parse().ok()?)),
             ("pick", picked) => seen.picked = Some(self::picked(picked)?),
             ("panel", name) => {
                 seen.panel = Some(Panel::ALL.iter().find(|(_, panel)| *panel == name)?.0);

@@ -21,7 +21,7 @@ const GOOD: [&str; 4] = [
      ~8000000-crash-1~8100000-restartall~8200000-resumeall~8300000-transfer",
     "v1.seed=1.nodes=3.do=4000000-hold-9~4000000-drop-10~4000000-delay-11-600000~4000000-double-12\
      ~4000000-deliver-13~9000000-release-9~9000000-learn-5~9000000-drop-40~9000000-double-41",
-    "v1.seed=3.nodes=1.do=1000-set-k-1~2000-create-k-2~3000-swap-k-1-3~4000-delete-k~5000-get-k.at=40-0.pick=node-1.panel=logs.span=9000000",
+    "v1.seed=3.nodes=1.do=1000-set-k-1~2000-create-k-2~3000-swap-k-1-3~4000-delete-k~5000-get-k.at=40-0.clock=9000000.pick=node-1.panel=logs.span=9000000",
 ];
 
 /// As many links as take a few seconds.

@@ -231,11 +231,11 @@ fn shared_link_opens_at_its_moment_and_one_of_another_run_says_so() {
     visit.key("2");
     visit.key("s");
     let link = web_sys::window().unwrap().location().hash().unwrap();
-    let (events, hash) = (visit.events(), visit.hash());
-    assert!(link.contains(&format!("-{hash}.pick=node-2")), "{link}");
+    let (events, hash, clock) = (visit.events(), visit.hash(), visit.text("#clock"));
+    assert!(link.contains(&format!("-{hash}.")) && link.contains(".pick=node-2"), "{link}");
     drop(visit);
     let again = Visit::to(&link[1..]);
-    assert_eq!((again.events(), again.hash()), (events, hash));
+    assert_eq!((again.events(), again.hash(), again.text("#clock")), (events, hash, clock));
     assert_eq!(again.attribute(".node.selected", "data-node"), "2");
     drop(again);
     let other = Visit::to(&link[1..].replace("seed=2", "seed=3"));

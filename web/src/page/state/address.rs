@@ -155,6 +155,7 @@ impl State {
         let mut link = Link::to(self.run(), self.lesson(), self.view.picked);
         if let Some(seen) = &mut link.seen {
             (seen.panel, seen.span) = (Some(self.panel), Some(self.view.window.length));
+            seen.clock = Some(self.run().sim().now());
             self.note_task(seen);
         }
         link
