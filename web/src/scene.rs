@@ -442,6 +442,17 @@ impl Scene {
     }
 }
 
+impl Node {
+    /// What it is, in a word or three.
+    pub fn role_word(&self) -> &'static str {
+        match (self.standing, self.role) {
+            (_, Role::Down | Role::Silent) | (Standing::Voter, _) => self.role.name(),
+            (Standing::Learner, _) => "learner",
+            (Standing::Outside, _) => "not a member",
+        }
+    }
+}
+
 impl Machine {
     /// What is the matter, in two words each.
     pub fn words(self) -> impl Iterator<Item = &'static str> {

@@ -197,7 +197,10 @@ fn branches_are_shown_with_their_fork_and_their_difference() {
     let leader = scene.leader().expect("led");
     let state =
         format!("node {} leads term {}, {} committed", leader.id, leader.term, leader.commit);
-    assert!(printed.contains(&format!("Here {state}; in A node")), "{state}: {printed}");
+    assert!(
+        printed.contains(&format!("Here {state}; in A (the thin stripes) node")),
+        "{state}: {printed}"
+    );
     // Also from the past of it, until they parted.
     branches.run_mut().seek_time(Instant(6_000_000));
     let printed = |branches: &Branches| -> String {
@@ -208,6 +211,23 @@ fn branches_are_shown_with_their_fork_and_their_difference() {
     branches.run_mut().seek_time(Instant(5_000_000));
     assert!(!printed(&branches).contains("Parted from A at 5.500 s;"));
     assert_eq!(Action::of_element("branch:0", &scene), Some(Action::Branch(0)));
+}
+
+#[test]
+fn of_another_branch_no_more_is_shown_than_was_played() {
+    let mut branches = played(STORY, 6_000);
+    branches.run_mut().seek_time(Instant(5_500_000));
+    branches.act(Command::Crash(NodeId(3)));
+    branches.run_mut().advance(Instant(14_000_000), u64::MAX, None);
+    let frame = picture::Frame { along: 1_034.0, ..FRAME };
+    let picture = |from_ms| picture::svg_string(&see(&branches, from_ms, 10_000), &frame);
+    let stripes = picture(0);
+    let stripes: Vec<&str> = stripes.split('<').filter(|tag| tag.contains("beside")).collect();
+    let is_half_a_second = |tag: &&str| tag.contains(r#"x="584""#) && tag.contains(r#"width="50""#);
+    assert!(!stripes.is_empty() && stripes.iter().all(is_half_a_second), "{stripes:?}");
+    assert!(!picture(7_000).contains("beside"));
+    let words = panels::branches(&see(&branches, 0, 14_000))[1].print();
+    assert!(words.contains("A was played only to 6.000 s"), "{words}");
 }
 
 /// Twenty seconds of 64 clients, of which some give up when they have waited so long.

@@ -34,7 +34,7 @@ pub fn logs(scene: &Scene) -> Vec<Mark> {
         let name = Mark::new("th")
             .set("scope", "row")
             .with(badge(node))
-            .with(Mark::of("span", "role-word").text(node.role.name()));
+            .with(Mark::of("span", "role-word").text(node.role_word()));
         let cells = row.cells.iter().zip(&scene.logs.indexes);
         Mark::of("tr", if node.selected { "selected" } else { "" })
             .with(name)
@@ -178,7 +178,7 @@ fn row(node: &Node) -> Mark {
     Mark::of("tr", if node.selected { "selected" } else { "" })
         .key(node.id.0)
         .with(Mark::new("th").set("scope", "row").with(badge(node)))
-        .with(Mark::new("td").text(node.role.name()))
+        .with(Mark::new("td").text(node.role_word()))
         .with(cell(node.term.to_string()))
         .with(known(vote))
         .with(cell(timer))
@@ -231,7 +231,14 @@ pub fn branches(timeline: &Timeline) -> Vec<Mark> {
             .text(&*tab.name)
     };
     let words = match timeline.difference.as_ref().filter(|versus| versus.at <= timeline.now) {
-        Some(Versus { name, at, states: [here, there], nodes }) => {
+        Some(Versus { name, at, end, states: [here, there], .. }) if *end < timeline.now => {
+            format!(
+                "Parted from {name} at {} s. Here {here}; {name} was played only to {} s, where {there}.",
+                seconds(*at),
+                seconds(*end)
+            )
+        }
+        Some(Versus { name, at, states: [here, there], nodes, .. }) => {
             let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
             let nodes = match &*nodes {
                 [] => "no role or term differs".to_owned(),
@@ -239,7 +246,7 @@ pub fn branches(timeline: &Timeline) -> Vec<Mark> {
                 nodes => format!("nodes {} differ", nodes.join(", ")),
             };
             format!(
-                "Parted from {name} at {} s; {nodes}. Here {here}; in {name} {there}.",
+                "Parted from {name} at {} s; {nodes}. Here {here}; in {name} (the thin stripes) {there}.",
                 seconds(*at)
             )
         }

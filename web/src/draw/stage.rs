@@ -250,7 +250,7 @@ fn node(scene: &Scene, node: &Node) -> Mark {
         .with(Mark::new("title").text(format!(
             "Node {}, {}, term {}{}",
             node.id,
-            role_word(node),
+            node.role_word(),
             node.term,
             marks_of(scene, node).fold(String::new(), |words, word| format!("{words}, {word}"))
         )))
@@ -287,15 +287,6 @@ fn marks_of(scene: &Scene, node: &Node) -> impl Iterator<Item = &'static str> {
     node.machine.words().chain(sides::set_of(scene, node.id))
 }
 
-/// What a node is, in a word.
-fn role_word(node: &Node) -> &'static str {
-    match (node.standing, node.role) {
-        (_, Role::Down | Role::Silent) | (Standing::Voter, _) => node.role.name(),
-        (Standing::Learner, _) => "learner",
-        (Standing::Outside, _) => "not a member",
-    }
-}
-
 /// A node's name, term and role, as far as there is room.
 fn words(scene: &Scene, node: &Node) -> Vec<Mark> {
     let r = scene.layout.radius;
@@ -314,7 +305,7 @@ fn words(scene: &Scene, node: &Node) -> Vec<Mark> {
         ],
     };
     if scene.layout.narrow {
-        words.push(word("role", 0.0, r + RING + 15.0, 12.5, role_word(node).to_owned()));
+        words.push(word("role", 0.0, r + RING + 15.0, 12.5, node.role_word().to_owned()));
         return words;
     }
     let Point { x: cos, y: sin } = node.outwards;
@@ -322,7 +313,7 @@ fn words(scene: &Scene, node: &Node) -> Vec<Mark> {
     let reach = r + RING + 13.0;
     let (x, anchor) = if cos < -0.35 { (-reach, "end") } else { (reach, "start") };
     let y = reach * if cos.abs() > 0.35 { sin * 0.8 } else { sin.signum() * 0.72 };
-    words.push(word("role", x, y, 15.0, capital(role_word(node))).set("text-anchor", anchor));
+    words.push(word("role", x, y, 15.0, capital(node.role_word())).set("text-anchor", anchor));
     words.push(word("note", x, y + 17.0, 13.0, note(scene, node)).set("text-anchor", anchor));
     words
 }

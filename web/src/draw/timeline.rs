@@ -5,7 +5,7 @@ use crate::draw::{is_striped, term_class};
 use crate::layout::{Point, within};
 use crate::mark::{Mark, length, points};
 use crate::record::{Arrow, BAND_ROWS, Band, Spell};
-use crate::scene::timeline::{Flag, Lane, Timeline};
+use crate::scene::timeline::{Flag, Lane, Timeline, Versus};
 use crate::scene::{Role, Turn};
 use raft_core::time::{Instant, micros};
 use std::borrow::Cow;
@@ -208,12 +208,15 @@ fn lane(
         terms.extend(term(frame, spell, along, middle, height));
         self::spell(frame, spell, along, middle, height)
     }));
-    let edge = middle + height / 2.0;
-    marks.extend(stretches(&lane.beside, timeline.window.until()).map(|(spell, from, until)| {
-        let along = (frame.along(timeline, from).max(GUTTER), frame.along(timeline, until));
+    // The other branch, from where it parted and as far as it was played.
+    let Some(Versus { at: parted, end, .. }) = timeline.difference else { return marks };
+    let (edge, thick) = (middle + height / 2.0, (height / 7.0).min(3.0));
+    for (spell, from, until) in stretches(&lane.beside, end.min(timeline.window.until())) {
+        let from = frame.along(timeline, from.max(parted)).max(GUTTER);
+        let along = (from, frame.along(timeline, until));
         let class = format!("beside {} {}", spell.role.name(), term_class(spell.term));
-        frame.rect(class, (along.0, along.1.max(along.0)), (edge - 4.0, edge - 1.0))
-    }));
+        marks.extend((along.0 < along.1).then(|| frame.rect(class, along, (edge - thick, edge))));
+    }
     marks
 }
 
@@ -286,7 +289,7 @@ fn stretch_at(lane: &Lane, at: Instant) -> Option<&Spell> {
     lane.spells.iter().rev().find(|spell| spell.from <= at)
 }
 
-/// From the sender when it was sent to the receiver when it arrived. What is lost ends half-way.
+/// From the sender when it was sent to the receiver when it arrived. What is lost ends half a lane before, on nobody's.
 /// One that stays as it was is only named.
 fn arrow(timeline: &Timeline, frame: &Frame, arrow: &Arrow, stays: bool) -> Option<Mark> {
     let place = |node| timeline.lanes.iter().position(|lane| lane.node == node);
@@ -297,7 +300,7 @@ fn arrow(timeline: &Timeline, frame: &Frame, arrow: &Arrow, stays: bool) -> Opti
         |share: f64| (sent.0 + (heard.0 - sent.0) * share, sent.1 + (heard.1 - sent.1) * share);
     let flight_us = (arrow.arrived.0 - arrow.sent.0).max(1) as f64;
     let flown = timeline.now.0.saturating_sub(arrow.sent.0) as f64 / flight_us;
-    let tip = if arrow.lost { 0.5 } else { 1.0 };
+    let tip = if arrow.lost { 1.0 - 0.5 / from.abs_diff(to).max(1) as f64 } else { 1.0 };
     // One that is under way reaches as far as it has come.
     let tip = if arrow.step == u64::MAX { within(flown, 0.0, tip) } else { tip };
     // The names stand before the window's beginning.

@@ -73,12 +73,8 @@ fn flights(run: &Run, flights: u32) -> Duration {
 }
 
 fn beside(other: &Run, place: usize, from: Instant, until: Instant) -> Vec<Spell> {
-    let until = until.min(other.record().end());
-    other
-        .record()
-        .lanes()
-        .get(place)
-        .map_or_else(Vec::new, |lane| lane.spells(from, until).to_vec())
+    let lane = other.record().lanes().get(place).filter(|_| from < other.record().end());
+    lane.map_or_else(Vec::new, |lane| lane.spells(from, until).to_vec())
 }
 
 /// The messages in a window: if they are too many, those that do more than keep a leader in office; and
@@ -169,6 +165,7 @@ fn versus(branches: &Branches, other: usize) -> Option<Versus> {
     Some(Versus {
         name: branches.all()[other].name.clone(),
         at: difference.at,
+        end: branches.all()[other].run().record().end(),
         states: [state(branches.current()), state(other)],
         nodes: difference.nodes,
     })

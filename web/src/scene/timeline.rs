@@ -95,9 +95,11 @@ pub struct Versus {
     pub name: String,
     /// When they parted.
     pub at: Instant,
+    /// How far the other has been played.
+    pub end: Instant,
     /// What this one and the other have come to by now, in words.
     pub states: [String; 2],
-    /// The nodes whose roles or terms differ after that.
+    /// The nodes whose roles or terms differ while both have been played.
     pub nodes: Vec<NodeId>,
 }
 
