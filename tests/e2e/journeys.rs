@@ -15,6 +15,7 @@ pub(crate) const SCENES: &[Scene] = scenes![
     stage_that_was_patched_is_as_one_drawn_anew,
     way_back_leads_to_the_moment_that_was_left,
     phone_opens_the_panel_that_a_link_names,
+    phone_shows_what_can_be_done_with_a_node_that_is_tapped,
     no_frames_come_while_the_page_is_paused_or_hidden,
 ];
 
@@ -118,8 +119,10 @@ fn shared_link_is_the_same_run_at_the_same_moment(page: &Page) {
     browser.keys("ws");
     let (address, hash, events) = (page.address(), page.hash(), browser.text("#events"));
     assert!(address.contains(&hash), "the fingerprint is in it: {address}");
+    let clock = browser.text("#clock");
     page.open(&format!("/{address}"));
     assert_eq!((page.hash(), browser.text("#events")), (hash, events));
+    assert_eq!(browser.text("#clock"), clock);
     assert!(!browser.text("#sentence").contains("another version"));
 }
 
@@ -180,6 +183,18 @@ fn phone_opens_the_panel_that_a_link_names(page: &Page) {
     page.browser.screen((390, 844));
     page.open("/#v1.seed=2.nodes=5.at=30-0000000000000000.panel=timeline");
     assert_eq!(page.browser.attribute("main", "data-panel"), "timeline");
+}
+
+fn phone_shows_what_can_be_done_with_a_node_that_is_tapped(page: &Page) {
+    let browser = &page.browser;
+    browser.screen((360, 740));
+    for link in ["/#v1.seed=2.nodes=5.at=30-0000000000000000", "/#v1.lesson=joint.step=2"] {
+        page.open(link);
+        browser.press_at(browser.point_of(".node[data-node='2'] .body", 0.5), "touch");
+        browser.wait_for(".node.selected", ELECTION_MAX);
+        browser.press_at(browser.point_of("#dock [data-act='do:crash-2']", 0.5), "touch");
+        browser.wait_for(".node.down", ELECTION_MAX);
+    }
 }
 
 fn no_frames_come_while_the_page_is_paused_or_hidden(page: &Page) {

@@ -20,7 +20,7 @@ use crate::dom::{self, Living};
 use crate::draw::{panels, timeline};
 use crate::embed::Embed;
 use crate::layout::{Point, within};
-use crate::link::Link;
+use crate::link::{self, Link};
 use crate::look::{self, ASPECT, View};
 use crate::mark::Mark;
 use crate::run::Run;
@@ -263,7 +263,7 @@ impl State {
             Action::Go(step) => {
                 self.close_sheets(None)?;
                 let run = self.travel();
-                run.seek(step.min(run.record().steps()));
+                run.seek(step.min(run.record().steps().max(link::STEPS_MAX)));
             }
             Action::Start => self.travel().seek(0),
             Action::End => {
@@ -308,6 +308,8 @@ impl State {
                     self.panel = Panel::Picked;
                     self.show_panel()?;
                 }
+                self.draw(true)?;
+                return self.show_dock();
             }
             Action::Open(picked) => {
                 self.view.picked = Some(picked);

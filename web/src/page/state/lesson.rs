@@ -61,6 +61,11 @@ impl State {
         self.is_in_lesson() && !self.is_guided()
     }
 
+    /// Whether the step asks to pick nodes, and says what it thinks of each.
+    pub(super) fn is_answered_by_picks(&self) -> bool {
+        self.learning.course.as_ref().is_some_and(|course| course.step().winners.is_some())
+    }
+
     /// Whether the lesson goes on by itself.
     pub(crate) fn is_guided(&self) -> bool {
         self.lesson().is_some_and(|(lesson, _)| lesson.is_guided)

@@ -84,6 +84,18 @@ impl State {
         self.set("#frame", "title", &says.unwrap_or_default())
     }
 
+    /// Scrolls down to what can be done with what is picked, if a small screen has that under the buttons of time.
+    pub(super) fn show_dock(&self) -> Result<()> {
+        let (dock, time) = (find(&self.root, "#dock")?, find(&self.root, ".transport")?);
+        let is_under =
+            dock.get_bounding_client_rect().bottom() > time.get_bounding_client_rect().top();
+        let has_menu = dock.query_selector("[data-act=done]")?.is_some();
+        if is_under && has_menu && !self.embed.is_embedded && !self.is_answered_by_picks() {
+            dock.scroll_into_view_with_bool(false);
+        }
+        Ok(())
+    }
+
     pub(super) fn panels_due(&self, now_ms: f64) -> bool {
         now_ms - self.panels_at >= PANELS_MS
     }
