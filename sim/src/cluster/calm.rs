@@ -97,7 +97,7 @@ impl Sim {
         }
         let facts = format!(
             "the cluster was well and nothing went wrong but that one node did not hear its leader, yet \
-             there were {} elections:{}",
+             elections were held, {} in all:{}",
             self.counters.elections - elections,
             self.states()
         );

@@ -38,12 +38,12 @@ struct Search<'a, T> {
 }
 
 impl<T: FnMut(&Spent)> Search<'_, T> {
-    /// Whether a smaller session shows it, too: then it is the best from now on.
-    fn try_out(&mut self, session: Session) -> bool {
+    /// Whether a smaller session shows it, too, and no later than `by`: then it is the best from now on.
+    fn try_out(&mut self, session: Session, by: Instant) -> bool {
         if self.spent.events >= EVENTS_MAX {
             return false;
         }
-        let found = first(session, self.wanted, &mut self.spent);
+        let found = first(session, self.wanted, &mut self.spent).filter(|found| found.at <= by);
         (self.tell)(&self.spent);
         let is_found = found.is_some();
         if let Some(found) = found {
@@ -60,7 +60,7 @@ impl<T: FnMut(&Spent)> Search<'_, T> {
         for nodes in NODES_MIN..nodes {
             let seeds = (0..SEEDS_TRIED).map(|number| seed.wrapping_add(number));
             for seed in seeds {
-                if self.try_out(Session { what_if, ..in_trouble(seed, nodes) }) {
+                if self.try_out(Session { what_if, ..in_trouble(seed, nodes) }, Instant::MAX) {
                     return;
                 }
             }
@@ -71,7 +71,7 @@ impl<T: FnMut(&Spent)> Search<'_, T> {
         let commands = self.best.session.commands.clone();
         fewer(commands, |commands| {
             let session = Session { commands, ..self.best.session.clone() };
-            self.try_out(session).then(|| self.best.session.commands.clone())
+            self.try_out(session, Instant::MAX).then(|| self.best.session.commands.clone())
         });
     }
 
@@ -82,7 +82,7 @@ impl<T: FnMut(&Spent)> Search<'_, T> {
                 let mut session = self.best.session.clone();
                 let is_at_once = session.commands.iter().all(|(at, _)| at.0 == 0);
                 session.commands.iter_mut().for_each(|(at, _)| *at = Instant(at.0 * part / of));
-                if is_at_once || !self.try_out(session) {
+                if is_at_once || !self.try_out(session, self.best.at) {
                     break;
                 }
             }

@@ -94,7 +94,7 @@ fn in_log(sim: &Sim, asking: &Asking) -> Option<String> {
 fn request(id: u64, operation: &Operation) -> Request {
     let asks = asks(operation);
     let took_ms = operation.returned.map(|returned| (returned - operation.invoked) / 1_000);
-    let took = took_ms.map_or_else(String::new, |ms| format!(", {ms} ms"));
+    let took = took_ms.map_or_else(String::new, |ms| format!(", after {ms} ms"));
     let (done, answer) = match (&operation.result, operation.returned) {
         (Some(Outcome::Written { revision, .. }), _) => {
             (Some(true), format!("entry {revision}{took}"))

@@ -238,16 +238,19 @@ fn group(run: &Run, group: Group) -> Inside {
         voters().count(),
         if is_majority { "a majority, so they can elect and commit" } else { "no majority" }
     );
-    let leads = super::latest_leader(run.sim()).map(|replica| replica.raft().id());
-    let leader = match leads {
-        Some(id) if group.has(id) => format!("node {id}, one of them"),
-        Some(id) => format!("node {id}, on the other side"),
-        None => "none".to_owned(),
+    let leader = |node: &Node| {
+        let side = if group.has(node.id()) { "one of them" } else { "on the other side" };
+        node.leads().then(|| fact("leader", format!("node {}, {side}", node.id())))
     };
+    let mut facts = vec![fact("votes", votes)];
+    facts.extend(run.sim().nodes().filter_map(leader));
+    if facts.len() == 1 {
+        facts.push(fact("leader", "none"));
+    }
     let near = |id: &String| Near { act: format!("open:{id}"), words: format!("node {id}") };
     Inside {
         title: format!("Nodes {}", nodes.join(", ")),
-        facts: vec![fact("votes", votes), fact("leader", leader)],
+        facts,
         why: Vec::new(),
         near: nodes.iter().map(near).collect(),
     }

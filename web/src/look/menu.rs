@@ -273,28 +273,30 @@ fn add_client(menu: &mut Menu, scene: &Scene, id: NodeId) {
 
 /// Changes of the members that a node is about.
 fn add_membership(menu: &mut Menu, scene: &Scene, node: &Node) {
-    let (id, enabled) = (node.id, scene.leader().is_some());
+    let id = node.id;
+    let leads = scene.leader().is_some();
+    let mut add = |words: &str, means, command| {
+        let means = if leads { means } else { "That takes a leader, and there is none" };
+        menu.add(words, means, vec![command]).enabled = leads;
+    };
     if node.standing == Standing::Learner {
         let means = "It gets a vote, if it has caught up (thesis §4.2.1)";
-        menu.add("Promote", means, vec![Command::Promote(id)]).enabled = enabled;
+        add("Promote", means, Command::Promote(id));
     }
     if node.standing == Standing::Outside {
-        let add = Command::Add { node: id, goal: Goal::Vote };
         let means = "It becomes a learner, and a voter once it has caught up (thesis §4.2.1)";
-        menu.add("Add", means, vec![add]).enabled = enabled;
-        let learn = Command::Add { node: id, goal: Goal::Stay };
+        add("Add", means, Command::Add { node: id, goal: Goal::Vote });
         let means = "It receives the log, and stays without a vote until you promote it";
-        menu.add("Add as learner", means, vec![learn]).enabled = enabled;
+        add("Add as learner", means, Command::Add { node: id, goal: Goal::Stay });
     } else if node.standing == Standing::Learner || scene.nodes.len() > 1 {
         let means = "The leader takes it out of the cluster (§6)";
-        menu.add("Remove", means, vec![Command::Remove(id)]).enabled = enabled;
+        add("Remove", means, Command::Remove(id));
     }
     let is_new = |node: &&Node| node.standing == Standing::Outside && node.role.is_up();
     let new = scene.nodes.iter().find(is_new).filter(|_| node.standing == Standing::Voter);
     if let Some(by) = new.map(|node| node.id) {
         let means = "The new one learns, and then takes its place in one change (§6)";
-        let replace = vec![Command::Replace { node: id, by }];
-        menu.add(&format!("Replace by {by}"), means, replace).enabled = enabled;
+        add(&format!("Replace by {by}"), means, Command::Replace { node: id, by });
     }
 }
 
