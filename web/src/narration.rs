@@ -3,6 +3,13 @@
 use crate::scene::logs::Cell;
 use crate::scene::{BallotState, Node, Role, Scene, Side, Standing};
 use raft_core::id::{Index, Term};
+use std::time::Duration;
+
+/// What the story says of a request that was refused.
+const REFUSED: &str = "answer: refused";
+
+/// For so long, in simulated time, a change that was refused is the main thing to say.
+const REFUSAL_STAYS: Duration = Duration::from_millis(1_500);
 
 /// What a visitor sees, in one or two short sentences.
 pub fn sentence(scene: &Scene) -> String {
@@ -11,6 +18,13 @@ pub fn sentence(scene: &Scene) -> String {
     }
     if scene.over {
         return "This run is over, and it ended well: every check held.".to_owned();
+    }
+    // A button that was pressed would seem to have done nothing.
+    let mut lately = scene.story.iter().take_while(|told| scene.now < told.at + REFUSAL_STAYS);
+    if let Some(refused) = lately.find(|told| told.says == REFUSED && !told.why.is_empty()) {
+        // What to do about it is in the story.
+        let why = refused.why.split(';').next().unwrap_or_default();
+        return format!("The leader refuses: {why}.");
     }
     if scene.joint.is_some() {
         return "The old members (dashed line) and the new (solid) both count now: whatever is decided needs a \

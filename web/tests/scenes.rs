@@ -411,3 +411,17 @@ fn an_old_entry_that_is_picked_is_in_view_with_those_before_it_and_with_all_who_
         [("on disk", "x=1 of term 1: node 1, 2, 3"), ("committed", "known to node 1, 2")]
     );
 }
+
+#[test]
+fn a_change_that_is_refused_is_said_for_a_while() {
+    let mut run = playground(42, 3);
+    until(&mut run, is_settled);
+    press(&mut run, "do:restart-4~split-4~learn-4");
+    until(&mut run, |scene| scene.nodes[3].role_word() == "learner");
+    press(&mut run, "do:promote-4");
+    let refuses = |scene: &Scene| {
+        narration::sentence(scene).starts_with("The leader refuses: another change")
+    };
+    until(&mut run, refuses);
+    until(&mut run, |scene| !refuses(scene));
+}
