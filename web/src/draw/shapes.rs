@@ -35,7 +35,11 @@ pub fn message(kind: Kind, answer: Option<bool>, term: Term) -> Vec<Mark> {
         Some(false) => Some("M-3 -3 L3 3 M3 -3 L-3 3"),
         None => None,
     };
-    if !word.is_empty() {
+    if word == "1" {
+        // Most have one entry, and a browser moves a stroke much faster than a text.
+        let one = Mark::of("path", format!("one {}", term_class(term)));
+        marks.push(one.set("d", "M-2.6 -2 L0.6 -4.2 V4.6"));
+    } else if !word.is_empty() {
         marks.push(
             Mark::of("text", format!("on {}", term_class(term))).set("dy", "0.36em").text(word),
         );
