@@ -12,7 +12,8 @@ use std::fs;
 use std::thread::{available_parallelism, sleep};
 use std::time::Duration;
 
-pub(crate) const SCENES: &[Scene] = scenes![hundred_thousand_events_fit_into_64_mib];
+pub(crate) const SCENES: &[Scene] =
+    scenes![hundred_thousand_events_fit_into_64_mib, message_of_a_crowd_is_picked_by_a_click];
 
 /// Run by `cargo xtask web --budget` alone.
 pub(crate) const MEASURED: &[Scene] = scenes![budget];
@@ -86,6 +87,29 @@ fn hundred_thousand_events_fit_into_64_mib(page: &Page) {
     assert_eq!(page.browser.attribute("[data-events]", "data-events"), LONG_STEPS.to_string());
     let (wasm, heap) = memory_mib(&page.browser);
     assert!(wasm + heap <= MEMORY_MIB_MAX, "{wasm} MiB of wasm memory, {heap} MiB in the heap");
+}
+
+fn message_of_a_crowd_is_picked_by_a_click(page: &Page) {
+    let browser = &page.browser;
+    page.open(&busy(BUSY_STEPS));
+    // So slowly that nothing is elsewhere when the pointer comes.
+    browser.script(
+        "const speed = document.querySelector('#speed'); speed.value = speed.min; \
+         speed.dispatchEvent(new Event('input', { bubbles: true })); return ''",
+    );
+    page.press("#play");
+    browser.wait_for(".crowd polyline", ELECTION_MAX);
+    let at = browser.numbers(
+        "((line) => { \
+             const at = line.points[1].matrixTransform(line.getScreenCTM()); return [at.x, at.y]; \
+         })(document.querySelector('.crowd polyline'))",
+    );
+    browser.press_at((at[0], at[1]), "mouse");
+    browser.wait_for(".message.selected", ELECTION_MAX);
+    let picked = browser.point_of(".message.selected .reach", 0.5);
+    assert!((picked.0 - at[0]).hypot(picked.1 - at[1]) < 16.0, "{picked:?} is not at {at:?}");
+    assert_eq!(page.count(".crowd"), 0, "time stands still, and each has an element");
+    assert!(page.count(".message[data-act]") > 100);
 }
 
 fn budget(page: &Page) {

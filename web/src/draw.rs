@@ -5,6 +5,7 @@ pub mod checks;
 pub mod inside;
 pub mod lesson;
 pub mod live;
+pub mod messages;
 pub mod panels;
 pub mod shapes;
 mod sides;
@@ -76,7 +77,7 @@ mod tests {
             let picked =
                 branches.run().sim().flights().next().map(|flight| Picked::Message(flight.id));
             let picked = picked.filter(|_| step.is_multiple_of(3));
-            let view = View { fast: step % 50 > 25, picked, ..view };
+            let view = View { fast: step % 50 > 25, crowd: step % 20 > 12, picked, ..view };
             (look::scene(branches.run(), &view), look::timeline::timeline(branches, &view))
         };
         let (mut before, mut on_stage, mut in_time) = (see(&branches, 0), 0, 0);

@@ -42,6 +42,8 @@ pub struct View {
     pub still: bool,
     /// Whether time runs too fast to follow single messages.
     pub fast: bool,
+    /// Whether so many messages move that they are drawn as a crowd.
+    pub crowd: bool,
     /// The stretch of time on the timeline.
     pub window: Window,
 }
@@ -52,8 +54,8 @@ pub const ASPECT: f64 = 0.7;
 impl View {
     /// In a wide frame, with nothing picked.
     pub const fn of(window: Window) -> Self {
-        let (picked, narrow, still, fast) = (None, false, false, false);
-        Self { picked, narrow, aspect: ASPECT, still, fast, window }
+        let (picked, narrow, still, fast, crowd) = (None, false, false, false, false);
+        Self { picked, narrow, aspect: ASPECT, still, fast, crowd, window }
     }
 
     pub(crate) fn has_picked(&self, node: NodeId) -> bool {
@@ -105,6 +107,7 @@ pub fn scene(run: &Run, view: &View) -> Scene {
         joint: configuration(sim).and_then(joint),
         messages,
         fast: view.fast,
+        crowd: view.crowd,
         logs: logs::of(run, view, &nodes),
         requests: client::requests(sim),
         asks_first: sim.asks_first(),

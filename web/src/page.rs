@@ -8,6 +8,7 @@ mod state;
 use crate::controls::Action;
 use crate::embed::Embed;
 use crate::link::Link;
+use crate::scene::inside::Picked;
 use live::Attached;
 use state::State;
 use std::cell::RefCell;
@@ -143,7 +144,9 @@ impl Page {
             // The browser's way back leads to this moment.
             self.state.borrow().write_moment()?;
         }
-        if let Some(element) = target.closest("[data-act]")? {
+        if let Some(message) = self.in_crowd(&target, &event)? {
+            self.act(Action::Pick(message))?;
+        } else if let Some(element) = target.closest("[data-act]")? {
             self.act_of(&element)?;
         }
         // What a pointer has pressed keeps no focus: the space bar is for time, and not for pressing it again.
@@ -168,12 +171,23 @@ impl Page {
     /// A right click, a long press or the menu key on something that can be picked: what can be done with it.
     fn on_menu(&self, event: Event) -> Result<()> {
         let Some(target) = target(&event) else { return Ok(()) };
+        if let Some(message) = self.in_crowd(&target, &event)? {
+            event.prevent_default();
+            return self.act(Action::Open(message));
+        }
         let Some(element) = target.closest("#stage [data-act]")? else { return Ok(()) };
         let act = element.get_attribute("data-act").unwrap_or_default();
         let action = Action::of_element(&act, &self.state.borrow().scene());
         let Some(Action::Pick(picked)) = action else { return Ok(()) };
         event.prevent_default();
         self.act(Action::Open(picked))
+    }
+
+    fn in_crowd(&self, target: &Element, event: &Event) -> Result<Option<Picked>> {
+        match target.closest("#stage")? {
+            Some(_) => self.state.borrow().in_crowd(event),
+            None => Ok(None),
+        }
     }
 
     fn act_of(&self, element: &Element) -> Result<()> {

@@ -36,6 +36,8 @@ pub struct Scene {
     pub messages: Vec<Message>,
     /// Whether time runs too fast to show messages one by one; lanes then show traffic.
     pub fast: bool,
+    /// Whether so many messages move that they are drawn as a crowd.
+    pub crowd: bool,
     /// What the nodes' logs hold.
     pub logs: Logs,
     /// What clients asked for last, newest first.

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 fn view(picked: Option<Picked>) -> View {
     let window = Window { from: Instant(0), length: Duration::from_secs(20) };
-    View { picked, narrow: false, aspect: 0.7, still: false, fast: false, window }
+    View { picked, ..View::of(window) }
 }
 
 fn roles(scene: &Scene) -> Vec<(u64, Role, u64)> {

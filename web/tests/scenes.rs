@@ -5,8 +5,9 @@ use raft_core::id::{Index, NodeId};
 use raft_core::time::Instant;
 use raft_sim::Command;
 use raft_web::controls::Action;
-use raft_web::draw::{panels, stage};
+use raft_web::draw::{panels, shapes, stage};
 use raft_web::look::{self, View};
+use raft_web::mark::{Mark, points};
 use raft_web::narration;
 use raft_web::run::Run;
 use raft_web::scene::inside::Picked;
@@ -49,6 +50,35 @@ fn is_settled(scene: &Scene) -> bool {
     let last = scene.leader().map(|leader| leader.last);
     last.is_some()
         && scene.nodes.iter().all(|node| node.role == Role::Down || Some(node.applied) == last)
+}
+
+#[test]
+fn crowd_has_each_message_once_at_its_place_and_in_its_shape() {
+    let (mut run, mut in_crowds) = (Run::new(Session::new(8, Cluster::Swarm)), 0);
+    for _ in 0..2_000 {
+        run.step();
+        let scene = look::scene(&run, &View { crowd: true, ..VIEW });
+        let picture = stage::svg_string(&scene);
+        let mut drawn = Vec::new();
+        for alike in picture.split("<marker ").skip(1) {
+            let (shape, line) = alike.split_once("</marker>").expect("a shape and a line");
+            let shape = shape.split_once('>').expect("what is in it").1;
+            let corners: Vec<&str> = line.split('"').nth(3).expect("corners").split(' ').collect();
+            let corners = corners[2..corners.len() - 2].chunks(2);
+            drawn.extend(corners.map(|at| (at.join(" "), shape.to_owned())));
+        }
+        let mut plain = Vec::new();
+        for message in scene.messages.iter().filter(|message| !message.lost) {
+            let shape = shapes::message(message.kind, message.answer, message.term);
+            plain.push((points(&[message.at]), shape.iter().map(Mark::print).collect::<String>()));
+        }
+        drawn.sort();
+        plain.sort();
+        assert_eq!(drawn, plain);
+        assert_eq!(picture.matches("message lost").count(), scene.messages.len() - plain.len());
+        in_crowds += plain.len();
+    }
+    assert!(in_crowds > 5_000, "{in_crowds}");
 }
 
 #[test]

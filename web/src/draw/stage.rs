@@ -1,13 +1,10 @@
 //! The stage: the ring of nodes, the links between them and the messages on their way.
 
-use crate::draw::{is_striped, shapes, sides, term_class};
+use crate::draw::{is_striped, messages, sides, term_class};
 use crate::layout::{Layout, Point, within};
 use crate::mark::{Mark, decimal, length};
-use crate::scene::{
-    Ballot, BallotState, Kind, Link, Message, Node, Role, Scene, Standing, Trouble,
-};
+use crate::scene::{Ballot, BallotState, Link, Node, Role, Scene, Standing, Trouble};
 use raft_core::id::{NodeId, Term};
-use raft_core::vec_map::VecMap;
 
 /// How far outside a node's rim its timer runs.
 pub(super) const RING: f64 = 12.0;
@@ -40,7 +37,10 @@ pub fn draw(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
             "side-names",
             scene.sides.iter().filter_map(|side| sides::name(scene, side)).collect(),
         ),
-        unsaid("messages", messages(scene, before)),
+        unsaid(
+            if scene.crowd { "messages crowd" } else { "messages" },
+            messages::draw(scene, before),
+        ),
         layer("everywhere", everywhere(scene).into_iter().collect()),
     ]
 }
@@ -369,76 +369,6 @@ fn ballot(ballot: &Ballot, r: f64) -> Mark {
         .with_all(glyph.map(|path| Mark::new("path").set("d", path)))
 }
 
-/// Those of one shape are together, in the order of sending. So what is new comes last, and at another moment each
-/// element has another message of its shape to stand for: the browser neither moves nor styles it again.
-fn messages(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
-    let before = before.map_or(&[][..], |before| &before.messages);
-    let mark = |message: &Message| {
-        let known = before.iter().find(|known| known.id == message.id);
-        match known.is_some_and(|known| known.looks_like(message)) {
-            true => Mark::as_before("g", message.id).at(message.at),
-            false => self::message(message),
-        }
-    };
-    let mut layers: VecMap<u64, Vec<Mark>> = VecMap::new();
-    for message in &scene.messages {
-        let marks = layers.get_or_insert_with(layer(message), Vec::new);
-        let earlier = marks.partition_point(|mark| mark.0.key < Some(message.id));
-        marks.insert(earlier, mark(message));
-    }
-    layers.into_iter().map(|(layer, marks)| Mark::new("g").key(layer).with_all(marks)).collect()
-}
-
-/// How far in front a message is: what is common hides nothing that is rare.
-fn layer(message: &Message) -> u64 {
-    let kind = match message.kind {
-        Kind::Heartbeat => 0,
-        Kind::Append(_) => 1,
-        Kind::Forward => 2,
-        Kind::Snapshot => 3,
-        Kind::PreVote | Kind::Vote | Kind::HandOver => 4,
-    };
-    2 * kind + u64::from(message.answer.is_none())
-}
-
-fn message(message: &Message) -> Mark {
-    let mut class = "message".to_owned();
-    for (is_so, word) in [
-        (message.lost, " lost"),
-        (message.held, " held"),
-        (message.late, " late"),
-        (message.selected, " selected"),
-    ] {
-        class.push_str(if is_so { word } else { "" });
-    }
-    // The tail points back to the sender, so that direction shows even when time stands still.
-    let (origin, left) = (Point::default(), Point { x: message.heading.y, y: -message.heading.x });
-    let tail = [(left, 4.5), (message.heading, -34.0), (left, -4.5)]
-        .map(|(direction, distance)| origin.along(direction, distance));
-    let tail = Mark::polygon(format!("tail {}", term_class(message.term)), &tail);
-    let mut mark = Mark::of("g", class)
-        .key(message.id)
-        .at(message.at)
-        .set("data-act", format!("message:{}", message.id))
-        .with(Mark::of("circle", "reach").place("r", &[16.0]))
-        .with(tail)
-        .with_all(shapes::message(message.kind, message.answer, message.term));
-    // Held has a pin, late has an hourglass, lost is crossed out.
-    let fate = match (message.lost, message.held, message.late) {
-        (true, ..) => Some("M-11 -11 L11 11 M11 -11 L-11 11"),
-        (_, true, _) => Some("M0 -13 V-25 M-6 -25 H6 M-4 -19 H4"),
-        (.., true) => Some("M-5 -26 H5 L-5 -14 H5 L-5 -26"),
-        _ => None,
-    };
-    if let Some(glyph) = fate {
-        mark = mark.with(Mark::of("path", "fate").set("d", glyph));
-    }
-    if message.selected {
-        mark = mark.with(Mark::of("path", "picked").set("d", corners(20.0)));
-    }
-    mark
-}
-
 fn place(scene: &Scene, id: NodeId) -> Point {
     scene.node(id).map_or_else(|| scene.layout.center(), |node| node.at)
 }
@@ -449,7 +379,7 @@ fn rim(layout: &Layout, a: Point, b: Point) -> Point {
 }
 
 /// The four corners of a square around the origin, like a viewfinder's.
-fn corners(half: f64) -> String {
+pub(super) fn corners(half: f64) -> String {
     let (far, near) = (length(half), length(half - (half * 0.5).min(12.0)));
     format!(
         "M-{far} -{near} V-{far} H-{near} M{near} -{far} H{far} V-{near} \

@@ -30,6 +30,7 @@ impl Live {
             joint: self.best(here).and_then(|seen| look::joint(&seen.members)),
             messages: self.messages(view, &stage),
             fast: false,
+            crowd: view.crowd,
             logs: self.logs(view, &nodes),
             requests: Vec::new(),
             asks_first: None,

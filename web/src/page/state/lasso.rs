@@ -55,7 +55,7 @@ impl State {
         }
     }
 
-    fn on_stage(&self, x: i32, y: i32) -> Result<Point> {
+    pub(super) fn on_stage(&self, x: i32, y: i32) -> Result<Point> {
         let place = find(&self.root, "#stage")?.get_bounding_client_rect();
         let at = Point { x: f64::from(x) - place.left(), y: f64::from(y) - place.top() };
         Ok(self.scene().layout.from_frame((place.width(), place.height()), at))

@@ -2,12 +2,14 @@
 
 use super::{Result, State, find, set};
 use crate::controls;
-use crate::draw::{inside, panels, stage};
+use crate::draw::{inside, messages, panels, stage};
 use crate::look::{self, View};
 use crate::mark::length;
 use crate::narration;
 use crate::scene::Scene;
-use web_sys::Element;
+use crate::scene::inside::Picked;
+use wasm_bindgen::JsCast;
+use web_sys::{Element, Event, MouseEvent};
 
 /// How many parts are drawn beside the stage: see [`State::draw_panel`].
 const PANELS: usize = 8;
@@ -27,20 +29,28 @@ const NOTICE_MS: f64 = 6_000.0;
 /// Below this flights are too short to see, in milliseconds: three frames.
 const FLIGHT_MS_MIN: f64 = 50.0;
 
+/// More messages than these become a crowd, which they stay until they are half as many: it would flicker else.
+const CROWD: usize = 80;
+
 impl State {
     /// Draws what there is to see. While time runs the panels take turns, one with each frame: none of them is
     /// read as fast as that, and no frame has to wait for all of them.
     pub(crate) fn draw(&mut self, all: bool) -> Result<()> {
         let flight_ms =
             look::usual_flight_us(self.run()) as f64 / 1_000.0 / controls::speed(self.notch);
+        let still = self.wants_still.matches();
+        let messages = self.drawn.as_ref().map_or(0, |drawn| drawn.messages.len());
         self.view = View {
             narrow: self.wants_narrow.matches(),
-            still: self.wants_still.matches(),
+            still,
+            crowd: self.playing
+                && !still
+                && messages > if self.view.crowd { CROWD / 2 } else { CROWD },
             fast: self.attached.is_none() && self.playing && flight_ms < FLIGHT_MS_MIN,
             window: self.turn_page(),
             ..self.view
         };
-        let scene = self.scene();
+        let mut scene = self.scene();
         let now_ms = self.frame_at.unwrap_or_default();
         let panels = match (all || !self.playing, &self.attached) {
             (true, _) => 0..PANELS,
@@ -53,6 +63,12 @@ impl State {
         }
         // Writing the clock has the whole page laid out: it shares the turns of two light panels, requests and dock.
         let ticks = panels.contains(&2) || panels.contains(&6);
+        // Under a crowd the timers take a turn as well, the table's: all nodes are painted again with them.
+        if let Some(drawn) = self.drawn.as_ref().filter(|_| scene.crowd && !panels.contains(&5)) {
+            for (node, drawn) in scene.nodes.iter_mut().zip(&drawn.nodes) {
+                node.timer = node.timer.and(drawn.timer);
+            }
+        }
         // Asked before anything is written: the browser would have to lay out the page for each answer.
         let also_far = panels.len() > 1 || self.turn < PANELS;
         let seen: Vec<usize> = panels.filter(|panel| self.is_seen(*panel, also_far)).collect();
@@ -82,6 +98,22 @@ impl State {
             }
         });
         self.set("#frame", "title", &says.unwrap_or_default())
+    }
+
+    /// The message of a crowd that an event of the pointer is on: it has no element to be the target.
+    pub(crate) fn in_crowd(&self, event: &Event) -> Result<Option<Picked>> {
+        let crowd = self.drawn.as_ref().filter(|drawn| drawn.crowd);
+        let (Some(scene), Some(event)) = (crowd, event.dyn_ref::<MouseEvent>()) else {
+            return Ok(None);
+        };
+        let at = self.on_stage(event.client_x(), event.client_y())?;
+        let mut nearest = (messages::REACH, None);
+        for message in &scene.messages {
+            if message.at.distance(at) < nearest.0 {
+                nearest = (message.at.distance(at), Some(Picked::Message(message.id)));
+            }
+        }
+        Ok(nearest.1)
     }
 
     /// Scrolls down to what can be done with what is picked, if a small screen has that under the buttons of time.

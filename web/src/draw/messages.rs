@@ -1,0 +1,127 @@
+//! The messages on the stage: each an element of its own, or, in a crowd that moves, one line for all that look alike.
+
+use crate::draw::stage::corners;
+use crate::draw::{shapes, term_class};
+use crate::layout::Point;
+use crate::mark::{Mark, points};
+use crate::scene::{Kind, Message, Scene};
+use raft_core::vec_map::VecMap;
+
+/// How near a pointer has to come to a message, in units of the stage.
+pub const REACH: f64 = 16.0;
+
+/// All messages, from back to front. `before` is the scene that is there already.
+pub(super) fn draw(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
+    let before = before.filter(|before| before.crowd == scene.crowd);
+    let before = before.map_or(&[][..], |before| &before.messages);
+    let mut alike: VecMap<u64, (&Message, Vec<Point>)> = VecMap::new();
+    // Those of one shape are together, in the order of sending. So what is new comes last, and at another moment each
+    // element has another message of its shape to stand for: the browser neither moves nor styles it again.
+    let mut layers: VecMap<u64, Vec<Mark>> = VecMap::new();
+    for message in &scene.messages {
+        let stands_out = message.lost || message.held || message.late || message.selected;
+        if scene.crowd && !stands_out {
+            alike.get_or_insert_with(look(message), || (message, Vec::new())).1.push(message.at);
+            continue;
+        }
+        let known = before.iter().find(|known| known.id == message.id);
+        let mark = match known.is_some_and(|known| known.looks_like(message)) {
+            true => Mark::as_before("g", message.id).at(message.at),
+            false => one(message),
+        };
+        let marks = layers.get_or_insert_with(layer(message), Vec::new);
+        let earlier = marks.partition_point(|mark| mark.0.key < Some(message.id));
+        marks.insert(earlier, mark);
+    }
+    let mut marks = Vec::new();
+    for (look, (message, places)) in alike {
+        marks.push(many(look, message, places));
+    }
+    for (layer, inside) in layers {
+        marks.push(Mark::new("g").key(layer).with_all(inside));
+    }
+    marks
+}
+
+/// The same number for messages that look alike: in the order of layers, and above those of all layers.
+fn look(message: &Message) -> u64 {
+    let detail = match message.kind {
+        Kind::Append(entries) if message.answer.is_none() => entries as u64,
+        Kind::PreVote => 1,
+        Kind::HandOver => 2,
+        _ => 0,
+    };
+    let is_no = u64::from(message.answer == Some(false));
+    (layer(message) + 1) << 56
+        | is_no << 55
+        | (detail & 0x7f_ffff) << 32
+        | message.term.0 & 0xffff_ffff
+}
+
+/// Messages that look alike, as a shape at each corner of a line that is not drawn. A browser works out style and
+/// geometry for each element that moves: with 150 messages that is a third of a frame. They have no tails, for
+/// they move.
+fn many(look: u64, message: &Message, mut places: Vec<Point>) -> Mark {
+    let shape = Mark::of("marker", "message")
+        .set("id", format!("crowd-{look}"))
+        .set("markerUnits", "userSpaceOnUse")
+        .set("overflow", "visible")
+        .with_all(shapes::message(message.kind, message.answer, message.term));
+    // The ends of a line are no corners.
+    places.insert(0, places[0]);
+    places.push(places[0]);
+    let line = Mark::new("polyline")
+        .set("marker-mid", format!("url(#crowd-{look})"))
+        .set("points", points(&places));
+    Mark::new("g").key(look).with(shape).with(line)
+}
+
+/// How far in front a message is: what is common hides nothing that is rare.
+fn layer(message: &Message) -> u64 {
+    let kind = match message.kind {
+        Kind::Heartbeat => 0,
+        Kind::Append(_) => 1,
+        Kind::Forward => 2,
+        Kind::Snapshot => 3,
+        Kind::PreVote | Kind::Vote | Kind::HandOver => 4,
+    };
+    2 * kind + u64::from(message.answer.is_none())
+}
+
+fn one(message: &Message) -> Mark {
+    let mut class = "message".to_owned();
+    for (is_so, word) in [
+        (message.lost, " lost"),
+        (message.held, " held"),
+        (message.late, " late"),
+        (message.selected, " selected"),
+    ] {
+        class.push_str(if is_so { word } else { "" });
+    }
+    // The tail points back to the sender, so that direction shows even when time stands still.
+    let (origin, left) = (Point::default(), Point { x: message.heading.y, y: -message.heading.x });
+    let tail = [(left, 4.5), (message.heading, -34.0), (left, -4.5)]
+        .map(|(direction, distance)| origin.along(direction, distance));
+    let tail = Mark::polygon(format!("tail {}", term_class(message.term)), &tail);
+    let mut mark = Mark::of("g", class)
+        .key(message.id)
+        .at(message.at)
+        .set("data-act", format!("message:{}", message.id))
+        .with(Mark::of("circle", "reach").place("r", &[REACH]))
+        .with(tail)
+        .with_all(shapes::message(message.kind, message.answer, message.term));
+    // Held has a pin, late has an hourglass, lost is crossed out.
+    let fate = match (message.lost, message.held, message.late) {
+        (true, ..) => Some("M-11 -11 L11 11 M11 -11 L-11 11"),
+        (_, true, _) => Some("M0 -13 V-25 M-6 -25 H6 M-4 -19 H4"),
+        (.., true) => Some("M-5 -26 H5 L-5 -14 H5 L-5 -26"),
+        _ => None,
+    };
+    if let Some(glyph) = fate {
+        mark = mark.with(Mark::of("path", "fate").set("d", glyph));
+    }
+    if message.selected {
+        mark = mark.with(Mark::of("path", "picked").set("d", corners(20.0)));
+    }
+    mark
+}
