@@ -128,6 +128,7 @@ fn task_is_not_done_by_a_part_of_it() {
         ("slow-disk", 0, "set-x-1"),
         ("slow-disk", 1, "set-x-1"),
         ("disk-loss", 0, "crashleader"),
+        ("transfer", 0, "isolateleader"),
     ] {
         let (mut course, mut branches) = Course::at(lesson::named(name).unwrap(), place);
         let begins = branches.run().sim().now();
@@ -139,6 +140,58 @@ fn task_is_not_done_by_a_part_of_it() {
             }
             assert!(branches.run_mut().step());
             assert!(!course.notice(branches.run()), "{name} {place}: {does:?} is not all");
+        }
+    }
+}
+
+#[test]
+fn task_that_is_done_to_the_wrong_node_is_not_done_and_says_so() {
+    let _turn = turn();
+    for (name, place, does) in [
+        ("minority-leader", 0, "split-{follower}"),
+        ("one-way", 0, "cut-{follower}-{leader}"),
+        ("one-way", 0, "split-{follower}"),
+        ("disruptive", 0, "split-{leader}"),
+        ("disk-loss", 0, "wipe-{leader}"),
+        ("rolling-restart", 0, "crash-{leader}~set-x-1~restart-{leader}"),
+        ("rolling-restart", 1, "crash-{leader}~set-x-1~restart-{leader}"),
+        ("slow-disk", 0, "slowdisk-{leader}-1440000~set-x-1"),
+    ] {
+        let (mut course, mut branches) = Course::at(lesson::named(name).unwrap(), place);
+        let mut wait = |branches: &mut Branches, seconds| {
+            let until = branches.run().sim().now() + Duration::from_secs(seconds);
+            while branches.run().sim().now() < until {
+                assert!(branches.run_mut().step());
+                assert!(!course.notice(branches.run()), "{name} {place}: {does} is not it");
+            }
+            course.astray(branches.run())
+        };
+        assert_eq!(wait(&mut branches, 8), None, "{name} {place}: nothing is done yet");
+        let id = |leads: bool| {
+            let mut nodes = branches.run().sim().nodes();
+            nodes.find(|node| node.leads() == leads).expect("both roles").id().to_string()
+        };
+        let commands = does.replace("{leader}", &id(true)).replace("{follower}", &id(false));
+        for command in read_commands(&commands).expect("commands") {
+            branches.act(command);
+        }
+        assert!(wait(&mut branches, 20).is_some(), "{name} {place}: nothing is said to {does}");
+    }
+}
+
+#[test]
+fn help_never_goes_astray() {
+    let _turn = turn();
+    for lesson in lesson::groups().iter().flat_map(|(_, lessons)| lessons) {
+        let can_stray = |step: &lesson::Step| step.task.iter().any(|task| task.astray.is_some());
+        for place in (0..lesson.steps.len()).filter(|place| can_stray(&lesson.steps[*place])) {
+            let (mut course, mut branches) = Course::at(lesson, place);
+            course.finish(&mut branches);
+            let run = branches.run_mut();
+            for step in course.since()..=run.steps() {
+                run.seek(step);
+                assert_eq!(course.astray(run), None, "{} {place}", lesson.name);
+            }
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::whatif;
 use raft_core::id::NodeId;
 
 /// The step that the visitor is at, while time `runs` or stands.
-pub fn step(course: &Course, runs: bool) -> Vec<Mark> {
+pub fn step(course: &Course, runs: bool, astray: Option<&str>) -> Vec<Mark> {
     let step = course.step();
     let (place, all) = (course.place() + 1, course.lesson().steps.len());
     let dots = (1..=all).map(|dot| Mark::of("i", if dot <= place { "past" } else { "" }));
@@ -36,7 +36,7 @@ pub fn step(course: &Course, runs: bool) -> Vec<Mark> {
         body = body.with(winners(asks, course.guesses()));
     }
     if let Some(task) = &step.task {
-        body = body.with(self::task(task, course, runs));
+        body = body.with(self::task(task, course, runs, astray));
     }
     vec![head, body, feet(course).key(u64::MAX)]
 }
@@ -132,7 +132,7 @@ fn winners(asks: &str, guesses: &Guesses) -> Mark {
         .with_all(guesses.has_all.then(all))
 }
 
-fn task(task: &Task, course: &Course, runs: bool) -> Mark {
+fn task(task: &Task, course: &Course, runs: bool, astray: Option<&str>) -> Mark {
     let is_done = course.is_done();
     let words = if is_done { "done" } else { "to do" };
     let says = Mark::of("p", "says")
@@ -155,6 +155,8 @@ fn task(task: &Task, course: &Course, runs: bool) -> Mark {
         let help = act("lesson-help", words).class("small");
         let is_under_way = course.is_helping() && runs;
         mark = mark.with(if is_under_way { help.set("aria-disabled", "true") } else { help });
+        // Last, so that the button stays the one that has the focus.
+        mark = mark.with_all(astray.map(|says| Mark::of("p", "astray").text(says)));
     }
     mark
 }

@@ -220,11 +220,17 @@ impl Course {
         // On another branch it may be done once more.
         let is_open = !self.is_past(run) && run.steps() >= self.since.steps();
         let Some(task) = self.step().task.as_ref().filter(|_| is_open) else { return false };
-        let is_met = are_met(&task.goal, run, &self.since);
+        let is_met = are_met(&task.goal, run, &self.since) && self.astray(run).is_none();
         if is_met {
             (self.is_done, self.done, self.doing) = (true, Done::now(run), None);
         }
         is_met
+    }
+
+    /// What there is to say, if the visitor has done something else than the task.
+    pub fn astray(&self, run: &Run) -> Option<&'static str> {
+        let (when, says) = self.step().task.as_ref()?.astray.as_ref()?;
+        (run.steps() >= self.since.steps() && are_met(when, run, &self.since)).then_some(says)
     }
 
     /// The step as it began, if the visitor has done something in it that may be in the way of doing it for them, or if

@@ -17,6 +17,12 @@ pub enum Milestone {
     Leader,
     /// `no leader`: none leads.
     NoLeader,
+    /// `leader lost`: one that led does not any more, or another was elected after it.
+    LeaderLost,
+    /// `minority`: the leader reaches no majority.
+    Minority,
+    /// `deaf`: a node does not hear the leader, which hears it.
+    Deaf,
     /// `two leaders`: two nodes believe that they lead.
     TwoLeaders,
     /// `candidates 2`: so many nodes stand for election at once.
@@ -67,6 +73,8 @@ pub enum Milestone {
     Fails(String),
     /// `time 500`: so many milliseconds have passed.
     Time(u64),
+    /// `not cut`: what follows is not so.
+    Not(Box<Self>),
 }
 
 /// How a run was at the moment that milestones look back to.
@@ -78,6 +86,7 @@ pub struct Since {
     at: Instant,
     commit: Index,
     last: Index,
+    was_led: bool,
 }
 
 impl Since {
@@ -89,6 +98,7 @@ impl Since {
             at: run.sim().now(),
             commit: commit(run),
             last: last(run),
+            was_led: look::has_leader(run),
         }
     }
 
@@ -117,6 +127,9 @@ impl Milestone {
         Some(match words[..] {
             ["leader"] => Self::Leader,
             ["no", "leader"] => Self::NoLeader,
+            ["leader", "lost"] => Self::LeaderLost,
+            ["minority"] => Self::Minority,
+            ["deaf"] => Self::Deaf,
             ["two", "leaders"] => Self::TwoLeaders,
             ["candidates", n] => Self::Candidates(count(n)?),
             ["elected"] => Self::Elected(1),
@@ -147,6 +160,7 @@ impl Milestone {
             ["fails"] => Self::Fails(String::new()),
             ["fails", ..] => Self::Fails(text.strip_prefix("fails ")?.to_owned()),
             ["time", ms] => Self::Time(number(ms)?),
+            ["not", ..] => Self::Not(Box::new(Self::read(text.strip_prefix("not ")?)?)),
             _ => return None,
         })
     }
@@ -164,14 +178,25 @@ impl Milestone {
             sim.history().iter().filter(is_new).filter(|op| op.result.is_some())
         };
         let is_down = |node: &&raft_sim::Node| node.has_started() && !node.is_up();
-        let configuration =
-            || look::latest_leader(run.sim()).map(|leader| leader.raft().configuration());
+        let leader = || look::latest_leader(sim).map(Replica::raft);
+        let configuration = || leader().map(Raft::configuration);
+        let elected = || turns(|turn| matches!(turn, Turn::Elected | Turn::SecondLeader));
         match self {
-            Self::Leader => look::latest_leader(run.sim()).is_some(),
+            Self::Leader => leader().is_some(),
             Self::NoLeader => has_role(Role::Leader) == 0,
+            Self::LeaderLost => {
+                usize::from(since.was_led) + elected() > usize::from(leader().is_some())
+            }
+            Self::Minority => leader().is_some_and(|leader| {
+                !leader.configuration().has_quorum(|id| !sim.is_cut(leader.id(), id))
+            }),
+            Self::Deaf => leader().is_some_and(|leader| {
+                let is_deaf = |id| sim.is_cut(leader.id(), id) && !sim.is_cut(id, leader.id());
+                leader.configuration().all_voters().any(is_deaf)
+            }),
             Self::TwoLeaders => has_role(Role::Leader) > 1,
             Self::Candidates(n) => has_role(Role::Candidate) >= *n,
-            Self::Elected(n) => turns(|t| matches!(t, Turn::Elected | Turn::SecondLeader)) >= *n,
+            Self::Elected(n) => elected() >= *n,
             Self::NoWinner => turns(|turn| turn == Turn::NoWinner) > 0,
             Self::SteppedDown => turns(|turn| turn == Turn::SteppedDown) > 0,
             Self::Term(n) => nodes().any(|node| node.raft().term() >= Term(*n)),
@@ -206,6 +231,7 @@ impl Milestone {
                 name.is_empty() || violation.property.to_string() == *name
             }),
             Self::Time(ms) => sim.now().0 >= since.at.0 + ms * 1_000,
+            Self::Not(other) => !other.is_met(run, since),
         }
     }
 }

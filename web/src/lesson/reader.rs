@@ -20,6 +20,7 @@
 //!
 //! task: Let time run.                 something to do
 //! goal: leader                        when it is done, see `milestone`
+//! astray: leader lost. Not that one.  when it is not, whatever the goal says; what follows the full stop is said
 //! do: crash-leader                    how it is done: an act of the page, a command
 //!                                     in the letters of a link, write K V, read K, wait MS, until GOAL;
 //!                                     `write K V times N` is N writes
@@ -86,7 +87,7 @@ fn take(lesson: &mut Lesson, line: &str) -> Option<()> {
 
 const KEYS: &[&str] = &[
     "lesson", "about", "guided", "step", "opens", "quorums", "ask", "yes", "no", "winners", "task",
-    "goal", "do", "pace", "then",
+    "goal", "astray", "do", "pace", "then",
 ];
 
 fn of_step(step: &mut Step, key: &str, value: &str) -> Option<()> {
@@ -111,6 +112,7 @@ fn of_step(step: &mut Step, key: &str, value: &str) -> Option<()> {
             let task = Task {
                 says: text(),
                 goal: Vec::new(),
+                astray: None,
                 does: Vec::new(),
                 pace: None,
                 then: Vec::new(),
@@ -118,6 +120,10 @@ fn of_step(step: &mut Step, key: &str, value: &str) -> Option<()> {
             step.task = Some(task);
         }
         "goal" => step.task.as_mut()?.goal = milestones(value)?,
+        "astray" => {
+            let (when, says) = value.split_once(". ")?;
+            step.task.as_mut()?.astray = Some((milestones(when)?, says.to_owned()));
+        }
         "do" => step.task.as_mut()?.does.extend(doing(value)?),
         "pace" => step.task.as_mut()?.pace = Some(value.parse().ok().filter(|pace| *pace > 0)?),
         "then" => step.task.as_mut()?.then.push(text()),

@@ -178,6 +178,9 @@ impl State {
                 .complain("More was done here than a link can hold. Pictures can still be saved.");
         }
         self.complain(match self.write_moment()? {
+            true if self.branches.all().len() > 1 => {
+                "The address is a link to this moment now, without the other branches: copy it."
+            }
             true => "The address is a link to this moment now: copy it.",
             false => {
                 "This moment is too far in for a link. The address leads to where it all began."

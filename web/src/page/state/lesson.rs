@@ -249,7 +249,9 @@ impl State {
             course.notice_pick(self.view.picked, self.branches.run());
         }
         let marks = match (&self.learning.course, self.learning.lists) {
-            (Some(course), _) => draw::lesson::step(course, self.playing),
+            (Some(course), _) => {
+                draw::lesson::step(course, self.playing, course.astray(self.run()))
+            }
             (None, true) => draw::lesson::list(),
             (None, false) => Vec::new(),
         };
