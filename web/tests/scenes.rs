@@ -53,6 +53,20 @@ fn is_settled(scene: &Scene) -> bool {
 }
 
 #[test]
+fn words_beside_the_lowest_nodes_are_inside_the_picture() {
+    for (nodes, aspect) in (1..=9).flat_map(|nodes| [(nodes, 0.5), (nodes, 0.9)]) {
+        let scene = look::scene(&playground(1, nodes), &View { aspect, ..VIEW });
+        let picture = stage::svg_string(&scene);
+        for (node, drawn) in scene.nodes.iter().zip(picture.split("data-node=").skip(1)) {
+            let (_, note) = drawn.split_once("class=\"note\"").expect("words beside the node");
+            let y = note.split(" y=\"").nth(1).and_then(|rest| rest.split('"').next());
+            let y: f64 = y.and_then(|y| y.parse().ok()).expect("their line");
+            assert!(node.at.y + y + 3.0 <= scene.layout.height, "node {} of {nodes}", node.id);
+        }
+    }
+}
+
+#[test]
 fn crowd_has_each_message_once_at_its_place_and_in_its_shape() {
     let (mut run, mut in_crowds) = (Run::new(Session::new(8, Cluster::Swarm)), 0);
     for _ in 0..2_000 {

@@ -313,6 +313,8 @@ fn words(scene: &Scene, node: &Node) -> Vec<Mark> {
     let reach = r + RING + 13.0;
     let (x, anchor) = if cos < -0.35 { (-reach, "end") } else { (reach, "start") };
     let y = reach * if cos.abs() > 0.35 { sin * 0.8 } else { sin.signum() * 0.72 };
+    // A saved picture ends where the stage does.
+    let y = y.min(scene.layout.height - node.at.y - 22.0);
     words.push(word("role", x, y, 15.0, capital(node.role_word())).set("text-anchor", anchor));
     words.push(word("note", x, y + 17.0, 13.0, note(scene, node)).set("text-anchor", anchor));
     words
