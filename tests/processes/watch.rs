@@ -1,6 +1,7 @@
 //! `raft-cli watch`: who watches sees a failover, with reasons and without values.
 
 use crate::harness::{Cluster, Node, cli_command};
+use crate::membership::start_waiting;
 
 #[test]
 fn who_watches_sees_a_leader_fail_and_the_next_and_never_a_value() {
@@ -26,6 +27,20 @@ fn who_watches_sees_a_leader_fail_and_the_next_and_never_a_value() {
     watch.lines.wait_for("that it is back", |line| line.contains(&is_back));
     let lines = watch.lines.all().join("\n");
     assert!(!lines.contains("secret"), "{lines}");
+}
+
+#[test]
+fn member_that_is_added_is_watched_too() {
+    let mut cluster = Cluster::start_of(3, 1);
+    let leader = cluster.address(cluster.leader()).to_owned();
+    let watch = Node::spawn(cli_command().env("RAFT_CLUSTER", leader).arg("watch"));
+    watch.lines.wait_for("who leads", |line| line.contains("leads term "));
+    start_waiting(&mut cluster, 4);
+    assert_eq!(cluster.cli(["member", "add", cluster.address(4)]).code, 0);
+    watch.lines.wait_for("the new member", |line| line.contains("  node 4  "));
+    let lines = watch.lines.all();
+    let is_watched = |id: &u64| lines.iter().any(|line| line.contains(&format!("  node {id}  ")));
+    assert_eq!((1..=3).filter(is_watched).count(), 1, "only who was asked for: {lines:#?}");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use raft_core::raft::event::{Event, RoleName};
 use raft_core::request::Status;
 use raft_core::sighting::Sighting;
 use raft_core::wire::Frame;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -21,7 +21,8 @@ Examples:
   raft-cli watch
   raft-cli watch --all                commits, too
   raft-cli --json watch | jq .status.term
-It goes on until Ctrl-C. A line is the time since the start, the node, and what happened there, with the
+It goes on until Ctrl-C, and watches members that are added meanwhile, too.
+A line is the time since the start, the node, and what happened there, with the
 section of the Raft paper or thesis that has the rule. Keys and values are never shown.";
 
 /// How long a node may take to accept a watcher.
@@ -32,6 +33,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// How long to wait before a node is dialled again.
 const DIAL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The most addresses that are learnt from nodes: those of four full clusters.
+const ADDRESSES_MAX: usize = 64;
 
 /// Something about the node at an address.
 enum News {
@@ -46,9 +50,14 @@ pub(super) async fn run(addresses: &[String], all: bool, output: &Output) -> Res
     for address in addresses {
         tokio::spawn(keep_watching(address.clone(), tell.clone()));
     }
-    drop(tell);
+    let mut members = Members::default();
     let mut known: BTreeMap<String, Known> = BTreeMap::new();
     while let Some((address, news)) = news.recv().await {
+        if let News::Seen(sighting) = &news {
+            for new in members.added(&sighting.status).filter(|new| !addresses.contains(new)) {
+                tokio::spawn(keep_watching(new, tell.clone()));
+            }
+        }
         let known = known.entry(address.clone()).or_default();
         match news {
             News::Seen(sighting) if output.json => {
@@ -75,6 +84,21 @@ pub(super) async fn run(addresses: &[String], all: bool, output: &Output) -> Res
         }
     }
     Ok(())
+}
+
+/// The addresses of the members that were seen so far.
+#[derive(Default)]
+struct Members(BTreeSet<String>);
+
+impl Members {
+    /// Those that were added since watching began. Of those that were there the user has chosen.
+    fn added(&mut self, status: &Status) -> impl Iterator<Item = String> {
+        let is_first = self.0.is_empty();
+        let all = status.configuration.members.values().map(|member| member.address.clone());
+        all.filter(move |new| {
+            self.0.len() < ADDRESSES_MAX && self.0.insert(new.clone()) && !is_first
+        })
+    }
 }
 
 /// What was said of a node.
