@@ -146,6 +146,7 @@ impl Live {
             self.event(id, status.leader == Some(id), event);
         }
         if status.role == RoleName::Leader {
+            self.catch_up(id, status.term);
             self.doubt(id, status.term, before);
         }
         let seen = Seen::of(at, &sighting);
@@ -159,6 +160,17 @@ impl Live {
             node.keep(seen);
         }
         Ok(())
+    }
+
+    /// Tells of an election that a node won since it was last seen, if no event has.
+    fn catch_up(&mut self, id: NodeId, term: Term) {
+        let Some(node) = self.nodes.get(&id) else { return };
+        let led = |spell: &Spell| (spell.role, spell.term) == (Role::Leader, term);
+        let mut spells = node.spells.iter().rev().take_while(|spell| spell.term >= term);
+        if !node.seen.is_empty() && !spells.any(led) {
+            let says = format!("has become leader of term {term} meanwhile");
+            self.tell(id, term, Told::of(&says, "", Turn::Elected), None);
+        }
     }
 
     /// Tells of a leader that is heard from for the first time since another was elected, and was `before` that.

@@ -1,5 +1,7 @@
 //! A cluster that is watched: from sightings, as nodes show them, to what there is to see.
 
+#[path = "live/changes.rs"]
+mod changes;
 #[path = "live/sightings.rs"]
 mod sightings;
 

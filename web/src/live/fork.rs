@@ -135,17 +135,17 @@ impl Plan {
             false => format!("node {} {leads} term {term} and not {}", self.leader, self.term),
         });
         let written = self.entries.saturating_sub(last(run)).min(ENTRIES_MAX);
-        has.push(match self.write(run, written) {
-            some if some < self.entries => format!("{some} of {} entries are there", self.entries),
-            all => format!("{all} entries are there"),
+        let lasts = self.write(run, written);
+        let there = lasts.iter().copied().max().unwrap_or_default();
+        has.push(match there < self.entries {
+            true => format!("{there} of {} entries are there", self.entries),
+            false => format!("{there} entries are there"),
         });
-        for node in &self.nodes {
-            match (node.behind.min(written), node.behind) {
-                (0, _) => {}
-                (some, all) if some < all => {
-                    has.push(format!("node {} is behind by {some} and not {all}", node.id));
-                }
-                (all, _) => has.push(format!("node {} is behind by {all}", node.id)),
+        for (node, last) in self.nodes.iter().zip(lasts) {
+            match (there - last, node.behind) {
+                (0, 0) => {}
+                (is, was) if is == was => has.push(format!("node {} is behind by {is}", node.id)),
+                (is, was) => has.push(format!("node {} is behind by {is} and not {was}", node.id)),
             }
             if !node.is_up {
                 has.push(format!("node {} is down", node.id));
@@ -158,11 +158,13 @@ impl Plan {
     }
 
     /// Writes so many entries, of which those that are behind miss the last. Then who is down crashes. Returns
-    /// how many entries there are.
-    fn write(&self, run: &mut Run, entries: u64) -> u64 {
+    /// how many entries each node has.
+    fn write(&self, run: &mut Run, entries: u64) -> Vec<u64> {
         let (mut apart, end) = (Vec::new(), last(run) + entries);
+        // What goes to a node that is apart comes late, or never.
+        run.act(Command::AskFirst(Some(self.leader)));
         for left in (0..=entries).rev() {
-            let late = self.nodes.iter().filter(|node| node.behind.min(entries) == left);
+            let late = self.nodes.iter().filter(|node| self.behind(node).min(entries) == left);
             let late: Vec<NodeId> = late.map(|node| node.id).collect();
             if left == 0 || !late.is_empty() {
                 play(run, |run| last(run) >= end - left);
@@ -175,7 +177,9 @@ impl Plan {
                 run.act(Command::Write { key: "entry".into(), value });
             }
         }
-        let last = last(run);
+        run.act(Command::AskFirst(None));
+        let replicas = run.sim().nodes().filter_map(raft_sim::Node::replica);
+        let lasts = replicas.map(|replica| replica.raft().log().last().index.0).collect();
         for node in self.nodes.iter().filter(|node| !node.is_up) {
             run.act(Command::Crash(node.id));
         }
@@ -186,7 +190,18 @@ impl Plan {
         if !apart.is_empty() {
             run.act(Command::HealAll);
         }
-        last
+        lasts
+    }
+
+    /// How far a node can be left behind. The client waits for each answer: a majority lacks one entry at most.
+    fn behind(&self, node: &Sketch) -> u64 {
+        let voters = &self.nodes[..self.voters as usize];
+        let is_majority = |behind: &u64| {
+            2 * voters.iter().filter(|voter| voter.behind <= *behind).count() > voters.len()
+        };
+        let open = voters.iter().map(|voter| voter.behind).filter(is_majority).min();
+        let unwritten = open.unwrap_or_default().saturating_sub(1);
+        node.behind.saturating_sub(unwritten).max(node.behind.min(1))
     }
 }
 

@@ -168,7 +168,11 @@ impl Live {
     }
 
     fn logs(&self, view: &View, nodes: &[scene::Node]) -> Logs {
-        let last = nodes.iter().map(|node| node.last).max().unwrap_or_default();
+        // Nodes are seen at different moments: in a busy cluster a follower may seem far ahead of its leader.
+        let newest = nodes
+            .iter()
+            .max_by_key(|node| ((node.role == Role::Leader).then_some(node.term), node.last));
+        let last = newest.map(|node| node.last).unwrap_or_default();
         let indexes = view.log_indexes(last);
         let leader = self.best(self.here()).filter(|best| best.role == RoleName::Leader);
         let row = |node: &scene::Node| {

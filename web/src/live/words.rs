@@ -7,7 +7,7 @@ use crate::scene::{Kind, Role, Standing, Turn};
 use raft_core::id::{NodeId, Term};
 use raft_core::raft::event::RoleName;
 use raft_core::request::Status;
-use raft_core::time::Instant;
+use raft_core::time::{Instant, micros};
 
 /// Whether the cluster can decide anything, as far as can be seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -150,8 +150,10 @@ impl Live {
             );
         }
         let shown = self.shown(here).into_iter();
+        // Of one that has just come back its leader has not had the time to tell.
+        let lately = Instant(here.0.saturating_sub(micros(SILENCE_MAX)));
         let mut apart = shown.filter(|id| {
-            self.nodes[id].spell_at(here).role != Role::Silent
+            [lately, here].iter().all(|at| self.nodes[id].spell_at(*at).role != Role::Silent)
                 && self.is_heard_by_leader(*id, here) == Some(false)
         });
         if let Some(id) = apart.next() {
@@ -179,7 +181,8 @@ impl Live {
             ),
         };
         if let unheard @ [_, ..] = &*silent(false) {
-            but += &format!(" This page does not reach node {}.", unheard.join(" or node "));
+            let who = if self.is_recording { "The recorder did" } else { "This page does" };
+            but += &format!(" {who} not reach node {}.", unheard.join(" or node "));
         }
         let spells = self.nodes.iter().map(|(id, node)| (*id, *node.spell_at(here)));
         let role = |role| {
@@ -219,8 +222,11 @@ impl Live {
             self.nodes.get(&id).is_some_and(|node| node.spell_at(here).role != Role::Silent)
         };
         let lags = seen.followers.iter().filter(|follower| is_heard(follower.node));
-        let lags = lags
-            .map(|follower| (seen.commit.0.saturating_sub(follower.match_index.0), follower.node));
+        // A new leader knows nothing of its followers yet; what one knows to be committed, it has.
+        let lags = lags.map(|follower| {
+            let own = self.nodes[&follower.node].at(here).map(|own| own.commit).unwrap_or_default();
+            (seen.commit.0.saturating_sub(follower.match_index.max(own).0), follower.node)
+        });
         match lags.max() {
             Some((0, _)) => " Its followers have all that is committed.".to_owned(),
             Some((1, id)) => format!(" Node {id} lacks 1 committed entry."),

@@ -1,0 +1,73 @@
+//! While a cluster changes its nodes show different moments of it. Nothing false is made of that.
+
+use crate::sightings::{healthy, ms, sighting};
+use crate::{forked, raft, view};
+use raft_core::id::{Index, NodeId};
+use raft_core::raft::event::RoleName;
+use raft_web::live::Live;
+use raft_web::scene::logs::Cell;
+
+#[test]
+fn follower_of_which_a_new_leader_knows_nothing_lacks_only_what_it_lacks() {
+    let mut live = Live::default();
+    let mut leader = sighting(2, 2, 5, 32_179);
+    leader.status.followers[0].match_index = Index(0);
+    live.take_in(ms(1), sighting(1, 3, 4, 32_178)).unwrap();
+    live.take_in(ms(2), sighting(3, 2, 5, 32_179)).unwrap();
+    live.take_in(ms(3), leader).unwrap();
+    assert_eq!(live.sentence(), "Node 2 leads term 5. Node 1 lacks 1 committed entry.");
+}
+
+#[test]
+fn election_that_was_over_when_its_winner_was_heard_again_counts_once() {
+    let mut live = Live::default();
+    healthy(&mut live, 0, 1_000, &[1, 2, 3], 2, 4);
+    for (from_ms, term, elections) in [(2_000, 4, "no"), (4_000, 5, "1"), (6_000, 6, "2")] {
+        (1..=3).for_each(|id| live.lose(ms(from_ms - 500), NodeId(id)));
+        healthy(&mut live, from_ms, from_ms + 1_000, &[1, 2, 3], 2, term);
+        let state = live.state();
+        assert!(state[2].starts_with(&format!("{elections} election")), "{state:?}");
+    }
+}
+
+#[test]
+fn node_that_has_just_come_back_is_not_said_to_be_cut_off_from_its_leader() {
+    let mut live = Live::default();
+    healthy(&mut live, 0, 1_000, &[1, 2, 3], 2, 4);
+    healthy(&mut live, 1_000, 3_000, &[2, 3], 2, 4);
+    live.take_in(ms(3_000), sighting(1, 2, 4, 7)).unwrap();
+    assert!(live.sentence().starts_with("Node 2 leads term 4."), "{}", live.sentence());
+}
+
+#[test]
+fn logs_show_the_end_of_the_leaders_even_if_a_follower_was_seen_later() {
+    let mut live = Live::default();
+    live.take_in(ms(1), sighting(2, 2, 4, 40_178)).unwrap();
+    live.take_in(ms(30), sighting(1, 2, 4, 40_402)).unwrap();
+    let cells = &live.scene(&view(None)).logs.rows[1].cells;
+    assert!(matches!(cells[0], Cell::Entry { committed: true, .. }), "{cells:?}");
+}
+
+#[test]
+fn fork_of_a_cluster_that_has_lost_its_quorum_says_what_it_has() {
+    for (lasts, words) in [
+        ([37, 39], "node 1 is behind by 3, node 1 is down, node 3 is behind by 1, node 3 is down"),
+        (
+            [35, 37],
+            "node 1 is behind by 3 and not 5, node 1 is down, node 3 is behind by 1 and not 3",
+        ),
+    ] {
+        let mut live = Live::default();
+        for (id, last) in [1, 3].into_iter().zip(lasts) {
+            live.take_in(ms(1), sighting(id, 2, 4, last)).unwrap();
+            live.lose(ms(1), NodeId(id));
+        }
+        let mut left = sighting(2, 9, 4, 40);
+        (left.status.leader, left.status.role) = (None, RoleName::PreCandidate);
+        live.take_in(ms(2), left).unwrap();
+        let (run, says) = forked(&live);
+        let there = raft(&run, 2).expect("it is up").log().last().index;
+        assert!(says.contains(&format!("{there} of 40 entries are there, {words}")), "{says}");
+        assert!(run.sim().now() < ms(30_000), "something was waited for in vain: {says}");
+    }
+}
