@@ -128,6 +128,7 @@ fn task_is_not_done_by_a_part_of_it() {
         ("slow-disk", 0, "set-x-1"),
         ("slow-disk", 1, "set-x-1"),
         ("disk-loss", 0, "crashleader"),
+        ("disruptive", 0, "cut-1-2~cut-2-1"),
         ("transfer", 0, "isolateleader"),
     ] {
         let (mut course, mut branches) = Course::at(lesson::named(name).unwrap(), place);
@@ -176,6 +177,20 @@ fn task_that_is_done_to_the_wrong_node_is_not_done_and_says_so() {
             branches.act(command);
         }
         assert!(wait(&mut branches, 20).is_some(), "{name} {place}: nothing is said to {does}");
+    }
+}
+
+#[test]
+fn node_that_is_cut_off_late_has_not_asked_yet() {
+    let _turn = turn();
+    for (name, does) in [("one-way", "cut-1-2"), ("disruptive", "split-1")] {
+        let (mut course, mut branches) = Course::at(lesson::named(name).unwrap(), 0);
+        branches.run_mut().advance(Instant(20_000_000), u64::MAX, None);
+        read_commands(does).unwrap().into_iter().for_each(|command| drop(branches.act(command)));
+        while !course.notice(branches.run()) {
+            assert!(branches.run_mut().step() && branches.run().sim().now().0 < 30_000_000);
+        }
+        assert!(branches.run().sim().now().0 > 21_000_000, "{name}");
     }
 }
 

@@ -23,6 +23,12 @@ pub enum Milestone {
     Minority,
     /// `deaf`: a node does not hear the leader, which hears it.
     Deaf,
+    /// `alone`: a node is cut off from all others.
+    Alone,
+    /// `pre-candidate`: a node asks whether it would win.
+    PreCandidate,
+    /// `slow leader`: the leader's disk is slow.
+    SlowLeader,
     /// `two leaders`: two nodes believe that they lead.
     TwoLeaders,
     /// `candidates 2`: so many nodes stand for election at once.
@@ -130,6 +136,9 @@ impl Milestone {
             ["leader", "lost"] => Self::LeaderLost,
             ["minority"] => Self::Minority,
             ["deaf"] => Self::Deaf,
+            ["alone"] => Self::Alone,
+            ["pre-candidate"] => Self::PreCandidate,
+            ["slow", "leader"] => Self::SlowLeader,
             ["two", "leaders"] => Self::TwoLeaders,
             ["candidates", n] => Self::Candidates(count(n)?),
             ["elected"] => Self::Elected(1),
@@ -194,6 +203,12 @@ impl Milestone {
                 let is_deaf = |id| sim.is_cut(leader.id(), id) && !sim.is_cut(id, leader.id());
                 leader.configuration().all_voters().any(is_deaf)
             }),
+            Self::Alone => {
+                let ids = || nodes().map(|node| node.raft().id());
+                ids().any(|id| ids().all(|other| other == id || sim.is_cut(id, other)))
+            }
+            Self::PreCandidate => has_role(Role::PreCandidate) > 0,
+            Self::SlowLeader => sim.nodes().any(|node| node.leads() && node.slow_sync().is_some()),
             Self::TwoLeaders => has_role(Role::Leader) > 1,
             Self::Candidates(n) => has_role(Role::Candidate) >= *n,
             Self::Elected(n) => elected() >= *n,
