@@ -29,14 +29,16 @@ fn trace_that_is_dropped_on_the_page_is_shown_run_and_scrubbed(page: &Page) {
              return ''"
         ));
     };
-    // A run of this simulator is played again, with all that was done to it.
+    // A run of this simulator is played again to its end, with all that was done to it.
+    browser.click("[data-act=start]");
     drop("saved");
-    let beginning = format!("body:not([data-trace-hash='{hash}'])");
-    browser.wait_for(&beginning, ELECTION_MAX);
-    assert_eq!(browser.text("#clock"), "0.000");
+    let end = format!("[data-trace-hash='{hash}']");
+    browser.wait_for(&end, ELECTION_MAX);
     assert!(page.address().contains("do=7000000-crashleader"), "{}", page.address());
     browser.script("history.back(); return ''");
-    browser.wait_for(&format!("[data-trace-hash='{hash}']"), ELECTION_MAX);
+    browser.wait_for("[data-events='0']", ELECTION_MAX);
+    browser.script("history.forward(); return ''");
+    browser.wait_for(&end, ELECTION_MAX);
 
     // Of anything else there are only the sightings.
     browser.script("saved = saved.slice(0, saved.lastIndexOf('{')); return ''");

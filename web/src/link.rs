@@ -139,8 +139,9 @@ impl Link {
     /// # Errors
     /// A sentence, if the link is damaged or from a later version of the page.
     pub fn read(link: &str) -> Result<Self, String> {
-        let link = link.strip_prefix('#').unwrap_or(link);
-        let (link, lesson) = take_lesson(link)?;
+        // Programs that pass addresses on may write a tilde by its number.
+        let link = link.strip_prefix('#').unwrap_or(link).replace("%7E", "~");
+        let (link, lesson) = take_lesson(&link)?;
         let Some((rest, seen)) = link.split_once(".at=") else {
             let (session, build) = take_build(&link);
             return Ok(Self { session: Session::from_link(session)?, lesson, seen: None, build });

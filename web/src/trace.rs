@@ -49,12 +49,12 @@ pub fn print(session: &Session, steps: u64) -> (String, bool) {
     (text, is_whole)
 }
 
-/// The run that a trace is of, if it is one of this simulator.
-pub fn run(text: &str) -> Option<Session> {
-    let Link { session, seen, .. } = Link::read(read_run(text.lines().next_back()?)?).ok()?;
-    let (mut play, seen) = (Play::begin(&session), seen?);
-    while play.steps < seen.steps && play.step(&session) {}
-    ((play.steps, play.sim.trace_hash()) == (seen.steps, seen.hash)).then_some(session)
+/// A link to the end of the run that a trace is of, if it is one of this simulator.
+pub fn run(text: &str) -> Option<Link> {
+    let link = Link::read(read_run(text.trim_end().lines().next_back()?)?).ok()?;
+    let (mut play, seen) = (Play::begin(&link.session), link.seen?);
+    while play.steps < seen.steps && play.step(&link.session) {}
+    ((play.steps, play.sim.trace_hash()) == (seen.steps, seen.hash)).then_some(link)
 }
 
 /// The moments of a trace, in order.

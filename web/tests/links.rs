@@ -41,6 +41,12 @@ fn good_links_are_read_and_printed_as_they_were() {
 }
 
 #[test]
+fn link_is_the_same_with_its_tildes_written_by_their_number() {
+    let link = "v1.seed=2.nodes=5.do=1-crash-1~2-restart-1";
+    assert_eq!(Link::read(&link.replace('~', "%7E")).map(|read| read.print()), Ok(link.to_owned()));
+}
+
+#[test]
 fn any_link_is_refused_in_a_sentence_or_can_be_played() {
     let draw = &mut Draw(1);
     let mut played = 0;

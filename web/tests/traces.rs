@@ -49,12 +49,13 @@ fn what_watchers_are_shown_is_a_line_of_a_trace_in_a_frame() {
 fn trace_of_a_run_leads_back_to_the_run() {
     let text = good();
     let link = "v1.seed=2.nodes=3.do=5000000-set-x-1~7000000-crashleader~14000000-restartall";
-    assert_eq!(trace::run(&text), Some(session(link)));
+    let end = trace::run(&format!("{text}\n")).expect("an empty line is nothing");
+    assert_eq!((end.session, end.seen.is_some()), (session(link), true));
     let mut printed = Vec::new();
     Replay::of_seed(1).write_sightings(&mut printed).expect("memory takes all");
     let printed = String::from_utf8(printed).expect("it is text");
     assert_eq!(
-        trace::run(&printed).and_then(|run| run.replay),
+        trace::run(&printed).and_then(|run| run.session.replay),
         Some(Replay::of_seed(1).to_string())
     );
     // Another simulator plays it otherwise, and what it showed is all there is.

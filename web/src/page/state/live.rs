@@ -4,7 +4,6 @@ use super::{CATCH_UP_MS, Result, State, find, notch_for};
 use crate::controls::{self, Action, File, Panel};
 use crate::draw;
 use crate::layout::within;
-use crate::link::Link;
 use crate::live::Live;
 use crate::look;
 use crate::look::View;
@@ -88,8 +87,8 @@ impl State {
         self.attached.as_ref().is_some_and(|attached| attached.live.is_recording())
     }
 
-    /// Shows what a trace has recorded, at its beginning, or says why it cannot. A run of the simulator is played again, so
-    /// that there is more to see of it than was recorded.
+    /// Shows what a trace has recorded, at its beginning, or says why it cannot. A run of the simulator is played again
+    /// to its end, so that there is more to see of it than was recorded.
     pub(crate) fn show_trace(&mut self, text: &str) -> Result<()> {
         let (run, moments) = (trace::run(text), trace::read(text));
         let moments = match moments {
@@ -103,9 +102,9 @@ impl State {
         let page = self.window.location().pathname()?;
         self.window.history()?.push_state_with_url(&JsValue::NULL, "", Some(&page))?;
         match run {
-            Some(session) => {
-                self.open(Link::of_session(session))?;
-                self.complain("This is the run itself, with all that was done to it.")
+            Some(end) => {
+                self.open(end)?;
+                self.complain("This is the run itself, at its end. The timeline leads back.")
             }
             None => self.attach(Attached::recorded(Live::of_recording(moments), self.now_ms()?)),
         }
