@@ -16,6 +16,7 @@ pub(crate) const SCENES: &[Scene] = scenes![
     way_back_leads_to_the_moment_that_was_left,
     phone_opens_the_panel_that_a_link_names,
     phone_shows_what_can_be_done_with_a_node_that_is_tapped,
+    nine_logs_scroll_inside_their_card_in_a_low_window,
     no_frames_come_while_the_page_is_paused_or_hidden,
 ];
 
@@ -195,6 +196,17 @@ fn phone_shows_what_can_be_done_with_a_node_that_is_tapped(page: &Page) {
         browser.press_at(browser.point_of("#dock [data-act='do:crash-2']", 0.5), "touch");
         browser.wait_for(".node.down", ELECTION_MAX);
     }
+}
+
+fn nine_logs_scroll_inside_their_card_in_a_low_window(page: &Page) {
+    page.browser.screen((1280, 660));
+    page.open("/#v1.seed=2.nodes=9");
+    let is_inside = page.browser.script(
+        "const [card, logs] = ['.logs', '.logs .scroll'].map((part) => document.querySelector(part)); \
+         const inside = logs.getBoundingClientRect().bottom <= card.getBoundingClientRect().bottom; \
+         return `${inside} ${logs.scrollHeight > logs.clientHeight}`",
+    );
+    assert_eq!(is_inside, "true true");
 }
 
 fn no_frames_come_while_the_page_is_paused_or_hidden(page: &Page) {

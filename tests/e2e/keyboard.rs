@@ -137,6 +137,9 @@ fn keys_alone_pick_a_node_a_link_a_message_and_an_entry_and_command_them(page: &
         (page.count(".node.down"), page.count("[data-act=repair][aria-disabled]:focus")),
         (0, 1)
     );
+    // It does not stay at a place where another menu has another command.
+    browser.keys("2");
+    browser.wait_for("#dock [data-act=done]:focus", ELECTION_MAX);
 }
 
 fn keys_alone_write_and_see_it_commit(page: &Page) {

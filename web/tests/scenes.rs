@@ -305,7 +305,7 @@ fn old_leader_without_a_majority_can_overlap_with_a_new_one() {
 #[test]
 fn table_says_of_followers_alone_when_they_would_stand_for_election() {
     let scene = until(&mut playground(5, 5), is_settled);
-    let printed: String = panels::table(&scene).iter().map(raft_web::mark::Mark::print).collect();
+    let printed: String = panels::table(&scene).iter().map(Mark::print).collect();
     assert_eq!(printed.matches(" ms").count(), 4, "{printed}");
 }
 
@@ -321,7 +321,7 @@ fn every_button_drawn_does_something() {
         panels::table(&scene),
         panels::logs(&scene),
     ];
-    let printed: String = drawn.iter().flatten().map(raft_web::mark::Mark::print).collect();
+    let printed: String = drawn.iter().flatten().map(Mark::print).collect();
     let acts: Vec<&str> =
         printed.split("data-act=\"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
     assert!(acts.len() > 30, "{acts:?}");

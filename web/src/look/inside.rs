@@ -5,6 +5,7 @@ use super::logs::Log;
 use super::{View, message};
 use crate::record::{Spell, newest};
 use crate::run::Run;
+use crate::scene::Standing;
 use crate::scene::group::Group;
 use crate::scene::inside::{Fact, Inside, Near, Picked};
 use crate::scene::logs::Cell;
@@ -113,8 +114,13 @@ fn up(run: &Run, node: &Node, replica: &Replica) -> Vec<Fact> {
     let frozen = if node.is_paused() { ", stands still" } else { "" };
     let sync = node.slow_sync().map(|sync| format!("; a sync takes {} ms", micros(sync) / 1_000));
     let full = if node.disk_is_full() { "; it is full" } else { "" };
+    let standing = match super::standing(run.sim(), node.id()) {
+        Standing::Voter => "",
+        Standing::Learner => ", as a learner",
+        Standing::Outside => ", not a member",
+    };
     let mut facts = vec![
-        fact("role", format!("{name} in term {}{frozen}", raft.term())),
+        fact("role", format!("{name} in term {}{standing}{frozen}", raft.term())),
         fact("voted for", raft.vote().map_or("nobody".to_owned(), |vote| format!("node {vote}"))),
         fact(
             "leader",
@@ -154,7 +160,10 @@ fn up(run: &Run, node: &Node, replica: &Replica) -> Vec<Fact> {
         let could = if chance.wins { "could win" } else { "could not win" };
         facts.push(fact("without a leader", format!("{could}: {chance} (§5.4.1)")));
     }
-    facts.push(fact("members", raft.configuration().to_string()));
+    facts.push(match raft.configuration() {
+        none if none.members.is_empty() => fact("members", "none known".to_owned()),
+        members => fact("members", members.to_string()),
+    });
     facts.extend(store(replica));
     facts
 }

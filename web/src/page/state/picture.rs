@@ -201,6 +201,7 @@ impl State {
         set(&self.root, "data-trace-hash", &hash)?;
         set(&self.root, "data-events", &scene.events.to_string())?;
         self.write("#hash", &hash)?;
+        self.root.class_list().toggle_with_force("picks", !scene.menu.items.is_empty())?;
         let broken = scene.violation.is_some();
         self.root.class_list().toggle_with_force("broken", broken)?;
         if self.attached.is_none() {
