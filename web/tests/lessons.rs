@@ -109,6 +109,22 @@ fn task_that_is_done_in_another_way_is_done() {
     assert_eq!(course.place(), 3);
 }
 
+/// Time passes, and the task is not done by `does` at any moment of it.
+fn stays_open(course: &mut Course, branches: &mut Branches, seconds: u64, does: &str) {
+    let until = branches.run().sim().now() + Duration::from_secs(seconds);
+    while branches.run().sim().now() < until {
+        assert!(branches.run_mut().step());
+        let (name, place) = (course.lesson().name, course.place());
+        assert!(!course.notice(branches.run()), "{name} {place} is done by {does:?}");
+    }
+}
+
+/// Gives commands in the letters of a link.
+fn act(branches: &mut Branches, does: &str) {
+    let commands = if does.is_empty() { Vec::new() } else { read_commands(does).expect(does) };
+    commands.into_iter().for_each(|command| drop(branches.act(command)));
+}
+
 /// As careless as a visitor may be.
 #[test]
 fn task_is_not_done_by_a_part_of_it() {
@@ -132,16 +148,10 @@ fn task_is_not_done_by_a_part_of_it() {
         ("transfer", 0, "isolateleader"),
     ] {
         let (mut course, mut branches) = Course::at(lesson::named(name).unwrap(), place);
-        let begins = branches.run().sim().now();
-        let mut commands = read_commands(does).unwrap_or_default();
-        while branches.run().sim().now() < begins + Duration::from_secs(20) {
-            // By then somebody leads.
-            if branches.run().sim().now() > begins + Duration::from_secs(6) {
-                commands.drain(..).for_each(|command| drop(branches.act(command)));
-            }
-            assert!(branches.run_mut().step());
-            assert!(!course.notice(branches.run()), "{name} {place}: {does:?} is not all");
-        }
+        // By then somebody leads.
+        stays_open(&mut course, &mut branches, 6, "");
+        act(&mut branches, does);
+        stays_open(&mut course, &mut branches, 14, does);
     }
 }
 
@@ -159,24 +169,19 @@ fn task_that_is_done_to_the_wrong_node_is_not_done_and_says_so() {
         ("slow-disk", 0, "slowdisk-{leader}-1440000~set-x-1"),
     ] {
         let (mut course, mut branches) = Course::at(lesson::named(name).unwrap(), place);
-        let mut wait = |branches: &mut Branches, seconds| {
-            let until = branches.run().sim().now() + Duration::from_secs(seconds);
-            while branches.run().sim().now() < until {
-                assert!(branches.run_mut().step());
-                assert!(!course.notice(branches.run()), "{name} {place}: {does} is not it");
-            }
-            course.astray(branches.run())
-        };
-        assert_eq!(wait(&mut branches, 8), None, "{name} {place}: nothing is done yet");
+        stays_open(&mut course, &mut branches, 8, "");
+        assert_eq!(course.astray(branches.run()), None, "{name} {place}: nothing is done yet");
         let id = |leads: bool| {
             let mut nodes = branches.run().sim().nodes();
             nodes.find(|node| node.leads() == leads).expect("both roles").id().to_string()
         };
         let commands = does.replace("{leader}", &id(true)).replace("{follower}", &id(false));
-        for command in read_commands(&commands).expect("commands") {
-            branches.act(command);
-        }
-        assert!(wait(&mut branches, 20).is_some(), "{name} {place}: nothing is said to {does}");
+        act(&mut branches, &commands);
+        stays_open(&mut course, &mut branches, 20, does);
+        assert!(
+            course.astray(branches.run()).is_some(),
+            "{name} {place}: nothing is said to {does}"
+        );
     }
 }
 
@@ -186,7 +191,7 @@ fn node_that_is_cut_off_late_has_not_asked_yet() {
     for (name, does) in [("one-way", "cut-1-2"), ("disruptive", "split-1")] {
         let (mut course, mut branches) = Course::at(lesson::named(name).unwrap(), 0);
         branches.run_mut().advance(Instant(20_000_000), u64::MAX, None);
-        read_commands(does).unwrap().into_iter().for_each(|command| drop(branches.act(command)));
+        act(&mut branches, does);
         while !course.notice(branches.run()) {
             assert!(branches.run_mut().step() && branches.run().sim().now().0 < 30_000_000);
         }
