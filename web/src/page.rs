@@ -8,7 +8,6 @@ mod state;
 use crate::controls::Action;
 use crate::embed::Embed;
 use crate::link::Link;
-use crate::scene::inside::Picked;
 use live::Attached;
 use state::State;
 use std::cell::RefCell;
@@ -144,7 +143,8 @@ impl Page {
             // The browser's way back leads to this moment.
             self.state.borrow().write_moment()?;
         }
-        if let Some(message) = self.in_crowd(&target, &event)? {
+        let message = self.state.borrow().in_crowd(&target, &event)?;
+        if let Some(message) = message {
             self.act(Action::Pick(message))?;
         } else if let Some(element) = target.closest("[data-act]")? {
             self.act_of(&element)?;
@@ -171,7 +171,8 @@ impl Page {
     /// A right click, a long press or the menu key on something that can be picked: what can be done with it.
     fn on_menu(&self, event: Event) -> Result<()> {
         let Some(target) = target(&event) else { return Ok(()) };
-        if let Some(message) = self.in_crowd(&target, &event)? {
+        let message = self.state.borrow().in_crowd(&target, &event)?;
+        if let Some(message) = message {
             event.prevent_default();
             return self.act(Action::Open(message));
         }
@@ -181,13 +182,6 @@ impl Page {
         let Some(Action::Pick(picked)) = action else { return Ok(()) };
         event.prevent_default();
         self.act(Action::Open(picked))
-    }
-
-    fn in_crowd(&self, target: &Element, event: &Event) -> Result<Option<Picked>> {
-        match target.closest("#stage")? {
-            Some(_) => self.state.borrow().in_crowd(event),
-            None => Ok(None),
-        }
     }
 
     fn act_of(&self, element: &Element) -> Result<()> {

@@ -100,9 +100,10 @@ impl State {
         self.set("#frame", "title", &says.unwrap_or_default())
     }
 
-    /// The message of a crowd that an event of the pointer is on: it has no element to be the target.
-    pub(crate) fn in_crowd(&self, event: &Event) -> Result<Option<Picked>> {
-        let crowd = self.drawn.as_ref().filter(|drawn| drawn.crowd);
+    /// The message of a crowd that an event of the pointer is on: it has no element to be the `target`.
+    pub(crate) fn in_crowd(&self, target: &Element, event: &Event) -> Result<Option<Picked>> {
+        let is_on_stage = target.closest("#stage")?.is_some();
+        let crowd = self.drawn.as_ref().filter(|drawn| drawn.crowd && is_on_stage);
         let (Some(scene), Some(event)) = (crowd, event.dyn_ref::<MouseEvent>()) else {
             return Ok(None);
         };
