@@ -99,7 +99,7 @@ impl Hunt {
     pub fn play_next(&mut self) -> Option<Found> {
         let Task { wanted, nodes, seed, what_if } = self.task;
         let seed = seed.wrapping_add(self.spent.runs);
-        let session = Session { what_if, ..in_trouble(seed, nodes) };
+        let session = Session { what_if, ..in_trouble(seed, nodes, wanted) };
         first(session, wanted, &mut self.spent)
     }
 }

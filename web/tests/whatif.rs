@@ -2,6 +2,8 @@
 //! none does. Only a build with `--cfg seeded_bugs` can make them: `cargo xtask seeded-bugs --slice`.
 #![cfg(not(target_arch = "wasm32"))]
 
+use raft_web::hunt::{self, Hunt, Task};
+use raft_web::link::Link;
 use raft_web::look::checks::{self, State};
 use raft_web::run::Run;
 use raft_web::session::Session;
@@ -10,6 +12,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The longest scenario, in steps.
 const STEPS_MAX: u64 = 5_000;
+
+/// Seeds within which the search must find a mistake in five nodes: some seconds of a browser.
+const WITHIN_SEEDS: u64 = 1_000;
 
 /// The mistake that the code makes is one for the whole process: tests that play take turns.
 static TURN: Mutex<()> = Mutex::new(());
@@ -63,5 +68,28 @@ fn every_mistake_is_caught_in_its_scenario() {
         assert!(before.groups.iter().flat_map(|g| &g.lines).all(|l| l.state != State::Broken));
         run.seek(broken.step);
         assert_eq!(run.sim().violation(), Some(&violation));
+    }
+}
+
+#[test]
+#[cfg_attr(
+    not(seeded_bugs),
+    ignore = "this build makes no mistakes; cargo xtask seeded-bugs --slice"
+)]
+fn search_finds_a_link_to_a_failed_check_that_the_right_code_passes() {
+    let _turn = turn();
+    let wanted = hunt::named("check-fails").expect("it can be looked for");
+    // That a leader stays is judged after the healing, and only the simulator's own runs have one.
+    for what_if in whatif::ALL.iter().filter(|what_if| what_if.name != "no-pre-vote") {
+        let mut hunt = Hunt::new(Task { wanted, nodes: 5, seed: 1, what_if: Some(what_if) });
+        let found = (0..WITHIN_SEEDS).find_map(|_| hunt.play_next());
+        let found = found.unwrap_or_else(|| panic!("{} is not found", what_if.name));
+        let link = Link::read(&found.link().print()).expect("a good link");
+        let mut run = Run::new(link.session.clone());
+        assert_eq!(Link::go(&found.seen, &mut run), None, "{}", what_if.name);
+        assert!(run.sim().violation().is_some(), "{}", what_if.name);
+        let mut right = Run::new(Session { what_if: None, ..link.session });
+        right.seek(2 * found.seen.steps);
+        assert_eq!(right.sim().violation(), None, "{}", what_if.name);
     }
 }

@@ -70,8 +70,8 @@ impl News {
             }
             Self::Found { was, is, .. } => format!("Made small: from {was} to {is}."),
             Self::Nothing(Spent { runs, .. }) => format!(
-                "None of {} seeds shows it, which proves nothing: in these runs nobody reads, and the members \
-                 stay. Try more nodes, or look for something else.",
+                "None of {} seeds shows it, which proves nothing. Try more nodes, or look for something \
+                 else. “What if …” has a run that shows each mistake.",
                 thousands(*runs)
             ),
             Self::Stopped(why) => {

@@ -60,7 +60,8 @@ impl<T: FnMut(&Spent)> Search<'_, T> {
         for nodes in NODES_MIN..nodes {
             let seeds = (0..SEEDS_TRIED).map(|number| seed.wrapping_add(number));
             for seed in seeds {
-                if self.try_out(Session { what_if, ..in_trouble(seed, nodes) }, Instant::MAX) {
+                let session = Session { what_if, ..in_trouble(seed, nodes, self.wanted) };
+                if self.try_out(session, Instant::MAX) {
                     return;
                 }
             }

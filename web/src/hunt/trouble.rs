@@ -1,10 +1,11 @@
 //! A cluster in trouble, drawn from a seed: the simulator's own plan of faults, at the pace of a playground,
-//! and a client that writes all the while. What comes out is a session like any other.
+//! and a client that writes all the while, or writes and reads. What comes out is a session like any other.
 
+use crate::hunt::Wanted;
 use crate::session::{Cluster, Session};
 use raft_core::id::NodeId;
 use raft_core::time::Instant;
-use raft_sim::options::{Fault, FaultOptions};
+use raft_sim::options::{Fault, FaultOptions, PLAYGROUND_NODES_MAX};
 use raft_sim::replay::Replay;
 use raft_sim::{Command, Options};
 use std::time::Duration;
@@ -12,33 +13,59 @@ use std::time::Duration;
 /// How long a run lasts at most: some ten elections, and what a visitor waits for.
 pub const LASTING: Instant = Instant(60_000_000);
 
-/// How often the client writes: as soon as it has its answer, if all is well.
-const WRITE_INTERVAL: Duration = Duration::from_millis(400);
+/// How often the client asks: as soon as it has its answer, if all is well.
+const ASK_INTERVAL: Duration = Duration::from_millis(400);
 
 /// When every node takes a snapshot: late enough that the log is longer than what is kept of it, early enough
 /// that someone may need what is gone.
 const SNAPSHOT_AT: Instant = Instant(35_000_000);
 
+/// The pace of a slow clock, in millionths.
+const SLOW_PPM: u32 = 250_000;
+
 /// The session of a cluster that troubles of all kinds befall.
-pub fn in_trouble(seed: u64, nodes: u64) -> Session {
-    let options = Options { spares: 0, faults: Some(faults()), ..Options::playground(seed, nodes) };
-    let mut commands = Replay::of(options).commands;
+///
+/// Some mistakes show only if the client reads, or the members change. Where a check is to fail, the seed's last
+/// bits say whether they do: what is left out of a run leaves more room for the rest (Groce et al., “Swarm
+/// Testing”, 2012). Everything else that is wanted is found sooner, and in a plainer run, without both.
+pub fn in_trouble(seed: u64, nodes: u64, wanted: &Wanted) -> Session {
+    let [reads, changes] = [1, 2].map(|bit| wanted.is_failure() && seed & bit != 0);
+    let spares = u64::from(changes && nodes < PLAYGROUND_NODES_MAX);
+    let faults = Some(faults(changes));
+    let mut commands =
+        Replay::of(Options { spares, faults, ..Options::playground(seed, nodes) }).commands;
     commands.retain(|(at, command)| *at < LASTING && !matches!(command, Command::EndFaults));
-    let writes = (1_u32..).map(|number| (Instant(0) + WRITE_INTERVAL * number, number));
-    commands.extend(writes.take_while(|(at, _)| *at < LASTING).map(|(at, number)| {
-        (at, Command::Write { key: "x".into(), value: number.to_string().into() })
-    }));
-    commands.extend((1..=nodes).map(|node| (SNAPSHOT_AT, Command::Snapshot(NodeId(node)))));
+    let mut add = |at, command| commands.push((at, command));
+    if spares > 0 {
+        add(Instant(0), Command::Restart(NodeId(nodes + 1)));
+    }
+    if reads {
+        // A first leader that, once it is cut off, leads on beside its successor, and is still asked.
+        let node = NodeId(1);
+        add(Instant(0), Command::SetClock { node, rate_ppm: SLOW_PPM });
+        add(Instant(0), Command::FireTimer(node));
+        add(Instant(0), Command::AskFirst(Some(node)));
+    }
+    let turns = (1_u32..).map(|number| (Instant(0) + ASK_INTERVAL * number, number));
+    for (at, number) in turns.take_while(|(at, _)| *at < LASTING) {
+        let key = "x".into();
+        match reads && number % 2 == 0 {
+            true => add(at, Command::Read { key }),
+            false => add(at, Command::Write { key, value: number.to_string().into() }),
+        }
+    }
+    (1..=nodes).for_each(|node| add(SNAPSHOT_AT, Command::Snapshot(NodeId(node))));
     commands.sort_by_key(|(at, _)| *at);
     Session { commands, ..Session::new(seed, Cluster::Playground(nodes)) }
 }
 
 /// Troubles that can be seen on the stage and told in a link.
-fn faults() -> FaultOptions {
+fn faults(changes: bool) -> FaultOptions {
     let weights = Fault::ALL.map(|fault| match fault {
         Fault::Crash | Fault::CrashLeader | Fault::Split | Fault::IsolateLeader => 3,
         Fault::Cut | Fault::Loss | Fault::PauseLeader | Fault::Transfer => 2,
         Fault::CrashAll | Fault::DeafenLeader | Fault::Pause | Fault::SlowDisk | Fault::Wipe => 1,
+        Fault::Members if changes => 8,
         _ => 0,
     });
     FaultOptions {

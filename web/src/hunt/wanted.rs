@@ -52,6 +52,13 @@ pub const ALL: &[Wanted] = wanted! {
     "check-fails" "a check fails" Sign::CheckFails,
 };
 
+impl Wanted {
+    /// Whether it is that a check fails.
+    pub(super) fn is_failure(&self) -> bool {
+        self.sign == Sign::CheckFails
+    }
+}
+
 /// What has this name.
 pub fn named(name: &str) -> Option<&'static Wanted> {
     ALL.iter().find(|wanted| wanted.name == name)
