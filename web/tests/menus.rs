@@ -238,8 +238,8 @@ fn link_is_cut_slow_and_lossy_in_each_direction_by_itself() {
         for expected in [ill, (false, false, well, well)] {
             press(&mut run, picked, words);
             let scene = see(&run, picked);
-            assert_eq!(state(&scene), expected, "{words}");
-            assert_eq!(scene.is_damaged(), expected == ill);
+            assert_eq!((state(&scene), scene.is_damaged()), (expected, expected == ill), "{words}");
+            assert_eq!(item(&scene, "Cut").on, expected.0 && expected.1, "{words}");
         }
     }
 }

@@ -303,7 +303,7 @@ fn add_membership(menu: &mut Menu, scene: &Scene, node: &Node) {
 fn of_link(link: &Link, flight: Duration) -> Menu {
     let (a, b) = link.pair;
     let mut menu = Menu::of(format!("Link {a}–{b}"));
-    let is_cut = link.cut_there || link.cut_back;
+    let is_cut = link.cut_there && link.cut_back;
     let turned = if is_cut { heal } else { cut };
     let both =
         menu.add("Cut", "Nothing gets through, either way", vec![turned(a, b), turned(b, a)]);
