@@ -17,6 +17,7 @@ pub(crate) const SCENES: &[Scene] = scenes![
     phone_opens_the_panel_that_a_link_names,
     phone_shows_what_can_be_done_with_a_node_that_is_tapped,
     nine_logs_scroll_inside_their_card_in_a_low_window,
+    small_laptop_shows_all_at_once_and_keeps_the_buttons_in_their_card,
     no_frames_come_while_the_page_is_paused_or_hidden,
 ];
 
@@ -207,6 +208,26 @@ fn nine_logs_scroll_inside_their_card_in_a_low_window(page: &Page) {
          return `${inside} ${logs.scrollHeight > logs.clientHeight}`",
     );
     assert_eq!(is_inside, "true true");
+}
+
+fn small_laptop_shows_all_at_once_and_keeps_the_buttons_in_their_card(page: &Page) {
+    let bottom = |part: &str| -> f64 {
+        let script =
+            format!("return '' + document.querySelector('{part}').getBoundingClientRect().bottom");
+        page.browser.script(&script).parse().expect("a number")
+    };
+    page.browser.screen((1366, 660));
+    page.open("/#v1.lesson=start");
+    for part in [".timeline", ".lesson"] {
+        assert!(bottom(part) <= 660.0, "{part} ends at {}", bottom(part));
+    }
+    // What takes most room: a notice above the stage, and below it all that can be done with a node.
+    for screen in [(1080, 600), (1366, 660), (1280, 740)] {
+        page.browser.screen(screen);
+        page.open_led("/#v1.seed=2.nodes=5.mistake=reads-locally");
+        page.browser.keys("1");
+        assert!(bottom("#dock") < bottom(".scene"), "{screen:?}");
+    }
 }
 
 fn no_frames_come_while_the_page_is_paused_or_hidden(page: &Page) {
