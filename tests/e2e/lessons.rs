@@ -4,8 +4,11 @@ use crate::access::violations;
 use crate::page::{ELECTION_MAX, Page};
 use crate::{Scene, scenes};
 
-pub(crate) const SCENES: &[Scene] =
-    scenes![first_visit_is_guided, every_lesson_is_taken_to_its_end];
+pub(crate) const SCENES: &[Scene] = scenes![
+    first_visit_is_guided,
+    every_lesson_is_taken_to_its_end,
+    what_a_step_says_anew_is_in_view_in_a_low_window
+];
 
 fn first_visit_is_guided(page: &Page) {
     let browser = &page.browser;
@@ -13,6 +16,27 @@ fn first_visit_is_guided(page: &Page) {
     browser.wait_for("#play[data-runs=true]", ELECTION_MAX);
     assert_eq!(browser.text("#lesson-title"), "Half a minute of Raft");
     browser.wait_for("#lesson .dots .past:nth-child(2)", ELECTION_MAX);
+}
+
+fn what_a_step_says_anew_is_in_view_in_a_low_window(page: &Page) {
+    let browser = &page.browser;
+    let is_in_view = |part: &str| {
+        browser.wait_for(&format!("#lesson {part}"), ELECTION_MAX);
+        browser.script(&format!(
+            "const [card, part] = ['#lesson', '#lesson {part}'].map((one) => document.querySelector(one).getBoundingClientRect()); \
+             return String(card.top <= part.top && part.bottom <= card.bottom)"
+        )) == "true"
+    };
+    browser.screen((1366, 660));
+    page.open("/#v1.lesson=one-way");
+    assert!(!is_in_view(".lesson-feet"), "the step is longer than its card");
+    page.press("#lesson .answer");
+    assert!(is_in_view(".because") && is_in_view(".task"));
+    page.press("[data-act=lesson-help]");
+    page.full_speed();
+    assert!(is_in_view(".task.done") && is_in_view(".ready"));
+    page.press("[data-act=lesson-next]");
+    assert!(is_in_view("h3"), "the next step is read from its beginning");
 }
 
 fn every_lesson_is_taken_to_its_end(page: &Page) {

@@ -26,6 +26,16 @@ pub(super) struct Learning {
     notch: Option<Notch>,
     /// When the step was done, by the browser's clock.
     step_at: Option<f64>,
+    /// The step that was drawn last, or `None` for the list, and what had come of it.
+    drawn: Option<(Option<usize>, Outcome)>,
+}
+
+/// What has come of a step: its card has words for each, below the others.
+#[derive(Clone, Copy, Default, PartialEq)]
+struct Outcome {
+    answers: usize,
+    is_astray: bool,
+    is_done: bool,
 }
 
 impl State {
@@ -236,7 +246,6 @@ impl State {
         if shown != was {
             self.measure()?;
         }
-        find(&self.root, "#lesson")?.set_scroll_top(0);
         Ok(())
     }
 
@@ -248,15 +257,21 @@ impl State {
             self.playing &= !is_ticked || course.lesson().is_guided;
             course.notice_pick(self.view.picked, self.branches.run());
         }
+        let mut outcome = Outcome::default();
         let marks = match (&self.learning.course, self.learning.lists) {
             (Some(course), _) => {
-                draw::lesson::step(course, self.playing, course.astray(self.run()))
+                let astray = course.astray(self.run());
+                let answers = course.answered().iter().count() + course.guesses().made.len();
+                outcome =
+                    Outcome { answers, is_astray: astray.is_some(), is_done: course.is_done() };
+                draw::lesson::step(course, self.playing, astray)
             }
             (None, true) => draw::lesson::list(),
             (None, false) => Vec::new(),
         };
         let focused = self.document()?.active_element();
         self.show("#lesson", marks)?;
+        self.scroll_lesson(outcome)?;
         // The button that did the task goes with it: a keyboard goes on to the next step.
         if let Some(gone) = focused.filter(|focused| !focused.is_connected())
             && gone.matches("[data-act=lesson-help]")?
@@ -266,6 +281,18 @@ impl State {
         }
         let hint = self.learning.course.as_ref().and_then(|course| course.hint(scene));
         self.hint(hint.as_deref())
+    }
+
+    /// A card may be lower than its words: a step is read from its beginning, and what comes of it is at its end.
+    fn scroll_lesson(&mut self, outcome: Outcome) -> Result<()> {
+        let place = self.learning.course.as_ref().map(Course::place);
+        let is_same_step = match self.learning.drawn.replace((place, outcome)) {
+            Some(drawn) if drawn == (place, outcome) => return Ok(()),
+            drawn => drawn.is_some_and(|(drawn, _)| drawn == place),
+        };
+        let card = find(&self.root, "#lesson")?;
+        card.set_scroll_top(if is_same_step { card.scroll_height() } else { 0 });
+        Ok(())
     }
 
     /// Marks what is to be pressed next.
