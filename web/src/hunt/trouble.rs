@@ -20,14 +20,14 @@ const ASK_INTERVAL: Duration = Duration::from_millis(400);
 /// that someone may need what is gone.
 const SNAPSHOT_AT: Instant = Instant(35_000_000);
 
-/// The pace of a slow clock, in millionths.
+/// The pace of the reader's node's clock, in millionths: cut off, it leads on for longer than an election takes.
 const SLOW_PPM: u32 = 250_000;
 
 /// The session of a cluster that troubles of all kinds befall.
 ///
 /// Some mistakes show only if the client reads, or the members change. Where a check is to fail, the seed's last
 /// bits say whether they do: what is left out of a run leaves more room for the rest (Groce et al., “Swarm
-/// Testing”, 2012). Everything else that is wanted is found sooner, and in a plainer run, without both.
+/// Testing”, 2012). Nothing else that is wanted needs either, and its run is plainer without them.
 pub fn in_trouble(seed: u64, nodes: u64, wanted: &Wanted) -> Session {
     let [reads, changes] = [1, 2].map(|bit| wanted.is_failure() && seed & bit != 0);
     let spares = u64::from(changes && nodes < PLAYGROUND_NODES_MAX);
