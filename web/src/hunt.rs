@@ -100,17 +100,17 @@ impl Hunt {
         let Task { wanted, nodes, seed, what_if } = self.task;
         let seed = seed.wrapping_add(self.spent.runs);
         let session = Session { what_if, ..in_trouble(seed, nodes, wanted) };
-        first(session, wanted, &mut self.spent)
+        first(session, wanted, LASTING, &mut self.spent)
     }
 }
 
-/// The first moment of a session that shows what is wanted.
-fn first(mut session: Session, wanted: &Wanted, spent: &mut Spent) -> Option<Found> {
+/// The first moment of a session that shows what is wanted, if it is no later than `by`.
+fn first(mut session: Session, wanted: &Wanted, by: Instant, spent: &mut Spent) -> Option<Found> {
     let (mut play, mut watch) = (Play::begin(&session), Watch::new(wanted));
     // Only a run that is found needs a fingerprint.
     play.sim.trace_mut().turn_off();
     spent.runs += 1;
-    while play.next_at(&session).is_some_and(|at| at <= LASTING) && play.step(&session) {
+    while play.next_at(&session).is_some_and(|at| at <= by) && play.step(&session) {
         spent.events += 1;
         if watch.sees(&play.sim) {
             session.commands.truncate(play.given);

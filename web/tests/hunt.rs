@@ -43,7 +43,8 @@ impl Scene {
         let (mut play, mut lines) = (Play::begin(&found.session), Vec::new());
         play.sim.keep_trace(true);
         let mut before = play.sim.clone();
-        while play.steps < found.seen.steps {
+        // Without one of its commands a run may end sooner, as when all nodes stay down.
+        while play.steps < found.seen.steps && play.next(&found.session).is_some() {
             before = play.sim.clone();
             play.step(&found.session);
             lines.extend(play.sim.trace_mut().take());
@@ -191,6 +192,17 @@ fn everything_is_found_soon_and_the_moment_shows_it_before_and_after_it_is_made_
         );
         assert!(small.session.commands.len() <= found.session.commands.len());
         assert_eq!(small.session.cluster, Cluster::Playground(3), "{}", wanted.name);
+    }
+}
+
+/// A run of five nodes and 12 seconds was once “made small” to one of three nodes and 17.
+#[test]
+fn run_made_small_is_never_longer_than_the_one_that_was_found() {
+    for seed in (1..=8).map(|number| number * 10_000 + 1) {
+        let mut hunt = hunt("split-vote", seed);
+        let found = (0..WITHIN_SEEDS).find_map(|_| hunt.play_next()).expect("a split vote");
+        let small = smaller(found.clone(), hunt::named("split-vote").unwrap(), |_| {});
+        assert!(small.at <= found.at, "from {} to {}", found.size(), small.size());
     }
 }
 

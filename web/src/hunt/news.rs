@@ -66,7 +66,7 @@ impl News {
             }
             Self::MakesSmall(Spent { runs, .. }) => format!("Found. Made smaller in {runs} runs …"),
             Self::Found { was, is, .. } if was == is => {
-                format!("It cannot be made smaller than {is}.")
+                format!("No smaller run was found: it has {is}.")
             }
             Self::Found { was, is, .. } => format!("Made small: from {was} to {is}."),
             Self::Nothing(Spent { runs, .. }) => format!(

@@ -1,6 +1,6 @@
-//! Making a run small that shows what is wanted: fewer nodes, then fewer commands, and all of it sooner.
+//! Making a run small that shows what is wanted: fewer commands, all of it sooner, and fewer nodes.
 
-use crate::hunt::{Found, Spent, Wanted, first, in_trouble};
+use crate::hunt::{Found, LASTING, Spent, Wanted, first, in_trouble};
 use crate::session::{Cluster, Session};
 use raft_core::time::Instant;
 use raft_sim::shrink::fewer;
@@ -11,81 +11,80 @@ const NODES_MIN: u64 = 3;
 /// How many seeds are tried with fewer nodes: the draws are others then anyway.
 const SEEDS_TRIED: u64 = 50;
 
+/// How many runs of fewer nodes are made small to choose from: they end up far apart.
+const RIVALS_MAX: usize = 6;
+
 /// How many events are played to make a run small: a few seconds of a browser.
 const EVENTS_MAX: u64 = 2_000_000;
 
-/// The smallest run that shows the same and is found before too much was played. `tell` hears how far it is
-/// after each run.
+/// The smallest run that shows the same and is found before too much was played: by its nodes, then its commands,
+/// then its length, and never longer than what was found. `tell` hears how far it is after each run.
 pub fn smaller(found: Found, wanted: &Wanted, tell: impl FnMut(&Spent)) -> Found {
-    let mut search =
-        Search { best: found, is_smaller: true, wanted, spent: Spent::default(), tell };
-    search.with_fewer_nodes();
-    while search.is_smaller {
-        search.is_smaller = false;
-        search.drop_commands();
-        search.hurry();
-    }
-    search.best
+    let Session { seed, what_if, cluster, .. } = found.session;
+    let (by, mut search) = (found.at, Search { wanted, spent: Spent::default(), tell });
+    let trimmed = search.trim(found);
+    let Cluster::Playground(nodes) = cluster else { return trimmed };
+    let smallest_of = |nodes| {
+        let rival = |number| {
+            let session = in_trouble(seed.wrapping_add(number), nodes, wanted);
+            let rival = search.try_out(Session { what_if, ..session }, LASTING)?;
+            Some(search.trim(rival)).filter(|rival| rival.at <= by)
+        };
+        (0..SEEDS_TRIED).filter_map(rival).take(RIVALS_MAX).min_by_key(measure)
+    };
+    (NODES_MIN..nodes).find_map(smallest_of).unwrap_or(trimmed)
+}
+
+/// What runs of as many nodes are compared by.
+fn measure(found: &Found) -> (usize, Instant) {
+    (found.session.commands.len(), found.at)
 }
 
 struct Search<'a, T> {
-    best: Found,
-    /// Whether it has become smaller since this was last asked.
-    is_smaller: bool,
     wanted: &'a Wanted,
     spent: Spent,
     tell: T,
 }
 
 impl<T: FnMut(&Spent)> Search<'_, T> {
-    /// Whether a smaller session shows it, too, and no later than `by`: then it is the best from now on.
-    fn try_out(&mut self, session: Session, by: Instant) -> bool {
+    /// Where a session shows it, too, if that is no later than `by` and not too much was played already.
+    fn try_out(&mut self, session: Session, by: Instant) -> Option<Found> {
         if self.spent.events >= EVENTS_MAX {
-            return false;
+            return None;
         }
-        let found = first(session, self.wanted, &mut self.spent).filter(|found| found.at <= by);
+        let found = first(session, self.wanted, by, &mut self.spent);
         (self.tell)(&self.spent);
-        let is_found = found.is_some();
-        if let Some(found) = found {
-            (self.best, self.is_smaller) = (found, true);
-        }
-        is_found
+        found
     }
 
-    fn with_fewer_nodes(&mut self) {
-        let Session { seed, what_if, cluster: Cluster::Playground(nodes), .. } = self.best.session
-        else {
-            return;
-        };
-        for nodes in NODES_MIN..nodes {
-            let seeds = (0..SEEDS_TRIED).map(|number| seed.wrapping_add(number));
-            for seed in seeds {
-                let session = Session { what_if, ..in_trouble(seed, nodes, self.wanted) };
-                if self.try_out(session, Instant::MAX) {
-                    return;
-                }
+    /// A run without the commands and the time that it does not need. Losing either may spare more of the other.
+    fn trim(&mut self, mut run: Found) -> Found {
+        let by = run.at;
+        loop {
+            let before = run.session.commands.clone();
+            self.drop_commands(&mut run, by);
+            self.hurry(&mut run);
+            if run.session.commands == before {
+                return run;
             }
         }
     }
 
-    fn drop_commands(&mut self) {
-        let commands = self.best.session.commands.clone();
-        fewer(commands, |commands| {
-            let session = Session { commands, ..self.best.session.clone() };
-            self.try_out(session, Instant::MAX).then(|| self.best.session.commands.clone())
+    fn drop_commands(&mut self, run: &mut Found, by: Instant) {
+        fewer(run.session.commands.clone(), |commands| {
+            *run = self.try_out(Session { commands, ..run.session.clone() }, by)?;
+            Some(run.session.commands.clone())
         });
     }
 
     /// Takes half off all times, and then a fifth, as long as that goes.
-    fn hurry(&mut self) {
+    fn hurry(&mut self, run: &mut Found) {
         for (part, of) in [(1, 2), (4, 5)] {
-            loop {
-                let mut session = self.best.session.clone();
-                let is_at_once = session.commands.iter().all(|(at, _)| at.0 == 0);
+            while run.session.commands.iter().any(|(at, _)| at.0 > 0) {
+                let mut session = run.session.clone();
                 session.commands.iter_mut().for_each(|(at, _)| *at = Instant(at.0 * part / of));
-                if is_at_once || !self.try_out(session, self.best.at) {
-                    break;
-                }
+                let Some(sooner) = self.try_out(session, run.at) else { break };
+                *run = sooner;
             }
         }
     }
