@@ -86,7 +86,9 @@ fn who_was_never_heard_from_here_is_as_the_others_say() {
     for (leader, heard, words) in [(1, 3, "leads term 4."), (2, 1, "leads term 4, as others say.")]
     {
         let mut live = Live::default();
-        live.take_in(ms(1), sighting(1, leader, 4, 7)).unwrap();
+        (0..=2_000)
+            .step_by(250)
+            .for_each(|at| live.take_in(ms(at), sighting(1, leader, 4, 7)).unwrap());
         assert_eq!((live.quorum().heard, live.quorum().holds), (heard, true));
         let words = format!("Node {leader} {words} This page does not reach node 2 or node 3.");
         assert_eq!(live.sentence(), words);

@@ -8,6 +8,7 @@ use raft_core::id::{NodeId, Term};
 use raft_core::raft::event::RoleName;
 use raft_core::request::Status;
 use raft_core::time::{Instant, micros};
+use std::time::Duration;
 
 /// Whether the cluster can decide anything, as far as can be seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +23,9 @@ pub struct Quorum {
 
 /// Elections are counted over so long.
 const HOUR_US: u64 = 3_600_000_000;
+
+/// How long it may take until a node that is up is heard from: it is dialled once a second.
+const DIALLED_WITHIN: Duration = Duration::from_millis(1_500);
 
 impl Live {
     /// Whether there is a quorum at the moment that is looked at.
@@ -162,11 +166,18 @@ impl Live {
             );
         }
         // Those that are gone, and those that only this page does not hear.
+        let is_silent = |id: NodeId, at: Instant, is_gone: bool| {
+            let spell = self.nodes[&id].spell_at(at);
+            (spell.role == Role::Silent && spell.from <= at)
+                && (self.answers(id, at) == Some(false)) == is_gone
+        };
+        // One that has just come, or come back, may not have been dialled yet.
+        let dialled = Instant(here.0.saturating_sub(micros(DIALLED_WITHIN)));
         let silent = |is_gone: bool| {
             let silent = self.shown(here).into_iter().filter(|id| {
-                self.nodes[id].spell_at(here).role == Role::Silent
-                    && self.standing(*id, here) == Standing::Voter
-                    && (self.answers(*id, here) == Some(false)) == is_gone
+                self.standing(*id, here) == Standing::Voter
+                    && is_silent(*id, here, is_gone)
+                    && (is_gone || is_silent(*id, dialled, false))
             });
             silent.map(|id| id.to_string()).collect::<Vec<String>>()
         };

@@ -40,6 +40,22 @@ fn node_that_has_just_come_back_is_not_said_to_be_cut_off_from_its_leader() {
 }
 
 #[test]
+fn node_is_not_said_to_be_out_of_reach_before_it_can_have_been_dialled() {
+    // Its leader hears node 1 from 5 s on, and the page does not.
+    let said_from_ms = |mut live: Live| {
+        (5_000..9_000).step_by(250).find(|at| {
+            [2, 3].iter().for_each(|id| live.take_in(ms(*at), sighting(*id, 2, 4, 7)).unwrap());
+            live.sentence().ends_with("This page does not reach node 1.")
+        })
+    };
+    assert_eq!(said_from_ms(Live::default()), Some(6_500), "never seen before");
+    let mut live = Live::default();
+    healthy(&mut live, 0, 1_000, &[1, 2, 3], 2, 4);
+    healthy(&mut live, 1_000, 4_900, &[2, 3], 2, 4);
+    assert_eq!(said_from_ms(live), Some(6_500), "come back");
+}
+
+#[test]
 fn logs_show_the_end_of_the_leaders_even_if_a_follower_was_seen_later() {
     let mut live = Live::default();
     live.take_in(ms(1), sighting(2, 2, 4, 40_178)).unwrap();
