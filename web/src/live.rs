@@ -36,6 +36,10 @@ use std::time::Duration;
 /// times a second; beyond that comes what a busy browser holds up.
 pub const SILENCE_MAX: Duration = Duration::from_millis(750);
 
+/// How long to wait before a node is dialled again, in milliseconds, at first and at most: each time in vain
+/// doubles it.
+pub(crate) const DIAL_INTERVAL_MS: (i32, i32) = (250, 1_000);
+
 /// The most moments kept of a node: at ten a second, which only a busy one has, those of nearly seven
 /// minutes, in about 2 MiB.
 const SEEN_MAX: usize = 4_000;

@@ -1,6 +1,6 @@
 //! A cluster that is watched, in sentences.
 
-use super::{Live, SILENCE_MAX};
+use super::{DIAL_INTERVAL_MS, Live, SILENCE_MAX};
 use crate::layout::NODES_MAX;
 use crate::record::Arrow;
 use crate::scene::{Kind, Role, Standing, Turn};
@@ -24,8 +24,8 @@ pub struct Quorum {
 /// Elections are counted over so long.
 const HOUR_US: u64 = 3_600_000_000;
 
-/// How long it may take until a node that is up is heard from: it is dialled once a second.
-const DIALLED_WITHIN: Duration = Duration::from_millis(1_500);
+/// How long it may take until a node that is up is heard from: the longest wait to be dialled, and time to answer.
+const DIALLED_WITHIN: Duration = Duration::from_millis(DIAL_INTERVAL_MS.1 as u64 + 500);
 
 impl Live {
     /// Whether there is a quorum at the moment that is looked at.

@@ -1,7 +1,7 @@
 //! Attached to a real cluster: a connection to each of its nodes, which only listens.
 
 use super::{Page, Result, report};
-use crate::live::{Door, Live};
+use crate::live::{DIAL_INTERVAL_MS, Door, Live};
 use raft_core::id::NodeId;
 use raft_core::sighting::Sighting;
 use raft_core::time::Instant;
@@ -11,10 +11,6 @@ use raft_sim::trace::read_frame;
 use wasm_bindgen::JsCast;
 use wasm_bindgen::closure::Closure;
 use web_sys::{CloseEvent, Event, MessageEvent, WebSocket, Window};
-
-/// How long to wait before a node is dialled again, in milliseconds, at first and at most: each time in vain
-/// doubles it.
-const DIAL_INTERVAL_MS: (i32, i32) = (250, 1_000);
 
 /// The code with which a WebSocket is closed by who stops (RFC 6455 §7.4.1).
 const GOING_AWAY: u16 = 1001;
