@@ -43,7 +43,7 @@ impl<T> Pieces<T> {
 
     /// The last item.
     pub fn last(&self) -> Option<&T> {
-        self.get(self.len().checked_sub(1)?)
+        self.newest.last().or_else(|| self.pieces.last()?.last())
     }
 
     /// All items, in order.

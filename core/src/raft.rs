@@ -139,14 +139,12 @@ pub struct Candidate {
     pub election_due: Instant,
 }
 
-/// What follows from the steps since the last [`Raft::output`].
+/// What follows from the steps since the last [`Raft::output`], besides [messages](Raft::take_messages).
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct Output {
     /// To make durable.
     pub write: Option<WriteOut>,
-    /// To send.
-    pub send: Vec<(NodeId, Message)>,
     /// Reads that are confirmed: each can be answered once the state is applied so far.
     pub reads: Vec<ConfirmedRead>,
     /// Pieces of the snapshot to hand to [`Raft::send_chunk`].
@@ -173,7 +171,7 @@ impl Raft {
                 false => hard_state,
             },
             configurations: Configurations(vec![(base.index, first)]),
-            commit: commit.clamp(base.index, log.last().index),
+            commit: commit.clamp(base.index, log.last_index()),
             log,
             is_loading: snapshot.is_some(),
             snapshot,
@@ -254,7 +252,7 @@ impl Raft {
     }
 
     fn is_absurd(&self, message: &Message) -> bool {
-        let (term, last) = (self.term().0, self.log.last().index.0);
+        let (term, last) = (self.term().0, self.log.last_index().0);
         let (of_term, of_index) = match &message.body {
             Body::RequestVote { campaign, .. } => (campaign.0, 0),
             Body::InstallSnapshot { meta, .. } => (meta.last.term.0, meta.last.index.0),
@@ -278,7 +276,7 @@ impl Raft {
                 self.on_append_reply(from, life, epoch, round, result);
             }
             Body::InstallSnapshot { epoch, round, meta, offset, data, done } => {
-                let chunk = Chunk { meta, offset, data, done };
+                let chunk = Chunk { meta: *meta, offset, data, done };
                 self.on_install_snapshot(from, epoch, round, chunk);
             }
             Body::InstallSnapshotReply { epoch, round, last, next_offset } => {
@@ -333,7 +331,7 @@ impl Raft {
             Role::Follower(follower) => follower.election_due,
             Role::Candidate(candidate) => candidate.election_due,
             Role::Leader(leader) => {
-                let (last, followers) = (self.log.last().index, leader.followers.values());
+                let (last, followers) = (self.log.last_index(), leader.followers.values());
                 let due =
                     followers.filter_map(|progress| progress.gathers_until(last, &self.config));
                 due.fold(leader.heartbeat_due, Instant::min)
@@ -350,12 +348,11 @@ impl Raft {
         self.send_acknowledgement();
         self.send_read_index();
         self.output.write = self.next_write();
-        self.output.send = self.outbox.take();
         std::mem::take(&mut self.output)
     }
 
     /// Takes the messages that may go, after [`Raft::output`] and [`Raft::send_chunk`].
-    pub fn take_messages(&mut self) -> Vec<(NodeId, Message)> {
+    pub fn take_messages(&mut self) -> impl Iterator<Item = (NodeId, Message)> {
         self.outbox.take()
     }
 

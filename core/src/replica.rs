@@ -76,7 +76,7 @@ pub enum PeerBody {
         /// The passing node's name for the request.
         ticket: Ticket,
         /// What is asked.
-        request: Request,
+        request: Box<Request>,
     },
     /// The leader's answer to a request that was passed on.
     Forwarded {
@@ -234,7 +234,7 @@ impl Replica {
                 self.read_received();
             }
             PeerBody::Forward { ticket, request } => {
-                self.on_request(Origin::Peer { node: from, ticket }, request);
+                self.on_request(Origin::Peer { node: from, ticket }, *request);
             }
             PeerBody::Forwarded { ticket, response } => {
                 let once = self.config.carries_once;
@@ -245,18 +245,16 @@ impl Replica {
 
     /// Consensus' output, as effects.
     fn carry_out(&mut self, output: Output) {
-        let Output { write, send, reads, chunks, forgotten, events } = output;
+        let Output { write, reads, chunks, forgotten, events } = output;
         if let Some(write) = write {
             let WriteOut { seq, hard_state, snapshot, replaces_log, first, entries, commit } =
                 write;
             let snapshot = self.snapshot.as_ref().filter(|_| snapshot);
-            let snapshot = snapshot.map(|encoder| encoder.snapshot().clone());
+            let snapshot = snapshot.map(|encoder| Box::new(encoder.snapshot().clone()));
             self.effects.write =
                 Some(Write { seq, hard_state, snapshot, replaces_log, first, entries, commit });
         }
-        for (to, message) in send {
-            self.send(to, PeerBody::Raft(message));
-        }
+        self.send_messages();
         self.waiting.confirm(reads);
         self.effects.events.extend(events);
         let forgotten = forgotten.into_iter().filter(|entries| !entries.is_empty());
@@ -367,9 +365,7 @@ impl Replica {
             None => Some(wanted),
         };
         self.chunks.extend(next.map(|next| (to, next)));
-        for (to, message) in self.raft.take_messages() {
-            self.send(to, PeerBody::Raft(message));
-        }
+        self.send_messages();
     }
 
     /// Reads the chunk of a leader's snapshot that has come, if one has. After the last, the snapshot
@@ -420,6 +416,19 @@ impl Replica {
         }
     }
 
+    /// Sends what consensus has to say.
+    fn send_messages(&mut self) {
+        let Config { id: from, incarnation, .. } = self.config;
+        for (to, message) in self.raft.take_messages() {
+            self.effects.send.push(Envelope {
+                from,
+                incarnation,
+                to,
+                body: PeerBody::Raft(message),
+            });
+        }
+    }
+
     fn send(&mut self, to: NodeId, body: PeerBody) {
         let Config { id: from, incarnation, .. } = self.config;
         self.effects.send.push(Envelope { from, incarnation, to, body });
@@ -443,7 +452,7 @@ impl Replica {
             role: raft.role_name(),
             term: raft.term(),
             leader: raft.leader(),
-            last_index: raft.log().last().index,
+            last_index: raft.log().last_index(),
             durable_index: raft.log().durable(),
             commit_index: raft.commit_index(),
             applied_index: if raft.is_loading() { Index(0) } else { self.applied.index },

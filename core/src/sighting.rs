@@ -118,7 +118,7 @@ impl Collected {
 
 /// The terms of the last entries.
 fn tail(log: &Log) -> Vec<Term> {
-    let last = log.last().index.0;
+    let last = log.last_index().0;
     let first = last.saturating_sub(TAIL_MAX).max(log.base().index.0) + 1;
     (first..=last).filter_map(|index| log.term_at(Index(index))).collect()
 }

@@ -20,8 +20,11 @@ impl Instant {
 
 /// A stretch of time in whole microseconds. Saturates.
 pub fn micros(duration: Duration) -> u64 {
-    let whole = duration.as_secs().saturating_mul(1_000_000);
-    whole.saturating_add(u64::from(duration.subsec_micros()))
+    // Compared first: WebAssembly has no cheap way to see whether a product overflows.
+    match duration.as_secs() < u64::MAX / 1_000_000 {
+        true => duration.as_secs() * 1_000_000 + u64::from(duration.subsec_micros()),
+        false => u64::MAX,
+    }
 }
 
 impl Add<Duration> for Instant {

@@ -41,7 +41,7 @@ pub struct Write {
     /// Term and vote, if they changed.
     pub hard_state: Option<HardState>,
     /// A new snapshot. The entries it includes are needed no more.
-    pub snapshot: Option<Snapshot>,
+    pub snapshot: Option<Box<Snapshot>>,
     /// The snapshot is a leader's and takes the place of the whole log: what entries there were are void.
     pub replaces_log: bool,
     /// The index of the first of `entries`.

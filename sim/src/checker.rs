@@ -254,14 +254,14 @@ impl Checker {
             self.check_new_leader(seen, view)?;
         }
         self.check_commits(seen, view, sometimes)?;
-        if changed <= view.log.last().index || changed <= last {
+        if changed <= view.log.last_index() || changed <= last {
             members::check_in_force(view, &self.chains, &self.founding)?;
         }
         if view.leads.is_some() {
-            if changed <= view.log.last().index {
+            if changed <= view.log.last_index() {
                 bounds::check_uncommitted(view, &self.limits)?;
             }
-            for index in changed.0..=view.log.last().index.0 {
+            for index in changed.0..=view.log.last_index().0 {
                 members::check_proposed(view, Index(index), &self.chains, &self.founding)?;
                 self.check_promoted(view, Index(index))?;
             }
@@ -469,7 +469,7 @@ fn check_order(seen: &Seen, view: &View<'_>) -> Check {
             seen.commit, seen.applied, seen.snapshot
         )
     })?;
-    let last = log.last().index;
+    let last = log.last_index();
     let in_order = log.base().index <= snapshot.index
         && snapshot.index <= applied
         && applied <= commit

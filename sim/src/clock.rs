@@ -67,6 +67,9 @@ impl Clock {
     /// What it shows at a moment of true time, rounded down.
     pub(crate) fn shows(self, now: Instant) -> Instant {
         let passed = now.0.saturating_sub(self.started_at.0);
+        if self.rate_ppm == TRUE_RATE_PPM {
+            return Instant(self.origin.0.saturating_add(passed));
+        }
         let (seconds, rest) = (passed / TRUE_RATE_PPM, passed % TRUE_RATE_PPM);
         let shown = seconds.saturating_mul(self.rate_ppm);
         let shown = shown.saturating_add(rest * self.rate_ppm / TRUE_RATE_PPM);
@@ -76,6 +79,9 @@ impl Clock {
     /// The first moment of true time at which it shows `time` or more.
     pub(crate) fn when(self, time: Instant) -> Instant {
         let Some(ahead) = time.0.checked_sub(self.origin.0) else { return self.started_at };
+        if self.rate_ppm == TRUE_RATE_PPM {
+            return Instant(self.started_at.0.saturating_add(ahead));
+        }
         // What it shows of a true second is its rate.
         let (seconds, rest) = (ahead / self.rate_ppm, ahead % self.rate_ppm);
         let takes = seconds.saturating_mul(TRUE_RATE_PPM);

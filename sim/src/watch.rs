@@ -296,7 +296,7 @@ impl Watch {
         };
         s.hit_if(nodes.iter().any(lost), Point::ElectedWithoutLost);
         // The no-op of its own term is in the log already.
-        let last = raft.log().last().index.prev();
+        let last = raft.log().last_index().prev();
         let ends = raft.log().term_at(last).map(|term| EntryId { term, index: last });
         let is_longer = |other: &Node| {
             other.replica().zip(ends).is_some_and(|(other, ends)| {
@@ -362,7 +362,7 @@ impl Watch {
                 s.hit_if(postponed && raft.is_sending_snapshot(), Point::SnapshotPostponed);
                 for (follower, progress) in &leader.followers {
                     let waits = progress.mode == Mode::Replicate
-                        && progress.next_index <= raft.log().last().index;
+                        && progress.next_index <= raft.log().last_index();
                     s.hit_if(waits && !progress.has_room(&self.limits), Point::WindowFull);
                     match progress.mode {
                         Mode::Snapshot { last, .. } => match past.sending.insert(*follower, last) {

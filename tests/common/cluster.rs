@@ -313,7 +313,7 @@ pub(crate) fn apply(memory: &mut Memory, write: &Write) {
         log.split_off(&write.first.0);
         log.extend((write.first.0..).zip(write.entries.iter().cloned()));
     }
-    memory.snapshot = write.snapshot.clone().or(memory.snapshot.take());
+    memory.snapshot = write.snapshot.as_deref().cloned().or(memory.snapshot.take());
     memory.entries = log.split_off(&(base(memory) + 1)).into_values().collect();
     memory.commit = memory.commit.max(write.commit);
 }

@@ -128,7 +128,7 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
     };
     let mut bodies: Vec<(String, PeerBody)> = messages().into_iter().map(raft).collect();
     let request = write(set(Condition::Any), None);
-    let forward = PeerBody::Forward { ticket: Ticket(12), request };
+    let forward = PeerBody::Forward { ticket: Ticket(12), request: Box::new(request) };
     bodies.push(("forward".to_owned(), forward));
     let forwarded = PeerBody::Forwarded { ticket: Ticket(12), response: Err(Error::NoQuorum) };
     bodies.push(("forwarded".to_owned(), forwarded));
@@ -192,7 +192,14 @@ fn messages() -> Vec<(&'static str, Body)> {
         ("AppendEntriesReply full", appended(AppendResult::Full { match_index: Index(903) })),
         (
             "InstallSnapshot",
-            Body::InstallSnapshot { epoch, round, meta: meta(), offset: 512, data, done: true },
+            Body::InstallSnapshot {
+                epoch,
+                round,
+                meta: Box::new(meta()),
+                offset: 512,
+                data,
+                done: true,
+            },
         ),
         (
             "InstallSnapshotReply",

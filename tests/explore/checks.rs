@@ -77,7 +77,7 @@ pub(crate) struct Facts {
 impl Facts {
     pub(crate) fn of(node: &Node) -> Self {
         let raft = &node.raft;
-        let (commit, last) = (raft.commit_index(), raft.log().last().index);
+        let (commit, last) = (raft.commit_index(), raft.log().last_index());
         Self {
             term: raft.term(),
             vote: raft.vote(),
@@ -107,7 +107,7 @@ impl Facts {
                 "node {id} goes back: commit {before} to {commit}, snapshot {snapshot_before} to {snapshot}"
             )
         })?;
-        let (base, last) = (raft.log().base().index, raft.log().last().index);
+        let (base, last) = (raft.log().base().index, raft.log().last_index());
         let in_order = base <= snapshot.index && snapshot.index <= commit && commit <= last;
         ensure(in_order, "Monotonicity", || {
             format!(
@@ -148,7 +148,7 @@ fn check_changes(node: &Node) -> Check {
     let (log, commit) = (raft.log(), raft.commit_index());
     let mut last: Option<&Configuration> = None;
     let mut pending = 0;
-    for index in log.base().index.0 + 1..=log.last().index.0 {
+    for index in log.base().index.0 + 1..=log.last_index().0 {
         let Some(next) = log.configuration_at(Index(index)) else { continue };
         pending += u32::from(index > commit.0);
         if let Some(before) = last {
@@ -176,7 +176,7 @@ fn check_changes(node: &Node) -> Check {
 
 /// The term of the newest entry that changes the members.
 fn newest_change_of(log: &Log) -> Option<Term> {
-    let mut indexes = (log.base().index.0 + 1..=log.last().index.0).rev().map(Index);
+    let mut indexes = (log.base().index.0 + 1..=log.last_index().0).rev().map(Index);
     let newest = indexes.find(|index| log.configuration_at(*index).is_some())?;
     log.term_at(newest)
 }

@@ -154,7 +154,7 @@ impl Cluster {
 /// it committed.
 fn in_force<'a>(before: &'a Node, node: &'a Node) -> &'a Configuration {
     let log = node.raft.log();
-    let last = before.raft.log().last().index.max(node.raft.commit_index());
+    let last = before.raft.log().last_index().max(node.raft.commit_index());
     let mut indexes = (log.base().index.0 + 1..=last.0).rev().map(Index);
     let newest = indexes.find_map(|index| log.configuration_at(index));
     newest.unwrap_or(before.raft.configuration())
@@ -164,7 +164,7 @@ fn in_force<'a>(before: &'a Node, node: &'a Node) -> &'a Configuration {
 fn check_log_matching(node: &Node, other: &Node) -> Check {
     let (log, others) = (node.raft.log(), other.raft.log());
     let first = log.base().index.max(others.base().index);
-    let last = log.last().index.min(others.last().index);
+    let last = log.last_index().min(others.last_index());
     for index in first.0..=last.0 {
         let index = Index(index);
         let same_term = log.term_at(index) == others.term_at(index);

@@ -285,7 +285,6 @@ impl Node {
         self.holds = false;
         loop {
             let output = self.raft.output();
-            let mut sent = output.send;
             for wanted in output.chunks {
                 if let Some((meta, chain)) = &self.image
                     && meta.last == wanted.last
@@ -294,7 +293,7 @@ impl Node {
                     self.raft.send_chunk(wanted, data, true);
                 }
             }
-            sent.extend(self.raft.take_messages());
+            let sent: Vec<_> = self.raft.take_messages().collect();
             for (to, message) in sent {
                 checks::promise(self, to, &message)?;
                 effects.sent.push(Packet {
@@ -360,7 +359,7 @@ impl Node {
             None => self.chain_at(base.index).unwrap_or_default(),
         };
         let mut now = vec![at_base];
-        for index in base.index.next().0..=log.last().index.0 {
+        for index in base.index.next().0..=log.last_index().0 {
             let entry = log.entry(Index(index)).expect("a log has no gaps");
             now.push(chains.after(now[now.len() - 1], entry));
         }

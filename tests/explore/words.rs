@@ -105,7 +105,7 @@ fn tell(
 /// A node in a line.
 fn look(node: &Node) -> String {
     let raft = &node.raft;
-    let log: Vec<String> = (raft.log().base().index.0..=raft.log().last().index.0)
+    let log: Vec<String> = (raft.log().base().index.0..=raft.log().last_index().0)
         .filter_map(|index| raft.log().term_at(raft_core::id::Index(index)))
         .map(|term| term.to_string())
         .collect();

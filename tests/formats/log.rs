@@ -52,7 +52,7 @@ fn a_log_goes_on_behind_a_snapshot_that_includes_the_entries_beside_it() {
     let mut disk = Disk::default();
     let mut wal = disk.wal(NODE, LIFE, 4_096).unwrap();
     let installed = Write {
-        snapshot: Some(snapshot(1, 8)),
+        snapshot: Some(Box::new(snapshot(1, 8))),
         replaces_log: true,
         first: Index(5),
         entries: vec![entry(5, 1), entry(6, 1)],

@@ -66,7 +66,7 @@ fn apply((durable, newest): &mut (Durable, Option<Snapshot>), write: &Write) {
             false => drop(durable.entries.drain(..covered)),
         }
         durable.snapshot = Some(snapshot.meta.clone());
-        *newest = Some(snapshot.clone());
+        *newest = Some(Snapshot::clone(snapshot));
     }
     durable.commit = durable.commit.max(write.commit);
     if !write.entries.is_empty() {
@@ -86,7 +86,7 @@ fn writes() -> Vec<Write> {
         ..Write::default()
     };
     let snapshot = |term, index| Write {
-        snapshot: Some(snapshot(term, index)),
+        snapshot: Some(Box::new(snapshot(term, index))),
         first: Index(index + 1),
         ..Write::default()
     };

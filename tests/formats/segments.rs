@@ -55,7 +55,7 @@ fn a_snapshot_that_was_stored_apart_is_named_and_what_it_covers_goes() {
         let (mut disk, mut wal) = run.before[place].clone();
         let snapshot = run.writes[place].snapshot.clone().expect("it has one");
         let meta = snapshot.meta.clone();
-        disk.carry_out(vec![Op::StoreSnapshot(Box::new(snapshot))]);
+        disk.carry_out(vec![Op::StoreSnapshot(snapshot)]);
         disk.carry_out(wal.append_stored(meta));
         run.expect(place + 1, &disk);
         assert_eq!(disk.segments.keys().next(), run.before[place + 1].0.segments.keys().next());

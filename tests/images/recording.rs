@@ -172,14 +172,14 @@ impl Driver {
     fn batch(&mut self, stores: bool, batch: &[&Write]) {
         if let Some(snapshot) = self.storing.take_if(|_| stores) {
             let ops = self.wal.append_stored(snapshot.meta.clone());
-            self.perform(ops, &Write { snapshot: Some(snapshot), ..Write::default() });
+            self.perform(ops, &Write { snapshot: Some(Box::new(snapshot)), ..Write::default() });
         }
         for write in batch {
             let mut write = (*write).clone();
             if write.replaces_log {
                 self.storing = None;
             } else if let Some(snapshot) = write.snapshot.take() {
-                self.store_aside(snapshot);
+                self.store_aside(*snapshot);
             }
             let ops = self.wal.append(&write);
             self.perform(ops, &write);

@@ -61,8 +61,14 @@ fn invent(cluster: &mut Cluster, tape: &mut Tape) {
     bytes.extend_from_slice(&crc32fast::hash(&bytes).to_le_bytes());
     let Ok(Snapshot { meta, .. }) = snapshot::decode(&bytes) else { return };
     let (epoch, round) = (Epoch(1), Round(1));
-    let body =
-        Body::InstallSnapshot { epoch, round, meta, offset: 0, data: bytes.into(), done: true };
+    let body = Body::InstallSnapshot {
+        epoch,
+        round,
+        meta: Box::new(meta),
+        offset: 0,
+        data: bytes.into(),
+        done: true,
+    };
     let term = from.raft().term().max(to.raft().term());
     let (from, to) = (from.raft().id(), to.raft().id());
     let founder = state.raft().configuration().founder;

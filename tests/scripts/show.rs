@@ -33,7 +33,7 @@ pub(crate) fn terms(replica: &Replica) -> String {
     if log.base().index > Index(0) {
         row.push(format!("[{}]", log.base().index));
     }
-    for index in log.base().index.0..=log.last().index.0 {
+    for index in log.base().index.0..=log.last_index().0 {
         let index = Index(index);
         if let Some(Entry { term, .. }) = log.entry(index) {
             let on_disk = index <= log.durable();
@@ -49,7 +49,7 @@ pub(crate) fn terms(replica: &Replica) -> String {
 /// Every entry of a log, one a line.
 pub(crate) fn entries(log: &Log) -> Vec<String> {
     let first = log.base().index.next();
-    let held = (first.0..=log.last().index.0).map_while(|index| log.entry(Index(index)).cloned());
+    let held = (first.0..=log.last_index().0).map_while(|index| log.entry(Index(index)).cloned());
     list(first, &held.collect::<Vec<_>>())
 }
 

@@ -110,7 +110,7 @@ fn first(mut session: Session, wanted: &Wanted, by: Instant, spent: &mut Spent) 
     // Only a run that is found needs a fingerprint.
     play.sim.trace_mut().turn_off();
     spent.runs += 1;
-    while play.next_at(&session).is_some_and(|at| at <= by) && play.step(&session) {
+    while play.step(&session) && play.sim.now() <= by {
         spent.events += 1;
         if watch.sees(&play.sim) {
             session.commands.truncate(play.given);

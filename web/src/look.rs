@@ -245,7 +245,7 @@ fn node(run: &Run, view: &View, stage: &Stage, node: &raft_sim::Node) -> Node {
     let raft = replica.raft();
     let longest_us = sim.options().timing.election_timeout_max.as_micros() as f64;
     let timer_us = patience_us(sim, raft, node.time(sim.now()));
-    let last = raft.log().last().index;
+    let last = raft.log().last_index();
     Node {
         role: role(raft),
         term: raft.term(),

@@ -323,7 +323,7 @@ fn fork_begins_as_the_cluster_is_and_says_what_it_has_not() {
             assert_eq!(raft(&run, id).is_some(), nodes.contains(&id), "node {id}: {says}");
         }
         assert_eq!(says.contains("and not 300"), term == 300, "{says}");
-        assert!(leads.log().last().index.0 >= 7, "{}", leads.log().last().index);
+        assert!(leads.log().last_index().0 >= 7, "{}", leads.log().last_index());
     }
 }
 
@@ -344,7 +344,7 @@ fn fork_has_the_learners_and_who_is_behind_is_behind() {
         live.take_in(ms(node), seen).unwrap();
     }
     let (mut run, says) = forked(&live);
-    let last = |run: &Run, id| raft(run, id).expect("it is up").log().last().index.0;
+    let last = |run: &Run, id| raft(run, id).expect("it is up").log().last_index().0;
     let leads = raft(&run, 2).expect("it leads");
     assert_eq!((leads.term(), leads.leader()), (Term(3), Some(NodeId(2))), "{says}");
     assert!(leads.configuration().learners.contains_key(&NodeId(4)), "{says}");

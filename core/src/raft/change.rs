@@ -91,7 +91,7 @@ impl Raft {
         if progress.heard_at.is_none_or(|at| self.now - at > silence_max) {
             return Err(Refusal::Silent(node));
         }
-        let entries = self.log.last().index.0 - progress.match_index.0;
+        let entries = self.log.last_index().0 - progress.match_index.0;
         // It must know of itself that it is a member. A voter does, though the last change may be committed without it.
         let (index, newest) = self.configurations.newest();
         let knows = newest.is_voter(node) || progress.match_index >= *index;
@@ -202,8 +202,8 @@ impl Raft {
     pub fn go_if_removed(&mut self) {
         let (index, newest) = self.configurations.newest();
         let leads = matches!(self.role, Role::Leader(_));
-        let has_committed = self.log.term_at(self.commit) == Some(self.term());
-        if !leads || newest.is_voter(self.id()) || *index > self.commit || !has_committed {
+        let has_committed = || self.log.term_at(self.commit) == Some(self.term());
+        if !leads || newest.is_voter(self.id()) || *index > self.commit || !has_committed() {
             return;
         }
         if let Some(successor) = self.fittest_voter() {
@@ -214,7 +214,7 @@ impl Raft {
 
     /// Another configuration is in force: the leader sends to whom it names, and to nobody else.
     pub(super) fn follow_configuration(&mut self) {
-        let (id, last) = (self.id(), self.log.last().index);
+        let (id, last) = (self.id(), self.log.last_index());
         let configuration = &self.configurations.newest().1;
         let Role::Leader(leader) = &mut self.role else { return };
         leader.followers.retain(|node, progress| {
@@ -237,7 +237,7 @@ impl Raft {
     /// once (§6).
     pub(super) fn adopt_configurations(&mut self, first: Index) {
         let before = self.configurations.0.len();
-        for index in first.0..=self.log.last().index.0 {
+        for index in first.0..=self.log.last_index().0 {
             if makes(Bug::ConfigurationAtCommit) && index > self.commit.0 {
                 break;
             }

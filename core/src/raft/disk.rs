@@ -91,7 +91,7 @@ impl Raft {
     /// entry of a leader would not be written either, and nothing be committed. It has acknowledged none of them.
     pub(super) fn forget_unwritable(&mut self) {
         let kept = self.log.handed_out().max(self.commit);
-        if self.disk.is_full && !self.log.has_unwritten(true) && kept < self.log.last().index {
+        if self.disk.is_full && !self.log.has_unwritten(true) && kept < self.log.last_index() {
             self.log.cut_after(kept);
             self.drop_configurations(kept.next());
         }

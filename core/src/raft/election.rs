@@ -122,7 +122,7 @@ impl Raft {
             self.become_follower(campaign, WhyFollower::LaterTerm { from });
         }
         let is_behind = match makes(Bug::ComparesLength) {
-            true => last.index < self.log.last().index || last.term < self.log.last().term,
+            true => last.index < self.log.last_index() || last.term < self.log.last().term,
             false => last < self.log.last(),
         };
         let refused = match (leader_alive, self.vote()) {
@@ -247,7 +247,7 @@ impl Raft {
 
     /// §5.2: the votes of a quorum are there.
     fn become_leader(&mut self) {
-        let last = self.log.last().index;
+        let last = self.log.last_index();
         let uncommitted = (self.commit.next().0..=last.0).filter_map(|i| self.log.entry(Index(i)));
         let newest = self.log.entry(last).map(|entry| entry.time);
         let time = newest.or(self.snapshot.as_ref().map(|meta| meta.time)).unwrap_or_default();

@@ -65,7 +65,7 @@ impl Raft {
         let only_asks = entries.is_empty();
         let entries = self.log.admissible(prev.index, entries, self.disk.is_full);
         let verified = Index(prev.index.0.saturating_add(entries.len() as u64));
-        let before = self.log.last().index;
+        let before = self.log.last_index();
         if let Some((first, last)) = self.log.take_over(prev.index, entries) {
             assert!(
                 first > self.commit,
@@ -82,7 +82,7 @@ impl Raft {
         }
         self.verify(verified, only_asks);
         // Only up to what this very message has shown to agree (§5.3).
-        self.commit_to(commit.min(verified).min(self.log.last().index));
+        self.commit_to(commit.min(verified).min(self.log.last_index()));
     }
 
     /// Follows `leader`, from whom a message of this term came (§5.2). `false` if the message is of a stream
@@ -108,7 +108,7 @@ impl Raft {
         (self.leader_heard_at, self.has_followed) = (now, true);
         match follower.leader {
             None => {
-                let behind = commit.0.saturating_sub(self.log.last().index.0);
+                let behind = commit.0.saturating_sub(self.log.last_index().0);
                 follower.leader = Some(leader);
                 follower.acknowledgement = Acknowledgement::default();
                 follower.catching_up_to = (behind > 0).then_some(commit);
@@ -149,7 +149,7 @@ impl Raft {
 
     /// A follower's answer to all that came since the last.
     pub(super) fn send_acknowledgement(&mut self) {
-        let (durable, last) = (self.log.durable(), self.log.last().index);
+        let (durable, last) = (self.log.durable(), self.log.last_index());
         let Role::Follower(follower) = &mut self.role else { return };
         let Some(leader) = follower.leader else { return };
         let acknowledgement = &mut follower.acknowledgement;

@@ -20,7 +20,7 @@ impl Facts {
             term: raft.term(),
             vote: raft.vote(),
             commit: raft.commit_index(),
-            last: raft.log().last().index,
+            last: raft.log().last_index(),
             role: raft.role_name(),
         }
     }

@@ -12,7 +12,7 @@ use crate::raft::membership::Configuration;
 use crate::raft::message::{Entry, Payload};
 use crate::seeded::{Bug, makes};
 
-/// Invariant: `base.index <= last().index`, and `durable <= handed out <= last().index`.
+/// Invariant: `base.index <= last_index()`, and `durable <= handed out <= last_index()`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Log {
     /// The entry before the first one held.
@@ -43,8 +43,13 @@ impl Log {
 
     /// The last entry.
     pub fn last(&self) -> EntryId {
-        let index = Index(self.base.index.0 + self.entries.len() as u64);
-        EntryId { term: self.entries.last().map_or(self.base.term, |entry| entry.term), index }
+        let term = self.entries.last().map_or(self.base.term, |entry| entry.term);
+        EntryId { term, index: self.last_index() }
+    }
+
+    /// The index of the last entry.
+    pub fn last_index(&self) -> Index {
+        Index(self.base.index.0 + self.entries.len() as u64)
     }
 
     /// Entries up to here are on this node's disk.
@@ -127,8 +132,8 @@ impl Log {
             if is_compacted || self.term_at(index) == Some(entry.term) {
                 continue;
             }
-            if index <= self.last().index {
-                removed = Some((index, self.last().index));
+            if index <= self.last_index() {
+                removed = Some((index, self.last_index()));
                 self.truncate(index);
             }
             self.append(entry);
@@ -222,7 +227,7 @@ impl Log {
 
     /// Removes the entries behind `index`.
     pub(super) fn cut_after(&mut self, index: Index) {
-        if index < self.last().index {
+        if index < self.last_index() {
             self.truncate(index.next());
         }
     }
@@ -233,7 +238,7 @@ impl Log {
     }
 
     fn truncate(&mut self, from: Index) {
-        let unwritten = from.max(self.handed_out.next()).0..=self.last().index.0;
+        let unwritten = from.max(self.handed_out.next()).0..=self.last_index().0;
         let unwritten = unwritten.filter_map(|index| self.entry(Index(index)));
         self.unwritten_bytes -= unwritten.map(Entry::size).sum::<usize>();
         self.entries.truncate((from.0 - self.base.index.0 - 1) as usize);
@@ -306,7 +311,7 @@ mod tests {
             for term in 1..60 {
                 match rng.next_u32() % 3 {
                     0 => {
-                        let prev = Index(u64::from(rng.next_u32()) % (log.last().index.0 + 1));
+                        let prev = Index(u64::from(rng.next_u32()) % (log.last_index().0 + 1));
                         log.take_over(prev, vec![entry(term); rng.next_u32() as usize % 4]);
                     }
                     1 if log.has_unwritten(false) => {

@@ -123,7 +123,7 @@ pub enum Body {
         /// The leader's newest round.
         round: Round,
         /// Which snapshot.
-        meta: SnapshotMeta,
+        meta: Box<SnapshotMeta>,
         /// Where `data` starts in it, in bytes.
         offset: u64,
         /// The piece.

@@ -52,8 +52,8 @@ impl Outbox {
     }
 
     /// The messages that may go.
-    pub fn take(&mut self) -> Vec<(NodeId, Message)> {
-        std::mem::take(&mut self.ready)
+    pub fn take(&mut self) -> impl Iterator<Item = (NodeId, Message)> {
+        self.ready.drain(..)
     }
 }
 
@@ -71,8 +71,8 @@ mod tests {
             let (term, founder, body) = (Term(1), Incarnation(1), Body::TimeoutNow);
             outbox.send(NodeId(2), Message { term, founder, body });
         }
-        assert!(outbox.take().is_empty());
+        assert!(outbox.take().next().is_none());
         outbox.persisted(WriteSeq(1));
-        assert_eq!(outbox.take().len(), HELD_MAX);
+        assert_eq!(outbox.take().count(), HELD_MAX);
     }
 }

@@ -112,8 +112,8 @@ impl Progress {
     pub fn gathers_until(&self, last: Index, config: &Config) -> Option<Instant> {
         let gathered = last.next().0.saturating_sub(self.next_index.0);
         let gathers = self.is_late && (1..GATHERED_ENTRIES_MAX).contains(&gathered);
-        let due = self.sent_all_at + config.timing.gathering_max;
-        (gathers && self.has_room(&config.limits)).then_some(due)
+        let due = || self.sent_all_at + config.timing.gathering_max;
+        (gathers && self.has_room(&config.limits)).then(due)
     }
 
     /// Entries up to `last` were sent.

@@ -105,14 +105,14 @@ impl Raft {
 
     /// A follower's reads: asks the leader how far to apply, or asks again if no answer came.
     pub(super) fn send_read_index(&mut self) {
-        let patience = self.config.timing.heartbeat_interval * 2;
+        let patience = || self.config.timing.heartbeat_interval * 2;
         let Role::Follower(Follower { leader: Some(leader), reads, .. }) = &mut self.role else {
             return;
         };
         let leader = *leader;
         let number = match &mut reads.asked {
             // The same number again: an answer to either is an answer to both.
-            Some(asked) if self.now - asked.at >= patience => {
+            Some(asked) if self.now - asked.at >= patience() => {
                 asked.at = self.now;
                 asked.number
             }
@@ -144,7 +144,7 @@ impl Raft {
             let confirmed = asked.tokens.into_iter().map(|token| ConfirmedRead { token, index });
             self.output.reads.extend(confirmed);
             // The leader says that it is committed, and so is what is known to equal its log.
-            let verified = follower.acknowledgement.verified.min(self.log.last().index);
+            let verified = follower.acknowledgement.verified.min(self.log.last_index());
             self.commit_to(index.min(verified));
         }
     }

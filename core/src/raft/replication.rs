@@ -133,7 +133,7 @@ impl Raft {
         let announce = leader.reads.begin_due_round(self.now);
         let round = leader.reads.round();
         for (node, progress) in leader.followers.iter_mut() {
-            let compacted = log.term_at(progress.next_index.prev()).is_none();
+            let compacted = progress.next_index <= log.base().index;
             if compacted || progress.is_in_snapshot() {
                 // A transfer under way goes on, unless a newer snapshot has taken the place of its own.
                 if makes(Bug::NoSnapshotWhenCompacted) {
@@ -178,7 +178,7 @@ impl Raft {
                     }
                 }
                 Mode::Replicate => {
-                    let (first, last) = (progress.next_index, log.last().index);
+                    let (first, last) = (progress.next_index, log.last_index());
                     let gathers = progress
                         .gathers_until(last, &self.config)
                         .is_some_and(|due| self.now < due);
@@ -233,7 +233,7 @@ impl Raft {
 
     /// The follower has the log up to `match_index` on its disk, which may be full.
     fn on_match(&mut self, from: NodeId, round: Round, match_index: Index, is_full: bool) {
-        let (last, commit) = (self.log.last().index, self.commit);
+        let (last, commit) = (self.log.last_index(), self.commit);
         let Some(progress) = self.follower(from) else { return };
         let is_news = match_index <= last && progress.matched(match_index, round);
         if is_full {
@@ -310,7 +310,7 @@ impl Raft {
         let (id, mut durable) = (self.id(), self.log.durable());
         let is_alone = || self.configuration().all_voters().eq([id]);
         if makes(Bug::LeaderDoesNotWait) || (makes(Bug::LoneVoterDoesNotWait) && is_alone()) {
-            durable = self.log.last().index;
+            durable = self.log.last_index();
         }
         let Role::Leader(leader) = &self.role else { return };
         let reached =

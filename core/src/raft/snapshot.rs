@@ -120,12 +120,11 @@ impl Raft {
     /// on its way. One that is away needs none until it is back, nor one that has no room.
     pub fn is_sending_snapshot(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let away = self.config.timing.election_timeout_max * AWAY_TIMEOUTS;
+        let away = || self.config.timing.election_timeout_max * AWAY_TIMEOUTS;
         let is_in_need = |follower: &Progress| {
-            follower.heard_at.is_some_and(|at| self.now - at <= away)
+            (follower.is_in_snapshot() || follower.next_index <= self.log.base().index)
+                && follower.heard_at.is_some_and(|at| self.now - at <= away())
                 && !follower.is_full
-                && (follower.is_in_snapshot()
-                    || self.log.term_at(follower.next_index.prev()).is_none())
         };
         leader.followers.values().any(is_in_need)
     }
@@ -146,6 +145,7 @@ impl Raft {
         }
         let next = progress.due_chunk(self.now, &self.config);
         let (epoch, round) = (progress.epoch, leader.reads.round());
+        let meta = Box::new(meta);
         self.send(to, Body::InstallSnapshot { epoch, round, meta, offset, data, done });
         next.map(|offset| ChunkWanted { offset, ..wanted })
     }

@@ -95,7 +95,7 @@ impl Raft {
 
     /// Tells the target, once it has the log and all of it is committed, so that nobody is left waiting.
     pub(super) fn go_on_with_transfer(&mut self) {
-        let (last, commit) = (self.log.last().index, self.commit);
+        let (last, commit) = (self.log.last_index(), self.commit);
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(transfer) = &mut leader.transfer else { return };
         let to = transfer.to;
@@ -169,7 +169,7 @@ impl Raft {
 
     /// Any other voter that could lead at once, as far as can be seen from here.
     fn draw_heir(&mut self) -> Option<NodeId> {
-        let last = self.log.last().index;
+        let last = self.log.last_index();
         let is_fit = |(_, p): &&(NodeId, Progress)| !p.is_full && p.match_index == last;
         let fit: Vec<NodeId> = self.voters_up().filter(is_fit).map(|(node, _)| *node).collect();
         let drawn = self.rng.next_u64().checked_rem(fit.len() as u64)?;

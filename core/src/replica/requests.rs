@@ -136,7 +136,7 @@ impl Replica {
         let passed_on = PassedOn { ticket, leader: (leader, self.raft.term()), lent, bytes, due };
         let ticket = self.waiting.pass_on(passed_on);
         let request = Request::Write { session: session.or(lent), write, count_copies };
-        self.send(leader, PeerBody::Forward { ticket, request });
+        self.send(leader, PeerBody::Forward { ticket, request: Box::new(request) });
     }
 
     fn own_session(&mut self) -> Session {
@@ -199,7 +199,7 @@ impl Replica {
         if self.raft.disk_is_full() {
             // What the log lacks is not taken in before there is room.
             let hint = self.raft.leader();
-            for origin in self.waiting.take_beyond(self.raft.log().last().index) {
+            for origin in self.waiting.take_beyond(self.raft.log().last_index()) {
                 self.answer(origin, Err(Error::NotLeader { hint }));
             }
         }

@@ -165,7 +165,7 @@ impl Replay {
         read_segment(&mut self.replayed, salt, bytes)?;
         let tail = &self.replayed.tail;
         let rest = bytes.get(tail.offset as usize..).unwrap_or_default();
-        let has_records = records_in(rest, salt, tail.position).next().is_some();
+        let has_records = synced_by(rest, salt, tail.position).is_some();
         if has_records && durable_record_in(rest, salt, tail.position, tail.position) {
             return Err(Damage::Record { segment: number, offset: tail.offset });
         }
@@ -292,18 +292,21 @@ fn durable_record_in(bytes: &[u8], salt: u32, start: u64, position: u64) -> bool
     if makes(Bug::DamageIsTornTail) {
         return false;
     }
-    records_in(bytes, salt, start).any(|record| record.synced > position)
+    synced_by(bytes, salt, start).is_some_and(|synced| synced > position)
 }
 
-/// The records in `bytes`, which start at position `start`, wherever they are.
-fn records_in(bytes: &[u8], salt: u32, start: u64) -> impl Iterator<Item = Record> {
+/// Up to where the log was durable, by the records in `bytes`, which start at position `start`, wherever they are; `None` if
+/// there is no record.
+fn synced_by(bytes: &[u8], salt: u32, start: u64) -> Option<u64> {
     // A recycled segment is full of older records, so nothing but the position is looked at first.
     let (positions, _) = bytes.get(record::POSITION_AT..).unwrap_or_default().as_chunks::<ALIGN>();
-    positions.iter().enumerate().filter_map(move |(place, says)| {
+    let mut synced = None;
+    for (place, says) in positions.iter().enumerate() {
         let position = start.wrapping_add((place * ALIGN) as u64);
-        if u64::from_le_bytes(*says) != position {
-            return None;
+        if u64::from_le_bytes(*says) == position {
+            let record = record::decode(&bytes[place * ALIGN..], salt, position);
+            synced = synced.max(record.map(|record| record.synced));
         }
-        record::decode(&bytes[place * ALIGN..], salt, position)
-    })
+    }
+    synced
 }

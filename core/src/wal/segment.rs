@@ -128,7 +128,7 @@ impl Wal {
     /// The operations that make `write` durable, once they are carried out and synced.
     pub fn append(&mut self, write: &Write) -> Vec<Op> {
         let mut ops = Vec::new();
-        ops.extend(write.snapshot.clone().map(|snapshot| Op::StoreSnapshot(Box::new(snapshot))));
+        ops.extend(write.snapshot.clone().map(Op::StoreSnapshot));
         self.append_record(
             Body {
                 hard_state: write.hard_state,

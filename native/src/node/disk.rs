@@ -229,7 +229,7 @@ impl Writer {
                 failure.unless_full()?;
             }
         } else if let Some(snapshot) = write.snapshot.take() {
-            self.store_aside(snapshot);
+            self.store_aside(*snapshot);
         }
         let ops = self.wal.append(&write);
         self.perform(ops)

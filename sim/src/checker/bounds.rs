@@ -53,7 +53,7 @@ pub(super) fn check_reserve(view: &View<'_>, write: &Write) -> Check {
 
 /// What a leader has accepted ahead of what is committed. The last command may go beyond the limit.
 pub(super) fn check_uncommitted(view: &View<'_>, limits: &Limits) -> Check {
-    let own = (view.commit.next().0..=view.log.last().index.0)
+    let own = (view.commit.next().0..=view.log.last_index().0)
         .filter_map(|index| view.log.entry(Index(index)))
         .filter(|e| e.term == view.term && matches!(e.payload, Payload::Command(_)));
     let (bytes, last) = own.fold((0, 0), |(sum, _), entry| (sum + entry.size(), entry.size()));

@@ -124,14 +124,14 @@ impl SeenLog {
         chains: &mut Chains,
     ) -> Result<Index, Broken> {
         self.follow_base(log.base(), chains)?;
-        let mut same = self.last().min(log.last().index);
+        let mut same = self.last().min(log.last_index());
         // An entry of the same index and term is the same entry: what is before it did not change.
         while same > log.base().index && self.at(same).map(|(term, _)| term) != log.term_at(same) {
             same = same.prev();
         }
         self.entries.truncate((same.0 - self.base().index.0) as usize);
         let (mut term, mut chain) = self.at(same).unwrap_or_default();
-        for index in same.next().0..=log.last().index.0 {
+        for index in same.next().0..=log.last_index().0 {
             let index = Index(index);
             let entry = log.entry(index).expect("the log holds what it says it holds");
             let before = EntryId { term, index: index.prev() };

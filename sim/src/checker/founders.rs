@@ -14,7 +14,7 @@ pub(crate) fn check_foreign_leader(node: &Replica, now: Instant) -> Check {
     let raft = node.raft();
     let (to, founder, term) = (raft.id(), Incarnation(u64::MAX), raft.term().next());
     let (epoch, round, time) = (Epoch(1), Round(1), ClusterTime(0));
-    let last = EntryId { term, index: raft.log().last().index.next() };
+    let last = EntryId { term, index: raft.log().last_index().next() };
     let configuration = Configuration { founder, ..raft.configuration().clone() };
     let meta = SnapshotMeta { last, time, configuration };
     let data = snapshot::encode(&meta, &Store::default()).into();
@@ -22,7 +22,7 @@ pub(crate) fn check_foreign_leader(node: &Replica, now: Instant) -> Check {
     let (prev, commit) = (EntryId::default(), Index(1));
     let bodies = [
         Body::AppendEntries { epoch, round, prev, commit, entries },
-        Body::InstallSnapshot { epoch, round, meta, offset: 0, data, done: true },
+        Body::InstallSnapshot { epoch, round, meta: Box::new(meta), offset: 0, data, done: true },
         Body::TimeoutNow,
     ];
     bodies.into_iter().try_for_each(|body| {

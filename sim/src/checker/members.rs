@@ -70,7 +70,7 @@ pub(super) fn check_proposed(
 
 /// A node has looked at its clock. If it leads still, a quorum has answered it lately: while others hear it they elect nobody, whether it can commit or not (thesis §6.2).
 pub(crate) fn check_answered(view: &View<'_>, now: Instant, timing: &Timing) -> Check {
-    let mut uncommitted = view.commit.next().0..=view.log.last().index.0;
+    let mut uncommitted = view.commit.next().0..=view.log.last_index().0;
     let (Some(followers), false) =
         (view.leads, uncommitted.any(|index| view.log.configuration_at(Index(index)).is_some()))
     else {

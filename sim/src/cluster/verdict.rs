@@ -74,7 +74,7 @@ impl Sim {
         let members = &newest.configuration().members;
         let members = up().filter(|node| members.contains_key(&node.id));
         let commits = members.filter_map(|node| Some(node.replica()?.raft().commit_index()));
-        newest.log().last().index.0 - commits.min().unwrap_or_default().0
+        newest.log().last_index().0 - commits.min().unwrap_or_default().0
     }
 
     /// Ends a run that went well, after a last look at everything.
@@ -148,7 +148,7 @@ impl Sim {
             (raft.term(), raft.leader(), log.last(), raft.commit_index(), replica.applied_index())
         };
         let is_quiet = |replica: &Replica| {
-            let (raft, last) = (replica.raft(), replica.raft().log().last().index);
+            let (raft, last) = (replica.raft(), replica.raft().log().last_index());
             !raft.is_loading() && raft.log().durable() == last && replica.applied_index() == last
         };
         let is_settled = |member: &Member| {

@@ -38,7 +38,7 @@ impl Watch {
                 s.hit_if(removed, Point::MembersRolledBack);
                 let log = raft.log();
                 s.hit_if(!removed && log.base().index >= *index, Point::SnapshotBroughtMembers);
-                if raft.role_name() == RoleName::Leader && log.last().index == *index {
+                if raft.role_name() == RoleName::Leader && log.last_index() == *index {
                     let before = std::mem::take(&mut past.configuration);
                     self.changed(&before, configuration, raft.term());
                     let s = &mut self.sometimes;
@@ -46,7 +46,7 @@ impl Watch {
                 }
             }
             Event::NotAdmitted { .. } => {
-                let newborn = raft.log().last().index == Index(0);
+                let newborn = raft.log().last_index() == Index(0);
                 s.hit(if newborn { Point::NewbornTurnedAway } else { Point::RemovedIsTold });
             }
             Event::MemberLost { node } => {

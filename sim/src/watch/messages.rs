@@ -136,7 +136,7 @@ fn probes(raft: &Raft, follower: NodeId) -> bool {
 /// A follower says where its log and the leader's can agree at the latest.
 fn hinted(s: &mut Sometimes, raft: &Raft, refused: Index, hint: EntryId) {
     let log = raft.log();
-    s.hit_if(refused > log.last().index, Point::HintForShortLog);
+    s.hit_if(refused > log.last_index(), Point::HintForShortLog);
     let skipped: Vec<_> =
         (hint.index.next().0..=refused.0).filter_map(|index| log.term_at(Index(index))).collect();
     s.hit_if(skipped.len() > 1, Point::HintSkippedEntries);

@@ -100,11 +100,11 @@ fn no_more_of_a_snapshot_goes_into_a_message_than_the_limits_say() {
     let chunk = |bytes: usize| Body::InstallSnapshot {
         epoch: Epoch(1),
         round: Round(1),
-        meta: SnapshotMeta {
+        meta: Box::new(SnapshotMeta {
             last: EntryId::default(),
             time: ClusterTime(0),
             configuration: Configuration::default(),
-        },
+        }),
         offset: 0,
         data: Bytes::from(vec![0; bytes]),
         done: false,

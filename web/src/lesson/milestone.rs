@@ -222,7 +222,7 @@ impl Milestone {
             }
             Self::Behind(n) => {
                 let commit = commit(run);
-                nodes().filter(|node| node.raft().log().last().index < commit).count() >= *n
+                nodes().filter(|node| node.raft().log().last_index() < commit).count() >= *n
             }
             Self::Written(n) => answered().filter(|op| op.call != Call::Get).count() >= *n,
             Self::Read(n) => answered().filter(|op| op.call == Call::Get).count() >= *n,
@@ -271,7 +271,7 @@ fn newest(run: &Run) -> Option<&Raft> {
 
 /// The last entry of the newest log.
 fn last(run: &Run) -> Index {
-    newest(run).map_or(Index(0), |raft| raft.log().last().index)
+    newest(run).map_or(Index(0), |raft| raft.log().last_index())
 }
 
 fn is_cut(run: &Run) -> bool {
@@ -283,7 +283,7 @@ fn is_cut(run: &Run) -> bool {
 fn do_differ(run: &Run) -> bool {
     let logs =
         || run.sim().nodes().filter_map(raft_sim::Node::replica).map(|node| node.raft().log());
-    let indexes = logs().flat_map(|log| (log.base().index.0..=log.last().index.0).map(Index));
+    let indexes = logs().flat_map(|log| (log.base().index.0..=log.last_index().0).map(Index));
     let differ = |index| {
         let mut terms = logs().filter_map(|log| log.term_at(index));
         terms.next().is_some_and(|first| terms.any(|term| term != first))

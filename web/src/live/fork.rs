@@ -179,7 +179,7 @@ impl Plan {
         }
         run.act(Command::AskFirst(None));
         let replicas = run.sim().nodes().filter_map(raft_sim::Node::replica);
-        let lasts = replicas.map(|replica| replica.raft().log().last().index.0).collect();
+        let lasts = replicas.map(|replica| replica.raft().log().last_index().0).collect();
         for node in self.nodes.iter().filter(|node| !node.is_up) {
             run.act(Command::Crash(node.id));
         }
@@ -260,5 +260,5 @@ fn leader(run: &Run) -> Option<&Raft> {
 
 /// The last index of its log.
 fn last(run: &Run) -> u64 {
-    leader(run).map_or(0, |raft| raft.log().last().index.0)
+    leader(run).map_or(0, |raft| raft.log().last_index().0)
 }

@@ -71,7 +71,7 @@ fn under_way(sim: &Sim, asking: &Asking) -> String {
 fn in_log(sim: &Sim, asking: &Asking) -> Option<String> {
     asking.session?;
     let leader = super::latest_leader(sim)?.raft();
-    let last = leader.log().last().index;
+    let last = leader.log().last_index();
     let is_it = |payload: &Payload| match payload {
         Payload::Command(bytes) => {
             Command::decode(bytes).is_some_and(|command| command.session == asking.session)

@@ -126,19 +126,19 @@ fn up(run: &Run, node: &Node, replica: &Replica) -> Vec<Fact> {
             "leader",
             raft.leader().map_or("none known".to_owned(), |node| format!("node {node}")),
         ),
-        fact("log", format!("entries {} to {}", log.base().index.next(), log.last().index)),
+        fact("log", format!("entries {} to {}", log.base().index.next(), log.last_index())),
         fact(
             "on disk",
             format!(
                 "up to entry {}{}{full}",
-                log.durable().min(log.last().index),
+                log.durable().min(log.last_index()),
                 sync.unwrap_or_default()
             ),
         ),
         fact("committed", format!("up to entry {}", raft.commit_index())),
         fact("applied", format!("up to entry {}", replica.applied_index())),
     ];
-    if log.last().index.0 == log.base().index.0 {
+    if log.last_index().0 == log.base().index.0 {
         facts[3].value = "empty".to_owned();
     }
     if log.base().index.0 > 0 {

@@ -51,7 +51,7 @@ impl<'a> Log<'a> {
 
     fn last(&self) -> Index {
         match self {
-            Self::Running(replica) => replica.raft().log().last().index,
+            Self::Running(replica) => replica.raft().log().last_index(),
             Self::OnDisk(disk) => Index(self.base().index.0 + disk.entries.len() as u64),
         }
     }

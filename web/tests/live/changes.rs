@@ -82,7 +82,7 @@ fn fork_of_a_cluster_that_has_lost_its_quorum_says_what_it_has() {
         (left.status.leader, left.status.role) = (None, RoleName::PreCandidate);
         live.take_in(ms(2), left).unwrap();
         let (run, says) = forked(&live);
-        let there = raft(&run, 2).expect("it is up").log().last().index;
+        let there = raft(&run, 2).expect("it is up").log().last_index();
         assert!(says.contains(&format!("{there} of 40 entries are there, {words}")), "{says}");
         assert!(run.sim().now() < ms(30_000), "something was waited for in vain: {says}");
     }

@@ -101,7 +101,7 @@ fn used_directory(with_snapshot: bool) -> TempDir {
         runtime.block_on(state.wait_for(|state| state.durable == WriteSeq(1))).unwrap();
         let (last, time) = (EntryId::new(3, 1), ClusterTime(0));
         let meta = SnapshotMeta { last, time, configuration: Default::default() };
-        let snapshot = Some(Snapshot { meta, store: Default::default() });
+        let snapshot = Some(Box::new(Snapshot { meta, store: Default::default() }));
         disk.write(WalWrite { seq: WriteSeq(2), snapshot, ..Default::default() });
     }
     drop(disk);

@@ -18,8 +18,8 @@ fn open(path: &Path) -> datadir::Opened {
 }
 
 /// The snapshot that a node finds there.
-fn snapshot_in(path: &Path) -> Option<Snapshot> {
-    open(path).snapshot.map(|snapshot| snapshot.read(|| ()).unwrap())
+fn snapshot_in(path: &Path) -> Option<Box<Snapshot>> {
+    open(path).snapshot.map(|snapshot| Box::new(snapshot.read(|| ()).unwrap()))
 }
 
 /// A disk as a node has it, on a directory that outlives it.
@@ -56,10 +56,10 @@ fn append(index: u64) -> Write {
     Write { seq: WriteSeq(index), first: Index(index), entries, ..Default::default() }
 }
 
-fn snapshot(index: u64) -> Option<Snapshot> {
+fn snapshot(index: u64) -> Option<Box<Snapshot>> {
     let (last, time) = (EntryId::new(1, index), ClusterTime(index));
     let meta = SnapshotMeta { last, time, configuration: Default::default() };
-    Some(Snapshot { meta, store: Store::default() })
+    Some(Box::new(Snapshot { meta, store: Store::default() }))
 }
 
 /// The times of the entries that a directory holds: they are the indices they were made for.

@@ -350,7 +350,7 @@ mod tests {
         let value = vec![0; value_bytes].into();
         let write = Write::Set { key: "key".into(), value, condition: Condition::Any };
         let request = Request::Write { session: None, write, count_copies: false };
-        let body = PeerBody::Forward { ticket: Ticket(ticket), request };
+        let body = PeerBody::Forward { ticket: Ticket(ticket), request: Box::new(request) };
         Envelope { from: NodeId(1), incarnation: Incarnation(1), to: NodeId(2), body }
     }
 

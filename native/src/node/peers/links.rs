@@ -154,9 +154,12 @@ impl Link {
 pub fn is_long(envelope: &Envelope) -> bool {
     match &envelope.body {
         PeerBody::Raft(message) => matches!(message.body, Body::InstallSnapshot { .. }),
-        PeerBody::Forward { request: Request::Write { write, .. }, .. } => {
-            write.value().is_some_and(|value| value.len() > LONG_VALUE_BYTES)
-        }
-        PeerBody::Forward { .. } | PeerBody::Forwarded { .. } => false,
+        PeerBody::Forward { request, .. } => match &**request {
+            Request::Write { write, .. } => {
+                write.value().is_some_and(|value| value.len() > LONG_VALUE_BYTES)
+            }
+            _ => false,
+        },
+        PeerBody::Forwarded { .. } => false,
     }
 }
