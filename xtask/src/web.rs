@@ -48,6 +48,16 @@ const SMALL: &[&str] = &[
      '-Cllvm-args=-disable-lsr -max-store-memcpy=1 -max-store-memmove=1']",
 ];
 
+/// When Rust optimises for size it inlines nothing before LLVM does. That suits what draws, but not the simulator, of
+/// which seeks and searches take many steps: so all but the page's own crate is inlined as in a build for speed.
+const QUICK: &[&str] = &[
+    "-Zprofile-rustflags",
+    "--config",
+    "profile.web.rustflags = ['-Zinline-mir=yes']",
+    "--config",
+    "profile.web.package.raft-web.rustflags = ['-Zinline-mir=no']",
+];
+
 /// Where `--serve` shows the page, if it is not told.
 const PORT: u16 = 8080;
 
@@ -80,6 +90,7 @@ pub(crate) fn build() -> Result {
         cargo(module)
             .args(["--target", tools::WASM, "--profile", "web"])
             .args(SMALL)
+            .args(QUICK)
             .env("RUSTC_BOOTSTRAP", "1"),
     )?;
 
