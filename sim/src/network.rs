@@ -230,8 +230,8 @@ impl Network {
     }
 
     /// Keeps a message where it is.
-    pub(crate) fn hold(&mut self, flight: Box<Flight>) {
-        self.held.push(Flight { held: true, ..*flight });
+    pub(crate) fn hold(&mut self, flight: Flight) {
+        self.held.push(Flight { held: true, ..flight });
     }
 
     /// Takes a message that is held, if it is.

@@ -16,14 +16,14 @@ impl Sim {
             Fate::Drop | Fate::Hold | Fate::Delay(_) | Fate::Duplicate if self.ending => {}
             Fate::Duplicate if self.options.network.carries_once => {}
             Fate::Drop => flight.lost = true,
-            Fate::Hold => return self.network.hold(flight),
+            Fate::Hold => return self.network.hold(*flight),
             Fate::Delay(by) => flight.arrives_at = flight.arrives_at + by.min(DELAY_MAX),
             Fate::Duplicate => self.double(&flight),
             Fate::Release => flight.held = false,
             Fate::Deliver => (flight.arrives_at, flight.lost) = (self.now, false),
         }
         match flight.held && matches!(fate, Fate::Delay(_) | Fate::Duplicate) {
-            true => self.network.hold(flight),
+            true => self.network.hold(*flight),
             false => self.fly(flight),
         }
     }
@@ -43,8 +43,8 @@ impl Sim {
         }
     }
 
-    fn fly(&mut self, flight: Box<Flight>) {
-        let flight = Box::new(Flight { held: false, ..*flight });
+    fn fly(&mut self, mut flight: Box<Flight>) {
+        flight.held = false;
         self.queue.at(flight.arrives_at, Event::Arrive(flight));
     }
 }
