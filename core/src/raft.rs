@@ -1,8 +1,8 @@
 //! Consensus (the paper's §5 to §8). Carries opaque bytes, and knows nothing of what they mean.
 //!
 //! [`Raft`] takes messages, proposals, reads, finished writes and the passing of time, and collects what
-//! follows from them until [`Raft::output`]. One rule runs through all of it: **a message leaves only
-//! once the term it speaks in, and the vote cast in it, are durable** ([`outbox`]), and an
+//! follows from them until [`Raft::output`] and [`Raft::take_messages`]. One rule runs through all of it:
+//! **a message leaves only once the term it speaks in, and the vote cast in it, are durable** ([`outbox`]), and an
 //! acknowledgement covers only what is durable ([`log`]).
 //!
 //! Where to look: who may lead is in [`election`] and [`transfer`], how entries travel and commit in

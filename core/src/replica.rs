@@ -75,7 +75,7 @@ pub enum PeerBody {
     Forward {
         /// The passing node's name for the request.
         ticket: Ticket,
-        /// What is asked.
+        /// What is asked. Boxed, since every envelope takes the room of the largest.
         request: Box<Request>,
     },
     /// The leader's answer to a request that was passed on.

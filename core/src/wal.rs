@@ -40,7 +40,7 @@ pub struct Write {
     pub seq: WriteSeq,
     /// Term and vote, if they changed.
     pub hard_state: Option<HardState>,
-    /// A new snapshot. The entries it includes are needed no more.
+    /// A new snapshot. The entries it includes are needed no more. Boxed: it is large, and few writes have one.
     pub snapshot: Option<Box<Snapshot>>,
     /// The snapshot is a leader's and takes the place of the whole log: what entries there were are void.
     pub replaces_log: bool,

@@ -122,7 +122,7 @@ pub enum Body {
         epoch: Epoch,
         /// The leader's newest round.
         round: Round,
-        /// Which snapshot.
+        /// Which snapshot. Boxed, since every message takes the room of the largest.
         meta: Box<SnapshotMeta>,
         /// Where `data` starts in it, in bytes.
         offset: u64,
