@@ -18,6 +18,7 @@ pub(crate) const SCENES: &[Scene] = scenes![
     phone_shows_what_can_be_done_with_a_node_that_is_tapped,
     nine_logs_scroll_inside_their_card_in_a_low_window,
     small_laptop_shows_all_at_once_and_keeps_the_buttons_in_their_card,
+    table_below_the_window_catches_up_while_time_stands_still,
     no_frames_come_while_the_page_is_paused_or_hidden,
 ];
 
@@ -228,6 +229,18 @@ fn small_laptop_shows_all_at_once_and_keeps_the_buttons_in_their_card(page: &Pag
         page.browser.keys("1");
         assert!(bottom("#dock") < bottom(".scene"), "{screen:?}");
     }
+}
+
+fn table_below_the_window_catches_up_while_time_stands_still(page: &Page) {
+    let browser = &page.browser;
+    page.open_led("/#v1.seed=2.nodes=5");
+    page.press("#play");
+    browser.wait_for("#table .badge.leader", ELECTION_MAX);
+    let is_below = "return String(document.querySelector('.cluster').offsetTop >= innerHeight)";
+    assert_eq!(browser.script(is_below), "true");
+    browser.keys(&key::HOME.to_string());
+    assert_eq!(page.count(".node.leader"), 0);
+    browser.wait_for("#table:not(:has(.badge.leader))", ELECTION_MAX);
 }
 
 fn no_frames_come_while_the_page_is_paused_or_hidden(page: &Page) {

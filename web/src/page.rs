@@ -45,6 +45,9 @@ impl Page {
         let state = Rc::new(RefCell::new(State::new(root, window)?));
         let page = Self { state, frames: Rc::default() };
         page.listen(&document)?;
+        let state = page.state.clone();
+        let draw = Closure::<dyn FnMut()>::new(move || report(state.borrow_mut().draw_table()));
+        page.state.borrow_mut().table_later = Some((draw.into_js_value().unchecked_into(), 0));
         page.enter()?;
         Ok(page)
     }

@@ -33,7 +33,7 @@ use raft_core::time::Instant;
 use raft_core::vec_map::VecMap;
 use raft_sim::Command;
 use wasm_bindgen::{JsCast, JsValue};
-use web_sys::js_sys::Math;
+use web_sys::js_sys::{Function, Math};
 use web_sys::{
     Document, Element, HtmlDetailsElement, HtmlElement, HtmlInputElement, HtmlSelectElement,
     MediaQueryList, Window,
@@ -88,6 +88,8 @@ pub(super) struct State {
     /// When panels were last drawn, and whose turn is next.
     panels_at: f64,
     turn: usize,
+    /// What has the table drawn that was put off, and the timer that last was to call it.
+    pub(super) table_later: Option<(Function, i32)>,
     sentence: (f64, String),
     /// Something to tell the visitor before anything else; empty if there is nothing.
     pub(super) complaint: String,
@@ -151,6 +153,7 @@ impl State {
             fraction_us: 0.0,
             panels_at: 0.0,
             turn: 0,
+            table_later: None,
             sentence: (0.0, String::new()),
             complaint: String::new(),
             embed,

@@ -14,6 +14,13 @@ use web_sys::{Element, Event, MouseEvent};
 /// How many parts are drawn beside the stage: see [`State::draw_panel`].
 const PANELS: usize = 8;
 
+/// Which of them is the table of nodes.
+const TABLE: usize = 5;
+
+/// While time stands still, a table below the window is drawn when nothing else was for this long, in milliseconds:
+/// it would be a tenth of each seek. It is not left out, for a screen reader may be there.
+const TABLE_LATER_MS: i32 = 100;
+
 /// While time runs, a panel below the window has one of so many turns: a screen reader may be there.
 const ROUNDS: usize = 8;
 
@@ -64,14 +71,18 @@ impl State {
         // Writing the clock has the whole page laid out: it shares the turns of two light panels, requests and dock.
         let ticks = panels.contains(&2) || panels.contains(&6);
         // Under a crowd the timers take a turn as well, the table's: all nodes are painted again with them.
-        if let Some(drawn) = self.drawn.as_ref().filter(|_| scene.crowd && !panels.contains(&5)) {
+        if let Some(drawn) = self.drawn.as_ref().filter(|_| scene.crowd && !panels.contains(&TABLE))
+        {
             for (node, drawn) in scene.nodes.iter_mut().zip(&drawn.nodes) {
                 node.timer = node.timer.and(drawn.timer);
             }
         }
         // Asked before anything is written: the browser would have to lay out the page for each answer.
         let also_far = panels.len() > 1 || self.turn < PANELS;
-        let seen: Vec<usize> = panels.filter(|panel| self.is_seen(*panel, also_far)).collect();
+        let table_waits = self.put_off_table(&scene)?;
+        let is_due = |panel: &usize| !(table_waits && *panel == TABLE);
+        let seen: Vec<usize> =
+            panels.filter(|panel| is_due(panel) && self.is_seen(*panel, also_far)).collect();
         for panel in seen {
             self.draw_panel(panel, &scene, all)?;
         }
@@ -85,6 +96,27 @@ impl State {
         self.show("#stage", marks)?;
         self.drawn = Some(scene);
         Ok(())
+    }
+
+    /// Has the table drawn later, if nobody sees it and no frame is to come. Returns whether it is so.
+    fn put_off_table(&mut self, scene: &Scene) -> Result<bool> {
+        // Rows do not wait: the length of the page and the stops of the keyboard depend on them.
+        let has_rows = self.drawn.as_ref().is_some_and(|it| it.nodes.len() == scene.nodes.len());
+        let can_wait = !self.playing && has_rows && !self.is_seen(TABLE, false);
+        let Some((draw, timer)) = self.table_later.as_mut().filter(|_| can_wait) else {
+            return Ok(false);
+        };
+        self.window.clear_timeout_with_handle(*timer);
+        *timer = self
+            .window
+            .set_timeout_with_callback_and_timeout_and_arguments_0(draw, TABLE_LATER_MS)?;
+        Ok(true)
+    }
+
+    /// Draws the table that was put off.
+    pub(crate) fn draw_table(&mut self) -> Result<()> {
+        let rows = self.drawn.as_ref().map(panels::table);
+        self.show("#table", rows.unwrap_or_default())
     }
 
     /// Gives the stage the tooltip of the message under the pointer: the words of all would be a tenth of each frame.
@@ -153,7 +185,7 @@ impl State {
                 self.show("#inspector", inside::draw(inside.as_ref()))
             }
             4 => self.draw_timeline(),
-            5 => self.show("#table", panels::table(scene)),
+            TABLE => self.show("#table", panels::table(scene)),
             6 => {
                 self.show("#dock", panels::dock(scene))?;
                 match &self.attached {
