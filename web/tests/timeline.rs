@@ -214,6 +214,27 @@ fn branches_are_shown_with_their_fork_and_their_difference() {
 }
 
 #[test]
+fn branches_that_part_close_together_share_their_words_inside_the_picture() {
+    let mut branches = played(STORY, 14_000);
+    for at_ms in [5_510, 5_500, 5_520, 13_900, 2_000] {
+        branches.switch(0);
+        branches.run_mut().seek_time(Instant(at_ms * 1_000));
+        branches.act(Command::Crash(NodeId(3)));
+    }
+    for frame in [FRAME, DOWN] {
+        let picture = picture::svg_string(&see(&branches, 0, 14_000), &frame);
+        let names = picture.split('<').filter(|tag| tag.contains("fork-name"));
+        let mut said = Vec::new();
+        for (tag, words) in names.filter_map(|tag| tag.split_once('>')) {
+            let x: f64 = tag.split('"').nth(3).and_then(|x| x.parse().ok()).expect("an x");
+            assert!(x + 6.0 * words.len() as f64 <= frame.size().0, "{words} is cut off: {tag}");
+            said.push(words);
+        }
+        assert_eq!(said, ["F begins", "C, B, D begin", "E begins"]);
+    }
+}
+
+#[test]
 fn of_another_branch_no_more_is_shown_than_was_played() {
     let mut branches = played(STORY, 6_000);
     branches.run_mut().seek_time(Instant(5_500_000));

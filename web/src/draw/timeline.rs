@@ -436,37 +436,46 @@ fn overview(timeline: &Timeline, frame: &Frame) -> Vec<Mark> {
     marks
 }
 
-/// How long the name of a branch is that parted, and a little more.
-const FORK_NAME: f64 = 56.0;
-
 /// The present moment, where branches parted, and a veil over what is still to come.
 fn present(timeline: &Timeline, frame: &Frame) -> Vec<Mark> {
     let bottom = frame.across - OVERVIEW - GAP;
     let now = within(frame.along(timeline, timeline.now), GUTTER, frame.along);
     let end = within(frame.along(timeline, timeline.end), now, frame.along);
     let mut marks = vec![frame.rect("veil".to_owned(), (now, end), (AXIS, bottom))];
-    let mut named: Vec<(f64, usize)> = Vec::new();
-    for tab in &timeline.branches {
-        let Some((_, at)) = tab
-            .fork
-            .as_ref()
-            .filter(|(_, at)| *at >= timeline.window.from && *at <= timeline.window.until())
-        else {
-            continue;
-        };
-        let along = frame.along(timeline, *at);
-        marks.push(frame.line("fork", (along, AXIS), (along, bottom)));
-        // Those that parted at nearly the same moment are named above each other.
-        let is_free = |row: &usize| {
-            !named.iter().any(|(other, its)| its == row && (along - other).abs() < FORK_NAME)
-        };
-        let row = (0..).find(is_free).unwrap_or_default();
-        named.push((along, row));
-        let across = bottom - 3.0 - 11.0 * row as f64;
-        marks.push(frame.text("fork-name", along + 4.0, across, format!("{} begins", tab.name)));
-    }
+    marks.extend(forks(timeline, frame, bottom));
     let tip = [(-5.0, 4.0), (5.0, 4.0), (0.0, 12.0)].map(|(x, y)| frame.point(now + x, y));
     marks.push(frame.line("now", (now, 8.0), (now, bottom)));
     marks.push(Mark::polygon("grip", &tip));
+    marks
+}
+
+/// Where branches parted. Those with no room between them share their words, which stand behind the last line.
+fn forks(timeline: &Timeline, frame: &Frame, bottom: f64) -> Vec<Mark> {
+    let mut forks: Vec<(f64, &str)> = Vec::new();
+    for tab in &timeline.branches {
+        let Some((_, at)) = tab.fork else { continue };
+        if (timeline.window.from..=timeline.window.until()).contains(&at) {
+            let along = frame.along(timeline, at);
+            forks.insert(forks.partition_point(|fork| fork.0 <= along), (along, &tab.name));
+        }
+    }
+    let (mut marks, mut names, mut first) = (Vec::new(), String::new(), 0);
+    for (place, &(along, name)) in forks.iter().enumerate() {
+        marks.push(frame.line("fork", (along, AXIS), (along, bottom)));
+        names += name;
+        let words = format!("{names} {}", if place == first { "begins" } else { "begin" });
+        let long = if frame.down { 16.0 } else { 6.0 * words.len() as f64 + 8.0 };
+        if forks.get(place + 1).is_some_and(|next| next.0 < along + long) {
+            names += ", ";
+            continue;
+        }
+        // At the end of the window they stand before the first.
+        let from = if along + long > frame.along { forks[first].0 - long } else { along };
+        marks.push(match frame.down {
+            true => frame.text("fork-name", from + 12.0, AXIS + BANDS + 12.0, words),
+            false => frame.text("fork-name", from + 4.0, bottom - 3.0, words),
+        });
+        (names, first) = (String::new(), place + 1);
+    }
     marks
 }
