@@ -12,7 +12,7 @@ use raft_core::raft::membership::{Goal, Member};
 use raft_core::replica::Replica;
 use raft_core::sighting::{Kind, Sent, Sighting};
 use raft_core::time::Instant;
-use raft_web::draw::{inside, panels, stage, timeline};
+use raft_web::draw::{panels, stage, timeline};
 use raft_web::link::Link;
 use raft_web::live::{Live, SILENCE_MAX};
 use raft_web::look::View;
@@ -281,15 +281,15 @@ fn history_is_bounded_however_long_and_busy() {
 fn inside_of_a_node_is_what_it_shows_and_why() {
     let mut live = Live::default();
     healthy(&mut live, 0, 1_000, &[1, 2, 3], 2, 4);
-    let node = live.inside(&view(Some(Picked::Node(NodeId(2)))));
+    let node = live.inside(&view(Some(Picked::Node(NodeId(2))))).expect("it was seen");
     let fact = |name: &str| node.facts.iter().find(|fact| fact.name == name).unwrap().value.clone();
     assert_eq!(fact("role"), "leader in term 4");
     assert_eq!(fact("follower"), "1: has all; heard 10 ms ago");
     assert_eq!(fact("address"), "localhost:8002");
     assert!(!node.why.is_empty());
-    let entry = live.inside(&view(Some(Picked::Entry(Index(7)))));
+    let entry = live.inside(&view(Some(Picked::Entry(Index(7))))).expect("it was seen");
     assert!(entry.facts[0].value.contains("of term 4, on disk, applied"), "{entry:?}");
-    assert!(!inside::draw(Some(&live.inside(&view(None)))).is_empty());
+    assert!(live.inside(&view(None)).is_none());
 }
 
 /// The run that a fork begins with, at its moment.

@@ -6,8 +6,7 @@ use crate::scene::inside::{Fact, Inside};
 use raft_core::time::Instant;
 
 /// The facts and the reasons; each moment can be gone to.
-pub fn draw(inside: Option<&Inside>) -> Vec<Mark> {
-    let Some(Inside { title, facts, why, near }) = inside else { return primer() };
+pub fn draw(Inside { title, facts, why, near }: &Inside) -> Vec<Mark> {
     let facts = facts.iter().fold(Mark::new("dl"), fact);
     let mut marks = vec![Mark::new("div").with(Mark::new("h3").text(&**title)).with(facts)];
     let mut right = Vec::new();
@@ -27,9 +26,19 @@ pub fn draw(inside: Option<&Inside>) -> Vec<Mark> {
     marks
 }
 
-/// What one reads before anything is picked.
-fn primer() -> Vec<Mark> {
-    let lines = [
+/// What one reads before anything is picked: of a cluster that is watched, or of a simulated one.
+pub fn primer(is_watched: bool) -> Vec<Mark> {
+    let watched = &[
+        (
+            "circles",
+            "are the cluster’s nodes, as they say themselves. Colour and number are the term.",
+        ),
+        ("a cross", "is a node that is not heard from: crashed, standing still or cut off."),
+        ("shapes", "between nodes are samples of their messages, slowed down to be seen."),
+        ("the timeline", "keeps what was seen. Drag along it to look back."),
+        ("nothing here", "changes the cluster, and no keys or values are shown."),
+    ];
+    let simulated = &[
         ("circles", "are nodes. Their colour and number are the term, Raft’s clock of elections."),
         ("a ring", "drains until its node stands for election; the leader’s heartbeats refill it."),
         ("the crown", "is the leader’s: only it adds entries to the log."),
@@ -43,7 +52,8 @@ fn primer() -> Vec<Mark> {
              round several nodes to cut them off together.",
         ),
     ];
-    let list = lines.into_iter().fold(Mark::of("dl", "primer"), |list, (name, words)| {
+    let lines: &[(&str, &str)] = if is_watched { watched } else { simulated };
+    let list = lines.iter().fold(Mark::of("dl", "primer"), |list, &(name, words)| {
         list.with(Mark::new("dt").text(name)).with(Mark::new("dd").text(words))
     });
     vec![Mark::new("div").with(Mark::new("h3").text("How to read it")).with(list)]

@@ -14,15 +14,14 @@ use std::time::Duration;
 const WHY_MAX: usize = 8;
 
 impl Live {
-    /// What is picked, from inside, or how to read what is to be seen.
-    pub fn inside(&self, view: &View) -> Inside {
-        let picked = view.picked.and_then(|picked| match picked {
+    /// What is picked, from inside; `None` if nothing is, or nothing is known of it.
+    pub fn inside(&self, view: &View) -> Option<Inside> {
+        match view.picked? {
             Picked::Node(id) => self.node(id),
             Picked::Entry(index) => Some(self.entry(index)),
             Picked::Message(id) => self.message(id),
             Picked::Link(..) | Picked::Group(_) => None,
-        });
-        picked.unwrap_or_else(primer)
+        }
     }
 
     fn node(&self, id: NodeId) -> Option<Inside> {
@@ -112,21 +111,6 @@ fn facts_of(seen: &Seen) -> Vec<Fact> {
     facts.push(fact("keys", seen.keys.to_string()));
     facts.push(fact("members", seen.members.to_string()));
     facts
-}
-
-/// What one reads before anything is picked.
-fn primer() -> Inside {
-    let facts = vec![
-        fact(
-            "circles",
-            "are the cluster's nodes, as they say themselves. Colour and number are the term.",
-        ),
-        fact("a cross", "is a node that is not heard from: crashed, standing still or cut off."),
-        fact("shapes", "between nodes are samples of their messages, slowed down to be seen."),
-        fact("the timeline", "keeps what was seen. Drag along it to look back."),
-        fact("nothing here", "changes the cluster, and no keys or values are shown."),
-    ];
-    Inside { title: "How to read it".to_owned(), facts, why: Vec::new(), near: Vec::new() }
 }
 
 fn ms(time: Duration) -> String {

@@ -218,7 +218,7 @@ impl State {
 
     pub(super) fn inside(&self) -> Option<Inside> {
         match &self.attached {
-            Some(attached) => Some(attached.live.inside(&self.view)),
+            Some(attached) => attached.live.inside(&self.view),
             None => look::inside::inside(self.run(), &self.view),
         }
     }

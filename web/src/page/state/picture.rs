@@ -181,8 +181,11 @@ impl State {
             1 => self.show("#story", panels::story(scene)),
             2 => self.show("#requests", panels::requests(scene)),
             3 => {
-                let inside = self.inside();
-                self.show("#inspector", inside::draw(inside.as_ref()))
+                let marks = match self.inside() {
+                    Some(inside) => inside::draw(&inside),
+                    None => inside::primer(self.attached.is_some()),
+                };
+                self.show("#inspector", marks)
             }
             4 => self.draw_timeline(),
             TABLE => self.show("#table", panels::table(scene)),
