@@ -88,7 +88,7 @@ pub(super) struct State {
     /// When panels were last drawn, and whose turn is next.
     panels_at: f64,
     turn: usize,
-    /// What has the table drawn that was put off, and the timer that last was to call it.
+    /// The callback to [`State::draw_table`], and its latest timer; `None` until the page is mounted.
     pub(super) table_later: Option<(Function, i32)>,
     sentence: (f64, String),
     /// Something to tell the visitor before anything else; empty if there is nothing.
