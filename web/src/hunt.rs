@@ -12,9 +12,10 @@ pub use trouble::{LASTING, in_trouble};
 pub use wanted::{ALL, Wanted, named};
 
 use crate::hunt::wanted::Watch;
-use crate::link::{Link, Seen};
+use crate::link::{Link, STEPS_MAX, Seen};
 use crate::play::Play;
 use crate::session::{Cluster, Session};
+use raft_core::seeded::Bug;
 use raft_core::time::Instant;
 
 /// Seeds after which a search gives up: a browser plays them in a few minutes.
@@ -99,18 +100,24 @@ impl Hunt {
     pub fn play_next(&mut self) -> Option<Found> {
         let Task { wanted, nodes, seed, what_if } = self.task;
         let seed = seed.wrapping_add(self.spent.runs);
-        let session = Session { what_if, ..in_trouble(seed, nodes, wanted) };
-        first(session, wanted, LASTING, &mut self.spent)
+        // Without pre-votes all is safe, but leaders do not stay. That is judged after a healing, and only the
+        // simulator's own runs have one.
+        let needs_healing = what_if.is_some_and(|what_if| what_if.bug == Bug::NoPreVote);
+        let session = match needs_healing && wanted.is_failure() {
+            true => Session::new(seed, Cluster::Swarm),
+            false => in_trouble(seed, nodes, wanted),
+        };
+        first(Session { what_if, ..session }, wanted, LASTING, &mut self.spent)
     }
 }
 
-/// The first moment of a session that shows what is wanted, if it is no later than `by`.
+/// The first moment of a session that shows what is wanted, if it is no later than `by` and a link can name it.
 fn first(mut session: Session, wanted: &Wanted, by: Instant, spent: &mut Spent) -> Option<Found> {
     let (mut play, mut watch) = (Play::begin(&session), Watch::new(wanted));
     // Only a run that is found needs a fingerprint.
     play.sim.trace_mut().turn_off();
     spent.runs += 1;
-    while play.step(&session) && play.sim.now() <= by {
+    while play.step(&session) && play.sim.now() <= by && play.steps <= STEPS_MAX {
         spent.events += 1;
         if watch.sees(&play.sim) {
             session.commands.truncate(play.given);
@@ -132,13 +139,12 @@ impl Found {
 
     /// The run in a few words: `5 nodes, 12 commands, 23.4 s`.
     pub fn size(&self) -> String {
-        let nodes = match self.session.cluster {
-            Cluster::Playground(nodes) => nodes,
-            Cluster::Swarm => 0,
+        let seconds = crate::mark::length(self.at.0 as f64 / 1e6);
+        let Cluster::Playground(nodes) = self.session.cluster else {
+            return format!("{seconds} s of the simulator’s own faults");
         };
         let commands = self.session.commands.len();
         let plural = if commands == 1 { "" } else { "s" };
-        let seconds = crate::mark::length(self.at.0 as f64 / 1e6);
         format!("{nodes} nodes, {commands} command{plural}, {seconds} s")
     }
 }

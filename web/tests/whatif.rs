@@ -79,8 +79,7 @@ fn every_mistake_is_caught_in_its_scenario() {
 fn search_finds_a_link_to_a_failed_check_that_the_right_code_passes() {
     let _turn = turn();
     let wanted = hunt::named("check-fails").expect("it can be looked for");
-    // That a leader stays is judged after the healing, and only the simulator's own runs have one.
-    for what_if in whatif::ALL.iter().filter(|what_if| what_if.name != "no-pre-vote") {
+    for what_if in whatif::ALL {
         let mut hunt = Hunt::new(Task { wanted, nodes: 5, seed: 1, what_if: Some(what_if) });
         let found = (0..WITHIN_SEEDS).find_map(|_| hunt.play_next());
         let found = found.unwrap_or_else(|| panic!("{} is not found", what_if.name));
