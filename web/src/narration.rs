@@ -1,7 +1,7 @@
 //! One sentence that says what is to be seen, and follows the state. Also what a screen reader says.
 
 use crate::scene::logs::Cell;
-use crate::scene::{BallotState, Node, Role, Scene, Side, Standing};
+use crate::scene::{BallotState, Node, Role, Scene, Side, Standing, Turn};
 use raft_core::id::{Index, Term};
 use std::time::Duration;
 
@@ -19,12 +19,13 @@ pub fn sentence(scene: &Scene) -> String {
     if scene.over {
         return "This run is over, and it ended well: every check held.".to_owned();
     }
-    // A button that was pressed would seem to have done nothing.
-    let mut lately = scene.story.iter().take_while(|told| scene.now < told.at + REFUSAL_STAYS);
+    // A button that was pressed would seem to have done nothing; but the next one is not refused for that.
+    let lately = scene.story.iter().take_while(|told| scene.now < told.at + REFUSAL_STAYS);
+    let mut lately = lately.take_while(|told| told.turn != Turn::Fault);
     if let Some(refused) = lately.find(|told| told.says == REFUSED && !told.why.is_empty()) {
         // What to do about it is in the story.
         let why = refused.why.split(';').next().unwrap_or_default();
-        return format!("The leader refuses: {why}.");
+        return format!("The leader has refused: {why}.");
     }
     if scene.joint.is_some() {
         return "The old members (dashed line) and the new (solid) both count now: whatever is decided needs a \

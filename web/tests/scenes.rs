@@ -457,15 +457,17 @@ fn an_old_entry_that_is_picked_is_in_view_with_those_before_it_and_with_all_who_
 }
 
 #[test]
-fn a_change_that_is_refused_is_said_for_a_while() {
+fn a_change_that_is_refused_is_said_for_a_while_or_until_something_else_is_done() {
     let mut run = playground(42, 3);
     until(&mut run, is_settled);
     press(&mut run, "do:restart-4~split-4~learn-4");
     until(&mut run, |scene| scene.nodes[3].role_word() == "learner");
+    let refuses = |scene: &Scene| narration::sentence(scene).starts_with("The leader has refused");
     press(&mut run, "do:promote-4");
-    let refuses = |scene: &Scene| {
-        narration::sentence(scene).starts_with("The leader refuses: another change")
-    };
-    until(&mut run, refuses);
+    assert!(narration::sentence(&until(&mut run, refuses)).contains("another change"));
     until(&mut run, |scene| !refuses(scene));
+    press(&mut run, "do:promote-4");
+    until(&mut run, refuses);
+    press(&mut run, "do:crashall");
+    assert!(!refuses(&see(&run)), "there is no leader any more");
 }
