@@ -5,6 +5,7 @@ use crate::lesson::guesses::Guesses;
 use crate::lesson::{self, Lesson, Question, Task};
 use crate::look::chance::Chance;
 use crate::mark::Mark;
+use crate::narration::unbroken;
 use crate::whatif;
 use raft_core::id::NodeId;
 
@@ -47,7 +48,7 @@ fn title(says: &str) -> Mark {
 }
 
 fn paragraphs(text: &[String]) -> impl Iterator<Item = Mark> {
-    text.iter().map(|text| Mark::new("p").text(&**text))
+    text.iter().map(|text| Mark::new("p").text(unbroken(text)))
 }
 
 /// Which quorums meet among so many nodes, for every size of both.
@@ -94,19 +95,21 @@ fn question(question: &Question, course: &Course) -> Mark {
             (true, false) => "answer wrong",
             (false, _) => "answer",
         };
-        act(&format!("answer:{number}"), &answer.says).says("aria-pressed", is_given).class(class)
+        act(&format!("answer:{number}"), &unbroken(&answer.says))
+            .says("aria-pressed", is_given)
+            .class(class)
     };
     let answers = question.answers.iter().enumerate().map(answer);
     let says = given.map(|(_, answer)| {
         let glyph = if answer.is_right { "Right. " } else { "Not quite. " };
         Mark::of("p", "because")
             .with(Mark::new("b").text(glyph))
-            .with(Mark::new("span").text(&*answer.because))
+            .with(Mark::new("span").text(unbroken(&answer.because)))
     });
     Mark::of("div", "question")
         .set("role", "group")
         .set("aria-label", "A question")
-        .with(Mark::of("p", "asks").text(&*question.asks))
+        .with(Mark::of("p", "asks").text(unbroken(&question.asks)))
         .with_all(answers)
         .with_all(says)
 }
@@ -127,7 +130,7 @@ fn winners(asks: &str, guesses: &Guesses) -> Mark {
     Mark::of("div", "question")
         .set("role", "group")
         .set("aria-label", "A question")
-        .with(Mark::of("p", "asks").text(asks))
+        .with(Mark::of("p", "asks").text(unbroken(asks)))
         .with_all(guesses.made.iter().map(guess))
         .with_all(guesses.has_all.then(all))
 }
@@ -141,7 +144,7 @@ fn task(task: &Task, course: &Course, runs: bool, astray: Option<&str>) -> Mark 
         } else {
             ""
         }))
-        .with(Mark::new("span").text(&*task.says));
+        .with(Mark::new("span").text(unbroken(&task.says)));
     let mut mark = Mark::of("div", if is_done { "task done" } else { "task" }).with(says);
     if is_done {
         mark = mark.with_all(paragraphs(&task.then));
@@ -156,7 +159,7 @@ fn task(task: &Task, course: &Course, runs: bool, astray: Option<&str>) -> Mark 
         let is_under_way = course.is_helping() && runs;
         mark = mark.with(if is_under_way { help.set("aria-disabled", "true") } else { help });
         // Last, so that the button stays the one that has the focus.
-        mark = mark.with_all(astray.map(|says| Mark::of("p", "astray").text(says)));
+        mark = mark.with_all(astray.map(|says| Mark::of("p", "astray").text(unbroken(says))));
     }
     mark
 }
