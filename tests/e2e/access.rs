@@ -1,11 +1,12 @@
-//! Whether everybody can use the page: what axe-core finds, and the narrowest screen.
+//! Whether everybody can use the page: what axe-core finds, and screens of every width.
 
 use crate::page::{self, Page};
 use crate::states::{DARK, NARROW, WIDE, every_state};
 use crate::{Scene, scenes};
 use std::fs;
 
-pub(crate) const SCENES: &[Scene] = scenes![no_state_violates_wcag_or_scrolls_sideways];
+pub(crate) const SCENES: &[Scene] =
+    scenes![no_state_violates_wcag_or_scrolls_sideways, controls_are_whole_at_every_width];
 
 /// WCAG 2.2, levels A and AA, as axe names them.
 const STANDARD: &str = "['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa']";
@@ -17,6 +18,46 @@ const FIND: &str = "const done = arguments[0]; \
     const rule = (broken) => `  ${broken.id}: ${broken.help}\\n${broken.nodes.map(element).join('')}`; \
     axe.run({ runOnly: STANDARD, resultTypes: ['violations'] }) \
         .then(({ violations }) => done(violations.map(rule).join('')), (error) => done(String(error)))";
+
+/// The controls above and below the stage that are cut off, outside their bar or under another one, a line each.
+const CRAMPED: &str = "const controls = (bar) => [...bar.querySelectorAll('h1, button, summary, input, select, output, .clock')] \
+        .filter((one) => one.checkVisibility()).map((one) => [one, one.getBoundingClientRect()]); \
+    const meet = (a, b) => Math.min(a.right - b.left, b.right - a.left, a.bottom - b.top, b.bottom - a.top) > 1; \
+    const cramped = (bar) => controls(bar).filter(([one, box], _, all) => box.right > bar.getBoundingClientRect().right + 1 \
+        || (one.matches('output, .clock') && one.scrollWidth > one.clientWidth + 1) \
+        || all.some(([other, its]) => other !== one && meet(box, its))); \
+    return [...document.querySelectorAll('.top, .transport')].flatMap(cramped) \
+        .map(([one]) => `  ${one.id || one.dataset.act || one.className}\\n`).join('')";
+
+/// From this width on, stage, logs and timeline are seen without scrolling.
+const ALL_AT_ONCE: u32 = 1080;
+
+const ENDS_IN_VIEW: &str = "return String(document.querySelector('.timeline').getBoundingClientRect().bottom <= innerHeight)";
+
+fn controls_are_whole_at_every_width(page: &Page) {
+    let mut found = String::new();
+    // Time stands still, so that the longest word for a speed and a clock of minutes stay.
+    page.browser.prefers(&[("prefers-reduced-motion", "reduce")]);
+    const FAILS: &str = "/#v1.seed=42.nodes=4.mistake=half.do=6000000-split-3-4";
+    for link in ["/#v1.lesson=first-election", FAILS] {
+        page.open(link);
+        page.full_speed();
+        page.browser
+            .script("document.querySelector('[data-act=end]').dataset.act = 'go:3000'; return ''");
+        page.press("[data-act='go:3000']");
+        for width in (320..=1520).step_by(40) {
+            page.browser.screen((width, 800));
+            let (cramped, sideways) = (page.browser.script(CRAMPED), page.sideways());
+            if !cramped.is_empty() || sideways != "0" {
+                found += &format!("{link}, {width} wide: {sideways} sideways\n{cramped}");
+            }
+            if width >= ALL_AT_ONCE && page.browser.script(ENDS_IN_VIEW) != "true" {
+                found += &format!("{link}, {width} wide: the timeline is pushed out of view\n");
+            }
+        }
+    }
+    assert!(found.is_empty(), "\n{found}");
+}
 
 fn no_state_violates_wcag_or_scrolls_sideways(page: &Page) {
     let browser = &page.browser;
