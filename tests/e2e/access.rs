@@ -5,8 +5,11 @@ use crate::states::{DARK, NARROW, WIDE, every_state};
 use crate::{Scene, scenes};
 use std::fs;
 
-pub(crate) const SCENES: &[Scene] =
-    scenes![no_state_violates_wcag_or_scrolls_sideways, controls_are_whole_at_every_width];
+pub(crate) const SCENES: &[Scene] = scenes![
+    no_state_violates_wcag_or_scrolls_sideways,
+    controls_are_whole_at_every_width,
+    all_nodes_are_in_view_in_a_low_window
+];
 
 /// WCAG 2.2, levels A and AA, as axe names them.
 const STANDARD: &str = "['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa']";
@@ -57,6 +60,19 @@ fn controls_are_whole_at_every_width(page: &Page) {
         }
     }
     assert!(found.is_empty(), "\n{found}");
+}
+
+fn all_nodes_are_in_view_in_a_low_window(page: &Page) {
+    for (screen, nodes) in [((900, 700), 5), ((1024, 640), 9), ((760, 700), 3)] {
+        page.browser.screen(screen);
+        page.open(&format!("/#v1.seed=42.nodes={nodes}"));
+        let hidden = page.browser.script(
+            "const bar = document.querySelector('.transport').getBoundingClientRect().top; \
+             const nodes = [...document.querySelectorAll('.node')]; \
+             return String(nodes.filter((node) => node.getBoundingClientRect().bottom > bar).length)",
+        );
+        assert_eq!(hidden, "0", "of {nodes} nodes in {screen:?}");
+    }
 }
 
 fn no_state_violates_wcag_or_scrolls_sideways(page: &Page) {

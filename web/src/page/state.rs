@@ -21,7 +21,7 @@ use crate::draw::{panels, timeline};
 use crate::embed::Embed;
 use crate::layout::{Point, within};
 use crate::link::{self, Link};
-use crate::look::{self, ASPECT, View};
+use crate::look::{self, View};
 use crate::mark::Mark;
 use crate::run::Run;
 use crate::scene::inside::Picked;
@@ -59,7 +59,6 @@ pub(super) struct State {
     /// What is on the timeline, and how large it was then.
     timed: Option<(Timeline, timeline::Frame)>,
     wants_narrow: MediaQueryList,
-    wants_wide: MediaQueryList,
     pub(super) wants_still: MediaQueryList,
     branches: Branches,
     /// Runs with branches that others took the place of, the last of them.
@@ -132,7 +131,6 @@ impl State {
             drawn: None,
             timed: None,
             wants_narrow: media("(max-width: 719px)")?,
-            wants_wide: media("(min-width: 1080px)")?,
             wants_still: media("(prefers-reduced-motion: reduce)")?,
             window,
             root: root.clone(),
@@ -226,15 +224,11 @@ impl State {
         set(&find(&self.root, id)?, name, value)
     }
 
-    /// Fits the stage to its frame, which fills what a wide screen leaves; elsewhere the frame follows
-    /// the stage.
+    /// Fits the stage to its frame. A narrow stage has a shape of its own, and the frame follows it.
     pub(super) fn measure(&mut self) -> Result<()> {
         let frame = find(&self.root, "#frame")?;
         let (width, height) = (frame.client_width(), frame.client_height());
-        self.view.aspect = match self.wants_wide.matches() || self.embed.is_embedded {
-            true => f64::from(height) / f64::from(width.max(1)),
-            false => ASPECT,
-        };
+        self.view.aspect = f64::from(height) / f64::from(width.max(1));
         self.fit_timeline()?;
         self.draw(true)
     }
