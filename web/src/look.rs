@@ -20,9 +20,10 @@ use crate::scene::{
 };
 use crate::story;
 pub(crate) use client::asks;
-use raft_core::id::{Index, NodeId, Term};
+use raft_core::id::{EntryId, Index, NodeId, Term};
+use raft_core::raft::disk::Durable;
 use raft_core::raft::membership::Configuration;
-use raft_core::raft::message::Body;
+use raft_core::raft::message::{Body, Payload};
 use raft_core::raft::{self, Raft};
 use raft_core::replica::{Envelope, PeerBody, Replica};
 use raft_core::time::{Instant, micros};
@@ -49,7 +50,7 @@ pub struct View {
 }
 
 /// How many times as high as wide the stage is where nothing says otherwise.
-pub const ASPECT: f64 = 0.7;
+const ASPECT: f64 = 0.7;
 
 impl View {
     /// In a wide frame, with nothing picked.
@@ -103,8 +104,8 @@ pub fn scene(run: &Run, view: &View) -> Scene {
         now: sim.now(),
         links: links(sim, view, &stage),
         everywhere: trouble(sim.trouble_of_all()),
-        sides: sides(sim),
-        joint: configuration(sim).and_then(joint),
+        sides: sides(run),
+        joint: configuration(run).and_then(joint),
         messages,
         fast: view.fast,
         crowd: view.crowd,
@@ -143,13 +144,34 @@ fn started(sim: &Sim) -> impl Iterator<Item = &raft_sim::Node> {
 }
 
 /// The members as the node sees them that knows best: the leader of the latest term, or who was last led.
-fn configuration(sim: &Sim) -> Option<&Configuration> {
+fn configuration(run: &Run) -> Option<&Configuration> {
+    let sim = run.sim();
+    if let Some(leader) = latest_leader(sim) {
+        return Some(leader.raft().configuration());
+    }
     let running = sim.nodes().filter_map(raft_sim::Node::replica).map(Replica::raft);
-    let best = latest_leader(sim).map(Replica::raft);
     // Who has just started for the first time knows nobody.
     let knows =
         |raft: &&Raft| (!raft.configuration().members.is_empty(), raft.term(), raft.log().last());
-    best.or_else(|| running.max_by_key(knows)).map(Raft::configuration)
+    let best = running.max_by_key(knows);
+    // Those who run may all have been removed, and have missed what was committed since.
+    let disks = sim.nodes().filter_map(|node| committed_configuration(run.on_disk(node.id())?));
+    let missed = disks.filter(|(at, _)| best.is_none_or(|best| *at > best.log().last()));
+    missed.max_by_key(|(at, _)| *at).map(|(_, members)| members).or(best.map(Raft::configuration))
+}
+
+/// The last members that a disk knows to be committed, and the entry at which they hold.
+fn committed_configuration(disk: &Durable) -> Option<(EntryId, &Configuration)> {
+    let base = disk.snapshot.as_ref().map(|meta| (meta.last, &meta.configuration));
+    let first = base.map_or(0, |(last, _)| last.index.0) + 1;
+    let entries = disk.entries.iter().zip(first..=disk.commit.0);
+    let changes = entries.filter_map(|(entry, index)| match &entry.payload {
+        Payload::Configuration(members) => {
+            Some((EntryId { term: entry.term, index: Index(index) }, &**members))
+        }
+        Payload::Noop | Payload::Command(_) => None,
+    });
+    changes.last().or(base)
 }
 
 /// The leader of the latest term, if some node leads.
@@ -159,13 +181,13 @@ pub(crate) fn latest_leader(sim: &Sim) -> Option<&Replica> {
     leaders.max_by_key(|replica| replica.raft().term())
 }
 
-fn standing(sim: &Sim, node: NodeId) -> Standing {
-    match configuration(sim) {
+fn standing(run: &Run, node: NodeId) -> Standing {
+    match configuration(run) {
         Some(members) if members.is_voter(node) => Standing::Voter,
         Some(members) if members.learners.contains_key(&node) => Standing::Learner,
         Some(_) => Standing::Outside,
         // With every node down nobody says; founders are known.
-        None if node.0 <= sim.options().nodes => Standing::Voter,
+        None if node.0 <= run.sim().options().nodes => Standing::Voter,
         None => Standing::Outside,
     }
 }
@@ -225,7 +247,8 @@ fn node(run: &Run, view: &View, stage: &Stage, node: &raft_sim::Node) -> Node {
         applied: Index(0),
         cut_from: stage.ids.iter().filter(|other| **other != id && cut(other)).copied().collect(),
         selected: view.has_picked(id),
-        standing: standing(sim, id),
+        standing: standing(run, id),
+        is_stranger: configuration(run).is_some_and(|members| members.is_stranger(id, node.life())),
         machine: Machine {
             frozen: node.is_paused(),
             slow_disk: node.slow_sync().is_some_and(|sync| sync < HUNG),
@@ -364,7 +387,8 @@ fn trouble((by, loss_ppm): (Duration, u32)) -> Trouble {
 }
 
 /// The groups of running nodes that reach each other both ways, if there is more than one.
-fn sides(sim: &Sim) -> Vec<Side> {
+fn sides(run: &Run) -> Vec<Side> {
+    let sim = run.sim();
     let mut left: Vec<NodeId> =
         sim.nodes().filter(|node| node.is_up()).map(raft_sim::Node::id).collect();
     let mut sides = Vec::new();
@@ -377,7 +401,7 @@ fn sides(sim: &Sim) -> Vec<Side> {
             reached += 1;
         }
         let quorum =
-            configuration(sim).is_some_and(|members| members.has_quorum(|id| nodes.contains(&id)));
+            configuration(run).is_some_and(|members| members.has_quorum(|id| nodes.contains(&id)));
         sides.push(Side { nodes, quorum });
     }
     if sides.len() > 1 { sides } else { Vec::new() }

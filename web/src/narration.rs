@@ -34,16 +34,27 @@ pub fn sentence(scene: &Scene) -> String {
     }
     let (all, majority) = (scene.voters().count(), scene.voters().count() / 2 + 1);
     let up = scene.voters().filter(|node| node.role.is_up()).count();
+    let votes = scene.voters().filter(|node| node.role.is_up() && !node.is_stranger).count();
     let leader = scene.leader();
     let rival = |leader: &&Node| {
         let leads = |node: &&Node| node.role == Role::Leader && node.id != leader.id;
         scene.nodes.iter().find(leads)
     };
     match (leader, leader.as_ref().and_then(rival)) {
+        _ if up == 0 && all > 0 => {
+            "No voter is up. Nothing is committed, but nothing on disk is lost.".to_owned()
+        }
         _ if up < majority && all > 0 => format!(
             "Only {up} of {all} nodes {} up. Without a majority nothing is committed, but nothing on disk is \
              lost.",
             if up == 1 { "is" } else { "are" }
+        ),
+        _ if all > 0 && !scene.voters().any(runs) => {
+            "Every voter is frozen or down. Nothing happens until one goes on.".to_owned()
+        }
+        (None, _) if votes < majority && all > 0 => format!(
+            "Only {votes} of {all} nodes can vote, so nobody is elected. One with a wiped disk has no vote until a \
+             leader takes it back."
         ),
         (Some(new), Some(old)) => format!(
             "Nodes {} and {} both believe they lead. Node {} is stuck in term {} and can commit nothing.",
@@ -85,8 +96,7 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
             "Leader {id} is frozen and sends nothing. The rings of the others run out."
         );
     }
-    let runs = |node: &&Node| node.role.is_up() && !node.machine.frozen;
-    let running = scene.voters().filter(runs).count();
+    let running = scene.voters().filter(|node| runs(node)).count();
     if running < majority {
         let all = scene.voters().count();
         return format!(
@@ -112,6 +122,12 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
         let follows = node.role == Role::Follower && node.standing != Standing::Outside;
         follows && node.id != *id && !node.machine.frozen && !node.cut_from.contains(id)
     };
+    let is_stuck = |node: &&Node| node.machine.full_disk && node.last < leader.commit;
+    if let Some(Node { id: full, .. }) = scene.nodes.iter().filter(in_reach).find(is_stuck) {
+        return format!(
+            "Node {full} has a full disk and stores no more writes. The others go on without it."
+        );
+    }
     let late = scene.nodes.iter().filter(in_reach).find(|node| node.last < leader.commit);
     if let Some(late) = late.filter(|late| leader.commit.0 - late.last.0 > 1) {
         let behind = leader.commit.0 - late.last.0;
@@ -135,11 +151,10 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
     if scene.nodes.iter().all(|node| node.id == *id || node.standing == Standing::Outside) {
         return format!("Node {id} leads term {term} alone: it is its own majority.");
     }
-    let is_deaf =
-        |node: &&Node| node.role.is_up() && !node.machine.frozen && !scene.carries(*id, node.id);
+    let is_deaf = |node: &&Node| runs(node) && !scene.carries(*id, node.id);
     if let Some(deaf) = scene.voters().find(is_deaf) {
         return format!(
-            "No heartbeat of leader {id} reaches node {}. When its ring runs out, it asks who would vote for it.",
+            "No heartbeat of leader {id} reaches node {}. When its ring runs out, it tries to become leader.",
             deaf.id
         );
     }
@@ -171,6 +186,9 @@ fn leaderless(scene: &Scene, majority: usize) -> String {
              next."
                 .to_owned()
         }
+        (_, Some(next)) if majority == 1 => format!(
+            "Nobody leads. When the ring of node {next} runs out, it is elected at once: it is its own majority."
+        ),
         (_, Some(next)) => format!(
             "Nobody leads and no heartbeats come. The ring of node {next} runs out first; it will need \
              {majority} votes."
@@ -212,6 +230,10 @@ fn campaign(node: &Node, scene: &Scene) -> String {
         "Node {id} stands for election in term {term}. It has {} of the{needs} votes it needs.",
         votes(node)
     )
+}
+
+fn runs(node: &Node) -> bool {
+    node.role.is_up() && !node.machine.frozen
 }
 
 fn votes(node: &Node) -> usize {

@@ -149,6 +149,8 @@ pub struct Node {
     pub applied: Index,
     /// What it is to the cluster.
     pub standing: Standing,
+    /// Whether its disk is not the one that the members know: it has no vote until a leader takes it back.
+    pub is_stranger: bool,
     /// What is the matter with its machine.
     pub machine: Machine,
     /// The nodes it has no working link with, in either direction.

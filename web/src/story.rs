@@ -191,6 +191,7 @@ pub(crate) fn in_words(text: &str) -> String {
     let words = text.split(' ').map(word).collect::<Vec<String>>().join(" ");
     words
         .replace("000 us", " ms")
+        .replace(" 0 us", " 0 ms")
         .replace("0000 in a million", " %")
         .replace("0000 messages in a million", " % of all messages")
 }

@@ -7,7 +7,7 @@ use crate::scene::{Node, Role, Scene, Side, Standing};
 use raft_core::id::NodeId;
 
 /// How far outside the middle of its nodes a side has its words: the first where no node is in the way.
-const NAME_OUTWARDS: [f64; 5] = [22.0, 75.0, 0.0, -25.0, -50.0];
+const NAME_OUTWARDS: [f64; 6] = [22.0, 75.0, 0.0, -25.0, -50.0, -75.0];
 
 /// How wide these words are, about.
 const NAME_WIDE: f64 = 120.0;
@@ -53,9 +53,14 @@ pub(super) fn name(scene: &Scene, side: &Side) -> Option<Mark> {
     let room = |at: &Point| {
         let apart = |node: &Node| {
             let beside = ((node.at.x - at.x).abs() - NAME_WIDE / 2.0).max(0.0);
-            let has_crown = node.role == Role::Leader && at.y < node.at.y;
-            let crown = if has_crown { 19.0 } else { 0.0 };
-            Point::default().distance(Point { x: beside, y: node.at.y - at.y - crown })
+            // A crown stands above its node, and on a narrow stage the role below.
+            let taller = match at.y < node.at.y {
+                true if node.role == Role::Leader => 19.0,
+                false if scene.layout.narrow => 30.0,
+                _ => 0.0,
+            };
+            let off = ((node.at.y - at.y).abs() - taller).max(0.0);
+            Point::default().distance(Point { x: beside, y: off })
         };
         scene.nodes.iter().map(apart).fold(f64::MAX, f64::min)
     };

@@ -12,6 +12,9 @@ pub(super) const RING: f64 = 12.0;
 /// How far outside a leader's rim its second ring runs.
 const SECOND_RING: f64 = 6.0;
 
+/// How many letters of a request have room between the client and the highest node.
+const ASKS_MAX: usize = 20;
+
 /// Everything inside the stage's `<svg>`, from back to front. `before` is the scene that is there already: what
 /// looks the same is not drawn again.
 pub fn draw(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
@@ -194,7 +197,11 @@ fn client(scene: &Scene) -> Mark {
         |class, y, text: String| Mark::of("text", class).place("x y", &[r + 8.0, y]).text(text);
     // There is room for the main thing; the panel has the rest.
     let answer = request.answer.split([',', ';']).next().unwrap_or_default();
-    mark.with(word("asks", -3.0, format!("{} {glyph}", request.asks))).with(word(
+    let asks = match request.asks.char_indices().nth(ASKS_MAX) {
+        Some((end, _)) => format!("{}…", &request.asks[..end]),
+        None => request.asks.clone(),
+    };
+    mark.with(word("asks", -3.0, format!("{asks} {glyph}"))).with(word(
         "answer",
         14.0,
         answer.to_owned(),
@@ -327,6 +334,9 @@ fn note(scene: &Scene, node: &Node) -> String {
         Role::Down if node.term == Term(0) => "its disk is empty".to_owned(),
         Role::Down => "its disk is safe".to_owned(),
         Role::Silent => "not heard from".to_owned(),
+        Role::Follower if node.is_stranger && node.standing == Standing::Voter => {
+            "lost its vote".to_owned()
+        }
         Role::Leader => format!("committed {}", node.commit),
         // Who watches a real node is told only what happened, not which votes it has.
         Role::PreCandidate | Role::Candidate => match (node.ballots.is_empty(), node.majority) {

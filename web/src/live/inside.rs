@@ -105,7 +105,12 @@ fn facts_of(seen: &Seen) -> Vec<Fact> {
         let heard = follower.silent_ms.map_or("not heard in this term".to_owned(), |silent| {
             format!("heard {} ago", ms(Duration::from_millis(silent)))
         });
-        let lag = if lag == 0 { "has all".to_owned() } else { format!("{lag} behind") };
+        let lag = match lag {
+            0 => "has all".to_owned(),
+            // A new leader knows nothing of a log until they agree on an entry.
+            _ if follower.match_index == Index(0) => "not known what it has".to_owned(),
+            _ => format!("{lag} behind"),
+        };
         facts.push(fact("follower", format!("{}: {lag}; {heard}", follower.node)));
     }
     facts.push(fact("keys", seen.keys.to_string()));

@@ -122,6 +122,7 @@ impl Live {
             commit: index(|seen| seen.commit),
             applied: index(|seen| seen.applied),
             standing: self.standing(id, here),
+            is_stranger: false,
             machine: Machine {
                 frozen: false,
                 slow_disk: false,

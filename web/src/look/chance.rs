@@ -1,13 +1,12 @@
 //! Who could win an election: the voting rule (§5.4.1), asked of the logs as they are.
 
 use raft_core::id::NodeId;
-use raft_core::replica::Replica;
-use raft_sim::Sim;
+use raft_sim::{Node, Sim};
 
-/// What a node could count on if it stood for election now, and all who are up heard it and no leader.
+/// What a node could count on if it stood for election now, and all who run heard it and no leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Chance {
-    /// Voters that are up and whose logs are not newer than its own, itself among them.
+    /// Voters that can vote and whose logs are not newer than its own, itself among them.
     pub votes: usize,
     /// All voters.
     pub voters: usize,
@@ -17,10 +16,15 @@ pub struct Chance {
 
 /// The chance of a node; `None` if it is down.
 pub fn chance(sim: &Sim, node: NodeId) -> Option<Chance> {
-    let up = || sim.nodes().filter_map(raft_sim::Node::replica).map(Replica::raft);
-    let candidate = up().find(|raft| raft.id() == node)?;
+    let candidate = sim.nodes().find(|other| other.id() == node)?.replica()?.raft();
     let (members, last) = (candidate.configuration(), candidate.log().last());
-    let votes = |voter: NodeId| up().any(|raft| raft.id() == voter && raft.log().last() <= last);
+    let grants = |voter: &Node| {
+        let answers = !voter.is_paused() || voter.id() == node;
+        answers
+            && !members.is_stranger(voter.id(), voter.life())
+            && voter.replica().is_some_and(|replica| replica.raft().log().last() <= last)
+    };
+    let votes = |id: NodeId| sim.nodes().any(|voter| voter.id() == id && grants(voter));
     Some(Chance {
         votes: members.all_voters().filter(|voter| votes(*voter)).count(),
         voters: members.all_voters().count(),
@@ -31,6 +35,6 @@ pub fn chance(sim: &Sim, node: NodeId) -> Option<Chance> {
 impl std::fmt::Display for Chance {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { votes, voters, .. } = self;
-        write!(f, "{votes} of {voters} voters are up and have no newer log")
+        write!(f, "{votes} of {voters} voters can vote and have no newer log")
     }
 }

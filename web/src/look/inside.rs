@@ -55,25 +55,25 @@ fn node(run: &Run, node: &Node) -> Option<Inside> {
     let id = node.id();
     let told = run.record().happenings_before(run.steps());
     let mine = |told: &Happening| told.node == Some(id);
-    let last = |turn: Turn| {
-        let last = told.iter().rfind(|told| mine(told) && told.turn == turn)?;
-        Some((last.step, last.at))
-    };
+    let last = |says: &str| told.iter().rfind(|told| mine(told) && told.says.starts_with(says));
     let role = spell(run, id).map(|spell| (spell.step, spell.from));
+    let commit = node.replica().map(|replica| replica.raft().commit_index());
     let mut facts = match (node.replica(), run.on_disk(id)) {
         (Some(replica), _) => up(run, node, replica),
         (None, Some(disk)) => down(disk),
         (None, None) => vec![fact("role", "down")],
     };
     for fact in &mut facts {
-        fact.since = match fact.name {
-            "role" => role,
-            "voted for" if fact.value == format!("node {id}") => role,
-            "voted for" if fact.value != "nobody" => last(Turn::Voted),
-            "committed" => last(Turn::Committed),
-            "members" => last(Turn::Members),
+        // Not every change is told: what was told last counts only if it is what is so now.
+        let cause = match fact.name {
+            "voted for" if fact.value == format!("node {id}") => last("stands for election"),
+            "voted for" => last(&format!("grants {} its vote", fact.value)),
+            "committed" => last("commits").filter(|told| told.reaches == commit),
+            "members" => last("acts by").filter(|told| told.why.starts_with(&fact.value)),
             _ => None,
         };
+        fact.since =
+            if fact.name == "role" { role } else { cause.map(|told| (told.step, told.at)) };
     }
     Some(Inside {
         title: format!("Node {id}"),
@@ -114,7 +114,7 @@ fn up(run: &Run, node: &Node, replica: &Replica) -> Vec<Fact> {
     let frozen = if node.is_paused() { ", stands still" } else { "" };
     let sync = node.slow_sync().map(|sync| format!("; a sync takes {} ms", micros(sync) / 1_000));
     let full = if node.disk_is_full() { "; it is full" } else { "" };
-    let standing = match super::standing(run.sim(), node.id()) {
+    let standing = match super::standing(run, node.id()) {
         Standing::Voter => "",
         Standing::Learner => ", as a learner",
         Standing::Outside => ", not a member",
@@ -141,8 +141,11 @@ fn up(run: &Run, node: &Node, replica: &Replica) -> Vec<Fact> {
     if log.last_index().0 == log.base().index.0 {
         facts[3].value = "empty".to_owned();
     }
-    if log.base().index.0 > 0 {
-        facts.push(fact("snapshot", format!("up to entry {}", raft.snapshot_last().index)));
+    let snapshot = raft.snapshot_last().index;
+    if snapshot > Index(0) {
+        let is_kept = log.base().index < snapshot;
+        let kept = if is_kept { "; its last entries stay in memory, for followers" } else { "" };
+        facts.push(fact("snapshot", format!("up to entry {snapshot}{kept}")));
     }
     match raft.role() {
         raft::Role::Leader(_) => facts.extend(followers(run, node, raft)),
@@ -221,23 +224,28 @@ fn store(replica: &Replica) -> Vec<Fact> {
 fn down(disk: &Durable) -> Vec<Fact> {
     let base = disk.snapshot.as_ref().map_or(Index(0), |meta| meta.last.index);
     let vote = disk.hard_state.vote.map_or("nobody".to_owned(), |vote| format!("node {vote}"));
-    vec![
+    let mut facts = vec![
         fact("role", "down: what is not on its disk is gone"),
         fact("term on disk", disk.hard_state.term.to_string()),
         fact("vote on disk", vote),
         fact(
             "log on disk",
             match disk.entries.len() as u64 {
+                0 if base > Index(0) => "nothing after the snapshot".to_owned(),
                 0 => "empty".to_owned(),
                 entries => format!("entries {} to {}", base.next(), base.0 + entries),
             },
         ),
-    ]
+    ];
+    if base > Index(0) {
+        facts.push(fact("snapshot", format!("up to entry {base}")));
+    }
+    facts
 }
 
 /// Several nodes: what they could decide among themselves.
 fn group(run: &Run, group: Group) -> Inside {
-    let members = super::configuration(run.sim());
+    let members = super::configuration(run);
     let voters = || members.into_iter().flat_map(|members| &members.voters).copied();
     let is_majority = members.is_some_and(|members| members.has_quorum(|id| group.has(id)));
     let nodes: Vec<String> = group.nodes().map(|id| id.to_string()).collect();
@@ -375,10 +383,16 @@ fn message(run: &Run, id: u64) -> Option<Inside> {
         fact("sent", format!("{} ago", ms(flight.sent_at, sim.now()))),
         fact(
             "arrives",
-            match flight.lost {
-                true => "never: it will be lost".to_owned(),
-                false if flight.held => "when it is let go".to_owned(),
-                false => format!("in {}", ms(sim.now(), flight.arrives_at)),
+            match (flight.from, flight.to) {
+                _ if flight.lost => "never: it will be lost".to_owned(),
+                _ if flight.held => "when it is let go".to_owned(),
+                (Place::Node(from), Place::Node(to)) if sim.is_cut(from, to) => {
+                    "never, unless its link is healed first".to_owned()
+                }
+                (_, Place::Node(to)) if run.on_disk(to).is_some() => {
+                    format!("never, unless node {to} is started first")
+                }
+                _ => format!("in {}", ms(sim.now(), flight.arrives_at)),
             },
         ),
     ];

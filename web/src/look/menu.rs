@@ -258,7 +258,7 @@ fn add_while_up(menu: &mut Menu, scene: &Scene, node: &Node, flight: Duration) {
     };
     let means = "Its clock, and so its patience: a tenth of the speed, then four times, then right";
     menu.add(words, means, vec![clock(next)]).on = rate != right;
-    let means = "It keeps its state in place of the log so far (§7)";
+    let means = "On its disk, its state takes the place of the log so far (§7)";
     menu.add("Snapshot", means, vec![Command::Snapshot(id)]);
 }
 

@@ -5,6 +5,7 @@ use crate::{forked, raft, view};
 use raft_core::id::{Index, NodeId};
 use raft_core::raft::event::RoleName;
 use raft_web::live::Live;
+use raft_web::scene::inside::Picked;
 use raft_web::scene::logs::Cell;
 
 #[test]
@@ -16,6 +17,9 @@ fn follower_of_which_a_new_leader_knows_nothing_lacks_only_what_it_lacks() {
     live.take_in(ms(2), sighting(3, 2, 5, 32_179)).unwrap();
     live.take_in(ms(3), leader).unwrap();
     assert_eq!(live.sentence(), "Node 2 leads term 5. Node 1 lacks 1 committed entry.");
+    let inside = live.inside(&view(Some(Picked::Node(NodeId(2))))).expect("it was seen");
+    let first = inside.facts.iter().find(|fact| fact.name == "follower").expect("it leads");
+    assert!(first.value.starts_with("1: not known what it has"), "{first:?}");
 }
 
 #[test]

@@ -1,0 +1,148 @@
+//! What the page says of a run is true, also after unusual things were done to it.
+#![cfg(not(target_arch = "wasm32"))]
+
+use raft_core::id::NodeId;
+use raft_core::time::Instant;
+use raft_web::draw::stage;
+use raft_web::hunt;
+use raft_web::look::{self, View};
+use raft_web::narration;
+use raft_web::run::Run;
+use raft_web::scene::inside::{Fact, Picked};
+use raft_web::scene::timeline::Window;
+use raft_web::session::{self, Session};
+use std::time::Duration;
+
+const VIEW: View = View::of(Window { from: Instant(0), length: Duration::from_secs(9) });
+
+/// Five nodes, of which node 4 leads and has committed two entries. Then these commands, and so many seconds after
+/// each group of them.
+fn after(deeds: &[(&str, u64)]) -> Run {
+    let session = Session::from_link("v1.seed=42.nodes=5.do=5283600-set-x-1");
+    let mut run = Run::new(session.expect("a good link"));
+    run.seek_time(Instant(8_216_936));
+    for (letters, seconds) in deeds {
+        let commands = session::read_commands(letters).expect("commands");
+        commands.into_iter().for_each(|command| run.act(command));
+        run.seek_time(run.sim().now() + Duration::from_secs(*seconds));
+    }
+    run
+}
+
+fn sentence(run: &Run) -> String {
+    narration::sentence(&look::scene(run, &VIEW))
+}
+
+fn fact(run: &Run, picked: Picked, name: &str) -> Fact {
+    let inside = look::inside::inside(run, &View { picked: Some(picked), ..VIEW });
+    let fact = inside.expect("it is there").facts.into_iter().find(|fact| fact.name == name);
+    fact.unwrap_or_else(|| panic!("nothing is said of “{name}”"))
+}
+
+fn node(id: u64) -> Picked {
+    Picked::Node(NodeId(id))
+}
+
+#[test]
+fn snapshot_is_seen_at_once_and_on_the_disk_of_a_node_that_is_down() {
+    let run = after(&[("snapshot-4", 2)]);
+    assert!(fact(&run, node(4), "snapshot").value.starts_with("up to entry 2"));
+    let run = after(&[("snapshot-4", 2), ("crash-4", 0)]);
+    assert_eq!(fact(&run, node(4), "snapshot").value, "up to entry 2");
+    assert_eq!(fact(&run, node(4), "log on disk").value, "nothing after the snapshot");
+}
+
+#[test]
+fn wiped_and_frozen_nodes_are_no_votes_to_count_on() {
+    let run = after(&[("wipe-1~wipe-2~crash-4~restart-1~restart-2", 30)]);
+    assert!(!look::has_leader(&run));
+    assert!(fact(&run, node(5), "without a leader").value.starts_with("could not win: 2 of 5"));
+    assert!(sentence(&run).starts_with("Only 2 of 5 nodes can vote"), "{}", sentence(&run));
+    assert_eq!(stage::svg_string(&look::scene(&run, &VIEW)).matches(">lost its vote<").count(), 2);
+    let run = after(&[("pause-1~pause-2~pause-3", 0)]);
+    assert!(fact(&run, node(5), "without a leader").value.starts_with("could not win: 2 of 5"));
+}
+
+#[test]
+fn since_leads_to_the_moment_at_which_it_became_so() {
+    let since = |run: &Run, name| fact(run, node(4), name).since;
+    let before = after(&[]);
+    assert!(since(&before, "committed").is_some() && since(&before, "voted for").is_some());
+    // It hands over, and learns of the next commit as a follower.
+    let run = after(&[("full-4", 4)]);
+    assert_eq!(fact(&run, node(4), "committed").value, "up to entry 3");
+    assert_ne!(since(&run, "committed"), since(&before, "committed"));
+    assert_eq!(since(&run, "members"), since(&before, "members"));
+    // To ask for pre-votes is not to vote.
+    let run = after(&[("split-4", 9)]);
+    assert!(fact(&run, node(4), "role").value.starts_with("pre-candidate"));
+    assert_eq!(since(&run, "voted for"), since(&before, "voted for"));
+    assert!(since(&after(&[("remove-1", 4)]), "members") > since(&before, "members"));
+}
+
+#[test]
+fn what_is_so_since_a_moment_was_so_then_in_any_trouble() {
+    let wanted = hunt::named("check-fails").expect("its runs have all kinds of trouble");
+    let mut compared = 0;
+    for seed in 0..8 {
+        let mut run = Run::new(hunt::in_trouble(seed, 5, wanted));
+        for (seconds, id) in (5..60).step_by(4).zip((1..=5).cycle()) {
+            run.seek_time(Instant(seconds * 1_000_000));
+            let inside = look::inside::inside(&run, &View { picked: Some(node(id)), ..VIEW });
+            // A role comes with words on the machine, which change by themselves.
+            let facts = inside.expect("a node").facts.into_iter().filter(|it| it.name != "role");
+            for (now, (step, _)) in facts.filter_map(|fact| fact.since.map(|since| (fact, since))) {
+                run.seek(step);
+                let then = fact(&run, node(id), now.name);
+                assert_eq!(then.value, now.value, "seed {seed}, node {id} at {seconds} s");
+                compared += 1;
+            }
+        }
+    }
+    assert!(compared > 50, "{compared}");
+}
+
+#[test]
+fn members_stay_what_they_were_when_the_last_who_knows_them_is_down() {
+    let removals = ["remove-1", "remove-2", "remove-3", "remove-5"].map(|remove| (remove, 4));
+    let run = after(&[&removals[..], &[("crash-4", 1)]].concat());
+    let voters: Vec<NodeId> = look::scene(&run, &VIEW).voters().map(|node| node.id).collect();
+    assert_eq!(voters, [NodeId(4)]);
+    assert!(sentence(&run).starts_with("No voter is up."), "{}", sentence(&run));
+}
+
+#[test]
+fn members_do_not_change_by_what_only_a_crashed_leader_knows() {
+    let run = after(&[("cut-4-1~cut-4-2~cut-4-3~cut-4-5~remove-1", 1), ("crash-4", 0)]);
+    assert_eq!(look::scene(&run, &VIEW).voters().count(), 5);
+}
+
+#[test]
+fn message_is_not_promised_to_a_node_that_it_cannot_reach() {
+    let arrives = |deed| {
+        let run = after(&[(deed, 0)]);
+        let to_leader = raft_sim::Place::Node(NodeId(4));
+        let flight = run.sim().flights().find(|flight| flight.to == to_leader).expect("an answer");
+        fact(&run, Picked::Message(flight.id), "arrives").value
+    };
+    assert!(arrives("crash-1").ends_with(" ms"));
+    assert_eq!(arrives("split-4"), "never, unless its link is healed first");
+    assert_eq!(arrives("crash-4"), "never, unless node 4 is started first");
+}
+
+#[test]
+fn sentence_says_what_keeps_nodes_from_going_on() {
+    let frozen = sentence(&after(&[("pause-1~pause-2~pause-3~pause-4~pause-5", 1)]));
+    assert!(frozen.starts_with("Every voter is frozen or down."), "{frozen}");
+    let full = sentence(&after(&[("full-2~set-x-2", 5)]));
+    assert!(full.starts_with("Node 2 has a full disk"), "{full}");
+    let alone = sentence(&Run::new(Session::from_link("v1.nodes=1").expect("a good link")));
+    assert!(alone.ends_with("it is its own majority."), "{alone}");
+}
+
+#[test]
+fn long_request_is_shortened_on_the_stage() {
+    let run = after(&[(&format!("set-{}-1", "k".repeat(60)), 0)]);
+    let picture = stage::svg_string(&look::scene(&run, &VIEW));
+    assert!(picture.contains("kkk…") && !picture.contains(&"k".repeat(30)));
+}
