@@ -23,8 +23,9 @@ const FAULT: &str = "\
     const it = document.activeElement; \
     if (!it || it === document.body) return 'the focus is nowhere'; \
     const shown = it.closest('label.button') ?? it, name = (it.id && '#' + it.id) || it.dataset.act || it.outerHTML.slice(0, 90); \
-    const rim = it.matches('.node') ? getComputedStyle(it.querySelector('.picked')).stroke : getComputedStyle(shown).outlineStyle; \
-    if (rim === 'none') return `${name}: nothing shows the focus`; \
+    const corners = it.matches('.node') && getComputedStyle(it.querySelector('.corners')); \
+    const rim = corners ? corners.stroke : getComputedStyle(shown).outlineStyle; \
+    if (rim === 'none' || corners.display === 'none') return `${name}: nothing shows the focus`; \
     const { left, right, top, bottom } = shown.getBoundingClientRect(); \
     const points = [[.5, .5], [.1, .1], [.9, .1], [.1, .9], [.9, .9]] \
       .map(([x, y]) => document.elementFromPoint(left + (right - left) * x, top + (bottom - top) * y)); \
@@ -32,15 +33,16 @@ const FAULT: &str = "\
 
 fn focus_goes_through_the_whole_page_and_is_always_seen(page: &Page) {
     let browser = &page.browser;
-    for (path, screen) in [
-        (BUSY, WIDE),
-        (BUSY, NARROW),
-        ("/#v1.lesson=figure-8.step=2", WIDE),
-        ("/#v1.lesson=figure-8.step=2", NARROW),
+    for (path, screen, panel) in [
+        (BUSY, WIDE, "picked"),
+        (BUSY, NARROW, "picked"),
+        ("/#v1.lesson=figure-8.step=2", WIDE, "client"),
+        ("/#v1.lesson=figure-8.step=2", NARROW, "logs"),
     ] {
         browser.screen(screen);
         after(page, path, 159);
         browser.keys("4");
+        page.press(&format!(".panels [data-act='panel:{panel}']"));
         // Everything that wants the focus, in the order in which it is read.
         browser.script(
             "const all = 'a[href], button, input, select, summary, [tabindex=\"0\"]'; \

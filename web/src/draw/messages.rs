@@ -121,7 +121,7 @@ fn one(message: &Message) -> Mark {
         mark = mark.with(Mark::of("path", "fate").set("d", glyph));
     }
     if message.selected {
-        mark = mark.with(Mark::of("path", "picked").set("d", corners(20.0)));
+        mark = mark.with(Mark::of("path", "corners").set("d", corners(20.0)));
     }
     mark
 }

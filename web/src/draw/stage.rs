@@ -262,7 +262,7 @@ fn node(scene: &Scene, node: &Node) -> Mark {
             marks_of(scene, node).fold(String::new(), |words, word| format!("{words}, {word}"))
         )))
         .with(circle("reach", r + RING + 4.0))
-        .with(Mark::of("path", "picked").set("d", corners(r + RING + 6.0)));
+        .with(Mark::of("path", "corners").set("d", corners(r + RING + 6.0)));
     if node.role == Role::Leader {
         mark = mark.with(circle("ring", r + SECOND_RING)).with(
             Mark::of("path", "crown")
