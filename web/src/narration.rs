@@ -35,6 +35,10 @@ pub fn sentence(scene: &Scene) -> String {
     let (all, majority) = (scene.voters().count(), scene.voters().count() / 2 + 1);
     let up = scene.voters().filter(|node| node.role.is_up()).count();
     let votes = scene.voters().filter(|node| node.role.is_up() && !node.is_stranger).count();
+    let stores =
+        |node: &&Node| node.role.is_up() && !node.machine.full_disk && !node.machine.hung_disk;
+    let disks = scene.voters().filter(stores).count();
+    let nodes = if all == scene.nodes.len() { "nodes" } else { "voters" };
     let leader = scene.leader();
     let rival = |leader: &&Node| {
         let leads = |node: &&Node| node.role == Role::Leader && node.id != leader.id;
@@ -45,7 +49,7 @@ pub fn sentence(scene: &Scene) -> String {
             "No voter is up. Nothing is committed, but nothing on disk is lost.".to_owned()
         }
         _ if up < majority && all > 0 => format!(
-            "Only {up} of {all} nodes {} up. Without a majority nothing is committed, but nothing on disk is \
+            "Only {up} of {all} {nodes} {} up. Without a majority nothing is committed, but nothing on disk is \
              lost.",
             if up == 1 { "is" } else { "are" }
         ),
@@ -53,8 +57,12 @@ pub fn sentence(scene: &Scene) -> String {
             "Every voter is frozen or down. Nothing happens until one goes on.".to_owned()
         }
         (None, _) if votes < majority && all > 0 => format!(
-            "Only {votes} of {all} nodes can vote, so nobody is elected. One with a wiped disk has no vote until a \
+            "Only {votes} of {all} {nodes} can vote, so nobody is elected. One with a wiped disk has no vote until a \
              leader takes it back."
+        ),
+        _ if disks < majority && all > 0 => format!(
+            "{disks} of {all} {nodes} {} a disk that takes writes. No write is committed until {majority} do.",
+            if disks == 1 { "has" } else { "have" }
         ),
         (Some(new), Some(old)) => format!(
             "Nodes {} and {} both believe they lead. Node {} is stuck in term {} and can commit nothing.",
@@ -100,7 +108,7 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
     if running < majority {
         let all = scene.voters().count();
         return format!(
-            "Only {running} of {all} nodes can answer. Leader {id} can commit nothing, and should step down."
+            "Only {running} of {all} voters can answer. Leader {id} can commit nothing, and should step down."
         );
     }
     if leader.last > leader.commit {
@@ -122,6 +130,13 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
         let follows = node.role == Role::Follower && node.standing != Standing::Outside;
         follows && node.id != *id && !node.machine.frozen && !node.cut_from.contains(id)
     };
+    if let Some(Node { id: wiped, .. }) =
+        scene.nodes.iter().filter(in_reach).find(|node| node.is_stranger)
+    {
+        return format!(
+            "Node {wiped} has lost its disk, and with it its vote. Leader {id} will fill it again."
+        );
+    }
     let is_stuck = |node: &&Node| node.machine.full_disk && node.last < leader.commit;
     if let Some(Node { id: full, .. }) = scene.nodes.iter().filter(in_reach).find(is_stuck) {
         return format!(
@@ -132,7 +147,7 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
     if let Some(late) = late.filter(|late| leader.commit.0 - late.last.0 > 1) {
         let behind = leader.commit.0 - late.last.0;
         return format!(
-            "Node {} missed {behind} entries. Leader {id} brings it up to date.",
+            "Node {} lacks {behind} entries. Leader {id} brings it up to date.",
             late.id
         );
     }
@@ -156,6 +171,11 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
         return format!(
             "No heartbeat of leader {id} reaches node {}. When its ring runs out, it tries to become leader.",
             deaf.id
+        );
+    }
+    if let loss @ 1.. = scene.everywhere.loss_percent {
+        return format!(
+            "Node {id} leads term {term} while enough gets through: {loss} % of all messages are lost."
         );
     }
     format!(

@@ -136,6 +136,16 @@ fn sentence_says_what_keeps_nodes_from_going_on() {
     assert!(frozen.starts_with("Every voter is frozen or down."), "{frozen}");
     let full = sentence(&after(&[("full-2~set-x-2", 5)]));
     assert!(full.starts_with("Node 2 has a full disk"), "{full}");
+    for deed in ["full-1~full-2~full-3", "full-1~full-2~full-3~full-4~full-5"] {
+        let full = sentence(&after(&[(&format!("{deed}~set-x-2"), 5)]));
+        assert!(full.contains("of 5 nodes have a disk that takes writes"), "{full}");
+    }
+    let wiped = sentence(&after(&[("wipe-2~restart-2", 1)]));
+    assert!(wiped.starts_with("Node 2 has lost its disk"), "{wiped}");
+    let lossy = sentence(&after(&[("lose-1000000", 1)]));
+    assert!(lossy.contains("100 % of all messages are lost"), "{lossy}");
+    let few = sentence(&after(&[("restart-6~crash-1~crash-2~crash-3", 0)]));
+    assert!(few.starts_with("Only 2 of 5 voters are up"), "{few}");
     let alone = sentence(&Run::new(Session::from_link("v1.nodes=1").expect("a good link")));
     assert!(alone.ends_with("it is its own majority."), "{alone}");
 }
