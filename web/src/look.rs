@@ -413,6 +413,11 @@ pub fn usual_flight_us(run: &Run) -> u64 {
     micros((network.delay_min + network.delay_max) / 2)
 }
 
+/// The speed, in simulated seconds a second, at which messages are under way long enough to be followed: 0.75 s.
+pub fn usual_speed(run: &Run) -> f64 {
+    usual_flight_us(run) as f64 / 750_000.0
+}
+
 /// How many running nodes have a leader's entry on disk.
 pub(crate) fn disks(sim: &Sim, leader: &Raft, index: Index) -> usize {
     let has = |node: &&Replica| {

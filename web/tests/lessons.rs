@@ -74,6 +74,25 @@ fn every_lesson_comes_to_its_last_milestone_by_the_same_run() {
 }
 
 #[test]
+fn no_task_keeps_a_visitor_waiting_for_minutes() {
+    let _turn = turn();
+    let lessons = lesson::groups().iter().flat_map(|(_, lessons)| lessons);
+    let mut long = Vec::new();
+    for lesson in lessons.filter(|lesson| whatif::CAN || !lesson.is_mistaken()) {
+        for place in 0..lesson.steps.len() {
+            let (mut course, mut branches) = Course::at(lesson, place);
+            let began = branches.run().sim().now();
+            course.finish(&mut branches);
+            let pace = course.step().task.as_ref().and_then(|task| task.pace);
+            let speed = pace.map_or(look::usual_speed(branches.run()), f64::from);
+            let seconds = (branches.run().sim().now() - began).as_secs_f64() / speed;
+            long.extend((seconds > 90.0).then_some((lesson.name, place + 1, seconds)));
+        }
+    }
+    assert!(long.is_empty(), "these steps need a `pace`: {long:?}");
+}
+
+#[test]
 fn every_step_can_be_read_without_touching_anything() {
     for lesson in lesson::groups().iter().flat_map(|(_, lessons)| lessons) {
         assert!(!lesson.about.is_empty() && lesson.about.ends_with('.'), "{}", lesson.name);

@@ -49,7 +49,7 @@ pub fn primer(is_watched: bool) -> Vec<Mark> {
         (
             "pick",
             "a node, a line, a message or an entry’s number to see all of it and what can be done; draw a loop \
-             round several nodes to cut them off together.",
+             round several nodes to cut them off together (with a finger: after “Groups”).",
         ),
     ];
     let lines: &[(&str, &str)] = if is_watched { watched } else { simulated };

@@ -46,9 +46,6 @@ const CATCH_UP_MS: f64 = 250.0;
 /// How long one frame may compute, in milliseconds; half of what 60 frames in a second leave.
 const FRAME_MS: f64 = 8.0;
 
-/// A message shall be under way for this long on screen, in milliseconds, when a run begins.
-const FLIGHT_MS: f64 = 750.0;
-
 pub(super) struct State {
     pub(super) window: Window,
     pub(super) root: Element,
@@ -468,9 +465,9 @@ pub(super) fn any_seed() -> u64 {
     (Math::random() * 1e6) as u64
 }
 
-/// The speed at which messages are under way long enough to be followed.
+/// The speed at which a run begins.
 fn notch_for(run: &Run) -> Notch {
-    controls::notch_near(look::usual_flight_us(run) as f64 / 1_000.0 / FLIGHT_MS)
+    controls::notch_near(look::usual_speed(run))
 }
 
 /// Gives an element an attribute, unless it has it.

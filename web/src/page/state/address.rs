@@ -38,6 +38,11 @@ impl State {
             self.leave_lesson();
         }
         self.playing &= !self.waits_for_reader();
+        // Lessons speak of the logs, and a narrow screen has one panel at a time.
+        if self.waits_for_reader() && self.wants_narrow.matches() {
+            self.panel = Panel::Logs;
+            self.show_panel()?;
+        }
         self.view.picked = None;
         self.suit_run(flight_us);
         (self.fraction_us, self.frame_at, self.said) = (0.0, None, 0);
