@@ -42,14 +42,16 @@ fn what_a_step_says_anew_is_in_view_in_a_low_window(page: &Page) {
 }
 
 fn commands_stay_in_their_card_beside_a_lesson_about_a_mistake(page: &Page) {
-    page.browser.screen((1100, 700));
-    page.open("/#v1.lesson=add-server.step=4");
-    page.browser.keys("1");
-    let is_inside = page.browser.script(
+    for screen in [(1100, 700), (1080, 900)] {
+        page.browser.screen(screen);
+        page.open("/#v1.lesson=add-server.step=4");
+        page.browser.keys("1");
+        let is_inside = page.browser.script(
         "const [card, dock] = ['.scene', '#dock'].map((one) => document.querySelector(one).getBoundingClientRect()); \
          return String(dock.bottom <= card.bottom)",
     );
-    assert_eq!(is_inside, "true");
+        assert_eq!(is_inside, "true", "{screen:?}");
+    }
 }
 
 fn lesson_on_a_phone_opens_with_the_logs(page: &Page) {
