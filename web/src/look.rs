@@ -96,7 +96,9 @@ pub(crate) const STORY_MAX: usize = 120;
 pub fn scene(run: &Run, view: &View) -> Scene {
     let sim = run.sim();
     let stage = Stage::new(started(sim).map(raft_sim::Node::id).collect(), view);
-    let nodes: Vec<Node> = started(sim).map(|node| self::node(run, view, &stage, node)).collect();
+    let members = configuration(run);
+    let nodes: Vec<Node> =
+        started(sim).map(|node| self::node(run, view, &stage, members, node)).collect();
     // Too fast for single messages, only those are shown that stand still.
     let shown = sim.flights().filter(|flight| !view.fast || flight.held);
     let messages = shown.filter_map(|flight| message::message(sim, view, &stage, flight)).collect();
@@ -104,8 +106,8 @@ pub fn scene(run: &Run, view: &View) -> Scene {
         now: sim.now(),
         links: links(sim, view, &stage),
         everywhere: trouble(sim.trouble_of_all()),
-        sides: sides(run),
-        joint: configuration(run).and_then(joint),
+        sides: sides(sim, members),
+        joint: members.and_then(joint),
         messages,
         fast: view.fast,
         crowd: view.crowd,
@@ -143,7 +145,8 @@ fn started(sim: &Sim) -> impl Iterator<Item = &raft_sim::Node> {
     sim.nodes().filter(|node| node.has_started())
 }
 
-/// The members as the node sees them that knows best: the leader of the latest term, or who was last led.
+/// The members as the node sees them that knows best: the leader of the latest term, or who was last led,
+/// unless a node that is down knows later ones to be committed.
 fn configuration(run: &Run) -> Option<&Configuration> {
     let sim = run.sim();
     if let Some(leader) = latest_leader(sim) {
@@ -181,13 +184,13 @@ pub(crate) fn latest_leader(sim: &Sim) -> Option<&Replica> {
     leaders.max_by_key(|replica| replica.raft().term())
 }
 
-fn standing(run: &Run, node: NodeId) -> Standing {
-    match configuration(run) {
+fn standing(sim: &Sim, members: Option<&Configuration>, node: NodeId) -> Standing {
+    match members {
         Some(members) if members.is_voter(node) => Standing::Voter,
         Some(members) if members.learners.contains_key(&node) => Standing::Learner,
         Some(_) => Standing::Outside,
-        // With every node down nobody says; founders are known.
-        None if node.0 <= run.sim().options().nodes => Standing::Voter,
+        // With every node down and no change on a disk, the founders are the members.
+        None if node.0 <= sim.options().nodes => Standing::Voter,
         None => Standing::Outside,
     }
 }
@@ -225,7 +228,13 @@ impl Stage {
     }
 }
 
-fn node(run: &Run, view: &View, stage: &Stage, node: &raft_sim::Node) -> Node {
+fn node(
+    run: &Run,
+    view: &View,
+    stage: &Stage,
+    members: Option<&Configuration>,
+    node: &raft_sim::Node,
+) -> Node {
     let (sim, id) = (run.sim(), node.id());
     let place = stage.ids.iter().position(|other| *other == id).unwrap_or_default();
     let cut = |other: &NodeId| sim.is_cut(id, *other) || sim.is_cut(*other, id);
@@ -247,8 +256,8 @@ fn node(run: &Run, view: &View, stage: &Stage, node: &raft_sim::Node) -> Node {
         applied: Index(0),
         cut_from: stage.ids.iter().filter(|other| **other != id && cut(other)).copied().collect(),
         selected: view.has_picked(id),
-        standing: standing(run, id),
-        is_stranger: configuration(run).is_some_and(|members| members.is_stranger(id, node.life())),
+        standing: standing(sim, members, id),
+        is_stranger: members.is_some_and(|members| members.is_stranger(id, node.life())),
         machine: Machine {
             frozen: node.is_paused(),
             slow_disk: node.slow_sync().is_some_and(|sync| sync < HUNG),
@@ -387,8 +396,7 @@ fn trouble((by, loss_ppm): (Duration, u32)) -> Trouble {
 }
 
 /// The groups of running nodes that reach each other both ways, if there is more than one.
-fn sides(run: &Run) -> Vec<Side> {
-    let sim = run.sim();
+fn sides(sim: &Sim, members: Option<&Configuration>) -> Vec<Side> {
     let mut left: Vec<NodeId> =
         sim.nodes().filter(|node| node.is_up()).map(raft_sim::Node::id).collect();
     let mut sides = Vec::new();
@@ -400,8 +408,7 @@ fn sides(run: &Run) -> Vec<Side> {
             nodes.extend(left.extract_if(.., is_linked));
             reached += 1;
         }
-        let quorum =
-            configuration(run).is_some_and(|members| members.has_quorum(|id| nodes.contains(&id)));
+        let quorum = members.is_some_and(|members| members.has_quorum(|id| nodes.contains(&id)));
         sides.push(Side { nodes, quorum });
     }
     if sides.len() > 1 { sides } else { Vec::new() }

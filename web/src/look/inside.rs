@@ -114,7 +114,7 @@ fn up(run: &Run, node: &Node, replica: &Replica) -> Vec<Fact> {
     let frozen = if node.is_paused() { ", stands still" } else { "" };
     let sync = node.slow_sync().map(|sync| format!("; a sync takes {} ms", micros(sync) / 1_000));
     let full = if node.disk_is_full() { "; it is full" } else { "" };
-    let standing = match super::standing(run, node.id()) {
+    let standing = match super::standing(run.sim(), super::configuration(run), node.id()) {
         Standing::Voter => "",
         Standing::Learner => ", as a learner",
         Standing::Outside => ", not a member",
