@@ -32,38 +32,16 @@ pub fn sentence(scene: &Scene) -> String {
                 majority of each (§6)."
             .to_owned();
     }
-    let (all, majority) = (scene.voters().count(), scene.voters().count() / 2 + 1);
-    let up = scene.voters().filter(|node| node.role.is_up()).count();
-    let votes = scene.voters().filter(|node| node.role.is_up() && !node.is_stranger).count();
-    let stores =
-        |node: &&Node| node.role.is_up() && !node.machine.full_disk && !node.machine.hung_disk;
-    let disks = scene.voters().filter(stores).count();
-    let nodes = if all == scene.nodes.len() { "nodes" } else { "voters" };
+    let majority = scene.voters().count() / 2 + 1;
+    if let Some(sentence) = too_few(scene, majority) {
+        return sentence;
+    }
     let leader = scene.leader();
     let rival = |leader: &&Node| {
         let leads = |node: &&Node| node.role == Role::Leader && node.id != leader.id;
         scene.nodes.iter().find(leads)
     };
     match (leader, leader.as_ref().and_then(rival)) {
-        _ if up == 0 && all > 0 => {
-            "No voter is up. Nothing is committed, but nothing on disk is lost.".to_owned()
-        }
-        _ if up < majority && all > 0 => format!(
-            "Only {up} of {all} {nodes} {} up. Without a majority nothing is committed, but nothing on disk is \
-             lost.",
-            if up == 1 { "is" } else { "are" }
-        ),
-        _ if all > 0 && !scene.voters().any(runs) => {
-            "Every voter is frozen or down. Nothing happens until one goes on.".to_owned()
-        }
-        (None, _) if votes < majority && all > 0 => format!(
-            "Only {votes} of {all} {nodes} can vote, so nobody is elected. One with a wiped disk has no vote until a \
-             leader takes it back."
-        ),
-        _ if disks < majority && all > 0 => format!(
-            "{disks} of {all} {nodes} {} a disk that takes writes. No write is committed until {majority} do.",
-            if disks == 1 { "has" } else { "have" }
-        ),
         (Some(new), Some(old)) => format!(
             "Nodes {} and {} both believe they lead. Node {} is stuck in term {} and can commit nothing.",
             old.id, new.id, old.id, old.term
@@ -82,6 +60,40 @@ pub fn unbroken(sentence: &str) -> String {
         unbroken.push(if ties { '\u{a0}' } else { letter });
     }
     unbroken
+}
+
+/// What too few voters can do for the cluster to go on, if anything.
+fn too_few(scene: &Scene, majority: usize) -> Option<String> {
+    let all = Some(scene.voters().count()).filter(|all| *all > 0)?;
+    let count = |can: fn(&Node) -> bool| {
+        scene.voters().filter(|node| node.role.is_up() && can(node)).count()
+    };
+    let (up, votes) = (count(|_| true), count(|node| !node.is_stranger));
+    let disks = count(|node| !node.machine.full_disk && !node.machine.hung_disk);
+    let nodes = if all == scene.nodes.len() { "nodes" } else { "voters" };
+    Some(if up == 0 {
+        "No voter is up. Nothing is committed, but nothing on disk is lost.".to_owned()
+    } else if up < majority {
+        let are = if up == 1 { "is" } else { "are" };
+        format!(
+            "Only {up} of {all} {nodes} {are} up. Without a majority nothing is committed, but nothing on disk is \
+             lost."
+        )
+    } else if count(runs) == 0 {
+        "Every voter is frozen or down. Nothing happens until one goes on.".to_owned()
+    } else if votes < majority && scene.leader().is_none() {
+        format!(
+            "Only {votes} of {all} {nodes} can vote, so nobody is elected. One with a wiped disk has no vote until a \
+             leader takes it back."
+        )
+    } else if disks < majority {
+        let have = if disks == 1 { "has" } else { "have" };
+        format!(
+            "{disks} of {all} {nodes} {have} a disk that takes writes. No write is committed until {majority} do."
+        )
+    } else {
+        return None;
+    })
 }
 
 fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
