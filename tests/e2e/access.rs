@@ -35,8 +35,6 @@ const CRAMPED: &str = "const controls = (bar) => [...bar.querySelectorAll('h1, b
 /// From this width on, stage, logs and timeline are seen without scrolling.
 const ALL_AT_ONCE: u32 = 1080;
 
-const ENDS_IN_VIEW: &str = "return String(document.querySelector('.timeline').getBoundingClientRect().bottom <= innerHeight)";
-
 fn controls_are_whole_at_every_width(page: &Page) {
     let mut found = String::new();
     // Time stands still, so that the longest word for a speed and a clock of minutes stay.
@@ -54,7 +52,7 @@ fn controls_are_whole_at_every_width(page: &Page) {
             if !cramped.is_empty() || sideways != "0" {
                 found += &format!("{link}, {width} wide: {sideways} sideways\n{cramped}");
             }
-            if width >= ALL_AT_ONCE && page.browser.script(ENDS_IN_VIEW) != "true" {
+            if width >= ALL_AT_ONCE && page.bottom(".timeline") > 800.0 {
                 found += &format!("{link}, {width} wide: the timeline is pushed out of view\n");
             }
         }

@@ -212,11 +212,7 @@ fn nine_logs_scroll_inside_their_card_in_a_low_window(page: &Page) {
 }
 
 fn small_laptop_shows_all_at_once_and_keeps_the_buttons_in_their_card(page: &Page) {
-    let bottom = |part: &str| -> f64 {
-        let script =
-            format!("return '' + document.querySelector('{part}').getBoundingClientRect().bottom");
-        page.browser.script(&script).parse().expect("a number")
-    };
+    let bottom = |part: &str| page.bottom(part);
     page.browser.screen((1366, 660));
     page.open("/#v1.lesson=start");
     for part in [".timeline", ".lesson"] {
@@ -228,6 +224,12 @@ fn small_laptop_shows_all_at_once_and_keeps_the_buttons_in_their_card(page: &Pag
         page.open_led("/#v1.seed=2.nodes=5.mistake=reads-locally");
         page.browser.keys("1");
         assert!(bottom("#dock") < bottom(".scene"), "{screen:?}");
+    }
+    for screen in [(1100, 700), (1080, 900)] {
+        page.browser.screen(screen);
+        page.open("/#v1.lesson=add-server.step=4");
+        page.browser.keys("1");
+        assert!(bottom("#dock") < bottom(".scene"), "beside a lesson, {screen:?}");
     }
 }
 

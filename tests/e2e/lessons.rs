@@ -8,7 +8,6 @@ pub(crate) const SCENES: &[Scene] = scenes![
     first_visit_is_guided,
     every_lesson_is_taken_to_its_end,
     what_a_step_says_anew_is_in_view_in_a_low_window,
-    commands_stay_in_their_card_beside_a_lesson_about_a_mistake,
     lesson_on_a_phone_opens_with_the_logs,
 ];
 
@@ -39,19 +38,6 @@ fn what_a_step_says_anew_is_in_view_in_a_low_window(page: &Page) {
     assert!(is_in_view(".task.done") && is_in_view(".ready"));
     page.press("[data-act=lesson-next]");
     assert!(is_in_view("h3"), "the next step is read from its beginning");
-}
-
-fn commands_stay_in_their_card_beside_a_lesson_about_a_mistake(page: &Page) {
-    for screen in [(1100, 700), (1080, 900)] {
-        page.browser.screen(screen);
-        page.open("/#v1.lesson=add-server.step=4");
-        page.browser.keys("1");
-        let is_inside = page.browser.script(
-        "const [card, dock] = ['.scene', '#dock'].map((one) => document.querySelector(one).getBoundingClientRect()); \
-         return String(dock.bottom <= card.bottom)",
-    );
-        assert_eq!(is_inside, "true", "{screen:?}");
-    }
 }
 
 fn lesson_on_a_phone_opens_with_the_logs(page: &Page) {

@@ -110,6 +110,14 @@ impl Page {
         self.browser.script("return location.hash")
     }
 
+    /// How far below the top of the window something ends, in pixels.
+    pub(crate) fn bottom(&self, selector: &str) -> f64 {
+        let script = format!(
+            "return String(document.querySelector({selector:?}).getBoundingClientRect().bottom)"
+        );
+        self.browser.script(&script).parse().expect("a number")
+    }
+
     /// How much further than its width the page can be scrolled, in pixels.
     pub(crate) fn sideways(&self) -> String {
         let page = "document.documentElement";

@@ -68,6 +68,7 @@ fn since_leads_to_the_moment_at_which_it_became_so() {
     let since = |run: &Run, name| fact(run, node(4), name).since;
     let before = after(&[]);
     assert!(since(&before, "committed").is_some() && since(&before, "voted for").is_some());
+    assert!(fact(&before, node(5), "voted for").since.is_some());
     // It hands over, and learns of the next commit as a follower.
     let run = after(&[("full-4", 4)]);
     assert_eq!(fact(&run, node(4), "committed").value, "up to entry 3");
