@@ -70,6 +70,8 @@ struct UnderWay {
     refused: u32,
     /// The name of the question under way, if one is.
     waiting: Option<(Ticket, NodeId)>,
+    /// The code of the error that it was answered with, until it is sent again.
+    error: Option<&'static str>,
 }
 
 /// What client 0, which does what commands say, is about.
@@ -81,6 +83,8 @@ pub struct Asking {
     pub sent: u32,
     /// The node that it waits for; none while it looks for one.
     pub node: Option<NodeId>,
+    /// The code of the error that it was answered with, until it asks again.
+    pub error: Option<&'static str>,
     /// Which write of which session it is, if it is one.
     pub session: Option<Session>,
     /// How many operations are to follow.
@@ -157,6 +161,7 @@ impl Workload {
             operation: under_way.operation,
             sent: under_way.sent,
             node: under_way.waiting.map(|(_, node)| node),
+            error: under_way.error,
             session: match &under_way.request {
                 Request::Write { session, .. } => *session,
                 _ => None,
@@ -297,6 +302,7 @@ impl Workload {
                 (Some(now), None)
             }
             Err(error) if is_refused || *error == Error::OutcomeUnknown => {
+                under_way.error = Some(error.code());
                 let pause = self.random.duration(Duration::ZERO, self.options.patience / 4);
                 let act = Act { send: None, again_at: Some(now + pause) };
                 return Ok(Some(Answered { act, ended: None }));
@@ -349,6 +355,7 @@ impl Workload {
             sent: 0,
             refused: 0,
             waiting: None,
+            error: None,
         });
         if client == 0 {
             self.commanded.push(self.history.len());
@@ -435,7 +442,7 @@ impl Workload {
             *asked = Session { sequence: *sequence, ..*session };
         }
         under_way.sent += 1;
-        under_way.waiting = Some((ticket, node.id()));
+        (under_way.waiting, under_way.error) = (Some((ticket, node.id())), None);
         // Patience grows, or a slow cluster would drown in questions asked again.
         let again_at = Some(now + self.options.patience * under_way.sent.min(PATIENCE_GROWTH_MAX));
         Act { send: Some((node.id(), ticket, under_way.request.clone())), again_at }

@@ -58,11 +58,11 @@ fn under_way(sim: &Sim, asking: &Asking) -> String {
         0 => String::new(),
         queued => format!("; {queued} more to come"),
     };
-    let where_it_is = match (in_log(sim, asking), asking.node) {
-        (Some(entry), _) => entry,
-        (None, Some(node)) => format!("waits for node {node}"),
-        (None, None) if asking.sent > 0 => "nobody could say: asks again soon".to_owned(),
-        (None, None) => "looks for a node".to_owned(),
+    let where_it_is = match (in_log(sim, asking), asking.node, asking.error) {
+        (Some(entry), ..) => entry,
+        (None, Some(node), _) => format!("waits for node {node}"),
+        (None, None, Some(code)) => format!("“{}”: asks again soon", code.replace('_', " ")),
+        (None, None, None) => "looks for a node".to_owned(),
     };
     format!("{where_it_is}{again}{more}")
 }
