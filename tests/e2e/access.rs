@@ -8,7 +8,8 @@ use std::fs;
 pub(crate) const SCENES: &[Scene] = scenes![
     no_state_violates_wcag_or_scrolls_sideways,
     controls_are_whole_at_every_width,
-    all_nodes_are_in_view_in_a_low_window
+    all_nodes_are_in_view_in_a_low_window,
+    stage_takes_the_shape_that_a_menu_leaves_it
 ];
 
 /// WCAG 2.2, levels A and AA, as axe names them.
@@ -71,6 +72,17 @@ fn all_nodes_are_in_view_in_a_low_window(page: &Page) {
         );
         assert_eq!(hidden, "0", "of {nodes} nodes in {screen:?}");
     }
+}
+
+fn stage_takes_the_shape_that_a_menu_leaves_it(page: &Page) {
+    page.browser.screen((1080, 900));
+    page.open("/#v1.lesson=chaos.step=3");
+    page.browser.press_at(page.browser.point_of(".node[data-node='1'] .body", 0.5), "mouse");
+    let unused = page.browser.script(
+        "const frame = document.querySelector('#frame'), stage = frame.firstElementChild; \
+         return String(Math.round(frame.clientWidth - stage.viewBox.baseVal.width * stage.getCTM().a))",
+    );
+    assert!(unused.parse::<i32>().is_ok_and(|unused| unused < 10), "{unused} px are not used");
 }
 
 fn no_state_violates_wcag_or_scrolls_sideways(page: &Page) {

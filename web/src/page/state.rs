@@ -230,6 +230,12 @@ impl State {
         self.draw(true)
     }
 
+    /// Draws what may take rows from the stage or give it some, as a menu does, and fits the stage to what is left.
+    fn draw_and_measure(&mut self) -> Result<()> {
+        self.draw(true)?;
+        self.measure()
+    }
+
     pub(super) fn act(&mut self, action: Action) -> Result<()> {
         self.complaint.clear();
         let Some(action) = self.act_live(action)? else { return Ok(()) };
@@ -302,13 +308,13 @@ impl State {
                     self.panel = Panel::Picked;
                     self.show_panel()?;
                 }
-                self.draw(true)?;
+                self.draw_and_measure()?;
                 return self.show_dock();
             }
             Action::Open(picked) => {
                 self.view.picked = Some(picked);
                 self.wait_with_message();
-                self.draw(true)?;
+                self.draw_and_measure()?;
                 let first = self
                     .root
                     .query_selector("#dock button:not([aria-disabled], [data-act=done])")?;
@@ -354,7 +360,7 @@ impl State {
             _ => "#play".to_owned(),
         };
         let is_in_menu = self.root.query_selector("#dock :focus")?.is_some();
-        self.draw(true)?;
+        self.draw_and_measure()?;
         match is_in_menu {
             true => find(&self.root, &next)?.unchecked_into::<HtmlElement>().focus(),
             false => Ok(()),

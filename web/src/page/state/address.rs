@@ -77,7 +77,7 @@ impl State {
             None if build.is_some_and(|build| build != link::build()) => {
                 self.complain(link::FOREIGN)
             }
-            None => self.draw(true),
+            None => self.draw_and_measure(),
         }
     }
 

@@ -158,7 +158,7 @@ impl State {
             Learn::Back => self.turn(false)?,
         }
         self.show_lesson()?;
-        self.draw(true)
+        self.draw_and_measure()
     }
 
     /// Goes to the next step, or to the one before.
