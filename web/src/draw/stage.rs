@@ -312,7 +312,11 @@ fn words(scene: &Scene, node: &Node) -> Vec<Mark> {
         ],
     };
     if scene.layout.narrow {
-        words.push(word("role", 0.0, r + RING + 15.0, 12.5, node.role_word().to_owned()));
+        // Where a neighbour's crown or a second mark would stand on the word, following goes without saying.
+        let is_tight = r < 30.0 || marks_of(scene, node).count() > 1;
+        if !(is_tight && node.role == Role::Follower && node.standing == Standing::Voter) {
+            words.push(word("role", 0.0, r + RING + 15.0, 12.5, node.role_word().to_owned()));
+        }
         return words;
     }
     let Point { x: cos, y: sin } = node.outwards;
