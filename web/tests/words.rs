@@ -3,7 +3,7 @@
 
 use raft_core::id::NodeId;
 use raft_core::time::Instant;
-use raft_web::draw::stage;
+use raft_web::draw::{panels, stage};
 use raft_web::hunt;
 use raft_web::look::{self, View};
 use raft_web::narration;
@@ -149,6 +149,26 @@ fn sentence_says_what_keeps_nodes_from_going_on() {
     assert!(few.starts_with("Only 2 of 5 voters are up"), "{few}");
     let alone = sentence(&Run::new(Session::from_link("v1.nodes=1").expect("a good link")));
     assert!(alone.ends_with("it is its own majority."), "{alone}");
+}
+
+#[test]
+fn client_that_asks_again_says_what_it_was_answered() {
+    let mut run = after(&[("full-1~full-2~full-4~set-x-2", 5)]);
+    let answer = |run: &Run| look::scene(run, &VIEW).requests[0].answer.clone();
+    let mut answers = (0..500).map(|_| {
+        run.step();
+        answer(&run)
+    });
+    assert!(answers.any(|answer| answer.starts_with("“disk full”: asks again soon")));
+}
+
+#[test]
+fn log_shows_how_far_a_snapshot_reaches_whose_entries_are_kept() {
+    let marked = |run: &Run| {
+        let rows = panels::logs(&look::scene(run, &VIEW))[1].print();
+        rows.matches("applied snapshot").count()
+    };
+    assert_eq!((marked(&after(&[])), marked(&after(&[("snapshot-4", 2)]))), (0, 1));
 }
 
 #[test]

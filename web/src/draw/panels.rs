@@ -3,7 +3,7 @@
 use crate::draw::{shapes, term_class};
 use crate::hunt::{self, Wanted};
 use crate::mark::Mark;
-use crate::scene::logs::{Believed, Cell};
+use crate::scene::logs::{Cell, Row};
 use crate::scene::menu::Item;
 use crate::scene::timeline::{Tab, Timeline, Versus};
 use crate::scene::{Happening, Kind, Node, Request, Role, Scene, Standing};
@@ -38,14 +38,15 @@ pub fn logs(scene: &Scene) -> Vec<Mark> {
         let cells = row.cells.iter().zip(&scene.logs.indexes);
         Mark::of("tr", if node.selected { "selected" } else { "" })
             .with(name)
-            .with_all(cells.map(|(cell, index)| self::cell(cell, *index, row.believed)))
+            .with_all(cells.map(|(cell, index)| self::cell(cell, *index, row)))
     });
     vec![Mark::new("thead").with(head), Mark::new("tbody").with_all(rows)]
 }
 
 /// The more certain an entry, the more solid: dashed rim until on disk, hatched until committed,
-/// underlined once applied. What the leader believes of a follower is a dot and an arrow.
-fn cell(cell: &Cell, index: Index, believed: Option<Believed>) -> Mark {
+/// underlined once applied. What the leader believes of a follower is a dot and an arrow. A bracket
+/// closes what is in the snapshot.
+fn cell(cell: &Cell, index: Index, &Row { believed, snapshot, .. }: &Row) -> Mark {
     let word = |is: bool, yes: &'static str, no: &'static str| if is { yes } else { no };
     let is_last_match = believed.is_some_and(|leader| leader.matching == index);
     let is_next = believed.is_some_and(|leader| leader.next == Some(index));
@@ -96,6 +97,10 @@ fn cell(cell: &Cell, index: Index, believed: Option<Believed>) -> Mark {
             (class, title, term.to_string(), says.as_str())
         }
     };
+    if index == snapshot && matches!(cell, Cell::Entry { .. }) {
+        class += " snapshot";
+        title += "; the node's snapshot reaches up to here";
+    }
     if is_last_match {
         class += " match";
         title += "; the leader believes that it matches up to here";

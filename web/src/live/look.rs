@@ -184,7 +184,8 @@ impl Live {
             let believed = leader.iter().flat_map(|leader| &leader.followers).find(matching);
             let believed =
                 believed.map(|known| Believed { matching: known.match_index, next: None });
-            Row::new(indexes.iter().map(cell).collect(), indexes[0], node.last, believed)
+            let ends = [seen.map_or(Index(0), |seen| seen.snapshot), node.last];
+            Row::new(indexes.iter().map(cell).collect(), indexes[0], ends, believed)
         };
         Logs { rows: nodes.iter().map(row).collect(), indexes, picked: view.entry() }
     }

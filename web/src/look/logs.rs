@@ -30,8 +30,8 @@ pub(super) fn of(run: &Run, view: &View, nodes: &[Node]) -> Logs {
         };
         let believed = progress
             .map(|known| Believed { matching: known.match_index, next: Some(known.next_index) });
-        let last = log.as_ref().map(Log::last).unwrap_or_default();
-        Row::new(indexes.iter().map(cell).collect(), indexes[0], last, believed)
+        let ends = log.as_ref().map(|log| [log.snapshot(), log.last()]).unwrap_or_default();
+        Row::new(indexes.iter().map(cell).collect(), indexes[0], ends, believed)
     };
     Logs { rows: nodes.iter().zip(&logs).map(row).collect(), indexes, picked: view.entry() }
 }
@@ -53,6 +53,13 @@ impl<'a> Log<'a> {
         match self {
             Self::Running(replica) => replica.raft().log().last_index(),
             Self::OnDisk(disk) => Index(self.base().index.0 + disk.entries.len() as u64),
+        }
+    }
+
+    fn snapshot(&self) -> Index {
+        match self {
+            Self::Running(replica) => replica.raft().snapshot_last().index,
+            Self::OnDisk(_) => self.base().index,
         }
     }
 

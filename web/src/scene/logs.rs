@@ -20,20 +20,23 @@ pub struct Row {
     pub cells: Vec<Cell>,
     /// What the leader believes of it.
     pub believed: Option<Believed>,
+    /// The last entry of its snapshot, 0 without one. Entries may be kept that are in it, too.
+    pub snapshot: Index,
 }
 
 impl Row {
-    /// The `cells` from index `first` on of a log that ends at `last`. One that is far behind does not look empty.
+    /// The `cells` from index `first` on of a log that has a `snapshot` and ends at `last`. One that is far behind
+    /// does not look empty.
     pub(crate) fn new(
         mut cells: Vec<Cell>,
         first: Index,
-        last: Index,
+        [snapshot, last]: [Index; 2],
         believed: Option<Believed>,
     ) -> Self {
         if let Some(cell) = cells.first_mut().filter(|_| Index(0) < last && last < first) {
             *cell = Cell::Behind(last);
         }
-        Self { cells, believed }
+        Self { cells, believed, snapshot }
     }
 }
 
