@@ -141,7 +141,7 @@ fn keys_alone_pick_a_node_a_link_a_message_and_an_entry_and_command_them(page: &
     );
     // It does not stay at a place where another menu has another command.
     browser.keys("2");
-    browser.wait_for("#dock [data-act=done]:focus", ELECTION_MAX);
+    browser.wait_for("#dock .row-name:focus", ELECTION_MAX);
 }
 
 fn keys_alone_write_and_see_it_commit(page: &Page) {

@@ -87,9 +87,8 @@ fn too_few(scene: &Scene, majority: usize) -> Option<String> {
              leader takes it back."
         )
     } else if disks < majority {
-        let have = if disks == 1 { "has" } else { "have" };
         format!(
-            "{disks} of {all} {nodes} {have} a disk that takes writes. No write is committed until {majority} do."
+            "Disks that take writes: {disks} of {all}. To be committed, a write needs {majority}."
         )
     } else {
         return None;
@@ -198,6 +197,10 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
 fn leaderless(scene: &Scene, majority: usize) -> String {
     if !scene.sides.is_empty() && scene.sides.iter().all(|side| !side.quorum) {
         return "No side has a majority, so nobody can be elected. Heal a link and see.".to_owned();
+    }
+    let newest = scene.story.first().filter(|told| told.turn == Turn::NoWinner);
+    if let Some((id, why)) = newest.and_then(|told| Some((told.node?, &told.why))) {
+        return format!("Node {id} has lost its patience and tries anew: {why}.");
     }
     if let Some(candidate) = campaigner(scene) {
         return campaign(candidate, scene);

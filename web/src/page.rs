@@ -8,6 +8,7 @@ mod state;
 use crate::controls::Action;
 use crate::embed::Embed;
 use crate::link::Link;
+use crate::scene::inside::Picked;
 use live::Attached;
 use state::State;
 use std::cell::RefCell;
@@ -15,7 +16,8 @@ use std::rc::Rc;
 use wasm_bindgen::closure::Closure;
 use wasm_bindgen::{JsCast, JsValue};
 use web_sys::{
-    Document, Element, Event, HtmlElement, KeyboardEvent, MessageEvent, PointerEvent, UiEvent,
+    Document, Element, Event, HtmlElement, KeyboardEvent, MessageEvent, MouseEvent, PointerEvent,
+    UiEvent,
 };
 
 /// The page, shared by its event handlers. Handlers run one at a time.
@@ -152,9 +154,13 @@ impl Page {
         } else if let Some(element) = target.closest("[data-act]")? {
             self.act_of(&element)?;
         }
-        // What a pointer has pressed keeps no focus: the space bar is for time, and not for pressing it again.
         let by_pointer = event.dyn_ref::<UiEvent>().is_some_and(|event| event.detail() > 0);
-        let focused = self.state.borrow().document()?.active_element().filter(|_| by_pointer);
+        if by_pointer { self.drop_focus() } else { Ok(()) }
+    }
+
+    /// What a pointer has pressed keeps no focus: the space bar is for time, and not for pressing it again.
+    fn drop_focus(&self) -> Result<()> {
+        let focused = self.state.borrow().document()?.active_element();
         match focused {
             Some(focused) if focused.matches("button, summary, #stage [data-act]")? => {
                 focused.unchecked_into::<HtmlElement>().blur()
@@ -174,17 +180,27 @@ impl Page {
     /// A right click, a long press or the menu key on something that can be picked: what can be done with it.
     fn on_menu(&self, event: Event) -> Result<()> {
         let Some(target) = target(&event) else { return Ok(()) };
-        let message = self.state.borrow().in_crowd(&target, &event)?;
-        if let Some(message) = message {
-            event.prevent_default();
-            return self.act(Action::Open(message));
-        }
-        let Some(element) = target.closest("#stage [data-act]")? else { return Ok(()) };
-        let act = element.get_attribute("data-act").unwrap_or_default();
-        let action = Action::of_element(&act, &self.state.borrow().scene());
-        let Some(Action::Pick(picked)) = action else { return Ok(()) };
+        let by_pointer =
+            event.dyn_ref::<MouseEvent>().is_some_and(|it| it.button() == 2 || it.ctrl_key())
+                || event.dyn_ref::<PointerEvent>().is_some_and(|it| it.pointer_type() == "touch");
+        let state = self.state.borrow();
+        let act = target.closest("#stage [data-act]")?.and_then(|it| it.get_attribute("data-act"));
+        let there = match act.and_then(|act| Action::of_element(&act, &state.scene())) {
+            Some(Action::Pick(picked)) => Some(picked),
+            _ => None,
+        };
+        let picked = match state.picked() {
+            _ if by_pointer => state.in_crowd(&target, &event)?.or(there),
+            _ if target.matches("input, a")? => None,
+            // These are picked by keys and never have the focus.
+            picked @ Some(Picked::Message(_) | Picked::Link(..)) => picked,
+            picked => there.or(picked),
+        };
+        drop(state);
+        let Some(picked) = picked else { return Ok(()) };
         event.prevent_default();
-        self.act(Action::Open(picked))
+        self.act(Action::Open(picked))?;
+        if by_pointer { self.drop_focus() } else { Ok(()) }
     }
 
     fn act_of(&self, element: &Element) -> Result<()> {

@@ -118,10 +118,14 @@ impl Run {
             if self.here.play.steps == last {
                 return false;
             }
+            let faults = self.sim().counters().faults;
             self.step();
-            if pause
-                .is_some_and(|pause| self.record.turns_at(self.here.play.steps).any(pause.is_met()))
-            {
+            let is_met = |pause: PauseWhen| match pause {
+                // Writes and repairs are done to the cluster, too.
+                PauseWhen::Fault => self.sim().counters().faults > faults,
+                _ => self.record.turns_at(self.here.play.steps).any(pause.is_met()),
+            };
+            if pause.is_some_and(is_met) {
                 return true;
             }
         }

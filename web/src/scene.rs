@@ -367,7 +367,7 @@ pub enum PauseWhen {
     NoWinner,
     /// Two nodes believe that they lead.
     TwoLeaders,
-    /// Something is done to the cluster, by a visitor or by a plan.
+    /// Something is broken, by a visitor or by a plan.
     Fault,
 }
 

@@ -20,6 +20,14 @@ pub(crate) fn happening(
         (Some(_), None) if line.text.starts_with("starts") => {
             Told::of(&line.text, "", Turn::Started)
         }
+        // Without other clients, this is who changes members and hands over.
+        (Some(_), None)
+            if line.text.starts_with("misses from client 1:")
+                && sim.options().workload.is_none() =>
+        {
+            let why = "nobody sends it again".to_owned();
+            Told { why, ..Told::of("never gets what you asked of it as leader", "", Turn::Members) }
+        }
         // Messages and syncs; and the command that makes a node crash stands in the line before.
         (Some(_), None) => return None,
         // `hears from node 3: Response #7 written at revision 5`.
@@ -180,7 +188,8 @@ impl Told {
     }
 }
 
-/// Entry ids as `5@t2` are for traces; a sentence says entry 5 of term 2. So it is with small units.
+/// Entry ids as `5@t2` are for traces; a sentence says entry 5 of term 2. So it is with small units, and with
+/// commands that have another name on their button.
 pub(crate) fn in_words(text: &str) -> String {
     let word = |word: &str| match word.split_once("@t") {
         Some((index, term)) if index.parse::<u64>().is_ok() => {
@@ -190,6 +199,8 @@ pub(crate) fn in_words(text: &str) -> String {
     };
     let words = text.split(' ').map(word).collect::<Vec<String>>().join(" ");
     words
+        .replace("pause node", "freeze node")
+        .replace("double message", "duplicate message")
         .replace("000 us", " ms")
         .replace(" 0 us", " 0 ms")
         .replace("0000 in a million", " %")

@@ -91,6 +91,23 @@ fn keyboard_that_asked_for_help_goes_on_to_the_next_step() {
 }
 
 #[wasm_bindgen_test]
+fn head_names_the_run_that_a_step_opens() {
+    let visit = Visit::to("v1.lesson=divergence.step=4");
+    visit.click("[data-act=lesson-next]");
+    assert_eq!(visit.find("#nodes").unchecked_into::<web_sys::HtmlSelectElement>().value(), "7");
+}
+
+#[wasm_bindgen_test]
+fn escape_closes_the_list_of_lessons_and_no_lesson() {
+    let visit = Visit::to("v1.lesson=divergence");
+    visit.key("Escape");
+    assert_eq!(visit.count("#lesson .task"), 1);
+    visit.click("[data-act=lessons]");
+    visit.key("Escape");
+    assert!(!visit.root.class_list().contains("learning"));
+}
+
+#[wasm_bindgen_test]
 fn shared_moment_of_a_lesson_is_the_same_step_and_as_far() {
     let moment = "seed=42.nodes=5.at=10-0000000000000000";
     let visit = Visit::to(&format!("v1.lesson=first-election.step=2.{moment}.task=done"));

@@ -6,6 +6,7 @@ use raft_core::time::Instant;
 use raft_sim::Command;
 use raft_web::branches::Branches;
 use raft_web::lesson::course::{Course, Help};
+use raft_web::lesson::milestone::{Milestone, Since};
 use raft_web::lesson::{self, Lesson};
 use raft_web::look::{self, View};
 use raft_web::scene::inside::Picked;
@@ -150,9 +151,6 @@ fn task_is_not_done_by_a_part_of_it() {
     let _turn = turn();
     for (name, place, does) in [
         ("leader-crash", 0, "crashleader"),
-        ("leader-crash", 0, "set-x-1~crashleader"),
-        ("leader-crash", 2, "crashleader"),
-        ("leader-crash", 2, "set-x-1~crashleader"),
         ("who-may-win", 0, "split-1~set-x-1"),
         ("lease", 1, "isolateleader"),
         ("minority-leader", 1, ""),
@@ -201,6 +199,52 @@ fn task_that_is_done_to_the_wrong_node_is_not_done_and_says_so() {
             course.astray(branches.run()).is_some(),
             "{name} {place}: nothing is said to {does}"
         );
+    }
+}
+
+#[test]
+fn task_that_is_done_so_that_its_words_would_be_false_says_so() {
+    let _turn = turn();
+    for (name, place, seconds, does) in [
+        ("leader-crash", 1, 1, "isolateleader~crashleader"),
+        ("leader-crash", 1, 0, "crashleader"),
+        ("leader-crash", 3, 1, "crashleader"),
+        ("figure-8", 2, 15, "healall~restartall"),
+        ("rolling-restart", 2, 0, "transfer-1~crash-2~set-x-3~restart-2"),
+        ("add-server", 0, 8, "restart-4~add-4"),
+    ] {
+        let (mut course, mut branches) = Course::at(lesson::named(name).unwrap(), place);
+        stays_open(&mut course, &mut branches, seconds, "");
+        act(&mut branches, does);
+        stays_open(&mut course, &mut branches, 20, does);
+        assert!(course.astray(branches.run()).is_some(), "{name} {place}: nothing is said");
+    }
+}
+
+#[test]
+fn no_task_is_done_when_its_step_begins() {
+    let _turn = turn();
+    let lessons = lesson::groups().iter().flat_map(|(_, lessons)| lessons);
+    for lesson in lessons.filter(|lesson| whatif::CAN || !lesson.is_mistaken()) {
+        for place in 0..lesson.steps.len() {
+            let (mut course, branches) = Course::at(lesson, place);
+            assert!(!course.notice(branches.run()), "{} {place}", lesson.name);
+        }
+    }
+}
+
+#[test]
+fn help_shows_what_its_step_is_about() {
+    let _turn = turn();
+    for (name, place, milestone) in [
+        ("transfer", 1, "tells hands over to node 2"),
+        ("leader-crash", 3, "tells more up to date"),
+        ("joint", 1, "stepped down"),
+    ] {
+        let (mut course, mut branches) = Course::at(lesson::named(name).unwrap(), place);
+        let since = Since::now(branches.run());
+        course.finish(&mut branches);
+        assert!(Milestone::read(milestone).unwrap().is_met(branches.run(), &since), "{name}");
     }
 }
 
@@ -326,7 +370,7 @@ fn what_was_only_watched_after_a_task_comes_once_more() {
 #[test]
 fn task_that_was_done_in_another_branch_is_not_done_in_this_one() {
     let _turn = turn();
-    let (mut course, mut branches) = Course::at(lesson::named("leader-crash").unwrap(), 0);
+    let (mut course, mut branches) = Course::at(lesson::named("two-of-five").unwrap(), 0);
     let began = branches.run().steps();
     course.finish(&mut branches);
     assert!(course.is_past(branches.run()));

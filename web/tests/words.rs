@@ -3,11 +3,13 @@
 
 use raft_core::id::NodeId;
 use raft_core::time::Instant;
+use raft_sim::{Cargo, Flight};
 use raft_web::draw::{panels, stage};
 use raft_web::hunt;
 use raft_web::look::{self, View};
 use raft_web::narration;
 use raft_web::run::Run;
+use raft_web::scene::PauseWhen;
 use raft_web::scene::inside::{Fact, Picked};
 use raft_web::scene::timeline::Window;
 use raft_web::session::{self, Session};
@@ -139,7 +141,7 @@ fn sentence_says_what_keeps_nodes_from_going_on() {
     assert!(full.starts_with("Node 2 has a full disk"), "{full}");
     for deed in ["full-1~full-2~full-3", "full-1~full-2~full-3~full-4~full-5"] {
         let full = sentence(&after(&[(&format!("{deed}~set-x-2"), 5)]));
-        assert!(full.contains("of 5 nodes have a disk that takes writes"), "{full}");
+        assert!(full.starts_with("Disks that take writes: "), "{full}");
     }
     let wiped = sentence(&after(&[("wipe-2~restart-2", 1)]));
     assert!(wiped.starts_with("Node 2 has lost its disk"), "{wiped}");
@@ -169,6 +171,58 @@ fn log_shows_how_far_a_snapshot_reaches_whose_entries_are_kept() {
         rows.matches("applied snapshot").count()
     };
     assert_eq!((marked(&after(&[])), marked(&after(&[("snapshot-4", 2)]))), (0, 1));
+}
+
+#[test]
+fn change_that_never_gets_to_the_leader_is_told() {
+    let is_told = |deeds| {
+        let story = look::scene(&after(&[(deeds, 1)]), &VIEW).story;
+        story.iter().any(|told| told.says.starts_with("never gets"))
+    };
+    assert!(is_told("restart-6~add-6~crash-4") && !is_told("restart-6~add-6"));
+}
+
+#[test]
+fn message_that_is_held_outlives_a_cut_and_is_let_go_by_a_repair() {
+    let mut run = after(&[("set-x-2", 0)]);
+    let far = |run: &Run| {
+        let is_far = |flight: &&Flight| flight.share_ppm_at(run.sim().now()) > 800_000;
+        let is_peer = |flight: &&Flight| matches!(flight.cargo, Cargo::Peer(_));
+        run.sim().flights().filter(is_peer).find(is_far).map(|flight| flight.id)
+    };
+    while far(&run).is_none() {
+        run.step();
+    }
+    let id = far(&run).expect("one is far");
+    let commands = session::read_commands(&format!("hold-{id}~split-4")).expect("commands");
+    commands.into_iter().for_each(|command| run.act(command));
+    let scene = look::scene(&run, &VIEW);
+    assert!(scene.messages.iter().any(|message| message.id == id && !message.lost));
+    let repair = &scene.tries.by_act("repair").expect("it is always there").commands;
+    assert_eq!(session::print_commands(repair), format!("healall~release-{id}"));
+}
+
+#[test]
+fn split_in_two_leaves_the_leader_without_a_majority_of_those_who_vote() {
+    let run = after(&[("restart-6~restart-7~restart-8~restart-9~remove-5", 5)]);
+    let split = look::scene(&run, &VIEW).tries.by_act("split").expect("it is there").clone();
+    assert_eq!(session::print_commands(&split.commands), "split-4");
+}
+
+#[test]
+fn pause_at_a_fault_lets_writes_and_repairs_pass() {
+    let link = "v1.seed=42.nodes=5.do=6000000-set-x-1~7000000-healall~8000000-crash-1";
+    let mut run = Run::new(Session::from_link(link).expect("a good link"));
+    assert!(run.advance(Instant(9_000_000), u64::MAX, Some(PauseWhen::Fault)));
+    assert_eq!(run.sim().now(), Instant(8_000_000));
+}
+
+#[test]
+fn pause_at_a_vote_that_nobody_won_says_so() {
+    let link = "v1.seed=42.nodes=3.do=13947000-cut-2-1~13947000-cut-3-1";
+    let mut run = Run::new(Session::from_link(link).expect("a good link"));
+    assert!(run.advance(Instant(60_000_000), u64::MAX, Some(PauseWhen::NoWinner)));
+    assert!(sentence(&run).ends_with("nobody won the election of term 2."), "{}", sentence(&run));
 }
 
 #[test]

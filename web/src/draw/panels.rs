@@ -205,10 +205,12 @@ pub fn dock(scene: &Scene) -> Vec<Mark> {
     let menu = if scene.menu.items.is_empty() { &scene.tries } else { &scene.menu };
     // The focus does not stay at a place where another kind of menu has another command.
     let first = menu.title.bytes().next().map_or(0, |kind| u64::from(kind) << 8);
+    // It takes the focus of a button that is gone: the first button would crash the leader at the next key.
+    let name = Mark::of("span", "row-name").set("tabindex", "-1");
     let row = Mark::of("div", "row")
         .set("role", "group")
         .set("aria-label", menu.title.clone())
-        .with(Mark::of("span", "row-name").key(u64::MAX).text(&*menu.title))
+        .with(name.key(u64::MAX).text(&*menu.title))
         .with_all(menu.items.iter().zip(first..).map(|(item, place)| match &*item.act {
             // What comes in its place is another thing, and not to be pressed by the same key.
             "done" => act(item).key(u64::MAX - 1),

@@ -322,7 +322,7 @@ fn words(scene: &Scene, node: &Node) -> Vec<Mark> {
     let Point { x: cos, y: sin } = node.outwards;
     // Words stand outwards, clear of the corners that say a node is picked.
     let reach = r + RING + 13.0;
-    let (x, anchor) = if cos < -0.35 { (-reach, "end") } else { (reach, "start") };
+    let (x, anchor) = if cos < -0.1 { (-reach, "end") } else { (reach, "start") };
     let y = reach * if cos.abs() > 0.35 { sin * 0.8 } else { sin.signum() * 0.72 };
     // A saved picture ends where the stage does.
     let y = y.min(scene.layout.height - node.at.y - 22.0);

@@ -351,12 +351,14 @@ fn resolved(act: &str, scene: &Scene) -> String {
     let leader = scene.leader().map(|leader| leader.id);
     let is_free = |node: &&Node| node.role == Role::Follower && Some(node.id) != leader;
     let followers = || scene.nodes.iter().filter(is_free);
+    // One that was cut off may be asking for pre-votes by now.
+    let is_led = |node: &&Node| matches!(node.role, Role::Follower | Role::PreCandidate);
     let stale = |node: &&Node| node.role == Role::Leader && Some(node.id) != leader;
     let stands: [(&str, Option<&Node>); 6] = [
         ("{leader}", scene.leader()),
         ("{follower}", followers().next()),
         ("{another}", followers().nth(1)),
-        ("{behind}", followers().min_by_key(|node| node.last)),
+        ("{behind}", scene.nodes.iter().filter(is_led).min_by_key(|node| node.last)),
         ("{stale}", scene.nodes.iter().find(stale)),
         ("{down}", scene.nodes.iter().find(|node| node.role == Role::Down)),
     ];

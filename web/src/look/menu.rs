@@ -33,6 +33,9 @@ const DELAY_FLIGHTS: [u32; 3] = [1, 4, 9];
 /// What a lossy link loses, in millionths.
 const LOSS_PPM: u32 = 500_000;
 
+/// Why something cannot be done.
+const NO_LEADER: &str = "That takes a leader, and there is none";
+
 /// What can be done with what is picked; nothing if it is not there any more.
 pub(super) fn picked(run: &Run, scene: &Scene, picked: Option<Picked>) -> Menu {
     let flight = Duration::from_micros(super::usual_flight_us(run).max(10));
@@ -71,7 +74,7 @@ pub(super) fn tries(run: &Run, scene: &Scene) -> Menu {
     let cut = leader.filter(|_| others).map(|leader| Command::Split([leader].into()));
     let means = "All its links are cut; the others elect another beside it";
     menu.named("cut-leader", "Cut the leader off", means, cut.into_iter().collect());
-    let splits = scene.nodes.len() > 2 && scene.sides.is_empty();
+    let splits = scene.voters().count() > 2 && scene.sides.is_empty();
     let split = if splits { vec![Command::Split(minority(scene))] } else { Vec::new() };
     menu.named("split", "Split in two", "The leader stays on the smaller side", split);
     let means = "Pick several nodes: here, or with a loop drawn round them";
@@ -178,13 +181,14 @@ fn of_node(run: &Run, scene: &Scene, node: &Node, flight: Duration) -> Menu {
     }
     if up {
         add_while_up(&mut menu, scene, node, flight);
+        add_snapshot(&mut menu, run, id);
     }
     let may_wipe = run.sim().may_wipe(id);
     let means = match may_wipe {
         true => {
             "Its disk is emptied: it comes back as a new life, without a vote until it has refilled"
         }
-        false => "Its data may not be lost at this moment",
+        false => "Not now: a majority must keep its data, and no change of members be under way",
     };
     menu.add("Wipe disk", means, vec![Command::Wipe(id)]).enabled = may_wipe;
     add_membership(&mut menu, scene, node);
@@ -235,10 +239,14 @@ fn add_cut_off(menu: &mut Menu, scene: &Scene, group: Group) {
 fn add_while_up(menu: &mut Menu, scene: &Scene, node: &Node, flight: Duration) {
     let (id, machine) = (node.id, &node.machine);
     let could_lead = node.standing == Standing::Voter && node.role != Role::Leader;
-    let means = "Its election timeout ends now (§5.2)";
+    let unless = |means| if could_lead { means } else { "That is for a voter that does not lead" };
+    let means = unless("Its election timeout ends now (§5.2)");
     let fire = menu.add("Fire timer", means, vec![Command::FireTimer(id)]);
     (fire.key, fire.enabled) = ("T", could_lead);
-    let means = "The leader brings it up to date and hands over (thesis §3.10)";
+    let means = match scene.leader() {
+        Some(_) => unless("The leader brings it up to date and hands over (thesis §3.10)"),
+        None => NO_LEADER,
+    };
     menu.add("Make leader", means, vec![Command::Transfer(Some(id))]).enabled =
         could_lead && scene.leader().is_some();
     let slow = |sync| Command::SlowDisk { node: id, sync };
@@ -258,8 +266,16 @@ fn add_while_up(menu: &mut Menu, scene: &Scene, node: &Node, flight: Duration) {
     };
     let means = "Its clock, and so its patience: a tenth of the speed, then four times, then right";
     menu.add(words, means, vec![clock(next)]).on = rate != right;
-    let means = "On its disk, its state takes the place of the log so far (§7)";
-    menu.add("Snapshot", means, vec![Command::Snapshot(id)]);
+}
+
+fn add_snapshot(menu: &mut Menu, run: &Run, id: NodeId) {
+    let replica = run.sim().nodes().find(|node| node.id() == id).and_then(raft_sim::Node::replica);
+    let has_news = replica.is_some_and(|it| it.applied_index() > it.raft().snapshot_last().index);
+    let means = match has_news {
+        true => "On its disk, its state takes the place of the log so far (§7)",
+        false => "It has applied nothing that is not in a snapshot",
+    };
+    menu.add("Snapshot", means, vec![Command::Snapshot(id)]).enabled = has_news;
 }
 
 /// Whether the client asks this node first.
@@ -276,7 +292,7 @@ fn add_membership(menu: &mut Menu, scene: &Scene, node: &Node) {
     let id = node.id;
     let leads = scene.leader().is_some();
     let mut add = |words: &str, means, command| {
-        let means = if leads { means } else { "That takes a leader, and there is none" };
+        let means = if leads { means } else { NO_LEADER };
         menu.add(words, means, vec![command]).enabled = leads;
     };
     if node.standing == Standing::Learner {
@@ -354,9 +370,9 @@ fn cut(from: NodeId, to: NodeId) -> Command {
     Command::Cut { from, to }
 }
 
-/// The most nodes that are not a majority, the leader among them: the split from which most is learnt.
+/// The most voters that are not a majority, the leader among them: the split from which most is learnt.
 fn minority(scene: &Scene) -> VecSet<NodeId> {
-    let ids: Vec<NodeId> = scene.nodes.iter().map(|node| node.id).collect();
+    let ids: Vec<NodeId> = scene.voters().map(|node| node.id).collect();
     let leader = scene.leader().map(|leader| leader.id);
     let first = ids.iter().position(|id| Some(*id) == leader).unwrap_or_default();
     let size = ids.len().saturating_sub(1) / 2;
@@ -365,7 +381,17 @@ fn minority(scene: &Scene) -> VecSet<NodeId> {
 
 /// Everything that makes what is broken whole.
 fn repair(scene: &Scene) -> Vec<Command> {
-    let mut commands = vec![Command::HealAll, Command::ResumeAll, Command::RestartAll];
+    // Each is a line of the story and a step back: none that would do nothing.
+    let mut commands = Vec::new();
+    if scene.links.iter().any(Link::is_damaged) || scene.everywhere.later_ms > 0 {
+        commands.push(Command::HealAll);
+    }
+    if scene.nodes.iter().any(|node| node.machine.frozen) {
+        commands.push(Command::ResumeAll);
+    }
+    if scene.nodes.iter().any(|node| !node.role.is_up()) {
+        commands.push(Command::RestartAll);
+    }
     if scene.everywhere.loss_percent > 0 {
         commands.push(Command::Lose(None));
     }

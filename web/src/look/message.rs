@@ -13,8 +13,9 @@ use raft_sim::{Cargo, Flight, Place, Sim};
 /// A flight as it is seen at the moment; `None` once it has been lost.
 pub(super) fn message(sim: &Sim, view: &View, stage: &Stage, flight: &Flight) -> Option<Message> {
     let (kind, answer, term) = kind(sim, flight);
+    // One that is held is not lost to a cut before it is let go.
     let cut = match (flight.from, flight.to) {
-        (Place::Node(from), Place::Node(to)) => sim.is_cut(from, to),
+        (Place::Node(from), Place::Node(to)) if !flight.held => sim.is_cut(from, to),
         _ => false,
     };
     let share = if view.still { 0.5 } else { way(flight, sim.now()) };

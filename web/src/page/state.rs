@@ -181,6 +181,10 @@ impl State {
         self.branches.run()
     }
 
+    pub(super) fn picked(&self) -> Option<Picked> {
+        self.view.picked
+    }
+
     pub(super) fn scene(&self) -> Scene {
         match &self.attached {
             Some(attached) => attached.live.scene(&self.view),
@@ -320,12 +324,10 @@ impl State {
                     .query_selector("#dock button:not([aria-disabled], [data-act=done])")?;
                 return first.map_or(Ok(()), |first| first.unchecked_into::<HtmlElement>().focus());
             }
-            // One thing at a time: what is open, then what is picked.
-            Action::Escape => {
-                if !self.close_sheets(None)? {
-                    return self.let_go();
-                }
-            }
+            // One thing at a time: what is open, then what is picked, then the list of lessons.
+            Action::Escape if self.close_sheets(None)? => {}
+            Action::Escape if self.view.picked.is_none() => return self.close_lessons(),
+            Action::Escape => return self.let_go(),
             Action::Help => self.open_sheet("#help", "summary")?,
             Action::AskForSeed => self.open_sheet("#hunt", "select")?,
             Action::EndHunt => self.end_hunt("The search has ended.")?,

@@ -93,17 +93,43 @@ fn message_is_picked_held_and_dropped_by_click_and_by_keys() {
     );
 }
 
-#[wasm_bindgen_test]
-fn menu_key_on_a_node_goes_to_what_can_be_done_with_it() {
-    let visit = Visit::to("v1.seed=2.nodes=5");
-    let init = web_sys::EventInit::new();
+/// Asks for a menu there, with this button of a pointer or with none. Returns what has the focus then.
+fn menu_at(visit: &Visit, place: &str, button: i16) -> Option<String> {
+    let init = web_sys::PointerEventInit::new();
     init.set_bubbles(true);
     init.set_cancelable(true);
-    let event = web_sys::Event::new_with_event_init_dict("contextmenu", &init).unwrap();
-    visit.find(".node[data-node='3']").dispatch_event(&event).unwrap();
+    init.set_button(button);
+    let event = web_sys::PointerEvent::new_with_event_init_dict("contextmenu", &init).unwrap();
+    visit.find(place).dispatch_event(&event).unwrap();
     assert!(event.default_prevented());
-    let focused = document().active_element().unwrap();
-    assert_eq!(focused.get_attribute("data-act").as_deref(), Some("do:crash-3"));
+    document().active_element().unwrap().get_attribute("data-act")
+}
+
+#[wasm_bindgen_test]
+fn menu_key_goes_to_what_can_be_done_with_a_node_or_with_what_keys_have_picked() {
+    let visit = Visit::to("v1.seed=2.nodes=5");
+    assert_eq!(menu_at(&visit, ".node[data-node='3']", -1).as_deref(), Some("do:crash-3"));
+    visit.key("2");
+    assert_eq!(menu_at(&visit, "#sentence", -1).as_deref(), Some("do:crash-2"));
+    visit.key("c");
+    assert_eq!(menu_at(&visit, ".node[data-node='3']", -1).as_deref(), Some("do:cut-1-2~cut-2-1"));
+}
+
+#[wasm_bindgen_test]
+fn right_click_shows_the_menu_and_leaves_the_space_bar_to_time() {
+    let visit = Visit::to("v1.seed=2.nodes=5");
+    assert_eq!(menu_at(&visit, ".node[data-node='3']", 2), None);
+    assert_eq!(visit.count("#dock [data-act='do:crash-3']"), 1);
+}
+
+#[wasm_bindgen_test]
+fn focus_of_a_button_that_is_gone_goes_to_no_other_command() {
+    let visit = Visit::to("v1.seed=42.nodes=8");
+    visit.page.act(raft_web::controls::Action::Go(200)).unwrap();
+    let add = "#dock [data-act=add-node]";
+    wasm_bindgen::JsCast::unchecked_into::<web_sys::HtmlElement>(visit.find(add)).focus().unwrap();
+    visit.click(add);
+    assert_eq!((visit.count(add), visit.count("#dock .row-name:focus")), (0, 1));
 }
 
 #[wasm_bindgen_test]

@@ -44,14 +44,10 @@ impl State {
             self.show_panel()?;
         }
         self.view.picked = None;
-        self.suit_run(flight_us);
+        self.suit_run(flight_us)?;
         (self.fraction_us, self.frame_at, self.said) = (0.0, None, 0);
         self.sentence = (0.0, String::new());
         self.complaint.clear();
-        let options = self.run().sim().options();
-        let nodes: HtmlSelectElement = find(&self.root, "#nodes")?.dyn_into()?;
-        nodes.set_value(&options.nodes.to_string());
-        self.input("#seed")?.set_value(&options.seed.to_string());
         let mut complaint = None;
         self.stands_at_moment = seen.is_some();
         if let Some(seen) = seen {
@@ -91,11 +87,16 @@ impl State {
 
     /// Looks at a run from its beginning on. A visitor's choice of speed outlives the run before, unless this one is of
     /// another kind altogether.
-    pub(super) fn suit_run(&mut self, flight_us_before: u64) {
+    pub(super) fn suit_run(&mut self, flight_us_before: u64) -> Result<()> {
         self.view.window = look::timeline::first_window(self.run());
         if look::usual_flight_us(self.run()) != flight_us_before {
             self.notch = notch_for(self.run());
         }
+        let options = self.run().sim().options();
+        let nodes: HtmlSelectElement = find(&self.root, "#nodes")?.dyn_into()?;
+        nodes.set_value(&options.nodes.to_string());
+        self.input("#seed")?.set_value(&options.seed.to_string());
+        Ok(())
     }
 
     /// A session in which nothing was done yet. A mistake that the visitor has switched on stays so; one of a lesson does not.

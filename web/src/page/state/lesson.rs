@@ -161,6 +161,11 @@ impl State {
         self.draw_and_measure()
     }
 
+    /// Closes the list of lessons, if it is open.
+    pub(super) fn close_lessons(&mut self) -> Result<()> {
+        if self.learning.lists { self.learn(Learn::Leave) } else { Ok(()) }
+    }
+
     /// Goes to the next step, or to the one before.
     fn turn(&mut self, on: bool) -> Result<()> {
         let Some(course) = &mut self.learning.course else { return Ok(()) };
@@ -179,7 +184,7 @@ impl State {
             self.take_speed_back();
             let flight_us = look::usual_flight_us(self.run());
             self.branches = branches;
-            self.suit_run(flight_us);
+            self.suit_run(flight_us)?;
             self.said = 0;
         }
         // The buttons that a step names are those of the cluster.
