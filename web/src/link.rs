@@ -190,7 +190,7 @@ fn take_lesson(link: &str) -> Result<(String, Option<Place>), String> {
 
 /// The link without the simulator's number, and that number.
 fn take_build(link: &str) -> (&str, Option<u32>) {
-    let parts = link.rsplit_once(".build=");
+    let parts = link.split_once(".build=");
     let build = parts.and_then(|(rest, build)| Some((rest, u32::from_str_radix(build, 16).ok()?)));
     build.map_or((link, None), |(rest, build)| (rest, Some(build)))
 }

@@ -8,7 +8,6 @@ use raft_core::raft::Raft;
 use raft_core::replica::Replica;
 use raft_core::time::Instant;
 use raft_sim::linearizability::{Call, Operation};
-use std::collections::BTreeSet;
 
 /// Something that can be so of a run. Those that name a happening are about what happened since then.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -283,12 +282,12 @@ fn is_cut(run: &Run) -> bool {
 fn do_differ(run: &Run) -> bool {
     let logs =
         || run.sim().nodes().filter_map(raft_sim::Node::replica).map(|node| node.raft().log());
-    let indexes = logs().flat_map(|log| (log.base().index.0..=log.last_index().0).map(Index));
+    let mut indexes = logs().flat_map(|log| (log.base().index.0..=log.last_index().0).map(Index));
     let differ = |index| {
         let mut terms = logs().filter_map(|log| log.term_at(index));
         terms.next().is_some_and(|first| terms.any(|term| term != first))
     };
-    indexes.collect::<BTreeSet<Index>>().into_iter().any(differ)
+    indexes.any(differ)
 }
 
 fn are_same(run: &Run) -> bool {
