@@ -211,6 +211,9 @@ fn task_that_is_done_so_that_its_words_would_be_false_says_so() {
         ("leader-crash", 3, 1, "crashleader"),
         ("figure-8", 2, 15, "healall~restartall"),
         ("rolling-restart", 2, 0, "transfer-1~crash-2~set-x-3~restart-2"),
+        ("one-way", 1, 0, "healall~isolateleader"),
+        ("transfer", 2, 4, "healall~transfer-1"),
+        ("joint", 3, 1, "crashleader"),
         ("add-server", 0, 8, "restart-4~add-4"),
     ] {
         let (mut course, mut branches) = Course::at(lesson::named(name).unwrap(), place);
@@ -237,7 +240,7 @@ fn no_task_is_done_when_its_step_begins() {
 fn help_shows_what_its_step_is_about() {
     let _turn = turn();
     for (name, place, milestone) in [
-        ("transfer", 1, "tells hands over to node 2"),
+        ("transfer", 2, "tells has caught up"),
         ("leader-crash", 3, "tells more up to date"),
         ("joint", 1, "stepped down"),
     ] {
