@@ -10,6 +10,7 @@ mod fork;
 mod inside;
 mod look;
 mod sample;
+mod seen;
 mod words;
 
 pub(crate) use belief::NUMBER_MAX;
@@ -23,12 +24,11 @@ use crate::scene::{Happening, Role, Turn};
 use crate::story::{Told, in_words};
 use raft_core::id::{Index, NodeId, Term};
 use raft_core::raft::event::{Event, RoleName};
-use raft_core::raft::membership::Configuration;
-use raft_core::request::FollowerStatus;
 use raft_core::sighting::Sighting;
 use raft_core::time::Instant;
 use raft_core::vec_map::VecMap;
 use sample::Samples;
+use seen::Seen;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -63,6 +63,8 @@ pub struct Live {
     /// The number of the next happening.
     next: u64,
     samples: Samples,
+    /// The moments from which on nobody listened for a while.
+    left: Vec<Instant>,
 }
 
 /// What is known of a node.
@@ -74,24 +76,6 @@ struct Node {
     heard_at: Option<Instant>,
     /// What it left out, or was too slow to be told, since it was first heard from.
     missed: u64,
-}
-
-/// A node at a moment, as it showed itself.
-#[derive(Clone, Debug)]
-struct Seen {
-    at: Instant,
-    role: RoleName,
-    term: Term,
-    leader: Option<NodeId>,
-    last: Index,
-    durable: Index,
-    commit: Index,
-    applied: Index,
-    snapshot: Index,
-    keys: u64,
-    members: Rc<Configuration>,
-    followers: Vec<FollowerStatus>,
-    tail: Vec<Term>,
 }
 
 impl Live {
@@ -202,6 +186,8 @@ impl Live {
 
     /// Nobody listens any more. That the nodes are not heard from is no fault of theirs.
     pub fn leave(&mut self) {
+        self.left.push(self.now);
+        bound(&mut self.left, HAPPENINGS_MAX);
         for id in self.nodes.keys().copied().collect::<Vec<NodeId>>() {
             let Some(node) = self.nodes.get_mut(&id) else { continue };
             node.heard_at = None;
@@ -258,10 +244,11 @@ impl Live {
         self.turn_into(id, role, term);
     }
 
-    /// Adds to the story. Of commits in a row only the last stays: a busy cluster has twenty a second.
+    /// Adds to the story. Of commits in quick succession only the last stays: a busy cluster has twenty a second.
     fn tell(&mut self, id: NodeId, term: Term, told: Told, reaches: Option<Index>) {
         let is_commit = |happening: &Rc<Happening>| {
-            happening.node == Some(id) && happening.turn == Turn::Committed
+            (happening.node, happening.turn) == (Some(id), Turn::Committed)
+                && self.now - happening.at < SILENCE_MAX
         };
         if reaches.is_some() && self.happenings.last().is_some_and(is_commit) {
             self.happenings.pop();
@@ -363,14 +350,16 @@ impl Live {
         let here = self.here();
         let mut earlier = self.happenings.iter().rev();
         let earlier = earlier.find(|happening| happening.at < here && happening.is(turns));
-        self.stay(earlier.map_or(Instant(0), |happening| happening.at));
+        self.go(earlier.map_or(0, |happening| happening.step));
     }
 
     /// What the node showed at a moment that knows best who belongs to the cluster: the leader of the latest
     /// term, or who was last led.
     fn best(&self, at: Instant) -> Option<&Seen> {
         let seen = self.nodes.values().filter_map(|node| node.at(at));
-        seen.max_by_key(|seen| (seen.term, seen.role == RoleName::Leader, seen.last))
+        seen.max_by_key(|seen| {
+            (seen.term, seen.role == RoleName::Leader, seen.last, seen.members.members.len())
+        })
     }
 }
 
@@ -411,8 +400,10 @@ impl Node {
     /// Keeps a moment, if it is not as the one before.
     fn keep(&mut self, seen: Seen) {
         if let Some(last) = self.seen.last_mut() {
-            let is_near = seen.at - last.at < SEEN_INTERVAL && seen.stands_as(last);
-            if is_near || seen.is_as(last) {
+            if seen.is_as(last) {
+                return;
+            }
+            if seen.at - last.at < SEEN_INTERVAL && seen.stands_as(last) {
                 *last = Seen { at: last.at, ..seen };
                 return;
             }
@@ -421,54 +412,6 @@ impl Node {
         let members = members.filter(|members| **members == seen.members).cloned();
         self.seen.push(Seen { members: members.unwrap_or(seen.members.clone()), ..seen });
         bound(&mut self.seen, SEEN_MAX);
-    }
-}
-
-impl Seen {
-    fn of(at: Instant, sighting: &Sighting) -> Self {
-        let status = sighting.status.clone();
-        Self {
-            at,
-            role: status.role,
-            term: status.term,
-            leader: status.leader,
-            last: status.last_index,
-            durable: status.durable_index,
-            commit: status.commit_index,
-            applied: status.applied_index,
-            snapshot: status.snapshot_index,
-            keys: status.keys,
-            members: Rc::new(status.configuration),
-            followers: status.followers,
-            tail: sighting.tail.clone(),
-        }
-    }
-
-    /// The term of an entry, if it was shown.
-    fn term_at(&self, index: Index) -> Option<Term> {
-        let from_end = self.last.0.checked_sub(index.0)?;
-        self.tail.iter().rev().nth(usize::try_from(from_end).ok()?).copied()
-    }
-
-    fn stands_as(&self, other: &Self) -> bool {
-        (self.role, self.term, self.leader) == (other.role, other.term, other.leader)
-    }
-
-    /// Whether nothing has changed but for how long nothing has.
-    fn is_as(&self, other: &Self) -> bool {
-        let logs =
-            |seen: &Self| (seen.last, seen.durable, seen.commit, seen.applied, seen.snapshot);
-        let is_silent = |silent_ms: u64| Duration::from_millis(silent_ms) > SILENCE_MAX;
-        let has = |seen: &Self| {
-            let followers = seen.followers.iter();
-            followers.map(|f| (f.node, f.match_index, f.silent_ms.map(is_silent))).collect()
-        };
-        let (these, those): (Vec<_>, Vec<_>) = (has(self), has(other));
-        self.stands_as(other)
-            && logs(self) == logs(other)
-            && these == those
-            && self.tail == other.tail
-            && self.members == other.members
     }
 }
 

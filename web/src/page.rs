@@ -233,7 +233,7 @@ impl Page {
                 }
                 // The pointer may leave the timeline on its way.
                 let _ = scrub.set_pointer_capture(event.pointer_id());
-                self.state.borrow_mut().scrubs = true;
+                self.state.borrow_mut().scrubs = Some((event.client_x(), event.client_y()));
                 // A finger may only want to scroll the page: it is a tap when it is lifted.
                 if event.pointer_type() == "touch" {
                     return Ok(());
@@ -243,14 +243,14 @@ impl Page {
             name => {
                 let mut state = self.state.borrow_mut();
                 let taps = name == "pointerup" && event.pointer_type() == "touch";
-                if std::mem::take(&mut state.scrubs) && taps {
+                if state.scrubs.take().is_some() && taps {
                     state.scrub(event.client_x(), event.client_y())?;
                 }
                 state.close_loop(name == "pointerup")?;
             }
         }
         let mut state = self.state.borrow_mut();
-        if state.scrubs {
+        if state.scrubs.is_some() {
             return state.scrub(event.client_x(), event.client_y());
         }
         if state.go_on_with_loop(event.client_x(), event.client_y())? {
@@ -389,11 +389,15 @@ impl Page {
             return state.draw(true).map(|()| true);
         }
         let left = state.left.iter().rposition(is_it);
-        let attached = match (left, door) {
+        let mut attached = match (left, door) {
             (Some(left), _) => state.left.remove(left),
             (None, Some(door)) => Attached::new(door, state.now_ms()?),
             (None, None) => return Ok(false),
         };
+        // The way back leads to the moment that was left; a link leads to the present.
+        if began_ms.is_none() {
+            attached.live.follow();
+        }
         drop(state);
         self.attach(attached).map(|()| true)
     }

@@ -284,7 +284,7 @@ fn inside_of_a_node_is_what_it_shows_and_why() {
     let node = live.inside(&view(Some(Picked::Node(NodeId(2))))).expect("it was seen");
     let fact = |name: &str| node.facts.iter().find(|fact| fact.name == name).unwrap().value.clone();
     assert_eq!(fact("role"), "leader in term 4");
-    assert_eq!(fact("follower"), "1: has all; heard 10 ms ago");
+    assert_eq!(fact("follower"), "1: has all; answers");
     assert_eq!(fact("address"), "localhost:8002");
     assert!(!node.why.is_empty());
     let entry = live.inside(&view(Some(Picked::Entry(Index(7))))).expect("it was seen");
@@ -374,7 +374,9 @@ fn fork_of_a_cluster_without_a_leader_has_none_and_keeps_the_term() {
     let mut live = Live::default();
     healthy(&mut live, 0, 1_000, &[1, 2, 3], 2, 4);
     [1, 3].into_iter().for_each(|id| live.lose(ms(1_001), NodeId(id)));
-    live.take_in(ms(1_010), sighting(2, 9, 4, 7)).unwrap();
+    let mut alone = sighting(2, 9, 4, 7);
+    alone.status.leader = None;
+    live.take_in(ms(1_010), alone).unwrap();
     let (run, says) = forked(&live);
     assert!(says.contains("node 1 is down, node 3 is down, nobody leads"), "{says}");
     let left = raft(&run, 2).expect("it is up");

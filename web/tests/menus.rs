@@ -465,7 +465,7 @@ fn request_is_followed_from_the_asking_to_the_answer() {
             "entry  is only in memory",
             "entry  is on  disk",
             "entry  is on  disks",
-            "entry  is committed, the answer comes"
+            "entry  is committed, the client has not heard"
         ]
     );
 }

@@ -177,7 +177,8 @@ fn axis(timeline: &Timeline, frame: &Frame) -> Vec<Mark> {
             _ => format!("{} s", at.0 / 1_000_000),
         };
         // Its end would be cut off.
-        if !frame.down && along + 3.2 * text.len() as f64 > frame.along {
+        let half = if frame.down { 6.0 } else { 3.2 * text.len() as f64 };
+        if along + half > frame.along {
             text.clear();
         }
         let word = match frame.down {

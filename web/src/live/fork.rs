@@ -139,6 +139,7 @@ impl Plan {
         let there = lasts.iter().copied().max().unwrap_or_default();
         has.push(match there < self.entries {
             true => format!("{there} of {} entries are there", self.entries),
+            false if there == 1 => "1 entry is there".to_owned(),
             false => format!("{there} entries are there"),
         });
         for (node, last) in self.nodes.iter().zip(lasts) {

@@ -1,6 +1,6 @@
 //! Looking inside a node, an entry or a message of a cluster that is watched.
 
-use super::{Live, Seen, words};
+use super::{Live, SILENCE_MAX, Seen, words};
 use crate::look::View;
 use crate::look::inside::fact;
 use crate::record::newest;
@@ -33,7 +33,8 @@ impl Live {
         }];
         facts[0].since = Some((spell.step, spell.from));
         if let Some(seen) = node.at(here) {
-            facts.extend(facts_of(seen));
+            let until = if spell.role == Role::Silent { spell.from.max(seen.at) } else { here };
+            facts.extend(facts_of(seen, until - seen.at));
         }
         if let Some(member) = self.best(here).and_then(|seen| seen.members.members.get(&id)) {
             facts.push(fact("address", &member.address));
@@ -87,7 +88,8 @@ impl Live {
     }
 }
 
-fn facts_of(seen: &Seen) -> Vec<Fact> {
+/// What a node showed, which has stayed so for a while: all but how long it has not heard from others.
+fn facts_of(seen: &Seen, stayed: Duration) -> Vec<Fact> {
     let leader = seen.leader.map_or("none known".to_owned(), |leader| format!("node {leader}"));
     let up_to = |index: Index| format!("up to entry {index}");
     let mut facts = vec![
@@ -102,9 +104,11 @@ fn facts_of(seen: &Seen) -> Vec<Fact> {
     }
     for follower in &seen.followers {
         let lag = seen.last.0.saturating_sub(follower.match_index.0);
-        let heard = follower.silent_ms.map_or("not heard in this term".to_owned(), |silent| {
-            format!("heard {} ago", ms(Duration::from_millis(silent)))
-        });
+        let heard = match follower.silent_ms.map(Duration::from_millis) {
+            None => "not heard in this term".to_owned(),
+            Some(silent) if silent <= SILENCE_MAX => "answers".to_owned(),
+            Some(silent) => format!("heard {} ago", ms(silent.saturating_add(stayed))),
+        };
         let lag = match lag {
             0 => "has all".to_owned(),
             // A new leader knows nothing of a log until they agree on an entry.

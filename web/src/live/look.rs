@@ -68,7 +68,8 @@ impl Live {
             window,
             now,
             end: self.end(),
-            lanes: self.shown(now).into_iter().map(lane).collect(),
+            // Also who has gone or is still to come: it is of all moments.
+            lanes: self.nodes.keys().copied().map(lane).collect(),
             arrows: all().filter(is_shown).take(ARROWS_MAX).copied().collect(),
             crowded,
             bands: Vec::new(),
@@ -204,6 +205,7 @@ impl Live {
         let means =
             "A simulation that begins as the cluster is at this moment, to be broken at will";
         let fork = item("fork", "Fork into the simulator", means, "");
+        let fork = Item { enabled: self.quorum().voters > 0, ..fork };
         if self.is_recording() {
             return Menu { title: "A recording".to_owned(), items: vec![fork] };
         }

@@ -1,6 +1,6 @@
 //! A cluster that is watched, in sentences.
 
-use super::{DIAL_INTERVAL_MS, Live, SILENCE_MAX};
+use super::{DIAL_INTERVAL_MS, Live, Node, SILENCE_MAX};
 use crate::layout::NODES_MAX;
 use crate::record::Arrow;
 use crate::scene::{Kind, Role, Standing, Turn};
@@ -32,7 +32,8 @@ impl Live {
     pub fn quorum(&self) -> Quorum {
         let here = self.here();
         let is_watched = self.nodes.values().any(|node| node.is_watched(here));
-        let Some(best) = self.best(here).filter(|_| is_watched) else {
+        let is_known = is_watched && !self.was_away(here) && self.only_outsider(here).is_none();
+        let Some(best) = self.best(here).filter(|_| is_known) else {
             return Quorum { heard: 0, voters: 0, holds: false };
         };
         let is_heard = |id: NodeId| match self.is_heard_by_leader(id, here) {
@@ -45,13 +46,34 @@ impl Live {
         Quorum { heard, voters: voters.len(), holds }
     }
 
+    /// Whether nobody listened at a moment.
+    fn was_away(&self, at: Instant) -> bool {
+        let spells = || self.nodes.values().map(|node| node.spell_at(at));
+        let since = spells().map(|spell| spell.from).filter(|from| *from <= at).max();
+        spells().all(|spell| spell.role == Role::Silent)
+            && since.is_some_and(|since| self.left.contains(&since))
+    }
+
+    /// A node that is heard from, if none of those is a member. Members do not answer the page that it serves.
+    fn only_outsider(&self, at: Instant) -> Option<NodeId> {
+        let heard = self.nodes.iter().filter(|(_, node)| node.spell_at(at).role != Role::Silent);
+        let mut heard = heard.map(|(id, _)| *id);
+        let is_outside = |id: &NodeId| self.standing(*id, at) == Standing::Outside;
+        heard.next().filter(is_outside).filter(|_| heard.all(|id| is_outside(&id)))
+    }
+
     /// Whether a node answers. Not every browser reaches every node: of one that is not heard from here its leader
     /// knows, and while others follow a leader that is not heard from here nothing is known, and so nothing bad.
     pub(super) fn answers(&self, id: NodeId, at: Instant) -> Option<bool> {
         match self.nodes.get(&id) {
             Some(node) if node.is_watched(at) && node.at(at).is_some() => {
-                let is_heard = node.spell_at(at).role != Role::Silent;
-                Some(is_heard || self.is_heard_by_leader(id, at) == Some(true))
+                let spell = node.spell_at(at);
+                match self.is_heard_by_leader(id, at) {
+                    _ if spell.role != Role::Silent => Some(true),
+                    // The leader may not have missed it yet.
+                    Some(true) => (at - spell.from >= DIALLED_WITHIN).then_some(true),
+                    _ => self.led_unheard(at).is_none().then_some(false),
+                }
             }
             Some(_) if self.led(at).is_none() => Some(false),
             _ => self.is_heard_by_leader(id, at),
@@ -129,14 +151,7 @@ impl Live {
     pub fn sentence(&self) -> String {
         let (here, quorum) = (self.here(), self.quorum());
         if quorum.voters == 0 {
-            return match self
-                .nodes
-                .values()
-                .any(|node| node.spell_at(here).role != Role::Silent && node.at(here).is_none())
-            {
-                true => "How the nodes were so long ago is not kept.".to_owned(),
-                false => "No node of the cluster has answered yet.".to_owned(),
-            };
+            return self.why_unknown(here);
         }
         if self.nodes.values().all(|node| node.spell_at(here).role == Role::Silent) {
             return "No node is heard from: all are down, or this browser is cut off from them."
@@ -219,10 +234,31 @@ impl Live {
         format!("Node {id} leads term {}.{}{but}", spell.term, self.lag(id))
     }
 
-    /// The leader, with its term, if it was never heard from here.
+    /// Why nothing can be said of the cluster at a moment.
+    fn why_unknown(&self, at: Instant) -> String {
+        if let Some(id) = self.only_outsider(at) {
+            return format!(
+                "Node {id} answers, but it is not a member, and members do not answer its page. Open that of a member."
+            );
+        }
+        let is_forgotten =
+            |node: &Node| node.spell_at(at).role != Role::Silent && node.at(at).is_none();
+        let words = if self.nodes.values().any(is_forgotten) {
+            "How the nodes were so long ago is not kept."
+        } else if self.was_away(at) && !self.follows() {
+            "This page was not watching then."
+        } else {
+            "No node of the cluster has answered yet."
+        };
+        words.to_owned()
+    }
+
+    /// The leader, with its term, if it was not heard from here in that term.
     pub(super) fn led_unheard(&self, at: Instant) -> Option<(NodeId, Term)> {
-        let is_unheard = |id: &NodeId| self.nodes.get(id).is_none_or(|node| node.at(at).is_none());
-        self.led(at).filter(|(id, _)| is_unheard(id))
+        self.led(at).filter(|(id, term)| {
+            let spell = self.nodes.get(id).map(|node| node.spell_at(at));
+            spell.is_none_or(|spell| spell.role == Role::Silent && spell.term < *term)
+        })
     }
 
     /// How far the followers are behind their leader, in a sentence.

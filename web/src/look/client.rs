@@ -82,7 +82,7 @@ fn in_log(sim: &Sim, asking: &Asking) -> Option<String> {
     let index = latest
         .find(|index| leader.log().entry(*index).is_some_and(|entry| is_it(&entry.payload)))?;
     if index <= leader.commit_index() {
-        return Some(format!("entry {index} is committed, the answer comes"));
+        return Some(format!("entry {index} is committed, the client has not heard"));
     }
     Some(match super::disks(sim, leader, index) {
         0 => format!("entry {index} is only in memory"),
@@ -98,6 +98,9 @@ fn request(id: u64, operation: &Operation) -> Request {
     let (done, answer) = match (&operation.result, operation.returned) {
         (Some(Outcome::Written { revision, .. }), _) => {
             (Some(true), format!("entry {revision}{took}"))
+        }
+        (Some(Outcome::Value { value, .. }), _) if value.is_empty() => {
+            (Some(true), format!("an empty value{took}"))
         }
         (Some(Outcome::Value { value, .. }), _) => {
             (Some(true), format!("{}{took}", text::display(value)))

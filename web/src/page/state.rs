@@ -69,8 +69,8 @@ pub(super) struct State {
     learning: Learning,
     /// What time stops at.
     pause: Option<PauseWhen>,
-    /// A pointer draws the moment along the timeline.
-    pub(super) scrubs: bool,
+    /// Where in the window a pointer began to draw the moment along the timeline.
+    pub(super) scrubs: Option<(i32, i32)>,
     /// The corners of the loop that a pointer draws on the stage; none if none is drawn.
     pub(super) lasso: Vec<Point>,
     pub(super) notch: Notch,
@@ -140,7 +140,7 @@ impl State {
             panel: Panel::default(),
             learning: Learning::default(),
             pause: None,
-            scrubs: false,
+            scrubs: None,
             lasso: Vec::new(),
             playing: false,
             stands_at_moment: false,

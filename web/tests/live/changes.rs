@@ -1,6 +1,6 @@
 //! While a cluster changes its nodes show different moments of it. Nothing false is made of that.
 
-use crate::sightings::{healthy, ms, sighting};
+use crate::sightings::{founded, healthy, ms, sighting};
 use crate::{forked, raft, view};
 use raft_core::id::{Index, NodeId};
 use raft_core::raft::event::RoleName;
@@ -57,6 +57,69 @@ fn node_is_not_said_to_be_out_of_reach_before_it_can_have_been_dialled() {
     healthy(&mut live, 0, 1_000, &[1, 2, 3], 2, 4);
     healthy(&mut live, 1_000, 4_900, &[2, 3], 2, 4);
     assert_eq!(said_from_ms(live), Some(6_500), "come back");
+}
+
+#[test]
+fn leader_that_was_elected_out_of_this_pages_reach_leads_as_others_say() {
+    let mut live = Live::default();
+    healthy(&mut live, 0, 1_000, &[1, 2, 3], 1, 4);
+    healthy(&mut live, 1_000, 5_000, &[3], 2, 5);
+    assert!(live.quorum().holds);
+    assert!(live.sentence().starts_with("Node 2 leads term 5, as others say."));
+}
+
+#[test]
+fn node_that_is_no_member_says_nothing_of_the_quorum() {
+    let mut removed = sighting(1, 2, 4, 7);
+    (removed.status.leader, removed.status.configuration) = (None, founded(2..=4));
+    let mut live = Live::default();
+    live.take_in(ms(1), removed).unwrap();
+    assert!(live.sentence().starts_with("Node 1 answers, but it is not a member"));
+    assert!(live.state().is_empty());
+}
+
+#[test]
+fn node_that_has_just_gone_is_not_counted_by_its_leaders_older_word() {
+    let mut live = Live::default();
+    healthy(&mut live, 0, 1_000, &[1, 2, 3], 2, 4);
+    live.lose(ms(1_000), NodeId(1));
+    assert_eq!((live.quorum().heard, live.quorum().holds), (2, true));
+}
+
+#[test]
+fn moment_that_is_looked_back_at_knows_nothing_of_later_ones() {
+    let mut live = Live::default();
+    for at in (0..9_000).step_by(250) {
+        let mut leader = sighting(2, 2, 4, 7);
+        leader.status.followers[0].silent_ms = Some(at);
+        live.take_in(ms(at), leader).unwrap();
+    }
+    live.stay(ms(3_000));
+    let inside = live.inside(&view(Some(Picked::Node(NodeId(2))))).expect("it was seen");
+    let first = inside.facts.iter().find(|fact| fact.name == "follower").expect("it leads");
+    assert_eq!(first.value, "1: has all; heard 3000 ms ago");
+}
+
+#[test]
+fn time_in_which_nobody_watched_is_no_outage() {
+    let mut live = Live::default();
+    healthy(&mut live, 0, 1_000, &[1, 2, 3], 2, 4);
+    live.leave();
+    healthy(&mut live, 5_000, 6_000, &[1, 2, 3], 2, 4);
+    live.stay(ms(3_000));
+    assert_eq!((&*live.sentence(), live.state().len()), ("This page was not watching then.", 0));
+    assert!(!live.scene(&view(None)).tries.items.iter().any(|it| it.act == "fork" && it.enabled));
+}
+
+#[test]
+fn node_that_was_removed_keeps_its_lane() {
+    let mut live = Live::default();
+    healthy(&mut live, 0, 1_000, &[1, 2, 3], 3, 4);
+    let mut leader = sighting(1, 1, 5, 9);
+    leader.status.configuration = founded(1..=2);
+    live.take_in(ms(3_000), leader).unwrap();
+    let (scene, timeline) = (live.scene(&view(None)), live.timeline(&view(None)));
+    assert_eq!((scene.nodes.len(), timeline.lanes.len()), (2, 3));
 }
 
 #[test]

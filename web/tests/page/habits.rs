@@ -6,6 +6,22 @@ use wasm_bindgen_test::wasm_bindgen_test;
 use web_sys::{Event, EventInit, HtmlElement, PointerEvent, PointerEventInit};
 
 #[wasm_bindgen_test]
+fn drag_that_slips_from_the_lanes_onto_the_overview_keeps_its_scale() {
+    let visit = Visit::to("v1.seed=2.nodes=3");
+    visit.page.act(raft_web::controls::Action::Go(900)).unwrap();
+    visit.pointer("pointerdown", 0.1);
+    let (there, place) = (visit.text("#clock"), visit.find("#timeline").get_bounding_client_rect());
+    let (x, y) = if place.height() > place.width() { (0.99, 0.1) } else { (0.1, 0.99) };
+    let init = PointerEventInit::new();
+    init.set_bubbles(true);
+    init.set_client_x((place.left() + place.width() * x) as i32);
+    init.set_client_y((place.top() + place.height() * y) as i32);
+    let event = PointerEvent::new_with_event_init_dict("pointermove", &init).unwrap();
+    visit.find("#scrub").dispatch_event(&event).unwrap();
+    assert_eq!(visit.text("#clock"), there);
+}
+
+#[wasm_bindgen_test]
 fn picked_message_waits_for_what_is_done_with_it() {
     let mut visit = Visit::to("v1.seed=2.nodes=5");
     visit.key(" ");

@@ -130,7 +130,7 @@ impl State {
             Action::Faster | Action::Slower if live.is_recording() => return Ok(Some(action)),
             Action::Play if live.follows() => live.stay(live.end()),
             Action::Play | Action::End => live.follow(),
-            Action::Start => live.stay(Instant(0)),
+            Action::Start => live.go(0),
             Action::Step => live.go_on(false),
             Action::Back => live.go_back(false),
             Action::NextTurn => live.go_on(true),

@@ -19,6 +19,9 @@ impl State {
     /// Goes to the moment under the pointer. Places are those of the window that the page is in.
     pub(crate) fn scrub(&mut self, x: i32, y: i32) -> Result<()> {
         self.complaint.clear();
+        // Lanes and overview have other scales: a pointer that slips from one to the other keeps its own.
+        let began = self.scrubs.unwrap_or((x, y));
+        let (x, y) = if self.frame.down { (began.0, y) } else { (x, began.1) };
         let place = find(&self.root, "#timeline")?.get_bounding_client_rect();
         let at = Point { x: f64::from(x) - place.left(), y: f64::from(y) - place.top() };
         let moment = self.frame.moment(&self.timeline(), at);
@@ -71,7 +74,7 @@ impl State {
         if let Some(window) = self.window_live() {
             return window;
         }
-        if self.scrubs && is_inside { window } else { window.holding(now) }
+        if self.scrubs.is_some() && is_inside { window } else { window.holding(now) }
     }
 
     /// Draws the timeline and the branches.
