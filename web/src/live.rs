@@ -63,8 +63,10 @@ pub struct Live {
     /// The number of the next happening.
     next: u64,
     samples: Samples,
-    /// The moments from which on nobody listened for a while.
-    left: Vec<Instant>,
+    /// From when to when nobody listened; the last may not have ended.
+    away: Vec<(Instant, Option<Instant>)>,
+    /// The node that was heard from first: the page is attached by it, and learns of the others from it.
+    first: Option<NodeId>,
 }
 
 /// What is known of a node.
@@ -102,6 +104,7 @@ impl Live {
         self.pass(at);
         believe(&sighting)?;
         let (id, status) = (sighting.status.node, &sighting.status);
+        self.first.get_or_insert(id);
         let expected = status.configuration.members.keys().copied();
         // Who speaks has a place before all others.
         for node in std::iter::once(id).chain(expected) {
@@ -186,8 +189,8 @@ impl Live {
 
     /// Nobody listens any more. That the nodes are not heard from is no fault of theirs.
     pub fn leave(&mut self) {
-        self.left.push(self.now);
-        bound(&mut self.left, HAPPENINGS_MAX);
+        self.away.push((self.now, None));
+        bound(&mut self.away, HAPPENINGS_MAX);
         for id in self.nodes.keys().copied().collect::<Vec<NodeId>>() {
             let Some(node) = self.nodes.get_mut(&id) else { continue };
             node.heard_at = None;
@@ -200,6 +203,9 @@ impl Live {
     pub fn pass(&mut self, at: Instant) {
         self.now = self.now.max(at);
         let now = self.now;
+        if let Some((_, back)) = self.away.last_mut() {
+            back.get_or_insert(now);
+        }
         let is_late = |node: &Node| node.heard_at.is_some_and(|heard| now - heard > SILENCE_MAX);
         let late = self.nodes.iter().filter(|(_, node)| is_late(node)).map(|(id, _)| *id);
         for id in late.collect::<Vec<NodeId>>() {
@@ -377,7 +383,11 @@ impl Node {
 
     /// Whether it would be known at a moment that it is silent.
     fn is_watched(&self, at: Instant) -> bool {
-        self.heard_at.is_some() || self.spell_at(at).role != Role::Silent
+        self.heard_at.is_some() || !self.is_silent(at)
+    }
+
+    fn is_silent(&self, at: Instant) -> bool {
+        self.spell_at(at).role == Role::Silent
     }
 
     /// What it is now.

@@ -1,7 +1,7 @@
 //! Looking at a cluster that is watched: from what was seen to a scene, as of a run of the simulator.
 
 use super::sample::{self, FLIGHT};
-use super::{Live, Node, Seen, words};
+use super::{Live, Seen, words};
 use crate::look::timeline::{ARROWS_MAX, PARTS, flags};
 use crate::look::{self, STORY_MAX, Stage, View, majority};
 use crate::record::{Arrow, between, newest};
@@ -85,8 +85,7 @@ impl Live {
     pub(super) fn shown(&self, at: Instant) -> Vec<NodeId> {
         let best = self.best(at);
         let is_member = |id: NodeId| best.is_none_or(|seen| seen.members.members.contains_key(&id));
-        let is_heard = |node: &Node| node.spell_at(at).role != Role::Silent;
-        let shown = self.nodes.iter().filter(|(id, node)| is_member(*id) || is_heard(node));
+        let shown = self.nodes.iter().filter(|(id, node)| is_member(*id) || !node.is_silent(at));
         shown.map(|(id, _)| *id).collect()
     }
 

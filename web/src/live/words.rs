@@ -32,7 +32,9 @@ impl Live {
     pub fn quorum(&self) -> Quorum {
         let here = self.here();
         let is_watched = self.nodes.values().any(|node| node.is_watched(here));
-        let is_known = is_watched && !self.was_away(here) && self.only_outsider(here).is_none();
+        let is_known = is_watched
+            && !self.was_away(here, Duration::ZERO)
+            && self.only_outsider(here).is_none();
         let Some(best) = self.best(here).filter(|_| is_known) else {
             return Quorum { heard: 0, voters: 0, holds: false };
         };
@@ -46,27 +48,26 @@ impl Live {
         Quorum { heard, voters: voters.len(), holds }
     }
 
-    /// Whether nobody listened at a moment.
-    fn was_away(&self, at: Instant) -> bool {
-        let spells = || self.nodes.values().map(|node| node.spell_at(at));
-        let since = spells().map(|spell| spell.from).filter(|from| *from <= at).max();
-        spells().all(|spell| spell.role == Role::Silent)
-            && since.is_some_and(|since| self.left.contains(&since))
+    /// Whether nobody listened at a moment, or had done so again for less than `since`.
+    fn was_away(&self, at: Instant, since: Duration) -> bool {
+        self.away
+            .iter()
+            .any(|(left, back)| *left <= at && back.is_none_or(|back| at < back + since))
     }
 
-    /// A node that is heard from, if none of those is a member. Members do not answer the page that it serves.
+    /// The node that the page is attached by, if it is no member and no other is heard from: members do not answer its page.
     fn only_outsider(&self, at: Instant) -> Option<NodeId> {
-        let heard = self.nodes.iter().filter(|(_, node)| node.spell_at(at).role != Role::Silent);
-        let mut heard = heard.map(|(id, _)| *id);
-        let is_outside = |id: &NodeId| self.standing(*id, at) == Standing::Outside;
-        heard.next().filter(is_outside).filter(|_| heard.all(|id| is_outside(&id)))
+        let first = self.first.filter(|id| self.standing(*id, at) == Standing::Outside)?;
+        let is_so = |(id, node): &(NodeId, Node)| (*id == first) != node.is_silent(at);
+        self.nodes.iter().all(is_so).then_some(first)
     }
 
     /// Whether a node answers. Not every browser reaches every node: of one that is not heard from here its leader
     /// knows, and while others follow a leader that is not heard from here nothing is known, and so nothing bad.
     pub(super) fn answers(&self, id: NodeId, at: Instant) -> Option<bool> {
+        let is_dialled = |node: &Node| node.is_silent(at) && self.was_away(at, DIALLED_WITHIN);
         match self.nodes.get(&id) {
-            Some(node) if node.is_watched(at) && node.at(at).is_some() => {
+            Some(node) if node.is_watched(at) && node.at(at).is_some() && !is_dialled(node) => {
                 let spell = node.spell_at(at);
                 match self.is_heard_by_leader(id, at) {
                     _ if spell.role != Role::Silent => Some(true),
@@ -82,7 +83,7 @@ impl Live {
 
     /// The leader of the latest term, by the word of those that are heard from.
     fn led(&self, at: Instant) -> Option<(NodeId, Term)> {
-        let heard = self.nodes.values().filter(|node| node.spell_at(at).role != Role::Silent);
+        let heard = self.nodes.values().filter(|node| !node.is_silent(at));
         let seen = heard.filter_map(|node| node.at(at));
         let seen = seen.max_by_key(|seen| (seen.term, seen.leader.is_some()))?;
         Some((seen.leader?, seen.term))
@@ -153,7 +154,7 @@ impl Live {
         if quorum.voters == 0 {
             return self.why_unknown(here);
         }
-        if self.nodes.values().all(|node| node.spell_at(here).role == Role::Silent) {
+        if self.nodes.values().all(|node| node.is_silent(here)) {
             return "No node is heard from: all are down, or this browser is cut off from them."
                 .to_owned();
         }
@@ -162,9 +163,13 @@ impl Live {
                 0 | 1 => "one more answers".to_owned(),
                 more => format!("{more} more answer"),
             };
+            // A follower that is removed is not told, and the members do not answer its page.
+            let is_alone = self.nodes.values().filter(|node| !node.seen.is_empty()).count() == 1;
+            let or =
+                if is_alone { " Or this node was removed: open the page of another." } else { "" };
             return format!(
                 "Quorum lost: only {} of {} voters are heard from. Nothing can be written until {more}: start \
-                 stopped nodes with their data directories, and nothing on disk is lost.",
+                 stopped nodes with their data directories, and nothing on disk is lost.{or}",
                 quorum.heard, quorum.voters
             );
         }
@@ -198,6 +203,10 @@ impl Live {
         };
         let mut but = match &*silent(true) {
             [] => String::new(),
+            // Of another it is not known yet.
+            many if quorum.heard <= quorum.voters / 2 => {
+                format!(" Not heard from: node {}.", many.join(", node "))
+            }
             [one] => {
                 format!(" Node {one} is not heard from; the others are a majority without it.")
             }
@@ -241,11 +250,10 @@ impl Live {
                 "Node {id} answers, but it is not a member, and members do not answer its page. Open that of a member."
             );
         }
-        let is_forgotten =
-            |node: &Node| node.spell_at(at).role != Role::Silent && node.at(at).is_none();
+        let is_forgotten = |node: &Node| !node.is_silent(at) && node.at(at).is_none();
         let words = if self.nodes.values().any(is_forgotten) {
             "How the nodes were so long ago is not kept."
-        } else if self.was_away(at) && !self.follows() {
+        } else if self.was_away(at, Duration::ZERO) && !self.follows() {
             "This page was not watching then."
         } else {
             "No node of the cluster has answered yet."
@@ -265,9 +273,7 @@ impl Live {
     fn lag(&self, leader: NodeId) -> String {
         let here = self.here();
         let Some(seen) = self.nodes[&leader].at(here) else { return String::new() };
-        let is_heard = |id: NodeId| {
-            self.nodes.get(&id).is_some_and(|node| node.spell_at(here).role != Role::Silent)
-        };
+        let is_heard = |id: NodeId| self.nodes.get(&id).is_some_and(|node| !node.is_silent(here));
         let lags = seen.followers.iter().filter(|follower| is_heard(follower.node));
         // A new leader knows nothing of its followers yet; what one knows to be committed, it has.
         let lags = lags.map(|follower| {

@@ -73,9 +73,26 @@ fn node_that_is_no_member_says_nothing_of_the_quorum() {
     let mut removed = sighting(1, 2, 4, 7);
     (removed.status.leader, removed.status.configuration) = (None, founded(2..=4));
     let mut live = Live::default();
-    live.take_in(ms(1), removed).unwrap();
+    live.take_in(ms(1), removed.clone()).unwrap();
     assert!(live.sentence().starts_with("Node 1 answers, but it is not a member"));
     assert!(live.state().is_empty());
+    // On the page of a member it is no excuse.
+    let (mut live, mut member) = (Live::default(), sighting(2, 2, 5, 9));
+    member.status.configuration = founded(2..=4);
+    live.take_in(ms(1), member).unwrap();
+    live.take_in(ms(2_000), removed).unwrap();
+    assert!(live.sentence().starts_with("Quorum lost: only 0 of 3"), "{}", live.sentence());
+}
+
+#[test]
+fn nodes_that_were_not_dialled_again_yet_were_not_lost() {
+    let mut live = Live::default();
+    healthy(&mut live, 0, 1_000, &[1, 2, 3], 2, 4);
+    live.leave();
+    live.take_in(ms(4_990), sighting(1, 2, 4, 7)).unwrap();
+    healthy(&mut live, 5_000, 6_000, &[1, 2, 3], 2, 4);
+    live.stay(ms(4_990));
+    assert!(live.quorum().holds, "{}", live.sentence());
 }
 
 #[test]
