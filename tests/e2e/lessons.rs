@@ -8,6 +8,7 @@ pub(crate) const SCENES: &[Scene] = scenes![
     first_visit_is_guided,
     every_lesson_is_taken_to_its_end,
     what_a_step_says_anew_is_in_view_in_a_low_window,
+    lesson_on_a_phone_says_why_a_check_failed,
     lesson_on_a_phone_opens_with_the_logs,
 ];
 
@@ -38,6 +39,16 @@ fn what_a_step_says_anew_is_in_view_in_a_low_window(page: &Page) {
     assert!(is_in_view(".task.done") && is_in_view(".ready"));
     page.press("[data-act=lesson-next]");
     assert!(is_in_view("h3"), "the next step is read from its beginning");
+}
+
+fn lesson_on_a_phone_says_why_a_check_failed(page: &Page) {
+    page.browser.screen((390, 844));
+    page.open("/#v1.lesson=one-step");
+    page.press("[data-act=lesson-help]");
+    page.full_speed();
+    page.browser.wait_for(".broken", ELECTION_MAX);
+    let is_seen = "return String(document.querySelector('#sentence').checkVisibility())";
+    assert_eq!(page.browser.script(is_seen), "true");
 }
 
 fn lesson_on_a_phone_opens_with_the_logs(page: &Page) {

@@ -173,7 +173,8 @@ fn axis(timeline: &Timeline, frame: &Frame) -> Vec<Mark> {
         let along = frame.along(timeline, at);
         let mut text = match step_us {
             ..1_000 => format!("{} µs", at.0),
-            1_000..1_000_000 => format!("{} ms", at.0 / 1_000),
+            1_000..100_000 => format!("{} ms", at.0 / 1_000),
+            100_000..1_000_000 => format!("{}.{} s", at.0 / 1_000_000, at.0 / 100_000 % 10),
             _ => format!("{} s", at.0 / 1_000_000),
         };
         // Its end would be cut off.
