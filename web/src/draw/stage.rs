@@ -37,12 +37,12 @@ pub fn draw(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
         unsaid("timers", scene.nodes.iter().filter_map(|node| timer(scene, node)).collect()),
         layer("nodes", nodes(scene, before)),
         unsaid(
-            "side-names",
-            scene.sides.iter().filter_map(|side| sides::name(scene, side)).collect(),
-        ),
-        unsaid(
             if scene.crowd { "messages crowd" } else { "messages" },
             messages::draw(scene, before),
+        ),
+        unsaid(
+            "side-names",
+            scene.sides.iter().filter_map(|side| sides::name(scene, side)).collect(),
         ),
         layer("everywhere", everywhere(scene).into_iter().collect()),
     ]
