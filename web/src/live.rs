@@ -9,6 +9,7 @@ mod door;
 mod fork;
 mod inside;
 mod look;
+mod quorum;
 mod sample;
 mod seen;
 mod words;

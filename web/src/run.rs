@@ -120,10 +120,10 @@ impl Run {
             }
             let faults = self.sim().counters().faults;
             self.step();
-            let is_met = |pause: PauseWhen| match pause {
-                // Writes and repairs are done to the cluster, too.
-                PauseWhen::Fault => self.sim().counters().faults > faults,
-                _ => self.record.turns_at(self.here.play.steps).any(pause.is_met()),
+            let is_met = |pause: PauseWhen| {
+                // Writes and repairs are done to the cluster, too, and break nothing.
+                (pause != PauseWhen::Fault || self.sim().counters().faults > faults)
+                    && self.record.turns_at(self.here.play.steps).any(pause.is_met())
             };
             if pause.is_some_and(is_met) {
                 return true;

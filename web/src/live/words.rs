@@ -1,109 +1,20 @@
 //! A cluster that is watched, in sentences.
 
-use super::{DIAL_INTERVAL_MS, Live, Node, SILENCE_MAX};
+use super::quorum::DIALLED_WITHIN;
+use super::{Live, Node, SILENCE_MAX};
 use crate::layout::NODES_MAX;
 use crate::record::Arrow;
 use crate::scene::{Kind, Role, Standing, Turn};
-use raft_core::id::{NodeId, Term};
+use raft_core::id::NodeId;
 use raft_core::raft::event::RoleName;
 use raft_core::request::Status;
 use raft_core::time::{Instant, micros};
 use std::time::Duration;
 
-/// Whether the cluster can decide anything, as far as can be seen.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Quorum {
-    /// Voters that are heard from: here, and by their leader if there is one.
-    pub heard: usize,
-    /// All voters.
-    pub voters: usize,
-    /// Whether those that are heard from can decide, with those of which nothing is known, and so nothing bad.
-    pub holds: bool,
-}
-
 /// Elections are counted over so long.
 const HOUR_US: u64 = 3_600_000_000;
 
-/// How long it may take until a node that is up is heard from: the longest wait to be dialled, and time to answer.
-const DIALLED_WITHIN: Duration = Duration::from_millis(DIAL_INTERVAL_MS.1 as u64 + 500);
-
 impl Live {
-    /// Whether there is a quorum at the moment that is looked at.
-    pub fn quorum(&self) -> Quorum {
-        let here = self.here();
-        let is_watched = self.nodes.values().any(|node| node.is_watched(here));
-        let is_known = is_watched
-            && !self.was_away(here, Duration::ZERO)
-            && self.only_outsider(here).is_none();
-        let Some(best) = self.best(here).filter(|_| is_known) else {
-            return Quorum { heard: 0, voters: 0, holds: false };
-        };
-        let is_heard = |id: NodeId| match self.is_heard_by_leader(id, here) {
-            Some(false) => Some(false),
-            _ => self.answers(id, here),
-        };
-        let voters: Vec<NodeId> = best.members.all_voters().collect();
-        let heard = voters.iter().filter(|id| is_heard(**id) == Some(true)).count();
-        let holds = best.members.has_quorum(|id| is_heard(id) != Some(false));
-        Quorum { heard, voters: voters.len(), holds }
-    }
-
-    /// Whether nobody listened at a moment, or had done so again for less than `since`.
-    fn was_away(&self, at: Instant, since: Duration) -> bool {
-        self.away
-            .iter()
-            .any(|(left, back)| *left <= at && back.is_none_or(|back| at < back + since))
-    }
-
-    /// The node that the page is attached by, if it is no member and no other is heard from: members do not answer its page.
-    fn only_outsider(&self, at: Instant) -> Option<NodeId> {
-        let first = self.first.filter(|id| self.standing(*id, at) == Standing::Outside)?;
-        let is_so = |(id, node): &(NodeId, Node)| (*id == first) != node.is_silent(at);
-        self.nodes.iter().all(is_so).then_some(first)
-    }
-
-    /// Whether a node answers. Not every browser reaches every node: of one that is not heard from here its leader
-    /// knows, and while others follow a leader that is not heard from here nothing is known, and so nothing bad.
-    pub(super) fn answers(&self, id: NodeId, at: Instant) -> Option<bool> {
-        let is_dialled = |node: &Node| node.is_silent(at) && self.was_away(at, DIALLED_WITHIN);
-        match self.nodes.get(&id) {
-            Some(node) if node.is_watched(at) && node.at(at).is_some() && !is_dialled(node) => {
-                let spell = node.spell_at(at);
-                match self.is_heard_by_leader(id, at) {
-                    _ if spell.role != Role::Silent => Some(true),
-                    // The leader may not have missed it yet.
-                    Some(true) => (at - spell.from >= DIALLED_WITHIN).then_some(true),
-                    _ => self.led_unheard(at).is_none().then_some(false),
-                }
-            }
-            Some(_) if self.led(at).is_none() => Some(false),
-            _ => self.is_heard_by_leader(id, at),
-        }
-    }
-
-    /// The leader of the latest term, by the word of those that are heard from.
-    fn led(&self, at: Instant) -> Option<(NodeId, Term)> {
-        let heard = self.nodes.values().filter(|node| !node.is_silent(at));
-        let seen = heard.filter_map(|node| node.at(at));
-        let seen = seen.max_by_key(|seen| (seen.term, seen.leader.is_some()))?;
-        Some((seen.leader?, seen.term))
-    }
-
-    /// Whether the leader hears from a node, if there is a leader and it has had the time to find out.
-    fn is_heard_by_leader(&self, id: NodeId, at: Instant) -> Option<bool> {
-        let leader = self.best(at)?.leader?;
-        let (node, max_ms) = (self.nodes.get(&leader)?, SILENCE_MAX.as_millis());
-        let (spell, seen) = (node.spell_at(at), node.at(at)?);
-        if spell.role != Role::Leader {
-            return None;
-        }
-        let follower = seen.followers.iter().find(|follower| follower.node == id)?;
-        match follower.silent_ms {
-            Some(silent_ms) => Some(u128::from(silent_ms) <= max_ms),
-            None => ((at - spell.from).as_millis() > max_ms).then_some(false),
-        }
-    }
-
     /// How the cluster is, in a few words each: what an operator looks for first.
     pub fn state(&self) -> Vec<String> {
         let (here, quorum) = (self.here(), self.quorum());
@@ -259,14 +170,6 @@ impl Live {
             "No node of the cluster has answered yet."
         };
         words.to_owned()
-    }
-
-    /// The leader, with its term, if it was not heard from here in that term.
-    pub(super) fn led_unheard(&self, at: Instant) -> Option<(NodeId, Term)> {
-        self.led(at).filter(|(id, term)| {
-            let spell = self.nodes.get(id).map(|node| node.spell_at(at));
-            spell.is_none_or(|spell| spell.role == Role::Silent && spell.term < *term)
-        })
     }
 
     /// How far the followers are behind their leader, in a sentence.
