@@ -151,6 +151,7 @@ fn task_is_not_done_by_a_part_of_it() {
     let _turn = turn();
     for (name, place, does) in [
         ("leader-crash", 0, "crashleader"),
+        ("leader-crash", 0, "set-x-1~crashleader"),
         ("who-may-win", 0, "split-1~set-x-1"),
         ("lease", 1, "isolateleader"),
         ("minority-leader", 1, ""),
@@ -208,6 +209,7 @@ fn task_that_is_done_so_that_its_words_would_be_false_says_so() {
     for (name, place, seconds, does) in [
         ("leader-crash", 1, 1, "isolateleader~crashleader"),
         ("leader-crash", 1, 0, "crashleader"),
+        ("leader-crash", 2, 4, "crashleader"),
         ("leader-crash", 3, 1, "crashleader"),
         ("figure-8", 2, 15, "healall~restartall"),
         ("rolling-restart", 2, 0, "transfer-1~crash-2~set-x-3~restart-2"),
