@@ -48,6 +48,9 @@ const SEEN_MAX: usize = 4_000;
 /// Moments nearer to each other than this become one, unless a role or a term changes.
 const SEEN_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Commits nearer to each other than this are told as one.
+const COMMITS_APART: Duration = Duration::from_millis(750);
+
 /// The most happenings and changes of a role kept, of each: far more than one reads.
 const HAPPENINGS_MAX: usize = 10_000;
 
@@ -255,7 +258,7 @@ impl Live {
     fn tell(&mut self, id: NodeId, term: Term, told: Told, reaches: Option<Index>) {
         let is_commit = |happening: &Rc<Happening>| {
             (happening.node, happening.turn) == (Some(id), Turn::Committed)
-                && self.now - happening.at < SILENCE_MAX
+                && self.now - happening.at < COMMITS_APART
         };
         if reaches.is_some() && self.happenings.last().is_some_and(is_commit) {
             self.happenings.pop();
