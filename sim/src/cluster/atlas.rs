@@ -40,7 +40,7 @@ impl Sim {
         is_known
             && !self.ending
             && !self.is_change_asked()
-            && (self.goes_beyond() || self.has_well_quorum(|node| node == id))
+            && (self.goes_beyond() || self.has_well_quorum(&|node| node == id))
             && self.nobody_usurps(place, loss)
     }
 
@@ -51,8 +51,8 @@ impl Sim {
 
     /// Whether every configuration that may come into force has a quorum of voters that are well, and not
     /// `without` these.
-    pub(super) fn has_well_quorum(&self, without: impl Fn(NodeId) -> bool) -> bool {
-        self.checker.configurations().all(|now| self.is_well(now, &without))
+    pub(super) fn has_well_quorum(&self, without: &dyn Fn(NodeId) -> bool) -> bool {
+        self.checker.configurations().all(|now| self.is_well(now, without))
     }
 
     /// Whether a change of the members can be survived, as far as anyone can know. The leader may not know
@@ -65,11 +65,11 @@ impl Sim {
         let all = || self.checker.configurations();
         all()
             .filter_map(next)
-            .all(|next| self.is_well(&next, &nobody) || !self.has_well_quorum(nobody))
+            .all(|next| self.is_well(&next, &nobody) || !self.has_well_quorum(&nobody))
     }
 
     /// The configuration, and each that it leads to by itself.
-    fn is_well(&self, now: &Configuration, without: &impl Fn(NodeId) -> bool) -> bool {
+    fn is_well(&self, now: &Configuration, without: &dyn Fn(NodeId) -> bool) -> bool {
         let has_quorum = |configuration: &Configuration| {
             configuration
                 .has_quorum(|voter| !without(voter) && self.remembers(configuration, voter))

@@ -116,7 +116,7 @@ impl Sim {
     /// one who remembers, or one who refuses to start.
     pub(super) fn has_halted(&self) -> bool {
         let nobody_leads = !self.nodes.iter().any(Node::leads);
-        let too_few = !self.has_well_quorum(|node| self.nodes[self.place(node)].abandoned);
+        let too_few = !self.has_well_quorum(&|node| self.nodes[self.place(node)].abandoned);
         // Who has no vote, as far as it knows, asks nobody and learns nothing.
         let could_tell = |now: &Configuration, voter: NodeId| {
             let replica = self.nodes[self.place(voter)].replica();

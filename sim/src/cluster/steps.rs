@@ -152,7 +152,7 @@ impl Sim {
                     let of_now =
                         self.checker.configurations().any(|c| c == replica.raft().configuration());
                     ensure(
-                        !of_now || !self.has_well_quorum(|_| false),
+                        !of_now || !self.has_well_quorum(&|_| false),
                         Property::Membership,
                         || {
                             format!(
