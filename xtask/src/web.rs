@@ -112,16 +112,8 @@ pub(crate) fn build() -> Result {
         .arg(&fresh)
         .arg(target.join(tools::WASM).join("web/raft_web.wasm")),
     )?;
-    for name in [
-        "index.html",
-        "style.css",
-        "screens.css",
-        "learn.css",
-        "live.css",
-        "share.css",
-        "boot.js",
-        "hunt.js",
-    ] {
+    join_styles(&fresh).map_err(|error| format!("cannot join the style sheets: {error}"))?;
+    for name in ["boot.js", "hunt.js"] {
         copy(&Path::new("web").join(name), &fresh.join(name))?;
     }
     strip(&fresh)?;
@@ -129,6 +121,26 @@ pub(crate) fn build() -> Result {
     reorder(&fresh.join("raft_web_bg.wasm"))?;
     compress(&fresh)?;
     replace(&fresh, Path::new(DIST))
+}
+
+/// Writes index.html with one style sheet for all that it names, in their order: together they compress by a sixth
+/// better, and are one request.
+fn join_styles(folder: &Path) -> std::io::Result<()> {
+    const LINK: &str = r#"<link rel="stylesheet" href=""#;
+    let (mut page, mut styles) = (String::new(), String::new());
+    for line in fs::read_to_string("web/index.html")?.lines() {
+        match line.strip_prefix(LINK).and_then(|rest| rest.strip_suffix("\">")) {
+            Some(name) => {
+                if styles.is_empty() {
+                    page += &format!("{LINK}style.css\">\n");
+                }
+                styles += &fs::read_to_string(Path::new("web").join(name))?;
+            }
+            None => page += &format!("{line}\n"),
+        }
+    }
+    fs::write(folder.join("index.html"), page)?;
+    fs::write(folder.join("style.css"), styles)
 }
 
 /// Takes out what only we read: the comments of style sheets, and what lines begin with.
