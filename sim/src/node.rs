@@ -91,6 +91,11 @@ impl Node {
         self.starts > 0
     }
 
+    /// Whether it was started more than once.
+    pub fn has_restarted(&self) -> bool {
+        self.starts > 1
+    }
+
     /// Whether its disk has no room for more commands.
     pub fn disk_is_full(&self) -> bool {
         self.disk_is_full

@@ -79,8 +79,8 @@ pub struct Task {
     /// What is so when it is done.
     pub goal: Vec<Milestone>,
     /// What is so when the visitor has done something else, of which what is said afterwards would be false; and what
-    /// there is to say to that. Meanwhile it is not done.
-    pub astray: Option<(Vec<Milestone>, String)>,
+    /// there is to say to that. Meanwhile it is not done. Of several the first is said.
+    pub astray: Vec<(Vec<Milestone>, String)>,
     /// How it is done for someone who only wants to see it. Then time runs to the goal.
     pub does: Vec<Do>,
     /// How fast time runs meanwhile, in simulated seconds a second, if there is long to wait.

@@ -213,8 +213,11 @@ fn task_that_is_done_so_that_its_words_would_be_false_says_so() {
         ("leader-crash", 3, 1, "crashleader"),
         ("figure-8", 2, 15, "healall~restartall"),
         ("rolling-restart", 2, 0, "transfer-1~crash-2~set-x-3~restart-2"),
+        ("rolling-restart", 0, 6, "crash-1~crash-3"),
+        ("rolling-restart", 1, 0, "crash-1~set-x-2~restart-1"),
         ("one-way", 1, 0, "healall~isolateleader"),
         ("transfer", 2, 4, "healall~transfer-1"),
+        ("joint", 0, 6, "restart-4~replace-2-4"),
         ("joint", 3, 1, "crashleader"),
         ("add-server", 0, 8, "restart-4~add-4"),
     ] {
@@ -224,6 +227,20 @@ fn task_that_is_done_so_that_its_words_would_be_false_says_so() {
         stays_open(&mut course, &mut branches, 20, does);
         assert!(course.astray(branches.run()).is_some(), "{name} {place}: nothing is said");
     }
+}
+
+#[test]
+fn change_that_a_new_leader_refused_can_be_asked_for_again() {
+    let _turn = turn();
+    let (mut course, mut branches) = Course::at(lesson::named("joint").unwrap(), 0);
+    while !branches.run().sim().nodes().any(|node| node.leads()) {
+        branches.run_mut().step();
+    }
+    act(&mut branches, "restart-4~replace-1-4");
+    stays_open(&mut course, &mut branches, 5, "a change that is refused");
+    assert!(course.astray(branches.run()).is_some_and(|says| says.contains("too early")));
+    act(&mut branches, "replace-1-4");
+    assert!((0..1_000).any(|_| branches.run_mut().step() && course.notice(branches.run())));
 }
 
 #[test]
@@ -271,7 +288,7 @@ fn node_that_is_cut_off_late_has_not_asked_yet() {
 fn help_never_goes_astray() {
     let _turn = turn();
     for lesson in lesson::groups().iter().flat_map(|(_, lessons)| lessons) {
-        let can_stray = |step: &lesson::Step| step.task.iter().any(|task| task.astray.is_some());
+        let can_stray = |step: &lesson::Step| step.task.iter().any(|task| !task.astray.is_empty());
         for place in (0..lesson.steps.len()).filter(|place| can_stray(&lesson.steps[*place])) {
             let (mut course, mut branches) = Course::at(lesson, place);
             course.finish(&mut branches);

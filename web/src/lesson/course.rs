@@ -229,8 +229,9 @@ impl Course {
 
     /// What there is to say, if the visitor has done something else than the task.
     pub fn astray(&self, run: &Run) -> Option<&'static str> {
-        let (when, says) = self.step().task.as_ref()?.astray.as_ref()?;
-        (run.steps() >= self.since.steps() && are_met(when, run, &self.since)).then_some(says)
+        let task = self.step().task.as_ref().filter(|_| run.steps() >= self.since.steps())?;
+        let (_, says) = task.astray.iter().find(|(when, _)| are_met(when, run, &self.since))?;
+        Some(says)
     }
 
     /// The step as it began, if the visitor has done something in it that may be in the way of doing it for them, or if

@@ -58,6 +58,8 @@ pub enum Milestone {
     Down(usize),
     /// `all up`: none is.
     AllUp,
+    /// `restarted 2`: so many nodes were started again, since the run began.
+    Restarted(usize),
     /// `cut`: some link carries nothing.
     Cut,
     /// `whole`: every link carries.
@@ -157,6 +159,7 @@ impl Milestone {
             ["waits", ms] => Self::Waits(number(ms)?),
             ["down", n] => Self::Down(count(n)?),
             ["all", "up"] => Self::AllUp,
+            ["restarted", n] => Self::Restarted(count(n)?),
             ["cut"] => Self::Cut,
             ["whole"] => Self::Whole,
             ["differ"] => Self::Differ,
@@ -230,6 +233,7 @@ impl Milestone {
             }),
             Self::Down(n) => sim.nodes().filter(is_down).count() >= *n,
             Self::AllUp => !sim.nodes().any(|node| is_down(&node)),
+            Self::Restarted(n) => sim.nodes().filter(|node| node.has_restarted()).count() >= *n,
             Self::Cut => is_cut(run),
             Self::Whole => !is_cut(run),
             Self::Differ => do_differ(run),

@@ -112,7 +112,7 @@ fn of_step(step: &mut Step, key: &str, value: &str) -> Option<()> {
             let task = Task {
                 says: text(),
                 goal: Vec::new(),
-                astray: None,
+                astray: Vec::new(),
                 does: Vec::new(),
                 pace: None,
                 then: Vec::new(),
@@ -122,7 +122,7 @@ fn of_step(step: &mut Step, key: &str, value: &str) -> Option<()> {
         "goal" => step.task.as_mut()?.goal = milestones(value)?,
         "astray" => {
             let (when, says) = value.split_once(". ")?;
-            step.task.as_mut()?.astray = Some((milestones(when)?, says.to_owned()));
+            step.task.as_mut()?.astray.push((milestones(when)?, says.to_owned()));
         }
         "do" => step.task.as_mut()?.does.extend(doing(value)?),
         "pace" => step.task.as_mut()?.pace = Some(value.parse().ok().filter(|pace| *pace > 0)?),
