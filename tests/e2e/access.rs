@@ -9,6 +9,7 @@ pub(crate) const SCENES: &[Scene] = scenes![
     no_state_violates_wcag_or_scrolls_sideways,
     controls_are_whole_at_every_width,
     all_nodes_are_in_view_in_a_low_window,
+    phone_held_sideways_shows_stage_and_time_at_once,
     stage_takes_the_shape_that_a_menu_leaves_it
 ];
 
@@ -71,6 +72,22 @@ fn all_nodes_are_in_view_in_a_low_window(page: &Page) {
              return String(nodes.filter((node) => node.getBoundingClientRect().bottom > bar).length)",
         );
         assert_eq!(hidden, "0", "of {nodes} nodes in {screen:?}");
+    }
+}
+
+fn phone_held_sideways_shows_stage_and_time_at_once(page: &Page) {
+    for link in ["/#v1.seed=42.nodes=5", "/#v1.lesson=one-way.step=2"] {
+        for screen in [(568, 320), (667, 375), (740, 360), (844, 390), (932, 430)] {
+            page.browser.screen(screen);
+            page.open(link);
+            let fits = page.browser.script(
+                "document.querySelector('#frame').scrollIntoView(); \
+                 const [stage, bar, pause] = ['#stage', '.transport', '#pause'] \
+                     .map((id) => document.querySelector(id).getBoundingClientRect()); \
+                 return String(stage.bottom <= bar.top && bar.bottom <= innerHeight && pause.width >= 56)",
+            );
+            assert_eq!((&*fits, &*page.browser.script(CRAMPED)), ("true", ""), "{link} {screen:?}");
+        }
     }
 }
 
