@@ -66,7 +66,7 @@ fn trace_that_is_dropped_on_the_page_is_shown_run_and_scrubbed(page: &Page) {
     assert_ne!(browser.text("#clock"), end);
 
     // What cannot be read is said, and changes nothing.
-    drop("saved.slice(0, 3000)");
+    drop("saved.slice(0, 3000) + saved");
     browser.wait_for("#sentence", ELECTION_MAX);
     let until = Instant::now() + ELECTION_MAX;
     while !browser.text("#sentence").contains("of this trace cannot be read") {

@@ -57,6 +57,16 @@ pub fn run(text: &str) -> Option<Link> {
     ((play.steps, play.sim.trace_hash()) == (seen.steps, seen.hash)).then_some(link)
 }
 
+/// The lines before the last, if that was cut short: whoever wrote it was killed, or its disk was full.
+pub fn before_cut(text: &str) -> Option<&str> {
+    let (before, last) = text.rsplit_once('\n')?;
+    (!says_nothing(last) && read_sighting(last).is_err()).then_some(before)
+}
+
+fn says_nothing(line: &str) -> bool {
+    line.trim().is_empty() || read_run(line).is_some()
+}
+
 /// The moments of a trace, in order.
 ///
 /// # Errors
@@ -66,7 +76,6 @@ pub fn read(text: &str) -> Result<Moments, String> {
         return Err(too_long());
     }
     let (mut moments, mut clocks) = (Moments::new(), Clocks::default());
-    let says_nothing = |line: &str| line.trim().is_empty() || read_run(line).is_some();
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !says_nothing(line)) {
         let sighting = read_sighting(line).and_then(believable);
         let sighting = sighting.map_err(|why| {
@@ -84,7 +93,7 @@ pub fn read(text: &str) -> Result<Moments, String> {
 
 /// What there is to say of a trace that is too long.
 pub fn too_long() -> String {
-    format!("A trace has at most {} MiB: take a part of it, whole lines.", BYTES_MAX >> 20)
+    format!("A trace has at most {} MiB: take a part of it.", BYTES_MAX >> 20)
 }
 
 /// The sighting, if a node could have shown it and there is room for its cluster.

@@ -187,6 +187,18 @@ fn bad_traces_are_refused_in_a_sentence_with_the_line() {
 }
 
 #[test]
+fn trace_that_was_cut_short_anywhere_has_its_whole_lines() {
+    let good = good();
+    let first = good.find('\n').unwrap();
+    let second = first + 1 + good[first + 1..].find('\n').unwrap();
+    for end in first..=second + 1 {
+        let is_cut = (first + 2..second).contains(&end);
+        assert_eq!(trace::before_cut(&good[..end]), is_cut.then_some(&good[..first]), "{end}");
+    }
+    assert_eq!(trace::before_cut(good.trim_end()), None, "the link to its run is whole");
+}
+
+#[test]
 fn trace_of_a_long_run_ends_where_it_would_be_too_long() {
     let (text, is_whole) = trace::print(&Session::new(2, Cluster::Swarm), 200_000);
     assert!(is_whole || text.len() + (1 << 16) > BYTES_MAX);

@@ -42,6 +42,8 @@ impl Page {
         if file.size() > trace::BYTES_MAX as f64 {
             return self.state.borrow_mut().complain(&trace::too_long());
         }
+        // A long one takes a second or two.
+        self.state.borrow_mut().complain("The trace is being read …")?;
         let reader = FileReader::new()?;
         let (page, read) = (self.clone(), reader.clone());
         let on_end = Closure::once_into_js(move || {

@@ -90,7 +90,8 @@ impl State {
     /// Shows what a trace has recorded, at its beginning, or says why it cannot. A run of the simulator is played again
     /// to its end, so that there is more to see of it than was recorded.
     pub(crate) fn show_trace(&mut self, text: &str) -> Result<()> {
-        let (run, moments) = (trace::run(text), trace::read(text));
+        let before_cut = trace::before_cut(text);
+        let (run, moments) = (trace::run(text), trace::read(before_cut.unwrap_or(text)));
         let moments = match moments {
             Ok(moments) => moments,
             Err(complaint) => return self.complain(&complaint),
@@ -106,7 +107,12 @@ impl State {
                 self.open(end)?;
                 self.complain("This is the run itself, at its end. The timeline leads back.")
             }
-            None => self.attach(Attached::recorded(Live::of_recording(moments), self.now_ms()?)),
+            None => {
+                self.attach(Attached::recorded(Live::of_recording(moments), self.now_ms()?))?;
+                before_cut.map_or(Ok(()), |_| {
+                    self.complain("This trace ends within a line. All before that one is here.")
+                })
+            }
         }
     }
 
