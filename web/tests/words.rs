@@ -9,9 +9,9 @@ use raft_web::hunt;
 use raft_web::look::{self, View};
 use raft_web::narration;
 use raft_web::run::Run;
-use raft_web::scene::PauseWhen;
 use raft_web::scene::inside::{Fact, Picked};
 use raft_web::scene::timeline::Window;
+use raft_web::scene::{Node, PauseWhen};
 use raft_web::session::{self, Session};
 use std::time::Duration;
 
@@ -223,6 +223,34 @@ fn pause_at_a_vote_that_nobody_won_says_so() {
     let mut run = Run::new(Session::from_link(link).expect("a good link"));
     assert!(run.advance(Instant(60_000_000), u64::MAX, Some(PauseWhen::NoWinner)));
     assert!(sentence(&run).ends_with("nobody won the election of term 2."), "{}", sentence(&run));
+}
+
+#[test]
+fn message_that_is_held_as_it_leaves_covers_no_node() {
+    let link = "v1.seed=42.nodes=3.do=4503613-set-x-1~4670052-hold-23";
+    let mut run = Run::new(Session::from_link(link).expect("a good link"));
+    run.seek_time(Instant(10_000_000));
+    let scene = look::scene(&run, &VIEW);
+    let held = scene.messages.iter().find(|message| message.held).expect("it is held").at;
+    let far = |node: &Node| node.at.distance(held);
+    assert!(scene.nodes.iter().all(|node| far(node) > 1.5 * scene.layout.radius));
+}
+
+#[test]
+fn messages_that_stand_still_on_one_line_are_apart() {
+    let mut run = after(&[("set-x-2~set-y-3", 0)]);
+    let mut shared = 0;
+    for _ in 0..60 {
+        run.step();
+        let messages = look::scene(&run, &View { still: true, ..VIEW }).messages;
+        for (one, next) in messages.iter().flat_map(|one| messages.iter().map(move |m| (one, m))) {
+            if one.heading == next.heading && (1..5).contains(&next.id.wrapping_sub(one.id)) {
+                assert_ne!(one.at, next.at);
+                shared += 1;
+            }
+        }
+    }
+    assert!(shared > 0);
 }
 
 #[test]

@@ -15,7 +15,9 @@ pub fn message(kind: Kind, answer: Option<bool>, term: Term) -> Vec<Mark> {
         Kind::Snapshot => 13.0,
         Kind::Forward => 11.0,
     };
-    let mut marks = vec![outline(kind, size).set("class", format!("body {}", term_class(term)))];
+    // Dotted, like the node that asks: a yes to it is no vote.
+    let body = if kind == Kind::PreVote { "body pre-vote" } else { "body" };
+    let mut marks = vec![outline(kind, size).set("class", format!("{body} {}", term_class(term)))];
     if is_striped(term) {
         marks.push(outline(kind, size).set("class", "stripes"));
     }

@@ -1,6 +1,7 @@
 //! What a message under way looks like, and where it is.
 
 use super::{Stage, View};
+use crate::layout::within;
 use crate::scene::inside::Picked;
 use crate::scene::{Kind, Message};
 use raft_core::id::{Index, Term};
@@ -27,7 +28,14 @@ pub(super) fn message(sim: &Sim, view: &View, stage: &Stage, flight: &Flight) ->
         return None;
     }
     let lane = stage.layout.lane(stage.rim(flight.from), stage.rim(flight.to));
-    let share = if lost { falls_at } else { share };
+    let share = match (lost, view.still, flight.held) {
+        (true, ..) => falls_at,
+        // What does not move has one of a few places, so that each can be picked.
+        (_, true, _) => 0.3 + 0.1 * (flight.id % 5) as f64,
+        // It may stay for long, and shall not cover a node.
+        (.., true) => within(share, 0.2, 0.8),
+        _ => share,
+    };
     Some(Message {
         id: flight.id,
         kind,
