@@ -122,6 +122,15 @@ fn shared_link_is_the_same_run_at_the_same_moment(page: &Page) {
     browser.keys("ws");
     let (address, hash, events) = (page.address(), page.hash(), browser.text("#events"));
     assert!(address.contains(&hash), "the fingerprint is in it: {address}");
+    browser.wait_for_text("#sentence", "It is copied.", ELECTION_MAX);
+    browser.protocol(
+        "Browser.setPermission",
+        serde_json::json!({ "permission": { "name": "clipboard-read" }, "setting": "granted" }),
+    );
+    let copied = browser.script_later(
+        "navigator.clipboard.readText().then(arguments[0], e => arguments[0](`${e}`))",
+    );
+    assert_eq!(copied, browser.script("return location.href"));
     let clock = browser.text("#clock");
     page.open(&format!("/{address}"));
     assert_eq!((page.hash(), browser.text("#events")), (hash, events));

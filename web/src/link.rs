@@ -44,6 +44,8 @@ pub struct Seen {
     pub hash: u64,
     /// What the clock showed: time passes between steps.
     pub clock: Option<Instant>,
+    /// How many steps had been played, if the moment was gone back to.
+    pub end: Option<u64>,
     /// What was picked.
     pub picked: Option<Picked>,
     /// Which panel was open.
@@ -57,7 +59,7 @@ pub struct Seen {
 }
 
 /// What to say to a link that another simulator made.
-pub const FOREIGN: &str = "This link was made by another version of the simulator: the run may not be the one that was seen.";
+pub(crate) const FOREIGN: &str = "This link is damaged, or of another version of the simulator: the run may not be the one that was seen.";
 
 /// How this simulator plays, as a number: the fingerprint of a run in which much happens.
 pub fn build() -> u32 {
@@ -76,8 +78,8 @@ const BUILD_STEPS: u32 = 1_000;
 impl Seen {
     /// A moment, with nothing chosen but what is picked.
     pub fn of(steps: u64, hash: u64, picked: Option<Picked>) -> Self {
-        let (clock, panel, span, since) = (None, None, None, None);
-        Self { steps, hash, clock, picked, panel, span, since, is_done: false }
+        let (clock, end, panel, span, since) = (None, None, None, None, None);
+        Self { steps, hash, clock, end, picked, panel, span, since, is_done: false }
     }
 }
 
@@ -95,7 +97,8 @@ impl Link {
 
     /// A link to the moment that a run is at.
     pub fn to(run: &Run, lesson: Option<Place>, picked: Option<Picked>) -> Self {
-        let seen = Seen::of(run.steps(), run.sim().trace_hash(), picked);
+        let end = Some(run.record().steps().min(STEPS_MAX)).filter(|end| *end > run.steps());
+        let seen = Seen { end, ..Seen::of(run.steps(), run.sim().trace_hash(), picked) };
         Self {
             session: run.session().clone(),
             lesson,
@@ -115,9 +118,12 @@ impl Link {
             (None, Some(build)) => link.push_str(&format!(".build={build:08x}")),
             (None, None) => {}
         }
-        if let Some(Seen { steps, hash, clock, picked, panel, span, since, is_done }) = self.seen {
+        if let Some(Seen { steps, hash, clock, end, picked, panel, span, since, is_done }) =
+            self.seen
+        {
             link.push_str(&format!(".at={steps}-{hash:016x}"));
             link.extend(clock.map(|clock| format!(".clock={}", clock.0)));
+            link.extend(end.map(|end| format!(".end={end}")));
             link.push_str(&match picked {
                 Some(Picked::Node(node)) => format!(".pick=node-{node}"),
                 Some(Picked::Group(group)) => format!(".pick=group-{group}"),
@@ -154,17 +160,15 @@ impl Link {
     }
 
     /// Goes to the moment. Returns a sentence if the run is not the one that was seen.
-    pub fn go(seen: &Seen, run: &mut Run) -> Option<String> {
+    pub fn go(seen: &Seen, run: &mut Run) -> Option<&'static str> {
+        // What came after it is on the timeline, too.
+        run.seek(seen.end.unwrap_or(seen.steps));
         run.seek(seen.steps);
         let is_same = run.steps() == seen.steps && run.sim().trace_hash() == seen.hash;
         if let Some(clock) = seen.clock.filter(|clock| *clock > run.sim().now()) {
             run.advance(clock, 0, None);
         }
-        (!is_same).then(|| {
-            "This link was made by another version of the simulator: what follows is not the run that was \
-             seen."
-                .to_owned()
-        })
+        (!is_same).then_some(FOREIGN)
     }
 }
 
@@ -198,11 +202,12 @@ fn take_build(link: &str) -> (&str, Option<u32>) {
 fn seen(text: &str) -> Option<Seen> {
     let mut fields = text.split('.');
     let (steps, hash) = fields.next()?.split_once('-')?;
-    let steps = steps.parse().ok().filter(|steps| *steps <= STEPS_MAX)?;
-    let mut seen = Seen::of(steps, u64::from_str_radix(hash, 16).ok()?, None);
+    let near = |steps: &str| steps.parse().ok().filter(|steps| *steps <= STEPS_MAX);
+    let mut seen = Seen::of(near(steps)?, u64::from_str_radix(hash, 16).ok()?, None);
     for field in fields {
         match field.split_once('=')? {
             ("clock", us) => seen.clock = Some(Instant(us.parse().ok()?)),
+            ("end", end) => seen.end = Some(near(end)?),
             ("pick", picked) => seen.picked = Some(self::picked(picked)?),
             ("panel", name) => {
                 seen.panel = Some(Panel::ALL.iter().find(|(_, panel)| *panel == name)?.0);
@@ -267,6 +272,16 @@ mod tests {
     }
 
     #[test]
+    fn link_to_a_moment_that_was_gone_back_to_has_what_came_after_it() {
+        let mut shared = played();
+        shared.seek(100);
+        let link = Link::read(&Link::to(&shared, None, None).print()).expect("a good link");
+        let mut run = Run::new(link.session);
+        assert_eq!(Link::go(&link.seen.expect("a moment"), &mut run), None);
+        assert_eq!((run.steps(), run.record().steps()), (100, 300));
+    }
+
+    #[test]
     fn lesson_is_a_link_with_a_step() {
         for (link, step) in [("#v1.lesson=start", 0), ("v1.lesson=start.step=2", 1)] {
             let read = Link::read(link).expect("a good link");
@@ -314,6 +329,7 @@ mod tests {
             "v1.build=xyz",
             "v1.at=-5-0",
             &far,
+            &format!("v1.at=5-0.end={}", STEPS_MAX + 1),
         ] {
             let error = Link::read(link).expect_err(link);
             assert!(error.ends_with('.') && error.len() < 200, "{error}");

@@ -56,11 +56,32 @@ impl Page {
 
     /// Does what a visitor asks for.
     pub fn act(&self, action: Action) -> Result<()> {
-        if matches!(action, Action::Hunt) {
-            return self.hunt();
+        match action {
+            Action::Hunt => return self.hunt(),
+            Action::Share => return self.share(),
+            _ => self.state.borrow_mut().act(action)?,
         }
-        self.state.borrow_mut().act(action)?;
         self.ask_for_frame()
+    }
+
+    /// Makes the address a link to this moment, and copies it if the browser lets the page: not over plain HTTP from
+    /// another machine, and not in every frame.
+    fn share(&self) -> Result<()> {
+        let mut state = self.state.borrow_mut();
+        let clipboard = state.window.navigator().clipboard();
+        if state.attached.is_some() || !state.share()? || clipboard.is_undefined() {
+            return Ok(());
+        }
+        let (page, said) = (self.clone(), state.complaint.clone());
+        let on_end = Closure::<dyn FnMut(JsValue)>::new(move |refusal: JsValue| {
+            let mut state = page.state.borrow_mut();
+            if refusal.is_undefined() && state.complaint == said {
+                report(state.complain(&format!("{said} It is copied.")));
+            }
+        });
+        drop(clipboard.write_text(&state.window.location().href()?).then2(&on_end, &on_end));
+        on_end.forget();
+        Ok(())
     }
 
     /// Runs, unless the visitor's system asks for little motion, there is something to read first, the link

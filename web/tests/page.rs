@@ -238,8 +238,19 @@ fn shared_link_opens_at_its_moment_and_one_of_another_run_says_so() {
     assert_eq!((again.events(), again.hash(), again.text("#clock")), (events, hash, clock));
     assert_eq!(again.attribute(".node.selected", "data-node"), "2");
     drop(again);
-    let other = Visit::to(&link[1..].replace("seed=2", "seed=3"));
+    let link = link.replace("seed=2", "seed=3");
+    let other = Visit::to(&link[1..]);
     assert!(other.text("#sentence").contains("another version"));
+    assert_eq!(web_sys::window().unwrap().location().hash().unwrap(), link, "it says so again");
+}
+
+#[wasm_bindgen_test]
+fn run_that_pauses_at_a_fault_names_it() {
+    let mut visit = Visit::to("v1.seed=2.nodes=3.do=1000000-cut-1-2");
+    visit.choose("#pause", "fault");
+    visit.key(" ");
+    visit.until("#play[data-runs=false]");
+    assert!(visit.text("#sentence").starts_with("Paused at a fault: cut"));
 }
 
 #[wasm_bindgen_test]

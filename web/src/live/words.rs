@@ -74,7 +74,7 @@ impl Live {
                 0 | 1 => "one more answers".to_owned(),
                 more => format!("{more} more answer"),
             };
-            // A follower that is removed is not told, and the members do not answer its page.
+            // A follower's removal is not in its own log, and the members do not answer its page.
             let is_alone = self.nodes.values().filter(|node| !node.seen.is_empty()).count() == 1;
             let or =
                 if is_alone { " Or this node was removed: open the page of another." } else { "" };

@@ -119,7 +119,9 @@ fn claims(property: Property) -> &'static str {
         Property::StateMachineSafety => {
             "No two nodes carry out different commands at one index (§5.4.3)"
         }
-        Property::Linearizability => "All answers together could come from a single machine",
+        Property::Linearizability => {
+            "All answers so far could come from a single machine (the next two see it coming)"
+        }
         Property::FreshReads => "A read sees every write acknowledged before it was asked",
         Property::ExactlyOnce => "A write that is sent again takes effect once",
         Property::DurableQuorum => "What is committed is on the disks of a majority",

@@ -161,7 +161,7 @@ fn up(run: &Run, node: &Node, replica: &Replica) -> Vec<Fact> {
     let may_stand = raft.configuration().is_voter(node.id()) && raft.leader() != Some(node.id());
     if let Some(chance) = chance(run.sim(), node.id()).filter(|_| may_stand) {
         let could = if chance.wins { "could win" } else { "could not win" };
-        facts.push(fact("without a leader", format!("{could}: {chance} (§5.4.1)")));
+        facts.push(fact("without a leader", format!("{could}: {chance}, cuts aside (§5.4.1)")));
     }
     facts.push(match raft.configuration() {
         none if none.members.is_empty() => fact("members", "none known".to_owned()),

@@ -332,8 +332,7 @@ impl State {
             Action::AskForSeed => self.open_sheet("#hunt", "select")?,
             Action::EndHunt => self.end_hunt("The search has ended.")?,
             // The page's affair, and a watched cluster's.
-            Action::Hunt | Action::Fork => {}
-            Action::Share => return self.share(),
+            Action::Hunt | Action::Share | Action::Fork => {}
             Action::Whole => return self.open_whole(),
             Action::AskToSave => self.open_sheet("#share", "button")?,
             Action::Save(file) => return self.save(file),
@@ -432,6 +431,7 @@ impl State {
             is_met = self.advance(until);
         }
         self.playing = !is_met && !self.is_over();
+        self.name_fault(is_met);
         self.turn_lesson(now_ms)?;
         self.draw(is_met)
     }

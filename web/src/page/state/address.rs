@@ -15,10 +15,9 @@ const REPLACED_MAX: usize = 2;
 
 impl State {
     /// Begins a session, at the moment that a link names.
-    pub(in crate::page) fn open(
-        &mut self,
-        Link { session, lesson, seen, build }: Link,
-    ) -> Result<()> {
+    pub(in crate::page) fn open(&mut self, link: Link) -> Result<()> {
+        let came = format!("#{}", link.print());
+        let Link { session, lesson, seen, build } = link;
         self.detach()?;
         let flight_us = look::usual_flight_us(self.run());
         let new = Branches::new(session.clone());
@@ -48,7 +47,7 @@ impl State {
         (self.fraction_us, self.frame_at, self.said) = (0.0, None, 0);
         self.sentence = (0.0, String::new());
         self.complaint.clear();
-        let mut complaint = None;
+        let mut complaint = build.filter(|build| *build != link::build()).map(|_| link::FOREIGN);
         self.stands_at_moment = seen.is_some();
         if let Some(seen) = seen {
             self.playing = false;
@@ -63,16 +62,15 @@ impl State {
             complaint = Link::go(&seen, self.branches.run_mut());
             self.go_on_with_lesson(lesson, &seen);
         }
-        match seen.is_some() && complaint.is_none() {
-            true => drop(self.write_moment()?),
-            false => self.write_address()?,
+        match (complaint, seen) {
+            // Whoever loads it again, or is sent it, is warned as well.
+            (Some(_), _) => self.write_link(&came)?,
+            (None, Some(_)) => drop(self.write_moment()?),
+            (None, None) => self.write_address()?,
         }
         self.show_lesson()?;
         match complaint {
-            Some(complaint) => self.complain(&complaint),
-            None if build.is_some_and(|build| build != link::build()) => {
-                self.complain(link::FOREIGN)
-            }
+            Some(complaint) => self.complain(complaint),
             None => self.draw_and_measure(),
         }
     }
@@ -176,21 +174,21 @@ impl State {
         }
     }
 
-    /// Puts a link to this moment into the address, and says so.
-    pub(super) fn share(&mut self) -> Result<()> {
+    /// Puts a link to this moment into the address, and says so. Returns whether there is one.
+    pub(in crate::page) fn share(&mut self) -> Result<bool> {
         self.playing = false;
-        if Session::from_link(&self.run().session().to_link()).is_err() {
-            return self
-                .complain("More was done here than a link can hold. Pictures can still be saved.");
-        }
-        self.complain(match self.write_moment()? {
-            true if self.branches.all().len() > 1 => {
-                "The address is a link to this moment now, without the other branches: copy it."
-            }
-            true => "The address is a link to this moment now: copy it.",
-            false => {
+        let fits = Session::from_link(&self.run().session().to_link()).is_ok();
+        let is_there = fits && self.write_moment()?;
+        self.complain(match (fits, is_there) {
+            (false, _) => "More was done here than a link can hold. Pictures can still be saved.",
+            (_, false) => {
                 "This moment is too far in for a link. The address leads to where it all began."
             }
-        })
+            _ if self.branches.all().len() > 1 => {
+                "The address is a link to this moment now, without the other branches."
+            }
+            _ => "The address is a link to this moment now.",
+        })?;
+        Ok(is_there)
     }
 }

@@ -5,8 +5,8 @@ use crate::draw::{panels, timeline};
 use crate::layout::Point;
 use crate::mark::length;
 use crate::run::Run;
-use crate::scene::PauseWhen;
 use crate::scene::timeline::{Timeline, Window};
+use crate::scene::{PauseWhen, Turn};
 use raft_core::time::{Instant, micros};
 
 impl State {
@@ -53,6 +53,18 @@ impl State {
         let known = PauseWhen::ALL.iter().find(|(_, name, _)| *name == chosen);
         self.pause = known.map(|(pause, _, _)| *pause);
         Ok(())
+    }
+
+    /// Says at which fault time has stopped: the cluster does not show it yet.
+    pub(super) fn name_fault(&mut self, has_stopped: bool) {
+        let told = self.run().record().happenings_before(self.run().steps()).iter().rev();
+        let mut of_now = told.take_while(|told| told.step == self.run().steps());
+        if has_stopped
+            && self.pause == Some(PauseWhen::Fault)
+            && let Some(fault) = of_now.find(|told| told.turn == Turn::Fault)
+        {
+            self.complaint = format!("Paused at a fault: {}.", fault.says);
+        }
     }
 
     /// Fits the timeline to its frame.
