@@ -161,10 +161,11 @@ fn strip(folder: &Path) -> Result {
     Ok(())
 }
 
-/// Gives what the module takes from its script numbers for names. They have hashes in them, which no compression
-/// shortens; a number of as many digits is nearly nothing.
+/// Gives what the module takes from its script numbers for names. They have words and hashes in them, which
+/// compression shortens little; a number of as many digits is nearly nothing.
 fn number(folder: &Path) -> Result {
     const DIGITS: usize = 16;
+    const PREFIX: &[u8] = b"__wbg_";
     let mut numbers: HashMap<Vec<u8>, usize> = HashMap::new();
     for name in ["raft_web.js", "raft_web_bg.wasm"] {
         let path = folder.join(name);
@@ -183,6 +184,12 @@ fn number(folder: &Path) -> Result {
             if let Some(number) = numbers.get(digits) {
                 let number = format!("{number:0DIGITS$}");
                 bytes[place..place + DIGITS].copy_from_slice(number.as_bytes());
+                let is_of_name = |byte: &&u8| byte.is_ascii_alphanumeric() || **byte == b'_';
+                let length = bytes[..place].iter().rev().take_while(is_of_name).count();
+                let name = &mut bytes[place - length..place];
+                if let Some(start) = name.windows(PREFIX.len()).position(|part| part == PREFIX) {
+                    name[start + PREFIX.len()..].fill(b'0');
+                }
             }
         }
         fs::write(path, bytes).map_err(failed)?;
