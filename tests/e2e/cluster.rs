@@ -38,6 +38,14 @@ fn killing_a_real_leader_is_seen_within_a_second_and_then_the_next(page: &Page) 
     browser.wait_for_text("#attached", "quorum: 2 of 3 heard from", PATIENCE);
     assert!(!browser.script("return document.body.innerHTML").contains("secret"));
 
+    // No WebSocket fails meanwhile: a browser would hold back the next for it.
+    let sockets = browser.script_later(
+        "let [knocks, sockets] = [0, 0]; \
+         WebSocket = new Proxy(WebSocket, { construct: (Real, given) => (sockets++, new Real(...given)) }); \
+         fetch = new Proxy(fetch, { apply: (real, _, given) => (++knocks == 2 && arguments[0](`${sockets}`), real(...given)) })",
+    );
+    assert_eq!(sockets, "0");
+
     // Frozen, it shows a moment; and what commands simulated nodes is nowhere.
     browser.click("#play");
     browser.wait_for("#attached .frozen", PATIENCE);
@@ -63,7 +71,8 @@ fn killing_a_real_leader_is_seen_within_a_second_and_then_the_next(page: &Page) 
     browser.wait_for_text("#story", "stands for election in term ", PATIENCE);
     // The browser itself notes that a node that was killed does not answer; nothing else may be there.
     for line in browser.console() {
-        assert!(line["message"].as_str().is_some_and(|text| text.contains("WebSocket")), "{line}");
+        let text = line["message"].as_str().unwrap_or_default();
+        assert!(text.contains("WebSocket") || text.contains("/livez - Failed to load"), "{line}");
     }
 
     // A link can name the node that the page asks first.

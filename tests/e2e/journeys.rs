@@ -10,8 +10,10 @@ pub(crate) const SCENES: &[Scene] = scenes![
     going_back_and_acting_begins_a_branch_and_both_are_there,
     message_is_dropped_by_a_click,
     link_is_cut_by_pointer_by_tap_by_keys_and_from_the_menu,
+    focus_on_the_stage_goes_to_the_node_that_a_key_picks,
     shared_link_is_the_same_run_at_the_same_moment,
     run_that_no_link_can_hold_is_not_offered_as_one,
+    page_goes_on_while_the_browser_takes_no_address,
     stage_that_was_patched_is_as_one_drawn_anew,
     way_back_leads_to_the_moment_that_was_left,
     phone_opens_the_panel_that_a_link_names,
@@ -114,6 +116,13 @@ fn link_is_cut_by_pointer_by_tap_by_keys_and_from_the_menu(page: &Page) {
     assert_eq!(page.count(".link.cut"), 0);
 }
 
+fn focus_on_the_stage_goes_to_the_node_that_a_key_picks(page: &Page) {
+    page.open_led("/#v1.seed=5.nodes=5");
+    page.browser.script("document.querySelector('.node[data-node=\"2\"]').focus(); return ''");
+    page.browser.keys("3");
+    assert_eq!(page.browser.attribute(".node.selected:focus", "data-node"), "3");
+}
+
 fn shared_link_is_the_same_run_at_the_same_moment(page: &Page) {
     let browser = &page.browser;
     page.open_led("/#v1.seed=5.nodes=5");
@@ -147,6 +156,20 @@ fn run_that_no_link_can_hold_is_not_offered_as_one(page: &Page) {
     browser.click("[data-act=split]");
     browser.keys("s");
     browser.wait_for_text("#sentence", "than a link can hold", ELECTION_MAX);
+}
+
+/// As WebKit does after a hundred in ten seconds.
+fn page_goes_on_while_the_browser_takes_no_address(page: &Page) {
+    let browser = &page.browser;
+    page.open_led("/#v1.seed=5.nodes=5");
+    browser.script(
+        "history.replaceState = history.pushState = () => { throw new DOMException('', 'SecurityError') }; return ''",
+    );
+    browser.keys("ls");
+    browser.wait_for(".node.down", ELECTION_MAX);
+    browser.wait_for_text("#sentence", "takes no new address", ELECTION_MAX);
+    browser.keys("n");
+    assert_eq!(page.count(".node.down"), 0);
 }
 
 fn stage_that_was_patched_is_as_one_drawn_anew(page: &Page) {

@@ -3,6 +3,7 @@
 mod files;
 pub mod hunt;
 mod live;
+mod share;
 mod state;
 
 use crate::controls::Action;
@@ -15,6 +16,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use wasm_bindgen::closure::Closure;
 use wasm_bindgen::{JsCast, JsValue};
+use web_sys::js_sys::{Error, Promise};
 use web_sys::{
     Document, Element, Event, HtmlElement, KeyboardEvent, MessageEvent, MouseEvent, PointerEvent,
     UiEvent,
@@ -62,26 +64,6 @@ impl Page {
             _ => self.state.borrow_mut().act(action)?,
         }
         self.ask_for_frame()
-    }
-
-    /// Makes the address a link to this moment, and copies it if the browser lets the page: not over plain HTTP from
-    /// another machine, and not in every frame.
-    fn share(&self) -> Result<()> {
-        let mut state = self.state.borrow_mut();
-        let clipboard = state.window.navigator().clipboard();
-        if state.attached.is_some() || !state.share()? || clipboard.is_undefined() {
-            return Ok(());
-        }
-        let (page, said) = (self.clone(), state.complaint.clone());
-        let on_end = Closure::<dyn FnMut(JsValue)>::new(move |refusal: JsValue| {
-            let mut state = page.state.borrow_mut();
-            if refusal.is_undefined() && state.complaint == said {
-                report(state.complain(&format!("{said} It is copied.")));
-            }
-        });
-        drop(clipboard.write_text(&state.window.location().href()?).then2(&on_end, &on_end));
-        on_end.forget();
-        Ok(())
     }
 
     /// Runs, unless the visitor's system asks for little motion, there is something to read first, the link
@@ -135,6 +117,12 @@ impl Page {
         for name in ["pointerdown", "pointermove", "pointerup", "pointercancel"] {
             self.on(&root, name, Self::on_pointer)?;
         }
+        // WebKit would select the words of the page that a pointer passes on its way along the timeline.
+        let scrub = state::find(&root, "#scrub")?;
+        self.on(&scrub, "selectstart", |_, event| {
+            event.prevent_default();
+            Ok(())
+        })?;
         self.on(&root, "input", Self::on_input)?;
         self.on(&root, "change", Self::on_change)?;
         self.on(&root, "submit", Self::on_submit)?;
@@ -163,6 +151,11 @@ impl Page {
 
     fn on_click(&self, event: Event) -> Result<()> {
         let Some(target) = target(&event) else { return Ok(()) };
+        let by_pointer = event.dyn_ref::<UiEvent>().is_some_and(|event| event.detail() > 0);
+        // WebKit clicks what a loop began and ended on, whoever has the pointer.
+        if by_pointer && self.state.borrow().has_looped && target.closest("#stage")?.is_some() {
+            return self.drop_focus();
+        }
         let in_sheet = target.closest(".drop")?;
         self.state.borrow().close_sheets(in_sheet.as_ref())?;
         if target.closest(".to-live")?.is_some() {
@@ -175,7 +168,6 @@ impl Page {
         } else if let Some(element) = target.closest("[data-act]")? {
             self.act_of(&element)?;
         }
-        let by_pointer = event.dyn_ref::<UiEvent>().is_some_and(|event| event.detail() > 0);
         if by_pointer { self.drop_focus() } else { Ok(()) }
     }
 
@@ -240,6 +232,7 @@ impl Page {
         let target = target(event);
         match &*event.type_() {
             "pointerdown" => {
+                self.state.borrow_mut().has_looped = false;
                 let Some(target) = target.filter(|_| event.button() == 0) else { return Ok(()) };
                 let is_loop = (event.pointer_type() != "touch"
                     || self.state.borrow().is_grouping())
@@ -322,13 +315,17 @@ impl Page {
             }
             Action::of_key(&key, &state.scene())
         };
-        match action {
-            Some(action) => {
-                event.prevent_default();
-                self.act(action)
-            }
-            None => Ok(()),
+        let Some(action) = action else { return Ok(()) };
+        event.prevent_default();
+        // The menu key and the space bar mean the node that has the focus.
+        if let (Action::Pick(Picked::Node(id)), Some(target)) = (&action, target)
+            && target.matches("#stage .node")?
+        {
+            let node = format!("#stage [data-act='select:{id}']");
+            let node = state::find(&self.state.borrow().root, &node)?;
+            node.unchecked_into::<HtmlElement>().focus()?;
         }
+        self.act(action)
     }
 
     fn on_input(&self, event: Event) -> Result<()> {
@@ -452,6 +449,14 @@ fn target(event: &Event) -> Option<Element> {
 
 fn target_id(event: &Event) -> String {
     target(event).map_or_else(String::new, |target| target.id())
+}
+
+/// Goes on when the browser has done something, or has refused to.
+fn when_settled(promise: &Promise, then: Box<dyn FnOnce(bool) -> Result<()>>) {
+    let then = Closure::once(|end: JsValue| report(then(!end.is_instance_of::<Error>())));
+    drop(promise.then2(&then, &then));
+    // The browser has it now, and it ends with its call.
+    then.into_js_value();
 }
 
 /// What goes wrong in a handler is a bug of the page, and belongs in the browser's console.

@@ -135,9 +135,10 @@ fn is_probe(request: &Request<Incoming>) -> bool {
 }
 
 /// What a page of a node may do: run its own code, and speak to nodes, also to those that join after it was opened.
+/// By `http:` it asks whether one is back.
 const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self' 'wasm-unsafe-eval'; style-src 'self' \
-     'unsafe-inline'; img-src 'self' data:; connect-src 'self' ws:; base-uri 'none'; form-action 'none'; \
-     frame-ancestors 'none'";
+     'unsafe-inline'; img-src 'self' data:; connect-src 'self' ws: http:; base-uri 'none'; \
+     form-action 'none'; frame-ancestors 'none'";
 
 fn page(path: &str, takes_gzip: bool) -> Answer {
     let Some(file) = page::file(path, takes_gzip) else {

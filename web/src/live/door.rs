@@ -49,6 +49,11 @@ impl Door {
     pub fn url(&self, address: &str) -> String {
         format!("{}://{address}/v1/client", if self.secure { "wss" } else { "ws" })
     }
+
+    /// Where a node answers whether it is there.
+    pub fn probe(&self, address: &str) -> String {
+        format!("{}://{address}/livez", if self.secure { "https" } else { "http" })
+    }
 }
 
 #[cfg(test)]
@@ -79,5 +84,6 @@ mod tests {
             assert!(read(wrong).is_some_and(|read| read.is_err()), "{wrong}");
         }
         assert_eq!(server.url("db:1"), "ws://db:1/v1/client");
+        assert_eq!(door(true, "db:1").probe("db:2"), "https://db:2/livez");
     }
 }

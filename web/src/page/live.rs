@@ -1,6 +1,6 @@
 //! Attached to a real cluster: a connection to each of its nodes, which only listens.
 
-use super::{Page, Result, report};
+use super::{Page, Result, report, when_settled};
 use crate::live::{DIAL_INTERVAL_MS, Door, Live};
 use raft_core::id::NodeId;
 use raft_core::sighting::Sighting;
@@ -10,7 +10,7 @@ use raft_core::wire::VERSION;
 use raft_sim::trace::read_frame;
 use wasm_bindgen::JsCast;
 use wasm_bindgen::closure::Closure;
-use web_sys::{CloseEvent, Event, MessageEvent, WebSocket, Window};
+use web_sys::{CloseEvent, Event, MessageEvent, RequestInit, RequestMode, WebSocket, Window};
 
 /// The code with which a WebSocket is closed by who stops (RFC 6455 §7.4.1).
 const GOING_AWAY: u16 = 1001;
@@ -103,6 +103,11 @@ impl Attached {
     /// The address that it was attached by.
     pub(super) fn address(&self) -> &str {
         self.door.as_ref().map_or("", |door| &door.address)
+    }
+
+    /// The door, if a connection to an address is wanted and there is none.
+    fn closed_door(&self, address: &str) -> Option<&Door> {
+        self.lines.get(address).filter(|line| line.socket.is_none()).and(self.door.as_ref())
     }
 
     /// Takes in what was shown at an address. Returns the addresses to be dialled, too.
@@ -229,9 +234,37 @@ impl Page {
         let now = attached.moment(now_ms);
         let Some(wait_ms) = attached.lose(address, reason, now) else { return Ok(()) };
         let (page, address) = (self.clone(), address.to_owned());
-        let again = Closure::once_into_js(move || report(page.dial(&address)));
+        let again = Closure::once_into_js(move || report(page.knock(address)));
         let again = again.unchecked_ref();
         state.window.set_timeout_with_callback_and_timeout_and_arguments_0(again, wait_ms)?;
+        Ok(())
+    }
+
+    /// Dials an address again once something answers there. Browsers hold a WebSocket back for longer each time that
+    /// one has failed, Firefox for up to a minute (RFC 6455 §7.2.3); other requests they do not.
+    fn knock(&self, address: String) -> Result<()> {
+        let state = self.state.borrow();
+        let Some(door) = state.attached.as_ref().and_then(|it| it.closed_door(&address)) else {
+            return Ok(());
+        };
+        let request = RequestInit::new();
+        request.set_mode(RequestMode::NoCors);
+        let answer = state.window.fetch_with_str_and_init(&door.probe(&address), &request);
+        let page = self.clone();
+        when_settled(
+            &answer,
+            Box::new(move |is_there| {
+                let state = page.state.borrow();
+                let is_wanted =
+                    state.attached.as_ref().and_then(|it| it.closed_door(&address)).is_some();
+                drop(state);
+                match (is_wanted, is_there) {
+                    (false, _) => Ok(()),
+                    (true, true) => page.dial(&address),
+                    (true, false) => page.on_lost(&address, ""),
+                }
+            }),
+        );
         Ok(())
     }
 }

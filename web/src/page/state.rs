@@ -73,6 +73,8 @@ pub(super) struct State {
     pub(super) scrubs: Option<(i32, i32)>,
     /// The corners of the loop that a pointer draws on the stage; none if none is drawn.
     pub(super) lasso: Vec<Point>,
+    /// Whether a loop was drawn since a pointer last went down.
+    pub(super) has_looped: bool,
     pub(super) notch: Notch,
     pub(super) playing: bool,
     /// Whether the link that was opened names a moment to look at.
@@ -142,6 +144,7 @@ impl State {
             pause: None,
             scrubs: None,
             lasso: Vec::new(),
+            has_looped: false,
             playing: false,
             stands_at_moment: false,
             frame_at: None,

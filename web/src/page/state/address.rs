@@ -64,7 +64,7 @@ impl State {
         }
         match (complaint, seen) {
             // Whoever loads it again, or is sent it, is warned as well.
-            (Some(_), _) => self.write_link(&came)?,
+            (Some(_), _) => drop(self.write_link(&came)?),
             (None, Some(_)) => drop(self.write_moment()?),
             (None, None) => self.write_address()?,
         }
@@ -112,7 +112,14 @@ impl State {
     /// What comes next in the address does not take the place of what is there: the browser's way back leads to this moment.
     pub(in crate::page) fn keep_address(&self) -> Result<()> {
         self.write_moment()?;
-        self.window.history()?.push_state(&JsValue::NULL, "")
+        self.push_link(None)
+    }
+
+    /// Another address, from which the browser's way back leads to the one that is there; `None` is the same.
+    pub(super) fn push_link(&self, link: Option<&str>) -> Result<()> {
+        // See `write_link`.
+        let _ = self.window.history()?.push_state_with_url(&JsValue::NULL, "", link);
+        Ok(())
     }
 
     /// Begins the session that the form describes.
@@ -147,11 +154,13 @@ impl State {
 
     /// The address always names what is on the screen, so that it can be copied at any moment.
     pub(super) fn write_address(&self) -> Result<()> {
-        self.write_link(&self.address())
+        self.write_link(&self.address()).map(drop)
     }
 
-    fn write_link(&self, link: &str) -> Result<()> {
-        self.window.history()?.replace_state_with_url(&JsValue::NULL, "", Some(link))
+    /// Returns whether the browser took it. WebKit refuses more than a hundred in ten seconds, as a key that is held down
+    /// makes them: the address is behind then, until the next.
+    fn write_link(&self, link: &str) -> Result<bool> {
+        Ok(self.window.history()?.replace_state_with_url(&JsValue::NULL, "", Some(link)).is_ok())
     }
 
     /// A link to this moment, if it is not too far in for one.
@@ -169,7 +178,7 @@ impl State {
     pub(in crate::page) fn write_moment(&self) -> Result<bool> {
         let link = self.moment();
         match link.seen {
-            Some(_) => self.write_link(&format!("#{}", link.print())).map(|()| true),
+            Some(_) => self.write_link(&format!("#{}", link.print())),
             None => self.write_address().map(|()| false),
         }
     }
@@ -181,6 +190,9 @@ impl State {
         let is_there = fits && self.write_moment()?;
         self.complain(match (fits, is_there) {
             (false, _) => "More was done here than a link can hold. Pictures can still be saved.",
+            (_, false) if self.run().steps() <= link::STEPS_MAX => {
+                "The browser takes no new address so soon. Try again in a few seconds."
+            }
             (_, false) => {
                 "This moment is too far in for a link. The address leads to where it all began."
             }

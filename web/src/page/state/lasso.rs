@@ -44,6 +44,7 @@ impl State {
         if corners.len() < 2 || !is_done {
             return Ok(());
         }
+        self.has_looped = true;
         let scene = self.scene();
         let inside = scene.nodes.iter().filter(|node| is_inside(&corners, node.at));
         let inside: Vec<_> = inside.map(|node| node.id).collect();

@@ -15,7 +15,6 @@ use crate::scene::timeline::{Timeline, Window};
 use crate::trace;
 use raft_core::time::{Instant, micros};
 use std::time::Duration;
-use wasm_bindgen::JsValue;
 
 /// How much time is in view at first.
 const WINDOW: Duration = Duration::from_secs(20);
@@ -42,7 +41,8 @@ impl State {
             self.notch = 0;
         }
         let name = attached.began_ms.into();
-        self.window.history()?.replace_state(&name, "")?;
+        // A browser that refuses only loses its way back here.
+        let _ = self.window.history()?.replace_state(&name, "");
         if let Some(left) = self.attached.replace(attached) {
             self.put_aside(left);
         }
@@ -101,7 +101,7 @@ impl State {
             self.write_moment()?;
         }
         let page = self.window.location().pathname()?;
-        self.window.history()?.push_state_with_url(&JsValue::NULL, "", Some(&page))?;
+        self.push_link(Some(&page))?;
         match run {
             Some(end) => {
                 self.open(end)?;
@@ -264,7 +264,7 @@ impl State {
         let Some(attached) = &self.attached else { return Ok(()) };
         let fork = attached.live.fork();
         let link = format!("#{}", fork.link.print());
-        self.window.history()?.push_state_with_url(&JsValue::NULL, "", Some(&link))?;
+        self.push_link(Some(&link))?;
         self.open(fork.link)?;
         self.complain(&fork.says)
     }
