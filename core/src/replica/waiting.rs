@@ -177,7 +177,7 @@ impl Waiting {
 
     /// The next lists, at most so many.
     pub(super) fn take_lists(&mut self, most: usize) -> Vec<(Origin, Read)> {
-        self.lists.drain(..most.min(self.lists.len())).collect()
+        (0..most).map_while(|_| self.lists.pop_front()).collect()
     }
 
     /// Confirmed reads that need more than the log, which ends at `last`.

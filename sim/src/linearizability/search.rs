@@ -4,7 +4,7 @@ use crate::linearizability::{Call, Operation, Outcome, Violation};
 use raft_core::bytes::Bytes;
 use raft_core::id::Index;
 use raft_core::kv::command::Condition;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Most tries of an operation for one key: some seconds, and some hundred megabytes of memory of where the
 /// search has been. A search that needs more has found out nothing.
@@ -262,7 +262,7 @@ impl<'a> Search<'a> {
 }
 
 /// What a history says of a value.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Spoken {
     writers: u32,
     /// When it was first read, and its revision.
@@ -273,26 +273,36 @@ struct Spoken {
 /// What is to be put into the order. If nobody else wrote a value, whoever read it tells when its write of
 /// unknown outcome had taken effect, and as which revision.
 fn candidates<'a>(operations: &[&'a Operation]) -> Vec<Candidate<'a>> {
-    let mut spoken: BTreeMap<&Bytes, Spoken> = BTreeMap::new();
+    let mut written: Vec<&Bytes> = Vec::new();
     for operation in operations {
         if let Call::Set { value, .. } = &operation.call {
-            spoken.entry(value).or_default().writers += 1;
+            written.push(value);
+        }
+    }
+    written.sort_unstable();
+    written.dedup();
+    // The last is for all values that nobody wrote.
+    let mut spoken = vec![Spoken::default(); written.len() + 1];
+    let place = |value: &Bytes| written.binary_search(&value).unwrap_or(written.len());
+    for operation in operations {
+        if let Call::Set { value, .. } = &operation.call {
+            spoken[place(value)].writers += 1;
         }
         if let Call::Set { condition: Condition::Value(value), .. }
         | Call::Delete { condition: Condition::Value(value) } = &operation.call
         {
-            spoken.entry(value).or_default().is_condition = true;
+            spoken[place(value)].is_condition = true;
         }
         if let (Some(Outcome::Value { value, revision }), Some(at)) =
             (&operation.result, operation.returned)
         {
-            let first = &mut spoken.entry(value).or_default().first_read;
+            let first = &mut spoken[place(value)].first_read;
             *first = Some(first.unwrap_or((at, *revision)).min((at, *revision)));
         }
     }
     let candidate = |operation: &&'a Operation| {
         let of_value = match &operation.call {
-            Call::Set { value, .. } => spoken.get(value),
+            Call::Set { value, .. } => Some(&spoken[place(value)]),
             Call::Delete { .. } | Call::Get => None,
         };
         let unseen = of_value.is_some_and(|of| of.first_read.is_none() && !of.is_condition);
