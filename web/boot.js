@@ -1,7 +1,9 @@
 // Starts the simulator, or says in words why it cannot.
 const fail = (why, advice) => {
   document.documentElement.classList.add("failed");
-  document.getElementById("sentence").textContent = `The simulator stopped: ${why}. Reload the page; ${advice}.`;
+  for (const id of ["sentence", "live"]) {
+    document.getElementById(id).textContent = `The simulator stopped: ${why}. Reload the page; ${advice}.`;
+  }
 };
 // A panic ends the module, and has no words there: the same run in a test or on the command line has them.
 addEventListener("error", ({ error }) => {
@@ -10,9 +12,10 @@ addEventListener("error", ({ error }) => {
 try {
   const { default: start, run } = await import("./raft_web.js");
   await start();
+  document.body.classList.remove("loading");
   run();
   performance.mark("drawn");
 } catch (error) {
-  fail(error?.message ?? error, "a browser from 2022 or later is needed");
+  fail(error?.message ?? error, "it needs all its files, and a browser from 2022 or later");
   throw error;
 }

@@ -8,6 +8,7 @@ use std::fs;
 pub(crate) const SCENES: &[Scene] = scenes![
     no_state_violates_wcag_or_scrolls_sideways,
     controls_are_whole_at_every_width,
+    page_that_is_opened_as_a_file_says_what_it_needs,
     all_nodes_are_in_view_in_a_low_window,
     phone_held_sideways_shows_stage_and_time_at_once,
     stage_takes_the_shape_that_a_menu_leaves_it
@@ -60,6 +61,17 @@ fn controls_are_whole_at_every_width(page: &Page) {
         }
     }
     assert!(found.is_empty(), "\n{found}");
+}
+
+fn page_that_is_opened_as_a_file_says_what_it_needs(page: &Page) {
+    const SAYS: &str =
+        "document.getAnimations().forEach((wait) => wait.finish()); return document.body.innerText";
+    page.browser.open(concat!("file://", env!("CARGO_MANIFEST_DIR"), "/../web/dist/index.html"));
+    assert!(page.browser.script(SAYS).contains("has to come from a web server"));
+    assert!(!page.browser.console().is_empty(), "the browser refuses the script");
+    page.open("/#v1.seed=2.nodes=3");
+    assert!(!page.browser.script("return document.body.innerText").contains("web server"));
+    assert_eq!(page.count(".loading"), 0);
 }
 
 fn all_nodes_are_in_view_in_a_low_window(page: &Page) {

@@ -12,6 +12,7 @@ pub(crate) const SCENES: &[Scene] = scenes![
     keys_alone_write_and_see_it_commit,
     keys_alone_take_a_step_of_a_lesson,
     keys_alone_share_and_find_a_seed,
+    keys_of_other_keyboards_do_the_same,
 ];
 
 /// More stops than the page has.
@@ -221,4 +222,19 @@ fn press(page: &Page, selector: &str) {
 
 fn fault(page: &Page) -> String {
     page.browser.script(FAULT)
+}
+
+fn keys_of_other_keyboards_do_the_same(page: &Page) {
+    page.open_led("/#v1.seed=2.nodes=3");
+    let is_taken = |key: &str| {
+        let event =
+            format!("new KeyboardEvent('keydown', {{ bubbles: true, cancelable: true, {key} }})");
+        page.browser.script(&format!("return String(!document.body.dispatchEvent({event}))"))
+            == "true"
+    };
+    assert!(is_taken("key: '[', ctrlKey: true, altKey: true"), "AltGr");
+    assert!(!is_taken("key: '[', metaKey: true"), "the browser's way back");
+    assert!(!is_taken("key: 'Escape', isComposing: true"), "it ends a word that is put together");
+    assert!(is_taken("key: 'д', code: 'KeyL'"));
+    page.browser.wait_for(".node.down", ELECTION_MAX);
 }

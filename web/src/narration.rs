@@ -1,7 +1,7 @@
 //! One sentence that says what is to be seen, and follows the state. Also what a screen reader says.
 
 use crate::scene::logs::Cell;
-use crate::scene::{BallotState, Node, Role, Scene, Side, Standing, Turn};
+use crate::scene::{BallotState, Happening, Node, Role, Scene, Side, Standing, Turn};
 use raft_core::id::{Index, Term};
 use std::time::Duration;
 
@@ -48,6 +48,30 @@ pub fn sentence(scene: &Scene) -> String {
         ),
         (Some(leader), None) => led(scene, leader, majority),
         (None, _) => leaderless(scene, majority),
+    }
+}
+
+/// For a screen reader, to stand before the sentence: what is picked, and what has happened at this very moment, the
+/// newest first.
+pub fn moment(scene: &Scene) -> String {
+    let mut words = match scene.menu.items.is_empty() {
+        true => String::new(),
+        false => format!("Picked: {}. ", scene.menu.title),
+    };
+    for told in scene.story.iter().take(2) {
+        if told.at == scene.now {
+            words += &happening(told);
+        }
+    }
+    words
+}
+
+/// Something that happened, as a sentence that another may follow.
+pub fn happening(told: &Happening) -> String {
+    let colon = if told.why.is_empty() { "" } else { ": " };
+    match told.node {
+        Some(node) => format!("Node {node} {}{colon}{}. ", told.says, told.why),
+        None => format!("{}: {}{colon}{}. ", told.by, told.says, told.why),
     }
 }
 

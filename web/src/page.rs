@@ -277,10 +277,20 @@ impl Page {
 
     fn on_key(&self, event: Event) -> Result<()> {
         let Some(event) = event.dyn_ref::<KeyboardEvent>() else { return Ok(()) };
-        if event.ctrl_key() || event.meta_key() || event.alt_key() || event.default_prevented() {
+        // Many keyboards have the brackets behind AltGr, which is Alt, or Control and Alt.
+        let is_bracket = event.alt_key() && matches!(&*event.key(), "[" | "]");
+        let is_chord = (event.ctrl_key() || event.meta_key() || event.alt_key()) && !is_bracket;
+        if is_chord || event.default_prevented() || event.is_composing() {
             return Ok(());
         }
         let key = match event.key() {
+            // A letter of another script means the Latin one in its place.
+            other
+                if !other.is_ascii()
+                    && let Some(latin) = event.code().strip_prefix("Key") =>
+            {
+                latin.to_owned()
+            }
             arrow if event.shift_key() && arrow.starts_with("Arrow") => format!("Shift+{arrow}"),
             key => key,
         };

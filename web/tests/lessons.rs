@@ -218,6 +218,7 @@ fn task_that_is_done_so_that_its_words_would_be_false_says_so() {
         ("one-way", 1, 0, "healall~isolateleader"),
         ("transfer", 2, 4, "healall~transfer-1"),
         ("joint", 0, 6, "restart-4~replace-2-4"),
+        ("joint", 2, 6, "restart-4~add-4"),
         ("joint", 3, 1, "crashleader"),
         ("add-server", 0, 8, "restart-4~add-4"),
     ] {
@@ -227,6 +228,16 @@ fn task_that_is_done_so_that_its_words_would_be_false_says_so() {
         stays_open(&mut course, &mut branches, 20, does);
         assert!(course.astray(branches.run()).is_some(), "{name} {place}: nothing is said");
     }
+}
+
+#[test]
+fn help_goes_on_with_the_follower_that_the_visitor_has_left() {
+    let _turn = turn();
+    let (mut course, mut branches) = Course::at(lesson::named("rolling-restart").unwrap(), 0);
+    stays_open(&mut course, &mut branches, 6, "");
+    act(&mut branches, "crash-3~set-x-1~restart-3");
+    assert!((0..1_000).any(|_| branches.run_mut().step() && course.notice(branches.run())));
+    assert!(course.next(branches.run()).is_none() && course.anew(&branches).is_none());
 }
 
 #[test]
@@ -413,7 +424,7 @@ fn button_that_is_to_be_pressed_next_is_there() {
             let (course, branches) = Course::at(lesson, place);
             let see = |picked| look::scene(branches.run(), &View { picked, ..View::of(window) });
             let scene = see(None);
-            let Some(act) = course.hint(&scene) else { continue };
+            let Some(act) = course.hint(&scene, branches.run()) else { continue };
             let nodes = scene.nodes.iter().map(|node| Picked::Node(node.id));
             let links = scene.links.iter().map(|link| Picked::Link(link.pair.0, link.pair.1));
             let menus =

@@ -245,6 +245,20 @@ fn shared_link_opens_at_its_moment_and_one_of_another_run_says_so() {
 }
 
 #[wasm_bindgen_test]
+fn screen_reader_is_told_what_is_picked_what_was_done_and_what_is_answered() {
+    let mut visit = Visit::to("v1.seed=2.nodes=5");
+    visit.settle();
+    visit.key("c");
+    assert!(visit.text("#live").starts_with("Picked: Link 1"), "{}", visit.text("#live"));
+    visit.key("x");
+    assert!(visit.text("#live").contains("you: cut the link"), "{}", visit.text("#live"));
+    visit.key("h");
+    visit.key("r");
+    visit.key(" ");
+    visit.until_it_says("#live", "client: answer");
+}
+
+#[wasm_bindgen_test]
 fn run_that_pauses_at_a_fault_names_it() {
     let mut visit = Visit::to("v1.seed=2.nodes=3.do=1000000-cut-1-2");
     visit.choose("#pause", "fault");

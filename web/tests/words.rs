@@ -244,13 +244,21 @@ fn messages_that_stand_still_on_one_line_are_apart() {
         run.step();
         let messages = look::scene(&run, &View { still: true, ..VIEW }).messages;
         for (one, next) in messages.iter().flat_map(|one| messages.iter().map(move |m| (one, m))) {
-            if one.heading == next.heading && (1..5).contains(&next.id.wrapping_sub(one.id)) {
+            if one.heading == next.heading && (1..11).contains(&next.id.wrapping_sub(one.id)) {
                 assert_ne!(one.at, next.at);
                 shared += 1;
             }
         }
     }
     assert!(shared > 0);
+}
+
+#[test]
+fn what_the_stage_shows_of_a_node_is_in_its_name_and_in_the_table() {
+    let scene = look::scene(&after(&[("split-1-2~pause-1", 0)]), &VIEW);
+    let words = "frozen, cut off from 3, 4, 5";
+    assert!(stage::svg_string(&scene).contains(&format!("Node 1, follower, term 1, {words}<")));
+    assert!(format!("{:?}", panels::table(&scene)).contains(words));
 }
 
 #[test]

@@ -198,6 +198,8 @@ pub fn list() -> Vec<Mark> {
     let groups = (1..).zip(lesson::groups()).map(|(key, (group, lessons))| {
         let lessons = lessons.iter().filter(|lesson| whatif::CAN || !lesson.is_mistaken());
         Mark::of("div", "lesson-group")
+            // It is there to be gone through, not to be read out at once.
+            .set("aria-live", "off")
             .key(key)
             .with(Mark::new("h3").text(*group))
             .with(Mark::new("ul").with_all(lessons.map(one)))

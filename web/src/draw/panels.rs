@@ -166,10 +166,10 @@ fn request(request: &Request) -> Mark {
 
 /// The table that says the same as the stage, row by row, with the same things to do.
 pub fn table(scene: &Scene) -> Vec<Mark> {
-    scene.nodes.iter().map(row).collect()
+    scene.nodes.iter().map(|node| row(scene, node)).collect()
 }
 
-fn row(node: &Node) -> Mark {
+fn row(scene: &Scene, node: &Node) -> Mark {
     let down = !node.role.is_up();
     let cell = |text: String| Mark::of("td", "number").text(text);
     let known = |text: String| cell(if down { "–".to_owned() } else { text });
@@ -183,7 +183,10 @@ fn row(node: &Node) -> Mark {
     Mark::of("tr", if node.selected { "selected" } else { "" })
         .key(node.id.0)
         .with(Mark::new("th").set("scope", "row").with(badge(node)))
-        .with(Mark::new("td").text(node.role_word()))
+        .with(
+            Mark::of("td", "role")
+                .text(node.role_word().to_owned() + &super::stage::troubles(scene, node)),
+        )
         .with(cell(node.term.to_string()))
         .with(known(vote))
         .with(cell(timer))

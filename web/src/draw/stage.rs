@@ -259,7 +259,7 @@ fn node(scene: &Scene, node: &Node) -> Mark {
             node.id,
             node.role_word(),
             node.term,
-            marks_of(scene, node).fold(String::new(), |words, word| format!("{words}, {word}"))
+            troubles(scene, node)
         )))
         .with(circle("reach", r + RING + 4.0))
         .with(Mark::of("path", "corners").set("d", corners(r + RING + 6.0)));
@@ -292,6 +292,16 @@ fn node(scene: &Scene, node: &Node) -> Mark {
 /// What is the matter with a node's machine, and in which set of voters it is if in one alone.
 fn marks_of(scene: &Scene, node: &Node) -> impl Iterator<Item = &'static str> {
     node.machine.words().chain(sides::set_of(scene, node.id))
+}
+
+/// All that the stage shows of a node besides its role, in words, with a comma before each.
+pub(super) fn troubles(scene: &Scene, node: &Node) -> String {
+    let mut words =
+        marks_of(scene, node).fold(String::new(), |words, word| format!("{words}, {word}"));
+    for (place, other) in node.cut_from.iter().enumerate() {
+        words += &format!("{} {other}", if place == 0 { ", cut off from" } else { "," });
+    }
+    words
 }
 
 /// A node's name, term and role, as far as there is room.

@@ -318,10 +318,10 @@ impl Course {
     }
 
     /// What the page calls what is to be pressed next, if it is pressed at once.
-    pub fn hint(&self, scene: &Scene) -> Option<String> {
+    pub fn hint(&self, scene: &Scene, run: &Run) -> Option<String> {
         let task = self.step().task.as_ref().filter(|_| !self.is_done)?;
         match task.does.get(self.doing.map_or(0, |doing| doing.next))? {
-            Do::Press(act) => Some(resolved(act, scene)),
+            Do::Press(act) => Some(resolved(act, scene, run)),
             _ => None,
         }
     }
@@ -340,7 +340,7 @@ fn pressed(act: &str, run: &Run) -> Vec<Command> {
     let window = Window { from: Instant(0), length: Duration::from_secs(1) };
     let view = View { fast: true, ..View::of(window) };
     let scene = look::scene(run, &view);
-    let act = resolved(act, &scene);
+    let act = resolved(act, &scene, run);
     match Action::of_element(&act, &scene) {
         Some(Action::Do(commands)) => commands,
         _ => Vec::new(),
@@ -348,14 +348,17 @@ fn pressed(act: &str, run: &Run) -> Vec<Command> {
 }
 
 /// `crash:{leader}` with the leader's number in it.
-fn resolved(act: &str, scene: &Scene) -> String {
+fn resolved(act: &str, scene: &Scene, run: &Run) -> String {
     let leader = scene.leader().map(|leader| leader.id);
     let is_free = |node: &&Node| node.role == Role::Follower && Some(node.id) != leader;
     let followers = || scene.nodes.iter().filter(is_free);
     // One that was cut off may be asking for pre-votes by now.
     let is_led = |node: &&Node| matches!(node.role, Role::Follower | Role::PreCandidate);
     let stale = |node: &&Node| node.role == Role::Leader && Some(node.id) != leader;
-    let stands: [(&str, Option<&Node>); 6] = [
+    let is_due =
+        |node: &&Node| run.sim().nodes().any(|it| it.id() == node.id && !it.has_restarted());
+    let stands: [(&str, Option<&Node>); 7] = [
+        ("{unrestarted}", followers().find(is_due)),
         ("{leader}", scene.leader()),
         ("{follower}", followers().next()),
         ("{another}", followers().nth(1)),

@@ -30,8 +30,8 @@ pub(super) fn message(sim: &Sim, view: &View, stage: &Stage, flight: &Flight) ->
     let lane = stage.layout.lane(stage.rim(flight.from), stage.rim(flight.to));
     let share = match (lost, view.still, flight.held) {
         (true, ..) => falls_at,
-        // What does not move has one of a few places, so that each can be picked.
-        (_, true, _) => 0.3 + 0.1 * (flight.id % 5) as f64,
+        // What does not move has one of more places than there are nodes, so that each can be picked.
+        (_, true, _) => 0.25 + 0.05 * (flight.id % 11 * 4 % 11) as f64,
         // It may stay for long, and shall not cover a node.
         (.., true) => within(share, 0.2, 0.8),
         _ => share,

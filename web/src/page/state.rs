@@ -101,8 +101,8 @@ pub(super) struct State {
     pub(super) attached: Option<Attached>,
     /// What was watched before, the last of it: the browser's way back leads there.
     pub(super) left: Vec<Attached>,
-    /// What was last said to a screen reader: the number of a happening.
-    said: u64,
+    /// What was last said to a screen reader: the number of a happening, and when.
+    said: (u64, f64),
 }
 
 impl State {
@@ -159,7 +159,7 @@ impl State {
             hunted: None,
             attached: None,
             left: Vec::new(),
-            said: 0,
+            said: (0, 0.0),
         };
         state.put_in_frame()?;
         state.show("#legend", panels::legend())?;

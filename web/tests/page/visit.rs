@@ -23,8 +23,11 @@ pub(crate) fn document() -> Document {
 
 impl Visit {
     pub(crate) fn to(link: &str) -> Self {
-        let body =
-            HTML.split("<body>").nth(1).and_then(|rest| rest.split("</body>").next()).unwrap();
+        let body = HTML
+            .split(r#"<body class="loading">"#)
+            .nth(1)
+            .and_then(|rest| rest.split("</body>").next())
+            .unwrap();
         let root: HtmlElement = document().create_element("div").unwrap().dyn_into().unwrap();
         root.set_inner_html(body);
         document().body().unwrap().append_child(&root).unwrap();
@@ -122,8 +125,13 @@ impl Visit {
 
     /// Lets frames come, 60 in a second, until something is to be seen.
     pub(crate) fn until(&mut self, selector: &str) {
+        self.until_it_says(selector, "");
+    }
+
+    /// The same, until these words are in it.
+    pub(crate) fn until_it_says(&mut self, selector: &str, words: &str) {
         for _ in 0..6_000 {
-            if self.count(selector) > 0 {
+            if self.count(selector) > 0 && self.text(selector).contains(words) {
                 return;
             }
             self.now_ms += 1_000.0 / 60.0;

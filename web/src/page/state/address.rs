@@ -44,7 +44,7 @@ impl State {
         }
         self.view.picked = None;
         self.suit_run(flight_us)?;
-        (self.fraction_us, self.frame_at, self.said) = (0.0, None, 0);
+        (self.fraction_us, self.frame_at, self.said) = (0.0, None, (0, 0.0));
         self.sentence = (0.0, String::new());
         self.complaint.clear();
         let mut complaint = build.filter(|build| *build != link::build()).map(|_| link::FOREIGN);

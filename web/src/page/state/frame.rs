@@ -15,8 +15,9 @@ impl State {
         self.root.set_attribute("data-panels", &panels.join(" "))?;
         let Some(theme) = theme else { return Ok(()) };
         let (name, dark_is) = match theme {
-            Theme::Light => ("light", "not all"),
-            Theme::Dark => ("dark", "all"),
+            // Colours that the system forces decide it all the same: ours have to be seen on them.
+            Theme::Light => ("light", "(forced-colors: active) and (prefers-color-scheme: dark)"),
+            Theme::Dark => ("dark", "(forced-colors: none), (prefers-color-scheme: dark)"),
         };
         let document = self.document()?;
         let html = document.document_element().and_then(|html| html.dyn_into::<HtmlElement>().ok());

@@ -185,7 +185,7 @@ impl State {
             let flight_us = look::usual_flight_us(self.run());
             self.branches = branches;
             self.suit_run(flight_us)?;
-            self.said = 0;
+            self.said = (0, 0.0);
         }
         // The buttons that a step names are those of the cluster.
         self.view.picked = None;
@@ -284,7 +284,7 @@ impl State {
         {
             next.unchecked_into::<HtmlElement>().focus()?;
         }
-        let hint = self.learning.course.as_ref().and_then(|course| course.hint(scene));
+        let hint = self.learning.course.as_ref().and_then(|course| course.hint(scene, self.run()));
         self.hint(hint.as_deref())
     }
 

@@ -35,7 +35,7 @@ impl State {
             self.panel = Panel::default();
             self.show_panel()?;
         }
-        (self.playing, self.frame_at, self.said) = (attached.live.follows(), None, 0);
+        (self.playing, self.frame_at, self.said) = (attached.live.follows(), None, (0, 0.0));
         if attached.live.is_recording() {
             // It is in the time of clocks, and begins at their pace.
             self.notch = 0;

@@ -217,16 +217,8 @@ impl State {
         if *shown != sentence && (all || !self.playing || now_ms - since >= stays_ms) {
             self.write("#sentence", &narration::unbroken(&sentence))?;
             self.sentence = (now_ms, sentence);
-            // A notice is said already, and is not to be cut short.
-            let is_bad = |words: &str| {
-                words.starts_with("Quorum lost") || words.starts_with("No node is heard")
-            };
-            if is_bad(&self.sentence.1) {
-                self.write("#live", &self.sentence.1)?;
-            } else if self.complaint.is_empty() {
-                self.say(scene)?;
-            }
         }
+        self.say(scene, all, now_ms)?;
         let view_box =
             format!("0 0 {} {}", length(scene.layout.width), length(scene.layout.height));
         self.set("#stage", "viewBox", &view_box)?;
@@ -262,14 +254,25 @@ impl State {
         self.tell_parent(scene)
     }
 
-    /// Tells a screen reader of the newest turning point, once.
-    fn say(&mut self, scene: &Scene) -> Result<()> {
-        let newest = scene.story.iter().find(|happening| happening.turn.is_turning_point());
-        if let Some(happening) = newest.filter(|happening| happening.id != self.said) {
-            let who = happening.node.map_or_else(String::new, |node| format!("Node {node} "));
-            self.write("#live", &format!("{who}{}", happening.says))?;
-            self.said = happening.id;
-        }
-        Ok(())
+    /// Tells a screen reader how things are whenever the visitor has done something, and while time runs of turning points
+    /// and answers alone, each once.
+    fn say(&mut self, scene: &Scene, is_asked: bool, now_ms: f64) -> Result<()> {
+        let sentence = &self.sentence.1;
+        let is_bad =
+            sentence.starts_with("Quorum lost") || sentence.starts_with("No node is heard");
+        let news =
+            scene.story.iter().find(|told| told.turn.is_turning_point() || told.by == "client");
+        let words = match news {
+            // A notice is said already, and is not to be cut short.
+            _ if !self.complaint.is_empty() || self.scrubs.is_some() => return Ok(()),
+            _ if is_bad => sentence.clone(),
+            _ if is_asked || !self.playing => narration::moment(scene) + sentence,
+            Some(news) if news.id != self.said.0 && now_ms - self.said.1 >= SENTENCE_MS => {
+                narration::happening(news)
+            }
+            _ => return Ok(()),
+        };
+        self.said = (news.map_or(0, |news| news.id), now_ms);
+        self.write("#live", &words)
     }
 }
