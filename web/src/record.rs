@@ -180,10 +180,15 @@ impl Record {
         &self.happenings[..after]
     }
 
+    /// What happened in a step, the newest first.
+    pub fn happenings_at(&self, step: u64) -> impl Iterator<Item = &Rc<Happening>> {
+        let told = self.happenings_before(step).iter().rev();
+        told.take_while(move |happening| happening.step == step)
+    }
+
     /// What the step changed.
     pub fn turns_at(&self, step: u64) -> impl Iterator<Item = Turn> {
-        let told = self.happenings_before(step).iter().rev();
-        told.take_while(move |happening| happening.step == step).map(|happening| happening.turn)
+        self.happenings_at(step).map(|happening| happening.turn)
     }
 
     /// The first step of interest after a step.

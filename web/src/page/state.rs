@@ -434,7 +434,9 @@ impl State {
             is_met = self.advance(until);
         }
         self.playing = !is_met && !self.is_over();
-        self.name_fault(is_met);
+        if is_met {
+            self.name_fault();
+        }
         self.turn_lesson(now_ms)?;
         self.draw(is_met)
     }

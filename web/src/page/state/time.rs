@@ -56,13 +56,10 @@ impl State {
     }
 
     /// Says at which fault time has stopped: the cluster does not show it yet.
-    pub(super) fn name_fault(&mut self, has_stopped: bool) {
-        let told = self.run().record().happenings_before(self.run().steps()).iter().rev();
-        let mut of_now = told.take_while(|told| told.step == self.run().steps());
-        if has_stopped
-            && self.pause == Some(PauseWhen::Fault)
-            && let Some(fault) = of_now.find(|told| told.turn == Turn::Fault)
-        {
+    pub(super) fn name_fault(&mut self) {
+        let run = self.branches.run();
+        let fault = run.record().happenings_at(run.steps()).find(|told| told.turn == Turn::Fault);
+        if let (Some(fault), Some(PauseWhen::Fault)) = (fault, self.pause) {
             self.complaint = format!("Paused at a fault: {}.", fault.says);
         }
     }
