@@ -27,6 +27,10 @@
 //! pace: 2                             how fast time runs then, if it is long
 //! then: You have seen an election.    what is said afterwards
 //! ```
+//!
+//! A task may have several `astray` and `do`. In a `do` a node can be named by what it is then: `{leader}`; `{follower}`
+//! and `{another}`, the first two; `{unrestarted}`, a follower that was never started again; `{behind}`, the one with
+//! the shortest log; `{stale}`, a leader that has a successor; `{down}`.
 
 use super::milestone::Milestone;
 use super::{Answer, Do, Lesson, Question, Step, Task};
