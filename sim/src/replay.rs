@@ -80,15 +80,21 @@ impl Replay {
         Sim::with_commands(self.options.clone(), self.commands.iter().cloned())
     }
 
-    /// The run as the fragment of a link to the page, which opens it where it ends if a check fails there, and
-    /// else at its beginning.
+    /// The run as the fragment of a link to the page, which opens it where a check fails; one event before a node stops,
+    /// since that takes the page along; and else at its beginning.
     pub fn link(&self) -> String {
-        let outcome = self.play();
-        let at = match outcome.failure {
-            Some(Failure::Violation(violation)) => {
-                format!(".at={}-{:016x}", violation.event, outcome.trace_hash)
+        let Outcome { failure, counters, trace_hash, .. } = self.play();
+        let at = match failure {
+            Some(Failure::Violation(Violation { property, event, .. })) => {
+                // What does not happen is seen over seconds, however fast the messages are.
+                let span = if property == Property::Liveness { ".span=5000000" } else { "" };
+                format!(".at={event}-{trace_hash:016x}{span}")
             }
-            // Who stops takes the page along, and other ends are nothing to see.
+            Some(Failure::Stopped(_)) if counters.events > 0 => {
+                let mut sim = self.begin();
+                (1..counters.events).for_each(|_| _ = sim.step());
+                format!(".at={}-{:016x}", sim.counters().events, sim.trace_hash())
+            }
             Some(Failure::Stopped(_)) | None => String::new(),
         };
         format!("v1.replay={self}{at}")

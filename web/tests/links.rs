@@ -86,6 +86,11 @@ fn link_to_a_run_that_failed_opens_the_moment_at_which_it_failed() {
     assert_eq!(Link::go(&seen, &mut run), None);
     let broken = run.sim().violation().expect("it is the moment");
     assert_eq!((broken.property, run.next_at()), (Property::Liveness, None));
+    assert_eq!(
+        seen.span,
+        Some(Duration::from_secs(5)),
+        "what does not happen is seen over seconds"
+    );
     // Of a run that goes well there is no such moment.
     assert_eq!(Link::read(&Replay::of_seed(1).link()).expect("a good link").seen, None);
 }

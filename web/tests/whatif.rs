@@ -92,3 +92,21 @@ fn search_finds_a_link_to_a_failed_check_that_the_right_code_passes() {
         assert_eq!(right.sim().violation(), None, "{}", what_if.name);
     }
 }
+
+#[test]
+#[cfg(seeded_bugs)]
+fn link_to_a_run_in_which_a_node_stops_opens_one_event_before() {
+    use raft_core::seeded::{Bug, make};
+    use raft_sim::replay::{Failure, Replay};
+
+    let _turn = turn();
+    make(Some(Bug::LateMessageTruncates));
+    let stops = |replay: &Replay| matches!(replay.play().failure, Some(Failure::Stopped(_)));
+    let replay =
+        (0..100).map(Replay::of_seed).find(stops).expect("a node finds its commits cut off");
+    let link = Link::read(&replay.link()).expect("a good link");
+    let (mut sim, seen) = (replay.begin(), link.seen.expect("a moment"));
+    (0..seen.steps).for_each(|_| assert!(sim.step()));
+    assert_eq!(sim.trace_hash(), seen.hash);
+    assert!(std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| sim.step())).is_err());
+}

@@ -31,9 +31,11 @@ pub(super) fn check_in_force(view: &View<'_>, chains: &Chains, founding: &Config
     let was_not_there = chains.configured_by(last) == EntryId::default()
         && *view.configuration == Configuration::default();
     ensure(view.configuration == expected || was_not_there, Property::Membership, || {
+        let (node, acts_by) = (view.node, view.configuration.to_string());
+        let unprinted =
+            if acts_by == expected.to_string() { ", with other lives or goals" } else { "" };
         format!(
-            "node {} acts by {}, but the latest configuration in its log is {expected}",
-            view.node, view.configuration
+            "node {node} acts by {acts_by}, but the latest configuration in its log is {expected}{unprinted}"
         )
     })
 }

@@ -192,5 +192,10 @@ fn report(replay: &Replay, failure: &Failure, with_small: bool) {
     }
     eprintln!("{failure}");
     eprintln!("\nReplay it:    cargo run --release -p raft-sim -- --trace --replay {replay}");
-    eprintln!("On the page:  http://localhost:8001/#{}\n", replay.link());
+    eprintln!("On the page:  http://localhost:8001/#{}", quietly(|| replay.link()));
+    eprintln!("The page must be built of this code: cargo xtask web --serve 8001");
+    if matches!(failure, Failure::Stopped(_)) {
+        eprintln!("It opens one event before the node stops, which stops the page as well.");
+    }
+    eprintln!();
 }
