@@ -9,6 +9,7 @@ mod door;
 mod fork;
 mod inside;
 mod look;
+mod node;
 mod quorum;
 mod sample;
 mod seen;
@@ -23,8 +24,10 @@ use crate::layout::NODES_MAX;
 use crate::record::{Spell, bound};
 use crate::scene::{Happening, Role, Turn};
 use crate::story::{Told, in_words};
-use raft_core::id::{Index, NodeId, Term};
+use node::Node;
+use raft_core::id::{Incarnation, Index, NodeId, Term};
 use raft_core::raft::event::{Event, RoleName};
+use raft_core::request::Status;
 use raft_core::sighting::Sighting;
 use raft_core::time::Instant;
 use raft_core::vec_map::VecMap;
@@ -37,16 +40,12 @@ use std::time::Duration;
 /// times a second; beyond that comes what a busy browser holds up.
 pub const SILENCE_MAX: Duration = Duration::from_millis(750);
 
+/// If no time has passed here for so long, with nodes that speak four times a second, the page has stood still.
+const STANDSTILL: Duration = Duration::from_secs(2);
+
 /// How long to wait before a node is dialled again, in milliseconds, at first and at most: each time in vain
 /// doubles it.
 pub(crate) const DIAL_INTERVAL_MS: (i32, i32) = (250, 1_000);
-
-/// The most moments kept of a node: at ten a second, which only a busy one has, those of nearly seven
-/// minutes, in about 2 MiB.
-const SEEN_MAX: usize = 4_000;
-
-/// Moments nearer to each other than this become one, unless a role or a term changes.
-const SEEN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Commits nearer to each other than this are told as one.
 const COMMITS_APART: Duration = Duration::from_millis(750);
@@ -71,17 +70,10 @@ pub struct Live {
     away: Vec<(Instant, Option<Instant>)>,
     /// The node that was heard from first: the page is attached by it, and learns of the others from it.
     first: Option<NodeId>,
-}
-
-/// What is known of a node.
-#[derive(Debug)]
-struct Node {
-    seen: Vec<Seen>,
-    spells: Vec<Spell>,
-    /// When it was last heard from.
-    heard_at: Option<Instant>,
-    /// What it left out, or was too slow to be told, since it was first heard from.
-    missed: u64,
+    /// The [founder](raft_core::raft::membership::Configuration::founder) of the cluster that is watched.
+    founder: Incarnation,
+    /// How many there were: nodes that are wiped found another cluster at the same addresses.
+    clusters: u32,
 }
 
 impl Live {
@@ -144,7 +136,7 @@ impl Live {
             self.catch_up(id, status.term);
             self.doubt(id, status.term, before);
         }
-        let seen = Seen::of(at, &sighting);
+        let seen = Seen::of(at, self.cluster_of(status), &sighting);
         self.turn_into(id, role(seen.role), seen.term);
         let known = sighting.sent.iter().filter(|sent| self.nodes.contains_key(&sent.to));
         let before = self.nodes.get(&id).and_then(|node| node.seen.last());
@@ -155,6 +147,27 @@ impl Live {
             node.keep(seen);
         }
         Ok(())
+    }
+
+    /// The number of a node's cluster, if that is the one that is watched; else 0. Another one is watched from when it has
+    /// a leader, and the one before has none.
+    fn cluster_of(&mut self, status: &Status) -> u32 {
+        let founder = status.configuration.founder;
+        let is_led = |(id, node): &(NodeId, Node)| {
+            let is_led =
+                |seen: &Seen| seen.members.founder == self.founder && seen.leader.is_some();
+            *id != status.node && !node.is_silent(self.now) && node.seen.last().is_some_and(is_led)
+        };
+        let is_new =
+            ![self.founder, Incarnation::UNKNOWN].contains(&founder) && status.leader.is_some();
+        if is_new && (self.clusters == 0 || !self.nodes.iter().any(is_led)) {
+            if self.clusters > 0 {
+                let says = "is of a new cluster, without the data of the one before";
+                self.tell(status.node, status.term, Told::of(says, "", Turn::Fault), None);
+            }
+            (self.founder, self.clusters) = (founder, self.clusters.saturating_add(1));
+        }
+        if founder == self.founder { self.clusters } else { 0 }
     }
 
     /// Tells of an election that a node won since it was last seen, if no event has.
@@ -187,7 +200,7 @@ impl Live {
 
     /// The connection to a node is gone.
     pub fn lose(&mut self, at: Instant, id: NodeId) {
-        self.now = self.now.max(at);
+        self.pass(at);
         self.silence(id, "the connection to it ended");
     }
 
@@ -203,8 +216,13 @@ impl Live {
         }
     }
 
-    /// Time passes: who has said nothing for too long is not heard from any more.
+    /// Time passes: who has said nothing for too long is not heard from any more. Of time that passes all at once, as
+    /// when a laptop wakes, nothing is known.
     pub fn pass(&mut self, at: Instant) {
+        let has_heard = self.nodes.values().any(|node| !node.is_silent(self.now));
+        if at > self.now + STANDSTILL && has_heard && !self.is_recording {
+            self.leave();
+        }
         self.now = self.now.max(at);
         let now = self.now;
         if let Some((_, back)) = self.away.last_mut() {
@@ -225,7 +243,10 @@ impl Live {
         }
         let says = "is not heard from: it crashed, stands still or is cut off";
         let told = Told { why: why.to_owned(), ..Told::of(says, "", Turn::Fault) };
-        self.tell(id, term, told, None);
+        // Nodes hang up on a page that has not listened.
+        if !self.was_away(self.now, quorum::DIALLED_WITHIN) {
+            self.tell(id, term, told, None);
+        }
         self.turn_into(id, Role::Silent, term);
     }
 
@@ -366,66 +387,30 @@ impl Live {
     /// What the node showed at a moment that knows best who belongs to the cluster: the leader of the latest
     /// term, or who was last led.
     fn best(&self, at: Instant) -> Option<&Seen> {
+        if self.is_forgotten(at) {
+            return None;
+        }
         let seen = self.nodes.values().filter_map(|node| node.at(at));
         seen.max_by_key(|seen| {
-            (seen.term, seen.role == RoleName::Leader, seen.last, seen.members.members.len())
+            (
+                seen.cluster,
+                seen.term,
+                seen.role == RoleName::Leader,
+                seen.last,
+                seen.members.members.len(),
+            )
         })
+    }
+
+    /// Whether a moment is too long ago. One that is kept of quiet nodes alone would look like an outage of the busy ones.
+    fn is_forgotten(&self, at: Instant) -> bool {
+        self.nodes.values().any(|node| at < node.kept_from)
     }
 }
 
 impl Happening {
     fn is(&self, turns: bool) -> bool {
         !turns || self.turn.is_turning_point()
-    }
-}
-
-impl Node {
-    fn new(at: Instant) -> Self {
-        let spell = Spell { step: 0, from: at, role: Role::Silent, term: Term(0) };
-        Self { seen: Vec::new(), spells: [spell].into(), heard_at: None, missed: 0 }
-    }
-
-    /// Whether it would be known at a moment that it is silent.
-    fn is_watched(&self, at: Instant) -> bool {
-        self.heard_at.is_some() || !self.is_silent(at)
-    }
-
-    fn is_silent(&self, at: Instant) -> bool {
-        self.spell_at(at).role == Role::Silent
-    }
-
-    /// What it is now.
-    fn spell(&self) -> &Spell {
-        self.spells.last().expect("a node begins with a spell, and the newest is kept")
-    }
-
-    /// What it was at a moment.
-    fn spell_at(&self, at: Instant) -> &Spell {
-        let begun = self.spells.partition_point(|spell| spell.from <= at);
-        &self.spells[begun.saturating_sub(1)]
-    }
-
-    /// How it showed itself at a moment, or last before it.
-    fn at(&self, at: Instant) -> Option<&Seen> {
-        let shown = self.seen.partition_point(|seen| seen.at <= at);
-        self.seen.get(shown.checked_sub(1)?)
-    }
-
-    /// Keeps a moment, if it is not as the one before.
-    fn keep(&mut self, seen: Seen) {
-        if let Some(last) = self.seen.last_mut() {
-            if seen.is_as(last) {
-                return;
-            }
-            if seen.at - last.at < SEEN_INTERVAL && seen.stands_as(last) {
-                *last = Seen { at: last.at, ..seen };
-                return;
-            }
-        }
-        let members = self.seen.last().map(|last| &last.members);
-        let members = members.filter(|members| **members == seen.members).cloned();
-        self.seen.push(Seen { members: members.unwrap_or(seen.members.clone()), ..seen });
-        bound(&mut self.seen, SEEN_MAX);
     }
 }
 

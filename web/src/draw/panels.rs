@@ -16,6 +16,14 @@ pub fn wanted() -> Vec<Mark> {
     hunt::ALL.iter().map(choice).collect()
 }
 
+/// An index where there is room for five digits: of a longer one the end, which is what changes.
+pub(super) fn short(index: Index) -> String {
+    match index.0 {
+        ..100_000 => index.to_string(),
+        long => format!("…{:03}", long % 1_000),
+    }
+}
+
 /// The logs side by side, one row per node, one column per index.
 pub fn logs(scene: &Scene) -> Vec<Mark> {
     let number = |index: &Index| {
@@ -23,7 +31,7 @@ pub fn logs(scene: &Scene) -> Vec<Mark> {
             .class("index")
             .says("aria-pressed", scene.logs.picked == Some(*index))
             .set("aria-label", format!("Entry {index}"))
-            .text(index.to_string());
+            .text(short(*index));
         Mark::new("th").key(index.0).set("scope", "col").with(act)
     };
     // An entry keeps its button, and the focus on it, while the log grows. Its cells are those of their places.

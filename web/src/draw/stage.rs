@@ -1,6 +1,6 @@
 //! The stage: the ring of nodes, the links between them and the messages on their way.
 
-use crate::draw::{is_striped, messages, sides, term_class};
+use crate::draw::{is_striped, messages, panels, sides, term_class};
 use crate::layout::{Layout, Point, within};
 use crate::mark::{Mark, decimal, length};
 use crate::scene::{Ballot, BallotState, Link, Node, Role, Scene, Standing, Trouble};
@@ -351,7 +351,7 @@ fn note(scene: &Scene, node: &Node) -> String {
         Role::Follower if node.is_stranger && node.standing == Standing::Voter => {
             "lost its vote".to_owned()
         }
-        Role::Leader => format!("committed {}", node.commit),
+        Role::Leader => format!("committed {}", panels::short(node.commit)),
         // Who watches a real node is told only what happened, not which votes it has.
         Role::PreCandidate | Role::Candidate => match (node.ballots.is_empty(), node.majority) {
             (true, Some(majority)) => format!("needs {majority} votes"),

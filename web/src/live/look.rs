@@ -83,6 +83,9 @@ impl Live {
 
     /// The nodes that are shown: the members of the moment, and who was heard from besides.
     pub(super) fn shown(&self, at: Instant) -> Vec<NodeId> {
+        if self.is_forgotten(at) {
+            return Vec::new();
+        }
         let best = self.best(at);
         let is_member = |id: NodeId| best.is_none_or(|seen| seen.members.members.contains_key(&id));
         let shown = self.nodes.iter().filter(|(id, node)| is_member(*id) || !node.is_silent(at));

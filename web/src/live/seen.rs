@@ -14,6 +14,8 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub(super) struct Seen {
     pub(super) at: Instant,
+    /// Of which of the clusters that were watched one after the other it is, from 1; 0 if not of that of its moment.
+    pub(super) cluster: u32,
     pub(super) role: RoleName,
     pub(super) term: Term,
     pub(super) leader: Option<NodeId>,
@@ -29,10 +31,11 @@ pub(super) struct Seen {
 }
 
 impl Seen {
-    pub(super) fn of(at: Instant, sighting: &Sighting) -> Self {
+    pub(super) fn of(at: Instant, cluster: u32, sighting: &Sighting) -> Self {
         let status = sighting.status.clone();
         Self {
             at,
+            cluster,
             role: status.role,
             term: status.term,
             leader: status.leader,
@@ -55,7 +58,8 @@ impl Seen {
     }
 
     pub(super) fn stands_as(&self, other: &Self) -> bool {
-        (self.role, self.term, self.leader) == (other.role, other.term, other.leader)
+        (self.cluster, self.role, self.term, self.leader)
+            == (other.cluster, other.role, other.term, other.leader)
     }
 
     /// Whether nothing has changed but for how long nothing has.

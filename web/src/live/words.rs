@@ -1,7 +1,7 @@
 //! A cluster that is watched, in sentences.
 
 use super::quorum::DIALLED_WITHIN;
-use super::{Live, Node, SILENCE_MAX};
+use super::{Live, SILENCE_MAX};
 use crate::layout::NODES_MAX;
 use crate::record::Arrow;
 use crate::scene::{Kind, Role, Standing, Turn};
@@ -64,6 +64,10 @@ impl Live {
         let (here, quorum) = (self.here(), self.quorum());
         if quorum.voters == 0 {
             return self.why_unknown(here);
+        }
+        let is_led = self.nodes.values().any(|node| node.spell_at(here).role == Role::Leader);
+        if !is_led && self.was_away(here, DIALLED_WITHIN) {
+            return "This page was away, and dials the nodes again.".to_owned();
         }
         if self.nodes.values().all(|node| node.is_silent(here)) {
             return "No node is heard from: all are down, or this browser is cut off from them."
@@ -161,9 +165,8 @@ impl Live {
                 "Node {id} answers, but it is not a member, and members do not answer its page. Open that of a member."
             );
         }
-        let is_forgotten = |node: &Node| !node.is_silent(at) && node.at(at).is_none();
-        let words = if self.nodes.values().any(is_forgotten) {
-            "How the nodes were so long ago is not kept."
+        let words = if self.is_forgotten(at) {
+            "How the nodes were so long ago is not kept, but for their roles on the timeline."
         } else if self.was_away(at, Duration::ZERO) && !self.follows() {
             "This page was not watching then."
         } else {

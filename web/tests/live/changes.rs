@@ -2,9 +2,12 @@
 
 use crate::sightings::{founded, healthy, ms, sighting};
 use crate::{forked, raft, view};
-use raft_core::id::{Index, NodeId};
+use raft_core::id::{Incarnation, Index, NodeId};
 use raft_core::raft::event::RoleName;
+use raft_core::sighting::Sighting;
+use raft_web::draw::{panels, stage};
 use raft_web::live::Live;
+use raft_web::scene::Turn;
 use raft_web::scene::inside::Picked;
 use raft_web::scene::logs::Cell;
 
@@ -170,4 +173,71 @@ fn fork_of_a_cluster_that_has_lost_its_quorum_says_what_it_has() {
         assert!(says.contains(&format!("{there} of 40 entries are there, {words}")), "{says}");
         assert!(run.sim().now() < ms(30_000), "something was waited for in vain: {says}");
     }
+}
+
+/// A node of the cluster of these nodes, which this life has founded.
+fn of_cluster(founder: u64, nodes: u64, mut seen: Sighting) -> Sighting {
+    seen.status.configuration = founded(1..=nodes);
+    seen.status.configuration.founder = Incarnation(founder);
+    seen
+}
+
+#[test]
+fn new_cluster_at_the_same_addresses_is_not_taken_for_the_one_before() {
+    let mut live = Live::default();
+    (1..=5).for_each(|id| live.take_in(ms(1), of_cluster(11, 5, sighting(id, 1, 6, 40))).unwrap());
+    // A stray one does not take the place of a cluster that is led.
+    live.take_in(ms(2), of_cluster(22, 3, sighting(3, 3, 1, 2))).unwrap();
+    assert_eq!(live.quorum().voters, 5);
+    (1..=5).for_each(|id| live.lose(ms(100), NodeId(id)));
+    (1..=2).for_each(|id| live.take_in(ms(900), of_cluster(33, 3, sighting(id, 1, 1, 2))).unwrap());
+    assert!(live.quorum().holds, "{}", live.sentence());
+    assert_eq!((live.quorum().voters, live.scene(&view(None)).nodes.len()), (3, 3));
+    let story = live.scene(&view(None)).story;
+    assert_eq!(story.iter().filter(|told| told.says.contains("new cluster")).count(), 1);
+    live.stay(ms(50));
+    assert_eq!(live.quorum().voters, 5);
+}
+
+#[test]
+fn moment_that_is_kept_of_a_quiet_node_alone_is_not_shown() {
+    let mut live = Live::default();
+    healthy(&mut live, 0, 1_000, &[1, 2, 3], 2, 4);
+    for write in 10..5_000 {
+        (1..=2).for_each(|id| live.take_in(ms(write * 100), sighting(id, 2, 4, write)).unwrap());
+    }
+    live.stay(ms(900));
+    assert!(live.sentence().contains("is not kept"), "{}", live.sentence());
+    assert!(live.scene(&view(None)).nodes.is_empty());
+    live.stay(ms(400_000));
+    assert!(live.sentence().starts_with("Node 2 leads term 4"), "{}", live.sentence());
+}
+
+#[test]
+fn page_that_slept_knows_nothing_of_that_time_and_blames_nobody() {
+    let mut live = Live::default();
+    healthy(&mut live, 0, 1_000, &[1, 2, 3], 2, 4);
+    // What was under way comes first, then the nodes have hung up.
+    healthy(&mut live, 60_000, 60_001, &[1, 2, 3], 2, 4);
+    (1..=3).for_each(|id| live.lose(ms(60_010), NodeId(id)));
+    healthy(&mut live, 60_300, 63_000, &[1, 2, 3], 2, 4);
+    let story = live.scene(&view(None)).story;
+    assert!(story.iter().all(|told| told.turn != Turn::Fault), "{story:?}");
+    live.stay(ms(30_000));
+    assert_eq!(live.sentence(), "This page was not watching then.");
+    for at in (60_000..63_000).step_by(5) {
+        live.stay(ms(at));
+        let says = live.sentence();
+        assert!(says.starts_with("Node 2 leads") || says.contains("was away"), "{at}: {says}");
+    }
+}
+
+#[test]
+fn long_indexes_are_shortened_where_they_have_no_room() {
+    let mut live = Live::default();
+    live.take_in(ms(1), sighting(1, 1, 4, 123_456_007)).unwrap();
+    let scene = live.scene(&view(None));
+    assert!(stage::svg_string(&scene).contains(">committed …007<"));
+    let logs = format!("{:?}", panels::logs(&scene));
+    assert!(logs.contains("…006") && logs.contains("Entry 123456006"), "{logs}");
 }

@@ -231,7 +231,7 @@ impl State {
 
     pub(super) fn sentence(&self, scene: &Scene) -> String {
         let Some(attached) = &self.attached else { return narration::sentence(scene) };
-        match (scene.nodes.is_empty(), attached.trouble()) {
+        match (scene.nodes.is_empty() && scene.events == 0, attached.trouble()) {
             (false, "") => attached.live.sentence(),
             (false, trouble) => format!("{} {trouble}", attached.live.sentence()),
             (true, "") => format!(
