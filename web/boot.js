@@ -1,5 +1,10 @@
 // Starts the simulator, or says in words why it cannot.
+const idle = (is) => {
+  document.body.classList.toggle("loading", is);
+  for (const part of document.querySelectorAll(".top, .panels, .transport, .clients")) part.inert = is;
+};
 const fail = (why, advice) => {
+  idle(true);
   document.documentElement.classList.add("failed");
   for (const id of ["sentence", "live"]) {
     document.getElementById(id).textContent = `The simulator stopped: ${why}. Reload the page; ${advice}.`;
@@ -10,9 +15,10 @@ addEventListener("error", ({ error }) => {
   if (error instanceof WebAssembly.RuntimeError) fail("this is a bug", "its address says how to come here again");
 });
 try {
+  idle(true);
   const { default: start, run } = await import("./raft_web.js");
   await start();
-  document.body.classList.remove("loading");
+  idle(false);
   run();
   performance.mark("drawn");
 } catch (error) {

@@ -71,7 +71,7 @@ fn page_that_is_opened_as_a_file_says_what_it_needs(page: &Page) {
     assert!(!page.browser.console().is_empty(), "the browser refuses the script");
     page.open("/#v1.seed=2.nodes=3");
     assert!(!page.browser.script("return document.body.innerText").contains("web server"));
-    assert_eq!(page.count(".loading"), 0);
+    assert_eq!(page.count(".loading, [inert]"), 0);
 }
 
 fn all_nodes_are_in_view_in_a_low_window(page: &Page) {
@@ -100,6 +100,19 @@ fn phone_held_sideways_shows_stage_and_time_at_once(page: &Page) {
             );
             assert_eq!((&*fits, &*page.browser.script(CRAMPED)), ("true", ""), "{link} {screen:?}");
         }
+    }
+    for screen in [(568, 320), (667, 375), (844, 340), (844, 390)] {
+        page.browser.screen(screen);
+        page.open("/#v1.lesson=leader-crash");
+        let fits = page.browser.script(
+            "const [stage, title, bar] = ['#stage', '.lesson h3', '.transport'] \
+                 .map((id) => document.querySelector(id).getBoundingClientRect()); \
+             return String(Math.max(stage.bottom, title.bottom) <= bar.top)",
+        );
+        assert_eq!(
+            fits, "true",
+            "a lesson begins with its words and all nodes in view: {screen:?}"
+        );
     }
 }
 

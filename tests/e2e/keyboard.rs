@@ -235,6 +235,8 @@ fn keys_of_other_keyboards_do_the_same(page: &Page) {
     assert!(is_taken("key: '[', ctrlKey: true, altKey: true"), "AltGr");
     assert!(!is_taken("key: '[', metaKey: true"), "the browser's way back");
     assert!(!is_taken("key: 'Escape', isComposing: true"), "it ends a word that is put together");
+    assert!(is_taken("key: 'х', code: 'BracketLeft'"));
+    assert!(!is_taken("key: 'ń', code: 'KeyN'"), "behind AltGr, which some systems do not tell");
     assert!(is_taken("key: 'д', code: 'KeyL'"));
     page.browser.wait_for(".node.down", ELECTION_MAX);
 }

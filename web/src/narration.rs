@@ -11,6 +11,9 @@ const REFUSED: &str = "answer: refused";
 /// For so long, in simulated time, a change that was refused is the main thing to say.
 const REFUSAL_STAYS: Duration = Duration::from_millis(1_500);
 
+/// So many happenings are said at once; the story has all.
+const NEWS_MAX: usize = 4;
+
 /// What a visitor sees, in one or two short sentences.
 pub fn sentence(scene: &Scene) -> String {
     if let Some(violation) = &scene.violation {
@@ -51,23 +54,28 @@ pub fn sentence(scene: &Scene) -> String {
     }
 }
 
-/// For a screen reader, to stand before the sentence: what is picked, and what has happened at this very moment, the
-/// newest first.
-pub fn moment(scene: &Scene) -> String {
-    let mut words = match scene.menu.items.is_empty() {
+/// For a screen reader: the last of what has happened since the happening numbered `said`, in its order. While time `runs`
+/// these are turning points and answers; to a visitor who `asks`, all of this very moment.
+pub fn news(scene: &Scene, said: u64, runs: bool, asks: bool) -> String {
+    let tells = |told: &Happening| {
+        (runs && (told.turn.is_turning_point() || told.by == "client"))
+            || (asks && told.at == scene.now)
+    };
+    let unsaid = scene.story.iter().take_while(|told| told.id != said);
+    let news = unsaid.filter(|told| tells(told)).take(NEWS_MAX);
+    news.fold(String::new(), |later, told| happening(told) + &later)
+}
+
+/// For a screen reader, to stand before the sentence: what is picked.
+pub fn picked(scene: &Scene) -> String {
+    match scene.menu.items.is_empty() {
         true => String::new(),
         false => format!("Picked: {}. ", scene.menu.title),
-    };
-    for told in scene.story.iter().take(2) {
-        if told.at == scene.now {
-            words += &happening(told);
-        }
     }
-    words
 }
 
 /// Something that happened, as a sentence that another may follow.
-pub fn happening(told: &Happening) -> String {
+fn happening(told: &Happening) -> String {
     let colon = if told.why.is_empty() { "" } else { ": " };
     match told.node {
         Some(node) => format!("Node {node} {}{colon}{}. ", told.says, told.why),

@@ -257,8 +257,11 @@ impl Page {
             name => {
                 let mut state = self.state.borrow_mut();
                 let taps = name == "pointerup" && event.pointer_type() == "touch";
-                if state.scrubs.take().is_some() && taps {
-                    state.scrub(event.client_x(), event.client_y())?;
+                match state.scrubs.take() {
+                    Some(_) if taps => state.scrub(event.client_x(), event.client_y())?,
+                    // A screen reader is told where it has ended.
+                    Some(_) => state.draw(true)?,
+                    None => {}
                 }
                 state.close_loop(name == "pointerup")?;
             }
@@ -284,12 +287,16 @@ impl Page {
             return Ok(());
         }
         let key = match event.key() {
-            // A letter of another script means the Latin one in its place.
-            other
-                if !other.is_ascii()
-                    && let Some(latin) = event.code().strip_prefix("Key") =>
-            {
-                latin.to_owned()
+            // A letter of another script, from Greek on, means what a Latin keyboard has in its place.
+            other if matches!(other.chars().next(), Some('\u{370}'..'\u{1e00}')) => {
+                match &*event.code() {
+                    "BracketLeft" => "[",
+                    "BracketRight" => "]",
+                    "Comma" => ",",
+                    "Period" => ".",
+                    code => code.strip_prefix("Key").unwrap_or_default(),
+                }
+                .to_owned()
             }
             arrow if event.shift_key() && arrow.starts_with("Arrow") => format!("Shift+{arrow}"),
             key => key,

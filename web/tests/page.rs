@@ -253,9 +253,13 @@ fn screen_reader_is_told_what_is_picked_what_was_done_and_what_is_answered() {
     visit.key("x");
     assert!(visit.text("#live").contains("you: cut the link"), "{}", visit.text("#live"));
     visit.key("h");
+    assert!(visit.text("#live").starts_with("you: heal"), "{}", visit.text("#live"));
+    assert!(!visit.text("#live").contains("you: cut"), "it is said once");
+    visit.key("w");
     visit.key("r");
     visit.key(" ");
-    visit.until_it_says("#live", "client: answer");
+    visit.until_it_says("#live", "client: answer: written");
+    visit.until_it_says("#live", "client: answer: 1 of revision");
 }
 
 #[wasm_bindgen_test]
@@ -265,6 +269,7 @@ fn run_that_pauses_at_a_fault_names_it() {
     visit.key(" ");
     visit.until("#play[data-runs=false]");
     assert!(visit.text("#sentence").starts_with("Paused at a fault: cut"));
+    assert!(visit.text("#live").starts_with("Paused at a fault: cut"));
 }
 
 #[wasm_bindgen_test]

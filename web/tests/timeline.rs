@@ -285,3 +285,14 @@ fn request_that_many_overtake_is_seen_to_end_and_bands_fill_the_window() {
     let timeline = see(&branches, 10_000, 10_000);
     assert!(timeline.bands.iter().any(|band| band.from > Instant(18_000_000)));
 }
+
+#[test]
+fn axis_is_in_seconds_with_as_many_decimals_as_its_steps_need() {
+    let branches = played(STORY, 14_000);
+    for (length_ms, tick) in
+        [(10_000, ">5 s<"), (1_000, ">4.5 s<"), (100, ">4.05 s<"), (1, ">4.0005 s<")]
+    {
+        let picture = picture::svg_string(&see(&branches, 4_000, length_ms), &FRAME);
+        assert!(picture.contains(tick), "{length_ms} ms: {picture}");
+    }
+}

@@ -262,6 +262,13 @@ fn what_the_stage_shows_of_a_node_is_in_its_name_and_in_the_table() {
 }
 
 #[test]
+fn cut_in_one_direction_is_told_with_its_direction() {
+    let stage = stage::svg_string(&look::scene(&after(&[("cut-2-1", 0)]), &VIEW));
+    assert!(stage.contains("Node 1, follower, term 1, does not hear 2<"), "{stage}");
+    assert!(stage.contains(", does not reach 1<") && !stage.contains("cut off from"), "{stage}");
+}
+
+#[test]
 fn long_request_is_shortened_on_the_stage() {
     let run = after(&[(&format!("set-{}-1", "k".repeat(60)), 0)]);
     let picture = stage::svg_string(&look::scene(&run, &VIEW));

@@ -150,6 +150,14 @@ pub fn svg_string(timeline: &Timeline, frame: &Frame) -> String {
     svg.print()
 }
 
+/// A time in seconds, as on the clock, with as many decimals as tell it from one that is `step_us` later.
+fn tick(at: Instant, step_us: u64) -> String {
+    let mut text = format!("{}.{:06}", at.0 / 1_000_000, at.0 % 1_000_000);
+    let needless = step_us.ilog10() as usize;
+    text.truncate(text.len() - if needless < 6 { needless } else { ".000000".len() });
+    text + " s"
+}
+
 /// Times, at round distances that leave room for their digits.
 fn axis(timeline: &Timeline, frame: &Frame) -> Vec<Mark> {
     let room = if frame.down { 48.0 } else { 72.0 };
@@ -171,12 +179,7 @@ fn axis(timeline: &Timeline, frame: &Frame) -> Vec<Mark> {
     let (mut at, mut marks) = (Instant(first), Vec::new());
     while at <= timeline.window.until() {
         let along = frame.along(timeline, at);
-        let mut text = match step_us {
-            ..1_000 => format!("{} µs", at.0),
-            1_000..100_000 => format!("{} ms", at.0 / 1_000),
-            100_000..1_000_000 => format!("{}.{} s", at.0 / 1_000_000, at.0 / 100_000 % 10),
-            _ => format!("{} s", at.0 / 1_000_000),
-        };
+        let mut text = tick(at, step_us);
         // Its end would be cut off.
         let half = if frame.down { 6.0 } else { 3.2 * text.len() as f64 };
         if along + half > frame.along {

@@ -101,7 +101,7 @@ pub(super) struct State {
     pub(super) attached: Option<Attached>,
     /// What was watched before, the last of it: the browser's way back leads there.
     pub(super) left: Vec<Attached>,
-    /// What was last said to a screen reader: the number of a happening, and when.
+    /// The number of the newest happening that a screen reader needs no word of, and when it was last told anything.
     said: (u64, f64),
 }
 
@@ -435,7 +435,7 @@ impl State {
         }
         self.playing = !is_met && !self.is_over();
         if is_met {
-            self.name_fault();
+            self.name_fault()?;
         }
         self.turn_lesson(now_ms)?;
         self.draw(is_met)

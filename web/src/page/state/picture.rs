@@ -260,19 +260,24 @@ impl State {
         let sentence = &self.sentence.1;
         let is_bad =
             sentence.starts_with("Quorum lost") || sentence.starts_with("No node is heard");
-        let news =
-            scene.story.iter().find(|told| told.turn.is_turning_point() || told.by == "client");
-        let words = match news {
-            // A notice is said already, and is not to be cut short.
-            _ if !self.complaint.is_empty() || self.scrubs.is_some() => return Ok(()),
-            _ if is_bad => sentence.clone(),
-            _ if is_asked || !self.playing => narration::moment(scene) + sentence,
-            Some(news) if news.id != self.said.0 && now_ms - self.said.1 >= SENTENCE_MS => {
-                narration::happening(news)
-            }
-            _ => return Ok(()),
+        let asks = is_asked || !self.playing;
+        let waits = !asks && !is_bad && now_ms - self.said.1 < SENTENCE_MS;
+        // A notice is said already, and is not to be cut short.
+        if waits || !self.complaint.is_empty() || self.scrubs.is_some() {
+            return Ok(());
+        }
+        let news = narration::news(scene, self.said.0, self.playing && !is_bad, asks);
+        let state = match asks {
+            true => narration::picked(scene) + sentence,
+            false if is_bad => sentence.clone(),
+            false => String::new(),
         };
-        self.said = (news.map_or(0, |news| news.id), now_ms);
-        self.write("#live", &words)
+        self.said.0 = scene.story.first().map_or(0, |newest| newest.id);
+        let said = find(&self.root, "#live")?.text_content().unwrap_or_default();
+        if news.is_empty() && said.ends_with(&state) {
+            return Ok(());
+        }
+        self.said.1 = now_ms;
+        self.write("#live", &(news + &state))
     }
 }

@@ -56,12 +56,12 @@ impl State {
     }
 
     /// Says at which fault time has stopped: the cluster does not show it yet.
-    pub(super) fn name_fault(&mut self) {
+    pub(super) fn name_fault(&mut self) -> Result<()> {
         let run = self.branches.run();
         let fault = run.record().happenings_at(run.steps()).find(|told| told.turn == Turn::Fault);
-        if let (Some(fault), Some(PauseWhen::Fault)) = (fault, self.pause) {
-            self.complaint = format!("Paused at a fault: {}.", fault.says);
-        }
+        let (Some(fault), Some(PauseWhen::Fault)) = (fault, self.pause) else { return Ok(()) };
+        let words = format!("Paused at a fault: {}.", fault.says);
+        self.complain(&words)
     }
 
     /// Fits the timeline to its frame.
