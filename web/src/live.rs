@@ -40,7 +40,10 @@ use std::time::Duration;
 /// times a second; beyond that comes what a busy browser holds up.
 pub const SILENCE_MAX: Duration = Duration::from_millis(750);
 
-/// If no time has passed here for so long, with nodes that speak four times a second, the page has stood still.
+/// How often time is to [pass](Live::pass) at least, whether anything is drawn and heard or not.
+pub const TICK: Duration = Duration::from_millis(250);
+
+/// If no time has passed for so long, the page has stood still. A hidden one has a tick in a second.
 const STANDSTILL: Duration = Duration::from_secs(2);
 
 /// How long to wait before a node is dialled again, in milliseconds, at first and at most: each time in vain
@@ -201,7 +204,10 @@ impl Live {
     /// The connection to a node is gone.
     pub fn lose(&mut self, at: Instant, id: NodeId) {
         self.pass(at);
-        self.silence(id, "the connection to it ended");
+        // Nodes hang up on a page that has not listened. One that is gone does not answer again in time.
+        if !self.was_away(self.now, quorum::DIALLED_WITHIN) {
+            self.silence(id, "the connection to it ended");
+        }
     }
 
     /// Nobody listens any more. That the nodes are not heard from is no fault of theirs.
@@ -219,9 +225,8 @@ impl Live {
     /// Time passes: who has said nothing for too long is not heard from any more. Of time that passes all at once, as
     /// when a laptop wakes, nothing is known.
     pub fn pass(&mut self, at: Instant) {
-        let has_heard = self.nodes.values().any(|node| !node.is_silent(self.now));
-        if at > self.now + STANDSTILL && has_heard && !self.is_recording {
-            self.leave();
+        if at > self.now + 2 * TICK && !self.is_recording {
+            self.stand_still(at - self.now);
         }
         self.now = self.now.max(at);
         let now = self.now;
@@ -235,6 +240,16 @@ impl Live {
         }
     }
 
+    /// The page was held up: what the nodes said meanwhile has not been read yet.
+    fn stand_still(&mut self, time: Duration) {
+        if time > STANDSTILL && self.nodes.values().any(|node| !node.is_silent(self.now)) {
+            self.leave();
+        }
+        for node in self.nodes.values_mut() {
+            node.heard_at = node.heard_at.map(|heard| heard + (time - TICK));
+        }
+    }
+
     fn silence(&mut self, id: NodeId, why: &str) {
         let Some(node) = self.nodes.get(&id) else { return };
         let Spell { role, term, .. } = *node.spell();
@@ -243,10 +258,7 @@ impl Live {
         }
         let says = "is not heard from: it crashed, stands still or is cut off";
         let told = Told { why: why.to_owned(), ..Told::of(says, "", Turn::Fault) };
-        // Nodes hang up on a page that has not listened.
-        if !self.was_away(self.now, quorum::DIALLED_WITHIN) {
-            self.tell(id, term, told, None);
-        }
+        self.tell(id, term, told, None);
         self.turn_into(id, Role::Silent, term);
     }
 

@@ -11,8 +11,8 @@ const REFUSED: &str = "answer: refused";
 /// For so long, in simulated time, a change that was refused is the main thing to say.
 const REFUSAL_STAYS: Duration = Duration::from_millis(1_500);
 
-/// So many happenings are said at once; the story has all.
-const NEWS_MAX: usize = 4;
+/// About so many letters are said at once; the story has all.
+const NEWS_MAX: usize = 240;
 
 /// What a visitor sees, in one or two short sentences.
 pub fn sentence(scene: &Scene) -> String {
@@ -61,9 +61,16 @@ pub fn news(scene: &Scene, said: u64, runs: bool, asks: bool) -> String {
         (runs && (told.turn.is_turning_point() || told.by == "client"))
             || (asks && told.at == scene.now)
     };
-    let unsaid = scene.story.iter().take_while(|told| told.id != said);
-    let news = unsaid.filter(|told| tells(told)).take(NEWS_MAX);
-    news.fold(String::new(), |later, told| happening(told) + &later)
+    let has_gone_back = scene.story.first().is_some_and(|newest| newest.id < said);
+    let unsaid = scene.story.iter().take_while(|told| told.id > said || has_gone_back);
+    let mut news = String::new();
+    for words in unsaid.filter(|told| tells(told)).map(|told| happening(told)) {
+        // A node that is cut off asks the same again and again.
+        if news.len() < NEWS_MAX && !news.contains(&words) {
+            news = words + &news;
+        }
+    }
+    news
 }
 
 /// For a screen reader, to stand before the sentence: what is picked.

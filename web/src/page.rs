@@ -36,6 +36,8 @@ struct Frames {
     is_coming: bool,
     /// What the browser calls for each.
     on_frame: Option<Closure<dyn FnMut(f64)>>,
+    /// Time passes for a cluster that is watched, frames or not.
+    is_ticking: bool,
 }
 
 type Result<T> = std::result::Result<T, JsValue>;

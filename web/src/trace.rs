@@ -59,8 +59,9 @@ pub fn run(text: &str) -> Option<Link> {
 
 /// The lines before the last, if that was cut short: whoever wrote it was killed, or its disk was full.
 pub fn before_cut(text: &str) -> Option<&str> {
-    let (before, last) = text.rsplit_once('\n').filter(|(before, _)| !says_nothing(before))?;
-    (!says_nothing(last) && read_sighting(last).is_err()).then_some(before)
+    let (before, last) = text.split_at(text.bytes().rposition(|byte| byte == b'\n')?);
+    let last = last.trim();
+    (!says_nothing(before) && !says_nothing(last) && read_sighting(last).is_err()).then_some(before)
 }
 
 fn says_nothing(line: &str) -> bool {

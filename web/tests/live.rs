@@ -21,7 +21,7 @@ use raft_web::scene::inside::Picked;
 use raft_web::scene::logs::Cell;
 use raft_web::scene::timeline::Window;
 use raft_web::scene::{Role, Scene, Turn};
-use sightings::{founded, healthy, members, ms, sighting};
+use sightings::{founded, healthy, members, ms, sighting, waits};
 use std::time::Duration;
 
 fn view(picked: Option<Picked>) -> View {
@@ -455,6 +455,7 @@ fn members_that_were_replaced_make_room_for_those_that_came() {
     let mut live = Live::default();
     for newest in 3..=15 {
         let members = newest - 2..=newest;
+        waits(&mut live, newest * 1_000);
         for node in members.clone() {
             let mut seen = sighting(node, newest, newest, 2);
             seen.status.configuration = founded(members.clone());

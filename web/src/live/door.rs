@@ -30,12 +30,17 @@ impl Door {
             Some(_) => (false, ""),
             None => (server.secure, named),
         };
-        let address = address.trim_end_matches('/');
+        let address = address.strip_suffix('/').unwrap_or(address);
         let is_known = |c: char| c.is_ascii_alphanumeric() || ".-:[]_".contains(c);
-        let has_port = |(_, port): (&str, &str)| port.contains(']') || port.parse::<u16>().is_ok();
+        let has_port = |port: &str| {
+            port.contains(']') || port.parse::<u64>().is_ok_and(|port| port <= u16::MAX.into())
+        };
         let is_fine = (1..=ADDRESS_BYTES_MAX).contains(&address.len())
             && address.chars().all(is_known)
-            && address.rsplit_once(':').is_none_or(has_port);
+            && address
+                .bytes()
+                .rposition(|byte| byte == b':')
+                .is_none_or(|colon| has_port(&address[colon + 1..]));
         Some(match is_fine {
             true => Ok(Self { secure, address: address.to_owned() }),
             false => {

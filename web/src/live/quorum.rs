@@ -34,12 +34,22 @@ impl Live {
         };
         let is_heard = |id: NodeId| match self.is_heard_by_leader(id, here) {
             Some(false) => Some(false),
+            _ if self.is_wiped(id, here) => Some(false),
             _ => self.answers(id, here),
         };
         let voters: Vec<NodeId> = best.members.all_voters().collect();
         let heard = voters.iter().filter(|id| is_heard(**id) == Some(true)).count();
         let holds = best.members.has_quorum(|id| is_heard(id) != Some(false));
         Quorum { heard, voters: voters.len(), holds }
+    }
+
+    /// Whether a node answers and knows nothing of its cluster, which has no leader to take it back.
+    pub(super) fn is_wiped(&self, id: NodeId, at: Instant) -> bool {
+        let seen =
+            self.nodes.get(&id).filter(|node| !node.is_silent(at)).and_then(|node| node.at(at));
+        let is_foreign =
+            seen.zip(self.best(at)).is_some_and(|(seen, best)| seen.cluster < best.cluster);
+        is_foreign && self.led(at).is_none()
     }
 
     /// Whether nobody listened at a moment, or had done so again for less than `since`.

@@ -14,6 +14,9 @@ use std::time::Duration;
 /// Elections are counted over so long.
 const HOUR_US: u64 = 3_600_000_000;
 
+const ALL_SILENT: &str =
+    "No node is heard from: all are down, or this browser is cut off from them.";
+
 impl Live {
     /// How the cluster is, in a few words each: what an operator looks for first.
     pub fn state(&self) -> Vec<String> {
@@ -66,12 +69,19 @@ impl Live {
             return self.why_unknown(here);
         }
         let is_led = self.nodes.values().any(|node| node.spell_at(here).role == Role::Leader);
-        if !is_led && self.was_away(here, DIALLED_WITHIN) {
+        let is_awaited = self.nodes.values().any(|node| node.is_silent(here));
+        if !is_led && is_awaited && self.was_away(here, DIALLED_WITHIN) {
             return "This page was away, and dials the nodes again.".to_owned();
         }
         if self.nodes.values().all(|node| node.is_silent(here)) {
-            return "No node is heard from: all are down, or this browser is cut off from them."
-                .to_owned();
+            return ALL_SILENT.to_owned();
+        }
+        if !quorum.holds
+            && let Some(id) = self.nodes.keys().find(|id| self.is_wiped(**id, here))
+        {
+            return format!(
+                "Quorum lost: node {id} answers without its data, and has no vote. “raft-cli status” says what to do."
+            );
         }
         if !quorum.holds {
             let more = match (quorum.voters / 2 + 1).saturating_sub(quorum.heard) {
@@ -169,6 +179,8 @@ impl Live {
             "How the nodes were so long ago is not kept, but for their roles on the timeline."
         } else if self.was_away(at, Duration::ZERO) && !self.follows() {
             "This page was not watching then."
+        } else if self.best(at).is_some() && !self.was_away(at, DIALLED_WITHIN) {
+            ALL_SILENT
         } else {
             "No node of the cluster has answered yet."
         };

@@ -1,7 +1,7 @@
 //! Attached to a real cluster: a connection to each of its nodes, which only listens.
 
 use super::{Page, Result, report, when_settled};
-use crate::live::{DIAL_INTERVAL_MS, Door, Live};
+use crate::live::{DIAL_INTERVAL_MS, Door, Live, TICK};
 use raft_core::id::NodeId;
 use raft_core::sighting::Sighting;
 use raft_core::time::Instant;
@@ -172,7 +172,23 @@ impl Page {
         let addresses: Vec<String> = attached.lines.keys().cloned().collect();
         self.state.borrow_mut().attach(attached)?;
         addresses.iter().try_for_each(|address| self.dial(address))?;
+        if !self.frames.borrow().is_ticking {
+            self.tick()?;
+        }
         self.ask_for_frame()
+    }
+
+    /// Lets time pass for as long as a cluster is watched. A page that is frozen or hidden has no frames, and could not
+    /// tell nodes that say nothing from its own sleep.
+    fn tick(&self) -> Result<()> {
+        let mut state = self.state.borrow_mut();
+        let now_ms = state.now_ms()?;
+        let watched = state.attached.as_mut().filter(|attached| attached.door.is_some());
+        self.frames.borrow_mut().is_ticking = watched.is_some();
+        let Some(attached) = watched else { return Ok(()) };
+        attached.live.pass(attached.moment(now_ms));
+        let page = self.clone();
+        later(&state.window, TICK.as_millis() as i32, Box::new(move || page.tick()))
     }
 
     /// Connects to an address, unless there is a connection, or nobody is wanted there any more.
@@ -234,10 +250,7 @@ impl Page {
         let now = attached.moment(now_ms);
         let Some(wait_ms) = attached.lose(address, reason, now) else { return Ok(()) };
         let (page, address) = (self.clone(), address.to_owned());
-        let again = Closure::once_into_js(move || report(page.knock(address)));
-        let again = again.unchecked_ref();
-        state.window.set_timeout_with_callback_and_timeout_and_arguments_0(again, wait_ms)?;
-        Ok(())
+        later(&state.window, wait_ms, Box::new(move || page.knock(address)))
     }
 
     /// Dials an address again once something answers there. Browsers hold a WebSocket back for longer each time that
@@ -281,6 +294,13 @@ pub(super) fn door(window: &Window) -> Result<Option<std::result::Result<Door, S
         ("", true) => Ok(Some(Ok(server))),
         _ => Ok(Door::read(&fragment, &server)),
     }
+}
+
+fn later(window: &Window, wait_ms: i32, work: Box<dyn FnOnce() -> Result<()>>) -> Result<()> {
+    let work = Closure::once_into_js(move || report(work()));
+    window
+        .set_timeout_with_callback_and_timeout_and_arguments_0(work.unchecked_ref(), wait_ms)
+        .map(drop)
 }
 
 /// Says hello, and that the page wants to watch. In text, since so are traces: what nodes show is read in one form.

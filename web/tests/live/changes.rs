@@ -1,12 +1,13 @@
 //! While a cluster changes its nodes show different moments of it. Nothing false is made of that.
 
-use crate::sightings::{founded, healthy, ms, sighting};
+use crate::sightings::{founded, healthy, ms, sighting, waits};
 use crate::{forked, raft, view};
-use raft_core::id::{Incarnation, Index, NodeId};
-use raft_core::raft::event::RoleName;
+use raft_core::id::{EntryId, Incarnation, Index, NodeId, Term};
+use raft_core::raft::event::{Event, RoleName};
 use raft_core::sighting::Sighting;
 use raft_web::draw::{panels, stage};
 use raft_web::live::Live;
+use raft_web::narration;
 use raft_web::scene::Turn;
 use raft_web::scene::inside::Picked;
 use raft_web::scene::logs::Cell;
@@ -83,6 +84,7 @@ fn node_that_is_no_member_says_nothing_of_the_quorum() {
     let (mut live, mut member) = (Live::default(), sighting(2, 2, 5, 9));
     member.status.configuration = founded(2..=4);
     live.take_in(ms(1), member).unwrap();
+    waits(&mut live, 2_000);
     live.take_in(ms(2_000), removed).unwrap();
     assert!(live.sentence().starts_with("Quorum lost: only 0 of 3"), "{}", live.sentence());
 }
@@ -230,6 +232,58 @@ fn page_that_slept_knows_nothing_of_that_time_and_blames_nobody() {
         let says = live.sentence();
         assert!(says.starts_with("Node 2 leads") || says.contains("was away"), "{at}: {says}");
     }
+}
+
+#[test]
+fn page_that_is_held_up_for_a_second_blames_nobody() {
+    let mut live = Live::default();
+    healthy(&mut live, 0, 1_000, &[1, 2, 3], 2, 4);
+    healthy(&mut live, 2_300, 3_000, &[1, 2, 3], 2, 4);
+    let story = live.scene(&view(None)).story;
+    assert_eq!(story.len(), 3, "each is heard from, once: {story:?}");
+}
+
+#[test]
+fn nodes_that_go_just_after_the_page_came_back_are_missed() {
+    let mut live = Live::default();
+    healthy(&mut live, 0, 1_000, &[1, 2, 3], 2, 4);
+    live.leave();
+    healthy(&mut live, 9_000, 9_400, &[1, 2, 3], 2, 4);
+    live.lose(ms(9_400), NodeId(3));
+    healthy(&mut live, 9_400, 10_400, &[1, 2], 2, 4);
+    let newest = &live.scene(&view(None)).story[0];
+    assert_eq!((newest.node, newest.turn), (Some(NodeId(3)), Turn::Fault));
+    // And all of them, while it is away again.
+    live.leave();
+    waits(&mut live, 13_000);
+    assert!(live.sentence().starts_with("No node is heard from"), "{}", live.sentence());
+}
+
+#[test]
+fn nodes_that_were_wiped_are_no_quorum() {
+    let mut live = Live::default();
+    (1..=3).for_each(|id| live.take_in(ms(1), of_cluster(11, 3, sighting(id, 2, 4, 7))).unwrap());
+    for (id, founder, term, last) in [(1, 11, 4, 7), (2, 0, 0, 0), (3, 0, 0, 0)] {
+        let mut seen = of_cluster(founder, 3, sighting(id, 0, term, last));
+        seen.status.leader = None;
+        live.take_in(ms(400), seen).unwrap();
+    }
+    assert_eq!((live.quorum().heard, live.quorum().holds), (1, false));
+    assert!(live.sentence().contains("node 2 answers without its data"), "{}", live.sentence());
+}
+
+#[test]
+fn screen_reader_hears_nothing_again_when_commits_are_told_as_one() {
+    let mut live = Live::default();
+    healthy(&mut live, 0, 100, &[1, 2, 3], 2, 4);
+    let mut said = 0;
+    for last in [8, 9] {
+        said = live.scene(&view(None)).story[0].id;
+        let mut seen = sighting(2, 2, 4, last);
+        seen.events.push(Event::Committed { to: EntryId { term: Term(4), index: Index(last) } });
+        live.take_in(ms(100 + last), seen).unwrap();
+    }
+    assert_eq!(narration::news(&live.scene(&view(None)), said, true, false), "");
 }
 
 #[test]

@@ -6,7 +6,7 @@ use raft_core::raft::membership::{Configuration, Member};
 use raft_core::request::{FollowerStatus, Status};
 use raft_core::sighting::Sighting;
 use raft_core::time::Instant;
-use raft_web::live::Live;
+use raft_web::live::{Live, TICK};
 
 pub(crate) const NODES: u64 = 3;
 
@@ -54,6 +54,13 @@ pub(crate) fn sighting(node: u64, leader: u64, term: u64, last: u64) -> Sighting
     let tail = (1..=last.min(12)).map(|_| Term(term)).collect();
     let at = Instant(0);
     Sighting { at, status, events: Vec::new(), sent: Vec::new(), tail, left_out: 0, missed: 0 }
+}
+
+/// The page is awake until then, and hears nothing.
+pub(crate) fn waits(live: &mut Live, until_ms: u64) {
+    while live.end() < ms(until_ms) {
+        live.pass((live.end() + TICK).min(ms(until_ms)));
+    }
 }
 
 /// These nodes are heard from every 50 milliseconds, and the leader hears them alone.

@@ -35,7 +35,7 @@ impl State {
             self.panel = Panel::default();
             self.show_panel()?;
         }
-        (self.playing, self.frame_at, self.said) = (attached.live.follows(), None, (0, 0.0));
+        (self.playing, self.frame_at) = (attached.live.follows(), None);
         if attached.live.is_recording() {
             // It is in the time of clocks, and begins at their pace.
             self.notch = 0;
@@ -49,6 +49,8 @@ impl State {
         self.complaint.clear();
         let window = Window { from: Instant(0), length: WINDOW };
         self.view = View { picked: None, window, ..self.view };
+        // To who comes back, what was is no news.
+        self.said = (self.scene().events.saturating_sub(1), 0.0);
         self.show_attached()
     }
 
