@@ -10,10 +10,14 @@ use wasmparser::{CodeSectionReader, FunctionSectionReader, Parser, Payload, Type
 const PHRASE_BYTES: usize = 6;
 
 /// A phrase that more functions have is in sight everywhere.
-const HOLDERS_MAX: usize = 100;
+const HOLDERS_MAX: usize = 200;
 
 /// After so many bytes a phrase counts half.
-const HALF_LIFE_BYTES: f64 = 5_000.0;
+const HALF_LIFE_BYTES: f64 = 12_000.0;
+
+/// How much less a phrase counts that more functions have, and a function that has more phrases: powers, found by trying.
+const RARITY: f64 = 0.75;
+const SIZE: f64 = 0.7;
 
 /// The same module with its functions in another order.
 pub(super) fn by_likeness(module: &[u8]) -> Result<Vec<u8>, Error> {
@@ -49,14 +53,15 @@ fn order(bodies: &[&[u8]]) -> Vec<usize> {
     all.dedup();
     let holders = all.chunk_by(|a, b| a.0 == b.0);
     let holders: Vec<_> = holders.filter(|all| (2..=HOLDERS_MAX).contains(&all.len())).collect();
-    let weight = |phrase: usize| (holders[phrase].len() as f64).sqrt().recip();
-    let (mut phrases, mut whole) = (vec![Vec::new(); bodies.len()], vec![1.0; bodies.len()]);
+    let weight = |phrase: usize| (holders[phrase].len() as f64).powf(-RARITY);
+    let (mut phrases, mut whole) = (vec![Vec::new(); bodies.len()], vec![1.0_f64; bodies.len()]);
     for (phrase, holders) in holders.iter().enumerate() {
         for &(_, function) in *holders {
             phrases[function].push(phrase);
             whole[function] += weight(phrase);
         }
     }
+    whole.iter_mut().for_each(|whole| *whole = whole.powf(SIZE));
 
     // What is new counts more and more, which is the same as that all the old fades.
     let (mut newest, mut counts) = (1.0, vec![0.0; holders.len()]);
