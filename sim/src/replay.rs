@@ -70,9 +70,14 @@ impl Replay {
 
     /// The run that options stand for, with the commands that they plan.
     pub fn of(options: Options) -> Self {
-        let mut commands = faults::plan(&options);
-        commands.sort_by_key(|(at, _)| *at);
-        Self { options, commands }
+        let mut replay = Self { commands: faults::plan(&options), options };
+        replay.sort();
+        replay
+    }
+
+    /// Puts the commands in the order of time. Those of one moment stay in theirs.
+    pub fn sort(&mut self) {
+        self.commands.sort_by_key(|(at, _)| *at);
     }
 
     /// The run at its beginning.

@@ -44,6 +44,10 @@ fn page_round_a_frame_commands_it_and_is_told_how_it_is(page: &Page) {
     is_told(r#""events":0,"#);
     let nodes = "return String(frames[0].document.querySelectorAll('.node').length)";
     assert_eq!(browser.script(nodes), "3");
+    ask("step");
+    is_told(r#""events":1,"#);
+    ask("#v1.seed=7.nodes=3");
+    is_told(r#""events":0,"#);
     // A lesson has no place here, and holds nothing up.
     ask("step");
     is_told(r#""events":1,"#);

@@ -81,11 +81,24 @@ pub struct Live {
 
 impl Live {
     /// What was recorded of a cluster, from its beginning on.
-    pub fn of_recording(moments: impl IntoIterator<Item = (Instant, Sighting)>) -> Self {
+    pub fn of_recording(moments: Vec<(Instant, Sighting)>) -> Self {
         let mut live = Self { is_recording: true, here: Some(Instant(0)), ..Self::default() };
-        for (at, sighting) in moments {
+        let mut moments = moments.into_iter();
+        while let Some((at, sighting)) = moments.next() {
+            let id = sighting.status.node;
             // A trace with anything in it that cannot be was refused as a whole.
             let _ = live.take_in(at, sighting);
+            // A trace does not have the end of a connection, but it has what comes next. To wait for the silence would
+            // leave a dead leader in office beside its successor.
+            let is_late = |then: &Instant| *then - at > SILENCE_MAX;
+            let next = moments
+                .as_slice()
+                .iter()
+                .find(|(then, next)| is_late(then) || next.status.node == id);
+            if next.is_some_and(|(then, _)| is_late(then)) {
+                live.now.0 += 1;
+                live.silence(id, "it says nothing from here on");
+            }
         }
         live
     }
@@ -283,7 +296,13 @@ impl Live {
             Event::Committed { to } => Some(to.index),
             _ => None,
         };
-        self.tell(id, term, told, reaches);
+        let told_in = match event {
+            // A follower enters a later term without an event of its own.
+            Event::VoteGranted { campaign: term, pre_vote: false, .. }
+            | Event::LeaderKnown { term, .. } => *term,
+            _ => term,
+        };
+        self.tell(id, told_in, told, reaches);
         self.turn_into(id, role, term);
     }
 

@@ -402,6 +402,9 @@ impl Page {
         };
         let Some(words) = words.filter(|_| embed) else { return Ok(()) };
         if words.starts_with('#') {
+            if Link::read(&words).is_ok_and(|link| self.state.borrow().has(&link)) {
+                return self.act(Action::Start);
+            }
             // The browser does not tell of an address that is there already, and the visitor may have left that moment.
             let is_there = window.location().hash()? == words;
             return if is_there { self.on_address() } else { window.location().set_hash(&words) };

@@ -32,8 +32,8 @@ pub fn in_trouble(seed: u64, nodes: u64, wanted: &Wanted) -> Session {
     let [reads, changes] = [1, 2].map(|bit| wanted.is_failure() && seed & bit != 0);
     let spares = u64::from(changes && nodes < PLAYGROUND_NODES_MAX);
     let faults = Some(faults(changes));
-    let mut commands =
-        Replay::of(Options { spares, faults, ..Options::playground(seed, nodes) }).commands;
+    let mut replay = Replay::of(Options { spares, faults, ..Options::playground(seed, nodes) });
+    let commands = &mut replay.commands;
     commands.retain(|(at, command)| *at < LASTING && !matches!(command, Command::EndFaults));
     let mut add = |at, command| commands.push((at, command));
     if spares > 0 {
@@ -55,8 +55,8 @@ pub fn in_trouble(seed: u64, nodes: u64, wanted: &Wanted) -> Session {
         }
     }
     (1..=nodes).for_each(|node| add(SNAPSHOT_AT, Command::Snapshot(NodeId(node))));
-    commands.sort_by_key(|(at, _)| *at);
-    Session { commands, ..Session::new(seed, Cluster::Playground(nodes)) }
+    replay.sort();
+    Session { commands: replay.commands, ..Session::new(seed, Cluster::Playground(nodes)) }
 }
 
 /// Troubles that can be seen on the stage and told in a link.

@@ -111,7 +111,7 @@ fn spell(run: &Run, id: NodeId) -> Option<Spell> {
 fn up(run: &Run, node: &Node, replica: &Replica) -> Vec<Fact> {
     let raft = replica.raft();
     let (log, name) = (raft.log(), super::role(raft).name());
-    let frozen = if node.is_paused() { ", stands still" } else { "" };
+    let frozen = if node.is_paused() { "stands still; " } else { "" };
     let sync = node.slow_sync().map(|sync| format!("; a sync takes {} ms", micros(sync) / 1_000));
     let full = if node.disk_is_full() { "; it is full" } else { "" };
     let standing = match super::standing(run.sim(), super::configuration(run), node.id()) {
@@ -120,7 +120,7 @@ fn up(run: &Run, node: &Node, replica: &Replica) -> Vec<Fact> {
         Standing::Outside => ", not a member",
     };
     let mut facts = vec![
-        fact("role", format!("{name} in term {}{standing}{frozen}", raft.term())),
+        fact("role", format!("{frozen}{name} in term {}{standing}", raft.term())),
         fact("voted for", raft.vote().map_or("nobody".to_owned(), |vote| format!("node {vote}"))),
         fact(
             "leader",

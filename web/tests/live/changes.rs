@@ -8,9 +8,9 @@ use raft_core::sighting::Sighting;
 use raft_web::draw::{panels, stage};
 use raft_web::live::Live;
 use raft_web::narration;
-use raft_web::scene::Turn;
 use raft_web::scene::inside::Picked;
 use raft_web::scene::logs::Cell;
+use raft_web::scene::{Role, Turn};
 
 #[test]
 fn follower_of_which_a_new_leader_knows_nothing_lacks_only_what_it_lacks() {
@@ -284,6 +284,35 @@ fn screen_reader_hears_nothing_again_when_commits_are_told_as_one() {
         live.take_in(ms(100 + last), seen).unwrap();
     }
     assert_eq!(narration::news(&live.scene(&view(None)), said, true, false), "");
+}
+
+#[test]
+fn recorded_leader_that_was_killed_does_not_lead_beside_its_successor() {
+    let all = |at: u64| (1..=3).map(move |id| (ms(at), sighting(id, 1, 1, 2)));
+    let rest = |at: u64| (2..=3).map(move |id| (ms(at), sighting(id, 2, 2, 3)));
+    let moments =
+        (0..=1_000).step_by(250).flat_map(all).chain((1_400..3_000).step_by(250).flat_map(rest));
+    let mut live = Live::of_recording(moments.collect());
+    for (at, leader) in [(1_000, 1), (1_400, 2), (2_900, 2)] {
+        live.stay(ms(at));
+        let nodes = live.scene(&view(None)).nodes;
+        let leaders = nodes.iter().filter(|node| node.role == Role::Leader).map(|node| node.id.0);
+        assert_eq!(leaders.collect::<Vec<u64>>(), [leader], "at {at} ms");
+    }
+}
+
+#[test]
+fn vote_is_told_in_the_term_that_it_is_for() {
+    let mut live = Live::default();
+    healthy(&mut live, 0, 100, &[1, 2, 3], 2, 4);
+    let mut seen = sighting(1, 3, 5, 7);
+    seen.events.push(Event::VoteGranted {
+        candidate: NodeId(3),
+        campaign: Term(5),
+        pre_vote: false,
+    });
+    live.take_in(ms(200), seen).unwrap();
+    assert_eq!(live.scene(&view(None)).story[0].term, Term(5));
 }
 
 #[test]

@@ -12,7 +12,8 @@ impl State {
     pub(super) fn put_in_frame(&self) -> Result<()> {
         let Embed { is_embedded, panels, theme, .. } = &self.embed;
         self.root.class_list().toggle_with_force("embedded", *is_embedded)?;
-        self.root.set_attribute("data-panels", &panels.join(" "))?;
+        let panels = panels.iter().fold(String::new(), |all, panel| all + " " + panel);
+        self.root.set_attribute("data-panels", panels.trim())?;
         let Some(theme) = theme else { return Ok(()) };
         let (name, dark_is) = match theme {
             // Colours that the system forces decide it all the same: ours have to be seen on them.
