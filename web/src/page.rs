@@ -402,12 +402,11 @@ impl Page {
         };
         let Some(words) = words.filter(|_| embed) else { return Ok(()) };
         if words.starts_with('#') {
-            if Link::read(&words).is_ok_and(|link| self.state.borrow().has(&link)) {
-                return self.act(Action::Start);
-            }
-            // The browser does not tell of an address that is there already, and the visitor may have left that moment.
-            let is_there = window.location().hash()? == words;
-            return if is_there { self.on_address() } else { window.location().set_hash(&words) };
+            // A link is opened even if its run is there: the visitor may have left that moment.
+            return match Link::read(&words) {
+                Ok(link) => self.open(link),
+                Err(_) => window.location().set_hash(&words),
+            };
         }
         let action = Action::of_element(&words, &self.state.borrow().scene());
         action.map_or(Ok(()), |action| self.act(action))
@@ -450,15 +449,21 @@ impl Page {
         let link = state.window.location().hash()?;
         match Link::read(&link) {
             // What is before the visitor stays as it is, whoever made the link to it, or comes out from behind a trace.
-            Ok(link) if state.has(&link) => return state.detach(),
+            Ok(link) if state.has(&link) => state.detach(),
             Ok(link) => {
-                let Embed { is_embedded, autoplay, .. } = state.embed;
-                state.open(link)?;
-                let is_at_rest = state.stands_at_moment || (is_embedded && !autoplay);
-                state.playing |= !is_at_rest && state.is_guided() && !state.wants_still.matches();
+                drop(state);
+                self.open(link)
             }
-            Err(complaint) => state.complain(&complaint)?,
+            Err(complaint) => state.complain(&complaint),
         }
+    }
+
+    fn open(&self, link: Link) -> Result<()> {
+        let mut state = self.state.borrow_mut();
+        let Embed { is_embedded, autoplay, .. } = state.embed;
+        state.open(link)?;
+        let is_at_rest = state.stands_at_moment || (is_embedded && !autoplay);
+        state.playing |= !is_at_rest && state.is_guided() && !state.wants_still.matches();
         drop(state);
         self.ask_for_frame()
     }
