@@ -237,7 +237,6 @@ fn node(
 ) -> Node {
     let (sim, id) = (run.sim(), node.id());
     let place = stage.ids.iter().position(|other| *other == id).unwrap_or_default();
-    let cut = |other: &NodeId| sim.is_cut(id, *other) || sim.is_cut(*other, id);
     let scene = Node {
         id,
         at: stage.places[place],
@@ -254,7 +253,6 @@ fn node(
         durable: Index(0),
         commit: Index(0),
         applied: Index(0),
-        cut_from: stage.ids.iter().filter(|other| **other != id && cut(other)).copied().collect(),
         selected: view.has_picked(id),
         standing: standing(sim, members, id),
         is_stranger: members.is_some_and(|members| members.is_stranger(id, node.life())),

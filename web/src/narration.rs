@@ -178,7 +178,8 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
     }
     let in_reach = |node: &&Node| {
         let follows = node.role == Role::Follower && node.standing != Standing::Outside;
-        follows && node.id != *id && !node.machine.frozen && !node.cut_from.contains(id)
+        let is_linked = scene.carries(*id, node.id) && scene.carries(node.id, *id);
+        follows && node.id != *id && !node.machine.frozen && is_linked
     };
     if let Some(Node { id: wiped, .. }) =
         scene.nodes.iter().filter(in_reach).find(|node| node.is_stranger)

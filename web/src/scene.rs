@@ -153,8 +153,6 @@ pub struct Node {
     pub is_stranger: bool,
     /// What is the matter with its machine.
     pub machine: Machine,
-    /// The nodes it has no working link with, in either direction.
-    pub cut_from: Vec<NodeId>,
     /// Whether the visitor has picked it.
     pub selected: bool,
 }

@@ -1,6 +1,9 @@
 //! What can be done, and that it is done: every item of every menu, and how the scene shows it.
 #![cfg(not(target_arch = "wasm32"))]
 
+#[path = "menus/client.rs"]
+mod client;
+
 use raft_core::id::NodeId;
 use raft_core::time::Instant;
 use raft_web::controls::Action;
@@ -57,6 +60,12 @@ fn press(run: &mut Run, picked: impl Into<Option<Picked>>, words: &str) {
         Some(Action::Do(commands)) => commands.into_iter().for_each(|command| run.act(command)),
         other => panic!("{words} is {other:?}"),
     }
+}
+
+/// The nodes with which one has no link that works both ways.
+fn cut_from(scene: &Scene, id: NodeId) -> Vec<NodeId> {
+    let others = scene.nodes.iter().map(|node| node.id);
+    others.filter(|other| !scene.carries(id, *other) || !scene.carries(*other, id)).collect()
 }
 
 fn node(scene: &Scene, id: NodeId) -> Node {
@@ -131,7 +140,7 @@ fn node_is_crashed_restarted_cut_off_and_rejoined_by_the_menu_and_by_its_keys() 
         match (key, item(&scene, "Cut off").on) {
             ("k", _) => assert_eq!(node(&scene, id).role, Role::Down),
             ("K", _) => assert_ne!(node(&scene, id).role, Role::Down),
-            (_, is_alone) => assert_eq!(is_alone, node(&scene, id).cut_from.len() == 4),
+            (_, is_alone) => assert_eq!(is_alone, cut_from(&scene, id).len() == 4),
         }
     }
     assert!(!see(&run, None).is_damaged());
@@ -271,7 +280,7 @@ fn nodes_are_picked_together_by_keys_and_are_cut_off_and_crashed_together() {
     });
     // The same button heals what is between these and all others, and nothing else.
     press(&mut run, Picked::Group(other), "Cut off");
-    let cut: Vec<NodeId> = node(&see(&run, None), NodeId(4)).cut_from;
+    let cut = cut_from(&see(&run, None), NodeId(4));
     assert!(cut == [NodeId(1), NodeId(3)] && !on(&run, other));
     press(&mut run, None, "Repair all");
     assert!(!see(&run, None).is_damaged());
@@ -441,60 +450,4 @@ fn what_a_menu_does_is_in_the_link() {
         keys.dedup();
         assert_eq!(keys.len(), scene.menu.items.iter().filter(|item| !item.key.is_empty()).count());
     }
-}
-
-#[test]
-fn request_is_followed_from_the_asking_to_the_answer() {
-    let mut run = led(3);
-    press_write(&mut run);
-    let mut stages: Vec<String> = Vec::new();
-    while see(&run, None).requests.first().is_none_or(|request| request.done.is_none()) {
-        if let Some(request) = see(&run, None).requests.first() {
-            let stage: String =
-                request.answer.chars().filter(|letter| !letter.is_ascii_digit()).collect();
-            if stages.last() != Some(&stage) {
-                stages.push(stage);
-            }
-        }
-        run.step();
-    }
-    assert_eq!(
-        stages,
-        [
-            "waits for node ",
-            "entry  is only in memory",
-            "entry  is on  disk",
-            "entry  is on  disks",
-            "entry  is committed, the client has not heard"
-        ]
-    );
-}
-
-#[test]
-fn client_asks_the_node_first_that_was_picked_for_it() {
-    let mut run = led(3);
-    let id = follower(&run);
-    press(&mut run, Picked::Node(id), "Ask it first");
-    press_write(&mut run);
-    assert_eq!(see(&run, None).requests[0].answer, format!("waits for node {id}"));
-    press(&mut run, Picked::Node(id), "Ask it first");
-    assert_eq!(see(&run, None).asks_first, None);
-}
-
-#[test]
-fn inside_of_a_node_has_its_store_and_the_newest_write_of_each_client() {
-    let mut run = led(3);
-    press_write(&mut run);
-    let scene =
-        until(&mut run, |scene| scene.requests.iter().any(|request| request.done.is_some()));
-    let picked = Some(Picked::Node(scene.leader().expect("led").id));
-    let inside = look::inside::inside(&run, &View { picked, ..VIEW }).expect("it is there");
-    let fact = |name| inside.facts.iter().find(|fact| fact.name == name).expect(name).value.clone();
-    assert_eq!(fact("store"), "x = 1");
-    assert_eq!(fact("session"), "client 1: write 1 is done, as entry 2");
-}
-
-fn press_write(run: &mut Run) {
-    let commands = read_commands("set-x-1").expect("a write");
-    commands.into_iter().for_each(|command| run.act(command));
 }

@@ -298,17 +298,13 @@ fn marks_of(scene: &Scene, node: &Node) -> impl Iterator<Item = &'static str> {
 pub(super) fn troubles(scene: &Scene, node: &Node) -> String {
     let mut words =
         marks_of(scene, node).fold(String::new(), |words, word| format!("{words}, {word}"));
-    let ways = [(true, true), (true, false), (false, true)];
-    for (way, mut begins) in
-        ways.into_iter().zip([", cut off from", ", does not reach", ", does not hear"])
-    {
-        for link in &scene.links {
-            let (other, cuts) = match link.pair {
-                (a, b) if a == node.id => (b, (link.cut_there, link.cut_back)),
-                (a, b) if b == node.id => (a, (link.cut_back, link.cut_there)),
-                _ => continue,
-            };
-            if cuts == way {
+    for (way, mut begins) in [
+        ((false, false), ", cut off from"),
+        ((false, true), ", does not reach"),
+        ((true, false), ", does not hear"),
+    ] {
+        for other in scene.nodes.iter().map(|other| other.id).filter(|other| *other != node.id) {
+            if (scene.carries(node.id, other), scene.carries(other, node.id)) == way {
                 words += &format!("{begins} {other}");
                 begins = ",";
             }

@@ -133,7 +133,6 @@ impl Live {
                 full_disk: false,
                 clock_ppm: 1_000_000,
             },
-            cut_from: Vec::new(),
             selected: view.has_picked(id),
         }
     }
