@@ -5,7 +5,7 @@ use futures_util::{SinkExt, StreamExt};
 use raft_core::error::Error;
 use raft_core::wire::{DecodeError, Frame, VERSION};
 use std::pin::pin;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -23,6 +23,10 @@ pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a side that was told goodbye has to read it.
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Most pings and pongs within so long: also those of one a second that waited for a quarter of an hour.
+const PINGS_MAX: u32 = 1_000;
+const PINGS_WITHIN: Duration = Duration::from_secs(15);
 
 /// A close frame holds 125 bytes, two of which are its code.
 const CLOSE_REASON_BYTES_MAX: usize = 123;
@@ -43,6 +47,32 @@ pub enum Fault {
     Gone(String),
     /// What came is not acceptable: the other side is told, and the connection closed.
     Foul(Error),
+}
+
+/// The pings and pongs of a connection. They are six bytes each and wait for no answer of the loop, so nothing else holds
+/// back who floods a node with them.
+#[derive(Debug, Default)]
+pub struct Pings {
+    /// When the first of those came that are counted.
+    since: Option<Instant>,
+    count: u32,
+}
+
+impl Pings {
+    /// Counts one more.
+    ///
+    /// # Errors
+    /// If that is more than any connection needs to be kept alive.
+    pub fn count(&mut self) -> Result<(), Fault> {
+        if self.since.is_none_or(|since| since.elapsed() > PINGS_WITHIN) {
+            *self = Self { since: Some(Instant::now()), count: 0 };
+        }
+        self.count += 1;
+        match self.count > PINGS_MAX {
+            true => Err(Fault::Foul(invalid("too many pings or pongs; one a second is plenty"))),
+            false => Ok(()),
+        }
+    }
 }
 
 /// Buffers for a connection: frames up to `frame_bytes_max` are read, and `read_buffer_bytes` at a time.
@@ -123,11 +153,13 @@ pub fn decode(
     }
 }
 
-/// The next frame; pings and pongs are passed over.
+/// The next frame; pings and pongs are passed over, unless they are a flood.
 pub async fn next_frame(socket: &mut Socket) -> Result<(Frame, Form), Fault> {
+    let mut pings = Pings::default();
     loop {
-        if let Some(frame) = decode(socket.next().await)? {
-            return Ok(frame);
+        match decode(socket.next().await)? {
+            Some(frame) => return Ok(frame),
+            None => pings.count()?,
         }
     }
 }

@@ -156,6 +156,86 @@ fn bytes_that_are_no_http_and_handshakes_that_never_end_are_cut_off() {
 }
 
 #[test]
+fn crowd_that_does_not_say_who_it_is_makes_way_before_its_time_is_up() {
+    let cluster = Cluster::start();
+    block_on(async {
+        for is_upgraded in [false, true] {
+            // Where there is no crowd it has all its time.
+            let alone = TcpStream::connect(cluster.address(2)).await.unwrap();
+            let (mut silent, mut without_hello) = (Vec::new(), Vec::new());
+            for _ in 0..200 {
+                match is_upgraded {
+                    true => without_hello.push(dial(cluster.address(1), PEER_PATH).await),
+                    false => silent.push(TcpStream::connect(cluster.address(1)).await.unwrap()),
+                }
+            }
+            welcomed(cluster.address(1)).await;
+            let read = alone.into_std().unwrap().peek(&mut [0]).map_err(|error| error.kind());
+            assert_eq!(read, Err(std::io::ErrorKind::WouldBlock), "upgraded: {is_upgraded}");
+        }
+    });
+    goes_on(&cluster);
+}
+
+#[test]
+fn flood_of_pongs_is_cut_off_before_the_hello_and_after() {
+    let cluster = Cluster::start();
+    let pongs = async |socket: &mut Socket, count| {
+        for _ in 0..count {
+            socket.feed(Message::Pong(Vec::new().into())).await.unwrap();
+        }
+    };
+    block_on(async {
+        let mut socket = dial(cluster.address(1), CLIENT_PATH).await;
+        pongs(&mut socket, 2_000).await;
+        let hello = Frame::Hello(Hello { version: VERSION, cluster: None, peer: None });
+        socket.send(Message::Binary(hello.encode().into())).await.unwrap();
+        is_told_goodbye(&mut socket, "before the hello", "invalid").await;
+        let mut socket = welcomed(cluster.address(1)).await;
+        pongs(&mut socket, 100).await;
+        socket.send(Message::Binary(request(2).into())).await.unwrap();
+        assert!(matches!(next_frame(&mut socket).await, Some(Frame::Response { id: 2, .. })));
+        pongs(&mut socket, 2_000).await;
+        socket.send(Message::Binary(request(3).into())).await.unwrap();
+        is_told_goodbye(&mut socket, "after it", "invalid").await;
+    });
+    goes_on(&cluster);
+}
+
+#[test]
+fn who_watches_can_ask_for_nothing_more() {
+    let cluster = Cluster::start();
+    block_on(async {
+        for more in [request(2), Frame::Watch.encode()] {
+            let mut socket = welcomed(cluster.address(1)).await;
+            for frame in [Frame::Watch.encode(), more] {
+                socket.feed(Message::Binary(frame.into())).await.unwrap();
+            }
+            socket.flush().await.unwrap();
+            is_told_goodbye(&mut socket, "more than watching", "invalid").await;
+        }
+    });
+}
+
+#[test]
+fn watcher_too_many_is_told_that_others_watch() {
+    let cluster = Cluster::start();
+    block_on(async {
+        let mut watchers = Vec::new();
+        let refusal = loop {
+            let mut socket = welcomed(cluster.address(1)).await;
+            socket.send(Message::Binary(Frame::Watch.encode().into())).await.unwrap();
+            match next_frame(&mut socket).await {
+                Some(Frame::Goodbye(error)) => break error.to_string(),
+                _ => watchers.push(socket),
+            }
+        };
+        assert_eq!(watchers.len(), 16);
+        assert!(refusal.contains("16 watch this node already"), "{refusal}");
+    });
+}
+
+#[test]
 fn pages_of_other_origins_and_names_of_other_hosts_are_refused_before_the_upgrade() {
     let cluster = Cluster::start();
     let address = cluster.address(1);

@@ -3,7 +3,7 @@
 use crate::node::Node;
 use crate::node::server::Arrival;
 use crate::node::watchers::{Sightings, next};
-use crate::socket::{self, Fault, Form, Socket, in_time, invalid};
+use crate::socket::{self, Fault, Form, Pings, Socket, in_time, invalid};
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use hashbrown::HashMap;
 use raft_core::config::Limits;
@@ -77,13 +77,15 @@ struct Session<'a> {
     answers: mpsc::Receiver<(u64, Response)>,
     /// What the node shows, if the client asked for that.
     sightings: Option<Sightings>,
+    pings: Pings,
 }
 
 impl<'a> Session<'a> {
     fn new(node: &'a Node, form: Form) -> Self {
         let (replies, answers) = mpsc::channel(REQUESTS_MAX);
         let (under_way, under_way_bytes) = (HashMap::new(), 0);
-        Self { node, form, under_way, under_way_bytes, replies, answers, sightings: None }
+        let (sightings, pings) = (None, Pings::default());
+        Self { node, form, under_way, under_way_bytes, replies, answers, sightings, pings }
     }
 
     async fn run(mut self, socket: &mut Socket) -> Fault {
@@ -159,6 +161,10 @@ impl<'a> Session<'a> {
         let bytes =
             received.as_ref().and_then(|message| message.as_ref().ok()).map_or(0, Message::len);
         match socket::decode(received)? {
+            Some((Frame::Goodbye(error), _)) => Err(Fault::Gone(error.to_string())),
+            Some(_) if self.sightings.is_some() => {
+                Err(Fault::Foul(invalid("who watches only listens; ask on another connection")))
+            }
             Some((Frame::Request { id, request }, _)) => {
                 let bytes = bytes + page_bytes_max(&request);
                 if self.under_way.insert(id, bytes).is_some() {
@@ -169,16 +175,13 @@ impl<'a> Session<'a> {
                 Ok(Some((id, request)))
             }
             Some((Frame::Watch, _)) => {
-                let sightings = self.node.watchers.subscribe();
-                let busy = Fault::Foul(Error::Overloaded { retry_after_ms: 1_000 });
-                self.sightings = Some(sightings.ok_or(busy)?);
+                self.sightings = Some(self.node.watchers.subscribe().map_err(Fault::Foul)?);
                 Ok(None)
             }
-            Some((Frame::Goodbye(error), _)) => Err(Fault::Gone(error.to_string())),
             Some(_) => {
                 Err(Fault::Foul(invalid("a client sends requests, or wants to watch, and no more")))
             }
-            None => Ok(None),
+            None => self.pings.count().map(|()| None),
         }
     }
 

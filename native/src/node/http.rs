@@ -91,8 +91,12 @@ async fn route(
     if path == peers::PEER_PATH {
         let config = socket::config(PEER_FRAME_BYTES_MAX, peers::READ_BUFFER_BYTES);
         let node = node.clone();
-        return upgrade(request, config, move |socket| {
-            peers::receive(node, socket, move || place.give_up())
+        return upgrade(request, config, move |socket| async move {
+            tokio::select! {
+                biased;
+                () = peers::receive(node.clone(), socket, || place.give_up()) => {}
+                () = place.is_in_the_way(&node.budget) => {}
+            }
         });
     }
     // A node with all the clients that it can have is well.

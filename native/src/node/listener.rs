@@ -17,7 +17,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::net::{TcpSocket, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SetOnce};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SetOnce, watch};
 use tokio::time::{sleep, timeout};
 
 /// How many files a node has open at most, connections among them: as many as a process usually may have.
@@ -30,6 +30,10 @@ const CLIENTS_MAX: u64 = 768;
 /// Most connections that have not said yet whose they are. Other nodes arrive through these, so clients
 /// cannot shut them out; each has [`HANDSHAKE_TIMEOUT`] to say it.
 const ARRIVING_MAX: usize = 128;
+
+/// So long they have once they are too many: time for a hello from the other side of the earth, and a full backlog of
+/// silent ones is gone within a handshake's time.
+const CROWDED_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The largest head of a request in bytes: a key of the largest size, every byte of it escaped, and room
 /// for the headers.
@@ -145,6 +149,9 @@ fn cannot_listen(address: &str, error: &io::Error) -> Refusal {
 
 async fn accept(node: Arc<Node>, listener: tokio::net::TcpListener) {
     loop {
+        if node.budget.arriving.available_permits() == 0 {
+            node.budget.crowded_at.send_replace(Some(Instant::now()));
+        }
         let Ok(arriving) = node.budget.arriving.clone().acquire_owned().await else { return };
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -152,19 +159,19 @@ async fn accept(node: Arc<Node>, listener: tokio::net::TcpListener) {
         };
         match accepted {
             Ok((stream, _)) => {
-                tokio::spawn(serve_connection(node.clone(), stream, arriving));
+                let place = Place { permit: Mutex::new(Some(arriving)), since: Instant::now() };
+                tokio::spawn(serve_connection(node.clone(), stream, Arc::new(place)));
             }
             Err(_) => sleep(ACCEPT_PAUSE).await,
         }
     }
 }
 
-async fn serve_connection(node: Arc<Node>, stream: TcpStream, arriving: OwnedSemaphorePermit) {
+async fn serve_connection(node: Arc<Node>, stream: TcpStream, place: Arc<Place>) {
     // Answers are small and waited for.
     if stream.set_nodelay(true).is_err() {
         return;
     }
-    let place = Arc::new(Place { permit: Mutex::new(Some(arriving)), since: Instant::now() });
     let answer = service_fn(|request| http::answer(node.clone(), place.clone(), request));
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -177,12 +184,14 @@ async fn serve_connection(node: Arc<Node>, stream: TcpStream, arriving: OwnedSem
         .with_upgrades();
     let mut connection = pin!(connection);
     let is_nobody_s = async {
-        sleep(HANDSHAKE_TIMEOUT).await;
+        let _ = timeout(HANDSHAKE_TIMEOUT, place.is_in_the_way(&node.budget)).await;
         if !place.is_arriving(&node.budget) {
             pending::<()>().await;
         }
     };
     tokio::select! {
+        // What has come while this node was held up has come in time.
+        biased;
         _ = connection.as_mut() => return,
         () = is_nobody_s => return,
         () = sleep(HTTP_AGE_MAX + HTTP_IDLE_MAX) => {}
@@ -208,6 +217,8 @@ fn open_files_max() -> u64 {
 #[derive(Debug)]
 pub struct Budget {
     arriving: Arc<Semaphore>,
+    /// When no place among them was free, the last time.
+    crowded_at: watch::Sender<Option<Instant>>,
     clients: Arc<Semaphore>,
     clients_max: u32,
     /// Set when the node stops.
@@ -232,6 +243,7 @@ impl Default for Budget {
         let clients_max = CLIENTS_MAX.saturating_sub(missing).max(1) as u32;
         Self {
             arriving: Arc::new(Semaphore::new(ARRIVING_MAX)),
+            crowded_at: watch::Sender::new(None),
             clients: Arc::new(Semaphore::new(clients_max as usize)),
             clients_max,
             ends: SetOnce::new(),
@@ -255,6 +267,15 @@ impl Place {
     /// Whether the connection is to end with the next answer.
     pub fn is_to_end(&self, budget: &Budget) -> bool {
         budget.has_ended() || self.since.elapsed() > HTTP_AGE_MAX
+    }
+
+    /// Returns when it has to make way: it is still arriving, has had some time, and others wait for a place.
+    pub async fn is_in_the_way(&self, budget: &Budget) {
+        sleep(CROWDED_TIMEOUT).await;
+        let _ = budget.crowded_at.subscribe().wait_for(|at| *at >= Some(self.since)).await;
+        if !self.is_arriving(budget) {
+            pending::<()>().await;
+        }
     }
 
     fn is_arriving(&self, budget: &Budget) -> bool {

@@ -1,6 +1,7 @@
 //! Those who watch the node: each is shown the same sightings, a few times a second, and one that is too slow
 //! misses some. The loop never waits for any of them.
 
+use raft_core::error::Error;
 use raft_core::replica::Effects;
 use raft_core::sighting::{Collected, Sighting};
 use raft_core::time::Instant;
@@ -76,10 +77,18 @@ impl Watchers {
         shown.at.map_or(Instant::MAX, |at| at + QUIET_MAX)
     }
 
-    /// What is shown from now on; `None` if enough watch already.
-    pub fn subscribe(&self) -> Option<Sightings> {
-        let has_room = self.0.receiver_count() < WATCHERS_MAX;
-        has_room.then(|| Sightings { receiver: self.0.subscribe(), missed: 0 })
+    /// What is shown from now on.
+    ///
+    /// # Errors
+    /// If enough watch already.
+    pub fn subscribe(&self) -> Result<Sightings, Error> {
+        if self.0.receiver_count() >= WATCHERS_MAX {
+            let reason = format!(
+                "{WATCHERS_MAX} watch this node already; close a page or end a raft-cli watch"
+            );
+            return Err(Error::Denied { reason });
+        }
+        Ok(Sightings { receiver: self.0.subscribe(), missed: 0 })
     }
 }
 
@@ -129,7 +138,7 @@ mod tests {
     #[tokio::test]
     async fn a_watcher_that_is_too_slow_misses_the_oldest_and_is_told_how_many() {
         let (watchers, mut shown) = (Watchers::default(), Shown::default());
-        let mut slow = watchers.subscribe();
+        let mut slow = watchers.subscribe().ok();
         let shows = SIGHTINGS_MAX as u64 + 7;
         for number in 0..shows {
             let now = Instant(0) + SIGHTING_INTERVAL * number as u32;
@@ -161,8 +170,8 @@ mod tests {
     fn only_so_many_watch_at_a_time() {
         let watchers = Watchers::default();
         let mut watching: Vec<_> = (0..WATCHERS_MAX).map(|_| watchers.subscribe()).collect();
-        assert!(watching.iter().all(Option::is_some) && watchers.subscribe().is_none());
+        assert!(watching.iter().all(Result::is_ok) && watchers.subscribe().is_err());
         watching.pop();
-        assert!(watchers.subscribe().is_some());
+        assert!(watchers.subscribe().is_ok());
     }
 }
