@@ -49,6 +49,12 @@ fn killing_a_real_leader_is_seen_within_a_second_and_then_the_next(page: &Page) 
     // Frozen, it shows a moment; and what commands simulated nodes is nowhere.
     browser.click("#play");
     browser.wait_for("#attached .frozen", PATIENCE);
+    let is_since_it_opened = browser.script(
+        "const opened = new Date(performance.timeOrigin); \
+         const shown = new Date(opened).setHours(...events.textContent.slice(3).split(':')); \
+         return `${(shown - opened + 864e5) % 864e5 <= performance.now() + 1000}`",
+    );
+    assert_eq!(is_since_it_opened, "true", "the time of day is {}", browser.text("#events"));
     browser.keys("K");
     browser.keys("L");
     assert_eq!(browser.attribute("#play", "data-runs"), "false");

@@ -25,7 +25,7 @@ use crate::record::{Spell, bound};
 use crate::scene::{Happening, Role, Turn};
 use crate::story::{Told, in_words};
 use node::Node;
-use raft_core::id::{Incarnation, Index, NodeId, Term};
+use raft_core::id::{Incarnation, NodeId, Term};
 use raft_core::raft::event::{Event, RoleName};
 use raft_core::request::Status;
 use raft_core::sighting::Sighting;
@@ -138,12 +138,12 @@ impl Live {
         let comes = before.is_none() || was.spell().role == Role::Silent;
         if comes {
             let says = format!("is heard from: {}", words::status(status));
-            self.tell(id, status.term, Told::of(&says, "", Turn::Started), None);
+            self.tell(id, status.term, Told::of(&says, "", Turn::Started));
         }
         let gap = sighting.missed.saturating_add(sighting.left_out);
         if sighting.missed > 0 {
             let says = format!("showed {} moments that this page missed", sighting.missed);
-            self.tell(id, status.term, Told::of(&says, "", Turn::Gap), None);
+            self.tell(id, status.term, Told::of(&says, "", Turn::Gap));
         }
         for event in &sighting.events {
             self.event(id, status.leader == Some(id), event);
@@ -179,7 +179,7 @@ impl Live {
         if is_new && (self.clusters == 0 || !self.nodes.iter().any(is_led)) {
             if self.clusters > 0 {
                 let says = "is of a new cluster, without the data of the one before";
-                self.tell(status.node, status.term, Told::of(says, "", Turn::Fault), None);
+                self.tell(status.node, status.term, Told::of(says, "", Turn::Fault));
             }
             (self.founder, self.clusters) = (founder, self.clusters.saturating_add(1));
         }
@@ -193,7 +193,7 @@ impl Live {
         let mut spells = node.spells.iter().rev().take_while(|spell| spell.term >= term);
         if !node.seen.is_empty() && !spells.any(led) {
             let says = format!("has become leader of term {term} meanwhile");
-            self.tell(id, term, Told::of(&says, "", Turn::Elected), None);
+            self.tell(id, term, Told::of(&says, "", Turn::Elected));
         }
     }
 
@@ -210,7 +210,7 @@ impl Live {
             let why = format!("node {rival} was elected since");
             let says = format!("still believes that it leads term {term}");
             let told = Told { why, ..Told::of(&says, "", Turn::SecondLeader) };
-            self.tell(id, term, told, None);
+            self.tell(id, term, told);
         }
     }
 
@@ -271,7 +271,7 @@ impl Live {
         }
         let says = "is not heard from: it crashed, stands still or is cut off";
         let told = Told { why: why.to_owned(), ..Told::of(says, "", Turn::Fault) };
-        self.tell(id, term, told, None);
+        self.tell(id, term, told);
         self.turn_into(id, Role::Silent, term);
     }
 
@@ -292,27 +292,23 @@ impl Live {
             Event::BecameFollower { term, .. } => (Role::Follower, *term),
             _ => (before.role, before.term),
         };
-        let reaches = match event {
-            Event::Committed { to } => Some(to.index),
-            _ => None,
-        };
         let told_in = match event {
             // A follower enters a later term without an event of its own.
             Event::VoteGranted { campaign: term, pre_vote: false, .. }
             | Event::LeaderKnown { term, .. } => *term,
             _ => term,
         };
-        self.tell(id, told_in, told, reaches);
+        self.tell(id, told_in, told);
         self.turn_into(id, role, term);
     }
 
     /// Adds to the story. Of commits in quick succession only the last stays: a busy cluster has twenty a second.
-    fn tell(&mut self, id: NodeId, term: Term, told: Told, reaches: Option<Index>) {
+    fn tell(&mut self, id: NodeId, term: Term, told: Told) {
         let is_commit = |happening: &Rc<Happening>| {
             (happening.node, happening.turn) == (Some(id), Turn::Committed)
                 && self.now - happening.at < COMMITS_APART
         };
-        if reaches.is_some() && self.happenings.last().is_some_and(is_commit) {
+        if told.reaches.is_some() && self.happenings.last().is_some_and(is_commit) {
             self.happenings.pop();
         }
         let (number, at) = (self.next, self.now);
@@ -327,7 +323,8 @@ impl Live {
             says: in_words(&told.says),
             why: in_words(&told.why),
             turn: told.turn,
-            reaches,
+            reaches: told.reaches,
+            discards: told.discards,
         }));
         bound(&mut self.happenings, HAPPENINGS_MAX);
     }

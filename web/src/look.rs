@@ -305,10 +305,10 @@ pub(crate) fn joint(members: &Configuration) -> Option<[Vec<NodeId>; 2]> {
 }
 
 /// Microseconds until the node stands for election or, if it leads, until it steps down because it has
-/// heard from no quorum. `now` is what its own clock shows.
+/// heard from no quorum; none of one that will not stand. `now` is what its own clock shows.
 fn patience_us(sim: &Sim, raft: &Raft, now: Instant) -> Option<u64> {
     if let Some(due) = raft.election_due() {
-        return Some(due.0.saturating_sub(now.0));
+        return raft.may_stand().then(|| due.0.saturating_sub(now.0));
     }
     let raft::Role::Leader(leader) = raft.role() else { return None };
     let heard_at = |voter: &NodeId| match leader.followers.get(voter) {

@@ -306,6 +306,8 @@ pub struct Happening {
     pub turn: Turn,
     /// The entry up to which it commits, if it does.
     pub reaches: Option<Index>,
+    /// The first and the last entry that it removes from the node's log, if it does.
+    pub discards: Option<[Index; 2]>,
 }
 
 /// What a happening changes, as far as one may look for it.

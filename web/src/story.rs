@@ -3,7 +3,7 @@
 
 use crate::record::Spell;
 use crate::scene::{Happening, Role, Turn};
-use raft_core::id::{NodeId, Term};
+use raft_core::id::{Index, NodeId, Term};
 use raft_core::raft::event::{Event, WhyFollower};
 use raft_sim::Sim;
 use raft_sim::trace::Line;
@@ -35,18 +35,15 @@ pub(crate) fn happening(
             let answer = line.text.split_once("Response ")?.1.split_once(' ')?.1;
             let why = sim.refusal().filter(|_| answer == "refused").map(ToString::to_string);
             let why = why.unwrap_or_default();
-            Told {
-                says: format!("answer: {}", answer.replace('_', " ")),
-                why,
-                by: "client",
-                turn: Turn::Detail,
-            }
+            let says = format!("answer: {}", answer.replace('_', " "));
+            Told { says, why, by: "client", ..Told::default() }
         }
         (None, _) if let Some(violation) = sim.violation() => Told {
             says: format!("{} does not hold any more", violation.property),
             why: violation.facts.clone(),
             by: "check",
             turn: Turn::CheckFailed,
+            ..Told::default()
         },
         (None, _) if sim.options().faults.is_some() => Told::of(&line.text, "plan", Turn::Fault),
         (None, _) => Told::of(&line.text, "you", Turn::Fault),
@@ -62,10 +59,8 @@ pub(crate) fn happening(
         says: in_words(&told.says),
         why: in_words(&told.why),
         turn: told.turn,
-        reaches: match line.event {
-            Some(Event::Committed { to }) => Some(to.index),
-            _ => None,
-        },
+        reaches: told.reaches,
+        discards: told.discards,
     })
 }
 
@@ -76,11 +71,13 @@ pub(crate) struct Told {
     pub(crate) why: String,
     pub(crate) by: &'static str,
     pub(crate) turn: Turn,
+    pub(crate) reaches: Option<Index>,
+    pub(crate) discards: Option<[Index; 2]>,
 }
 
 impl Told {
     pub(crate) fn of(says: &str, by: &'static str, turn: Turn) -> Self {
-        Self { says: says.to_owned(), why: String::new(), by, turn }
+        Self { says: says.to_owned(), by, turn, ..Self::default() }
     }
 }
 
@@ -184,7 +181,12 @@ impl Told {
             | Event::LeaderKnown { .. }
             | Event::ToldToStand { .. } => Turn::Detail,
         };
-        Self { says: says.to_owned(), why, by: "", turn }
+        let told = Self { why, ..Self::of(says, "", turn) };
+        match *event {
+            Event::Committed { to } => Self { reaches: Some(to.index), ..told },
+            Event::Truncated { from, last } => Self { discards: Some([from, last]), ..told },
+            _ => told,
+        }
     }
 }
 

@@ -296,3 +296,16 @@ fn axis_is_in_seconds_with_as_many_decimals_as_its_steps_need() {
         assert!(picture.contains(tick), "{length_ms} ms: {picture}");
     }
 }
+
+#[test]
+fn no_looks_other_than_yes() {
+    let mut timeline = see(&played(STORY, 14_000), 0, 14_000);
+    timeline.arrows.retain(|arrow| arrow.answer.is_some() && !arrow.lost);
+    timeline.arrows.truncate(1);
+    let [yes, no] = [true, false].map(|answer| {
+        timeline.arrows[0].answer = Some(answer);
+        let picture = picture::svg_string(&timeline, &FRAME);
+        picture.split(" d=\"").nth(1).and_then(|path| path.split('"').next()).map(str::to_owned)
+    });
+    assert_ne!(yes, no);
+}

@@ -1,7 +1,7 @@
 //! What the page says of a run is true, also after unusual things were done to it.
 #![cfg(not(target_arch = "wasm32"))]
 
-use raft_core::id::NodeId;
+use raft_core::id::{Index, NodeId};
 use raft_core::time::Instant;
 use raft_sim::{Cargo, Flight};
 use raft_web::draw::{panels, stage};
@@ -273,4 +273,36 @@ fn long_request_is_shortened_on_the_stage() {
     let run = after(&[(&format!("set-{}-1", "k".repeat(60)), 0)]);
     let picture = stage::svg_string(&look::scene(&run, &VIEW));
     assert!(picture.contains("kkk…") && !picture.contains(&"k".repeat(30)));
+}
+
+#[test]
+fn log_shows_for_a_second_where_entries_were_discarded() {
+    let mut run = after(&[("split-4~ask-4~set-x-2", 5), ("healall", 0)]);
+    let marked = |run: &Run| {
+        let rows = panels::logs(&look::scene(run, &VIEW))[1].print();
+        rows.contains("was discarded")
+    };
+    let end = run.sim().now() + Duration::from_secs(5);
+    while !marked(&run) {
+        assert!(run.step() && run.sim().now() < end, "node 4 has an entry that no other has");
+    }
+    let scene = look::scene(&run, &VIEW);
+    assert!(scene.discarded(NodeId(4)).contains(&Index(3)));
+    assert!(!scene.discarded(NodeId(4)).contains(&Index(2)));
+    assert!(!scene.discarded(NodeId(1)).contains(&Index(3)));
+    run.seek_time(run.sim().now() + Duration::from_secs(1));
+    assert!(!marked(&run));
+}
+
+#[test]
+fn node_that_will_not_stand_has_no_ring() {
+    let scene = look::scene(&after(&[("restart-6~remove-1", 5)]), &VIEW);
+    let without = scene.nodes.iter().filter(|node| node.timer.is_none()).map(|node| node.id.0);
+    assert_eq!(without.collect::<Vec<u64>>(), [1, 6]);
+}
+
+#[test]
+fn pre_votes_are_not_called_votes() {
+    let stage = stage::svg_string(&look::scene(&after(&[("split-1", 5)]), &VIEW));
+    assert!(stage.contains(">1 of 3 pre-votes<"), "{stage}");
 }

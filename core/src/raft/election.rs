@@ -46,7 +46,7 @@ impl Raft {
     /// removal that is not committed does not count: it may be that nobody else can be elected, for want of
     /// the entry that removes this server. For the same reason a learner may stand whose vote others miss
     /// (thesis §4.2.2).
-    pub(super) fn may_stand(&self) -> bool {
+    pub fn may_stand(&self) -> bool {
         let (id, life) = (self.id(), self.config.incarnation);
         let mut known = self.configurations.since(self.commit).iter();
         (known.any(|(_, configuration)| configuration.is_voter(id)) || self.lives.asked_in_vain)

@@ -39,22 +39,25 @@ pub fn logs(scene: &Scene) -> Vec<Mark> {
         .with(Mark::new("td").key(0))
         .with_all(scene.logs.indexes.iter().map(number));
     let rows = scene.nodes.iter().zip(&scene.logs.rows).map(|(node, row)| {
+        let role = if node.machine.frozen { "frozen" } else { node.role_word() };
+        let discarded = scene.discarded(node.id);
+        let cell = |(cell, index)| self::cell(cell, index, row, discarded.contains(&index));
         let name = Mark::new("th")
             .set("scope", "row")
             .with(badge(node))
-            .with(Mark::of("span", "role-word").text(node.role_word()));
-        let cells = row.cells.iter().zip(&scene.logs.indexes);
+            .with(Mark::of("span", "role-word").text(role));
+        let cells = row.cells.iter().zip(scene.logs.indexes.iter().copied());
         Mark::of("tr", if node.selected { "selected" } else { "" })
             .with(name)
-            .with_all(cells.map(|(cell, index)| self::cell(cell, *index, row)))
+            .with_all(cells.map(cell))
     });
     vec![Mark::new("thead").with(head), Mark::new("tbody").with_all(rows)]
 }
 
 /// The more certain an entry, the more solid: dashed rim until on disk, hatched until committed,
 /// underlined once applied. What the leader believes of a follower is a dot and an arrow. A bracket
-/// closes what is in the snapshot.
-fn cell(cell: &Cell, index: Index, &Row { believed, snapshot, .. }: &Row) -> Mark {
+/// closes what is in the snapshot, and dots go round the place of what was discarded.
+fn cell(cell: &Cell, index: Index, &Row { believed, snapshot, .. }: &Row, discarded: bool) -> Mark {
     let word = |is: bool, yes: &'static str, no: &'static str| if is { yes } else { no };
     let is_last_match = believed.is_some_and(|leader| leader.matching == index);
     let is_next = believed.is_some_and(|leader| leader.next == Some(index));
@@ -65,7 +68,7 @@ fn cell(cell: &Cell, index: Index, &Row { believed, snapshot, .. }: &Row) -> Mar
     let end;
     let nothing = "no entry seen here";
     let (mut class, mut title, above, below) = match cell {
-        Cell::Empty if !is_last_match && !is_next => {
+        Cell::Empty if !is_last_match && !is_next && !discarded => {
             return with_words(Mark::of("td", "cell empty").set("title", nothing), "", "");
         }
         Cell::Empty => ("cell empty".to_owned(), nothing.to_owned(), String::new(), ""),
@@ -108,6 +111,10 @@ fn cell(cell: &Cell, index: Index, &Row { believed, snapshot, .. }: &Row) -> Mar
     if index == snapshot && matches!(cell, Cell::Entry { .. }) {
         class += " snapshot";
         title += "; the node's snapshot reaches up to here";
+    }
+    if discarded {
+        class += " discarded";
+        title += "; what was here contradicted the leader's log, and was discarded";
     }
     if is_last_match {
         class += " match";
@@ -181,10 +188,9 @@ fn row(scene: &Scene, node: &Node) -> Mark {
     let down = !node.role.is_up();
     let cell = |text: String| Mark::of("td", "number").text(text);
     let known = |text: String| cell(if down { "–".to_owned() } else { text });
-    // A leader's runs until it would step down, and who has no vote does not stand.
-    let stands = node.role != Role::Leader && node.standing == Standing::Voter;
+    // A leader's runs until it would step down.
     let timer = match node.timer_us {
-        Some(left) if stands => format!("{} ms", left / 1_000),
+        Some(left) if node.role != Role::Leader => format!("{} ms", left / 1_000),
         _ => "–".to_owned(),
     };
     let vote = node.vote.map_or_else(|| "–".to_owned(), |vote| vote.to_string());
@@ -329,8 +335,9 @@ pub fn legend() -> Vec<Mark> {
 type Drawn = (Kind, Option<bool>);
 
 fn badge(node: &Node) -> Mark {
+    let shape = if node.standing == Standing::Voter { "" } else { " no-vote" };
     Mark::button(format!("select:{}", node.id))
-        .set("class", format!("badge {} {}", node.role.name(), term_class(node.term)))
+        .set("class", format!("badge {} {}{shape}", node.role.name(), term_class(node.term)))
         .says("aria-pressed", node.selected)
         .set("aria-label", format!("Node {}", node.id))
         .text(node.id.to_string())

@@ -63,13 +63,12 @@ pub fn svg_string(scene: &Scene) -> String {
     svg.print()
 }
 
-/// What is laid over the hue of every second lap of terms.
+/// What is laid over the hue of every second lap of terms. Upright: slanted is what is not committed.
 fn stripes() -> Mark {
     let stripe = Mark::of("rect", "stripe").place("width height", &[3.0, 8.0]);
     let pattern = Mark::new("pattern")
         .set("id", "stripes")
         .set("patternUnits", "userSpaceOnUse")
-        .set("patternTransform", "rotate(45)")
         .place("width height", &[8.0, 8.0])
         .with(stripe);
     Mark::new("defs").with(pattern)
@@ -352,6 +351,7 @@ fn words(scene: &Scene, node: &Node) -> Vec<Mark> {
 
 fn note(scene: &Scene, node: &Node) -> String {
     let granted = || node.ballots.iter().filter(|ballot| ballot.state == BallotState::Granted);
+    let vote = if node.role == Role::PreCandidate { "pre-vote" } else { "vote" };
     match node.role {
         // Even a vote would have a term.
         Role::Down if node.term == Term(0) => "its disk is empty".to_owned(),
@@ -363,21 +363,21 @@ fn note(scene: &Scene, node: &Node) -> String {
         Role::Leader => format!("committed {}", panels::short(node.commit)),
         // Who watches a real node is told only what happened, not which votes it has.
         Role::PreCandidate | Role::Candidate => match (node.ballots.is_empty(), node.majority) {
-            (true, Some(majority)) => format!("needs {majority} votes"),
+            (true, Some(majority)) => format!("needs {majority} {vote}s"),
             (true, None) => "needs two majorities".to_owned(),
-            (false, Some(majority)) => format!("{} of {majority} votes", granted().count()),
+            (false, Some(majority)) => format!("{} of {majority} {vote}s", granted().count()),
             (false, None) => match &scene.joint {
                 Some(sets) => {
                     let [old, new] = sets.each_ref().map(|set| {
                         let have = granted().filter(|ballot| set.contains(&ballot.voter)).count();
                         format!("{have} of {}", set.len() / 2 + 1)
                     });
-                    format!("{old} and {new} votes")
+                    format!("{old} and {new} {vote}s")
                 }
                 // It stands by two sets that count no more.
                 None => match granted().count() {
-                    1 => "1 vote".to_owned(),
-                    many => format!("{many} votes"),
+                    1 => format!("1 {vote}"),
+                    many => format!("{many} {vote}s"),
                 },
             },
         },

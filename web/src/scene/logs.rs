@@ -1,6 +1,22 @@
 //! The nodes' logs side by side, as data.
 
-use raft_core::id::{EntryId, Index, Term};
+use super::Scene;
+use raft_core::id::{EntryId, Index, NodeId, Term};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+/// For so long one sees where entries were discarded: others take their place in the same step.
+const DISCARDED_FOR: Duration = Duration::from_secs(1);
+
+impl Scene {
+    /// The entries that a node has discarded a moment ago (§5.3); index 0, which is none, if it has not.
+    pub fn discarded(&self, node: NodeId) -> RangeInclusive<Index> {
+        let recent = self.story.iter().take_while(|told| self.now < told.at + DISCARDED_FOR);
+        let last = recent.filter(|told| told.node == Some(node)).find_map(|told| told.discards);
+        let [from, last] = last.unwrap_or_default();
+        from..=last
+    }
+}
 
 /// The logs side by side: a window of indexes, the same for all nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -26,6 +26,15 @@ fn node_entry_and_message_are_looked_into_and_lead_to_their_moments() {
 }
 
 #[wasm_bindgen_test]
+fn how_to_read_it_is_back_when_nothing_is_picked() {
+    let visit = Visit::to("v1.seed=2.nodes=5");
+    visit.key("3");
+    assert_eq!(visit.count("#inspector:empty + #primer"), 0);
+    visit.key("Escape");
+    assert_eq!(visit.count("#inspector:empty + #primer"), 1);
+}
+
+#[wasm_bindgen_test]
 fn node_is_picked_crashed_restarted_and_cut_off_by_keys() {
     let mut visit = Visit::to("v1.seed=2.nodes=5");
     visit.settle();

@@ -89,7 +89,8 @@ impl State {
         if ticks || self.attached.is_some() {
             self.write("#clock", &panels::seconds(scene.now))?;
             let plural = if scene.events == 1 { "" } else { "s" };
-            self.write("#events", &format!("{} event{plural}", scene.events))?;
+            let events = || format!("{} event{plural}", scene.events);
+            self.write("#events", &self.time_of_day(scene.now).unwrap_or_else(events))?;
         }
         let mut marks = stage::draw(&scene, self.drawn.as_ref());
         marks.extend(stage::lasso(&self.lasso));
@@ -180,13 +181,7 @@ impl State {
             0 => self.show("#logs", panels::logs(scene)),
             1 => self.show("#story", panels::story(scene)),
             2 => self.show("#requests", panels::requests(scene)),
-            3 => {
-                let marks = match self.inside() {
-                    Some(inside) => inside::draw(&inside),
-                    None => inside::primer(self.attached.is_some()),
-                };
-                self.show("#inspector", marks)
-            }
+            3 => self.show("#inspector", self.inside().as_ref().map_or(Vec::new(), inside::draw)),
             4 => self.draw_timeline(),
             TABLE => self.show("#table", panels::table(scene)),
             6 => {
