@@ -156,12 +156,12 @@ fn bytes_that_are_no_http_and_handshakes_that_never_end_are_cut_off() {
 }
 
 #[test]
-fn crowd_that_does_not_say_who_it_is_makes_way_before_its_time_is_up() {
+fn crowd_that_does_not_say_who_it_is_makes_nobody_wait_and_has_its_time() {
     let cluster = Cluster::start();
     block_on(async {
         for is_upgraded in [false, true] {
-            // Where there is no crowd it has all its time.
-            let alone = TcpStream::connect(cluster.address(2)).await.unwrap();
+            // Who had to wait for a place would get that of the first.
+            let mut first = TcpStream::connect(cluster.address(1)).await.unwrap();
             let (mut silent, mut without_hello) = (Vec::new(), Vec::new());
             for _ in 0..200 {
                 match is_upgraded {
@@ -170,8 +170,10 @@ fn crowd_that_does_not_say_who_it_is_makes_way_before_its_time_is_up() {
                 }
             }
             welcomed(cluster.address(1)).await;
-            let read = alone.into_std().unwrap().peek(&mut [0]).map_err(|error| error.kind());
-            assert_eq!(read, Err(std::io::ErrorKind::WouldBlock), "upgraded: {is_upgraded}");
+            first.write_all(b"GET /livez HTTP/1.0\r\n\r\n").await.unwrap();
+            let mut answer = String::new();
+            first.read_to_string(&mut answer).await.unwrap();
+            assert!(answer.contains(" 200 "), "upgraded: {is_upgraded}: {answer}");
         }
     });
     goes_on(&cluster);

@@ -64,7 +64,7 @@ pub async fn answer(
     let status = answer.status();
     // It would keep a place that other nodes arrive through.
     let stays_http = status != StatusCode::SWITCHING_PROTOCOLS;
-    let has_no_place = stays_http && !place.is_of_a_client(&node.budget);
+    let has_no_place = stays_http && !place.is_of_a_client();
     // Who asks before sending something is not asked for it.
     if !has_no_place && !request.headers().contains_key(header::EXPECT) {
         discard(request.body_mut()).await;
@@ -91,12 +91,8 @@ async fn route(
     if path == peers::PEER_PATH {
         let config = socket::config(PEER_FRAME_BYTES_MAX, peers::READ_BUFFER_BYTES);
         let node = node.clone();
-        return upgrade(request, config, move |socket| async move {
-            tokio::select! {
-                biased;
-                () = peers::receive(node.clone(), socket, || place.give_up()) => {}
-                () = place.is_in_the_way(&node.budget) => {}
-            }
+        return upgrade(request, config, move |socket| {
+            peers::receive(node, socket, move || place.give_up())
         });
     }
     // A node with all the clients that it can have is well.

@@ -14,10 +14,10 @@ use std::future::pending;
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::net::{TcpSocket, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, SetOnce, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SetOnce};
 use tokio::time::{sleep, timeout};
 
 /// How many files a node has open at most, connections among them: as many as a process usually may have.
@@ -27,13 +27,10 @@ const FILES_MAX: u64 = 1_024;
 /// other nodes and the disk, which must never want for one.
 const CLIENTS_MAX: u64 = 768;
 
-/// Most connections that have not said yet whose they are. Other nodes arrive through these, so clients
-/// cannot shut them out; each has [`HANDSHAKE_TIMEOUT`] to say it.
+/// Places for connections that have not said yet whose they are; each has [`HANDSHAKE_TIMEOUT`] to say it. Other nodes arrive
+/// through these, so clients cannot shut them out. A crowd borrows what clients leave free: to end the silent ones
+/// sooner would hit those who connect ahead of their first request.
 const ARRIVING_MAX: usize = 128;
-
-/// So long they have once they are too many: time for a hello from the other side of the earth, and a full backlog of
-/// silent ones is gone within a handshake's time.
-const CROWDED_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The largest head of a request in bytes: a key of the largest size, every byte of it escaped, and room
 /// for the headers.
@@ -149,29 +146,33 @@ fn cannot_listen(address: &str, error: &io::Error) -> Refusal {
 
 async fn accept(node: Arc<Node>, listener: tokio::net::TcpListener) {
     loop {
-        if node.budget.arriving.available_permits() == 0 {
-            node.budget.crowded_at.send_replace(Some(Instant::now()));
-        }
-        let Ok(arriving) = node.budget.arriving.clone().acquire_owned().await else { return };
+        let place = tokio::select! {
+            biased;
+            () = node.budget.ends() => return,
+            own = node.budget.arriving.clone().acquire_owned() => own,
+            borrowed = node.budget.clients.clone().acquire_owned() => borrowed,
+        };
+        let Ok(arriving) = place else { return };
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
             () = node.budget.ends() => return,
         };
         match accepted {
             Ok((stream, _)) => {
-                let place = Place { permit: Mutex::new(Some(arriving)), since: Instant::now() };
-                tokio::spawn(serve_connection(node.clone(), stream, Arc::new(place)));
+                tokio::spawn(serve_connection(node.clone(), stream, arriving));
             }
             Err(_) => sleep(ACCEPT_PAUSE).await,
         }
     }
 }
 
-async fn serve_connection(node: Arc<Node>, stream: TcpStream, place: Arc<Place>) {
+async fn serve_connection(node: Arc<Node>, stream: TcpStream, arriving: OwnedSemaphorePermit) {
     // Answers are small and waited for.
     if stream.set_nodelay(true).is_err() {
         return;
     }
+    let place =
+        Arc::new(Place { held: Mutex::new(Held::Arriving(arriving)), since: Instant::now() });
     let answer = service_fn(|request| http::answer(node.clone(), place.clone(), request));
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -184,14 +185,12 @@ async fn serve_connection(node: Arc<Node>, stream: TcpStream, place: Arc<Place>)
         .with_upgrades();
     let mut connection = pin!(connection);
     let is_nobody_s = async {
-        let _ = timeout(HANDSHAKE_TIMEOUT, place.is_in_the_way(&node.budget)).await;
-        if !place.is_arriving(&node.budget) {
+        sleep(HANDSHAKE_TIMEOUT).await;
+        if !place.is_arriving() {
             pending::<()>().await;
         }
     };
     tokio::select! {
-        // What has come while this node was held up has come in time.
-        biased;
         _ = connection.as_mut() => return,
         () = is_nobody_s => return,
         () = sleep(HTTP_AGE_MAX + HTTP_IDLE_MAX) => {}
@@ -217,8 +216,6 @@ fn open_files_max() -> u64 {
 #[derive(Debug)]
 pub struct Budget {
     arriving: Arc<Semaphore>,
-    /// When no place among them was free, the last time.
-    crowded_at: watch::Sender<Option<Instant>>,
     clients: Arc<Semaphore>,
     clients_max: u32,
     /// Set when the node stops.
@@ -243,7 +240,6 @@ impl Default for Budget {
         let clients_max = CLIENTS_MAX.saturating_sub(missing).max(1) as u32;
         Self {
             arriving: Arc::new(Semaphore::new(ARRIVING_MAX)),
-            crowded_at: watch::Sender::new(None),
             clients: Arc::new(Semaphore::new(clients_max as usize)),
             clients_max,
             ends: SetOnce::new(),
@@ -254,14 +250,24 @@ impl Default for Budget {
 /// A connection's place in the [`Budget`]: among the arriving at first.
 #[derive(Debug)]
 pub struct Place {
-    permit: Mutex<Option<OwnedSemaphorePermit>>,
+    held: Mutex<Held>,
     since: Instant,
+}
+
+#[derive(Debug)]
+enum Held {
+    /// One of the arriving, or one that is borrowed from the clients.
+    Arriving(OwnedSemaphorePermit),
+    Client {
+        _permit: OwnedSemaphorePermit,
+    },
+    Nothing,
 }
 
 impl Place {
     /// Whether it is among the clients.
-    pub fn is_of_a_client(&self, budget: &Budget) -> bool {
-        self.is_among(&budget.clients)
+    pub fn is_of_a_client(&self) -> bool {
+        matches!(*self.held(), Held::Client { .. })
     }
 
     /// Whether the connection is to end with the next answer.
@@ -269,38 +275,31 @@ impl Place {
         budget.has_ended() || self.since.elapsed() > HTTP_AGE_MAX
     }
 
-    /// Returns when it has to make way: it is still arriving, has had some time, and others wait for a place.
-    pub async fn is_in_the_way(&self, budget: &Budget) {
-        sleep(CROWDED_TIMEOUT).await;
-        let _ = budget.crowded_at.subscribe().wait_for(|at| *at >= Some(self.since)).await;
-        if !self.is_arriving(budget) {
-            pending::<()>().await;
-        }
-    }
-
-    fn is_arriving(&self, budget: &Budget) -> bool {
-        self.is_among(&budget.arriving)
-    }
-
-    fn is_among(&self, places: &Arc<Semaphore>) -> bool {
-        let permit = self.permit.lock().unwrap_or_else(PoisonError::into_inner);
-        permit.as_ref().is_some_and(|permit| Arc::ptr_eq(permit.semaphore(), places))
+    fn is_arriving(&self) -> bool {
+        matches!(*self.held(), Held::Arriving(_))
     }
 
     /// Moves to the clients; `false` if they are too many.
     pub fn move_to_clients(&self, budget: &Budget) -> bool {
-        if self.is_of_a_client(budget) {
-            return true;
+        let mut held = self.held();
+        if let Held::Arriving(permit) = &mut *held {
+            let permit = match Arc::ptr_eq(permit.semaphore(), &budget.clients) {
+                true => permit.split(1),
+                false => budget.clients.clone().try_acquire_owned().ok(),
+            };
+            if let Some(_permit) = permit {
+                *held = Held::Client { _permit };
+            }
         }
-        let mut permit = self.permit.lock().unwrap_or_else(PoisonError::into_inner);
-        let client = budget.clients.clone().try_acquire_owned();
-        let has_moved = client.is_ok();
-        *permit = client.ok().or_else(|| permit.take());
-        has_moved
+        matches!(*held, Held::Client { .. })
     }
 
     /// Gives the place up: the connection is another node's, and those are few by themselves.
     pub fn give_up(&self) {
-        self.permit.lock().unwrap_or_else(PoisonError::into_inner).take();
+        *self.held() = Held::Nothing;
+    }
+
+    fn held(&self) -> MutexGuard<'_, Held> {
+        self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
