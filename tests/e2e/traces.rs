@@ -45,6 +45,8 @@ fn trace_that_is_dropped_on_the_page_is_shown_run_and_scrubbed(page: &Page) {
     drop("saved");
     browser.wait_for(".recording .node.follower", ELECTION_MAX);
     assert_eq!(browser.text("#clock"), "0.000");
+    let help = browser.script("return primer.innerText");
+    assert!(help.contains("samples of their messages") && !help.contains("a ring"), "{help}");
 
     // To the first leader, and on: somebody is not heard from any more.
     browser.click("[data-act=end]");

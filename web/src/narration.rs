@@ -219,10 +219,8 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
     }
     let is_deaf = |node: &&Node| runs(node) && !scene.carries(*id, node.id);
     if let Some(deaf) = scene.voters().find(is_deaf) {
-        return format!(
-            "No heartbeat of leader {id} reaches node {}. When its ring runs out, it tries to become leader.",
-            deaf.id
-        );
+        let then = deaf.timer.map_or("", |_| " When its ring runs out, it tries to become leader.");
+        return format!("No heartbeat of leader {id} reaches node {}.{then}", deaf.id);
     }
     if let loss @ 1.. = scene.everywhere.loss_percent {
         return format!(

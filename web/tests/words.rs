@@ -306,3 +306,12 @@ fn pre_votes_are_not_called_votes() {
     let stage = stage::svg_string(&look::scene(&after(&[("split-1", 5)]), &VIEW));
     assert!(stage.contains(">1 of 3 pre-votes<"), "{stage}");
 }
+
+#[test]
+fn ring_that_is_not_there_is_not_spoken_of() {
+    let mut scene = look::scene(&after(&[("cut-4-1", 0)]), &VIEW);
+    assert!(narration::sentence(&scene).contains("When its ring runs out"));
+    // As one that has not heard that it has a vote.
+    scene.nodes[0].timer = None;
+    assert_eq!(narration::sentence(&scene), "No heartbeat of leader 4 reaches node 1.");
+}

@@ -372,7 +372,7 @@ fn note(scene: &Scene, node: &Node) -> String {
                         let have = granted().filter(|ballot| set.contains(&ballot.voter)).count();
                         format!("{have} of {}", set.len() / 2 + 1)
                     });
-                    format!("{old} and {new} {vote}s")
+                    format!("{old} and {new}")
                 }
                 // It stands by two sets that count no more.
                 None => match granted().count() {

@@ -295,7 +295,7 @@ fn stretch_at(lane: &Lane, at: Instant) -> Option<&Spell> {
 }
 
 /// From the sender when it was sent to the receiver when it arrived. What is lost ends half a lane before, on nobody's;
-/// a no ends in a bar. One that stays as it was is only named.
+/// a no ends in a dot. One that stays as it was is only named.
 fn arrow(timeline: &Timeline, frame: &Frame, arrow: &Arrow, stays: bool) -> Option<Mark> {
     let place = |node| timeline.lanes.iter().position(|lane| lane.node == node);
     let (from, to) = (place(arrow.from)?, place(arrow.to)?);
@@ -328,9 +328,7 @@ fn arrow(timeline: &Timeline, frame: &Frame, arrow: &Arrow, stays: bool) -> Opti
             format!(" M{a} L{b} M{c} L{d}")
         }
         (false, true) => String::new(),
-        (false, false) if arrow.answer == Some(false) => {
-            format!(" M{} L{}", b.along(side, 5.0), b.along(side, -5.0))
-        }
+        (false, false) if arrow.answer == Some(false) => " m-3 0a3 3 0 1 0 0-.01".to_owned(),
         (false, false) => {
             let (left, right) = (back.along(side, 2.8), back.along(side, -2.8));
             format!(" M{left} L{b} L{right}")

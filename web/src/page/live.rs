@@ -10,6 +10,7 @@ use raft_core::wire::VERSION;
 use raft_sim::trace::read_frame;
 use wasm_bindgen::JsCast;
 use wasm_bindgen::closure::Closure;
+use web_sys::js_sys::Date;
 use web_sys::{CloseEvent, Event, MessageEvent, RequestInit, RequestMode, WebSocket, Window};
 
 /// The code with which a WebSocket is closed by who stops (RFC 6455 §7.4.1).
@@ -26,6 +27,8 @@ pub(super) struct Attached {
     lines: VecMap<String, Line>,
     /// When it began, by the browser's clock: no other began then, and the browser's history names it by that.
     pub(super) began_ms: f64,
+    /// The calendar's milliseconds at moment 0, and since when it is so: some browsers' clocks stand still in a sleep.
+    calendar: (f64, Instant),
 }
 
 /// A connection to an address, or the wish for one.
@@ -61,12 +64,12 @@ impl Attached {
     pub(super) fn new(door: Door, began_ms: f64) -> Self {
         let lines = [(door.address.clone(), Line::default())].into();
         let (live, door) = (Live::default(), Some(door));
-        Self { live, door, lines, began_ms }
+        Self { live, door, lines, began_ms, calendar: (0.0, Instant::MAX) }
     }
 
     /// What was recorded, with nobody to listen to.
     pub(super) fn recorded(live: Live, began_ms: f64) -> Self {
-        Self { live, door: None, lines: VecMap::new(), began_ms }
+        Self { live, door: None, lines: VecMap::new(), began_ms, calendar: (0.0, Instant::MAX) }
     }
 
     /// Whether it is what an address leads to, behind this door, which the browser's history may know by its beginning.
@@ -79,13 +82,13 @@ impl Attached {
 
     /// Listens to nobody any more, and keeps what was seen.
     pub(super) fn put_aside(self) -> Self {
-        let Self { mut live, door, began_ms, lines } = self;
+        let Self { mut live, door, began_ms, lines, calendar } = self;
         match door {
             Some(door) => {
                 live.leave();
                 // Its members may know it by another name.
                 let node = lines.get(&door.address).and_then(|line| line.node);
-                let mut aside = Self { live, ..Self::new(door, began_ms) };
+                let mut aside = Self { live, calendar, ..Self::new(door, began_ms) };
                 aside.lines.values_mut().for_each(|line| line.node = node);
                 // The door may be closed by then.
                 aside.strangers();
@@ -98,6 +101,13 @@ impl Attached {
     /// A moment of the browser's clock.
     pub(super) fn moment(&self, now_ms: f64) -> Instant {
         Instant(((now_ms - self.began_ms).max(0.0) * 1_000.0) as u64)
+    }
+
+    /// What the visitor's watch showed at a moment, if that is known: by it one finds the moment in other logs.
+    pub(super) fn time_of_day(&self, at: Instant) -> Option<String> {
+        let (zero_ms, since) = self.calendar;
+        let then = (since <= at).then(|| Date::new(&(zero_ms + at.0 as f64 / 1_000.0).into()))?;
+        Some(format!("at {}", then.to_time_string().as_string()?.get(.."00:00:00".len())?))
     }
 
     /// The address that it was attached by.
@@ -186,6 +196,10 @@ impl Page {
         let watched = state.attached.as_mut().filter(|attached| attached.door.is_some());
         self.frames.borrow_mut().is_ticking = watched.is_some();
         let Some(attached) = watched else { return Ok(()) };
+        let zero_ms = Date::now() - (now_ms - attached.began_ms);
+        if (zero_ms - attached.calendar.0).abs() > 1_000.0 {
+            attached.calendar = (zero_ms, attached.moment(now_ms));
+        }
         attached.live.pass(attached.moment(now_ms));
         let page = self.clone();
         later(&state.window, TICK.as_millis() as i32, Box::new(move || page.tick()))

@@ -15,7 +15,6 @@ use crate::scene::timeline::{Timeline, Window};
 use crate::trace;
 use raft_core::time::{Instant, micros};
 use std::time::Duration;
-use web_sys::js_sys::Date;
 
 /// How much time is in view at first.
 const WINDOW: Duration = Duration::from_secs(20);
@@ -122,20 +121,6 @@ impl State {
     /// The browser's clock, in milliseconds.
     pub(crate) fn now_ms(&self) -> Result<f64> {
         Ok(self.window.performance().ok_or("no clock")?.now())
-    }
-
-    /// What the visitor's watch showed at a moment of a cluster that is watched, to find it in other logs. Counted back from
-    /// now: some browsers' clocks stand still while the machine sleeps.
-    pub(super) fn time_of_day(&self, at: Instant) -> Option<String> {
-        let attached = self.attached.as_ref().filter(|_| !self.is_recording())?;
-        let ago_us = attached.moment(self.now_ms().ok()?).0.saturating_sub(at.0);
-        let then = Date::new(&(Date::now() - ago_us as f64 / 1_000.0).into());
-        Some(format!(
-            "at {:02}:{:02}:{:02}",
-            then.get_hours(),
-            then.get_minutes(),
-            then.get_seconds()
-        ))
     }
 
     /// Does what a visitor wants of the view. Returns what there is to do besides, which commands nothing.

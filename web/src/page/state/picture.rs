@@ -90,7 +90,8 @@ impl State {
             self.write("#clock", &panels::seconds(scene.now))?;
             let plural = if scene.events == 1 { "" } else { "s" };
             let events = || format!("{} event{plural}", scene.events);
-            self.write("#events", &self.time_of_day(scene.now).unwrap_or_else(events))?;
+            let time = self.attached.as_ref().and_then(|attached| attached.time_of_day(scene.now));
+            self.write("#events", &time.unwrap_or_else(events))?;
         }
         let mut marks = stage::draw(&scene, self.drawn.as_ref());
         marks.extend(stage::lasso(&self.lasso));
@@ -181,7 +182,14 @@ impl State {
             0 => self.show("#logs", panels::logs(scene)),
             1 => self.show("#story", panels::story(scene)),
             2 => self.show("#requests", panels::requests(scene)),
-            3 => self.show("#inspector", self.inside().as_ref().map_or(Vec::new(), inside::draw)),
+            3 => {
+                let marks = self.inside().as_ref().map_or(Vec::new(), inside::draw);
+                // How far the help was scrolled says nothing of what takes its place.
+                if !marks.is_empty() && find(&self.root, "#inspector:empty").is_ok() {
+                    find(&self.root, ".picked")?.set_scroll_top(0);
+                }
+                self.show("#inspector", marks)
+            }
             4 => self.draw_timeline(),
             TABLE => self.show("#table", panels::table(scene)),
             6 => {
