@@ -22,7 +22,7 @@ pub const TAIL_MAX: u64 = 12;
 /// A moment of a node, and what happened since the moment shown before.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sighting {
-    /// When, by the node's clock.
+    /// When, by the node's clock; in a trace, by the clock of who wrote it.
     pub at: Instant,
     /// How it is.
     pub status: Status,

@@ -44,6 +44,26 @@ fn member_that_is_added_is_watched_too() {
 }
 
 #[test]
+fn in_json_all_lines_have_one_clock_also_after_a_node_has_started_again() {
+    let mut cluster = Cluster::start();
+    let leader = cluster.leader();
+    let watch =
+        Node::spawn(cli_command().env("RAFT_CLUSTER", cluster.list()).args(["--json", "watch"]));
+    let parse = |line: &str| serde_json::from_str::<serde_json::Value>(line).unwrap_or_default();
+    let first = watch.lines.wait_for("the leader", |line| parse(line)["status"]["node"] == leader);
+    cluster.kill(leader);
+    cluster.start_node(leader);
+    watch.lines.wait_for("that it is back", |line| {
+        let status = &parse(line)["status"];
+        status["node"] == leader
+            && status["term"].as_u64() > parse(&first)["status"]["term"].as_u64()
+    });
+    let times: Vec<u64> =
+        watch.lines.all().iter().filter_map(|line| parse(line)["at"].as_u64()).collect();
+    assert!(times.len() > 1 && times.is_sorted(), "{times:?}");
+}
+
+#[test]
 fn in_json_a_sighting_is_a_line() {
     let cluster = Cluster::start();
     let watch =

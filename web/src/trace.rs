@@ -6,21 +6,15 @@ use crate::link::{Link, Seen};
 use crate::live::{NUMBER_MAX, believe};
 use crate::play::Play;
 use crate::session::Session;
-use raft_core::id::NodeId;
 use raft_core::sighting::Sighting;
-use raft_core::time::{Instant, micros};
-use raft_core::vec_map::VecMap;
+use raft_core::time::Instant;
 use raft_sim::trace::{print_run, print_sighting, read_run, read_sighting};
-use std::time::Duration;
 
 /// The longest trace that is read or written, in bytes: a run of some 20,000 sightings, and what a browser
 /// takes in within a second or two.
 pub const BYTES_MAX: usize = 16 << 20;
 
-/// The clocks of nodes that differ by less than this when they are first seen are one clock.
-const SAME_CLOCK: Duration = Duration::from_secs(1);
-
-/// What was shown, and when by one clock for all nodes, which begins with the trace.
+/// What was shown, and how long after the first line. All lines have the clock of who wrote them.
 pub type Moments = Vec<(Instant, Sighting)>;
 
 /// The trace of a session up to so many steps, and whether that is all of it: a trace that would be too long
@@ -76,15 +70,17 @@ pub fn read(text: &str) -> Result<Moments, String> {
     if text.len() > BYTES_MAX {
         return Err(too_long());
     }
-    let (mut moments, mut clocks) = (Moments::new(), Clocks::default());
+    let mut moments = Moments::new();
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !says_nothing(line)) {
         let sighting = read_sighting(line).and_then(believable);
         let sighting = sighting.map_err(|why| {
             let why: String = why.chars().take(150).collect();
             format!("Line {number} of this trace cannot be read: {why}.")
         })?;
-        let at = clocks.time(sighting.status.node, sighting.at);
-        moments.push((at, sighting));
+        // A clock that goes back is that of another recording, which was appended.
+        let after =
+            |(at, last): &(Instant, Sighting)| at.0 + sighting.at.0.saturating_sub(last.at.0);
+        moments.push((Instant(moments.last().map_or(0, after).min(NUMBER_MAX)), sighting));
     }
     match moments.is_empty() {
         true => Err("This trace is empty: it wants a line of JSON for each moment.".to_owned()),
@@ -104,43 +100,5 @@ fn believable(sighting: Sighting) -> Result<Sighting, String> {
     match members > NODES_MAX {
         true => Err(format!("{members} nodes are more than the {NODES_MAX} that can be shown")),
         false => Ok(sighting),
-    }
-}
-
-/// Puts the clocks of nodes, which have nothing to do with each other, on that of the trace.
-#[derive(Default)]
-struct Clocks {
-    /// The newest moment.
-    now: Instant,
-    /// They are one, as in a simulator, which begins at zero. Those of real nodes begin at [`SAME_CLOCK`], each by itself.
-    are_one: bool,
-    /// What each node's clock showed last, and what the trace's did then.
-    last: VecMap<NodeId, (Instant, Instant)>,
-}
-
-impl Clocks {
-    fn time(&mut self, node: NodeId, shows: Instant) -> Instant {
-        let began = self.last.is_empty();
-        self.are_one |= began && shows.0 < micros(SAME_CLOCK);
-        let at = match self.last.get(&node) {
-            Some((before, at)) if shows >= *before => *at + (shows - *before),
-            // It is another start of the node, and another clock.
-            Some(_) => self.now,
-            None if began => Instant(0),
-            None => {
-                let (before, at) = self.last.values().max_by_key(|(_, at)| *at).expect("not empty");
-                let apart = shows.0.abs_diff(before.0);
-                match self.are_one && apart < micros(SAME_CLOCK) {
-                    true => Instant(at.0.saturating_add(shows.0).saturating_sub(before.0)),
-                    false => self.now,
-                }
-            }
-        };
-        // Clocks that jump may add up to more than can be shown.
-        let at = at.min(Instant(NUMBER_MAX));
-        self.last.insert(node, (shows, at));
-        // Lines are in the order in which they were heard.
-        self.now = self.now.max(at);
-        self.now
     }
 }

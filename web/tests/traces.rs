@@ -126,23 +126,16 @@ fn writing_a_trace_changes_nothing_in_the_run() {
 }
 
 #[test]
-fn clocks_of_nodes_become_one_clock() {
+fn time_begins_with_the_trace_and_goes_on_where_another_was_appended() {
     let line = good().lines().next().unwrap().to_owned();
     let at = |node: u64, at: u64| {
         let line = line.replacen("\"at\":0", &format!("\"at\":{at}"), 1);
         line.replacen("\"node\":1", &format!("\"node\":{node}"), 1)
     };
-    // Node 2 has run for an hour longer, and node 1 starts again.
-    let text = [
-        at(1, 50_000_000),
-        at(2, 3_650_000_000),
-        at(1, 50_400_000),
-        at(2, 3_650_500_000),
-        at(1, 7),
-    ];
+    let text = [at(1, 50_000_000), at(2, 53_000_000), at(1, 53_400_000), at(2, 7), at(1, 107)];
     let times: Vec<u64> =
         trace::read(&text.join("\n")).unwrap().iter().map(|(at, _)| at.0).collect();
-    assert_eq!(times, [0, 0, 400_000, 500_000, 500_000]);
+    assert_eq!(times, [0, 3_000_000, 3_400_000, 3_400_000, 3_400_100]);
 }
 
 #[test]
@@ -152,7 +145,7 @@ fn clocks_that_run_out_of_numbers_stand_still() {
         let line = line.replacen("\"at\":0", &format!("\"at\":{at}"), 1);
         line.replacen("\"node\":1", &format!("\"node\":{node}"), 1)
     };
-    // Each start of node 1 lasts as long as a number can say.
+    // Each recording lasts as long as a number can say.
     let mut lines: Vec<String> = (0..2_049).flat_map(|_| [at(1, 0), at(1, 1 << 53)]).collect();
     lines.push(at(2, 1 << 53));
     let moments = trace::read(&lines.join("\n")).unwrap();

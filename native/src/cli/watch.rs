@@ -9,6 +9,7 @@ use raft_core::id::NodeId;
 use raft_core::raft::event::{Event, RoleName};
 use raft_core::request::Status;
 use raft_core::sighting::Sighting;
+use raft_core::time;
 use raft_core::wire::Frame;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};
@@ -23,7 +24,7 @@ Examples:
   raft-cli --json watch | jq .status.term
 It goes on until Ctrl-C, and watches members that are added meanwhile, too. A line is the time since the
 start, the node, and what happened there, with the section of the Raft paper or thesis that has the rule.
-Keys and values are never shown.";
+With --json, \"at\" is that time in microseconds. Keys and values are never shown.";
 
 /// How long a node may take to accept a watcher.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -62,7 +63,9 @@ pub(super) async fn run(addresses: &[String], all: bool, output: &Output) -> Res
         match news {
             News::Seen(sighting) if output.json => {
                 known.state.set(State::Answers);
-                output.json(&sighting)?;
+                // Of a node that starts again nobody could tell later how long it was gone.
+                let at = time::Instant(time::micros(start.elapsed()));
+                output.json(&Sighting { at, ..*sighting })?;
             }
             News::Gone(reason) if output.json => {
                 if known.state.set(State::Gone) {
