@@ -460,7 +460,7 @@ impl Raft {
         self.is_loading
     }
 
-    /// When it stands for election, unless it leads.
+    /// When its election timeout passes, unless it leads. It stands then only if it [may](Self::may_stand).
     pub fn election_due(&self) -> Option<Instant> {
         match &self.role {
             Role::Follower(follower) => Some(follower.election_due),

@@ -29,7 +29,7 @@ With --json, \"at\" is that time in microseconds. Keys and values are never show
 /// How long a node may take to accept a watcher.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a node may say nothing: it shows something twenty times a second, or is paused, or cut off.
+/// How long a node may say nothing: it shows something four times a second at least, or is paused, or cut off.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// How long to wait before a node is dialled again.
