@@ -350,7 +350,7 @@ impl Connection {
         stream.set_nodelay(true).map_err(broken)?;
         let config = socket::config(CLIENT_FRAME_BYTES_MAX, READ_BUFFER_BYTES);
         let url = format!("ws://{address}{CLIENT_PATH}");
-        let upgraded = client_async_with_config(url, stream, Some(config)).await;
+        let upgraded = client_async_with_config(url, socket::stream(stream), Some(config)).await;
         let (mut socket, _) = upgraded.map_err(|error| match error {
             tungstenite::Error::Http(response) => refused(address, &response),
             error => unreachable(address, error.to_string()),

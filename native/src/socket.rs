@@ -6,8 +6,9 @@ use raft_core::error::Error;
 use raft_core::wire::{DecodeError, Frame, VERSION};
 use std::pin::pin;
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, Join, Take, join};
 use tokio::net::TcpStream;
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite;
@@ -16,7 +17,10 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Message, WebSocketConfig};
 
 /// A connection after the upgrade.
-pub type Socket = WebSocketStream<TcpStream>;
+pub type Socket = WebSocketStream<Stream>;
+
+/// Its bytes: those that come can be [rationed](ration).
+pub type Stream = Join<Take<OwnedReadHalf>, OwnedWriteHalf>;
 
 /// How long each step of a handshake may take.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -73,6 +77,18 @@ impl Pings {
             false => Ok(()),
         }
     }
+}
+
+/// What a [`Socket`] is made of, with no ration yet.
+pub fn stream(connection: TcpStream) -> Stream {
+    let (reader, writer) = connection.into_split();
+    join(reader.take(u64::MAX), writer)
+}
+
+/// Reads at most `bytes` from now on; with more the connection ends. To count messages is not enough: one may
+/// come in empty fragments without end (RFC 6455 §5.4), and none of them is shown to us.
+pub fn ration(socket: &mut Socket, bytes: u64) {
+    socket.get_mut().reader_mut().set_limit(bytes);
 }
 
 /// Buffers for a connection: frames up to `frame_bytes_max` are read, and `read_buffer_bytes` at a time.

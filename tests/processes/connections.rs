@@ -12,6 +12,7 @@ use raft_core::request::Request;
 use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Frame, Hello, PeerId, VERSION};
 use raft_native::client::CLIENT_PATH;
 use raft_native::node::peers::PEER_PATH;
+use std::future::ready;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -217,6 +218,23 @@ fn who_watches_can_ask_for_nothing_more() {
             is_told_goodbye(&mut socket, "more than watching", "invalid").await;
         }
     });
+}
+
+#[test]
+fn watcher_that_sends_empty_fragments_is_cut_off() {
+    let cluster = Cluster::start();
+    block_on(async {
+        let mut socket = welcomed(cluster.address(1)).await;
+        socket.send(Message::Binary(Frame::Watch.encode().into())).await.unwrap();
+        assert!(matches!(next_frame(&mut socket).await, Some(Frame::Sighting(_))));
+        // A binary message that begins and goes on, masked and never final (RFC 6455 §5.2).
+        let fragment = |opcode| [opcode, 0x80, 0, 0, 0, 0];
+        let fragments = [&fragment(2)[..], &fragment(0).repeat(3_000)].concat();
+        socket.get_mut().write_all(&fragments).await.unwrap();
+        let sightings = socket.take(20).take_while(|message| ready(message.is_ok()));
+        assert!(sightings.count().await < 20, "it is still shown the node");
+    });
+    goes_on(&cluster);
 }
 
 #[test]

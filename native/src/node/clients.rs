@@ -36,6 +36,9 @@ const PING_INTERVAL: Duration = Duration::from_secs(15);
 /// A client that says nothing for this long is gone.
 const SILENCE_MAX: Duration = Duration::from_secs(45);
 
+/// Most bytes that are read from a watcher within [`PING_INTERVAL`]: it has nothing to say but that it is there.
+const WATCHER_BYTES_MAX: u64 = 16 << 10;
+
 /// How long a client may take to make room for one answer.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -118,6 +121,9 @@ impl<'a> Session<'a> {
                     if self.under_way.is_empty() && heard.elapsed() > SILENCE_MAX {
                         return Fault::Gone("silence".to_owned());
                     }
+                    if self.sightings.is_some() {
+                        socket::ration(socket, WATCHER_BYTES_MAX);
+                    }
                     in_time(SEND_TIMEOUT, socket.send(Message::Ping(Vec::new().into()))).await
                 }
             };
@@ -135,7 +141,7 @@ impl<'a> Session<'a> {
     ) -> Result<(), Fault> {
         let mut requests = Vec::with_capacity(BATCH_USUAL);
         let result = loop {
-            match self.take_request(received) {
+            match self.take_request(socket, received) {
                 Ok(request) => requests.extend(request),
                 Err(fault) => break Err(fault),
             }
@@ -156,6 +162,7 @@ impl<'a> Session<'a> {
 
     fn take_request(
         &mut self,
+        socket: &mut Socket,
         received: Option<Result<Message, tungstenite::Error>>,
     ) -> Result<Option<(u64, Request)>, Fault> {
         let bytes =
@@ -176,6 +183,7 @@ impl<'a> Session<'a> {
             }
             Some((Frame::Watch, _)) => {
                 self.sightings = Some(self.node.watchers.subscribe().map_err(Fault::Foul)?);
+                socket::ration(socket, WATCHER_BYTES_MAX);
                 Ok(None)
             }
             Some(_) => {

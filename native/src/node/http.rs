@@ -288,7 +288,7 @@ fn upgrade<F: Future<Output = ()> + Send>(
         // The client that asked for the switch may be gone before it happens.
         let Ok(upgraded) = upgraded.await else { return };
         let Ok(parts) = upgraded.downcast::<TokioIo<TcpStream>>() else { return };
-        let (stream, read) = (parts.io.into_inner(), parts.read_buf.into());
+        let (stream, read) = (socket::stream(parts.io.into_inner()), parts.read_buf.into());
         serve(WebSocketStream::from_partially_read(stream, read, Role::Server, Some(config)).await)
             .await;
     });

@@ -77,7 +77,8 @@ pub async fn keep_connected(
                 (said, pause) = (None, PAUSE_MIN);
                 // What has waited while there was no connection is old by now.
                 while queue.try_recv().is_ok() {}
-                *place.reached() = socket.get_ref().peer_addr().ok().map(|at| (at, address));
+                *place.reached() =
+                    socket.get_ref().writer().peer_addr().ok().map(|at| (at, address));
                 let trouble = send_batches(&mut socket, &mut queue, None).await;
                 *place.reached() = None;
                 trouble
@@ -237,7 +238,9 @@ pub(super) async fn introduce(
     stream.set_nodelay(true).map_err(|error| Fault::Gone(error.to_string()))?;
     let url = format!("ws://{address}{PEER_PATH}");
     let config = socket::config(PEER_FRAME_BYTES_MAX, READ_BUFFER_BYTES);
-    let upgraded = tokio_tungstenite::client_async_with_config(url, stream, Some(config)).await;
+    let upgraded =
+        tokio_tungstenite::client_async_with_config(url, socket::stream(stream), Some(config))
+            .await;
     let (mut socket, _) = upgraded.map_err(gone)?;
     socket.send(socket::encode(&Frame::Hello(hello), Form::Binary)).await.map_err(gone)?;
     let (frame, _) = socket::next_frame(&mut socket).await?;
