@@ -330,7 +330,8 @@ impl Live {
     }
 
     fn turn_into(&mut self, id: NodeId, role: Role, term: Term) {
-        let spell = Spell { step: self.next.saturating_sub(1), from: self.now, role, term };
+        let spell =
+            Spell { step: self.next.saturating_sub(1), from: self.now, role, term, frozen: false };
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let last = *node.spell();
         if (last.role, last.term) != (role, term) {

@@ -43,7 +43,7 @@ pub struct Lane {
     spells: Vec<Spell>,
 }
 
-/// A stretch of time in which a node's role and term stay the same. It ends where the next begins.
+/// A stretch of time in which a node's role and term stay the same, and whether it is frozen. It ends where the next begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Spell {
     /// The step it begins with.
@@ -54,6 +54,8 @@ pub struct Spell {
     pub role: Role,
     /// The term; of a node that is down, the last one.
     pub term: Term,
+    /// Whether the node stands still, with the role it had.
+    pub frozen: bool,
 }
 
 /// An operation of a client, from asking to the answer.
@@ -223,7 +225,7 @@ impl Record {
         for (lane, node) in self.lanes.iter_mut().zip(sim.nodes()) {
             let last = lane.spells.last().expect("a lane begins with a spell");
             let next = spell(node, step, sim.now(), last.term);
-            if (next.role, next.term) != (last.role, last.term) {
+            if (next.role, next.term, next.frozen) != (last.role, last.term, last.frozen) {
                 lane.spells.push(next);
             }
             bound(&mut lane.spells, HAPPENINGS_MAX);
@@ -307,12 +309,11 @@ impl Record {
 }
 
 fn spell(node: &raft_sim::Node, step: u64, from: Instant, term: Term) -> Spell {
-    match node.replica() {
-        Some(replica) => {
-            Spell { step, from, role: look::role(replica.raft()), term: replica.raft().term() }
-        }
-        None => Spell { step, from, role: Role::Down, term },
-    }
+    let (role, term) = match node.replica() {
+        Some(replica) => (look::role(replica.raft()), replica.raft().term()),
+        None => (Role::Down, term),
+    };
+    Spell { step, from, role, term, frozen: role.is_up() && node.is_paused() }
 }
 
 /// How many operations of clients are followed at a time: as many as have room above each other.

@@ -72,6 +72,15 @@ fn lanes_show_who_led_when_and_who_was_down() {
 }
 
 #[test]
+fn lane_shows_for_how_long_its_node_was_frozen() {
+    let branches = played("v1.seed=42.nodes=3.do=5000000-pause-2~7000000-resume-2", 9_000);
+    let timeline = see(&branches, 4_000, 5_000);
+    let spells = timeline.lanes[1].spells.iter().map(|spell| (spell.from.0, spell.frozen));
+    assert_eq!(spells.skip(1).take(2).collect::<Vec<_>>(), [(5_000_000, true), (7_000_000, false)]);
+    assert_eq!(picture::svg_string(&timeline, &FRAME).matches(">frozen<").count(), 1);
+}
+
+#[test]
 fn arrows_are_the_messages_of_the_window_with_what_was_lost() {
     let branches = played(STORY, 8_900);
     let timeline = see(&branches, 6_000, 3_000);

@@ -219,7 +219,7 @@ fn lane(
     for (spell, from, until) in stretches(&lane.beside, end.min(timeline.window.until())) {
         let from = frame.along(timeline, from.max(parted)).max(GUTTER);
         let along = (from, frame.along(timeline, until));
-        let class = format!("beside {} {}", spell.role.name(), term_class(spell.term));
+        let class = class("beside", spell);
         marks.extend((along.0 < along.1).then(|| frame.rect(class, along, (edge - thick, edge))));
     }
     marks
@@ -234,6 +234,12 @@ fn stretches(spells: &[Spell], until: Instant) -> impl Iterator<Item = (&Spell, 
         .map(move |(spell, end)| (spell, spell.from, end.min(until).max(spell.from)))
 }
 
+/// The classes of something that stands for a spell.
+fn class(what: &str, spell: &Spell) -> String {
+    let frozen = if spell.frozen { " frozen" } else { "" };
+    format!("{what} {} {}{frozen}", spell.role.name(), term_class(spell.term))
+}
+
 /// The higher the role, the more of the lane it fills; the hue is the term's.
 fn spell(frame: &Frame, spell: &Spell, along: (f64, f64), middle: f64, height: f64) -> Mark {
     let half = match spell.role {
@@ -243,7 +249,7 @@ fn spell(frame: &Frame, spell: &Spell, along: (f64, f64), middle: f64, height: f
         Role::Down | Role::Silent => 0.0,
     };
     let along = (along.0, along.1.max(along.0));
-    let class = format!("spell {} {}", spell.role.name(), term_class(spell.term));
+    let class = class("spell", spell);
     let mut mark = Mark::of("g", class);
     if !spell.role.is_up() {
         return mark.with(frame.line("gone", (along.0, middle), (along.1, middle)));
@@ -262,10 +268,11 @@ fn term(frame: &Frame, spell: &Spell, along: (f64, f64), middle: f64, height: f6
     let has_room = spell.role == Role::Leader || (spell.term.0 > 0 && height >= 10.0);
     let word = match along.1 - along.0 {
         long if long <= 26.0 || !has_room || !spell.role.is_up() => return None,
+        long if long > 46.0 && spell.frozen => "frozen".to_owned(),
         long if long > 70.0 && spell.role == Role::Leader => format!("leads {}", spell.term),
         _ => spell.term.to_string(),
     };
-    let class = format!("term {} {}", spell.role.name(), term_class(spell.term));
+    let class = class("term", spell);
     Some(match frame.down {
         true => frame.text(class + " middle", along.0 + 12.0, middle, word),
         false => frame.text(class, along.0 + 5.0, middle + 4.0, word),
@@ -278,7 +285,7 @@ fn name(timeline: &Timeline, frame: &Frame, place: usize, lane: &Lane) -> Mark {
     let along = if frame.lane_height(timeline) < 10.0 { [10.0, 22.0][place % 2] } else { 14.0 };
     let (at, now) = (frame.point(along, middle), stretch_at(lane, timeline.now));
     let class = match now {
-        Some(spell) => format!("name {} {}", spell.role.name(), term_class(spell.term)),
+        Some(spell) => class("name", spell),
         None => "name".to_owned(),
     };
     let class = if lane.selected { format!("{class} selected") } else { class };

@@ -29,7 +29,7 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) fn new(at: Instant) -> Self {
-        let spell = Spell { step: 0, from: at, role: Role::Silent, term: Term(0) };
+        let spell = Spell { step: 0, from: at, role: Role::Silent, term: Term(0), frozen: false };
         Self {
             seen: Vec::new(),
             spells: [spell].into(),
