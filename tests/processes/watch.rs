@@ -64,6 +64,17 @@ fn in_json_all_lines_have_one_clock_also_after_a_node_has_started_again() {
 }
 
 #[test]
+fn in_json_time_goes_on_while_no_node_is_heard_from() {
+    let mut cluster = Cluster::start();
+    let watch =
+        Node::spawn(cli_command().env("RAFT_CLUSTER", cluster.list()).args(["--json", "watch"]));
+    watch.lines.wait_for("a sighting", |line| line.contains("\"leader\""));
+    (1..=3).for_each(|id| cluster.kill(id));
+    let is_time = |at: &str| at.strip_suffix('}').is_some_and(|at| at.parse::<u64>().is_ok());
+    watch.lines.wait_for("a time alone", |line| line.strip_prefix("{\"at\":").is_some_and(is_time));
+}
+
+#[test]
 fn in_json_a_sighting_is_a_line() {
     let cluster = Cluster::start();
     let watch =

@@ -24,6 +24,7 @@ use crate::layout::NODES_MAX;
 use crate::record::{Spell, bound};
 use crate::scene::{Happening, Role, Turn};
 use crate::story::{Told, in_words};
+use crate::trace::Moments;
 use node::Node;
 use raft_core::id::{Incarnation, NodeId, Term};
 use raft_core::raft::event::{Event, RoleName};
@@ -42,6 +43,12 @@ pub const SILENCE_MAX: Duration = Duration::from_millis(750);
 
 /// How often time is to [pass](Live::pass) at least, whether anything is drawn and heard or not.
 pub const TICK: Duration = Duration::from_millis(250);
+
+/// If no time has passed for longer than this, who listens was held up.
+const HELD_UP: Duration = Duration::from_millis(500);
+
+/// A recording is first looked at when all nodes have had the time to answer.
+const OPENS_AT: Instant = Instant(50_000);
 
 /// If no time has passed for so long, the page has stood still. A hidden one has a tick in a second.
 const STANDSTILL: Duration = Duration::from_secs(2);
@@ -80,26 +87,35 @@ pub struct Live {
 }
 
 impl Live {
-    /// What was recorded of a cluster, from its beginning on.
-    pub fn of_recording(moments: Vec<(Instant, Sighting)>) -> Self {
-        let mut live = Self { is_recording: true, here: Some(Instant(0)), ..Self::default() };
+    /// What was recorded of a cluster, from its beginning on. Where moments are far apart, the recorder stood still.
+    pub fn of_recording(moments: Moments) -> Self {
+        let mut live = Self { is_recording: true, ..Self::default() };
         let mut moments = moments.into_iter();
         while let Some((at, sighting)) = moments.next() {
+            let Some(sighting) = sighting else {
+                live.pass(at);
+                continue;
+            };
             let id = sighting.status.node;
             // A trace with anything in it that cannot be was refused as a whole.
             let _ = live.take_in(at, sighting);
             // A trace does not have the end of a connection, but it has what comes next. To wait for the silence would
             // leave a dead leader in office beside its successor.
-            let is_late = |then: &Instant| *then - at > SILENCE_MAX;
-            let next = moments
-                .as_slice()
-                .iter()
-                .find(|(then, next)| is_late(then) || next.status.node == id);
-            if next.is_some_and(|(then, _)| is_late(then)) {
-                live.now.0 += 1;
-                live.silence(id, "it says nothing from here on");
+            let mut listened = at;
+            for (then, next) in moments.as_slice() {
+                if *then > listened + HELD_UP {
+                    break;
+                } else if *then - at > SILENCE_MAX {
+                    live.now.0 += 1;
+                    live.silence(id, "it says nothing from here on");
+                    break;
+                } else if next.as_ref().is_some_and(|next| next.status.node == id) {
+                    break;
+                }
+                listened = *then;
             }
         }
+        live.stay(OPENS_AT);
         live
     }
 
@@ -238,7 +254,7 @@ impl Live {
     /// Time passes: who has said nothing for too long is not heard from any more. Of time that passes all at once, as
     /// when a laptop wakes, nothing is known.
     pub fn pass(&mut self, at: Instant) {
-        if at > self.now + 2 * TICK && !self.is_recording {
+        if at > self.now + HELD_UP {
             self.stand_still(at - self.now);
         }
         self.now = self.now.max(at);

@@ -14,8 +14,13 @@ use raft_sim::trace::{print_run, print_sighting, read_run, read_sighting};
 /// takes in within a second or two.
 pub const BYTES_MAX: usize = 16 << 20;
 
-/// What was shown, and how long after the first line. All lines have the clock of who wrote them.
-pub type Moments = Vec<(Instant, Sighting)>;
+/// What was shown, and how long after the first line. All lines have the clock of who wrote them. With nothing
+/// shown, that one listened and heard nobody.
+pub type Moments = Vec<(Instant, Option<Sighting>)>;
+
+/// How long nothing is taken to have been recorded between a trace and one that was appended, in microseconds: so long that
+/// nothing is believed to have lasted through it.
+const APART_US: u64 = 3_000_000;
 
 /// The trace of a session up to so many steps, and whether that is all of it: a trace that would be too long
 /// ends before.
@@ -55,7 +60,7 @@ pub fn run(text: &str) -> Option<Link> {
 pub fn before_cut(text: &str) -> Option<&str> {
     let (before, last) = text.split_at(text.bytes().rposition(|byte| byte == b'\n')?);
     let last = last.trim();
-    (!says_nothing(before) && !says_nothing(last) && read_sighting(last).is_err()).then_some(before)
+    (!says_nothing(before) && !says_nothing(last) && moment(last).is_err()).then_some(before)
 }
 
 fn says_nothing(line: &str) -> bool {
@@ -70,17 +75,17 @@ pub fn read(text: &str) -> Result<Moments, String> {
     if text.len() > BYTES_MAX {
         return Err(too_long());
     }
-    let mut moments = Moments::new();
+    let (mut moments, mut clock) = (Moments::new(), 0);
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !says_nothing(line)) {
-        let sighting = read_sighting(line).and_then(believable);
-        let sighting = sighting.map_err(|why| {
+        let (at, sighting) = moment(line).map_err(|why| {
             let why: String = why.chars().take(150).collect();
             format!("Line {number} of this trace cannot be read: {why}.")
         })?;
         // A clock that goes back is that of another recording, which was appended.
-        let after =
-            |(at, last): &(Instant, Sighting)| at.0 + sighting.at.0.saturating_sub(last.at.0);
-        moments.push((Instant(moments.last().map_or(0, after).min(NUMBER_MAX)), sighting));
+        let passed = at.checked_sub(clock).unwrap_or(APART_US);
+        let since = moments.last().map_or(0, |(last, _)| last.0.saturating_add(passed));
+        moments.push((Instant(since.min(NUMBER_MAX)), sighting));
+        clock = at;
     }
     match moments.is_empty() {
         true => Err("This trace is empty: it wants a line of JSON for each moment.".to_owned()),
@@ -93,12 +98,17 @@ pub fn too_long() -> String {
     format!("A trace has at most {} MiB: take a part of it.", BYTES_MAX >> 20)
 }
 
-/// The sighting, if a node could have shown it and there is room for its cluster.
-fn believable(sighting: Sighting) -> Result<Sighting, String> {
+/// The time of a line, and its sighting if it has one, which a node could have shown and for whose cluster there is room.
+fn moment(line: &str) -> Result<(u64, Option<Sighting>), String> {
+    let alone = line.strip_prefix("{\"at\":").and_then(|rest| rest.strip_suffix("}"));
+    if let Some(at) = alone.and_then(|at| at.parse().ok()) {
+        return Ok((at, None));
+    }
+    let sighting = read_sighting(line)?;
     believe(&sighting)?;
     let members = sighting.status.configuration.members.len();
     match members > NODES_MAX {
         true => Err(format!("{members} nodes are more than the {NODES_MAX} that can be shown")),
-        false => Ok(sighting),
+        false => Ok((sighting.at.0, Some(sighting))),
     }
 }

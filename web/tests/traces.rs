@@ -7,6 +7,7 @@ mod draw;
 use draw::Draw;
 use raft_core::id::NodeId;
 use raft_core::raft::event::{Event, RoleName};
+use raft_core::sighting::Sighting;
 use raft_core::time::Instant;
 use raft_sim::replay::Replay;
 use raft_sim::trace::{read_frame, read_run, read_sighting};
@@ -34,6 +35,11 @@ fn good() -> String {
     let (text, is_whole) = trace::print(&session(link), 700);
     assert!(is_whole);
     text
+}
+
+fn sightings(text: &str) -> Vec<(Instant, Sighting)> {
+    let moments = trace::read(text).expect("a good trace").into_iter();
+    moments.map(|(at, sighting)| (at, sighting.expect("a run writes no others"))).collect()
 }
 
 #[test]
@@ -67,7 +73,7 @@ fn trace_of_a_run_leads_back_to_the_run() {
 #[test]
 fn trace_of_a_run_tells_what_happened_in_it() {
     let text = good();
-    let moments = trace::read(&text).expect("a good trace");
+    let moments = sightings(&text);
     assert_eq!(moments.len() + 1, text.lines().count(), "the last line names the run");
     assert!(moments.is_sorted_by_key(|(at, _)| *at));
     let mut play = Play::begin(&session(
@@ -99,7 +105,7 @@ fn trace_of_a_run_tells_what_happened_in_it() {
 
 #[test]
 fn whoever_is_up_shows_something_every_half_second_and_whoever_is_not_shows_nothing() {
-    let moments = trace::read(&good()).unwrap();
+    let moments = sightings(&good());
     let leader = moments.iter().find(|(_, seen)| seen.status.role == RoleName::Leader).unwrap();
     let crashed = leader.1.status.node;
     let end = moments.last().unwrap().0;
@@ -132,10 +138,11 @@ fn time_begins_with_the_trace_and_goes_on_where_another_was_appended() {
         let line = line.replacen("\"at\":0", &format!("\"at\":{at}"), 1);
         line.replacen("\"node\":1", &format!("\"node\":{node}"), 1)
     };
-    let text = [at(1, 50_000_000), at(2, 53_000_000), at(1, 53_400_000), at(2, 7), at(1, 107)];
+    let text =
+        [at(1, 50_000_000), at(2, 53_000_000), at(1, 53_400_000), at(2, 7), "{\"at\":107}".into()];
     let times: Vec<u64> =
         trace::read(&text.join("\n")).unwrap().iter().map(|(at, _)| at.0).collect();
-    assert_eq!(times, [0, 3_000_000, 3_400_000, 3_400_000, 3_400_100]);
+    assert_eq!(times, [0, 3_000_000, 3_400_000, 6_400_000, 6_400_100]);
 }
 
 #[test]
@@ -201,7 +208,7 @@ fn trace_of_a_long_run_ends_where_it_would_be_too_long() {
 /// Goes to a few moments of a trace, and looks.
 fn look_at(moments: Moments, draw: &mut Draw) {
     let mut live = Live::of_recording(moments);
-    assert!(live.is_recording() && !live.follows() && live.here() == Instant(0));
+    assert!(live.is_recording() && !live.follows() && live.here() <= Instant(50_000));
     for _ in 0..3 {
         live.stay(Instant(draw.below(live.end().0 as usize + 1) as u64));
         let scene = live.scene(&VIEW);

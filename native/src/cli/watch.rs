@@ -11,11 +11,12 @@ use raft_core::request::Status;
 use raft_core::sighting::Sighting;
 use raft_core::time;
 use raft_core::wire::Frame;
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};
 use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -24,13 +25,17 @@ Examples:
   raft-cli --json watch | jq .status.term
 It goes on until Ctrl-C, and watches members that are added meanwhile, too. A line is the time since the
 start, the node, and what happened there, with the section of the Raft paper or thesis that has the rule.
-With --json, \"at\" is that time in microseconds. Keys and values are never shown.";
+With --json, \"at\" is that time in microseconds; while no node is heard from, lines have nothing else.
+Keys and values are never shown.";
 
 /// How long a node may take to accept a watcher.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a node may say nothing: it shows something four times a second at least, or is paused, or cut off.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// For how many seconds a node may say nothing: it shows something four times a second at least, or is paused, or cut off.
+const SILENT_SECONDS_MAX: u32 = 3;
+
+/// The longest time between two lines of JSON. Who reads them takes half a second without one for a stop of ours.
+const LINE_INTERVAL_MAX: Duration = Duration::from_millis(350);
 
 /// How long to wait before a node is dialled again.
 const DIAL_INTERVAL: Duration = Duration::from_millis(200);
@@ -42,7 +47,7 @@ const ADDRESSES_MAX: usize = 64;
 enum News {
     Seen(Box<Sighting>),
     /// It does not answer any more, or not yet.
-    Gone(String),
+    Gone(Failure),
 }
 
 pub(super) async fn run(addresses: &[String], all: bool, output: &Output) -> Result<(), Stop> {
@@ -53,7 +58,17 @@ pub(super) async fn run(addresses: &[String], all: bool, output: &Output) -> Res
     }
     let mut members = Members::default();
     let mut known: BTreeMap<String, Known> = BTreeMap::new();
-    while let Some((address, news)) = news.recv().await {
+    let mut written = start;
+    loop {
+        let (address, news) = tokio::select! {
+            biased;
+            () = sleep_until(written + LINE_INTERVAL_MAX), if output.json => {
+                written = Instant::now();
+                output.json(&json!({ "at": time::micros(written - start) }))?;
+                continue;
+            }
+            Some(news) = news.recv() => news,
+        };
         if let News::Seen(sighting) = &news {
             for new in members.added(&sighting.status).filter(|new| !addresses.contains(new)) {
                 tokio::spawn(keep_watching(new, tell.clone()));
@@ -64,13 +79,9 @@ pub(super) async fn run(addresses: &[String], all: bool, output: &Output) -> Res
             News::Seen(sighting) if output.json => {
                 known.state.set(State::Answers);
                 // Of a node that starts again nobody could tell later how long it was gone.
-                let at = time::Instant(time::micros(start.elapsed()));
+                written = Instant::now();
+                let at = time::Instant(time::micros(written - start));
                 output.json(&Sighting { at, ..*sighting })?;
-            }
-            News::Gone(reason) if output.json => {
-                if known.state.set(State::Gone) {
-                    output.error("unreachable", &format!("{address} does not answer: {reason}"), 0);
-                }
             }
             News::Seen(sighting) => {
                 let node = sighting.status.node;
@@ -78,15 +89,23 @@ pub(super) async fn run(addresses: &[String], all: bool, output: &Output) -> Res
                 say(start, &format!("node {node}"), &lines)?;
                 known.node = Some(node);
             }
-            News::Gone(reason) => {
-                let name = known.node.map_or(address, |node| format!("node {node}"));
-                if known.state.set(State::Gone) {
-                    say(start, &name, &[format!("does not answer: {reason}")])?;
+            News::Gone(failure) if known.state.set(State::Gone) => {
+                let (code, words) = match failure {
+                    Failure::Unreachable { reason, .. } => {
+                        ("unreachable", format!("does not answer: {reason}"))
+                    }
+                    Failure::Refused(error) => (error.code(), format!("answers: {error}")),
+                };
+                if output.json {
+                    output.error(code, &format!("{address} {words}"), 0);
+                } else {
+                    let name = known.node.map_or(address, |node| format!("node {node}"));
+                    say(start, &name, &[words])?;
                 }
             }
+            News::Gone(_) => {}
         }
     }
-    Ok(())
 }
 
 /// The addresses of the members that were seen so far.
@@ -163,8 +182,8 @@ fn say(start: Instant, who: &str, lines: &[String]) -> io::Result<()> {
 /// Watches the node at `address` for ever: it may come back.
 async fn keep_watching(address: String, news: mpsc::Sender<(String, News)>) {
     loop {
-        let reason = watch(&address, &news).await;
-        if news.send((address.clone(), News::Gone(reason))).await.is_err() {
+        let failure = watch(&address, &news).await;
+        if news.send((address.clone(), News::Gone(failure))).await.is_err() {
             return;
         }
         sleep(DIAL_INTERVAL).await;
@@ -172,30 +191,32 @@ async fn keep_watching(address: String, news: mpsc::Sender<(String, News)>) {
 }
 
 /// Watches until the connection ends, and says why it did.
-async fn watch(address: &str, news: &mpsc::Sender<(String, News)>) -> String {
+async fn watch(address: &str, news: &mpsc::Sender<(String, News)>) -> Failure {
+    let gone = |reason: String| Failure::Unreachable { address: address.to_owned(), reason };
     let deadline = Instant::now() + CONNECT_TIMEOUT;
     let opened = Connection::open(address, None, Form::Binary, deadline, CONNECT_TIMEOUT).await;
     let mut socket = match opened {
         Ok(connection) => connection.socket,
-        Err(Failure::Unreachable { reason, .. }) => return reason,
-        Err(Failure::Refused(error)) => return error.to_string(),
+        Err(failure) => return failure,
     };
     if let Err(error) = socket.send(socket::encode(&Frame::Watch, Form::Binary)).await {
-        return error.to_string();
+        return gone(error.to_string());
     }
-    loop {
-        match timeout(SILENCE_MAX, next_frame(&mut socket)).await {
+    // Second by second: when we were held up ourselves, what the node said meanwhile has not been read yet.
+    let mut silent_seconds = 0;
+    while silent_seconds < SILENT_SECONDS_MAX {
+        match timeout(Duration::from_secs(1), next_frame(&mut socket)).await {
             Ok(Ok((Frame::Sighting(sighting), _))) => {
-                if news.send((address.to_owned(), News::Seen(sighting))).await.is_err() {
-                    return String::new();
-                }
+                silent_seconds = 0;
+                // Who takes them ends with the process.
+                let _ = news.send((address.to_owned(), News::Seen(sighting))).await;
             }
-            Ok(Ok((Frame::Goodbye(error), _)) | Err(Fault::Foul(error))) => {
-                return error.to_string();
-            }
+            Ok(Ok((Frame::Goodbye(error), _))) => return Failure::Refused(error),
             Ok(Ok(_)) => {}
-            Ok(Err(Fault::Gone(reason))) => return reason,
-            Err(_) => return "it is silent".to_owned(),
+            Ok(Err(Fault::Foul(error))) => return gone(error.to_string()),
+            Ok(Err(Fault::Gone(reason))) => return gone(reason),
+            Err(_) => silent_seconds += 1,
         }
     }
+    gone("it is silent".to_owned())
 }

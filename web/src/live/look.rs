@@ -221,7 +221,7 @@ impl Live {
 }
 
 impl Seen {
-    /// One place of the log. Of what a node that is not heard from had in memory nobody knows.
+    /// One place of the log. What a node that is not heard from has applied nobody knows; committed stays committed.
     fn cell(&self, index: Index, up: bool) -> Cell {
         if index > self.last {
             return Cell::Empty;
@@ -231,7 +231,7 @@ impl Seen {
             term,
             says: String::new(),
             durable: index <= self.durable,
-            committed: up && index <= self.commit,
+            committed: index <= self.commit,
             applied: up && index <= self.applied,
         }
     }

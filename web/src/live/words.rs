@@ -14,8 +14,7 @@ use std::time::Duration;
 /// Elections are counted over so long.
 const HOUR_US: u64 = 3_600_000_000;
 
-const ALL_SILENT: &str =
-    "No node is heard from: all are down, or this browser is cut off from them.";
+const ALL_SILENT: &str = "No node is heard from: all are down, or out of reach.";
 
 impl Live {
     /// How the cluster is, in a few words each: what an operator looks for first.
@@ -71,7 +70,7 @@ impl Live {
         let is_led = self.nodes.values().any(|node| node.spell_at(here).role == Role::Leader);
         let is_awaited = self.nodes.values().any(|node| node.is_silent(here));
         if !is_led && is_awaited && self.was_away(here, DIALLED_WITHIN) {
-            return "This page was away, and dials the nodes again.".to_owned();
+            return "Nobody has watched for a while; the nodes are dialled again.".to_owned();
         }
         if self.nodes.values().all(|node| node.is_silent(here)) {
             return ALL_SILENT.to_owned();
@@ -122,7 +121,7 @@ impl Live {
             let silent = self.shown(here).into_iter().filter(|id| {
                 self.standing(*id, here) == Standing::Voter
                     && is_silent(*id, here, is_gone)
-                    && (is_gone || is_silent(*id, dialled, false))
+                    && (is_gone || dialled.0 > 0 && is_silent(*id, dialled, false))
             });
             silent.map(|id| id.to_string()).collect::<Vec<String>>()
         };
@@ -178,7 +177,7 @@ impl Live {
         let words = if self.is_forgotten(at) {
             "How the nodes were so long ago is not kept, but for their roles on the timeline."
         } else if self.was_away(at, Duration::ZERO) && !self.follows() {
-            "This page was not watching then."
+            "Nobody was watching then."
         } else if self.best(at).is_some() && !self.was_away(at, DIALLED_WITHIN) {
             ALL_SILENT
         } else {

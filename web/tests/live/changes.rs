@@ -129,7 +129,7 @@ fn time_in_which_nobody_watched_is_no_outage() {
     live.leave();
     healthy(&mut live, 5_000, 6_000, &[1, 2, 3], 2, 4);
     live.stay(ms(3_000));
-    assert_eq!((&*live.sentence(), live.state().len()), ("This page was not watching then.", 0));
+    assert_eq!((&*live.sentence(), live.state().len()), ("Nobody was watching then.", 0));
     assert!(!live.scene(&view(None)).tries.items.iter().any(|it| it.act == "fork" && it.enabled));
 }
 
@@ -226,11 +226,11 @@ fn page_that_slept_knows_nothing_of_that_time_and_blames_nobody() {
     let story = live.scene(&view(None)).story;
     assert!(story.iter().all(|told| told.turn != Turn::Fault), "{story:?}");
     live.stay(ms(30_000));
-    assert_eq!(live.sentence(), "This page was not watching then.");
+    assert_eq!(live.sentence(), "Nobody was watching then.");
     for at in (60_000..63_000).step_by(5) {
         live.stay(ms(at));
         let says = live.sentence();
-        assert!(says.starts_with("Node 2 leads") || says.contains("was away"), "{at}: {says}");
+        assert!(says.starts_with("Node 2 leads") || says.contains("dialled again"), "{at}: {says}");
     }
 }
 
@@ -292,13 +292,31 @@ fn recorded_leader_that_was_killed_does_not_lead_beside_its_successor() {
     let rest = |at: u64| (2..=3).map(move |id| (ms(at), sighting(id, 2, 2, 3)));
     let moments =
         (0..=1_000).step_by(250).flat_map(all).chain((1_400..3_000).step_by(250).flat_map(rest));
-    let mut live = Live::of_recording(moments.collect());
+    let mut live = Live::of_recording(moments.map(|(at, seen)| (at, Some(seen))).collect());
     for (at, leader) in [(1_000, 1), (1_400, 2), (2_900, 2)] {
         live.stay(ms(at));
         let nodes = live.scene(&view(None)).nodes;
         let leaders = nodes.iter().filter(|node| node.role == Role::Leader).map(|node| node.id.0);
         assert_eq!(leaders.collect::<Vec<u64>>(), [leader], "at {at} ms");
     }
+}
+
+#[test]
+fn recording_tells_an_outage_from_a_recorder_that_was_held_up() {
+    let all = |at: u64| (1..=3).map(move |id| (ms(at + id), Some(sighting(id, 1, 1, 2))));
+    let healthy = |from: u64| (from..=from + 1_000).step_by(250).flat_map(all);
+    let says = |moments: Vec<_>, at: u64| {
+        let mut live = Live::of_recording(moments);
+        assert!(!live.sentence().contains("not reach") && live.quorum().heard == 3);
+        live.stay(ms(at));
+        (live.sentence(), live.quorum().holds)
+    };
+    let (sentence, _) = says(healthy(0).chain(healthy(6_000)).collect(), 3_000);
+    assert_eq!(sentence, "Nobody was watching then.");
+    assert!(says(healthy(0).chain(healthy(2_500)).collect(), 2_400).1, "a short stop is no outage");
+    let unheard = (1_350..6_000).step_by(350).map(|at| (ms(at), None));
+    let (sentence, holds) = says(healthy(0).chain(unheard).collect(), 3_000);
+    assert!(!holds && sentence.starts_with("No node is heard from"), "{sentence}");
 }
 
 #[test]
