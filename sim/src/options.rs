@@ -231,7 +231,8 @@ impl Options {
             limits: Limits {
                 requests_max: 256,
                 snapshot_log_entries: 64,
-                log_keep_entries: 32,
+                // So few that a snapshot is seen to shorten a short log.
+                log_keep_entries: 3,
                 ..Limits::default()
             },
             work_max: Duration::ZERO,

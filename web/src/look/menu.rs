@@ -272,7 +272,7 @@ fn add_snapshot(menu: &mut Menu, run: &Run, id: NodeId) {
     let replica = run.sim().nodes().find(|node| node.id() == id).and_then(raft_sim::Node::replica);
     let has_news = replica.is_some_and(|it| it.applied_index() > it.raft().snapshot_last().index);
     let means = match has_news {
-        true => "On its disk, its state takes the place of the log so far (§7)",
+        true => "Its state goes to disk, and takes the place of all but the newest entries (§7)",
         false => "It has applied nothing that is not in a snapshot",
     };
     menu.add("Snapshot", means, vec![Command::Snapshot(id)]).enabled = has_news;
