@@ -61,7 +61,7 @@ fn all_links_lose_and_take_longer(page: &Page) {
     page.open_led("/#v1.seed=2.nodes=5");
     browser.click("#dock [data-act^='do:lose-']");
     browser.keys("oy");
-    browser.wait_for_text("#stage .everywhere", "all links +180 ms −30 %", ELECTION_MAX);
+    browser.wait_for_text("#stage .everywhere", "all links +180 ms ✕ 30 %", ELECTION_MAX);
     browser.keys("h");
     assert_eq!(browser.text("#stage .everywhere"), "");
     assert!(page.address().contains("-lose."), "{}", page.address());

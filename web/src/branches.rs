@@ -113,12 +113,12 @@ impl Branches {
         }
     }
 
-    /// How two branches differ; `None` if they are the same or there is no such branch.
+    /// How two branches differ up to the moment in view; `None` if they are the same or there is no such branch.
     pub fn difference(&self, a: usize, b: usize) -> Option<Difference> {
         let (one, other) = (self.branches.get(a)?, self.branches.get(b).filter(|_| a != b)?);
         let (one, other) = (one.run.record(), other.run.record());
         let at = self.parted_at(a, b)?;
-        let until = one.end().min(other.end());
+        let until = one.end().min(other.end()).min(self.run().sim().now()).max(at);
         let nodes = one.lanes().iter().zip(other.lanes());
         let differs = nodes.filter(|(one, other)| one.spells(at, until) != other.spells(at, until));
         Some(Difference {

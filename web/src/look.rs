@@ -406,7 +406,9 @@ fn sides(sim: &Sim, members: Option<&Configuration>) -> Vec<Side> {
             nodes.extend(left.extract_if(.., is_linked));
             reached += 1;
         }
-        let quorum = members.is_some_and(|members| members.has_quorum(|id| nodes.contains(&id)));
+        let is_frozen = |id: NodeId| sim.nodes().any(|node| node.id() == id && node.is_paused());
+        let answers = |id: NodeId| nodes.contains(&id) && !is_frozen(id);
+        let quorum = members.is_some_and(|members| members.has_quorum(answers));
         sides.push(Side { nodes, quorum });
     }
     if sides.len() > 1 { sides } else { Vec::new() }

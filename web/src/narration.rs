@@ -1,7 +1,7 @@
 //! One sentence that says what is to be seen, and follows the state. Also what a screen reader says.
 
 use crate::scene::logs::Cell;
-use crate::scene::{BallotState, Happening, Node, Role, Scene, Side, Standing, Turn};
+use crate::scene::{BallotState, Happening, Kind, Node, Role, Scene, Side, Standing, Turn};
 use raft_core::id::{Index, Term};
 use std::time::Duration;
 
@@ -30,7 +30,18 @@ pub fn sentence(scene: &Scene) -> String {
         let why = refused.why.split(';').next().unwrap_or_default();
         return format!("The leader has refused: {why}.");
     }
-    if scene.joint.is_some() {
+    if let Some(sets) = &scene.joint {
+        for (set, name) in
+            sets.iter().zip(["old members (dashed line)", "new members (solid line)"])
+        {
+            if 2 * scene.nodes.iter().filter(|node| runs(node) && set.contains(&node.id)).count()
+                <= set.len()
+            {
+                return format!(
+                    "No majority of the {name} runs. While both sets count, nothing is decided (§6)."
+                );
+            }
+        }
         return "The old members (dashed line) and the new (solid) both count now: whatever is decided needs a \
                 majority of each (§6)."
             .to_owned();
@@ -120,6 +131,8 @@ fn too_few(scene: &Scene, majority: usize) -> Option<String> {
         )
     } else if count(runs) == 0 {
         "Every voter is frozen or down. Nothing happens until one goes on.".to_owned()
+    } else if count(runs) < majority && scene.leader().is_none() {
+        format!("Only {} of {all} voters can answer, so nobody is elected.", count(runs))
     } else if votes < majority && scene.leader().is_none() {
         format!(
             "Only {votes} of {all} {nodes} can vote, so nobody is elected. One with a wiped disk has no vote until a \
@@ -136,8 +149,9 @@ fn too_few(scene: &Scene, majority: usize) -> Option<String> {
 
 fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
     let Node { id, term, .. } = leader;
-    if let Some(side) = side_of(scene, leader).filter(|side| !side.quorum) {
-        let answers = match side.nodes.len() - 1 {
+    if let Some(side) = side_of(scene, leader).filter(|side| !side.quorum && runs(leader)) {
+        let is_here = |node: &&Node| runs(node) && side.nodes.contains(&node.id);
+        let answers = match scene.nodes.iter().filter(is_here).count() - 1 {
             0 => "no answer from the others".to_owned(),
             others => format!("answers from only {others} of the others"),
         };
@@ -197,10 +211,11 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
     let late = scene.nodes.iter().filter(in_reach).find(|node| node.last < leader.commit);
     if let Some(late) = late.filter(|late| leader.commit.0 - late.last.0 > 1) {
         let behind = leader.commit.0 - late.last.0;
-        return format!(
-            "Node {} lacks {behind} entries. Leader {id} brings it up to date.",
-            late.id
-        );
+        let does = match is_sent(scene, |kind| kind == Kind::Snapshot) {
+            true => "has dropped some of them, and sends its snapshot",
+            false => "brings it up to date",
+        };
+        return format!("Node {} lacks {behind} entries. Leader {id} {does}.", late.id);
     }
     let lagging = scene.nodes.iter().filter(in_reach).any(|node| node.commit < leader.commit);
     if lagging && leader.commit > Index(0) {
@@ -259,6 +274,9 @@ fn leaderless(scene: &Scene, majority: usize) -> String {
              next."
                 .to_owned()
         }
+        (_, Some(_)) if is_sent(scene, |kind| matches!(kind, Kind::Heartbeat | Kind::Append(_))) => {
+            "Nobody leads. The last messages of the leader are on their way; after them the rings run out.".to_owned()
+        }
         (_, Some(next)) if majority == 1 => format!(
             "Nobody leads. When the ring of node {next} runs out, it is elected at once: it is its own majority."
         ),
@@ -303,6 +321,14 @@ fn campaign(node: &Node, scene: &Scene) -> String {
         "Node {id} stands for election in term {term}. It has {} of the{needs} votes it needs.",
         votes(node)
     )
+}
+
+/// Whether a request of some kind is about to arrive.
+fn is_sent(scene: &Scene, is_it: fn(Kind) -> bool) -> bool {
+    scene
+        .messages
+        .iter()
+        .any(|sent| is_it(sent.kind) && sent.answer.is_none() && !sent.lost && !sent.held)
 }
 
 fn runs(node: &Node) -> bool {

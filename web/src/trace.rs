@@ -50,7 +50,7 @@ pub fn print(session: &Session, steps: u64) -> (String, bool) {
 
 /// A link to the end of the run that a trace is of, if it is one of this simulator.
 pub fn run(text: &str) -> Option<Link> {
-    let link = Link::read(read_run(text.trim_end().lines().next_back()?)?).ok()?;
+    let link = Link::read(read_run(split_last(text.trim_end()).1)?).ok()?;
     let (mut play, seen) = (Play::begin(&link.session), link.seen?);
     while play.steps < seen.steps && play.step(&link.session) {}
     ((play.steps, play.sim.trace_hash()) == (seen.steps, seen.hash)).then_some(link)
@@ -58,9 +58,14 @@ pub fn run(text: &str) -> Option<Link> {
 
 /// The lines before the last, if that was cut short: whoever wrote it was killed, or its disk was full.
 pub fn before_cut(text: &str) -> Option<&str> {
-    let (before, last) = text.split_at(text.bytes().rposition(|byte| byte == b'\n')?);
-    let last = last.trim();
+    let (before, last) = split_last(text);
     (!says_nothing(before) && !says_nothing(last) && moment(last).is_err()).then_some(before)
+}
+
+/// All lines but the last, and that one.
+fn split_last(text: &str) -> (&str, &str) {
+    let (before, last) = text.split_at(text.bytes().rposition(|byte| byte == b'\n').unwrap_or(0));
+    (before, last.trim())
 }
 
 fn says_nothing(line: &str) -> bool {

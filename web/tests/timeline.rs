@@ -81,6 +81,41 @@ fn lane_shows_for_how_long_its_node_was_frozen() {
 }
 
 #[test]
+fn lane_of_a_node_without_a_vote_has_a_square_name() {
+    let timeline = see(&played("v1.seed=42.nodes=3.do=5000000-restart-4", 6_000), 0, 9_000);
+    assert_eq!(
+        timeline.lanes.iter().map(|lane| lane.votes).collect::<Vec<_>>(),
+        [true, true, true, false]
+    );
+    assert_eq!(picture::svg_string(&timeline, &FRAME).matches("rx=\"2\"").count(), 1);
+}
+
+#[test]
+fn message_that_is_held_reaches_no_lane() {
+    let mut branches = played("v1.seed=42.nodes=3", 0);
+    branches.run_mut().seek(1);
+    let id = branches.run().sim().flights().next().expect("a pre-vote").id;
+    let is_drawn =
+        |branches: &Branches| see(branches, 0, 9_000).arrows.iter().any(|arrow| arrow.id == id);
+    assert!(is_drawn(&branches));
+    let hold = raft_web::session::read_commands(&format!("hold-{id}")).expect("a command");
+    hold.into_iter().for_each(|command| branches.run_mut().act(command));
+    assert!(!is_drawn(&branches));
+}
+
+#[test]
+fn branches_differ_in_what_has_happened_by_the_moment_in_view() {
+    let mut branches = played("v1.seed=42.nodes=3", 14_000);
+    branches.run_mut().seek_time(Instant(6_000_000));
+    branches.act(Command::CrashLeader);
+    let mut differ = |at_ms: u64| {
+        branches.run_mut().seek_time(Instant(at_ms * 1_000));
+        see(&branches, 0, 14_000).difference.expect("two branches").nodes.len()
+    };
+    assert_eq!([differ(14_000), differ(6_100)], [3, 1]);
+}
+
+#[test]
 fn arrows_are_the_messages_of_the_window_with_what_was_lost() {
     let branches = played(STORY, 8_900);
     let timeline = see(&branches, 6_000, 3_000);

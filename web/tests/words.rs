@@ -54,6 +54,56 @@ fn snapshot_is_seen_at_once_and_on_the_disk_of_a_node_that_is_down() {
     assert_eq!(fact(&run, node(4), "log on disk").value, "nothing after the snapshot");
 }
 
+/// Goes on step by step until the sentence has these words.
+fn comes_to(run: &mut Run, words: &str) {
+    for _ in 0..200 {
+        if sentence(run).contains(words) {
+            return;
+        }
+        run.seek(run.steps() + 1);
+    }
+    panic!("“{words}” is never said; at last: {}", sentence(run));
+}
+
+#[test]
+fn snapshot_shortens_a_short_log_and_is_named_on_its_way() {
+    let writes = ["set-x-1"; 6].join("~");
+    let mut run = after(&[("crash-2", 0), (&writes, 9), ("snapshot-4", 2), ("restart-2", 0)]);
+    comes_to(&mut run, "sends its snapshot");
+    run.seek_time(run.sim().now() + Duration::from_secs(3));
+    let logs = panels::logs(&look::scene(&run, &VIEW));
+    assert_eq!(logs[1].print().matches("≤8").count(), 1);
+}
+
+#[test]
+fn frozen_nodes_make_no_majority_of_a_side() {
+    let run = after(&[("pause-1~cut-1-4~cut-1-5~cut-2-4~cut-2-5~cut-3-4~cut-3-5", 20)]);
+    assert!(sentence(&run).starts_with("No side has a majority"), "{}", sentence(&run));
+    assert!(!stage::svg_string(&look::scene(&run, &VIEW)).contains("a majority: "));
+}
+
+#[test]
+fn nobody_is_said_to_be_next_while_a_heartbeat_is_under_way() {
+    let mut run = after(&[]);
+    while !look::scene(&run, &VIEW).messages.iter().any(|message| message.answer.is_none()) {
+        run.seek(run.steps() + 1);
+    }
+    run.act(raft_sim::Command::Crash(NodeId(4)));
+    assert!(sentence(&run).contains("are on their way"), "{}", sentence(&run));
+    comes_to(&mut run, "runs out first");
+}
+
+#[test]
+fn two_sets_without_a_majority_of_one_are_said_to_decide_nothing() {
+    let mut run = after(&[("restart-6~replace-1-6", 0)]);
+    comes_to(&mut run, "both count now");
+    session::read_commands("crash-2~crash-3~crash-5")
+        .unwrap()
+        .into_iter()
+        .for_each(|it| run.act(it));
+    assert!(sentence(&run).starts_with("No majority of the old"), "{}", sentence(&run));
+}
+
 #[test]
 fn wiped_and_frozen_nodes_are_no_votes_to_count_on() {
     let run = after(&[("wipe-1~wipe-2~crash-4~restart-1~restart-2", 30)]);

@@ -88,7 +88,9 @@ fn cell(cell: &Cell, index: Index, &Row { believed, snapshot, .. }: &Row, discar
                 }
                 None => "a node tells only of its newest entries".to_owned(),
             };
-            ("cell folded".to_owned(), title, "⋯".to_owned(), "")
+            let last = up_to.filter(|last| last.index == index);
+            end = last.map_or(String::new(), |_| format!("≤{}", short(index)));
+            ("cell folded".to_owned(), title, "⋯".to_owned(), &*end)
         }
         Cell::Entry { term, says, durable, committed, applied } => {
             let class = format!(

@@ -3,7 +3,7 @@
 use crate::draw::stage::RING;
 use crate::layout::{Point, hull};
 use crate::mark::{Mark, length};
-use crate::scene::{Node, Role, Scene, Side, Standing};
+use crate::scene::{Node, Role, Scene, Side};
 use raft_core::id::NodeId;
 
 /// How far outside the middle of its nodes a side has its words: the first where no node is in the way.
@@ -34,9 +34,8 @@ pub(super) fn name(scene: &Scene, side: &Side) -> Option<Mark> {
     if points.len() < 2 {
         return None;
     }
-    let votes = |node: &&Node| node.standing == Standing::Voter;
-    let all = scene.nodes.iter().filter(votes).count();
-    let count = scene.nodes.iter().filter(votes).filter(is_here).count();
+    let all = scene.voters().count();
+    let count = scene.voters().filter(|node| is_here(node) && !node.machine.frozen).count();
     let words = match (scene.joint.is_some(), side.quorum) {
         (true, true) => "majorities of both".to_owned(),
         (true, false) => "no majority of both".to_owned(),

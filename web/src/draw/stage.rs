@@ -158,8 +158,8 @@ fn trouble_words(trouble: Trouble) -> String {
     };
     match trouble.loss_percent {
         0 => later,
-        percent if later.is_empty() => format!("−{percent} %"),
-        percent => format!("{later} −{percent} %"),
+        percent if later.is_empty() => format!("✕ {percent} %"),
+        percent => format!("{later} ✕ {percent} %"),
     }
 }
 
@@ -281,11 +281,10 @@ fn node(scene: &Scene, node: &Node) -> Mark {
         );
     }
     let mark = mark.with_all(words(scene, node));
-    let mark = mark.with_all(node.ballots.iter().map(|ballot| self::ballot(ballot, r)));
     let pills = marks_of(scene, node).enumerate().map(|(place, words)| {
         pill("pill", Point { x: 0.0, y: r - 2.0 + 17.0 * place as f64 }, words)
     });
-    mark.with_all(pills)
+    mark.with_all(pills).with_all(node.ballots.iter().map(|ballot| self::ballot(ballot, r)))
 }
 
 /// What is the matter with a node's machine, and in which set of voters it is if in one alone.
@@ -370,9 +369,9 @@ fn note(scene: &Scene, node: &Node) -> String {
                 Some(sets) => {
                     let [old, new] = sets.each_ref().map(|set| {
                         let have = granted().filter(|ballot| set.contains(&ballot.voter)).count();
-                        format!("{have} of {}", set.len() / 2 + 1)
+                        format!("{have}/{}", set.len() / 2 + 1)
                     });
-                    format!("{old} and {new}")
+                    format!("old {old}, new {new}")
                 }
                 // It stands by two sets that count no more.
                 None => match granted().count() {

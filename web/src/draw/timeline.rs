@@ -291,9 +291,11 @@ fn name(timeline: &Timeline, frame: &Frame, place: usize, lane: &Lane) -> Mark {
     let class = if lane.selected { format!("{class} selected") } else { class };
     let radius = (frame.lane_height(timeline) * 0.42).min(11.0);
     let class = if radius < 7.5 { format!("{class} tiny") } else { class };
+    let (wide, round) = (2.0 * radius, if lane.votes { radius } else { 2.0 });
+    let shape = [at.x - radius, at.y - radius, wide, wide, round];
     Mark::of("g", class)
         .set("data-act", format!("select:{}", lane.node))
-        .with(Mark::new("circle").place("cx cy r", &[at.x, at.y, radius]))
+        .with(Mark::new("rect").place("x y width height rx", &shape))
         .with(Mark::new("text").place("x y", &[at.x, at.y + 4.0]).text(lane.node.to_string()))
 }
 

@@ -57,6 +57,7 @@ impl Live {
             Lane {
                 node: id,
                 selected: view.has_picked(id),
+                votes: self.standing(id, now) == Standing::Voter,
                 spells: spells.unwrap_or_default(),
                 beside: Vec::new(),
             }

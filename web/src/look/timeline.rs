@@ -1,11 +1,11 @@
 //! Looking at a run over time.
 
-use super::View;
+use super::{View, configuration, standing};
 use crate::branches::{self, Branches};
 use crate::record::{Arrow, Spell};
 use crate::run::Run;
 use crate::scene::timeline::{Flag, Lane, Tab, Timeline, Versus, Window};
-use crate::scene::{Happening, Kind, Turn};
+use crate::scene::{Happening, Kind, Standing, Turn};
 use raft_core::time::Instant;
 use raft_sim::{Flight, Place, Sim};
 use std::rc::Rc;
@@ -31,11 +31,12 @@ pub fn timeline(branches: &Branches, view: &View) -> Timeline {
     let (run, window) = (branches.run(), view.window);
     let record = run.record();
     let (from, until) = (window.from, window.until());
-    let other = branches::beside(branches);
+    let (other, members) = (branches::beside(branches), configuration(run));
     let lanes = record.lanes().iter().enumerate().filter(|(_, lane)| lane.has_run());
     let lanes = lanes.map(|(place, lane)| Lane {
         node: lane.node,
         selected: view.has_picked(lane.node),
+        votes: standing(run.sim(), members, lane.node) == Standing::Voter,
         spells: lane.spells(from, until).to_vec(),
         beside: other
             .map_or_else(Vec::new, |other| beside(branches.all()[other].run(), place, from, until)),
@@ -96,7 +97,9 @@ fn arrows(run: &Run, window: Window) -> (Vec<Arrow>, bool) {
         arrows.push(*arrow);
     }
     if !crowded && run.steps() == run.record().steps() {
-        let sent = run.sim().flights().filter(|flight| flight.sent_at <= window.until());
+        // When one that is held arrives nobody knows.
+        let sent =
+            run.sim().flights().filter(|flight| flight.sent_at <= window.until() && !flight.held);
         let flying = sent.filter_map(|flight| under_way(run.sim(), flight));
         arrows.extend(flying.take(ARROWS_MAX - arrows.len()));
     }

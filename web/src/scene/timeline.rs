@@ -54,6 +54,8 @@ pub struct Lane {
     pub node: NodeId,
     /// Whether the visitor has picked it.
     pub selected: bool,
+    /// Whether it has a vote at the moment on the stage.
+    pub votes: bool,
     /// Its roles.
     pub spells: Vec<Spell>,
     /// Its roles in the branch that this one is compared with.
@@ -99,7 +101,7 @@ pub struct Versus {
     pub end: Instant,
     /// What this one and the other have come to by now, in words.
     pub states: [String; 2],
-    /// The nodes whose roles or terms differ while both have been played.
+    /// The nodes whose roles or terms have differed so far, while both have been played.
     pub nodes: Vec<NodeId>,
 }
 

@@ -77,7 +77,7 @@ fn link_that_is_slow_one_way_and_lossy_the_other_says_so_on_the_stage() {
     visit.click("#dock [data-act='do:slow-1-3-720000']");
     visit.click("#dock [data-act='do:lossy-3-1-500000']");
     let words = visit.text(".link.ill");
-    assert!(words.contains("+720 ms") && words.contains("−50 %"), "{words}");
+    assert!(words.contains("+720 ms") && words.contains("✕ 50 %"), "{words}");
     assert_eq!(visit.count("#dock [aria-pressed=true]"), 2);
 }
 
