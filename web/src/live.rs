@@ -271,7 +271,8 @@ impl Live {
 
     /// The page was held up: what the nodes said meanwhile has not been read yet.
     fn stand_still(&mut self, time: Duration) {
-        if time > STANDSTILL && self.nodes.values().any(|node| !node.is_silent(self.now)) {
+        let is_heard = self.nodes.values().any(|node| !node.is_silent(self.now));
+        if time > STANDSTILL && (is_heard || self.is_recording) {
             self.leave();
         }
         for node in self.nodes.values_mut() {

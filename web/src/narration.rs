@@ -2,7 +2,7 @@
 
 use crate::scene::logs::Cell;
 use crate::scene::{BallotState, Happening, Kind, Node, Role, Scene, Side, Standing, Turn};
-use raft_core::id::{Index, Term};
+use raft_core::id::{Index, NodeId, Term};
 use std::time::Duration;
 
 /// What the story says of a request that was refused.
@@ -30,13 +30,12 @@ pub fn sentence(scene: &Scene) -> String {
         let why = refused.why.split(';').next().unwrap_or_default();
         return format!("The leader has refused: {why}.");
     }
-    if let Some(sets) = &scene.joint {
+    // Of what a frozen leader believes the others may know nothing.
+    if let Some(sets) = scene.joint.as_ref().filter(|_| scene.leader().is_none_or(runs)) {
         for (set, name) in
             sets.iter().zip(["old members (dashed line)", "new members (solid line)"])
         {
-            if 2 * scene.nodes.iter().filter(|node| runs(node) && set.contains(&node.id)).count()
-                <= set.len()
-            {
+            if 2 * running_of(scene, set) <= set.len() {
                 return format!(
                     "No majority of the {name} runs. While both sets count, nothing is decided (§6)."
                 );
@@ -50,10 +49,14 @@ pub fn sentence(scene: &Scene) -> String {
     if let Some(sentence) = too_few(scene, majority) {
         return sentence;
     }
+    if is_sent(scene, |kind| kind == Kind::HandOver) {
+        return "The leader hands over: it tells another node to stand at once.".to_owned();
+    }
     let leader = scene.leader();
     let rival = |leader: &&Node| {
         let leads = |node: &&Node| node.role == Role::Leader && node.id != leader.id;
-        scene.nodes.iter().find(leads)
+        // One that is frozen stays so for long, and is no news beside a write.
+        scene.nodes.iter().find(leads).filter(|old| runs(old) || leader.last == leader.commit)
     };
     match (leader, leader.as_ref().and_then(rival)) {
         (Some(new), Some(old)) => format!(
@@ -119,7 +122,7 @@ fn too_few(scene: &Scene, majority: usize) -> Option<String> {
         scene.voters().filter(|node| node.role.is_up() && can(node)).count()
     };
     let (up, votes) = (count(|_| true), count(|node| !node.is_stranger));
-    let disks = count(|node| !node.machine.full_disk && !node.machine.hung_disk);
+    let disks = count(stores);
     let nodes = if all == scene.nodes.len() { "nodes" } else { "voters" };
     Some(if up == 0 {
         "No voter is up. Nothing is committed, but nothing on disk is lost.".to_owned()
@@ -150,8 +153,7 @@ fn too_few(scene: &Scene, majority: usize) -> Option<String> {
 fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
     let Node { id, term, .. } = leader;
     if let Some(side) = side_of(scene, leader).filter(|side| !side.quorum && runs(leader)) {
-        let is_here = |node: &&Node| runs(node) && side.nodes.contains(&node.id);
-        let answers = match scene.nodes.iter().filter(is_here).count() - 1 {
+        let answers = match running_of(scene, &side.nodes) - 1 {
             0 => "no answer from the others".to_owned(),
             others => format!("answers from only {others} of the others"),
         };
@@ -159,14 +161,20 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
             "Node {id} still leads term {term} but gets {answers}. It can commit nothing, and should step down."
         );
     }
-    let stands = |rival: &&Node| rival.role == Role::PreCandidate || rival.term > *term;
+    // Who is cut off from a leader that runs asks again and again, in vain.
+    let stands = |rival: &&Node| {
+        let is_news = !runs(leader) || scene.carries(*id, rival.id);
+        rival.role == Role::PreCandidate && is_news || rival.term > *term
+    };
     if let Some(rival) = campaigner(scene).filter(stands) {
         return campaign(rival, scene);
     }
     if leader.machine.frozen && scene.nodes.len() > 1 {
-        return format!(
-            "Leader {id} is frozen and sends nothing. The rings of the others run out."
-        );
+        let then = match has_no_majority(scene) {
+            true => "No side has a majority",
+            false => "The rings of the others run out",
+        };
+        return format!("Leader {id} is frozen and sends nothing. {then}.");
     }
     let running = scene.voters().filter(|node| runs(node)).count();
     if running < majority {
@@ -176,6 +184,12 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
         );
     }
     if leader.last > leader.commit {
+        if majority == 1 && leader.standing == Standing::Voter {
+            return format!(
+                "Leader {id} is its own majority: entry {} is committed once it is on disk.",
+                leader.last
+            );
+        }
         let term_there = |node: &Node| entry_of(scene, node, leader.last).map(|(term, _)| term);
         // At the same place others may have another entry.
         let has =
@@ -202,20 +216,27 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
             "Node {wiped} has lost its disk, and with it its vote. Leader {id} will fill it again."
         );
     }
-    let is_stuck = |node: &&Node| node.machine.full_disk && node.last < leader.commit;
-    if let Some(Node { id: full, .. }) = scene.nodes.iter().filter(in_reach).find(is_stuck) {
+    let is_stuck = |node: &&Node| !stores(node) && node.durable < leader.commit;
+    if let Some(Node { id: stuck, machine, .. }) =
+        scene.nodes.iter().filter(in_reach).find(is_stuck)
+    {
+        let kind = if machine.full_disk { "full" } else { "stalled" };
         return format!(
-            "Node {full} has a full disk and stores no more writes. The others go on without it."
+            "Node {stuck} has a {kind} disk and stores no more writes. The others go on without it."
         );
     }
     let late = scene.nodes.iter().filter(in_reach).find(|node| node.last < leader.commit);
     if let Some(late) = late.filter(|late| leader.commit.0 - late.last.0 > 1) {
         let behind = leader.commit.0 - late.last.0;
-        let does = match is_sent(scene, |kind| kind == Kind::Snapshot) {
-            true => "has dropped some of them, and sends its snapshot",
-            false => "brings it up to date",
+        return match is_sent(scene, |kind| kind == Kind::Snapshot) {
+            true => format!(
+                "Leader {id} has dropped entries that a node lacks, and sends its snapshot instead."
+            ),
+            false => format!(
+                "Node {} lacks {behind} entries. Leader {id} brings it up to date.",
+                late.id
+            ),
         };
-        return format!("Node {} lacks {behind} entries. Leader {id} {does}.", late.id);
     }
     let lagging = scene.nodes.iter().filter(in_reach).any(|node| node.commit < leader.commit);
     if lagging && leader.commit > Index(0) {
@@ -234,7 +255,13 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
     }
     let is_deaf = |node: &&Node| runs(node) && !scene.carries(*id, node.id);
     if let Some(deaf) = scene.voters().find(is_deaf) {
-        let then = deaf.timer.map_or("", |_| " When its ring runs out, it tries to become leader.");
+        let then = match (deaf.role, deaf.timer) {
+            (Role::PreCandidate, _) => {
+                " It asks who would vote for it; who hears the leader says no."
+            }
+            (_, Some(_)) => " When its ring runs out, it tries to become leader.",
+            (_, None) => "",
+        };
         return format!("No heartbeat of leader {id} reaches node {}.{then}", deaf.id);
     }
     if let loss @ 1.. = scene.everywhere.loss_percent {
@@ -243,12 +270,12 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
         );
     }
     format!(
-        "Node {id} leads term {term}. Its heartbeats refill the rings of the others, so nobody else stands."
+        "Node {id} leads term {term}. While its heartbeats refill the rings of the others, nobody else stands."
     )
 }
 
 fn leaderless(scene: &Scene, majority: usize) -> String {
-    if !scene.sides.is_empty() && scene.sides.iter().all(|side| !side.quorum) {
+    if has_no_majority(scene) {
         return "No side has a majority, so nobody can be elected. Heal a link and see.".to_owned();
     }
     let newest = scene.story.first().filter(|told| told.turn == Turn::NoWinner);
@@ -264,7 +291,9 @@ fn leaderless(scene: &Scene, majority: usize) -> String {
     let next = scene
         .voters()
         .filter(has_chance)
-        .filter_map(|node| Some((node.timer_us?, node.id)))
+        .filter_map(|node| {
+            Some((node.timer_us? * 1_000_000 / node.machine.clock_ppm.max(1), node.id))
+        })
         .min()
         .map(|(_, id)| id);
     let first = scene.nodes.iter().all(|node| node.term.0 == 0);
@@ -275,7 +304,7 @@ fn leaderless(scene: &Scene, majority: usize) -> String {
                 .to_owned()
         }
         (_, Some(_)) if is_sent(scene, |kind| matches!(kind, Kind::Heartbeat | Kind::Append(_))) => {
-            "Nobody leads. The last messages of the leader are on their way; after them the rings run out.".to_owned()
+            "Nobody leads. Some messages of the last leader are still on their way, but no more will come.".to_owned()
         }
         (_, Some(next)) if majority == 1 => format!(
             "Nobody leads. When the ring of node {next} runs out, it is elected at once: it is its own majority."
@@ -316,6 +345,11 @@ fn campaign(node: &Node, scene: &Scene) -> String {
              the tie."
         );
     }
+    if *majority == Some(1) {
+        return format!(
+            "Node {id} stands for election in term {term}. Its own vote is enough, once it is on disk."
+        );
+    }
     let needs = majority.map_or_else(String::new, |majority| format!(" {majority}"));
     format!(
         "Node {id} stands for election in term {term}. It has {} of the{needs} votes it needs.",
@@ -329,6 +363,19 @@ fn is_sent(scene: &Scene, is_it: fn(Kind) -> bool) -> bool {
         .messages
         .iter()
         .any(|sent| is_it(sent.kind) && sent.answer.is_none() && !sent.lost && !sent.held)
+}
+
+/// Whether the nodes are split into sides of which none can decide.
+fn has_no_majority(scene: &Scene) -> bool {
+    !scene.sides.is_empty() && scene.sides.iter().all(|side| !side.quorum)
+}
+
+fn running_of(scene: &Scene, nodes: &[NodeId]) -> usize {
+    scene.nodes.iter().filter(|node| runs(node) && nodes.contains(&node.id)).count()
+}
+
+fn stores(node: &Node) -> bool {
+    !node.machine.full_disk && !node.machine.hung_disk
 }
 
 fn runs(node: &Node) -> bool {

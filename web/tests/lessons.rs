@@ -174,6 +174,16 @@ fn task_is_not_done_by_a_part_of_it() {
 }
 
 #[test]
+fn writes_before_the_cut_leave_nobody_behind() {
+    let _turn = turn();
+    let (mut course, mut branches) = Course::at(lesson::named("snapshot").unwrap(), 0);
+    for does in ["", "set-x-1~set-x-2~set-x-3", "split-1", "set-x-4~set-x-5~set-x-6"] {
+        act(&mut branches, does);
+        stays_open(&mut course, &mut branches, 14, does);
+    }
+}
+
+#[test]
 fn task_that_is_done_to_the_wrong_node_is_not_done_and_says_so() {
     let _turn = turn();
     for (name, place, does) in [

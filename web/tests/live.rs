@@ -69,7 +69,7 @@ fn who_comes_back_to_a_cluster_is_told_of_no_failure() {
     let mut live = Live::default();
     healthy(&mut live, 0, 1_000, &[1, 2, 3], 2, 4);
     live.leave();
-    assert_eq!(live.sentence(), "No node of the cluster has answered yet.");
+    assert_eq!(live.sentence(), "Nobody has watched for a while; the nodes are dialled again.");
     // Minutes later one answers before the others do.
     live.take_in(ms(300_000), sighting(1, 2, 4, 7)).unwrap();
     assert!(live.quorum().holds);

@@ -142,7 +142,7 @@ fn leader_that_some_or_all_do_not_hear_is_told_so() {
     let mut run = playground(3, 3);
     let leader = until(&mut run, is_settled).leader().unwrap().id;
     let other = if leader == NodeId(1) { NodeId(2) } else { NodeId(1) };
-    assert!(narration::sentence(&see(&run)).ends_with("so nobody else stands."));
+    assert!(narration::sentence(&see(&run)).ends_with("nobody else stands."));
     run.act(Command::Cut { from: leader, to: other });
     let words = format!("No heartbeat of leader {leader} reaches node {other}.");
     assert!(narration::sentence(&see(&run)).starts_with(&words));

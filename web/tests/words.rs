@@ -89,7 +89,7 @@ fn nobody_is_said_to_be_next_while_a_heartbeat_is_under_way() {
         run.seek(run.steps() + 1);
     }
     run.act(raft_sim::Command::Crash(NodeId(4)));
-    assert!(sentence(&run).contains("are on their way"), "{}", sentence(&run));
+    assert!(sentence(&run).contains("still on their way"), "{}", sentence(&run));
     comes_to(&mut run, "runs out first");
 }
 
@@ -102,6 +102,29 @@ fn two_sets_without_a_majority_of_one_are_said_to_decide_nothing() {
         .into_iter()
         .for_each(|it| run.act(it));
     assert!(sentence(&run).starts_with("No majority of the old"), "{}", sentence(&run));
+}
+
+#[test]
+fn node_that_asks_in_vain_or_is_frozen_does_not_hide_a_write() {
+    let mut run = after(&[("cut-1-4~cut-4-1", 8)]);
+    assert!(sentence(&run).ends_with("who hears the leader says no."), "{}", sentence(&run));
+    run = after(&[("cut-1-4~cut-4-1", 8), ("set-y-2", 0)]);
+    comes_to(&mut run, "(y=2) to all");
+    run = after(&[("pause-4", 8), ("set-y-2", 0)]);
+    assert!(sentence(&run).contains("both believe"), "{}", sentence(&run));
+    comes_to(&mut run, "(y=2) to all");
+}
+
+#[test]
+fn hand_over_stalled_disk_and_slow_clock_are_reckoned_with() {
+    comes_to(&mut after(&[("transfer-1", 0)]), "hands over");
+    let run = after(&[("slowdisk-1-60000000~set-y-2", 9)]);
+    assert!(sentence(&run).starts_with("Node 1 has a stalled disk"), "{}", sentence(&run));
+    for slow in [1, 2, 3, 5] {
+        let mut run = after(&[(&format!("clock-{slow}-100000~crash-4"), 0)]);
+        comes_to(&mut run, "runs out first");
+        assert!(!sentence(&run).contains(&format!("node {slow} ")), "{}", sentence(&run));
+    }
 }
 
 #[test]

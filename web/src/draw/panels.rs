@@ -88,8 +88,8 @@ fn cell(cell: &Cell, index: Index, &Row { believed, snapshot, .. }: &Row, discar
                 }
                 None => "a node tells only of its newest entries".to_owned(),
             };
-            let last = up_to.filter(|last| last.index == index);
-            end = last.map_or(String::new(), |_| format!("≤{}", short(index)));
+            let is_last = up_to.is_some() && index == snapshot;
+            end = if is_last { format!("≤{}", short(index)) } else { String::new() };
             ("cell folded".to_owned(), title, "⋯".to_owned(), &*end)
         }
         Cell::Entry { term, says, durable, committed, applied } => {

@@ -366,12 +366,12 @@ fn note(scene: &Scene, node: &Node) -> String {
             (true, None) => "needs two majorities".to_owned(),
             (false, Some(majority)) => format!("{} of {majority} {vote}s", granted().count()),
             (false, None) => match &scene.joint {
-                Some(sets) => {
-                    let [old, new] = sets.each_ref().map(|set| {
+                Some([old, new]) => {
+                    let count = |set: &[NodeId]| {
                         let have = granted().filter(|ballot| set.contains(&ballot.voter)).count();
                         format!("{have}/{}", set.len() / 2 + 1)
-                    });
-                    format!("old {old}, new {new}")
+                    };
+                    format!("old {}, new {}", count(old), count(new))
                 }
                 // It stands by two sets that count no more.
                 None => match granted().count() {

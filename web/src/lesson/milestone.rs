@@ -48,6 +48,8 @@ pub enum Milestone {
     Stored(usize),
     /// `behind 2`: so many running nodes lack an entry that is committed.
     Behind(usize),
+    /// `lacks 6`: a running node lacks so many entries that are committed.
+    Lacks(u64),
     /// `written`: so many writes of clients were acknowledged.
     Written(usize),
     /// `read`: a read was answered. `read 2`: so many.
@@ -130,7 +132,7 @@ impl Milestone {
     pub fn read(text: &str) -> Option<Self> {
         let words: Vec<&str> = text.split(' ').collect();
         let number = |text: &str| text.parse::<u64>().ok();
-        let count = |text: &str| text.parse::<usize>().ok();
+        let count = |text: &str| usize::try_from(number(text)?).ok();
         Some(match words[..] {
             ["leader"] => Self::Leader,
             ["no", "leader"] => Self::NoLeader,
@@ -152,6 +154,7 @@ impl Milestone {
             ["appended", n] => Self::Appended(number(n)?),
             ["stored", n] => Self::Stored(count(n)?),
             ["behind", n] => Self::Behind(count(n)?),
+            ["lacks", n] => Self::Lacks(number(n)?),
             ["written"] => Self::Written(1),
             ["written", n] => Self::Written(count(n)?),
             ["read"] => Self::Read(1),
@@ -225,6 +228,9 @@ impl Milestone {
             Self::Behind(n) => {
                 let commit = commit(run);
                 nodes().filter(|node| node.raft().log().last_index() < commit).count() >= *n
+            }
+            Self::Lacks(n) => {
+                nodes().any(|node| node.raft().log().last_index().0 + n <= commit(run).0)
             }
             Self::Written(n) => answered().filter(|op| op.call != Call::Get).count() >= *n,
             Self::Read(n) => answered().filter(|op| op.call == Call::Get).count() >= *n,

@@ -16,6 +16,8 @@ const HOUR_US: u64 = 3_600_000_000;
 
 const ALL_SILENT: &str = "No node is heard from: all are down, or out of reach.";
 
+const DIALLED_AGAIN: &str = "Nobody has watched for a while; the nodes are dialled again.";
+
 impl Live {
     /// How the cluster is, in a few words each: what an operator looks for first.
     pub fn state(&self) -> Vec<String> {
@@ -70,7 +72,7 @@ impl Live {
         let is_led = self.nodes.values().any(|node| node.spell_at(here).role == Role::Leader);
         let is_awaited = self.nodes.values().any(|node| node.is_silent(here));
         if !is_led && is_awaited && self.was_away(here, DIALLED_WITHIN) {
-            return "Nobody has watched for a while; the nodes are dialled again.".to_owned();
+            return DIALLED_AGAIN.to_owned();
         }
         if self.nodes.values().all(|node| node.is_silent(here)) {
             return ALL_SILENT.to_owned();
@@ -178,10 +180,12 @@ impl Live {
             "How the nodes were so long ago is not kept, but for their roles on the timeline."
         } else if self.was_away(at, Duration::ZERO) && !self.follows() {
             "Nobody was watching then."
-        } else if self.best(at).is_some() && !self.was_away(at, DIALLED_WITHIN) {
-            ALL_SILENT
-        } else {
+        } else if self.best(at).is_none() {
             "No node of the cluster has answered yet."
+        } else if self.was_away(at, DIALLED_WITHIN) {
+            DIALLED_AGAIN
+        } else {
+            ALL_SILENT
         };
         words.to_owned()
     }

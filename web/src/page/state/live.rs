@@ -233,7 +233,9 @@ impl State {
 
     pub(super) fn sentence(&self, scene: &Scene) -> String {
         let Some(attached) = &self.attached else { return narration::sentence(scene) };
-        match (scene.nodes.is_empty() && scene.events == 0, attached.trouble()) {
+        let is_awaited =
+            scene.nodes.is_empty() && scene.events == 0 && !attached.live.is_recording();
+        match (is_awaited, attached.trouble()) {
             (false, "") => attached.live.sentence(),
             (false, trouble) => format!("{} {trouble}", attached.live.sentence()),
             (true, "") => format!(
