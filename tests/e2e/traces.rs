@@ -44,7 +44,8 @@ fn trace_that_is_dropped_on_the_page_is_shown_run_and_scrubbed(page: &Page) {
     browser.script("saved = saved.slice(0, saved.lastIndexOf('{')); return ''");
     drop("saved");
     browser.wait_for(".recording .node.follower", ELECTION_MAX);
-    assert_eq!(browser.text("#clock"), "0.000");
+    assert_eq!(browser.text("#clock"), "0.050", "it opens when all have had the time to answer");
+    assert_eq!(page.count(".node.follower"), 5);
     let help = browser.script("return primer.innerText");
     assert!(help.contains("samples of their messages") && !help.contains("a ring"), "{help}");
 
