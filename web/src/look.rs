@@ -112,7 +112,7 @@ pub fn scene(run: &Run, view: &View) -> Scene {
         fast: view.fast,
         crowd: view.crowd,
         logs: logs::of(run, view, &nodes),
-        requests: client::requests(sim),
+        requests: client::requests(run),
         asks_first: sim.asks_first(),
         group: match view.picked {
             Some(Picked::Group(group)) => Some(group),
@@ -425,13 +425,10 @@ pub fn usual_speed(run: &Run) -> f64 {
     usual_flight_us(run) as f64 / 750_000.0
 }
 
-/// How many running nodes have a leader's entry on disk.
-pub(crate) fn disks(sim: &Sim, leader: &Raft, index: Index) -> usize {
-    let has = |node: &&Replica| {
-        let log = node.raft().log();
-        log.term_at(index) == leader.log().term_at(index) && log.durable() >= index
-    };
-    sim.nodes().filter_map(raft_sim::Node::replica).filter(has).count()
+/// How many nodes have a leader's entry on disk, those that are down too.
+pub(crate) fn disks(run: &Run, leader: &Raft, index: Index) -> usize {
+    let logs = run.sim().nodes().filter_map(|node| logs::Log::of(run, node.id()));
+    logs.filter(|log| log.cell(index).term_on_disk() == leader.log().term_at(index)).count()
 }
 
 /// Whether anything is on its way at a moment; if not, there is nothing to see but time.

@@ -2,7 +2,7 @@
 
 use crate::scene::logs::Cell;
 use crate::scene::{BallotState, Happening, Kind, Node, Role, Scene, Side, Standing, Turn};
-use raft_core::id::{Index, NodeId, Term};
+use raft_core::id::{Index, NodeId};
 use std::time::Duration;
 
 /// What the story says of a request that was refused.
@@ -122,7 +122,11 @@ fn too_few(scene: &Scene, majority: usize) -> Option<String> {
         scene.voters().filter(|node| node.role.is_up() && can(node)).count()
     };
     let (up, votes) = (count(|_| true), count(|node| !node.is_stranger));
-    let disks = count(stores);
+    // Where no side has a majority, that is the thing to say.
+    let in_reach =
+        |node: &Node| has_no_majority(scene) || side_of(scene, node).is_none_or(|side| side.quorum);
+    let disks =
+        scene.voters().filter(|node| node.role.is_up() && stores(node) && in_reach(node)).count();
     let nodes = if all == scene.nodes.len() { "nodes" } else { "voters" };
     Some(if up == 0 {
         "No voter is up. Nothing is committed, but nothing on disk is lost.".to_owned()
@@ -143,7 +147,7 @@ fn too_few(scene: &Scene, majority: usize) -> Option<String> {
         )
     } else if disks < majority {
         format!(
-            "Disks that take writes: {disks} of {all}. To be committed, a write needs {majority}."
+            "Disks in reach that take writes: {disks} of {all}. To be committed, a write needs {majority}."
         )
     } else {
         return None;
@@ -190,12 +194,12 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
                 leader.last
             );
         }
-        let term_there = |node: &Node| entry_of(scene, node, leader.last).map(|(term, _)| term);
         // At the same place others may have another entry.
-        let has =
-            |node: &&Node| node.durable >= leader.last && term_there(node) == term_there(leader);
+        let has = |node: &&Node| {
+            cell_of(scene, node, leader.last).and_then(Cell::term_on_disk) == Some(*term)
+        };
         let have = scene.voters().filter(has).count();
-        let does = match entry_of(scene, leader, leader.last).map(|(_, says)| says) {
+        let does = match says(scene, leader, leader.last) {
             Some("no-op") => format!("Node {id} won term {term} and sends an empty first entry."),
             Some(says) => format!("Leader {id} sends entry {} ({says}) to all.", leader.last),
             // Out of view, where nobody can count who has it.
@@ -240,9 +244,9 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
     }
     let lagging = scene.nodes.iter().filter(in_reach).any(|node| node.commit < leader.commit);
     if lagging && leader.commit > Index(0) {
-        let what = match entry_of(scene, leader, leader.commit) {
-            Some((_, "no-op")) | None => String::new(),
-            Some((_, says)) => format!(" ({says})"),
+        let what = match says(scene, leader, leader.commit) {
+            Some("no-op") | None => String::new(),
+            Some(says) => format!(" ({says})"),
         };
         return format!(
             "Entry {}{what} is on a majority of disks: committed, and never lost. Leader {id} tells the \
@@ -390,12 +394,17 @@ fn side_of<'a>(scene: &'a Scene, node: &Node) -> Option<&'a Side> {
     scene.sides.iter().find(|side| side.nodes.contains(&node.id))
 }
 
-/// An entry's term and what it says, if it is in view.
-fn entry_of<'a>(scene: &'a Scene, node: &Node, index: Index) -> Option<(Term, &'a str)> {
+/// A place of a node's log, if it is in view.
+fn cell_of<'a>(scene: &'a Scene, node: &Node, index: Index) -> Option<&'a Cell> {
     let row = scene.nodes.iter().position(|other| other.id == node.id)?;
     let column = scene.logs.indexes.iter().position(|shown| *shown == index)?;
-    match scene.logs.rows.get(row)?.cells.get(column)? {
-        Cell::Entry { term, says, .. } => Some((*term, says)),
+    scene.logs.rows.get(row)?.cells.get(column)
+}
+
+/// What an entry says, if it is in view.
+fn says<'a>(scene: &'a Scene, node: &Node, index: Index) -> Option<&'a str> {
+    match cell_of(scene, node, index)? {
+        Cell::Entry { says, .. } => Some(says),
         Cell::Empty | Cell::Behind(_) | Cell::Folded(_) => None,
     }
 }

@@ -214,7 +214,7 @@ fn sentence_says_what_keeps_nodes_from_going_on() {
     assert!(full.starts_with("Node 2 has a full disk"), "{full}");
     for deed in ["full-1~full-2~full-3", "full-1~full-2~full-3~full-4~full-5"] {
         let full = sentence(&after(&[(&format!("{deed}~set-x-2"), 5)]));
-        assert!(full.starts_with("Disks that take writes: "), "{full}");
+        assert!(full.starts_with("Disks in reach that take writes: "), "{full}");
     }
     let wiped = sentence(&after(&[("wipe-2~restart-2", 1)]));
     assert!(wiped.starts_with("Node 2 has lost its disk"), "{wiped}");
@@ -224,6 +224,22 @@ fn sentence_says_what_keeps_nodes_from_going_on() {
     assert!(few.starts_with("Only 2 of 5 voters are up"), "{few}");
     let alone = sentence(&Run::new(Session::from_link("v1.nodes=1").expect("a good link")));
     assert!(alone.ends_with("it is its own majority."), "{alone}");
+}
+
+#[test]
+fn disk_of_a_node_that_has_crashed_still_has_the_entry() {
+    let waits = ("slowdisk-2-9000000~slowdisk-3-9000000~slowdisk-5-9000000~set-x-2", 2);
+    for run in [after(&[waits]), after(&[waits, ("crash-1", 0)])] {
+        let answer = &look::scene(&run, &VIEW).requests[0].answer;
+        assert!(answer.starts_with("entry 3 is on 2 disks"), "{answer}");
+        assert!(sentence(&run).contains("It is on 2 of 5 disks"), "{}", sentence(&run));
+    }
+}
+
+#[test]
+fn good_disk_that_is_cut_off_takes_no_writes() {
+    let few = sentence(&after(&[("full-1~full-2~split-3~set-x-2", 5)]));
+    assert!(few.starts_with("Disks in reach that take writes: 2 of 5"), "{few}");
 }
 
 #[test]

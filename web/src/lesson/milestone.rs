@@ -223,7 +223,7 @@ impl Milestone {
             Self::Committed(n) => commit(run).0 >= since.commit.0 + n,
             Self::Appended(n) => last(run).0 >= since.last.0 + n,
             Self::Stored(n) => {
-                newest(run).is_some_and(|raft| look::disks(sim, raft, last(run)) >= *n)
+                newest(run).is_some_and(|raft| look::disks(run, raft, last(run)) >= *n)
             }
             Self::Behind(n) => {
                 let commit = commit(run);

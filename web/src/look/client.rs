@@ -1,11 +1,12 @@
 //! What the visitor's client asked for, and how far it has come.
 
+use crate::run::Run;
 use crate::scene::Request;
 use raft_core::kv::command::{Command, Condition};
 use raft_core::raft::message::Payload;
 use raft_core::text;
+use raft_sim::Asking;
 use raft_sim::linearizability::{Call, Operation, Outcome};
-use raft_sim::{Asking, Sim};
 
 /// The most client requests shown.
 const REQUESTS_MAX: usize = 12;
@@ -14,7 +15,8 @@ const REQUESTS_MAX: usize = 12;
 const ENTRIES_MAX: u64 = 64;
 
 /// What it asked for, newest first.
-pub(super) fn requests(sim: &Sim) -> Vec<Request> {
+pub(super) fn requests(run: &Run) -> Vec<Request> {
+    let sim = run.sim();
     let asking = sim.asking();
     let places = sim.commanded().iter().rev().take(REQUESTS_MAX);
     let asked = places.map(|place| (*place, &sim.history()[*place]));
@@ -23,7 +25,7 @@ pub(super) fn requests(sim: &Sim) -> Vec<Request> {
             id: id as u64,
             asks: asks(operation),
             done: None,
-            answer: under_way(sim, asking),
+            answer: under_way(run, asking),
         },
         _ => request(id as u64, operation),
     };
@@ -49,7 +51,7 @@ pub(crate) fn asks(operation: &Operation) -> String {
 }
 
 /// How far the question has come that the client waits for.
-fn under_way(sim: &Sim, asking: &Asking) -> String {
+fn under_way(run: &Run, asking: &Asking) -> String {
     let again = match asking.sent {
         0 | 1 => String::new(),
         sent => format!(", asked {sent} times"),
@@ -58,7 +60,7 @@ fn under_way(sim: &Sim, asking: &Asking) -> String {
         0 => String::new(),
         queued => format!("; {queued} more to come"),
     };
-    let where_it_is = match (in_log(sim, asking), asking.node, asking.error) {
+    let where_it_is = match (in_log(run, asking), asking.node, asking.error) {
         (Some(entry), ..) => entry,
         (None, Some(node), _) => format!("waits for node {node}"),
         (None, None, Some(code)) => format!("“{}”: asks again soon", code.replace('_', " ")),
@@ -68,9 +70,9 @@ fn under_way(sim: &Sim, asking: &Asking) -> String {
 }
 
 /// A write that has become an entry: how many disks hold it, and whether that is enough.
-fn in_log(sim: &Sim, asking: &Asking) -> Option<String> {
+fn in_log(run: &Run, asking: &Asking) -> Option<String> {
     asking.session?;
-    let leader = super::latest_leader(sim)?.raft();
+    let leader = super::latest_leader(run.sim())?.raft();
     let last = leader.log().last_index();
     let is_it = |payload: &Payload| match payload {
         Payload::Command(bytes) => {
@@ -84,7 +86,7 @@ fn in_log(sim: &Sim, asking: &Asking) -> Option<String> {
     if index <= leader.commit_index() {
         return Some(format!("entry {index} is committed, the client has not heard"));
     }
-    Some(match super::disks(sim, leader, index) {
+    Some(match super::disks(run, leader, index) {
         0 => format!("entry {index} is only in memory"),
         1 => format!("entry {index} is on 1 disk"),
         disks => format!("entry {index} is on {disks} disks"),

@@ -88,3 +88,14 @@ pub enum Cell {
         applied: bool,
     },
 }
+
+impl Cell {
+    /// The term of what the disk has at this place; of a snapshot, the term of its last entry.
+    pub(crate) fn term_on_disk(&self) -> Option<Term> {
+        match self {
+            Self::Entry { term, durable, .. } => durable.then_some(*term),
+            Self::Folded(last) => last.map(|last| last.term),
+            Self::Empty | Self::Behind(_) => None,
+        }
+    }
+}
