@@ -206,13 +206,14 @@ fn reorder(module: &Path) -> Result {
 
 /// Puts a compressed copy beside each file: nodes hand it out, and servers such as nginx with `gzip_static` too.
 fn compress(folder: &Path) -> Result {
+    // The module is a megabyte of unlike parts, for which the usual 15 blocks are too few.
+    let options = zopfli::Options { maximum_block_splits: 64, ..Default::default() };
     for name in names(folder)? {
         let path = folder.join(&name);
         let failed = |error| format!("cannot compress {name}: {error}");
         let plain = fs::read(&path).map_err(failed)?;
         let mut packed = Vec::new();
-        zopfli::compress(Default::default(), zopfli::Format::Gzip, &plain[..], &mut packed)
-            .map_err(failed)?;
+        zopfli::compress(options, zopfli::Format::Gzip, &plain[..], &mut packed).map_err(failed)?;
         fs::write(folder.join(format!("{name}.gz")), packed).map_err(failed)?;
     }
     Ok(())
