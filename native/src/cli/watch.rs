@@ -22,11 +22,11 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   raft-cli watch
   raft-cli watch --all                commits, too
-  raft-cli --json watch | jq .status.term
-It goes on until Ctrl-C, and watches members that are added meanwhile, too. A line is the time since the
-start, the node, and what happened there, with the section of the Raft paper or thesis that has the rule.
-With --json, \"at\" is that time in microseconds; while no node is heard from, lines have nothing else.
-Keys and values are never shown.";
+  raft-cli --json watch | jq '.status.term // empty'
+It goes on until Ctrl-C, and watches members that are added meanwhile, too. A line is the time
+since the start, the node, and what happened there, with the section of the Raft paper or thesis
+that has the rule. With --json, \"at\" is that time in microseconds; while no node is heard from,
+lines have nothing else. Keys and values are never shown.";
 
 /// How long a node may take to accept a watcher.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
