@@ -118,15 +118,14 @@ pub fn unbroken(sentence: &str) -> String {
 /// What too few voters can do for the cluster to go on, if anything.
 fn too_few(scene: &Scene, majority: usize) -> Option<String> {
     let all = Some(scene.voters().count()).filter(|all| *all > 0)?;
-    let count = |can: fn(&Node) -> bool| {
+    let count = |can: &dyn Fn(&Node) -> bool| {
         scene.voters().filter(|node| node.role.is_up() && can(node)).count()
     };
-    let (up, votes) = (count(|_| true), count(|node| !node.is_stranger));
+    let (up, votes) = (count(&|_| true), count(&|node| !node.is_stranger));
     // Where no side has a majority, that is the thing to say.
     let in_reach =
         |node: &Node| has_no_majority(scene) || side_of(scene, node).is_none_or(|side| side.quorum);
-    let disks =
-        scene.voters().filter(|node| node.role.is_up() && stores(node) && in_reach(node)).count();
+    let disks = count(&|node| stores(node) && in_reach(node));
     let nodes = if all == scene.nodes.len() { "nodes" } else { "voters" };
     Some(if up == 0 {
         "No voter is up. Nothing is committed, but nothing on disk is lost.".to_owned()
@@ -136,10 +135,10 @@ fn too_few(scene: &Scene, majority: usize) -> Option<String> {
             "Only {up} of {all} {nodes} {are} up. Without a majority nothing is committed, but nothing on disk is \
              lost."
         )
-    } else if count(runs) == 0 {
+    } else if count(&runs) == 0 {
         "Every voter is frozen or down. Nothing happens until one goes on.".to_owned()
-    } else if count(runs) < majority && scene.leader().is_none() {
-        format!("Only {} of {all} voters can answer, so nobody is elected.", count(runs))
+    } else if count(&runs) < majority && scene.leader().is_none() {
+        format!("Only {} of {all} voters can answer, so nobody is elected.", count(&runs))
     } else if votes < majority && scene.leader().is_none() {
         format!(
             "Only {votes} of {all} {nodes} can vote, so nobody is elected. One with a wiped disk has no vote until a \
