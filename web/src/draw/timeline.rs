@@ -213,14 +213,14 @@ fn lane(
         terms.extend(term(frame, spell, along, middle, height));
         self::spell(frame, spell, along, middle, height)
     }));
-    // The other branch, from where it parted and as far as it was played.
+    // The other branch, from where it parted and as far as it was played: close below a follower's bar, and within a leader's.
     let Some(Versus { at: parted, end, .. }) = timeline.difference else { return marks };
-    let (edge, thick) = (middle + height / 2.0, (height / 7.0).min(3.0));
+    let (edge, thick) = (middle + height * 0.22, (height / 6.0).min(4.0));
     for (spell, from, until) in stretches(&lane.beside, end.min(timeline.window.until())) {
         let from = frame.along(timeline, from.max(parted)).max(GUTTER);
         let along = (from, frame.along(timeline, until));
         let class = class("beside", spell);
-        marks.extend((along.0 < along.1).then(|| frame.rect(class, along, (edge - thick, edge))));
+        marks.extend((along.0 < along.1).then(|| frame.rect(class, along, (edge, edge + thick))));
     }
     marks
 }
