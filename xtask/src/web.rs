@@ -1,5 +1,6 @@
 //! `cargo xtask web`: the page as static files in web/dist.
 
+mod locals;
 mod order;
 
 use crate::run::{self, Result, cargo};
@@ -200,7 +201,8 @@ fn number(folder: &Path) -> Result {
 fn reorder(module: &Path) -> Result {
     let failed = |error: &dyn Display| format!("cannot reorder {}: {error}", module.display());
     let before = fs::read(module).map_err(|error| failed(&error))?;
-    let after = order::by_likeness(&before).map_err(|error| failed(&error))?;
+    let after = locals::by_use(&before).and_then(|module| order::by_likeness(&module));
+    let after = after.map_err(|error| failed(&error))?;
     fs::write(module, after).map_err(|error| failed(&error))
 }
 
