@@ -21,6 +21,7 @@ mod journeys;
 mod keyboard;
 mod lessons;
 mod page;
+mod parity;
 mod pictures;
 mod site;
 mod states;
@@ -63,6 +64,7 @@ fn main() -> ExitCode {
         // The long ones first, so that none is left over at the end.
         access::SCENES,
         lessons::SCENES,
+        parity::SCENES,
         journeys::SCENES,
         groups::SCENES,
         keyboard::SCENES,
