@@ -3,6 +3,9 @@
 
 #[path = "menus/client.rs"]
 mod client;
+mod common;
+#[path = "menus/random.rs"]
+mod random;
 
 use raft_core::id::NodeId;
 use raft_core::time::Instant;

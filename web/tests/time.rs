@@ -1,6 +1,9 @@
 //! Going through time: any way to a moment leads to the same moment, and no course of things is lost.
 #![cfg(not(target_arch = "wasm32"))]
 
+mod common;
+
+use common::Numbers;
 use raft_core::id::NodeId;
 use raft_core::time::Instant;
 use raft_sim::Command;
@@ -9,16 +12,7 @@ use raft_web::run::Run;
 use raft_web::scene::{PauseWhen, Turn};
 use raft_web::session::{Cluster, Session};
 
-/// Numbers that look random, the same for the same seed (Knuth's constants).
-struct Numbers(u64);
-
 impl Numbers {
-    fn below(&mut self, bound: u64) -> u64 {
-        self.0 =
-            self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % bound
-    }
-
     fn command(&mut self, nodes: u64) -> Command {
         let mut node = || NodeId(1 + self.below(nodes));
         let (a, b) = (node(), node());
