@@ -3,6 +3,7 @@
 
 pub mod checks;
 pub mod inside;
+mod labels;
 pub mod lesson;
 pub mod live;
 pub mod messages;

@@ -4,6 +4,8 @@
 #[path = "menus/client.rs"]
 mod client;
 mod common;
+#[path = "menus/labels.rs"]
+mod labels;
 #[path = "menus/random.rs"]
 mod random;
 

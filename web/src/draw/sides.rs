@@ -29,6 +29,12 @@ pub(super) fn area(scene: &Scene, side: &Side) -> Mark {
 
 /// Whether those who reach each other are a majority; one node alone needs no words for it.
 pub(super) fn name(scene: &Scene, side: &Side) -> Option<Mark> {
+    let ((at, words), key) = (name_at(scene, side)?, side.nodes.first()?.0);
+    Some(Mark::of("text", "side-name").key(key).place("x y", &[at.x, at.y]).text(words))
+}
+
+/// The place of that name, and its words.
+pub(super) fn name_at(scene: &Scene, side: &Side) -> Option<(Point, String)> {
     let is_here = |node: &&Node| side.nodes.contains(&node.id);
     let points: Vec<Point> = scene.nodes.iter().filter(is_here).map(|node| node.at).collect();
     if points.len() < 2 {
@@ -67,11 +73,7 @@ pub(super) fn name(scene: &Scene, side: &Side) -> Option<Mark> {
     let is_free = |at: &Point| room(at) > scene.layout.radius + RING;
     let widest = || places.clone().max_by(|one, other| room(one).total_cmp(&room(other)));
     let at = places.clone().find(is_free).or_else(widest).unwrap_or(mid);
-    let name = Mark::of("text", "side-name")
-        .key(side.nodes.first().map_or(0, |node| node.0))
-        .place("x y", &[at.x, at.y])
-        .text(words);
-    Some(name)
+    Some((at, words))
 }
 
 /// The old voters and the new while both count, each set with a line round it.

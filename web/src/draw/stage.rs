@@ -1,6 +1,6 @@
 //! The stage: the ring of nodes, the links between them and the messages on their way.
 
-use crate::draw::{is_striped, messages, panels, sides, term_class};
+use crate::draw::{is_striped, labels, messages, panels, sides, term_class};
 use crate::layout::{Layout, Point, within};
 use crate::mark::{Mark, decimal, length};
 use crate::scene::{Ballot, BallotState, Link, Node, Role, Scene, Standing, Trouble};
@@ -36,6 +36,7 @@ pub fn draw(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
         unsaid("links", links(scene, before)),
         unsaid("timers", scene.nodes.iter().filter_map(|node| timer(scene, node)).collect()),
         layer("nodes", nodes(scene, before)),
+        unsaid("labels", labels::links(scene)),
         unsaid(
             if scene.crowd { "messages crowd" } else { "messages" },
             messages::draw(scene, before),
@@ -44,7 +45,7 @@ pub fn draw(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
             "side-names",
             scene.sides.iter().filter_map(|side| sides::name(scene, side)).collect(),
         ),
-        layer("everywhere", everywhere(scene).into_iter().collect()),
+        layer("everywhere", labels::everywhere(scene).into_iter().collect()),
     ]
 }
 
@@ -86,7 +87,7 @@ fn links(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
     scene.links.iter().enumerate().map(link).collect()
 }
 
-/// A link: a hairline where one may cut, a plain gap where one has, and words for what else is the matter.
+/// A link: a hairline where one may cut, a plain gap where one has, and dashed if something else is the matter.
 fn link(scene: &Scene, link: &Link) -> Mark {
     let (a, b) = (place(scene, link.pair.0), place(scene, link.pair.1));
     let (from, to) = (rim(&scene.layout, a, b), rim(&scene.layout, b, a));
@@ -120,14 +121,6 @@ fn link(scene: &Scene, link: &Link) -> Mark {
             Mark::of("path", "break").set("d", glyph).set("transform", turned(part(0.5), heading)),
         );
     }
-    // Each direction has its words on its own lane.
-    for (trouble, from, to) in [(link.there, a, b), (link.back, b, a)] {
-        let (words, r) = (trouble_words(trouble), scene.layout.radius);
-        if !words.is_empty() {
-            let lane = scene.layout.lane((from, r), (to, r));
-            mark = mark.with(pill("pill", lane.at(0.45), &words));
-        }
-    }
     if scene.fast {
         let lanes = [(a, b, link.traffic.0), (b, a, link.traffic.1)];
         mark = mark.with_all(lanes.into_iter().filter(|(.., traffic)| *traffic > 0).map(
@@ -140,36 +133,6 @@ fn link(scene: &Scene, link: &Link) -> Mark {
         ));
     }
     mark
-}
-
-/// What is the matter with all links alike, in the corner that the ring leaves free.
-fn everywhere(scene: &Scene) -> Option<Mark> {
-    let words = Some(trouble_words(scene.everywhere)).filter(|words| !words.is_empty())?;
-    let corner = scene.layout.client();
-    let at = Point { x: scene.layout.width - corner.x - 70.0, y: corner.y };
-    Some(pill("pill", at, &format!("all links {words}")))
-}
-
-fn trouble_words(trouble: Trouble) -> String {
-    let later = match trouble.later_ms {
-        0 => String::new(),
-        ms if ms % 1_000 == 0 || ms > 10_000 => format!("+{} s", ms / 1_000),
-        ms => format!("+{ms} ms"),
-    };
-    match trouble.loss_percent {
-        0 => later,
-        percent if later.is_empty() => format!("✕ {percent} %"),
-        percent => format!("{later} ✕ {percent} %"),
-    }
-}
-
-/// Words on a ground of their own.
-fn pill(class: &'static str, at: Point, words: &str) -> Mark {
-    let wide = 12.0 + 6.4 * words.chars().count() as f64;
-    Mark::of("g", class)
-        .at(at)
-        .with(Mark::new("rect").place("x y width height rx", &[-wide / 2.0, -9.0, wide, 18.0, 9.0]))
-        .with(Mark::new("text").place("y", &[4.0]).text(words))
 }
 
 /// The clients, as one thing outside the ring, and what they asked last.
@@ -281,8 +244,12 @@ fn node(scene: &Scene, node: &Node) -> Mark {
         );
     }
     let mark = mark.with_all(words(scene, node));
-    let pills = marks_of(scene, node).enumerate().map(|(place, words)| {
-        pill("pill", Point { x: 0.0, y: r - 2.0 + 17.0 * place as f64 }, words)
+    // A third would stand on the neighbour, or below the stage. The node's title has them all.
+    let count = marks_of(scene, node).count();
+    let more = format!("+{} more", count.saturating_sub(1));
+    let pills = marks_of(scene, node).take(2).enumerate().map(|(place, words)| {
+        let words = if place == 1 && count > 2 { &more } else { words };
+        labels::pill(Point { x: 0.0, y: r - 2.0 + 17.0 * place as f64 }, words)
     });
     mark.with_all(pills).with_all(node.ballots.iter().map(|ballot| self::ballot(ballot, r)))
 }
@@ -329,23 +296,27 @@ fn words(scene: &Scene, node: &Node) -> Vec<Mark> {
         ],
     };
     if scene.layout.narrow {
-        // Where a neighbour's crown or a second mark would stand on the word, following goes without saying.
-        let is_tight = r < 30.0 || marks_of(scene, node).count() > 1;
-        if !(is_tight && node.role == Role::Follower && node.standing == Standing::Voter) {
+        // Where a neighbour's crown would stand on the word, following goes without saying. A second mark takes its place.
+        let is_plain = r < 30.0 && node.role == Role::Follower && node.standing == Standing::Voter;
+        if !is_plain && marks_of(scene, node).count() < 2 {
             words.push(word("role", 0.0, r + RING + 15.0, 12.5, node.role_word().to_owned()));
         }
         return words;
     }
-    let Point { x: cos, y: sin } = node.outwards;
-    // Words stand outwards, clear of the corners that say a node is picked.
-    let reach = r + RING + 13.0;
-    let (x, anchor) = if cos < -0.1 { (-reach, "end") } else { (reach, "start") };
-    let y = reach * if cos.abs() > 0.35 { sin * 0.8 } else { sin.signum() * 0.72 };
-    // A saved picture ends where the stage does.
-    let y = y.min(scene.layout.height - node.at.y - 22.0);
+    let Point { x, y } = words_at(scene, node);
+    let anchor = if x < 0.0 { "end" } else { "start" };
     words.push(word("role", x, y, 15.0, capital(node.role_word())).set("text-anchor", anchor));
     words.push(word("note", x, y + 17.0, 13.0, note(scene, node)).set("text-anchor", anchor));
     words
+}
+
+/// Where the words beside a node begin, from its middle: outwards, clear of the corners that say it is picked.
+pub(super) fn words_at(scene: &Scene, node: &Node) -> Point {
+    let (Point { x: cos, y: sin }, reach) = (node.outwards, scene.layout.radius + RING + 13.0);
+    let y = reach * if cos.abs() > 0.35 { sin * 0.8 } else { sin.signum() * 0.72 };
+    // A saved picture ends where the stage does.
+    let y = y.min(scene.layout.height - node.at.y - 22.0);
+    Point { x: if cos < -0.1 { -reach } else { reach }, y }
 }
 
 fn note(scene: &Scene, node: &Node) -> String {
@@ -403,7 +374,7 @@ fn ballot(ballot: &Ballot, r: f64) -> Mark {
         .with_all(glyph.map(|path| Mark::new("path").set("d", path)))
 }
 
-fn place(scene: &Scene, id: NodeId) -> Point {
+pub(super) fn place(scene: &Scene, id: NodeId) -> Point {
     scene.node(id).map_or_else(|| scene.layout.center(), |node| node.at)
 }
 

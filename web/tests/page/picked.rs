@@ -76,9 +76,13 @@ fn link_that_is_slow_one_way_and_lossy_the_other_says_so_on_the_stage() {
     visit.click(".link[data-act='link:1-3'] .reach");
     visit.click("#dock [data-act='do:slow-1-3-720000']");
     visit.click("#dock [data-act='do:lossy-3-1-500000']");
-    let words = visit.text(".link.ill");
-    assert!(words.contains("+720 ms") && words.contains("✕ 50 %"), "{words}");
+    assert_eq!(visit.count(".link.ill"), 1);
+    let words = visit.text(".labels");
+    assert!(words.contains("1→3 +720 ms") && words.contains("3→1 ✕ 50 %"), "{words}");
     assert_eq!(visit.count("#dock [aria-pressed=true]"), 2);
+    visit.click("#dock [data-act=done]");
+    visit.click(".labels .pill");
+    assert_eq!(visit.count(".link.selected[data-act='link:1-3']"), 1);
 }
 
 #[wasm_bindgen_test]
