@@ -198,6 +198,7 @@ fn number(folder: &Path) -> Result {
     Ok(())
 }
 
+/// Rewrites the module so that gzip finds more in it twice. That it plays as before is held by `tests/e2e/parity.rs`.
 fn reorder(module: &Path) -> Result {
     let failed = |error: &dyn Display| format!("cannot reorder {}: {error}", module.display());
     let before = fs::read(module).map_err(|error| failed(&error))?;

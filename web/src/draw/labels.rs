@@ -120,6 +120,7 @@ fn taken(scene: &Scene) -> Vec<Room> {
             taken.push(Room::round(beside(0.0, -reach - 8.0), 15.0));
         }
         if node.machine.is_damaged() {
+            // Its second mark, as wide as the longest.
             taken.push(Room::of_pill(beside(0.0, reach), "slow clock"));
         }
         taken.push(match scene.layout.narrow {
