@@ -69,6 +69,17 @@ fn going_back_and_acting_begins_a_branch_and_both_are_there(page: &Page) {
     browser.wait_for("#branches [data-act='branch:1'][aria-pressed=true]", ELECTION_MAX);
     assert!(page.address().contains("-split-"));
 
+    // They are in a link, and so behind the browser's way back.
+    browser.keys("s");
+    browser.wait_for_text("#sentence", "with all branches", ELECTION_MAX);
+    let compared = browser.text("#branches");
+    page.open(&format!("/{}", page.address()));
+    assert_eq!(browser.text("#branches"), compared);
+    browser.keys("n");
+    assert_eq!(page.count("#branches .tab"), 0);
+    browser.script("history.back(); return ''");
+    browser.wait_for("#branches [data-act='branch:1'][aria-pressed=true]", ELECTION_MAX);
+
     browser.click("#branches [data-act='branch:0']");
     browser.click("[data-act=end]");
     assert_eq!(page.hash(), hash, "the branch that was is as it was");

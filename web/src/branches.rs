@@ -37,6 +37,19 @@ pub struct Fork {
     pub step: u64,
     /// When.
     pub at: Instant,
+    /// How many commands they have in common.
+    given: usize,
+}
+
+/// What it takes to play a branch again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outline {
+    /// How many events and commands were played.
+    pub steps: u64,
+    /// The place of the branch that it parted from, and after how many steps; `None` if there is none, or no more.
+    pub from: Option<(usize, u64)>,
+    /// What was done to it since.
+    pub commands: Vec<(Instant, Command)>,
 }
 
 /// How two branches differ.
@@ -55,6 +68,11 @@ impl Branch {
     pub fn run(&self) -> &Run {
         &self.run
     }
+
+    /// How another parts from it after the step that it stands at.
+    fn fork_at(&self, at: Instant) -> Fork {
+        Fork { from: self.name.clone(), step: self.run.steps(), at, given: self.run.given().len() }
+    }
 }
 
 impl Branches {
@@ -62,6 +80,41 @@ impl Branches {
     pub fn new(session: Session) -> Self {
         let first = Branch { name: name(0), fork: None, run: Run::new(session) };
         Self { branches: vec![first], current: 0, begun: 1 }
+    }
+
+    /// Branches played again, and named by their places; the one before the visitor is `session`. `None` if the
+    /// outlines do not fit each other, or none is of this session.
+    pub fn again(session: &Session, outlines: &[Outline]) -> Option<Self> {
+        let mut branches: Vec<Branch> = Vec::new();
+        for Outline { steps, from, commands } in outlines {
+            let (fork, mut run) = match *from {
+                Some((place, step)) => {
+                    let from = branches.get_mut(place)?;
+                    from.run.seek(step);
+                    (Some(from.fork_at(commands.first()?.0)), from.run.fork())
+                }
+                None => (None, Run::new(Session { commands: Vec::new(), ..session.clone() })),
+            };
+            run.plan(commands)?;
+            run.seek(*steps);
+            branches.push(Branch { name: name(branches.len()), fork, run });
+        }
+        let current = branches.iter().position(|branch| branch.run.session() == session)?;
+        Some(Self { begun: branches.len(), branches, current })
+    }
+
+    /// What [`Branches::again`] takes.
+    pub fn outlines(&self) -> Vec<Outline> {
+        let mut outlines = Vec::new();
+        for Branch { fork, run, .. } in &self.branches {
+            let from = fork.as_ref().and_then(|fork| Some((self.named(&fork.from)?, fork)));
+            outlines.push(Outline {
+                steps: run.record().steps(),
+                from: from.map(|(place, fork)| (place, fork.step)),
+                commands: run.session().commands[from.map_or(0, |(_, fork)| fork.given)..].to_vec(),
+            });
+        }
+        outlines
     }
 
     /// The branches, in the order of their beginnings.
@@ -97,11 +150,6 @@ impl Branches {
         forgotten
     }
 
-    /// The place of the branch that is this session.
-    pub fn place_of(&self, session: &Session) -> Option<usize> {
-        self.branches.iter().position(|branch| branch.run.session() == session)
-    }
-
     /// Goes to another branch, to the same moment in it or as near as it was played.
     pub fn switch(&mut self, place: usize) {
         if place < self.branches.len() {
@@ -128,6 +176,11 @@ impl Branches {
         })
     }
 
+    /// The place of a branch, unless it is forgotten.
+    fn named(&self, name: &str) -> Option<usize> {
+        self.branches.iter().position(|branch| branch.name == name)
+    }
+
     /// When two branches parted: their records are the same up to there.
     fn parted_at(&self, a: usize, b: usize) -> Option<Instant> {
         // From the later one back to the earlier, or to where both came from.
@@ -137,7 +190,7 @@ impl Branches {
             while let Some(branch) = next {
                 let fork = branch.fork.as_ref();
                 forks.push((branch.name.clone(), fork.map_or(Instant::MAX, |fork| fork.at)));
-                next = fork.and_then(|fork| self.branches.iter().find(|b| b.name == fork.from));
+                next = fork.and_then(|fork| self.branches.get(self.named(&fork.from)?));
             }
             forks
         };
@@ -152,9 +205,7 @@ impl Branches {
 
     fn fork(&mut self) -> Option<String> {
         let from = &self.branches[self.current];
-        let fork =
-            Fork { from: from.name.clone(), step: from.run.steps(), at: from.run.sim().now() };
-        let run = from.run.fork();
+        let (fork, run) = (from.fork_at(from.run.sim().now()), from.run.fork());
         let is_full = self.branches.len() == BRANCHES_MAX;
         let forgotten = is_full.then(|| self.forget_one());
         self.branches.push(Branch { name: name(self.begun), fork: Some(fork), run });
@@ -184,11 +235,8 @@ fn name(place: usize) -> String {
 /// from it.
 pub fn beside(branches: &Branches) -> Option<usize> {
     let current = &branches.branches[branches.current];
-    let parent = current.fork.as_ref().map(|fork| &*fork.from);
+    let parent = current.fork.as_ref().and_then(|fork| branches.named(&fork.from));
     let is_child =
         |branch: &Branch| branch.fork.as_ref().is_some_and(|fork| fork.from == current.name);
-    let all = &branches.branches;
-    all.iter()
-        .position(|branch| Some(&*branch.name) == parent)
-        .or_else(|| all.iter().rposition(is_child))
+    parent.or_else(|| branches.branches.iter().rposition(is_child))
 }

@@ -158,6 +158,32 @@ impl Run {
         true
     }
 
+    /// Goes one step on, or back. A link that is cut or healed both ways is one, as it is one sentence.
+    pub fn take_step(&mut self, on: bool) {
+        loop {
+            let steps = self.steps();
+            self.seek(if on { steps + 1 } else { steps.saturating_sub(1) });
+            if self.steps() == steps || !self.is_halfway() {
+                return;
+            }
+        }
+    }
+
+    /// Whether one direction of a link has just been cut or healed, and the other is about to be.
+    fn is_halfway(&self) -> bool {
+        let (given, to_come) = self.session.commands.split_at(self.here.play.given);
+        let (Some((was_at, last)), Some((at, next))) = (given.last(), to_come.first()) else {
+            return false;
+        };
+        match (last, next) {
+            (Command::Cut { from, to }, Command::Cut { from: back_from, to: back_to })
+            | (Command::Heal { from, to }, Command::Heal { from: back_from, to: back_to }) => {
+                (was_at, from, to) == (at, back_to, back_from)
+            }
+            _ => false,
+        }
+    }
+
     /// Goes to the moment after so many events and commands.
     pub fn seek(&mut self, steps: u64) {
         if steps == 0 {
@@ -200,6 +226,12 @@ impl Run {
         self.step();
         // What it leads to at once is seen at once: a message delivered now, a timer that fires.
         self.settle();
+    }
+
+    /// Puts commands in store, which are in order. The run must have no future. `None` if it is too late for them.
+    pub fn plan(&mut self, commands: &[(Instant, Command)]) -> Option<()> {
+        let is_in_time = commands.first().is_none_or(|(at, _)| *at >= self.sim().now());
+        is_in_time.then(|| self.session.commands.extend_from_slice(commands))
     }
 
     /// Lets the events of this moment happen that have not: when a session is played again they come

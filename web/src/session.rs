@@ -86,13 +86,8 @@ impl Session {
         if let Some(what_if) = self.what_if {
             link.push_str(&format!(".mistake={}", what_if.name));
         }
-        let commands: Vec<String> = self
-            .commands
-            .iter()
-            .filter_map(|(at, command)| Some(format!("{}-{}", at.0, letters::print(command)?)))
-            .collect();
-        if !commands.is_empty() {
-            link.push_str(&format!(".do={}", commands.join("~")));
+        if let Some(commands) = print_timed(&self.commands).strip_prefix('~') {
+            link.push_str(&format!(".do={commands}"));
         }
         link
     }
@@ -137,12 +132,7 @@ impl Session {
                 word.parse::<Replay>().ok()?;
                 self.replay = Some(word.to_owned());
             }
-            ("do", commands) => {
-                let commands = commands.split('~').take(COMMANDS_MAX + 1);
-                self.commands = commands.map(timed_command).collect::<Option<_>>()?;
-                let in_order = self.commands.is_sorted_by_key(|(at, _)| *at);
-                return (in_order && self.commands.len() <= COMMANDS_MAX).then_some(());
-            }
+            ("do", commands) => self.commands = read_timed(commands)?,
             _ => return None,
         }
         Some(())
@@ -162,6 +152,23 @@ pub fn print_commands(commands: &[Command]) -> String {
 /// The commands of such letters; `None` if they are none.
 pub fn read_commands(text: &str) -> Option<Vec<Command>> {
     text.split('~').take(COMMANDS_MAX).map(letters::read).collect()
+}
+
+/// Commands with their moments, each after a tilde: `~1500000-crash-3~2000000-restart-3`.
+pub(crate) fn print_timed(commands: &[(Instant, Command)]) -> String {
+    let mut text = String::new();
+    for (at, command) in commands {
+        text.extend(letters::print(command).map(|letters| format!("~{}-{letters}", at.0)));
+    }
+    text
+}
+
+/// The commands of such letters without the first tilde; `None` if they are none, too many or not in order.
+pub(crate) fn read_timed(text: &str) -> Option<Vec<(Instant, Command)>> {
+    let commands = text.split('~').take(COMMANDS_MAX + 1).map(timed_command);
+    let commands: Vec<(Instant, Command)> = commands.collect::<Option<_>>()?;
+    let in_order = commands.is_sorted_by_key(|(at, _)| *at);
+    (in_order && commands.len() <= COMMANDS_MAX).then_some(commands)
 }
 
 fn timed_command(text: &str) -> Option<(Instant, Command)> {

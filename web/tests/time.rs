@@ -8,6 +8,7 @@ use raft_core::id::NodeId;
 use raft_core::time::Instant;
 use raft_sim::Command;
 use raft_web::branches::{BRANCHES_MAX, Branches};
+use raft_web::link::Link;
 use raft_web::run::Run;
 use raft_web::scene::{PauseWhen, Turn};
 use raft_web::session::{Cluster, Session};
@@ -169,6 +170,73 @@ fn both_directions_of_a_cut_are_one_branch() {
     branches.act(Command::Cut { from: a, to: b });
     branches.act(Command::Cut { from: b, to: a });
     assert_eq!((branches.all().len(), branches.run().session().commands.len()), (2, 2));
+}
+
+#[test]
+fn link_that_is_cut_both_ways_is_one_step_back_and_on() {
+    let mut run = Run::new(Session::new(3, Cluster::Playground(3)));
+    run.seek(100);
+    let (a, b, c) = (NodeId(1), NodeId(2), NodeId(3));
+    for (from, to) in [(c, a), (a, b), (b, a)] {
+        run.act(Command::Cut { from, to });
+    }
+    for (on, given) in [(false, 1), (false, 0), (true, 1), (true, 3)] {
+        run.take_step(on);
+        assert_eq!(run.given().len(), given);
+    }
+}
+
+/// Branches as a visitor makes them, who goes from one to the other, and back, and acts there.
+fn wandered(seed: u64, acts: u64) -> Branches {
+    let (mut numbers, mut branches) = (Numbers(seed), playground(seed, 3));
+    for _ in 0..acts {
+        let until = Instant(branches.run().sim().now().0 + numbers.below(4_000_000));
+        branches.run_mut().advance(until, u64::MAX, None);
+        if numbers.below(2) == 0 {
+            branches.switch(numbers.below(branches.all().len() as u64) as usize);
+            let at = Instant(numbers.below(branches.run().record().end().0 + 1));
+            branches.run_mut().seek_time(at);
+        }
+        branches.act(numbers.command(3));
+    }
+    branches.switch(numbers.below(branches.all().len() as u64) as usize);
+    branches
+}
+
+/// The branches of a link to them, as the page opens it.
+fn shared(branches: &Branches) -> Branches {
+    let text = Link::to_all(branches, None, None).print();
+    let link = Link::read(&text).expect("a good link");
+    let mut again = Branches::again(&link.session, &link.branches).expect(&text);
+    assert_eq!(Link::go(&link.seen.expect("a moment"), again.run_mut()), None, "#{text}");
+    again
+}
+
+#[test]
+fn link_has_all_branches_as_they_were_played_and_where_they_parted() {
+    let mut forgetful = 0;
+    for seed in 0..40 {
+        let branches = wandered(seed, 10 + seed / 2);
+        let again = shared(&branches);
+        let played = |branches: &Branches| -> Vec<_> {
+            let runs = branches.all().iter().map(|branch| branch.run());
+            runs.map(|run| (run.session().clone(), run.record().steps(), run.record().hash()))
+                .collect()
+        };
+        assert_eq!(played(&again), played(&branches), "seed {seed}");
+        assert_eq!(again.current(), branches.current(), "seed {seed}");
+        assert_eq!(again.outlines(), branches.outlines(), "seed {seed}");
+        // Where none was forgotten they have the same names, too.
+        if branches.all().iter().zip('A'..).all(|(branch, name)| branch.name == name.to_string()) {
+            let forks = |all: &Branches| -> Vec<_> {
+                all.all().iter().map(|branch| branch.fork.clone()).collect()
+            };
+            assert_eq!(forks(&again), forks(&branches), "seed {seed}");
+        } else {
+            forgetful += 1;
+        }
+    }
+    assert!((5..35).contains(&forgetful), "{forgetful} of 40 have forgotten a branch");
 }
 
 #[test]

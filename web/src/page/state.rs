@@ -58,8 +58,6 @@ pub(super) struct State {
     wants_narrow: MediaQueryList,
     pub(super) wants_still: MediaQueryList,
     branches: Branches,
-    /// Runs with branches that others took the place of, the last of them.
-    replaced: Vec<Branches>,
     view: View,
     /// The timeline's size.
     frame: timeline::Frame,
@@ -135,7 +133,6 @@ impl State {
             root: root.clone(),
             notch,
             branches,
-            replaced: Vec::new(),
             view: View::of(in_view),
             frame: timeline::Frame { down: false, along: 1_000.0, across: 180.0 },
             foot: false,
@@ -251,13 +248,8 @@ impl State {
                 self.playing = !self.playing && !self.is_over();
                 self.frame_at = None;
             }
-            Action::Step => {
-                self.travel().step();
-            }
-            Action::Back => {
-                let run = self.travel();
-                run.seek(run.steps().saturating_sub(1));
-            }
+            Action::Step => self.travel().take_step(true),
+            Action::Back => self.travel().take_step(false),
             Action::NextTurn => {
                 let before = self.run().steps();
                 self.travel().seek_next_turn();

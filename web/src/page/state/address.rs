@@ -10,26 +10,19 @@ use raft_sim::options::PLAYGROUND_NODES_MAX;
 use wasm_bindgen::{JsCast, JsValue};
 use web_sys::HtmlSelectElement;
 
-/// How many runs with branches are kept for the way back: each may be megabytes.
-const REPLACED_MAX: usize = 2;
+/// What to say to a link whose branches do not fit each other.
+const UNFIT: &str = "This link is damaged: the other branches are left out.";
 
 impl State {
     /// Begins a session, at the moment that a link names.
     pub(in crate::page) fn open(&mut self, link: Link) -> Result<()> {
         let came = format!("#{}", link.print());
-        let Link { session, lesson, seen, build } = link;
+        let Link { session, lesson, seen, build, branches } = link;
         self.detach()?;
         let flight_us = look::usual_flight_us(self.run());
-        let new = Branches::new(session.clone());
-        let replaced = std::mem::replace(&mut self.branches, new);
-        // Of a run without branches the address says all.
-        if replaced.all().len() > 1 {
-            self.replaced.push(replaced);
-        }
-        if let Some(known) = seen.and_then(|_| self.take_back(&session)) {
-            self.branches = known;
-        }
-        self.replaced.drain(..self.replaced.len().saturating_sub(REPLACED_MAX));
+        let again = Branches::again(&session, &branches);
+        let is_whole = again.is_some() || branches.is_empty();
+        self.branches = again.unwrap_or_else(|| Branches::new(session));
         self.take_lesson(lesson.filter(|_| seen.is_none()));
         // A page in a frame may have no place for the lesson; its cluster is there all the same.
         let lesson = lesson.filter(|_| self.embed.shows_lessons());
@@ -60,6 +53,7 @@ impl State {
             };
             self.show_panel()?;
             complaint = Link::go(&seen, self.branches.run_mut());
+            complaint = complaint.or((!is_whole).then_some(UNFIT));
             self.go_on_with_lesson(lesson, &seen);
         }
         match (complaint, seen) {
@@ -73,14 +67,6 @@ impl State {
             Some(complaint) => self.complain(complaint),
             None => self.draw_and_measure(),
         }
-    }
-
-    /// The branches that were before the visitor, if one of them is this session: the browser's way back leads to them.
-    fn take_back(&mut self, session: &Session) -> Option<Branches> {
-        let known = self.replaced.iter().rposition(|known| known.place_of(session).is_some())?;
-        let mut branches = self.replaced.remove(known);
-        branches.place_of(session).into_iter().for_each(|place| branches.switch(place));
-        Some(branches)
     }
 
     /// Looks at a run from its beginning on. A visitor's choice of speed outlives the run before, unless this one is of
@@ -149,7 +135,7 @@ impl State {
     fn address(&self) -> String {
         let session = self.run().session().clone();
         let (lesson, build) = (self.lesson(), Some(link::build()));
-        format!("#{}", Link { session, lesson, seen: None, build }.print())
+        format!("#{}", Link { lesson, build, ..Link::of_session(session) }.print())
     }
 
     /// The address always names what is on the screen, so that it can be copied at any moment.
@@ -165,7 +151,7 @@ impl State {
 
     /// A link to this moment, if it is not too far in for one.
     pub(super) fn moment(&self) -> Link {
-        let mut link = Link::to(self.run(), self.lesson(), self.view.picked);
+        let mut link = Link::to_all(&self.branches, self.lesson(), self.view.picked);
         if let Some(seen) = &mut link.seen {
             (seen.panel, seen.span) = (Some(self.panel), Some(self.view.window.length));
             seen.clock = Some(self.run().sim().now());
@@ -186,7 +172,8 @@ impl State {
     /// Puts a link to this moment into the address, and says so. Returns whether there is one.
     pub(in crate::page) fn share(&mut self) -> Result<bool> {
         self.playing = false;
-        let fits = Session::from_link(&self.run().session().to_link()).is_ok();
+        let link = self.moment();
+        let fits = Link::read(&link.print()).is_ok();
         let is_there = fits && self.write_moment()?;
         self.complain(match (fits, is_there) {
             (false, _) => "More was done here than a link can hold. Pictures can still be saved.",
@@ -195,6 +182,9 @@ impl State {
             }
             (_, false) => {
                 "This moment is too far in for a link. The address leads to where it all began."
+            }
+            _ if !link.branches.is_empty() => {
+                "The address is a link to this moment now, with all branches."
             }
             _ if self.branches.all().len() > 1 => {
                 "The address is a link to this moment now, without the other branches."
