@@ -123,6 +123,10 @@ fn clock_is_slow_then_fast_then_right() {
     for (words, ppm) in [("Clock", 100_000), ("Slow clock", 4_000_000), ("Fast clock", 1_000_000)] {
         press(&mut run, Picked::Node(id), words);
         assert_eq!(node(&see(&run, None), id).machine.clock_ppm, ppm);
+        let inside = look::inside::inside(&run, &View { picked: Some(Picked::Node(id)), ..VIEW });
+        let clock = inside.expect("a node").facts.into_iter().find(|fact| fact.name == "clock");
+        let says = format!("runs at {} % of the true speed", ppm / 10_000);
+        assert_eq!(clock.map(|fact| fact.value), (ppm != 1_000_000).then_some(says));
     }
 }
 

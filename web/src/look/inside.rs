@@ -141,6 +141,10 @@ fn up(run: &Run, node: &Node, replica: &Replica) -> Vec<Fact> {
     if log.last_index().0 == log.base().index.0 {
         facts[3].value = "empty".to_owned();
     }
+    let percent = (node.clock_rate_ppm() + 5_000) / 10_000;
+    if percent != 100 {
+        facts.push(fact("clock", format!("runs at {percent} % of the true speed")));
+    }
     let snapshot = raft.snapshot_last().index;
     if snapshot > Index(0) {
         let is_kept = log.base().index < snapshot;
