@@ -129,6 +129,20 @@ fn task_that_is_done_in_another_way_is_done() {
     assert_eq!(course.place(), 3);
 }
 
+#[test]
+fn task_is_open_on_a_branch_that_parted_before_it_was_done() {
+    let _turn = turn();
+    let (mut course, mut branches) = Course::at(lesson::named("leader-crash").expect("it is"), 0);
+    course.finish(&mut branches);
+    let mut is_done = |branches: &Branches| course.notice(branches.run()) || course.is_done();
+    branches.run_mut().seek(5);
+    assert!(is_done(&branches), "looking back undoes nothing");
+    branches.act(Command::CrashAll);
+    assert!(!is_done(&branches));
+    branches.switch(0);
+    assert!(is_done(&branches));
+}
+
 /// Time passes, and the task is not done by `does` at any moment of it.
 fn stays_open(course: &mut Course, branches: &mut Branches, seconds: u64, does: &str) {
     let until = branches.run().sim().now() + Duration::from_secs(seconds);

@@ -28,9 +28,10 @@ pub struct Course {
     /// The answer that was given.
     answered: Option<usize>,
     guesses: Guesses,
+    /// Whether the task is done in the branch that was last noticed.
     is_done: bool,
     /// The run when there was nothing left to do.
-    done: Done,
+    done: Option<Done>,
     doing: Option<Doing>,
 }
 
@@ -67,11 +68,10 @@ impl Done {
         Self { steps: run.steps(), at: run.sim().now(), commands: run.given().to_vec() }
     }
 
-    /// Whether a run has come to that moment, or past it. One that parted before it has not.
-    fn is_past(&self, run: &Run) -> bool {
+    /// Whether that moment is one of this run. It is not of one that parted before it.
+    fn is_of(&self, run: &Run) -> bool {
         let rest = run.session().commands.strip_prefix(&self.commands[..]);
-        let is_same = rest.is_some_and(|rest| rest.first().is_none_or(|(at, _)| *at >= self.at));
-        is_same && run.steps() >= self.steps
+        rest.is_some_and(|rest| rest.first().is_none_or(|(at, _)| *at >= self.at))
     }
 }
 
@@ -110,13 +110,14 @@ impl Course {
                 course
             }
         };
-        Self { is_done: course.is_done || is_done, done: Done::now(run), ..course }
+        let is_done = course.is_done || is_done;
+        Self { is_done, done: is_done.then(|| Done::now(run)), ..course }
     }
 
     fn begin(lesson: &'static Lesson, place: usize, run: &Run) -> Self {
         let since = Since::now(run);
         let is_done = lesson.steps[place].task.is_none();
-        let (guesses, done) = (Guesses::default(), Done::now(run));
+        let (guesses, done) = (Guesses::default(), is_done.then(|| Done::now(run)));
         Self { lesson, place, since, answered: None, guesses, is_done, done, doing: None }
     }
 
@@ -152,7 +153,7 @@ impl Course {
 
     /// Whether the run is past the moment at which there was nothing left to do.
     pub fn is_past(&self, run: &Run) -> bool {
-        self.is_done && self.done.is_past(run)
+        self.done.as_ref().is_some_and(|done| done.is_of(run) && run.steps() >= done.steps)
     }
 
     /// Whether the task is being done for the visitor.
@@ -191,13 +192,14 @@ impl Course {
             return None;
         }
         let place = self.place + 1;
-        if self.is_past(run) && self.lesson.steps[place].opens.is_none() {
-            let has_watched = run.steps() > self.done.steps
-                && run.session().commands.len() == self.done.commands.len()
+        let goes_on = self.is_past(run) && self.lesson.steps[place].opens.is_none();
+        if let Some(done) = self.done.as_ref().filter(|_| goes_on) {
+            let has_watched = run.steps() > done.steps
+                && run.session().commands.len() == done.commands.len()
                 && !self.lesson.is_guided;
             let again = has_watched.then(|| {
                 let mut branches = Branches::new(run.session().clone());
-                branches.run_mut().seek(self.done.steps);
+                branches.run_mut().seek(done.steps);
                 branches
             });
             *self = Self::begin(self.lesson, place, again.as_ref().map_or(run, Branches::run));
@@ -217,12 +219,14 @@ impl Course {
 
     /// The run has gone on. Returns whether the task was done by that.
     pub fn notice(&mut self, run: &Run) -> bool {
-        // On another branch it may be done once more.
+        // On a branch that parted before it was done it is to be done once more.
+        self.is_done =
+            self.step().task.is_none() || self.done.as_ref().is_some_and(|done| done.is_of(run));
         let is_open = !self.is_past(run) && run.steps() >= self.since.steps();
         let Some(task) = self.step().task.as_ref().filter(|_| is_open) else { return false };
         let is_met = are_met(&task.goal, run, &self.since) && self.astray(run).is_none();
         if is_met {
-            (self.is_done, self.done, self.doing) = (true, Done::now(run), None);
+            (self.is_done, self.done, self.doing) = (true, Some(Done::now(run)), None);
         }
         is_met
     }
