@@ -133,7 +133,7 @@ impl Record {
         &self.lanes
     }
 
-    /// Who leads at a moment, or at the last one played, and how far is committed, in words.
+    /// Who leads at a moment, or at the last one played, how far is committed and which check fails, in words.
     pub fn state_at(&self, at: Instant) -> String {
         let at = at.min(self.end);
         let spells =
@@ -145,7 +145,11 @@ impl Record {
         };
         let told = self.happenings.iter().take_while(|told| told.at <= at);
         let committed = told.filter_map(|told| told.reaches).max().unwrap_or_default();
-        format!("{led}, {committed} committed")
+        let mut state = format!("{led}, {committed} committed");
+        let broken = self.broken.as_ref().filter(|(_, broken)| broken.at <= at);
+        state
+            .extend(broken.map(|(_, broken)| format!(", and the check {} fails", broken.property)));
+        state
     }
 
     /// The messages that were under way in a stretch of time and have ended, in the order of arrival.

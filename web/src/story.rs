@@ -204,7 +204,9 @@ pub(crate) fn in_words(text: &str) -> String {
         .replace("pause node", "freeze node")
         .replace("double message", "duplicate message")
         .replace("000 us", " ms")
+        .replace(" by 0 us", " no more")
         .replace(" 0 us", " 0 ms")
+        .replace("lose 0 in a million", "lose no more")
         .replace("0000 in a million", " %")
         .replace("0000 messages in a million", " % of all messages")
 }

@@ -67,6 +67,8 @@ fn every_mistake_is_caught_in_its_scenario() {
         let bad: Vec<&str> =
             bad.filter(|line| line.state == State::Broken).map(|line| &*line.name).collect();
         assert_eq!(bad, [violation.property.to_string()], "{}", what_if.name);
+        let compared = |at| run.record().state_at(at).ends_with(&format!("{} fails", broken.name));
+        assert!(compared(broken.at) && !compared(Default::default()), "{}", what_if.name);
         // Going back leaves the mark, and the way there again.
         assert!(!run.step(), "nothing happens after a check that failed");
         run.seek(broken.step / 2);

@@ -227,6 +227,15 @@ fn sentence_says_what_keeps_nodes_from_going_on() {
 }
 
 #[test]
+fn trouble_that_ends_is_not_told_as_one_of_nothing() {
+    let run = after(&[("lossy-1-2-0~slow-1-2-0~slow-0", 0)]);
+    let yours = run.record().happenings().iter().filter(|told| told.by == "you");
+    let says: Vec<&str> = yours.map(|told| &*told.says).collect();
+    let ends = ["lose no more of 1->2", "delay 1->2 no more", "delay all messages no more"];
+    assert!(says.ends_with(&ends), "{says:?}");
+}
+
+#[test]
 fn disk_of_a_node_that_has_crashed_still_has_the_entry() {
     let waits = ("slowdisk-2-9000000~slowdisk-3-9000000~slowdisk-5-9000000~set-x-2", 2);
     for run in [after(&[waits]), after(&[waits, ("crash-1", 0)])] {
