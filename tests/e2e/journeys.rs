@@ -83,7 +83,17 @@ fn going_back_and_acting_begins_a_branch_and_both_are_there(page: &Page) {
     browser.click("#branches [data-act='branch:0']");
     browser.click("[data-act=end]");
     assert_eq!(page.hash(), hash, "the branch that was is as it was");
-    assert!(page.address().contains(&format!("-crash-{first}")));
+    let address = page.address();
+    let (own, _) = address.split_once(".branches=").expect("both are in it");
+    assert!(own.contains(&format!("-crash-{first}")));
+
+    // The address has them without being asked. One that is cut short has its own branch, and says so.
+    page.open(&format!("/{address}"));
+    assert_eq!(page.count("#branches .tab"), 2);
+    let cut_short = &address[..address.len() - 1];
+    page.open(&format!("/{cut_short}"));
+    browser.wait_for_text("#sentence", "other branches are left out", ELECTION_MAX);
+    assert_eq!((page.count("#branches .tab"), &*page.address()), (0, cut_short));
 }
 
 fn message_is_dropped_by_a_click(page: &Page) {

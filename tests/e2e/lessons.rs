@@ -8,6 +8,7 @@ pub(crate) const SCENES: &[Scene] = scenes![
     first_visit_is_guided,
     every_lesson_is_taken_to_its_end,
     what_a_step_says_anew_is_in_view_in_a_low_window,
+    branches_that_a_lesson_puts_aside_are_behind_the_way_back,
     lesson_on_a_phone_says_why_a_check_failed,
     lesson_on_a_phone_opens_with_the_logs,
 ];
@@ -39,6 +40,22 @@ fn what_a_step_says_anew_is_in_view_in_a_low_window(page: &Page) {
     assert!(is_in_view(".task.done") && is_in_view(".ready"));
     page.press("[data-act=lesson-next]");
     assert!(is_in_view("h3"), "the next step is read from its beginning");
+}
+
+fn branches_that_a_lesson_puts_aside_are_behind_the_way_back(page: &Page) {
+    page.open("/#v1.lesson=leader-crash");
+    for act in ["next-turn", "next-turn", "last-turn", "split"] {
+        page.press(&format!("[data-act={act}]"));
+    }
+    for act in ["lesson-help", "lesson-next"] {
+        assert_eq!(page.count("#branches .tab"), 2);
+        page.press(&format!("[data-act={act}]"));
+        assert_eq!(page.count("#branches .tab"), 0);
+        assert!(page.browser.text("#sentence").contains("leads to your branches"), "{act}");
+        page.browser.script("history.back(); return ''");
+        page.browser.wait_for("#branches .tab", ELECTION_MAX);
+        assert!(page.address().starts_with("#v1.lesson=leader-crash.step=1."), "{act}");
+    }
 }
 
 fn lesson_on_a_phone_says_why_a_check_failed(page: &Page) {

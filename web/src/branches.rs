@@ -1,5 +1,7 @@
 //! What might have been: acting in the past begins another branch, and keeps the one that was.
 
+mod letters;
+
 use crate::run::Run;
 use crate::session::Session;
 use raft_core::id::NodeId;
@@ -14,42 +16,29 @@ pub const BRANCHES_MAX: usize = 8;
 pub struct Branches {
     branches: Vec<Branch>,
     current: usize,
-    /// Branches so far: names are not given twice.
-    begun: usize,
 }
 
 /// One course of things.
 #[derive(Clone, Debug)]
 pub struct Branch {
-    /// Its name: A for the first, then B and so on.
-    pub name: String,
+    /// How many were begun before it; see [`name`].
+    pub number: usize,
     /// Where it parted from another; `None` for the first.
     pub fork: Option<Fork>,
     run: Run,
 }
 
 /// Where a branch parted from another.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fork {
-    /// The name of the branch it parted from.
-    pub from: String,
+    /// The number of the branch it parted from.
+    pub from: usize,
     /// After so many events and commands.
     pub step: u64,
     /// When.
     pub at: Instant,
     /// How many commands they have in common.
     given: usize,
-}
-
-/// What it takes to play a branch again.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Outline {
-    /// How many events and commands were played.
-    pub steps: u64,
-    /// The place of the branch that it parted from, and after how many steps; `None` if there is none, or no more.
-    pub from: Option<(usize, u64)>,
-    /// What was done to it since.
-    pub commands: Vec<(Instant, Command)>,
 }
 
 /// How two branches differ.
@@ -68,53 +57,13 @@ impl Branch {
     pub fn run(&self) -> &Run {
         &self.run
     }
-
-    /// How another parts from it after the step that it stands at.
-    fn fork_at(&self, at: Instant) -> Fork {
-        Fork { from: self.name.clone(), step: self.run.steps(), at, given: self.run.given().len() }
-    }
 }
 
 impl Branches {
     /// The beginning of a session.
     pub fn new(session: Session) -> Self {
-        let first = Branch { name: name(0), fork: None, run: Run::new(session) };
-        Self { branches: vec![first], current: 0, begun: 1 }
-    }
-
-    /// Branches played again, and named by their places; the one before the visitor is `session`. `None` if the
-    /// outlines do not fit each other, or none is of this session.
-    pub fn again(session: &Session, outlines: &[Outline]) -> Option<Self> {
-        let mut branches: Vec<Branch> = Vec::new();
-        for Outline { steps, from, commands } in outlines {
-            let (fork, mut run) = match *from {
-                Some((place, step)) => {
-                    let from = branches.get_mut(place)?;
-                    from.run.seek(step);
-                    (Some(from.fork_at(commands.first()?.0)), from.run.fork())
-                }
-                None => (None, Run::new(Session { commands: Vec::new(), ..session.clone() })),
-            };
-            run.plan(commands)?;
-            run.seek(*steps);
-            branches.push(Branch { name: name(branches.len()), fork, run });
-        }
-        let current = branches.iter().position(|branch| branch.run.session() == session)?;
-        Some(Self { begun: branches.len(), branches, current })
-    }
-
-    /// What [`Branches::again`] takes.
-    pub fn outlines(&self) -> Vec<Outline> {
-        let mut outlines = Vec::new();
-        for Branch { fork, run, .. } in &self.branches {
-            let from = fork.as_ref().and_then(|fork| Some((self.named(&fork.from)?, fork)));
-            outlines.push(Outline {
-                steps: run.record().steps(),
-                from: from.map(|(place, fork)| (place, fork.step)),
-                commands: run.session().commands[from.map_or(0, |(_, fork)| fork.given)..].to_vec(),
-            });
-        }
-        outlines
+        let first = Branch { number: 0, fork: None, run: Run::new(session) };
+        Self { branches: vec![first], current: 0 }
     }
 
     /// The branches, in the order of their beginnings.
@@ -176,9 +125,14 @@ impl Branches {
         })
     }
 
-    /// The place of a branch, unless it is forgotten.
-    fn named(&self, name: &str) -> Option<usize> {
-        self.branches.iter().position(|branch| branch.name == name)
+    /// The place of the branch of this number, unless it is forgotten.
+    fn place_of(&self, number: usize) -> Option<usize> {
+        self.branches.iter().position(|branch| branch.number == number)
+    }
+
+    /// The number of the next branch: none is given twice.
+    fn next_number(&self) -> usize {
+        self.branches.last().map_or(0, |last| last.number + 1)
     }
 
     /// When two branches parted: their records are the same up to there.
@@ -188,28 +142,27 @@ impl Branches {
             let mut forks = Vec::new();
             let mut next = self.branches.get(place);
             while let Some(branch) = next {
-                let fork = branch.fork.as_ref();
-                forks.push((branch.name.clone(), fork.map_or(Instant::MAX, |fork| fork.at)));
-                next = fork.and_then(|fork| self.branches.get(self.named(&fork.from)?));
+                forks.push((branch.number, branch.fork.map_or(Instant::MAX, |fork| fork.at)));
+                next = branch.fork.and_then(|fork| self.branches.get(self.place_of(fork.from)?));
             }
             forks
         };
         let (a, b) = (forks(a), forks(b));
-        let common = a.iter().find(|(name, _)| b.iter().any(|(other, _)| other == name))?;
-        let before = |forks: &[(String, Instant)]| {
-            let earlier = forks.iter().take_while(|(name, _)| *name != common.0);
+        let common = a.iter().find(|(number, _)| b.iter().any(|(other, _)| other == number))?;
+        let before = |forks: &[(usize, Instant)]| {
+            let earlier = forks.iter().take_while(|(number, _)| *number != common.0);
             earlier.map(|(_, at)| *at).last().unwrap_or(Instant::MAX)
         };
         Some(before(&a).min(before(&b)))
     }
 
     fn fork(&mut self) -> Option<String> {
-        let from = &self.branches[self.current];
-        let (fork, run) = (from.fork_at(from.run.sim().now()), from.run.fork());
+        let Branch { number: from, ref run, .. } = self.branches[self.current];
+        let fork = Fork { from, step: run.steps(), at: run.sim().now(), given: run.given().len() };
+        let branch = Branch { number: self.next_number(), fork: Some(fork), run: run.fork() };
         let is_full = self.branches.len() == BRANCHES_MAX;
         let forgotten = is_full.then(|| self.forget_one());
-        self.branches.push(Branch { name: name(self.begun), fork: Some(fork), run });
-        self.begun += 1;
+        self.branches.push(branch);
         self.current = self.branches.len() - 1;
         forgotten
     }
@@ -219,13 +172,14 @@ impl Branches {
         let oldest = usize::from(self.current == 0);
         let forgotten = self.branches.remove(oldest);
         self.current -= usize::from(oldest < self.current);
-        forgotten.name
+        name(forgotten.number)
     }
 }
 
-fn name(place: usize) -> String {
-    let letter = char::from(b'A' + (place % 26) as u8);
-    match place / 26 {
+/// What the branch of a number is called: A for the first, then B and so on.
+pub fn name(number: usize) -> String {
+    let letter = char::from(b'A' + (number % 26) as u8);
+    match number / 26 {
         0 => letter.to_string(),
         lap => format!("{letter}{lap}"),
     }
@@ -235,8 +189,7 @@ fn name(place: usize) -> String {
 /// from it.
 pub fn beside(branches: &Branches) -> Option<usize> {
     let current = &branches.branches[branches.current];
-    let parent = current.fork.as_ref().and_then(|fork| branches.named(&fork.from));
-    let is_child =
-        |branch: &Branch| branch.fork.as_ref().is_some_and(|fork| fork.from == current.name);
+    let parent = current.fork.and_then(|fork| branches.place_of(fork.from));
+    let is_child = |branch: &Branch| branch.fork.is_some_and(|fork| fork.from == current.number);
     parent.or_else(|| branches.branches.iter().rposition(is_child))
 }

@@ -1,7 +1,6 @@
 //! A link: a session, the moment in it that was seen, and the fingerprint that the run had there; or, of a
 //! session from its beginning, that of the simulator. A page that plays it differently can say so.
 
-use crate::branches::{BRANCHES_MAX, Branches, Outline};
 use crate::controls::Panel;
 use crate::lesson::{self, Lesson, Place};
 use crate::play::Play;
@@ -9,7 +8,7 @@ use crate::run::Run;
 use crate::scene::group::Group;
 use crate::scene::inside::Picked;
 use crate::scene::timeline::WINDOW_MAX;
-use crate::session::{self, Cluster, Session};
+use crate::session::{Cluster, Session};
 use raft_core::id::{Index, NodeId};
 use raft_core::time::{Instant, micros};
 use std::ops::RangeInclusive;
@@ -22,8 +21,8 @@ pub(crate) const STEPS_MAX: u64 = 200_000;
 /// How much time a timeline may show.
 const SPANS: RangeInclusive<Duration> = Duration::from_micros(10)..=WINDOW_MAX;
 
-/// What each branch of a link begins with.
-const BRANCH: &str = ".branch=";
+/// What stands before the branches. They come last: a link that is cut short there still has its moment.
+const BRANCHES: &str = ".branches=";
 
 /// What a link names.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,8 +36,8 @@ pub struct Link {
     pub seen: Option<Seen>,
     /// The simulator that the session was made with, see [`build`]. A moment has a fingerprint of its own.
     pub build: Option<u32>,
-    /// All branches, that of the session among them; none if it is alone. Only a link to a moment has them.
-    pub branches: Vec<Outline>,
+    /// All branches, if the session is one of several, as [`Branches::from_link`](crate::branches::Branches::from_link) reads them.
+    pub branches: Option<String>,
 }
 
 /// What was on the screen when a link was made.
@@ -92,7 +91,7 @@ impl Seen {
 impl Link {
     /// A link to the beginning of a session.
     pub fn of_session(session: Session) -> Self {
-        Self { session, lesson: None, seen: None, build: None, branches: Vec::new() }
+        Self { session, lesson: None, seen: None, build: None, branches: None }
     }
 
     /// What there is before anyone has chosen anything.
@@ -109,27 +108,14 @@ impl Link {
         Self { lesson, seen, ..Self::of_session(run.session().clone()) }
     }
 
-    /// A link to the moment that is before the visitor, with all branches, unless one parted too far in for a link.
-    pub fn to_all(all: &Branches, lesson: Option<Place>, picked: Option<Picked>) -> Self {
-        let mut link = Self::to(all.run(), lesson, picked);
-        let mut outlines = all.outlines();
-        outlines.iter_mut().for_each(|outline| outline.steps = outline.steps.min(STEPS_MAX));
-        let is_near = |outline: &Outline| outline.from.is_none_or(|(_, step)| step < STEPS_MAX);
-        if link.seen.is_some() && outlines.len() > 1 && outlines.iter().all(is_near) {
-            link.branches = outlines;
-        }
-        link
-    }
-
-    /// The link as a fragment: `v1.seed=42.nodes=5.at=258-8873b385063cfc48.pick=node-4`. A branch is how many steps it has,
-    /// from which place it parted and after how many, and its own commands: `.branch=900-0-240~5000000-crash-2`.
+    /// The link as a fragment: `v1.seed=42.nodes=5.at=258-8873b385063cfc48.pick=node-4`.
     pub fn print(&self) -> String {
         let mut link = self.session.to_link();
         match (self.lesson, self.build) {
             (Some((lesson, step)), _) if self.seen.is_some() => {
                 link = link.replacen("v1", &lesson_link(lesson, step), 1);
             }
-            (Some((lesson, step)), _) => link = lesson_link(lesson, step),
+            (Some((lesson, step)), _) => return lesson_link(lesson, step),
             (None, Some(build)) => link.push_str(&format!(".build={build:08x}")),
             (None, None) => {}
         }
@@ -152,11 +138,7 @@ impl Link {
             link.extend(since.map(|since| format!(".since={since}")));
             link.push_str(if is_done { ".task=done" } else { "" });
         }
-        for Outline { steps, from, commands } in &self.branches {
-            link.push_str(&format!("{BRANCH}{steps}"));
-            link.extend(from.map(|(place, step)| format!("-{place}-{step}")));
-            link.push_str(&session::print_timed(commands));
-        }
+        link.extend(self.branches.as_ref().map(|branches| format!("{BRANCHES}{branches}")));
         link
     }
 
@@ -165,17 +147,20 @@ impl Link {
     /// # Errors
     /// A sentence, if the link is damaged or from a later version of the page.
     pub fn read(link: &str) -> Result<Self, String> {
-        // Programs that pass addresses on may write a tilde by its number.
-        let link = link.strip_prefix('#').unwrap_or(link).replace("%7E", "~");
-        let (link, lesson) = take_lesson(&link)?;
+        // Programs that pass addresses on may write a tilde by its number, and take the end of a sentence along.
+        let link = link.strip_prefix('#').unwrap_or(link).replace("%7E", "~").replace("%7e", "~");
+        let link = link.trim_end_matches(['.', ',', ')']);
+        let (link, branches) = match link.split_once(BRANCHES) {
+            Some((rest, branches)) => (rest, Some(branches.to_owned())),
+            None => (link, None),
+        };
+        let (link, lesson) = take_lesson(link)?;
         let Some((rest, seen)) = link.split_once(".at=") else {
             let (session, build) = take_build(&link);
-            return Ok(Self { lesson, build, ..Self::of_session(Session::from_link(session)?) });
+            let session = Session::from_link(session)?;
+            return Ok(Self { session, lesson, seen: None, build, branches });
         };
         let session = Session::from_link(rest)?;
-        let (seen, branches) = take_branches(seen).ok_or(
-            "This link names a branch that is damaged or too long. Take away all from “.branch=” on.",
-        )?;
         let seen = self::seen(seen).ok_or(
             "This link names a moment that is damaged or too far away. Take away all from “.at=” on.",
         )?;
@@ -222,36 +207,10 @@ fn take_build(link: &str) -> (&str, Option<u32>) {
     build.map_or((link, None), |(rest, build)| (rest, Some(build)))
 }
 
-/// The link without its branches, and the branches.
-fn take_branches(link: &str) -> Option<(&str, Vec<Outline>)> {
-    let mut parts = link.split(BRANCH);
-    let (rest, mut outlines) = (parts.next()?, Vec::new());
-    for part in parts {
-        outlines.push(outline(part).filter(|_| outlines.len() < BRANCHES_MAX)?);
-    }
-    Some((rest, outlines))
-}
-
-fn outline(text: &str) -> Option<Outline> {
-    let (head, commands) = match text.split_once('~') {
-        Some((head, commands)) => (head, session::read_timed(commands)?),
-        None => (text, Vec::new()),
-    };
-    let Some((steps, from)) = head.split_once('-') else {
-        return Some(Outline { steps: near(head)?, from: None, commands });
-    };
-    let (place, step) = from.split_once('-')?;
-    Some(Outline { steps: near(steps)?, from: Some((place.parse().ok()?, near(step)?)), commands })
-}
-
-/// A number of steps that a link may name.
-fn near(steps: &str) -> Option<u64> {
-    steps.parse().ok().filter(|steps| *steps <= STEPS_MAX)
-}
-
 fn seen(text: &str) -> Option<Seen> {
     let mut fields = text.split('.');
     let (steps, hash) = fields.next()?.split_once('-')?;
+    let near = |steps: &str| steps.parse().ok().filter(|steps| *steps <= STEPS_MAX);
     let mut seen = Seen::of(near(steps)?, u64::from_str_radix(hash, 16).ok()?, None);
     for field in fields {
         match field.split_once('=')? {
@@ -377,11 +336,6 @@ mod tests {
             "v1.at=5-0.span=",
             "v1.build=xyz",
             "v1.at=-5-0",
-            "v1.branch=5",
-            "v1.at=5-0.branch=5-0",
-            "v1.at=5-0.branch=5~2-healall~1-healall",
-            &format!("v1.at=5-0.branch={}", STEPS_MAX + 1),
-            &format!("v1.at=5-0{}", ".branch=5".repeat(BRANCHES_MAX + 1)),
             &far,
             &format!("v1.at=5-0.end={}", STEPS_MAX + 1),
         ] {

@@ -94,6 +94,17 @@ impl Run {
         self.here.play.steps
     }
 
+    /// The furthest moment that was played and is known without playing, of those within so many steps: its steps, its
+    /// time and its fingerprint.
+    pub fn furthest_within(&self, steps_max: u64) -> (u64, Instant, u64) {
+        if self.record.steps() <= steps_max {
+            return (self.record.steps(), self.record.end(), self.record.hash());
+        }
+        let within = self.checkpoints.partition_point(|moment| moment.play.steps <= steps_max);
+        let Play { steps, sim, .. } = &self.checkpoints[within - 1].play;
+        (*steps, sim.now(), sim.trace_hash())
+    }
+
     /// How many moments are kept to go back to.
     pub fn checkpoints(&self) -> usize {
         self.checkpoints.len()

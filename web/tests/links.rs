@@ -7,13 +7,12 @@ use draw::Draw;
 use raft_core::id::NodeId;
 use raft_sim::replay::Replay;
 use raft_sim::{Command, Options, Property};
-use raft_web::branches::Branches;
 use raft_web::link::Link;
 use raft_web::run::Run;
 use std::time::Duration;
 
 /// Links between them that use every verb, to be made wrong in all ways.
-const GOOD: [&str; 5] = [
+const GOOD: [&str; 4] = [
     "v1.seed=42.nodes=3.do=2000000-pause-1~2100000-resume-1~2200000-slowdisk-2-900000~2300000-full-2~2400000-room-2\
      ~2500000-clock-3-4000000~2600000-fire-3~2700000-snapshot-1~2800000-transfer-2~3000000-restart-4~3000000-add-4\
      ~4000000-promote-4~5000000-remove-1~5500000-replace-2-5~6000000-failsync-3~6500000-mend-2",
@@ -23,8 +22,6 @@ const GOOD: [&str; 5] = [
     "v1.seed=1.nodes=3.do=4000000-hold-9~4000000-drop-10~4000000-delay-11-600000~4000000-double-12\
      ~4000000-deliver-13~9000000-release-9~9000000-learn-5~9000000-drop-40~9000000-double-41",
     "v1.seed=3.nodes=1.do=1000-set-k-1~2000-create-k-2~3000-swap-k-1-3~4000-delete-k~5000-get-k.at=40-0.clock=9000000.pick=node-1.panel=logs.span=9000000",
-    "v1.seed=5.nodes=3.do=1-crash-1~9000000-crash-2.at=40-0.branch=150~1-crash-1~8000000-restart-1\
-     .branch=120-0-30~9000000-crash-2.branch=90-1-9~6000000-split-2~7000000-healall~8000000-set-k-1",
 ];
 
 /// As many links as take a few seconds.
@@ -44,32 +41,17 @@ fn good_links_are_read_and_printed_as_they_were() {
 }
 
 #[test]
-fn link_is_the_same_with_its_tildes_written_by_their_number() {
+fn link_is_the_same_with_its_tildes_written_by_their_number_and_at_the_end_of_a_sentence() {
     let link = "v1.seed=2.nodes=5.do=1-crash-1~2-restart-1";
-    assert_eq!(Link::read(&link.replace('~', "%7E")).map(|read| read.print()), Ok(link.to_owned()));
-}
-
-#[test]
-fn branches_that_do_not_fit_are_not_played() {
-    let again = |branches: &str| {
-        let link = Link::read(&format!("v1.seed=5.at=9-0{branches}")).expect(branches);
-        Branches::again(&link.session, &link.branches).map(|again| again.all().len())
-    };
-    assert_eq!(again(".branch=200.branch=200-0-100~90000000-crash-1"), Some(2));
-    for (branches, flaw) in [
-        (".branch=200.branch=200-0-100~1-crash-1", "it acts before it parts"),
-        (".branch=200.branch=200-1-100~90000000-crash-1", "it parts from itself"),
-        (".branch=200.branch=200-0-100", "it parts for nothing"),
-        (".branch=200~1-crash-1", "none is the session"),
-    ] {
-        assert_eq!(again(branches), None, "{flaw}");
+    for passed_on in [link.replace('~', "%7E"), link.replace('~', "%7e"), format!("{link}).")] {
+        assert_eq!(Link::read(&passed_on).map(|read| read.print()), Ok(link.to_owned()));
     }
 }
 
 #[test]
 fn any_link_is_refused_in_a_sentence_or_can_be_played() {
     let draw = &mut Draw(1);
-    let (mut played, mut branches) = (0, 0);
+    let mut played = 0;
     for _ in 0..LINKS {
         let link = broken(draw);
         let link = match Link::read(&link) {
@@ -84,17 +66,7 @@ fn any_link_is_refused_in_a_sentence_or_can_be_played() {
         run.seek(STEPS);
         assert_eq!(run.sim().violation(), None, "{}", link.print());
         played += 1;
-        // A branch shares its past with another, and is its own session all the same.
-        for branch in Branches::again(&link.session, &link.branches).iter().flat_map(Branches::all)
-        {
-            let (record, mut alone) =
-                (branch.run().record(), Run::new(branch.run().session().clone()));
-            alone.seek(record.steps());
-            assert_eq!(alone.record().hash(), record.hash(), "{}", link.print());
-            branches += 1;
-        }
     }
-    assert!(branches > LINKS / 20, "{branches} branches were played");
     assert!(played > LINKS / 10 && played < LINKS, "{played} of {LINKS} links were played");
 }
 

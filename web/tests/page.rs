@@ -37,7 +37,7 @@ fn damaged_address_is_said_so_and_opens_a_first_visit() {
     let visit = Visit::to("v1.seed=x");
     assert!(visit.text("#sentence").contains("damaged"));
     assert_eq!(visit.count(".node"), 5);
-    assert!(web_sys::window().unwrap().location().hash().unwrap().starts_with("#v1.seed="));
+    assert_eq!(web_sys::window().unwrap().location().hash().unwrap(), "#v1.seed=x", "to be mended");
 }
 
 #[wasm_bindgen_test]

@@ -7,7 +7,7 @@ use common::Numbers;
 use raft_core::id::NodeId;
 use raft_core::time::Instant;
 use raft_sim::Command;
-use raft_web::branches::{BRANCHES_MAX, Branches};
+use raft_web::branches::{BRANCHES_MAX, Branch, Branches};
 use raft_web::link::Link;
 use raft_web::run::Run;
 use raft_web::scene::{PauseWhen, Turn};
@@ -126,8 +126,8 @@ fn acting_in_the_past_keeps_both_futures() {
     branches.run_mut().advance(Instant(20_000_000), u64::MAX, None);
     let second = moment(branches.run());
     assert_ne!(first.2, second.2);
-    let fork = branches.all()[1].fork.clone().expect("it parted from the first");
-    assert_eq!((&*fork.from, fork.at), ("A", Instant(5_000_000)));
+    let fork = branches.all()[1].fork.expect("it parted from the first");
+    assert_eq!((fork.from, fork.at), (0, Instant(5_000_000)));
 
     let difference = branches.difference(0, 1).expect("they are two");
     assert_eq!(difference.at, Instant(5_000_000));
@@ -156,7 +156,7 @@ fn branches_are_few_and_the_one_in_view_is_never_forgotten() {
         assert!(branches.all().len() <= BRANCHES_MAX);
         assert!(before.commands.len() as u64 <= n + 1);
     }
-    let names: Vec<&str> = branches.all().iter().map(|branch| &*branch.name).collect();
+    let names: Vec<usize> = branches.all().iter().map(|branch| branch.number).collect();
     assert_eq!(names.len(), BRANCHES_MAX);
     assert!((1..names.len()).all(|n| !names[..n].contains(&names[n])), "{names:?}");
 }
@@ -203,40 +203,83 @@ fn wandered(seed: u64, acts: u64) -> Branches {
     branches
 }
 
-/// The branches of a link to them, as the page opens it.
-fn shared(branches: &Branches) -> Branches {
-    let text = Link::to_all(branches, None, None).print();
-    let link = Link::read(&text).expect("a good link");
-    let mut again = Branches::again(&link.session, &link.branches).expect(&text);
-    assert_eq!(Link::go(&link.seen.expect("a moment"), again.run_mut()), None, "#{text}");
-    again
+/// All that is known of each branch.
+fn played(branches: &Branches) -> Vec<String> {
+    let describe = |branch: &Branch| {
+        let (session, record) = (branch.run().session().to_link(), branch.run().record());
+        let fork = branch.fork.map(|fork| (fork.from, fork.step, fork.at));
+        let end = (record.steps(), record.end(), record.hash());
+        format!("{} {fork:?} {end:?} {session}", branch.number)
+    };
+    branches.all().iter().map(describe).collect()
 }
 
 #[test]
 fn link_has_all_branches_as_they_were_played_and_where_they_parted() {
     let mut forgetful = 0;
     for seed in 0..40 {
-        let branches = wandered(seed, 10 + seed / 2);
-        let again = shared(&branches);
-        let played = |branches: &Branches| -> Vec<_> {
-            let runs = branches.all().iter().map(|branch| branch.run());
-            runs.map(|run| (run.session().clone(), run.record().steps(), run.record().hash()))
-                .collect()
-        };
+        let branches = wandered(seed, 12 + seed / 2);
+        let link = Link { branches: branches.to_link(), ..Link::to(branches.run(), None, None) };
+        let link = Link::read(&link.print()).expect("a good link");
+        let text = link.branches.expect("there are several");
+        let mut again = Branches::from_link(&link.session, &text).expect(&text);
+        assert_eq!(Link::go(&link.seen.expect("a moment"), again.run_mut()), None, "{text}");
         assert_eq!(played(&again), played(&branches), "seed {seed}");
-        assert_eq!(again.current(), branches.current(), "seed {seed}");
-        assert_eq!(again.outlines(), branches.outlines(), "seed {seed}");
-        // Where none was forgotten they have the same names, too.
-        if branches.all().iter().zip('A'..).all(|(branch, name)| branch.name == name.to_string()) {
-            let forks = |all: &Branches| -> Vec<_> {
-                all.all().iter().map(|branch| branch.fork.clone()).collect()
-            };
-            assert_eq!(forks(&again), forks(&branches), "seed {seed}");
-        } else {
-            forgetful += 1;
-        }
+        assert_eq!(again.to_link(), Some(text));
+        forgetful +=
+            usize::from(branches.all().last().is_some_and(|last| last.number >= BRANCHES_MAX));
     }
     assert!((5..35).contains(&forgetful), "{forgetful} of 40 have forgotten a branch");
+}
+
+#[test]
+fn branches_that_are_cut_short_anywhere_are_not_taken_for_whole() {
+    let branches = wandered(1, 8);
+    let (session, text) =
+        (branches.run().session(), branches.to_link().expect("there are several"));
+    assert!(Branches::from_link(session, &text).is_some());
+    for length in 0..text.len() {
+        assert!(Branches::from_link(session, &text[..length]).is_none(), "{}", &text[..length]);
+    }
+}
+
+#[test]
+fn branches_with_any_digit_changed_are_refused_or_can_be_compared() {
+    let branches = wandered(1, 8);
+    let (session, text) =
+        (branches.run().session(), branches.to_link().expect("there are several"));
+    let mut taken = 0;
+    for (place, _) in text.match_indices(|letter: char| letter.is_ascii_digit()) {
+        for digits in ["0", "7", "9999999999"] {
+            let changed = format!("{}{digits}{}", &text[..place], &text[place + 1..]);
+            let Some(mut again) = Branches::from_link(session, &changed) else { continue };
+            for place in 0..again.all().len() {
+                again.switch(place);
+                again.difference(0, place);
+                // It shares its past with another, and is its own session all the same.
+                let mut alone = Run::new(again.run().session().clone());
+                alone.seek(again.run().record().steps());
+                assert_eq!(alone.record().hash(), again.run().record().hash(), "{changed}");
+            }
+            taken += 1;
+        }
+    }
+    assert!(taken > 20, "only {taken} were played");
+}
+
+#[test]
+fn branch_that_is_longer_than_a_link_goes_is_in_it_as_far_as_it_does() {
+    let mut branches = playground(1, 1);
+    branches.run_mut().seek(210_000);
+    branches.run_mut().seek(100);
+    branches.act(Command::CrashLeader);
+    let text = branches.to_link().expect("there are two");
+    let again = Branches::from_link(branches.run().session(), &text).expect(&text);
+    assert!((190_000..=200_000).contains(&again.all()[0].run().record().steps()), "{text}");
+    branches.switch(0);
+    branches.run_mut().seek(205_000);
+    branches.act(Command::CrashLeader);
+    assert_eq!(branches.to_link(), None, "one parts where no link goes");
 }
 
 #[test]

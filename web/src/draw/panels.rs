@@ -248,7 +248,7 @@ pub fn branches(timeline: &Timeline) -> Vec<Mark> {
             Some((from, at)) => {
                 format!("Branch {}, parted from {from} at {} s", tab.name, seconds(*at))
             }
-            None => format!("Branch {}", tab.name),
+            None => format!("Branch {}, the first", tab.name),
         };
         Mark::button(format!("branch:{}", tab.place))
             .class("small tab")

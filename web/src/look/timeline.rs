@@ -154,8 +154,8 @@ fn tabs(branches: &Branches) -> Vec<Tab> {
     }
     let tab = |(place, branch): (usize, &branches::Branch)| Tab {
         place,
-        name: branch.name.clone(),
-        fork: branch.fork.as_ref().map(|fork| (fork.from.clone(), fork.at)),
+        name: branches::name(branch.number),
+        fork: branch.fork.map(|fork| (branches::name(fork.from), fork.at)),
         current: place == branches.current(),
     };
     all.iter().enumerate().map(tab).collect()
@@ -166,7 +166,7 @@ fn versus(branches: &Branches, other: usize) -> Option<Versus> {
     let now = branches.run().sim().now();
     let state = |place: usize| branches.all()[place].run().record().state_at(now);
     Some(Versus {
-        name: branches.all()[other].name.clone(),
+        name: branches::name(branches.all()[other].number),
         at: difference.at,
         end: branches.all()[other].run().record().end(),
         states: [state(branches.current()), state(other)],

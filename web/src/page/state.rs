@@ -167,6 +167,8 @@ impl State {
         }
         state.measure()?;
         if !complaint.is_empty() {
+            // It is there to be mended.
+            state.write_link(&address)?;
             state.complain(&complaint)?;
         }
         Ok(state)

@@ -10,8 +10,8 @@ use raft_sim::options::PLAYGROUND_NODES_MAX;
 use wasm_bindgen::{JsCast, JsValue};
 use web_sys::HtmlSelectElement;
 
-/// What to say to a link whose branches do not fit each other.
-const UNFIT: &str = "This link is damaged: the other branches are left out.";
+/// What to say to a link whose branches cannot be played as they were.
+const UNFIT: &str = "This link is damaged, or of another version of the simulator: its other branches are left out.";
 
 impl State {
     /// Begins a session, at the moment that a link names.
@@ -20,8 +20,8 @@ impl State {
         let Link { session, lesson, seen, build, branches } = link;
         self.detach()?;
         let flight_us = look::usual_flight_us(self.run());
-        let again = Branches::again(&session, &branches);
-        let is_whole = again.is_some() || branches.is_empty();
+        let again = branches.as_ref().and_then(|text| Branches::from_link(&session, text));
+        let is_whole = again.is_some() || branches.is_none();
         self.branches = again.unwrap_or_else(|| Branches::new(session));
         self.take_lesson(lesson.filter(|_| seen.is_none()));
         // A page in a frame may have no place for the lesson; its cluster is there all the same.
@@ -53,9 +53,9 @@ impl State {
             };
             self.show_panel()?;
             complaint = Link::go(&seen, self.branches.run_mut());
-            complaint = complaint.or((!is_whole).then_some(UNFIT));
             self.go_on_with_lesson(lesson, &seen);
         }
+        let complaint = complaint.or((!is_whole).then_some(UNFIT));
         match (complaint, seen) {
             // Whoever loads it again, or is sent it, is warned as well.
             (Some(_), _) => drop(self.write_link(&came)?),
@@ -101,6 +101,19 @@ impl State {
         self.push_link(None)
     }
 
+    /// A lesson has put a run of its own in the place of the one that `left` leads to. What the visitor has compared there is
+    /// not lost for that.
+    pub(super) fn keep_branches(&mut self, left: &Link) -> Result<()> {
+        if left.branches.is_some() && left.seen.is_some() {
+            self.write_link(&format!("#{}", left.print()))?;
+            self.push_link(None)?;
+            self.complain(
+                "This is the lesson’s own run. The browser’s way back leads to your branches.",
+            )?;
+        }
+        self.write_address()
+    }
+
     /// Another address, from which the browser's way back leads to the one that is there; `None` is the same.
     pub(super) fn push_link(&self, link: Option<&str>) -> Result<()> {
         // See `write_link`.
@@ -128,14 +141,16 @@ impl State {
         let is_here = |steps| self.attached.is_some() && steps == self.run().steps();
         link.session == *self.run().session()
             && link.lesson.or(self.lesson()).is_none()
+            && (link.branches.is_none() || self.branches.all().len() > 1)
             && link.seen.is_none_or(|seen| is_here(seen.steps))
     }
 
-    /// What names the run, and the lesson.
+    /// What names the run with its branches, or the lesson.
     fn address(&self) -> String {
         let session = self.run().session().clone();
-        let (lesson, build) = (self.lesson(), Some(link::build()));
-        format!("#{}", Link { lesson, build, ..Link::of_session(session) }.print())
+        let (lesson, build, branches) =
+            (self.lesson(), Some(link::build()), self.branches.to_link());
+        format!("#{}", Link { session, lesson, seen: None, build, branches }.print())
     }
 
     /// The address always names what is on the screen, so that it can be copied at any moment.
@@ -145,13 +160,14 @@ impl State {
 
     /// Returns whether the browser took it. WebKit refuses more than a hundred in ten seconds, as a key that is held down
     /// makes them: the address is behind then, until the next.
-    fn write_link(&self, link: &str) -> Result<bool> {
+    pub(super) fn write_link(&self, link: &str) -> Result<bool> {
         Ok(self.window.history()?.replace_state_with_url(&JsValue::NULL, "", Some(link)).is_ok())
     }
 
     /// A link to this moment, if it is not too far in for one.
     pub(super) fn moment(&self) -> Link {
-        let mut link = Link::to_all(&self.branches, self.lesson(), self.view.picked);
+        let mut link = Link::to(self.run(), self.lesson(), self.view.picked);
+        link.branches = self.branches.to_link();
         if let Some(seen) = &mut link.seen {
             (seen.panel, seen.span) = (Some(self.panel), Some(self.view.window.length));
             seen.clock = Some(self.run().sim().now());
@@ -172,8 +188,9 @@ impl State {
     /// Puts a link to this moment into the address, and says so. Returns whether there is one.
     pub(in crate::page) fn share(&mut self) -> Result<bool> {
         self.playing = false;
-        let link = self.moment();
-        let fits = Link::read(&link.print()).is_ok();
+        // On a narrow screen it would hide what is said.
+        self.close_sheets(None)?;
+        let fits = Session::from_link(&self.run().session().to_link()).is_ok();
         let is_there = fits && self.write_moment()?;
         self.complain(match (fits, is_there) {
             (false, _) => "More was done here than a link can hold. Pictures can still be saved.",
@@ -183,7 +200,7 @@ impl State {
             (_, false) => {
                 "This moment is too far in for a link. The address leads to where it all began."
             }
-            _ if !link.branches.is_empty() => {
+            _ if self.branches.to_link().is_some() => {
                 "The address is a link to this moment now, with all branches."
             }
             _ if self.branches.all().len() > 1 => {

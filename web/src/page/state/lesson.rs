@@ -135,8 +135,10 @@ impl State {
             Learn::Help => {
                 let course = self.learning.course.as_ref();
                 if let Some((course, branches)) = course.and_then(|c| c.anew(&self.branches)) {
+                    let left = self.moment();
                     (self.learning.course, self.branches) = (Some(course), branches);
                     self.view.picked = None;
+                    self.keep_branches(&left)?;
                 }
                 if let Some(course) =
                     self.learning.course.as_mut().filter(|course| !course.is_done())
@@ -168,6 +170,7 @@ impl State {
 
     /// Goes to the next step, or to the one before.
     fn turn(&mut self, on: bool) -> Result<()> {
+        let left = self.moment();
         let Some(course) = &mut self.learning.course else { return Ok(()) };
         let prepared = match on {
             true => course.next(self.branches.run()),
@@ -186,6 +189,7 @@ impl State {
             self.branches = branches;
             self.suit_run(flight_us)?;
             self.said = (0, 0.0);
+            self.keep_branches(&left)?;
         }
         // The buttons that a step names are those of the cluster.
         self.view.picked = None;
