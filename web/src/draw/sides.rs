@@ -1,7 +1,7 @@
 //! Lines and areas round nodes: who reaches whom, and who votes while two sets of voters count.
 
 use crate::draw::stage::RING;
-use crate::layout::{Point, hull};
+use crate::layout::{Point, hull, within};
 use crate::mark::{Mark, length};
 use crate::scene::{Node, Role, Scene, Side};
 use raft_core::id::NodeId;
@@ -69,7 +69,11 @@ pub(super) fn name_at(scene: &Scene, side: &Side) -> Option<(Point, String)> {
         };
         scene.nodes.iter().map(apart).fold(f64::MAX, f64::min)
     };
-    let places = NAME_OUTWARDS.iter().map(|by| mid.along(outwards, *by));
+    let on_stage = |at: Point| Point {
+        x: within(at.x, NAME_WIDE / 2.0, scene.layout.width - NAME_WIDE / 2.0),
+        y: within(at.y, 16.0, scene.layout.height - 6.0),
+    };
+    let places = NAME_OUTWARDS.iter().map(|by| on_stage(mid.along(outwards, *by)));
     let is_free = |at: &Point| room(at) > scene.layout.radius + RING;
     let widest = || places.clone().max_by(|one, other| room(one).total_cmp(&room(other)));
     let at = places.clone().find(is_free).or_else(widest).unwrap_or(mid);

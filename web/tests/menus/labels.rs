@@ -2,6 +2,7 @@
 
 use super::*;
 use raft_sim::Command;
+use raft_web::layout::Layout;
 
 /// The middle and the words of each pill in a layer of the stage.
 fn pills(scene: &Scene, layer: &str) -> Vec<((f64, f64), String)> {
@@ -79,6 +80,31 @@ fn labels_cover_neither_each_other_nor_a_node() {
                 for node in &scene.nodes {
                     let (x, y) = (((x - node.at.x).abs() - 50.0).max(0.0), y - node.at.y);
                     assert!(x.hypot(y) > scene.layout.radius + 12.0, "{words} on {}", node.id);
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn names_of_sides_are_on_the_stage() {
+    for nodes in 4..=9 {
+        for first in 1..=nodes {
+            let mut run = led(nodes);
+            run.act(Command::Split([NodeId(first), NodeId(first % nodes + 1)].into()));
+            for scene in stages(&run) {
+                let svg = stage::svg_string(&scene);
+                let names: Vec<&str> =
+                    svg.split("<text").filter(|text| text.contains("\"side-name\"")).collect();
+                assert_eq!(names.len(), 2);
+                for name in names {
+                    let number = |of: &str| -> f64 {
+                        name.split_once(of).unwrap().1.split('"').next().unwrap().parse().unwrap()
+                    };
+                    let Layout { width, height, .. } = scene.layout;
+                    // The words are about 120 wide, and reach from 12 above their line to 4 below.
+                    assert!((59.0..width - 59.0).contains(&number(" x=\"")), "{name} in {width}");
+                    assert!((12.0..height - 4.0).contains(&number(" y=\"")), "{name} in {height}");
                 }
             }
         }
