@@ -1,6 +1,7 @@
 //! From a cluster that is watched to a session of the simulator that begins as like it as one can.
 
 use super::Live;
+use super::seen::Seen;
 use crate::layout::NODES_MAX;
 use crate::link::Link;
 use crate::look;
@@ -9,7 +10,6 @@ use crate::scene::{Role, Standing};
 use crate::session::{Cluster, Session};
 use raft_core::id::NodeId;
 use raft_core::raft::Raft;
-use raft_core::raft::event::RoleName;
 use raft_core::raft::membership::Goal;
 use raft_core::replica::Replica;
 use raft_sim::Command;
@@ -36,9 +36,11 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// A cluster as it is to be, its nodes numbered from 1: the voters first.
 struct Plan {
     voters: u64,
-    /// Who leads, or led last.
+    /// Who leads, or led last; if that is not known, who has most.
     leader: NodeId,
     leads: bool,
+    /// Whether anybody has said that it leads this term.
+    is_named: bool,
     term: u64,
     entries: u64,
     nodes: Vec<Sketch>,
@@ -84,10 +86,16 @@ impl Live {
         let role = |id: NodeId| self.nodes[&id].spell_at(here).role;
         let seen = |id: NodeId| self.nodes[&id].at(here);
         let voters = ids.get(..voters.min(ids.len()))?;
+        // One that has stepped down says so no more.
+        let is_named = |id: NodeId, term| {
+            let names =
+                |seen: &Seen| seen.at <= here && seen.term == term && seen.leader == Some(id);
+            self.nodes.values().any(|node| node.seen.iter().any(names))
+        };
         let knows = |id: NodeId| {
             (
                 role(id) == Role::Leader,
-                seen(id).map(|seen| (seen.term, seen.role == RoleName::Leader, seen.last)),
+                seen(id).map(|seen| (seen.term, is_named(id, seen.term), seen.last)),
             )
         };
         let led = self.led_unheard(here).map(|(id, _)| id);
@@ -110,6 +118,7 @@ impl Live {
             voters: voters.len() as u64,
             leader: NodeId(place as u64 + 1),
             leads: role(leader) == Role::Leader || led == Some(leader),
+            is_named: best.is_some_and(|seen| is_named(leader, seen.term)),
             term: best.map_or(1, |seen| seen.term.0),
             entries: last,
             nodes: ids.iter().zip(1..).map(sketch).collect(),
@@ -129,7 +138,11 @@ impl Plan {
         if learners > 0 {
             has.push(format!("{learners} learner{}", if learners == 1 { "" } else { "s" }));
         }
-        let leads = if self.leads { "leads" } else { "led" };
+        let leads = match (self.leads, self.is_named) {
+            (true, _) => "leads",
+            (false, true) => "led",
+            (false, false) => "stands in for the unknown leader of",
+        };
         has.push(match term == self.term {
             true => format!("node {} {leads} term {term}", self.leader),
             false => format!("node {} {leads} term {term} and not {}", self.leader, self.term),

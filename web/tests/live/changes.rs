@@ -177,6 +177,22 @@ fn fork_of_a_cluster_that_has_lost_its_quorum_says_what_it_has() {
     }
 }
 
+#[test]
+fn fork_names_the_leader_that_has_stepped_down_and_guesses_none() {
+    for (heard_until_ms, words) in
+        [(1_000, "node 1 led term 4"), (0, "the unknown leader of term 4")]
+    {
+        let mut live = Live::default();
+        healthy(&mut live, 0, heard_until_ms, &[1, 2, 3], 1, 4);
+        (2..=3).for_each(|id| live.lose(ms(1_001), NodeId(id)));
+        let mut left = sighting(1, 9, 4, 7);
+        (left.status.leader, left.status.role) = (None, RoleName::PreCandidate);
+        live.take_in(ms(1_300), left).unwrap();
+        let (_, says) = forked(&live);
+        assert!(says.contains(words), "{says}");
+    }
+}
+
 /// A node of the cluster of these nodes, which this life has founded.
 fn of_cluster(founder: u64, nodes: u64, mut seen: Sighting) -> Sighting {
     seen.status.configuration = founded(1..=nodes);
