@@ -243,7 +243,7 @@ impl Record {
     /// Forgets what came after a step, which is where the simulation is now.
     pub fn forget_after(&mut self, step: u64, sim: &Sim) {
         (self.steps, self.end, self.hash) = (step, sim.now(), sim.trace_hash());
-        self.arrows.forget_after(step);
+        self.arrows.forget_after(step, sim.now());
         self.broken = self.broken.take().filter(|(at, _)| *at <= step);
         self.happenings.retain(|happening| happening.step <= step);
         self.bands.retain(|band| band.step <= step);

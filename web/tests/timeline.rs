@@ -146,6 +146,16 @@ fn writes_are_bands_and_faults_are_flags_that_lead_to_their_moment() {
 }
 
 #[test]
+fn early_branch_of_a_long_run_keeps_its_messages_from_where_it_parts() {
+    let mut branches = Branches::new(Session::new(9, Cluster::Playground(9)));
+    branches.run_mut().seek(130_000);
+    branches.run_mut().seek_time(Instant(4_000_000));
+    assert!(see(&branches, 0, 9_000).kept_from > Instant(9_000_000));
+    branches.act(Command::CrashLeader);
+    assert_eq!(see(&branches, 0, 9_000).kept_from, Instant(4_000_000));
+}
+
+#[test]
 fn picture_stays_small_however_long_the_window() {
     let mut branches = Branches::new(Session::new(9, Cluster::Playground(9)));
     branches.run_mut().seek(30_000);

@@ -68,8 +68,9 @@ impl Arrows {
         }
     }
 
-    /// Forgets what came after a step.
-    pub(super) fn forget_after(&mut self, step: u64) {
+    /// Forgets what came after a step, which is at that moment.
+    pub(super) fn forget_after(&mut self, step: u64, at: Instant) {
+        self.forgotten = self.forgotten.min(Some(at));
         self.all.truncate(self.all.partition_point(|arrow| arrow.step <= step));
     }
 
