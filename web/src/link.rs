@@ -59,8 +59,8 @@ pub struct Seen {
     pub span: Option<Duration>,
     /// How far the run was when the lesson's step began.
     pub since: Option<u64>,
-    /// Whether its task was done.
-    pub is_done: bool,
+    /// How far it was when the task was done, if it was.
+    pub done: Option<u64>,
 }
 
 /// What to say to a link that another simulator made.
@@ -84,7 +84,7 @@ impl Seen {
     /// A moment, with nothing chosen but what is picked.
     pub fn of(steps: u64, hash: u64, picked: Option<Picked>) -> Self {
         let (clock, end, panel, span, since) = (None, None, None, None, None);
-        Self { steps, hash, clock, end, picked, panel, span, since, is_done: false }
+        Self { steps, hash, clock, end, picked, panel, span, since, done: None }
     }
 }
 
@@ -119,8 +119,7 @@ impl Link {
             (None, Some(build)) => link.push_str(&format!(".build={build:08x}")),
             (None, None) => {}
         }
-        if let Some(Seen { steps, hash, clock, end, picked, panel, span, since, is_done }) =
-            self.seen
+        if let Some(Seen { steps, hash, clock, end, picked, panel, span, since, done }) = self.seen
         {
             link.push_str(&format!(".at={steps}-{hash:016x}"));
             link.extend(clock.map(|clock| format!(".clock={}", clock.0)));
@@ -136,7 +135,7 @@ impl Link {
             link.extend(panel.map(|panel| format!(".panel={}", panel.name())));
             link.extend(span.map(|span| format!(".span={}", micros(span))));
             link.extend(since.map(|since| format!(".since={since}")));
-            link.push_str(if is_done { ".task=done" } else { "" });
+            link.extend(done.map(|done| format!(".done={done}")));
         }
         link.extend(self.branches.as_ref().map(|branches| format!("{BRANCHES}{branches}")));
         link
@@ -225,7 +224,7 @@ fn seen(text: &str) -> Option<Seen> {
                 seen.span = Some(span).filter(|span| SPANS.contains(span));
             }
             ("since", since) => seen.since = Some(since.parse().ok()?),
-            ("task", "done") => seen.is_done = true,
+            ("done", done) => seen.done = Some(done.parse().ok()?),
             _ => return None,
         }
     }
@@ -317,7 +316,7 @@ mod tests {
         let mut link = Link::to(&played(), None, Some(Picked::Node(NodeId(2))));
         let seen = link.seen.as_mut().expect("a moment");
         (seen.panel, seen.span) = (Some(Panel::Logs), Some(Duration::from_secs(9)));
-        (seen.since, seen.is_done) = (Some(3), true);
+        (seen.since, seen.done) = (Some(3), Some(9));
         assert_eq!(Link::read(&link.print()), Ok(link));
     }
 

@@ -449,7 +449,7 @@ impl Page {
         let link = state.window.location().hash()?;
         match Link::read(&link) {
             // What is before the visitor stays as it is, whoever made the link to it, or comes out from behind a trace.
-            Ok(link) if state.has(&link) => state.detach(),
+            Ok(link) if state.has(&link) => state.detach().and_then(|()| state.complain("")),
             Ok(link) => {
                 drop(state);
                 self.open(link)

@@ -110,7 +110,7 @@ fn escape_closes_the_list_of_lessons_and_no_lesson() {
 #[wasm_bindgen_test]
 fn shared_moment_of_a_lesson_is_the_same_step_and_as_far() {
     let moment = "seed=42.nodes=5.at=10-0000000000000000";
-    let visit = Visit::to(&format!("v1.lesson=first-election.step=2.{moment}.task=done"));
+    let visit = Visit::to(&format!("v1.lesson=first-election.step=2.{moment}.done=10"));
     assert_eq!(visit.count("#lesson .task.done"), 1);
     drop(visit);
     let mut visit = Visit::to(&format!("v1.lesson=start.step=1.{moment}"));

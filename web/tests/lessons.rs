@@ -2,6 +2,9 @@
 //! same as ever. `RAFT_REWRITE=1` writes `lessons.txt` anew.
 #![cfg(not(target_arch = "wasm32"))]
 
+#[path = "lessons/branches.rs"]
+mod branches;
+
 use raft_core::time::Instant;
 use raft_sim::Command;
 use raft_web::branches::Branches;
@@ -125,22 +128,8 @@ fn task_that_is_done_in_another_way_is_done() {
     while !course.notice(branches.run()) {
         assert!(branches.run_mut().step());
     }
-    assert!(course.next(branches.run()).is_none(), "the run goes on as the visitor made it");
+    assert!(course.next(&branches).is_none(), "the run goes on as the visitor made it");
     assert_eq!(course.place(), 3);
-}
-
-#[test]
-fn task_is_open_on_a_branch_that_parted_before_it_was_done() {
-    let _turn = turn();
-    let (mut course, mut branches) = Course::at(lesson::named("leader-crash").expect("it is"), 0);
-    course.finish(&mut branches);
-    let mut is_done = |branches: &Branches| course.notice(branches.run()) || course.is_done();
-    branches.run_mut().seek(5);
-    assert!(is_done(&branches), "looking back undoes nothing");
-    branches.act(Command::CrashAll);
-    assert!(!is_done(&branches));
-    branches.switch(0);
-    assert!(is_done(&branches));
 }
 
 /// Time passes, and the task is not done by `does` at any moment of it.
@@ -261,7 +250,7 @@ fn help_goes_on_with_the_follower_that_the_visitor_has_left() {
     stays_open(&mut course, &mut branches, 6, "");
     act(&mut branches, "crash-3~set-x-1~restart-3");
     assert!((0..1_000).any(|_| branches.run_mut().step() && course.notice(branches.run())));
-    assert!(course.next(branches.run()).is_none() && course.anew(&branches).is_none());
+    assert!(course.next(&branches).is_none() && course.anew(&branches).is_none());
 }
 
 #[test]
@@ -387,7 +376,7 @@ fn help_begins_the_step_anew_if_what_is_to_come_came_before_it() {
     while branches.run().sim().history().iter().any(|asked| asked.returned.is_none()) {
         assert!(branches.run_mut().step());
     }
-    assert!(course.next(branches.run()).is_none(), "the run goes on as the visitor made it");
+    assert!(course.next(&branches).is_none(), "the run goes on as the visitor made it");
     let (mut course, mut branches) = course.anew(&branches).expect("another beginning");
     course.finish(&mut branches);
     assert!(course.is_done());
@@ -400,10 +389,13 @@ fn shared_step_is_as_far_as_it_was() {
     let (mut course, mut branches) = Course::at(lesson, place);
     course.finish(&mut branches);
     let (began, run) = (course.since(), branches.run_mut());
-    let mut opened = |since, is_done| Course::in_run(lesson, place, run, since, is_done);
-    assert_eq!((opened(began, false).is_done(), opened(began, true).is_done()), (false, true));
-    let (mut whole, mut late) = (opened(began, false), opened(u64::MAX, false));
-    assert!(opened(began, true).is_past(branches.run()));
+    let mut opened = |since, done| Course::in_run(lesson, place, run, since, done);
+    assert_eq!(
+        (opened(began, None).is_done(), opened(began, Some(u64::MAX)).is_done()),
+        (false, true)
+    );
+    let (mut whole, mut late) = (opened(began, None), opened(u64::MAX, None));
+    assert!(opened(began, Some(u64::MAX)).is_past(branches.run()));
     // What was done of the task counts from where the step began.
     assert_eq!((whole.notice(branches.run()), late.notice(branches.run())), (true, false));
 }
@@ -418,7 +410,7 @@ fn what_was_only_watched_after_a_task_comes_once_more() {
     while !look::has_leader(branches.run()) {
         assert!(branches.run_mut().step());
     }
-    let mut again = course.next(branches.run()).expect("the run as it was when the task was done");
+    let mut again = course.next(&branches).expect("the run as it was when the task was done");
     assert_eq!((course.place(), again.run().steps()), (1, done_at));
     course.finish(&mut again);
     assert!(course.is_done());
@@ -435,7 +427,7 @@ fn task_that_was_done_in_another_branch_is_not_done_in_this_one() {
     branches.act(Command::Write { key: "x".into(), value: "1".into() });
     (0..200).for_each(|_| assert!(branches.run_mut().step()));
     assert!(!course.is_past(branches.run()));
-    let next = course.next(branches.run()).expect("a run in which it was done");
+    let next = course.next(&branches).expect("a run in which it was done");
     assert!(next.run().sim().nodes().any(|node| node.has_started() && !node.is_up()));
 }
 
@@ -469,7 +461,7 @@ fn step_after_one_that_was_done_begins_where_it_ended_and_not_where_the_visitor_
         if goes_back {
             branches.run_mut().seek(0);
         }
-        let prepared = course.next(branches.run());
+        let prepared = course.next(&branches);
         (prepared.map(|prepared| prepared.run().steps()), end)
     };
     assert_eq!(next(false).0, None);
@@ -482,7 +474,7 @@ fn step_that_is_skipped_begins_as_if_it_had_been_done() {
     let _turn = turn();
     let lesson = lesson::named("start").expect("the first lesson");
     let (mut course, branches) = Course::at(lesson, 0);
-    let prepared = course.next(branches.run()).expect("a run in which the first task was done");
+    let prepared = course.next(&branches).expect("a run in which the first task was done");
     let (same, there) = Course::at(lesson, 1);
     assert_eq!(course, same);
     assert_eq!(prepared.run().sim().trace_hash(), there.run().sim().trace_hash());

@@ -279,7 +279,14 @@ fn branch_that_is_longer_than_a_link_goes_is_in_it_as_far_as_it_does() {
     branches.switch(0);
     branches.run_mut().seek(205_000);
     branches.act(Command::CrashLeader);
-    assert_eq!(branches.to_link(), None, "one parts where no link goes");
+    assert_eq!(branches.to_link(), None, "this one parts where no link goes");
+    // One that parts from it earlier is whole without it.
+    branches.run_mut().seek(50);
+    branches.act(Command::CrashAll);
+    let text = branches.to_link().expect("there are three others");
+    let again = Branches::from_link(branches.run().session(), &text).expect(&text);
+    let numbers: Vec<usize> = again.all().iter().map(|branch| branch.number).collect();
+    assert_eq!((numbers, again.current()), (vec![0, 1, 3], 2));
 }
 
 #[test]

@@ -17,24 +17,34 @@ const BRANCH: &str = ".branch=";
 /// The highest number of a branch that is read: more than anybody begins.
 const NUMBER_MAX: u64 = 1 << 20;
 
+impl Branch {
+    /// Whether a link goes as far as where it parted.
+    pub fn is_near(&self) -> bool {
+        self.fork.is_none_or(|fork| fork.step <= STEPS_MAX)
+    }
+}
+
 impl Branches {
-    /// All branches, each as far as a link goes; `None` if there is only one, or one parted further in than that.
+    /// The branches, each as far as a link goes, without those that parted further in; `None` if the one in view is among
+    /// these, or alone.
     pub fn to_link(&self) -> Option<String> {
-        let mut text = format!("{}-{}", self.current, self.branches.len());
-        for Branch { number, fork, run } in &self.branches {
+        let (mut text, mut count, mut current) = (String::new(), 0, None);
+        for (place, branch) in self.branches.iter().enumerate().filter(|(_, it)| it.is_near()) {
+            let Branch { number, fork, run } = branch;
             let (steps, until, hash) = run.furthest_within(STEPS_MAX);
             text.push_str(&format!("{BRANCH}{number}-{steps}-{}-{}", until.0, hash as u32));
             let mut commands = &run.session().commands[..];
             if let Some(Fork { from, step, at, given }) = *fork {
-                if step > STEPS_MAX {
-                    return None;
-                }
                 text.push_str(&format!("-{from}-{step}-{}", at.0));
-                commands = self.place_of(from).map_or(commands, |_| &commands[given..]);
+                if self.place_of(from).is_some_and(|from| self.branches[from].is_near()) {
+                    commands = &commands[given..];
+                }
             }
             text.push_str(&session::print_timed(commands));
+            current = if place == self.current { Some(count) } else { current };
+            count += 1;
         }
-        (self.branches.len() > 1).then_some(text)
+        current.filter(|_| count > 1).map(|current| format!("{current}-{count}{text}"))
     }
 
     /// The branches of such letters, played again; each stands somewhere, and the one in view, which is `session`, at its
@@ -76,6 +86,7 @@ impl Branches {
             from.seek(0);
             from.seek(fork.step);
             (run, fork.given) = (from.fork(), from.given().len());
+            commands.first().filter(|(at, _)| *at == fork.at)?;
         }
         run.plan(&commands)?;
         run.seek(steps);

@@ -1,6 +1,6 @@
 //! A visitor on the way through a lesson: which step, whether its task is done, and doing it for them.
 
-use crate::branches::Branches;
+use crate::branches::{BRANCHES_MAX, Branches};
 use crate::controls::Action;
 use crate::lesson::guesses::Guesses;
 use crate::lesson::milestone::{Milestone, Since};
@@ -30,8 +30,8 @@ pub struct Course {
     guesses: Guesses,
     /// Whether the task is done in the branch that was last noticed.
     is_done: bool,
-    /// The run when there was nothing left to do.
-    done: Option<Done>,
+    /// The run when there was nothing left to do, of each branch in which it came to that.
+    done: Vec<Done>,
     doing: Option<Doing>,
 }
 
@@ -91,33 +91,37 @@ impl Course {
         (course, branches)
     }
 
-    /// A step of a run that is already there, when it began there, and whether its task was done: one that was shared.
+    /// A step of a run that is already there, one that was shared: after how many steps it began, and its task was done.
     pub fn in_run(
         lesson: &'static Lesson,
         place: usize,
         run: &mut Run,
         since: u64,
-        is_done: bool,
+        done: Option<u64>,
     ) -> Self {
-        let (place, here) = (place.min(lesson.steps.len() - 1), run.steps());
-        let course = match lesson.steps[place].opens {
+        let (place, here, now) = (place.min(lesson.steps.len() - 1), run.steps(), run.sim().now());
+        let mut course = match lesson.steps[place].opens {
             Some(_) => Self::at(lesson, place).0,
             None => {
                 run.seek(since.min(here));
                 // What was done later was done by the visitor.
-                let course = Self::begin(lesson, place, &run.fork());
-                run.seek(here);
-                course
+                Self::begin(lesson, place, &run.fork())
             }
         };
-        let is_done = course.is_done || is_done;
-        Self { is_done, done: is_done.then(|| Done::now(run)), ..course }
+        if let Some(done) = done {
+            run.seek(done.min(here));
+            course.tick(run);
+        }
+        run.seek(here);
+        run.advance(now, 0, None);
+        course
     }
 
     fn begin(lesson: &'static Lesson, place: usize, run: &Run) -> Self {
         let since = Since::now(run);
         let is_done = lesson.steps[place].task.is_none();
-        let (guesses, done) = (Guesses::default(), is_done.then(|| Done::now(run)));
+        let (guesses, done) =
+            (Guesses::default(), if is_done { vec![Done::now(run)] } else { Vec::new() });
         Self { lesson, place, since, answered: None, guesses, is_done, done, doing: None }
     }
 
@@ -153,7 +157,25 @@ impl Course {
 
     /// Whether the run is past the moment at which there was nothing left to do.
     pub fn is_past(&self, run: &Run) -> bool {
-        self.done.as_ref().is_some_and(|done| done.is_of(run) && run.steps() >= done.steps)
+        self.done_at(run).is_some()
+    }
+
+    /// After how many steps that was, if the run is past it.
+    pub fn done_at(&self, run: &Run) -> Option<u64> {
+        Some(self.done_in(run)?.steps).filter(|steps| *steps <= run.steps())
+    }
+
+    fn done_in(&self, run: &Run) -> Option<&Done> {
+        self.done.iter().rfind(|done| done.is_of(run))
+    }
+
+    /// There is nothing left to do now.
+    fn tick(&mut self, run: &Run) {
+        if self.done.len() == BRANCHES_MAX {
+            self.done.remove(0);
+        }
+        self.done.push(Done::now(run));
+        (self.is_done, self.doing) = (true, None);
     }
 
     /// Whether the task is being done for the visitor.
@@ -187,19 +209,23 @@ impl Course {
     /// The next step. If the task was done the run goes on as it is, however it was done; if not, or if the visitor went
     /// back to before it was, it is `Some` run in which it was. What the visitor has only watched since then is to come
     /// once more: it may be what the next step is about.
-    pub fn next(&mut self, run: &Run) -> Option<Branches> {
+    pub fn next(&mut self, branches: &Branches) -> Option<Branches> {
         if self.is_last() {
             return None;
         }
-        let place = self.place + 1;
+        let (place, run) = (self.place + 1, branches.run());
         let goes_on = self.is_past(run) && self.lesson.steps[place].opens.is_none();
-        if let Some(done) = self.done.as_ref().filter(|_| goes_on) {
+        if let Some(done) = self.done_in(run).filter(|_| goes_on) {
             let has_watched = run.steps() > done.steps
                 && run.session().commands.len() == done.commands.len()
                 && !self.lesson.is_guided;
             let again = has_watched.then(|| {
-                let mut branches = Branches::new(run.session().clone());
+                let mut branches = branches.clone();
                 branches.run_mut().seek(done.steps);
+                // It is forgotten, so that acting begins no branch; but not if others may have parted from it.
+                if branches.all().len() == 1 {
+                    *branches.run_mut() = branches.run().fork();
+                }
                 branches
             });
             *self = Self::begin(self.lesson, place, again.as_ref().map_or(run, Branches::run));
@@ -220,13 +246,12 @@ impl Course {
     /// The run has gone on. Returns whether the task was done by that.
     pub fn notice(&mut self, run: &Run) -> bool {
         // On a branch that parted before it was done it is to be done once more.
-        self.is_done =
-            self.step().task.is_none() || self.done.as_ref().is_some_and(|done| done.is_of(run));
+        self.is_done = self.step().task.is_none() || self.done_in(run).is_some();
         let is_open = !self.is_past(run) && run.steps() >= self.since.steps();
         let Some(task) = self.step().task.as_ref().filter(|_| is_open) else { return false };
         let is_met = are_met(&task.goal, run, &self.since) && self.astray(run).is_none();
         if is_met {
-            (self.is_done, self.done, self.doing) = (true, Some(Done::now(run)), None);
+            self.tick(run);
         }
         is_met
     }

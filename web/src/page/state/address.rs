@@ -1,7 +1,7 @@
 //! The address: what it names is opened, and it always names what is on the screen.
 
 use super::{Result, State, find, notch_for};
-use crate::branches::Branches;
+use crate::branches::{Branch, Branches};
 use crate::controls::Panel;
 use crate::link::{self, Link};
 use crate::look;
@@ -101,19 +101,6 @@ impl State {
         self.push_link(None)
     }
 
-    /// A lesson has put a run of its own in the place of the one that `left` leads to. What the visitor has compared there is
-    /// not lost for that.
-    pub(super) fn keep_branches(&mut self, left: &Link) -> Result<()> {
-        if left.branches.is_some() && left.seen.is_some() {
-            self.write_link(&format!("#{}", left.print()))?;
-            self.push_link(None)?;
-            self.complain(
-                "This is the lesson’s own run. The browser’s way back leads to your branches.",
-            )?;
-        }
-        self.write_address()
-    }
-
     /// Another address, from which the browser's way back leads to the one that is there; `None` is the same.
     pub(super) fn push_link(&self, link: Option<&str>) -> Result<()> {
         // See `write_link`.
@@ -141,7 +128,7 @@ impl State {
         let is_here = |steps| self.attached.is_some() && steps == self.run().steps();
         link.session == *self.run().session()
             && link.lesson.or(self.lesson()).is_none()
-            && (link.branches.is_none() || self.branches.all().len() > 1)
+            && (link.branches.is_none() || link.branches == self.branches.to_link())
             && link.seen.is_none_or(|seen| is_here(seen.steps))
     }
 
@@ -200,13 +187,11 @@ impl State {
             (_, false) => {
                 "This moment is too far in for a link. The address leads to where it all began."
             }
-            _ if self.branches.to_link().is_some() => {
+            _ if self.branches.all().len() == 1 => "The address is a link to this moment now.",
+            _ if self.branches.all().iter().all(Branch::is_near) => {
                 "The address is a link to this moment now, with all branches."
             }
-            _ if self.branches.all().len() > 1 => {
-                "The address is a link to this moment now, without the other branches."
-            }
-            _ => "The address is a link to this moment now.",
+            _ => "The address is a link to this moment now, without the branches that part too far in.",
         })?;
         Ok(is_there)
     }

@@ -15,6 +15,10 @@ use web_sys::HtmlElement;
 /// How long a step that goes on by itself stays after it is done, in milliseconds: to read what it says.
 const STAY_MS: f64 = 3_500.0;
 
+/// What is said when a lesson puts its own run in the place of branches.
+const PUT_ASIDE: &str =
+    "This is the lesson’s own run. The browser’s way back leads to your branches.";
+
 /// What is beside the stage of it.
 #[derive(Default)]
 pub(super) struct Learning {
@@ -26,6 +30,8 @@ pub(super) struct Learning {
     notch: Option<Notch>,
     /// When the step was done, by the browser's clock.
     step_at: Option<f64>,
+    /// Since when time runs while [`PUT_ASIDE`] is said, by the same clock.
+    aside_at: Option<f64>,
     /// The step that was drawn last, or `None` for the list, and what had come of it.
     drawn: Option<(Option<usize>, Outcome)>,
 }
@@ -62,7 +68,7 @@ impl State {
     /// Notes in a link how far the lesson's step is at the moment that is looked at.
     pub(super) fn note_task(&self, seen: &mut Seen) {
         if let Some(course) = &self.learning.course {
-            (seen.since, seen.is_done) = (Some(course.since()), course.is_past(self.run()));
+            (seen.since, seen.done) = (Some(course.since()), course.done_at(self.run()));
         }
     }
 
@@ -96,7 +102,7 @@ impl State {
         let run = self.branches.run_mut();
         let since = seen.since.unwrap_or(seen.steps);
         self.learning.course =
-            lesson.map(|(lesson, place)| Course::in_run(lesson, place, run, since, seen.is_done));
+            lesson.map(|(lesson, place)| Course::in_run(lesson, place, run, since, seen.done));
         self.begin_guided();
     }
 
@@ -173,7 +179,7 @@ impl State {
         let left = self.moment();
         let Some(course) = &mut self.learning.course else { return Ok(()) };
         let prepared = match on {
-            true => course.next(self.branches.run()),
+            true => course.next(&self.branches),
             false => Some(course.back()),
         };
         let asks_of_this_moment = course.step().winners.is_some();
@@ -194,6 +200,18 @@ impl State {
         // The buttons that a step names are those of the cluster.
         self.view.picked = None;
         self.begin_guided();
+        self.write_address()
+    }
+
+    /// A lesson has put a run of its own in the place of the one that `left` leads to. What the visitor has compared there is
+    /// not lost for that.
+    fn keep_branches(&mut self, left: &Link) -> Result<()> {
+        if left.branches.is_some() && left.seen.is_some() && self.branches.all().len() == 1 {
+            self.write_link(&format!("#{}", left.print()))?;
+            self.push_link(None)?;
+            self.learning.aside_at = None;
+            self.complain(PUT_ASIDE)?;
+        }
         self.write_address()
     }
 
@@ -225,6 +243,12 @@ impl State {
 
     /// Turns the page of a lesson that goes on by itself.
     pub(super) fn turn_lesson(&mut self, now_ms: f64) -> Result<()> {
+        // Once it is read it gives way to what happens.
+        if self.complaint == PUT_ASIDE
+            && now_ms - *self.learning.aside_at.get_or_insert(now_ms) > STAY_MS
+        {
+            self.complaint.clear();
+        }
         let run = self.branches.run();
         let is_over = |course: &&Course| course.lesson().is_guided && course.is_past(run);
         let Some(course) = self.learning.course.as_ref().filter(is_over) else {
