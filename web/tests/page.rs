@@ -196,11 +196,15 @@ fn acting_in_the_past_begins_another_branch_and_both_can_be_gone_to() {
     visit.key("End");
     assert_eq!((visit.events(), visit.hash()), (events, hash));
     assert!(visit.text("#branches").contains("Parted from B"));
-    assert!(!web_sys::window().unwrap().location().hash().unwrap().contains("crash"));
+    let in_view = || {
+        let address = web_sys::window().unwrap().location().hash().unwrap();
+        address.split_once(".branches=").expect("both are in the address").0.to_owned()
+    };
+    assert!(!in_view().contains("crash"));
     visit.click("[data-act='branch:1']");
     visit.key("End");
     assert_eq!(visit.hash(), other);
-    assert!(web_sys::window().unwrap().location().hash().unwrap().contains("crash-2"));
+    assert!(in_view().contains("crash-2"));
 }
 
 #[wasm_bindgen_test]
