@@ -24,7 +24,7 @@ pub mod shrink;
 pub mod sometimes;
 pub mod trace;
 mod watch;
-mod words;
+pub mod words;
 pub mod workload;
 
 pub use checker::{Property, Violation};

@@ -35,7 +35,7 @@ impl fmt::Display for OnlyIf<'_> {
 }
 
 /// A request.
-pub(crate) struct Asked<'a>(pub(crate) &'a Request);
+pub struct Asked<'a>(pub &'a Request);
 
 impl fmt::Display for Asked<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -63,7 +63,7 @@ impl fmt::Display for Asked<'_> {
 }
 
 /// A response.
-pub(crate) struct Answered<'a>(pub(crate) &'a Response);
+pub struct Answered<'a>(pub &'a Response);
 
 impl fmt::Display for Answered<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -5,6 +5,7 @@ pub mod checks;
 mod client;
 pub mod inside;
 mod logs;
+mod meaning;
 mod menu;
 pub mod message;
 pub mod timeline;

@@ -413,3 +413,44 @@ fn ring_that_is_not_there_is_not_spoken_of() {
     scene.nodes[0].timer = None;
     assert_eq!(narration::sentence(&scene), "No heartbeat of leader 4 reaches node 1.");
 }
+
+/// Asserts that messages come to say all of this, in this order.
+fn messages_say(mut run: Run, sentences: &[&str]) {
+    for sentence in sentences {
+        let is_said = |_| {
+            run.step();
+            let says = |flight: &Flight| fact(&run, Picked::Message(flight.id), "says").value;
+            run.sim().flights().any(|flight| says(flight) == *sentence)
+        };
+        assert!((0..200).any(is_said), "no message says “{sentence}”");
+    }
+}
+
+#[test]
+fn messages_tell_an_election_and_a_write_in_words() {
+    let session = Session::from_link("v1.seed=42.nodes=5.do=5283600-set-x-1");
+    let sentences = [
+        "Would you vote for me in term 1? My log is empty.",
+        "Yes, I would vote for you in term 1.",
+        "Will you vote for me in term 1? My log is empty.",
+        "Yes, I vote for you in term 1.",
+        "Store no-op first.",
+        "set x=1 (write 1 of its session)",
+        "Store x=1 after entry 1 of term 1. Up to entry 1 all is committed.",
+        "Up to entry 2 your log is on my disk.",
+        "I lead. Your log should have entry 2 of term 1. Up to entry 2 all is committed.",
+    ];
+    messages_say(Run::new(session.expect("a good link")), &sentences);
+}
+
+#[test]
+fn messages_say_why_a_vote_or_an_entry_is_refused() {
+    let run = after(&[("crash-1", 0), ("set-x-2", 3), ("crash-4", 0), ("restart-1", 0)]);
+    let sentences = [
+        "Will you vote for me in term 2? My log ends with entry 3 of term 1.",
+        "No, I voted for node 3 in this term (§5.2).",
+        "I lack your entry 3. Try after entry 2 of term 1.",
+        "Store x=2, no-op after entry 2 of term 1. Up to entry 4 all is committed.",
+    ];
+    messages_say(run, &sentences);
+}

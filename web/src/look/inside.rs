@@ -2,7 +2,7 @@
 
 use super::chance::chance;
 use super::logs::Log;
-use super::{View, message};
+use super::{View, meaning, message};
 use crate::record::{Spell, newest};
 use crate::run::Run;
 use crate::scene::Standing;
@@ -380,10 +380,10 @@ fn message(run: &Run, id: u64) -> Option<Inside> {
     let flight = sim.flights().find(|flight| flight.id == id)?;
     let (_, _, term) = message::kind(sim, flight);
     let ms = |from: Instant, to: Instant| format!("{} ms", to.0.saturating_sub(from.0) / 1_000);
+    let (says, rule) = meaning::of(&flight.cargo);
     let mut facts = vec![
-        fact("from", flight.from.to_string()),
-        fact("to", flight.to.to_string()),
-        fact("says", flight.cargo.to_string()),
+        fact("says", says),
+        fact("the rule", rule),
         fact("sent", format!("{} ago", ms(flight.sent_at, sim.now()))),
         fact(
             "arrives",
@@ -399,23 +399,18 @@ fn message(run: &Run, id: u64) -> Option<Inside> {
                 _ => format!("in {}", ms(sim.now(), flight.arrives_at)),
             },
         ),
+        fact("in short", flight.cargo.to_string()),
     ];
     if term.0 > 0 {
         facts.insert(2, fact("term", term.to_string()));
     }
-    let Place::Node(from) = flight.from else {
-        return Some(Inside {
-            title: format!("Message {id}"),
-            facts,
-            why: Vec::new(),
-            near: Vec::new(),
-        });
-    };
     // What its sender did at that moment, and last before.
     let told = run.record().happenings_before(run.steps());
-    let its = |told: &Happening| told.node == Some(from) && told.at <= flight.sent_at;
+    let its = |told: &Happening| {
+        told.node.map(Place::Node) == Some(flight.from) && told.at <= flight.sent_at
+    };
     Some(Inside {
-        title: format!("Message {id}"),
+        title: format!("Message {id}, from {} to {}", flight.from, flight.to),
         facts,
         why: newest(told, 3, &its),
         near: Vec::new(),

@@ -96,7 +96,8 @@ impl<'a> Log<'a> {
     }
 }
 
-fn says(entry: &Entry) -> String {
+/// What an entry says, in a few letters.
+pub(super) fn says(entry: &Entry) -> String {
     match &entry.payload {
         Payload::Noop => "no-op".to_owned(),
         Payload::Configuration(_) => "config".to_owned(),

@@ -1,6 +1,6 @@
 //! What a message under way looks like, and where it is.
 
-use super::{Stage, View};
+use super::{Stage, View, meaning};
 use crate::layout::within;
 use crate::scene::inside::Picked;
 use crate::scene::{Kind, Message};
@@ -54,7 +54,7 @@ pub(super) fn message(sim: &Sim, view: &View, stage: &Stage, flight: &Flight) ->
 /// What a message under way says, in one line.
 pub fn says(sim: &Sim, id: u64) -> Option<String> {
     let flight = sim.flights().find(|flight| flight.id == id)?;
-    Some(format!("{} to {}: {}", flight.from, flight.to, flight.cargo))
+    Some(format!("{} to {}: {}", flight.from, flight.to, meaning::of(&flight.cargo).0))
 }
 
 /// How much of its way a message has behind it, from 0 to 1.
