@@ -9,6 +9,7 @@ mod door;
 mod fork;
 mod inside;
 mod look;
+mod members;
 mod node;
 mod quorum;
 mod sample;
@@ -20,7 +21,6 @@ pub use belief::believe;
 pub use door::Door;
 pub use fork::Fork;
 
-use crate::layout::NODES_MAX;
 use crate::record::{Spell, bound};
 use crate::scene::{Happening, Role, Turn};
 use crate::story::{Told, in_words};
@@ -72,6 +72,8 @@ pub struct Live {
     /// Nothing comes any more: all of it was recorded.
     is_recording: bool,
     nodes: VecMap<NodeId, Node>,
+    /// Before this moment nodes were heard from that have made room for others.
+    kept_from: Instant,
     happenings: Vec<Rc<Happening>>,
     /// The number of the next happening.
     next: u64,
@@ -133,22 +135,7 @@ impl Live {
         believe(&sighting)?;
         let (id, status) = (sighting.status.node, &sighting.status);
         self.first.get_or_insert(id);
-        let expected = status.configuration.members.keys().copied();
-        // Who speaks has a place before all others.
-        for node in std::iter::once(id).chain(expected) {
-            if self.nodes.len() == NODES_MAX && !self.nodes.contains_key(&node) {
-                // Who was replaced long ago makes room for who came.
-                let members = &status.configuration.members;
-                let is_gone = |(id, node): &&(NodeId, Node)| {
-                    node.spell().role == Role::Silent && !members.contains_key(id)
-                };
-                let gone = self.nodes.iter().find(is_gone).map(|(id, _)| *id);
-                gone.map(|id| self.nodes.remove(&id));
-            }
-            if self.nodes.len() < NODES_MAX {
-                self.nodes.get_or_insert_with(node, || Node::new(at));
-            }
-        }
+        self.make_room(id);
         let Some(was) = self.nodes.get_mut(&id) else { return Ok(()) };
         let before = was.heard_at.replace(at);
         let comes = before.is_none() || was.spell().role == Role::Silent;
@@ -170,14 +157,16 @@ impl Live {
         }
         let seen = Seen::of(at, self.cluster_of(status), &sighting);
         self.turn_into(id, role(seen.role), seen.term);
-        let known = sighting.sent.iter().filter(|sent| self.nodes.contains_key(&sent.to));
         let before = self.nodes.get(&id).and_then(|node| node.seen.last());
         let has_stored = before.is_some_and(|before| before.durable < seen.durable);
-        self.samples.take_in(at, id, seen.term, has_stored, known);
         if let Some(node) = self.nodes.get_mut(&id) {
             node.missed = node.missed.saturating_add(gap);
             node.keep(seen);
         }
+        // Not whom this one names: a node that catches up names members of long ago.
+        self.members().iter().for_each(|(member, _)| self.make_room(*member));
+        let known = sighting.sent.iter().filter(|sent| self.nodes.contains_key(&sent.to));
+        self.samples.take_in(at, id, status.term, has_stored, known);
         Ok(())
     }
 
@@ -368,19 +357,6 @@ impl Live {
         nodes.sum::<usize>() + self.happenings.len() + self.samples.kept()
     }
 
-    /// The members, with their addresses, as the node says that knows best now.
-    pub fn members(&self) -> Vec<(NodeId, String)> {
-        let best = self.best(self.now);
-        let members = best.iter().flat_map(|seen| seen.members.members.values());
-        members.map(|member| (member.id, member.address.clone())).collect()
-    }
-
-    /// The members at a moment for which there is no room.
-    fn beyond(&self, at: Instant) -> usize {
-        let members = self.best(at).into_iter().flat_map(|seen| seen.members.members.keys());
-        members.filter(|id| !self.nodes.contains_key(id)).count()
-    }
-
     /// The moment that is looked at.
     pub fn here(&self) -> Instant {
         self.here.unwrap_or(self.now)
@@ -428,29 +404,6 @@ impl Live {
         let mut earlier = self.happenings.iter().rev();
         let earlier = earlier.find(|happening| happening.at < here && happening.is(turns));
         self.go(earlier.map_or(0, |happening| happening.step));
-    }
-
-    /// What the node showed at a moment that knows best who belongs to the cluster: the leader of the latest
-    /// term, or who was last led.
-    fn best(&self, at: Instant) -> Option<&Seen> {
-        if self.is_forgotten(at) {
-            return None;
-        }
-        let seen = self.nodes.values().filter_map(|node| node.at(at));
-        seen.max_by_key(|seen| {
-            (
-                seen.cluster,
-                seen.term,
-                seen.role == RoleName::Leader,
-                seen.last,
-                seen.members.members.len(),
-            )
-        })
-    }
-
-    /// Whether a moment is too long ago. One that is kept of quiet nodes alone would look like an outage of the busy ones.
-    fn is_forgotten(&self, at: Instant) -> bool {
-        self.nodes.values().any(|node| at < node.kept_from)
     }
 }
 

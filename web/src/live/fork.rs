@@ -69,12 +69,15 @@ impl Live {
             run = Run::new(Session::new(1, Cluster::Playground(plan.voters)));
             has = plan.build(&mut run);
         }
-        let is_numbered = ids.iter().zip(1..).all(|(id, number)| id.0 == number);
+        let mut numbers = String::new();
+        for (id, number) in ids.iter().zip(1..).filter(|(id, number)| id.0 != *number) {
+            numbers += &format!(" Your node {id} is {number} here.");
+        }
         let says = format!(
             "A simulation that begins as your cluster was: {}. Keys and values are not copied: nodes never show \
              them, nor what is on its way, nor how long each will wait.{}{}",
             has.join(", "),
-            if is_numbered { "" } else { " Nodes are numbered anew from 1." },
+            numbers,
             if ids.len() < shown.len() { " Who is not a member is left out." } else { "" },
         );
         Fork { link: Link::to(&run, None, None), says }

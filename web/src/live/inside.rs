@@ -2,7 +2,7 @@
 
 use super::{Live, SILENCE_MAX, Seen, words};
 use crate::look::View;
-use crate::look::inside::fact;
+use crate::look::inside::{after_role, fact, members};
 use crate::record::newest;
 use crate::scene::inside::{Fact, Inside, Picked};
 use crate::scene::{Happening, Role};
@@ -26,10 +26,10 @@ impl Live {
 
     fn node(&self, id: NodeId) -> Option<Inside> {
         let (node, here) = (self.nodes.get(&id)?, self.here());
-        let spell = node.spell_at(here);
+        let (spell, standing) = (node.spell_at(here), after_role(self.standing(id, here)));
         let mut facts = vec![match spell.role {
             Role::Silent => fact("role", "not heard from; below is how it was last seen"),
-            role => fact("role", format!("{} in term {}", role.name(), spell.term)),
+            role => fact("role", format!("{} in term {}{standing}", role.name(), spell.term)),
         }];
         facts[0].since = Some((spell.step, spell.from));
         if let Some(seen) = node.at(here) {
@@ -118,7 +118,7 @@ fn facts_of(seen: &Seen, stayed: Duration) -> Vec<Fact> {
         facts.push(fact("follower", format!("{}: {lag}; {heard}", follower.node)));
     }
     facts.push(fact("keys", seen.keys.to_string()));
-    facts.push(fact("members", seen.members.to_string()));
+    facts.push(members(&seen.members));
     facts
 }
 

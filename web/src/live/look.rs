@@ -65,6 +65,8 @@ impl Live {
         let all = || self.samples.between(from, until);
         let crowded = all().take(ARROWS_MAX + 1).count() > ARROWS_MAX;
         let is_shown = |arrow: &&Arrow| !crowded || arrow.kind != Kind::Heartbeat;
+        let mut flags = flags(&self.happenings, window);
+        flags.retain(|flag| flag.node.is_none_or(|id| self.nodes.contains_key(&id)));
         Timeline {
             window,
             now,
@@ -74,7 +76,7 @@ impl Live {
             arrows: all().filter(is_shown).take(ARROWS_MAX).copied().collect(),
             crowded,
             bands: Vec::new(),
-            flags: flags(&self.happenings, window),
+            flags,
             density: self.samples.density(PARTS, self.end()),
             kept_from: self.samples.kept_from(),
             branches: Vec::new(),
@@ -182,7 +184,8 @@ impl Live {
         let row = |node: &scene::Node| {
             let seen = self.nodes.get(&node.id).and_then(|node| node.at(self.here()));
             let up = node.role.is_up();
-            let cell = |index: &Index| seen.map_or(Cell::Empty, |seen| seen.cell(*index, up));
+            let cell =
+                |index: &Index| seen.map_or(Cell::Empty, |seen| seen.cell(*index, up, leader));
             let matching = |known: &&FollowerStatus| known.node == node.id;
             let believed = leader.iter().flat_map(|leader| &leader.followers).find(matching);
             let believed =
@@ -223,11 +226,17 @@ impl Live {
 
 impl Seen {
     /// One place of the log. What a node that is not heard from has applied nobody knows; committed stays committed.
-    fn cell(&self, index: Index, up: bool) -> Cell {
-        if index > self.last {
+    fn cell(&self, index: Index, up: bool, leader: Option<&Self>) -> Cell {
+        // One that was seen later than a busy leader shows only entries beyond. With one of that leader's term, all before
+        // are the leader's, too (§5.3).
+        let leader = leader.filter(|leader| {
+            (leader.cluster, Some(&leader.term)) == (self.cluster, self.tail.last())
+        });
+        let term = self.term_at(index);
+        if index > self.last || term.is_none() && leader.is_some_and(|leader| index > leader.last) {
             return Cell::Empty;
         }
-        let Some(term) = self.term_at(index) else { return Cell::Folded(None) };
+        let Some(term) = term.or_else(|| leader?.term_at(index)) else { return Cell::Folded(None) };
         Cell::Entry {
             term,
             says: String::new(),

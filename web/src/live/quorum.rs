@@ -28,7 +28,7 @@ impl Live {
         let is_watched = self.nodes.values().any(|node| node.is_watched(here));
         let is_known = is_watched
             && !self.was_away(here, Duration::ZERO)
-            && self.only_outsider(here).is_none();
+            && (self.outsider(here).is_none() || self.members_heard(here).any(|is_heard| is_heard));
         let Some(best) = self.best(here).filter(|_| is_known) else {
             return Quorum { heard: 0, voters: 0, holds: false };
         };
@@ -59,11 +59,17 @@ impl Live {
             .any(|(left, back)| *left <= at && back.is_none_or(|back| at < back + since))
     }
 
-    /// The node that the page is attached by, if it is no member and no other is heard from: members do not answer its page.
-    pub(super) fn only_outsider(&self, at: Instant) -> Option<NodeId> {
-        let first = self.first.filter(|id| self.standing(*id, at) == Standing::Outside)?;
-        let is_so = |(id, node): &(NodeId, Node)| (*id == first) != node.is_silent(at);
-        self.nodes.iter().all(is_so).then_some(first)
+    /// The node that the page is attached by, if it is no member. Members keep the connections that its page has, and
+    /// take no new one: that they are not heard from says nothing of them.
+    pub(super) fn outsider(&self, at: Instant) -> Option<NodeId> {
+        self.first.filter(|id| !self.is_recording && self.standing(*id, at) == Standing::Outside)
+    }
+
+    /// Of each member, whether it is heard from here.
+    pub(super) fn members_heard(&self, at: Instant) -> impl Iterator<Item = bool> {
+        let is_member = move |id: NodeId| self.standing(id, at) != Standing::Outside;
+        let members = self.nodes.iter().filter(move |(id, _)| is_member(*id));
+        members.map(move |(_, node)| !node.is_silent(at))
     }
 
     /// Whether a node answers. Not every browser reaches every node: of one that is not heard from here its leader

@@ -5,7 +5,7 @@ use super::{Live, SILENCE_MAX};
 use crate::layout::NODES_MAX;
 use crate::record::Arrow;
 use crate::scene::{Kind, Role, Standing, Turn};
-use raft_core::id::NodeId;
+use raft_core::id::{Index, NodeId};
 use raft_core::raft::event::RoleName;
 use raft_core::request::Status;
 use raft_core::time::{Instant, micros};
@@ -52,9 +52,9 @@ impl Live {
         let elections = self.happenings.iter().filter(lost).count();
         let watched = time(Instant(0), Instant(here.0.min(HOUR_US)));
         state.push(match elections {
-            0 => format!("no election in the last {watched}"),
-            1 => format!("1 election in the last {watched}"),
-            many => format!("{many} elections in the last {watched}"),
+            0 => format!("no election seen in the last {watched}"),
+            1 => format!("1 election seen in the last {watched}"),
+            many => format!("{many} elections seen in the last {watched}"),
         });
         let missed = self.nodes.values().fold(0, |sum: u64, node| sum.saturating_add(node.missed));
         if missed > 0 {
@@ -65,6 +65,20 @@ impl Live {
 
     /// What a visitor sees, in one or two sentences.
     pub fn sentence(&self) -> String {
+        let here = self.here();
+        let Some(id) = self.outsider(here) else { return self.how_it_is() };
+        let way_out = format!(
+            "This is the page of node {id}, which is not a member: members take no new connection from it. Open \
+             that of a member."
+        );
+        match self.quorum().holds {
+            true if self.members_heard(here).all(|is_heard| is_heard) => self.how_it_is(),
+            true => format!("{} {way_out}", self.how_it_is()),
+            false => way_out,
+        }
+    }
+
+    fn how_it_is(&self) -> String {
         let (here, quorum) = (self.here(), self.quorum());
         if quorum.voters == 0 {
             return self.why_unknown(here);
@@ -145,6 +159,14 @@ impl Live {
             let who = if self.is_recording { "The recorder did" } else { "This page does" };
             but += &format!(" {who} not reach node {}.", unheard.join(" or node "));
         }
+        let is_gone_learner = |id: &&NodeId| {
+            self.standing(**id, here) == Standing::Learner && is_silent(**id, dialled, true)
+        };
+        if let Some(id) =
+            self.nodes.keys().filter(is_gone_learner).find(|id| is_silent(**id, here, true))
+        {
+            but += &format!(" Learner {id} is not heard from.");
+        }
         let spells = self.nodes.iter().map(|(id, node)| (*id, *node.spell_at(here)));
         let role = |role| {
             let of = spells.clone().filter(move |(_, spell)| spell.role == role);
@@ -171,11 +193,6 @@ impl Live {
 
     /// Why nothing can be said of the cluster at a moment.
     fn why_unknown(&self, at: Instant) -> String {
-        if let Some(id) = self.only_outsider(at) {
-            return format!(
-                "Node {id} answers, but it is not a member, and members do not answer its page. Open that of a member."
-            );
-        }
         let words = if self.is_forgotten(at) {
             "How the nodes were so long ago is not kept, but for their roles on the timeline."
         } else if self.was_away(at, Duration::ZERO) && !self.follows() {
@@ -198,8 +215,12 @@ impl Live {
         let lags = seen.followers.iter().filter(|follower| is_heard(follower.node));
         // A new leader knows nothing of its followers yet; what one knows to be committed, it has.
         let lags = lags.map(|follower| {
-            let own = self.nodes[&follower.node].at(here).map(|own| own.commit).unwrap_or_default();
-            (seen.commit.0.saturating_sub(follower.match_index.max(own).0), follower.node)
+            let has = match self.nodes[&follower.node].at(here) {
+                // It was wiped, and its leader has not found out.
+                Some(own) if own.cluster != seen.cluster => own.commit,
+                own => follower.match_index.max(own.map_or(Index(0), |own| own.commit)),
+            };
+            (seen.commit.0.saturating_sub(has.0), follower.node)
         });
         match lags.max() {
             Some((0, _)) => " Its followers have all that is committed.".to_owned(),

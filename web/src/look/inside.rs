@@ -12,6 +12,7 @@ use crate::scene::logs::Cell;
 use crate::scene::{Happening, Turn};
 use raft_core::id::{Index, NodeId};
 use raft_core::raft::disk::Durable;
+use raft_core::raft::membership::Configuration;
 use raft_core::raft::progress::Mode;
 use raft_core::raft::{self, Raft};
 use raft_core::replica::Replica;
@@ -45,6 +46,23 @@ pub fn inside(run: &Run, view: &View) -> Option<Inside> {
 
 pub(crate) fn fact(name: &'static str, value: impl Into<String>) -> Fact {
     Fact { name, value: value.into(), since: None }
+}
+
+/// What is said after the role of a node.
+pub(crate) fn after_role(standing: Standing) -> &'static str {
+    match standing {
+        Standing::Voter => "",
+        Standing::Learner => ", as a learner",
+        Standing::Outside => ", not a member",
+    }
+}
+
+/// The members, as a node knows them.
+pub(crate) fn members(known: &Configuration) -> Fact {
+    match known.members.is_empty() {
+        true => fact("members", "none known"),
+        false => fact("members", known.to_string()),
+    }
 }
 
 fn since(fact: Fact, since: Option<(u64, Instant)>) -> Fact {
@@ -114,11 +132,7 @@ fn up(run: &Run, node: &Node, replica: &Replica) -> Vec<Fact> {
     let frozen = if node.is_paused() { "stands still; " } else { "" };
     let sync = node.slow_sync().map(|sync| format!("; a sync takes {} ms", micros(sync) / 1_000));
     let full = if node.disk_is_full() { "; it is full" } else { "" };
-    let standing = match super::standing(run.sim(), super::configuration(run), node.id()) {
-        Standing::Voter => "",
-        Standing::Learner => ", as a learner",
-        Standing::Outside => ", not a member",
-    };
+    let standing = after_role(super::standing(run.sim(), super::configuration(run), node.id()));
     let mut facts = vec![
         fact("role", format!("{frozen}{name} in term {}{standing}", raft.term())),
         fact("voted for", raft.vote().map_or("nobody".to_owned(), |vote| format!("node {vote}"))),
@@ -167,10 +181,7 @@ fn up(run: &Run, node: &Node, replica: &Replica) -> Vec<Fact> {
         let could = if chance.wins { "could win" } else { "could not win" };
         facts.push(fact("without a leader", format!("{could}: {chance}, cuts aside (§5.4.1)")));
     }
-    facts.push(match raft.configuration() {
-        none if none.members.is_empty() => fact("members", "none known".to_owned()),
-        members => fact("members", members.to_string()),
-    });
+    facts.push(members(raft.configuration()));
     facts.extend(store(replica));
     facts
 }

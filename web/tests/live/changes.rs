@@ -78,7 +78,7 @@ fn node_that_is_no_member_says_nothing_of_the_quorum() {
     (removed.status.leader, removed.status.configuration) = (None, founded(2..=4));
     let mut live = Live::default();
     live.take_in(ms(1), removed.clone()).unwrap();
-    assert!(live.sentence().starts_with("Node 1 answers, but it is not a member"));
+    assert!(live.sentence().starts_with("This is the page of node 1, which is not a member"));
     assert!(live.state().is_empty());
     // On the page of a member it is no excuse.
     let (mut live, mut member) = (Live::default(), sighting(2, 2, 5, 9));
