@@ -18,6 +18,7 @@ pub(crate) const SCENES: &[Scene] = scenes![
     way_back_leads_to_the_moment_that_was_left,
     phone_opens_the_panel_that_a_link_names,
     phone_shows_what_can_be_done_with_a_node_that_is_tapped,
+    phone_shows_the_beginning_of_the_next_step,
     nine_logs_scroll_inside_their_card_in_a_low_window,
     small_laptop_shows_all_at_once_and_keeps_the_buttons_in_their_card,
     table_below_the_window_catches_up_while_time_stands_still,
@@ -251,6 +252,15 @@ fn phone_shows_what_can_be_done_with_a_node_that_is_tapped(page: &Page) {
         browser.press_at(browser.point_of("#dock [data-act='do:crash-2']", 0.5), "touch");
         browser.wait_for(".node.down", ELECTION_MAX);
     }
+}
+
+fn phone_shows_the_beginning_of_the_next_step(page: &Page) {
+    page.browser.screen((360, 740));
+    page.open("/#v1.lesson=quorums");
+    page.browser.script("document.querySelector('.lesson-feet').scrollIntoView(); return ''");
+    page.press("[data-act='lesson-next']");
+    let (stage, heading) = (page.bottom("#frame"), page.bottom("#lesson h3"));
+    assert!(stage < heading && heading < 600.0, "stage to {stage}, heading to {heading}");
 }
 
 fn nine_logs_scroll_inside_their_card_in_a_low_window(page: &Page) {

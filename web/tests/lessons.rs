@@ -4,6 +4,8 @@
 
 #[path = "lessons/branches.rs"]
 mod branches;
+#[path = "lessons/order.rs"]
+mod order;
 
 use raft_core::time::Instant;
 use raft_sim::Command;

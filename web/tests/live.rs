@@ -173,11 +173,7 @@ fn an_election_is_told_in_its_order_with_reasons() {
     assert_eq!(turns, [Fault, Campaign, Campaign, Elected, Committed, Detail, Detail]);
     let because = story.iter().find(|told| told.why.contains("§5.1"));
     assert_eq!(because.map(|told| told.node), Some(Some(NodeId(1))), "{story:#?}");
-    assert!(
-        live.state().contains(&"1 election seen in the last 1 s".to_owned()),
-        "{:?}",
-        live.state()
-    );
+    assert!(live.state().contains(&"1 election seen in 1 s".to_owned()), "{:?}", live.state());
 }
 
 #[test]
@@ -192,11 +188,7 @@ fn a_leader_that_hands_over_is_not_doubted_and_one_that_knows_of_no_other_is() {
         for at in [260, 300, 350] {
             live.take_in(ms(at), sighting(1, last_words, last_words, 7)).unwrap();
         }
-        assert!(
-            live.state().contains(&"1 election seen in the last 0 s".to_owned()),
-            "{:?}",
-            live.state()
-        );
+        assert!(live.state().contains(&"1 election seen in 0 s".to_owned()), "{:?}", live.state());
         let scene = live.scene(&view(None));
         let doubts = scene.story.iter().filter(|told| told.says.contains("still believes"));
         doubts.count()

@@ -7,6 +7,7 @@ use raft_core::id::{Index, Term};
 use raft_core::raft::Raft;
 use raft_core::replica::Replica;
 use raft_core::time::Instant;
+use raft_sim::Command;
 use raft_sim::linearizability::{Call, Operation};
 
 /// Something that can be so of a run. Those that name a happening are about what happened since then.
@@ -28,6 +29,12 @@ pub enum Milestone {
     PreCandidate,
     /// `slow leader`: the leader's disk is slow.
     SlowLeader,
+    /// `leader snapshot`: the leader has a snapshot.
+    LeaderSnapshot,
+    /// `unaware`: a running node has never heard of a term.
+    Unaware,
+    /// `asked away`: the client has asked a node first that is cut off from the leader now.
+    AskedAway,
     /// `two leaders`: two nodes believe that they lead.
     TwoLeaders,
     /// `candidates 2`: so many nodes stand for election at once.
@@ -52,6 +59,8 @@ pub enum Milestone {
     Lacks(u64),
     /// `written`: so many writes of clients were acknowledged.
     Written(usize),
+    /// `written last`: a write was acknowledged after all that was done, and so under all faults.
+    WrittenLast,
     /// `read`: a read was answered. `read 2`: so many.
     Read(usize),
     /// `waits 3000`: an operation of a client has waited so many milliseconds.
@@ -142,6 +151,9 @@ impl Milestone {
             ["alone"] => Self::Alone,
             ["pre-candidate"] => Self::PreCandidate,
             ["slow", "leader"] => Self::SlowLeader,
+            ["leader", "snapshot"] => Self::LeaderSnapshot,
+            ["unaware"] => Self::Unaware,
+            ["asked", "away"] => Self::AskedAway,
             ["two", "leaders"] => Self::TwoLeaders,
             ["candidates", n] => Self::Candidates(count(n)?),
             ["elected"] => Self::Elected(1),
@@ -156,6 +168,7 @@ impl Milestone {
             ["behind", n] => Self::Behind(count(n)?),
             ["lacks", n] => Self::Lacks(number(n)?),
             ["written"] => Self::Written(1),
+            ["written", "last"] => Self::WrittenLast,
             ["written", n] => Self::Written(count(n)?),
             ["read"] => Self::Read(1),
             ["read", n] => Self::Read(count(n)?),
@@ -214,6 +227,12 @@ impl Milestone {
             }
             Self::PreCandidate => has_role(Role::PreCandidate) > 0,
             Self::SlowLeader => sim.nodes().any(|node| node.leads() && node.slow_sync().is_some()),
+            Self::LeaderSnapshot => leader().is_some_and(|it| it.snapshot_last().index > Index(0)),
+            Self::Unaware => nodes().any(|node| node.raft().term() == Term(0)),
+            Self::AskedAway => run.given().iter().any(|(_, command)| match (command, leader()) {
+                (Command::AskFirst(Some(id)), Some(leader)) => sim.is_cut(leader.id(), *id),
+                _ => false,
+            }),
             Self::TwoLeaders => has_role(Role::Leader) > 1,
             Self::Candidates(n) => has_role(Role::Candidate) >= *n,
             Self::Elected(n) => elected() >= *n,
@@ -233,6 +252,10 @@ impl Milestone {
                 nodes().any(|node| node.raft().log().last_index().0 + n <= commit(run).0)
             }
             Self::Written(n) => answered().filter(|op| op.call != Call::Get).count() >= *n,
+            Self::WrittenLast => {
+                let last = run.given().last().map(|(at, _)| at.0);
+                answered().any(|op| op.call != Call::Get && op.returned > last)
+            }
             Self::Read(n) => answered().filter(|op| op.call == Call::Get).count() >= *n,
             Self::Waits(ms) => sim.history().iter().any(|op| {
                 op.returned.is_none() && sim.now().0.saturating_sub(op.invoked) >= ms * 1_000

@@ -52,9 +52,9 @@ impl Live {
         let elections = self.happenings.iter().filter(lost).count();
         let watched = time(Instant(0), Instant(here.0.min(HOUR_US)));
         state.push(match elections {
-            0 => format!("no election seen in the last {watched}"),
-            1 => format!("1 election seen in the last {watched}"),
-            many => format!("{many} elections seen in the last {watched}"),
+            0 => format!("no election seen in {watched}"),
+            1 => format!("1 election seen in {watched}"),
+            many => format!("{many} elections seen in {watched}"),
         });
         let missed = self.nodes.values().fold(0, |sum: u64, node| sum.saturating_add(node.missed));
         if missed > 0 {

@@ -107,6 +107,7 @@ impl State {
     }
 
     pub(super) fn learn(&mut self, learn: Learn) -> Result<()> {
+        let is_turned = matches!(learn, Learn::Next | Learn::Back);
         match learn {
             Learn::List => {
                 if self.is_in_lesson() {
@@ -166,7 +167,12 @@ impl State {
             Learn::Back => self.turn(false)?,
         }
         self.show_lesson()?;
-        self.draw_and_measure()
+        self.draw_and_measure()?;
+        // On a phone the buttons are far below the beginning of a step. A frame leaves its host where it is.
+        if is_turned && self.wants_narrow.matches() && !self.embed.is_embedded {
+            find(&self.root, "#lesson")?.scroll_into_view();
+        }
+        Ok(())
     }
 
     /// Closes the list of lessons, if it is open.

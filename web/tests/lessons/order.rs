@@ -1,0 +1,60 @@
+//! Lessons of visitors who do things too early, too late, or to another node.
+
+use super::*;
+
+/// A step in which groups of commands are given, each after so many seconds, and the task stays open.
+fn after(name: &str, place: usize, deeds: &[(u64, &str)]) -> (Course, Branches) {
+    let (mut course, mut branches) = Course::at(lesson::named(name).unwrap(), place);
+    for (seconds, does) in deeds {
+        stays_open(&mut course, &mut branches, *seconds, does);
+        let scene = look::scene(branches.run(), &View::of(WINDOW));
+        let leader = scene.leader().map(|leader| leader.id);
+        let others = scene.nodes.iter().filter(|node| node.role.is_up() && Some(node.id) != leader);
+        let other = others.max_by_key(|node| node.last).expect("a follower").id.to_string();
+        let leader = leader.map(|id| id.to_string()).unwrap_or_default();
+        act(&mut branches, &does.replace("{leader}", &leader).replace("{follower}", &other));
+    }
+    stays_open(&mut course, &mut branches, 20, name);
+    (course, branches)
+}
+
+const WINDOW: Window = Window { from: Instant(0), length: Duration::from_secs(1) };
+
+#[test]
+fn task_whose_point_is_missed_is_not_done_and_says_why() {
+    let _turn = turn();
+    for (name, place, deeds, says) in [
+        ("who-may-win", 0, &[(0, "split-1-2~set-x-1")][..], "before there was a leader"),
+        ("snapshot", 0, &[(0, "split-1~set-x-1~set-x-2~set-x-3~set-x-4~set-x-5")], "before there"),
+        ("snapshot", 1, &[(0, "snapshot-{follower}")], "not the leader"),
+        ("lease", 2, &[(20, "set-x-2~get-x")], "No old lease"),
+        ("stale-read", 1, &[(0, "set-x-2~get-x~get-x")], "was not asked"),
+        ("minority-leader", 1, &[(0, "ask-1~set-x-1")], "has not taken"),
+        ("disruptive", 2, &[(8, "isolateleader")], "was cut off"),
+    ] {
+        // The last opens a mistake.
+        if name != "disruptive" || whatif::CAN {
+            let (course, branches) = after(name, place, deeds);
+            let said = course.astray(branches.run());
+            assert!(said.is_some_and(|said| said.contains(says)), "{name} {place}: {said:?}");
+        }
+    }
+}
+
+#[test]
+fn write_before_a_fault_does_not_count_for_it_and_the_next_does() {
+    let _turn = turn();
+    let crashes = [(6, "set-x-1"), (4, "crash-{follower}"), (0, "crash-{follower}")];
+    for (name, place, deeds) in [
+        ("two-of-five", 0, &crashes[..]),
+        ("quorums", 1, &crashes),
+        ("slow-disk", 0, &[(6, "set-x-1"), (4, "slowdisk-{follower}-1440000")]),
+        ("slow-disk", 1, &[(6, "set-x-1"), (4, "slowdisk-{leader}-1440000")]),
+    ] {
+        let (mut course, mut branches) = after(name, place, deeds);
+        assert_eq!(course.astray(branches.run()), Some("That write came before. Write once more."));
+        act(&mut branches, "set-x-2");
+        let is_done = |_| branches.run_mut().step() && course.notice(branches.run());
+        assert!((0..2_000).any(is_done), "{name} {place}");
+    }
+}
