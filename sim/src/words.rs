@@ -9,7 +9,7 @@ use std::fmt;
 const SHOWN_BYTES_MAX: usize = 24;
 
 /// A key or a value, shortened.
-pub(crate) struct Short<'a>(pub(crate) &'a [u8]);
+pub struct Short<'a>(pub &'a [u8]);
 
 impl fmt::Display for Short<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -117,7 +117,7 @@ impl Live {
                 listened = *then;
             }
         }
-        live.stay(OPENS_AT);
+        live.stay(live.first_kept().max(OPENS_AT));
         live
     }
 

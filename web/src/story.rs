@@ -35,7 +35,8 @@ pub(crate) fn happening(
             let answer = line.text.split_once("Response ")?.1.split_once(' ')?.1;
             let why = sim.refusal().filter(|_| answer == "refused").map(ToString::to_string);
             let why = why.unwrap_or_default();
-            let says = format!("answer: {}", answer.replace('_', " "));
+            let lost = if line.text.starts_with("misses") { " lost on its way" } else { "" };
+            let says = format!("answer{lost}: {}", answer.replace('_', " "));
             Told { says, why, by: "client", ..Told::default() }
         }
         (None, _) if let Some(violation) = sim.violation() => Told {

@@ -454,3 +454,27 @@ fn messages_say_why_a_vote_or_an_entry_is_refused() {
     ];
     messages_say(run, &sentences);
 }
+
+#[test]
+fn message_shortens_a_long_value_and_spells_out_an_error() {
+    let long = format!("set-x-{}", "7".repeat(100));
+    let says = format!("Store x={}... (100 bytes) after entry 2 of term 1.", "7".repeat(24));
+    messages_say(after(&[(&long, 0)]), &[&format!("{says} Up to entry 2 all is committed.")]);
+    messages_say(after(&[("get-y", 0)]), &["not found"]);
+}
+
+#[test]
+fn answer_that_is_dropped_is_not_told_as_heard() {
+    let mut run = after(&[("set-x-2", 0)]);
+    let is_answer = |flight: &&Flight| matches!(flight.cargo, Cargo::Response { .. });
+    let id = (0..200).find_map(|_| {
+        run.step();
+        run.sim().flights().find(is_answer).map(|flight| flight.id)
+    });
+    let drop = format!("drop-{}", id.expect("it is answered"));
+    session::read_commands(&drop).expect("a command").into_iter().for_each(|it| run.act(it));
+    run.seek_time(run.sim().now() + Duration::from_secs(1));
+    let story = look::scene(&run, &VIEW).story;
+    let told = story.iter().find(|told| told.by == "client").expect("of the answer");
+    assert_eq!(told.says, "answer lost on its way: written at revision 3");
+}

@@ -184,13 +184,21 @@ impl Live {
         let row = |node: &scene::Node| {
             let seen = self.nodes.get(&node.id).and_then(|node| node.at(self.here()));
             let up = node.role.is_up();
-            let cell =
-                |index: &Index| seen.map_or(Cell::Empty, |seen| seen.cell(*index, up, leader));
             let matching = |known: &&FollowerStatus| known.node == node.id;
             let believed = leader.iter().flat_map(|leader| &leader.followers).find(matching);
             let believed =
                 believed.map(|known| Believed { matching: known.match_index, next: None });
-            let ends = [seen.map_or(Index(0), |seen| seen.snapshot), node.last];
+            // With an entry of the leader's term, all before it are the leader's, too (§5.3).
+            let leader = leader.filter(|leader| {
+                seen.is_some_and(|seen| {
+                    (leader.cluster, Some(&leader.term)) == (seen.cluster, seen.tail.last())
+                })
+            });
+            let stored = leader.and(believed).filter(|_| up).map_or(Index(0), |it| it.matching);
+            let cell = |index: &Index| {
+                seen.map_or(Cell::Empty, |seen| seen.cell(*index, up, leader, stored))
+            };
+            let ends = [seen.map_or(Index(0), |seen| seen.snapshot), node.last.max(stored)];
             Row::new(indexes.iter().map(cell).collect(), indexes[0], ends, believed)
         };
         Logs { rows: nodes.iter().map(row).collect(), indexes, picked: view.entry() }
@@ -226,21 +234,18 @@ impl Live {
 
 impl Seen {
     /// One place of the log. What a node that is not heard from has applied nobody knows; committed stays committed.
-    fn cell(&self, index: Index, up: bool, leader: Option<&Self>) -> Cell {
-        // One that was seen later than a busy leader shows only entries beyond. With one of that leader's term, all before
-        // are the leader's, too (§5.3).
-        let leader = leader.filter(|leader| {
-            (leader.cluster, Some(&leader.term)) == (self.cluster, self.tail.last())
-        });
+    /// Of a busy cluster it was seen earlier or later than the `leader` whose entries it has, who knows what it has `stored`.
+    fn cell(&self, index: Index, up: bool, leader: Option<&Self>, stored: Index) -> Cell {
         let term = self.term_at(index);
-        if index > self.last || term.is_none() && leader.is_some_and(|leader| index > leader.last) {
+        let is_too_new = term.is_none() && leader.is_some_and(|leader| index > leader.last);
+        if index > self.last.max(stored) || is_too_new {
             return Cell::Empty;
         }
         let Some(term) = term.or_else(|| leader?.term_at(index)) else { return Cell::Folded(None) };
         Cell::Entry {
             term,
             says: String::new(),
-            durable: index <= self.durable,
+            durable: index <= self.durable.max(stored),
             committed: index <= self.commit,
             applied: up && index <= self.applied,
         }

@@ -66,6 +66,11 @@ impl Live {
 
     /// Whether a moment is too long ago. One that is kept of quiet nodes alone would look like an outage of the busy ones.
     pub(super) fn is_forgotten(&self, at: Instant) -> bool {
-        at < self.kept_from || self.nodes.values().any(|node| at < node.kept_from)
+        at < self.first_kept()
+    }
+
+    /// The first moment that is not forgotten.
+    pub(super) fn first_kept(&self) -> Instant {
+        self.nodes.values().map(|node| node.kept_from).fold(self.kept_from, Instant::max)
     }
 }

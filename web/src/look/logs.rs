@@ -11,7 +11,7 @@ use raft_core::raft::Role;
 use raft_core::raft::disk::Durable;
 use raft_core::raft::message::{Entry, Payload};
 use raft_core::replica::Replica;
-use raft_core::text;
+use raft_sim::words::Short;
 
 /// The logs of these nodes.
 pub(super) fn of(run: &Run, view: &View, nodes: &[Node]) -> Logs {
@@ -104,9 +104,9 @@ pub(super) fn says(entry: &Entry) -> String {
         Payload::Command(bytes) => match Command::decode(bytes) {
             Some(command) => match command.write {
                 Write::Set { key, value, .. } => {
-                    format!("{}={}", text::display(&key), text::display(&value))
+                    format!("{}={}", Short(&key), Short(&value))
                 }
-                Write::Delete { key, .. } => format!("−{}", text::display(&key)),
+                Write::Delete { key, .. } => format!("−{}", Short(&key)),
             },
             None => "command".to_owned(),
         },

@@ -4,6 +4,7 @@ use super::logs;
 use raft_core::id::EntryId;
 use raft_core::raft::message::{AppendResult, Body, Entry, Message};
 use raft_core::replica::{Envelope, PeerBody};
+use raft_core::request::Response;
 use raft_sim::Cargo;
 use raft_sim::words::{Answered, Asked};
 
@@ -22,10 +23,20 @@ pub(super) fn of(cargo: &Cargo) -> (String, &'static str) {
             (Asked(request).to_string(), passed_on)
         }
         Cargo::Peer(Envelope { body: PeerBody::Forwarded { response, .. }, .. }) => {
-            (Answered(response).to_string(), passed_on)
+            (answer(response), passed_on)
         }
         Cargo::Request { request, .. } => (Asked(request).to_string(), of_client),
-        Cargo::Response { response, .. } => (Answered(response).to_string(), of_client),
+        Cargo::Response { response, .. } => (
+            answer(response),
+            "A client is shown only what is committed; else it is told what went wrong (§8).",
+        ),
+    }
+}
+
+fn answer(response: &Response) -> String {
+    match response {
+        Ok(_) => Answered(response).to_string(),
+        Err(error) => error.code().replace('_', " "),
     }
 }
 

@@ -27,7 +27,7 @@ fn task_whose_point_is_missed_is_not_done_and_says_why() {
         ("who-may-win", 0, &[(0, "split-1-2~set-x-1")][..], "before there was a leader"),
         ("snapshot", 0, &[(0, "split-1~set-x-1~set-x-2~set-x-3~set-x-4~set-x-5")], "before there"),
         ("snapshot", 1, &[(0, "snapshot-{follower}")], "not the leader"),
-        ("lease", 2, &[(20, "set-x-2~get-x")], "No old lease"),
+        ("lease", 2, &[(20, "set-x-2~get-x")], "has run out"),
         ("stale-read", 1, &[(0, "set-x-2~get-x~get-x")], "was not asked"),
         ("minority-leader", 1, &[(0, "ask-1~set-x-1")], "has not taken"),
         ("disruptive", 2, &[(8, "isolateleader")], "was cut off"),

@@ -82,7 +82,7 @@ fn past_of_many_replaced_nodes_is_as_it_was_or_is_said_to_be_forgotten() {
         match &*roles(&live.scene(&view(None))) {
             [] => assert!(round < 8 && live.sentence().contains("is not kept"), "{round}"),
             all => {
-                assert_eq!(all, [(1, leader, 4), (round, follower, 4), (round + 1, follower, 4)])
+                assert_eq!(all, [(1, leader, 4), (round, follower, 4), (round + 1, follower, 4)]);
             }
         }
     }
@@ -130,4 +130,27 @@ fn learner_that_is_gone_is_missed() {
         assert!(at >= 1_000 || !live.sentence().contains("Learner"));
     }
     assert!(live.sentence().ends_with("Learner 3 is not heard from."), "{}", live.sentence());
+}
+
+#[test]
+fn follower_that_was_seen_earlier_than_its_leader_has_what_it_has_acknowledged() {
+    let mut live = Live::default();
+    live.take_in(ms(1), sighting(1, 2, 4, 40_178)).unwrap();
+    let mut leader = sighting(2, 2, 4, 40_402);
+    leader.status.followers[0].match_index.0 -= 1;
+    live.take_in(ms(30), leader).unwrap();
+    let cells = &live.scene(&view(None)).logs.rows[0].cells;
+    assert!(matches!(cells[7], Cell::Entry { durable: true, committed: false, .. }), "{cells:?}");
+    assert_eq!(cells[8], Cell::Empty);
+}
+
+#[test]
+fn recording_of_many_replaced_nodes_opens_where_it_is_kept() {
+    let round = |new: u64| {
+        let times = (new * 2_000 - 4_000..new * 2_000 - 2_000).step_by(250);
+        let seen = move |id| Some(among(&[1, new], sighting(id, 1, 4, new)));
+        times.flat_map(move |at| [(ms(at), seen(1)), (ms(at), seen(new))])
+    };
+    let live = Live::of_recording((2..=14).flat_map(round).collect());
+    assert!(live.sentence().starts_with("Node 1 leads"), "{}", live.sentence());
 }

@@ -170,7 +170,9 @@ impl State {
         self.draw_and_measure()?;
         // On a phone the buttons are far below the beginning of a step. A frame leaves its host where it is.
         if is_turned && self.wants_narrow.matches() && !self.embed.is_embedded {
-            find(&self.root, "#lesson")?.scroll_into_view();
+            // What goes on by itself is to be watched.
+            let is_guided = self.learning.course.as_ref().is_some_and(|it| it.lesson().is_guided);
+            find(&self.root, if is_guided { "#frame" } else { "#lesson" })?.scroll_into_view();
         }
         Ok(())
     }
