@@ -92,6 +92,11 @@ impl Session {
         link
     }
 
+    /// Whether two sessions have one link. To compare each kind of command would make the page larger.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.to_link() == other.to_link()
+    }
+
     /// The session of a link's fragment, with or without its `#`. An empty one is a first visit.
     ///
     /// # Errors

@@ -58,7 +58,7 @@ impl Branches {
             all.branches.push(branch);
         }
         all.branches.get_mut(all.current)?.run.seek(0);
-        (all.branches.len() as u64 == count && all.run().session() == session).then_some(all)
+        (all.branches.len() as u64 == count && all.run().session().is_same(session)).then_some(all)
     }
 
     /// The branch that comes after these.

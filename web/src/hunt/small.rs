@@ -61,10 +61,10 @@ impl<T: FnMut(&Spent)> Search<'_, T> {
     fn trim(&mut self, mut run: Found) -> Found {
         let by = run.at;
         loop {
-            let before = run.session.commands.clone();
+            let before = run.session.to_link();
             self.drop_commands(&mut run, by);
             self.hurry(&mut run);
-            if run.session.commands == before {
+            if run.session.to_link() == before {
                 return run;
             }
         }

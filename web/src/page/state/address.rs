@@ -126,7 +126,7 @@ impl State {
     /// Whether a link leads to what is there, or was when something else began to be watched.
     pub(in crate::page) fn has(&self, link: &Link) -> bool {
         let is_here = |steps| self.attached.is_some() && steps == self.run().steps();
-        link.session == *self.run().session()
+        link.session.is_same(self.run().session())
             && link.lesson.or(self.lesson()).is_none()
             && (link.branches.is_none() || link.branches == self.branches.to_link())
             && link.seen.is_none_or(|seen| is_here(seen.steps))
