@@ -16,6 +16,9 @@ const GUTTER: f64 = 34.0;
 /// What the times take up, across.
 const AXIS: f64 = 16.0;
 
+/// Where the present's grip begins, across: clear of the times' digits.
+const GRIP: f64 = 12.5;
+
 /// What clients and commands take up, across.
 const BANDS: f64 = 20.0;
 
@@ -458,8 +461,8 @@ fn present(timeline: &Timeline, frame: &Frame) -> Vec<Mark> {
     let end = within(frame.along(timeline, timeline.end), now, frame.along);
     let mut marks = vec![frame.rect("veil".to_owned(), (now, end), (AXIS, bottom))];
     marks.extend(forks(timeline, frame, bottom));
-    let tip = [(-5.0, 4.0), (5.0, 4.0), (0.0, 12.0)].map(|(x, y)| frame.point(now + x, y));
-    marks.push(frame.line("now", (now, 8.0), (now, bottom)));
+    let tip = [(-5.0, 0.0), (5.0, 0.0), (0.0, 6.0)].map(|(x, y)| frame.point(now + x, GRIP + y));
+    marks.push(frame.line("now", (now, GRIP), (now, bottom)));
     marks.push(Mark::polygon("grip", &tip));
     marks
 }
