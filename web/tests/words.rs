@@ -1,6 +1,9 @@
 //! What the page says of a run is true, also after unusual things were done to it.
 #![cfg(not(target_arch = "wasm32"))]
 
+#[path = "words/messages.rs"]
+mod messages;
+
 use raft_core::id::{Index, NodeId};
 use raft_core::time::Instant;
 use raft_sim::{Cargo, Flight};
@@ -414,67 +417,19 @@ fn ring_that_is_not_there_is_not_spoken_of() {
     assert_eq!(narration::sentence(&scene), "No heartbeat of leader 4 reaches node 1.");
 }
 
-/// Asserts that messages come to say all of this, in this order.
-fn messages_say(mut run: Run, sentences: &[&str]) {
-    for sentence in sentences {
-        let is_said = |_| {
-            run.step();
-            let says = |flight: &Flight| fact(&run, Picked::Message(flight.id), "says").value;
-            run.sim().flights().any(|flight| says(flight) == *sentence)
-        };
-        assert!((0..200).any(is_said), "no message says “{sentence}”");
-    }
-}
-
 #[test]
-fn messages_tell_an_election_and_a_write_in_words() {
-    let session = Session::from_link("v1.seed=42.nodes=5.do=5283600-set-x-1");
-    let sentences = [
-        "Would you vote for me in term 1? My log is empty.",
-        "Yes, I would vote for you in term 1.",
-        "Will you vote for me in term 1? My log is empty.",
-        "Yes, I vote for you in term 1.",
-        "Store no-op first.",
-        "set x=1 (write 1 of its session)",
-        "Store x=1 after entry 1 of term 1. Up to entry 1 all is committed.",
-        "Up to entry 2 your log is on my disk.",
-        "I lead. Your log should have entry 2 of term 1. Up to entry 2 all is committed.",
-    ];
-    messages_say(Run::new(session.expect("a good link")), &sentences);
-}
-
-#[test]
-fn messages_say_why_a_vote_or_an_entry_is_refused() {
-    let run = after(&[("crash-1", 0), ("set-x-2", 3), ("crash-4", 0), ("restart-1", 0)]);
-    let sentences = [
-        "Will you vote for me in term 2? My log ends with entry 3 of term 1.",
-        "No, I voted for node 3 in this term (§5.2).",
-        "I lack your entry 3. Try after entry 2 of term 1.",
-        "Store x=2, no-op after entry 2 of term 1. Up to entry 4 all is committed.",
-    ];
-    messages_say(run, &sentences);
-}
-
-#[test]
-fn message_shortens_a_long_value_and_spells_out_an_error() {
-    let long = format!("set-x-{}", "7".repeat(100));
-    let says = format!("Store x={}... (100 bytes) after entry 2 of term 1.", "7".repeat(24));
-    messages_say(after(&[(&long, 0)]), &[&format!("{says} Up to entry 2 all is committed.")]);
-    messages_say(after(&[("get-y", 0)]), &["not found"]);
-}
-
-#[test]
-fn answer_that_is_dropped_is_not_told_as_heard() {
-    let mut run = after(&[("set-x-2", 0)]);
-    let is_answer = |flight: &&Flight| matches!(flight.cargo, Cargo::Response { .. });
-    let id = (0..200).find_map(|_| {
-        run.step();
-        run.sim().flights().find(is_answer).map(|flight| flight.id)
-    });
-    let drop = format!("drop-{}", id.expect("it is answered"));
-    session::read_commands(&drop).expect("a command").into_iter().for_each(|it| run.act(it));
-    run.seek_time(run.sim().now() + Duration::from_secs(1));
-    let story = look::scene(&run, &VIEW).story;
-    let told = story.iter().find(|told| told.by == "client").expect("of the answer");
-    assert_eq!(told.says, "answer lost on its way: written at revision 3");
+fn leader_shows_its_lease_running_out_by_its_own_clock() {
+    let lease = |deeds: &str, at_ms: u64| {
+        let session = Session::from_link(&format!("v1.seed=42.nodes=5.lease=10.do={deeds}"));
+        let mut run = Run::new(session.expect("a good link"));
+        run.seek_time(Instant(at_ms * 1_000));
+        let leader = look::scene(&run, &VIEW).leader().expect("one leads").id;
+        fact(&run, Picked::Node(leader), "lease").value
+    };
+    let left_ms = |words: String| words.split_once(" ms left").and_then(|it| it.0.parse().ok());
+    let cut = "9000000-isolateleader";
+    let (before, after): (Option<u64>, _) =
+        (left_ms(lease(cut, 9_300)), left_ms(lease(cut, 9_600)));
+    assert!(after.is_some() && after < before, "{before:?}, then {after:?}");
+    assert!(lease(cut, 10_700).starts_with("none now"));
 }

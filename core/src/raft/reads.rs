@@ -152,7 +152,7 @@ impl Raft {
     /// Reads for which no round is needed: while the lease lasts, no other leader can have been elected
     /// (thesis §6.4.1).
     pub(super) fn read_by_lease(&mut self) {
-        if !self.lease_holds() {
+        if self.lease_left(self.now).is_zero() {
             return;
         }
         let Role::Leader(leader) = &mut self.role else { return };
@@ -161,23 +161,27 @@ impl Raft {
         }
     }
 
-    /// Whether a quorum has promised, by answering a round, to elect nobody yet. The promise begins when
-    /// the round is heard, which is not before it began; so this counts from its beginning, and by how
-    /// much this clock may be slow and another fast.
-    fn lease_holds(&self) -> bool {
+    /// For how long after `now`, by this clock, a quorum has promised to elect nobody; zero without a lease
+    /// (thesis §6.4.1). The promise begins when a round is heard, which is not before it began; so this counts
+    /// from its beginning, and by how much this clock may be slow and another fast.
+    pub fn lease_left(&self, now: Instant) -> Duration {
         let timing = &self.config.timing;
         let lies = makes(Bug::ReadsLocally);
         let drift = timing.lease_drift_percent.or(lies.then_some(0));
-        let (Role::Leader(leader), Some(drift)) = (&self.role, drift) else { return false };
+        let (Role::Leader(leader), Some(drift)) = (&self.role, drift) else {
+            return Duration::ZERO;
+        };
         let drift = drift.min(100);
         let lease = timing.election_timeout_min * (100 - drift) / (100 + drift);
         let asked_today = leader.reads.quorum_round >= leader.lease_from;
         // With a transfer under way a successor may be elected at any moment.
         let is_handed_over = leader.lease_is_void || leader.transfer.is_some();
         let is_sure = !is_handed_over || makes(Bug::LeaseDuringTransfer);
-        is_sure
-            && self.commit >= leader.first
-            && (lies || (asked_today && self.now - leader.reads.quorum_at < lease))
+        match is_sure && self.commit >= leader.first {
+            true if lies => lease,
+            true if asked_today => lease.saturating_sub(now - leader.reads.quorum_at),
+            _ => Duration::ZERO,
+        }
     }
 
     pub(super) fn confirm_reads(&mut self) {

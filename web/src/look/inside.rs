@@ -155,6 +155,13 @@ fn up(run: &Run, node: &Node, replica: &Replica) -> Vec<Fact> {
     if log.last_index().0 == log.base().index.0 {
         facts[3].value = "empty".to_owned();
     }
+    if node.leads() && run.sim().options().timing.lease_drift_percent.is_some() {
+        let lease = match micros(raft.lease_left(node.time(run.sim().now()))).div_ceil(1_000) {
+            0 => "none now: it asks a majority before it answers a read".to_owned(),
+            ms => format!("{ms} ms left by its own clock: so long it answers reads alone"),
+        };
+        facts.insert(1, fact("lease", lease));
+    }
     let percent = (node.clock_rate_ppm() + 5_000) / 10_000;
     if percent != 100 {
         facts.push(fact("clock", format!("runs at {percent} % of the true speed")));

@@ -2,11 +2,11 @@
 
 use super::logs;
 use raft_core::id::EntryId;
-use raft_core::raft::message::{AppendResult, Body, Entry, Message};
+use raft_core::raft::message::{AppendResult, Body, Entry, Message, VoteRefusal};
 use raft_core::replica::{Envelope, PeerBody};
-use raft_core::request::Response;
+use raft_core::request::{Reply, Response};
 use raft_sim::Cargo;
-use raft_sim::words::{Answered, Asked};
+use raft_sim::words::{Answered, Asked, Short};
 
 /// The most entries of a message that are named.
 const ENTRIES_MAX: usize = 4;
@@ -35,6 +35,11 @@ pub(super) fn of(cargo: &Cargo) -> (String, &'static str) {
 
 fn answer(response: &Response) -> String {
     match response {
+        Ok(Reply::Written { revision, .. }) => format!("It is written, as entry {revision}."),
+        Ok(Reply::Item(item)) => {
+            let value = Short(item.value.as_deref().unwrap_or_default());
+            format!("{} is {value}, since entry {}.", Short(&item.key), item.modified)
+        }
         Ok(_) => Answered(response).to_string(),
         Err(error) => error.code().replace('_', " "),
     }
@@ -63,6 +68,10 @@ fn of_raft(message: &Message) -> (String, &'static str) {
             let does = if *pre_vote { "would vote" } else { "vote" };
             let says = match refused {
                 None => format!("Yes, I {does} for you in term {campaign}."),
+                Some(VoteRefusal::LogBehind { voter_last }) => {
+                    let log = with("ends with", *voter_last, "is empty");
+                    format!("No, yours is behind my log, which {log}.")
+                }
                 Some(why) => format!("No, {why}."),
             };
             (says, of_vote(*pre_vote))
