@@ -68,8 +68,9 @@ fn split_last(text: &str) -> (&str, &str) {
     (before, last.trim())
 }
 
+/// Errors of `raft-cli` are among the lines if both of its outputs went to the file.
 fn says_nothing(line: &str) -> bool {
-    line.trim().is_empty() || read_run(line).is_some()
+    line.trim().is_empty() || read_run(line).is_some() || line.starts_with("{\"code\":")
 }
 
 /// The moments of a trace, in order.

@@ -187,6 +187,16 @@ fn bad_traces_are_refused_in_a_sentence_with_the_line() {
 }
 
 #[test]
+fn trace_may_have_the_errors_of_who_recorded_it_between_its_lines() {
+    let error = r#"{"code":"unreachable","message":"127.0.0.1:7001 does not answer: it closed"}"#;
+    let good = good();
+    let mixed: String = good.lines().map(|line| format!("{error}\n{line}\n")).collect();
+    assert_eq!(trace::read(&mixed), Ok(trace::read(&good).unwrap()));
+    assert_eq!(trace::before_cut(&(mixed + error)), None, "nothing of it is missing");
+    assert!(trace::read(error).is_err_and(|why| why.contains("empty")));
+}
+
+#[test]
 fn trace_that_was_cut_short_anywhere_has_its_whole_lines() {
     let good = good();
     let first = good.find('\n').unwrap();
