@@ -35,6 +35,8 @@ pub enum Milestone {
     Unaware,
     /// `asked away`: the client has asked a node first that is cut off from the leader now.
     AskedAway,
+    /// `asks leader`: the client is told to ask the node first that leads now.
+    AsksLeader,
     /// `two leaders`: two nodes believe that they lead.
     TwoLeaders,
     /// `candidates 2`: so many nodes stand for election at once.
@@ -151,6 +153,7 @@ impl Milestone {
             "leader snapshot" => Self::LeaderSnapshot,
             "unaware" => Self::Unaware,
             "asked away" => Self::AskedAway,
+            "asks leader" => Self::AsksLeader,
             "two leaders" => Self::TwoLeaders,
             "elected" => Self::Elected(1),
             "no winner" => Self::NoWinner,
@@ -240,6 +243,7 @@ impl Milestone {
                 (Command::AskFirst(Some(id)), Some(leader)) => sim.is_cut(leader.id(), *id),
                 _ => false,
             }),
+            Self::AsksLeader => leader().is_some_and(|it| sim.asks_first() == Some(it.id())),
             Self::TwoLeaders => has_role(Role::Leader) > 1,
             Self::Candidates(n) => has_role(Role::Candidate) >= *n,
             Self::Elected(n) => elected() >= *n,

@@ -30,6 +30,8 @@ fn task_whose_point_is_missed_is_not_done_and_says_why() {
         ("lease", 2, &[(20, "set-x-2~get-x")], "has run out"),
         ("stale-read", 1, &[(0, "set-x-2~get-x~get-x")], "was not asked"),
         ("minority-leader", 1, &[(0, "ask-1~set-x-1")], "has not taken"),
+        ("minority-leader", 3, &[(0, "set-y-2")], "was not asked first"),
+        ("minority-leader", 3, &[(0, "ask-{follower}~set-y-2")], "was not asked first"),
         ("disruptive", 2, &[(8, "isolateleader")], "was cut off"),
     ] {
         // The last opens a mistake.
@@ -48,6 +50,7 @@ fn write_before_a_fault_does_not_count_for_it_and_the_next_does() {
     for (name, place, deeds) in [
         ("two-of-five", 0, &crashes[..]),
         ("quorums", 1, &crashes),
+        ("minority-leader", 3, &[(0, "set-y-2"), (20, "ask-{leader}")]),
         ("slow-disk", 0, &[(6, "set-x-1"), (4, "slowdisk-{follower}-1440000")]),
         ("slow-disk", 1, &[(6, "set-x-1"), (4, "slowdisk-{leader}-1440000")]),
     ] {
