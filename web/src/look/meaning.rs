@@ -1,6 +1,7 @@
 //! What a message means: what its sender would say to a person, and what such messages are for.
 
 use super::logs;
+use raft_core::error::Error;
 use raft_core::id::EntryId;
 use raft_core::raft::message::{AppendResult, Body, Entry, Message, VoteRefusal};
 use raft_core::replica::{Envelope, PeerBody};
@@ -41,6 +42,10 @@ fn answer(response: &Response) -> String {
             format!("{} is {value}, since entry {}.", Short(&item.key), item.modified)
         }
         Ok(_) => Answered(response).to_string(),
+        Err(Error::NotFound) => "There is no such key.".to_owned(),
+        Err(Error::ConditionFailed { .. }) => "Its condition fails: nothing is done.".to_owned(),
+        Err(Error::NotLeader { .. }) => "I do not lead: nothing is done.".to_owned(),
+        Err(Error::OutcomeUnknown) => "It may be written or not: ask again.".to_owned(),
         Err(error) => error.code().replace('_', " "),
     }
 }

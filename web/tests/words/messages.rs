@@ -44,11 +44,19 @@ fn messages_say_why_a_vote_or_an_entry_is_refused() {
 }
 
 #[test]
-fn message_shortens_a_long_value_and_spells_out_an_error() {
+fn message_shortens_a_long_value() {
     let long = format!("set-x-{}", "7".repeat(100));
     let says = format!("Store x={}... (100 bytes) after entry 2 of term 1.", "7".repeat(24));
     messages_say(after(&[(&long, 0)]), &[&format!("{says} Up to entry 2 all is committed.")]);
-    messages_say(after(&[("get-y", 0)]), &["not found"]);
+}
+
+#[test]
+fn answers_to_the_client_say_what_went_wrong() {
+    messages_say(after(&[("get-y", 0)]), &["There is no such key."]);
+    messages_say(after(&[("create-x-2", 0)]), &["Its condition fails: nothing is done."]);
+    let cut_off = |asks| after(&[("ask-4~isolateleader", 0), (asks, 0)]);
+    messages_say(cut_off("set-x-2"), &["It may be written or not: ask again."]);
+    messages_say(cut_off("get-x"), &["I do not lead: nothing is done."]);
 }
 
 #[test]
