@@ -103,60 +103,59 @@ pub(super) fn read(text: &str) -> Option<Command> {
     let mut parts = text.split('-');
     let verb = parts.next()?;
     let parts: Vec<&str> = parts.take(PARTS_MAX).collect();
+    // Whom it is about comes first, and how much comes last.
+    let (first, last) = (*parts.first().unwrap_or(&""), *parts.last().unwrap_or(&""));
+    let (one, other) = (node(first), parts.get(1).and_then(|id| node(id)));
+    let (by, ppm) = (stretch(last), share(last));
+    let message = |fate| Some(Command::Message { id: first.parse().ok()?, fate });
     Some(match (verb, &*parts) {
-        ("crash", [id]) => Command::Crash(node(id)?),
+        ("crash", [_]) => Command::Crash(one?),
         ("crashleader", []) => Command::CrashLeader,
         ("crashall", []) => Command::CrashAll,
-        ("restart", [id]) => Command::Restart(node(id)?),
+        ("restart", [_]) => Command::Restart(one?),
         ("restartall", []) => Command::RestartAll,
-        ("pause", [id]) => Command::Pause(node(id)?),
+        ("pause", [_]) => Command::Pause(one?),
         ("pauseleader", []) => Command::PauseLeader,
-        ("resume", [id]) => Command::Resume(node(id)?),
+        ("resume", [_]) => Command::Resume(one?),
         ("resumeall", []) => Command::ResumeAll,
-        ("wipe", [id]) => Command::Wipe(node(id)?),
-        ("slowdisk", [id, sync]) => {
-            Command::SlowDisk { node: node(id)?, sync: Some(stretch(sync)?) }
-        }
-        ("mend", [id]) => Command::SlowDisk { node: node(id)?, sync: None },
-        ("full", [id]) => Command::FullDisk { node: node(id)?, is_full: true },
-        ("room", [id]) => Command::FullDisk { node: node(id)?, is_full: false },
-        ("failsync", [id]) => Command::FailSync(node(id)?),
-        ("clock", [id, rate]) => {
+        ("wipe", [_]) => Command::Wipe(one?),
+        ("slowdisk", [_, _]) => Command::SlowDisk { node: one?, sync: Some(by?) },
+        ("mend", [_]) => Command::SlowDisk { node: one?, sync: None },
+        ("full", [_]) => Command::FullDisk { node: one?, is_full: true },
+        ("room", [_]) => Command::FullDisk { node: one?, is_full: false },
+        ("failsync", [_]) => Command::FailSync(one?),
+        ("clock", [_, rate]) => {
             let rate =
                 rate.parse().ok().filter(|rate| (RATE_PPM_MIN..=RATE_PPM_MAX).contains(rate));
-            Command::SetClock { node: node(id)?, rate_ppm: rate? }
+            Command::SetClock { node: one?, rate_ppm: rate? }
         }
-        ("fire", [id]) => Command::FireTimer(node(id)?),
-        ("snapshot", [id]) => Command::Snapshot(node(id)?),
-        ("transfer", [id]) => Command::Transfer(Some(node(id)?)),
+        ("fire", [_]) => Command::FireTimer(one?),
+        ("snapshot", [_]) => Command::Snapshot(one?),
+        ("transfer", [_]) => Command::Transfer(Some(one?)),
         ("transfer", []) => Command::Transfer(None),
-        ("add", [id]) => Command::Add { node: node(id)?, goal: Goal::Vote },
-        ("learn", [id]) => Command::Add { node: node(id)?, goal: Goal::Stay },
-        ("promote", [id]) => Command::Promote(node(id)?),
-        ("remove", [id]) => Command::Remove(node(id)?),
-        ("replace", [id, by]) => Command::Replace { node: node(id)?, by: node(by)? },
-        ("cut", [from, to]) => Command::Cut { from: node(from)?, to: node(to)? },
-        ("heal", [from, to]) => Command::Heal { from: node(from)?, to: node(to)? },
+        ("add", [_]) => Command::Add { node: one?, goal: Goal::Vote },
+        ("learn", [_]) => Command::Add { node: one?, goal: Goal::Stay },
+        ("promote", [_]) => Command::Promote(one?),
+        ("remove", [_]) => Command::Remove(one?),
+        ("replace", [_, _]) => Command::Replace { node: one?, by: other? },
+        ("cut", [_, _]) => Command::Cut { from: one?, to: other? },
+        ("heal", [_, _]) => Command::Heal { from: one?, to: other? },
         ("healall", []) => Command::HealAll,
         ("split", ids) => Command::Split(nodes(ids)?),
         ("rejoin", ids) => Command::Rejoin(nodes(ids)?),
         ("isolateleader", []) => Command::IsolateLeader,
         ("deafenleader", []) => Command::DeafenLeader,
-        ("slow", [from, to, by]) => {
-            Command::SlowLink { from: node(from)?, to: node(to)?, by: stretch(by)? }
-        }
-        ("lossy", [from, to, ppm]) => {
-            Command::LossyLink { from: node(from)?, to: node(to)?, ppm: share(ppm)? }
-        }
-        ("lose", [ppm]) => Command::Lose(Some(share(ppm)?)),
+        ("slow", [_, _, _]) => Command::SlowLink { from: one?, to: other?, by: by? },
+        ("lossy", [_, _, _]) => Command::LossyLink { from: one?, to: other?, ppm: ppm? },
+        ("lose", [_]) => Command::Lose(Some(ppm?)),
         ("lose", []) => Command::Lose(None),
-        ("slow", [by]) => Command::Slow(stretch(by)?),
-        ("drop", [id]) => message(id, Fate::Drop)?,
-        ("hold", [id]) => message(id, Fate::Hold)?,
-        ("release", [id]) => message(id, Fate::Release)?,
-        ("delay", [id, by]) => message(id, Fate::Delay(stretch(by)?))?,
-        ("double", [id]) => message(id, Fate::Duplicate)?,
-        ("deliver", [id]) => message(id, Fate::Deliver)?,
+        ("slow", [_]) => Command::Slow(by?),
+        ("drop", [_]) => message(Fate::Drop)?,
+        ("hold", [_]) => message(Fate::Hold)?,
+        ("release", [_]) => message(Fate::Release)?,
+        ("delay", [_, _]) => message(Fate::Delay(by?))?,
+        ("double", [_]) => message(Fate::Duplicate)?,
+        ("deliver", [_]) => message(Fate::Deliver)?,
         ("set", [key, value]) => {
             Command::Write { key: named(key)?, value: from_plain(value)?.into() }
         }
@@ -166,7 +165,7 @@ pub(super) fn read(text: &str) -> Option<Command> {
         }
         ("delete", [key]) => Command::Delete { key: named(key)? },
         ("get", [key]) => Command::Read { key: named(key)? },
-        ("ask", [id]) => Command::AskFirst(Some(node(id)?)),
+        ("ask", [_]) => Command::AskFirst(Some(one?)),
         ("ask", []) => Command::AskFirst(None),
         _ => return None,
     })
@@ -186,10 +185,6 @@ fn stretch(text: &str) -> Option<Duration> {
 
 fn share(text: &str) -> Option<u32> {
     text.parse().ok().filter(|ppm| *ppm <= ALL_PPM)
-}
-
-fn message(id: &str, fate: Fate) -> Option<Command> {
-    Some(Command::Message { id: id.parse().ok()?, fate })
 }
 
 /// A key as a store takes it: neither empty nor too long.
