@@ -21,7 +21,7 @@ impl fmt::Display for Short<'_> {
 }
 
 /// What must hold for a write, as the end of a sentence.
-pub(crate) struct OnlyIf<'a>(pub(crate) &'a Condition);
+pub struct OnlyIf<'a>(pub &'a Condition);
 
 impl fmt::Display for OnlyIf<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

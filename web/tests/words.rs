@@ -433,3 +433,12 @@ fn leader_shows_its_lease_running_out_by_its_own_clock() {
     assert!(after.is_some() && after < before, "{before:?}, then {after:?}");
     assert!(lease(cut, 10_700).starts_with("none now"));
 }
+
+#[test]
+fn write_with_a_condition_does_not_look_like_one_that_took_effect() {
+    let run = after(&[("create-x-2", 3), ("swap-x-1-3", 3)]);
+    let held = |index| fact(&run, Picked::Entry(Index(index)), "on disk").value;
+    assert_eq!(held(2), "x=1 of term 1: node 1, 2, 3, 4, 5");
+    assert_eq!(held(3), "x=2? of term 1, to take effect only if absent: node 1, 2, 3, 4, 5");
+    assert_eq!(held(4), "x=3? of term 1, to take effect only if it is 1: node 1, 2, 3, 4, 5");
+}

@@ -2,11 +2,12 @@
 
 use crate::run::Run;
 use crate::scene::Request;
-use raft_core::kv::command::{Command, Condition};
+use raft_core::kv::command::Command;
 use raft_core::raft::message::Payload;
 use raft_core::text;
 use raft_sim::Asking;
 use raft_sim::linearizability::{Call, Operation, Outcome};
+use raft_sim::words::OnlyIf;
 
 /// The most client requests shown.
 const REQUESTS_MAX: usize = 12;
@@ -37,15 +38,9 @@ pub(crate) fn asks(operation: &Operation) -> String {
     let key = text::display(&operation.key);
     match &operation.call {
         Call::Set { value, condition } => {
-            let condition = match condition {
-                Condition::Any => String::new(),
-                Condition::Absent => " if absent".to_owned(),
-                Condition::Value(old) => format!(" if it is {}", text::display(old)),
-                Condition::Revision(at) => format!(" if at revision {at}"),
-            };
-            format!("{key} = {}{condition}", text::display(value))
+            format!("{key} = {}{}", text::display(value), OnlyIf(condition))
         }
-        Call::Delete { .. } => format!("delete {key}"),
+        Call::Delete { condition } => format!("delete {key}{}", OnlyIf(condition)),
         Call::Get => format!("get {key}"),
     }
 }

@@ -18,6 +18,7 @@ use raft_core::raft::{self, Raft};
 use raft_core::replica::Replica;
 use raft_core::text;
 use raft_core::time::{Instant, micros};
+use raft_sim::words::OnlyIf;
 use raft_sim::{Flight, Node, Place};
 use std::rc::Rc;
 
@@ -354,12 +355,19 @@ fn link(run: &Run, a: NodeId, b: NodeId) -> Option<Inside> {
 fn entry(run: &Run, index: Index) -> Inside {
     let (mut facts, mut knowing) = (Vec::<Fact>::new(), Vec::new());
     for id in run.sim().nodes().map(Node::id) {
-        let (name, what) = match Log::of(run, id).map(|log| log.cell(index)) {
-            Some(Cell::Entry { term, says, durable, committed, .. }) => {
+        let Some(log) = Log::of(run, id) else { continue };
+        let (name, what) = match log.cell(index) {
+            Cell::Entry { term, says, durable, committed, .. } => {
                 knowing.extend(committed.then(|| id.to_string()));
-                (if durable { "on disk" } else { "in memory" }, format!("{says} of term {term}: "))
+                let what = match log.condition(index) {
+                    Some(it) => {
+                        format!("{says} of term {term}, to take effect only{}: ", OnlyIf(&it))
+                    }
+                    None => format!("{says} of term {term}: "),
+                };
+                (if durable { "on disk" } else { "in memory" }, what)
             }
-            Some(Cell::Folded(_)) => {
+            Cell::Folded(_) => {
                 knowing.push(id.to_string());
                 ("in a snapshot", String::new())
             }

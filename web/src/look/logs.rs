@@ -6,7 +6,7 @@ use crate::scene::Node;
 use crate::scene::inside::Picked;
 use crate::scene::logs::{Believed, Cell, Logs, Row};
 use raft_core::id::{EntryId, Index, NodeId};
-use raft_core::kv::command::{Command, Write};
+use raft_core::kv::command::{Command, Condition, Write};
 use raft_core::raft::Role;
 use raft_core::raft::disk::Durable;
 use raft_core::raft::message::{Entry, Payload};
@@ -74,8 +74,18 @@ impl<'a> Log<'a> {
     fn entry(&self, index: Index) -> Option<&Entry> {
         match self {
             Self::Running(replica) => replica.raft().log().entry(index),
-            Self::OnDisk(disk) => disk.entries.get((index.0 - self.base().index.0) as usize - 1),
+            Self::OnDisk(disk) => {
+                disk.entries.get(index.0.checked_sub(self.base().index.0 + 1)? as usize)
+            }
         }
+    }
+
+    /// What must hold for the write in an entry to change anything, if something must.
+    pub(super) fn condition(&self, index: Index) -> Option<Condition> {
+        let Payload::Command(bytes) = &self.entry(index)?.payload else { return None };
+        let (Write::Set { condition, .. } | Write::Delete { condition, .. }) =
+            Command::decode(bytes)?.write;
+        Some(condition).filter(|condition| *condition != Condition::Any)
     }
 
     /// One place of the log.
@@ -96,18 +106,19 @@ impl<'a> Log<'a> {
     }
 }
 
-/// What an entry says, in a few letters.
+/// What an entry says, in a few letters. A question mark is for a condition: applied, it may have changed nothing.
 pub(super) fn says(entry: &Entry) -> String {
     match &entry.payload {
         Payload::Noop => "no-op".to_owned(),
         Payload::Configuration(_) => "config".to_owned(),
         Payload::Command(bytes) => match Command::decode(bytes) {
-            Some(command) => match command.write {
-                Write::Set { key, value, .. } => {
-                    format!("{}={}", Short(&key), Short(&value))
+            Some(Command { write, .. }) => {
+                let doubt = if *write.condition() == Condition::Any { "" } else { "?" };
+                match write.value() {
+                    Some(value) => format!("{}={}{doubt}", Short(write.key()), Short(value)),
+                    None => format!("−{}{doubt}", Short(write.key())),
                 }
-                Write::Delete { key, .. } => format!("−{}", Short(&key)),
-            },
+            }
             None => "command".to_owned(),
         },
     }
