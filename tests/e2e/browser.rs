@@ -105,6 +105,13 @@ impl Browser {
         self.post(&format!("/element/{element}/click"), json!({}));
     }
 
+    /// Moves the mouse to a point of the page.
+    pub(crate) fn point_at(&self, (x, y): (f64, f64)) {
+        let go = json!({ "type": "pointerMove", "duration": 0, "x": x.round(), "y": y.round() });
+        let pointer = json!({ "type": "pointer", "id": "mouse", "actions": [go] });
+        self.post("/actions", json!({ "actions": [pointer] }));
+    }
+
     /// Presses the mouse, or a finger, on a point of the page.
     pub(crate) fn press_at(&self, at: (f64, f64), kind: &str) {
         self.drag(&[at], kind);

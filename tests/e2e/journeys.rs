@@ -3,6 +3,7 @@
 use crate::browser::key;
 use crate::page::{ELECTION_MAX, Page};
 use crate::{Scene, scenes};
+use serde_json::json;
 
 pub(crate) const SCENES: &[Scene] = scenes![
     leader_is_elected_crashed_by_a_click_and_replaced,
@@ -10,6 +11,8 @@ pub(crate) const SCENES: &[Scene] = scenes![
     going_back_and_acting_begins_a_branch_and_both_are_there,
     message_is_dropped_by_a_click,
     link_is_cut_by_pointer_by_tap_by_keys_and_from_the_menu,
+    links_show_to_a_pointer_and_a_finger_and_when_one_is_cut,
+    bar_of_each_log_stands_after_what_its_node_knows_to_be_committed,
     focus_on_the_stage_goes_to_the_node_that_a_key_picks,
     shared_link_is_the_same_run_at_the_same_moment,
     run_that_no_link_can_hold_is_not_offered_as_one,
@@ -136,6 +139,40 @@ fn link_is_cut_by_pointer_by_tap_by_keys_and_from_the_menu(page: &Page) {
     assert_eq!(page.count(".link.cut"), 4);
     browser.keys(&format!("{}h", key::ESCAPE));
     assert_eq!(page.count(".link.cut"), 0);
+}
+
+fn links_show_to_a_pointer_and_a_finger_and_when_one_is_cut(page: &Page) {
+    let browser = &page.browser;
+    let shown = || {
+        browser.script(
+            "return String([...document.querySelectorAll('.link')] \
+             .filter((link) => getComputedStyle(link.querySelector('.wire')).stroke !== 'none').length)",
+        )
+    };
+    page.open("/#v1.seed=2.nodes=5.at=30-0000000000000000");
+    browser.point_at(browser.point_of(".client rect", 0.5));
+    assert_eq!(shown(), "10");
+    browser.point_at((0.0, 0.0));
+    assert_eq!(shown(), "0");
+    let touch = |is_on| json!({ "enabled": is_on });
+    browser.protocol("Emulation.setTouchEmulationEnabled", touch(true));
+    let to_a_finger = shown();
+    browser.protocol("Emulation.setTouchEmulationEnabled", touch(false));
+    assert_eq!((&*to_a_finger, &*shown()), ("10", "0"));
+    browser.keys(&format!("cx{}", key::ESCAPE));
+    assert_eq!((page.count(".link.cut"), page.count(".link.selected")), (1, 0));
+    assert_eq!(shown(), "10", "what is left of the network is seen, too");
+}
+
+fn bar_of_each_log_stands_after_what_its_node_knows_to_be_committed(page: &Page) {
+    // Node 4 has committed entry 3, which the others do not know yet.
+    page.open("/#v1.seed=42.nodes=5.do=6000000-set-x-1~7500000-set-x-2.at=170-0000000000000000");
+    let before_bars = page.browser.script(
+        "return [...document.querySelectorAll('#logs .cell b')] \
+         .filter((words) => getComputedStyle(words, '::before').content !== 'none') \
+         .map((words) => words.parentNode.previousSibling.dataset.act).join(' ')",
+    );
+    assert_eq!(before_bars, "entry:2 entry:2 entry:2 entry:3 entry:2");
 }
 
 fn focus_on_the_stage_goes_to_the_node_that_a_key_picks(page: &Page) {
