@@ -26,76 +26,71 @@ const ALL_PPM: u32 = 1_000_000;
 /// A command in letters; `None` for those that only the simulator's tests give: they destroy what no visitor
 /// can see.
 pub(super) fn print(command: &Command) -> Option<String> {
-    let one = |verb: &str, node: &NodeId| format!("{verb}-{node}");
-    let two = |verb: &str, from: &NodeId, to: &NodeId| format!("{verb}-{from}-{to}");
-    Some(match command {
-        Command::Crash(node) => one("crash", node),
-        Command::CrashLeader => "crashleader".to_owned(),
-        Command::CrashAll => "crashall".to_owned(),
-        Command::Restart(node) => one("restart", node),
-        Command::RestartAll => "restartall".to_owned(),
-        Command::Pause(node) => one("pause", node),
-        Command::PauseLeader => "pauseleader".to_owned(),
-        Command::Resume(node) => one("resume", node),
-        Command::ResumeAll => "resumeall".to_owned(),
-        Command::Wipe(node) => one("wipe", node),
-        Command::SlowDisk { node, sync: Some(sync) } => {
-            format!("slowdisk-{node}-{}", micros(*sync))
+    let ids = |nodes: &VecSet<NodeId>| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
+    let (verb, numbers): (&str, &[u64]) = match *command {
+        Command::Crash(node) => ("crash", &[node.0]),
+        Command::CrashLeader => ("crashleader", &[]),
+        Command::CrashAll => ("crashall", &[]),
+        Command::Restart(node) => ("restart", &[node.0]),
+        Command::RestartAll => ("restartall", &[]),
+        Command::Pause(node) => ("pause", &[node.0]),
+        Command::PauseLeader => ("pauseleader", &[]),
+        Command::Resume(node) => ("resume", &[node.0]),
+        Command::ResumeAll => ("resumeall", &[]),
+        Command::Wipe(node) => ("wipe", &[node.0]),
+        Command::SlowDisk { node, sync: Some(sync) } => ("slowdisk", &[node.0, micros(sync)]),
+        Command::SlowDisk { node, sync: None } => ("mend", &[node.0]),
+        Command::FullDisk { node, is_full: true } => ("full", &[node.0]),
+        Command::FullDisk { node, is_full: false } => ("room", &[node.0]),
+        Command::FailSync(node) => ("failsync", &[node.0]),
+        Command::SetClock { node, rate_ppm } => ("clock", &[node.0, rate_ppm.into()]),
+        Command::FireTimer(node) => ("fire", &[node.0]),
+        Command::Snapshot(node) => ("snapshot", &[node.0]),
+        Command::Transfer(Some(node)) => ("transfer", &[node.0]),
+        Command::Transfer(None) => ("transfer", &[]),
+        Command::Add { node, goal: Goal::Vote } => ("add", &[node.0]),
+        Command::Add { node, goal: Goal::Stay } => ("learn", &[node.0]),
+        Command::Promote(node) => ("promote", &[node.0]),
+        Command::Remove(node) => ("remove", &[node.0]),
+        Command::Replace { node, by } => ("replace", &[node.0, by.0]),
+        Command::Cut { from, to } => ("cut", &[from.0, to.0]),
+        Command::Heal { from, to } => ("heal", &[from.0, to.0]),
+        Command::HealAll => ("healall", &[]),
+        Command::Split(ref nodes) => ("split", &ids(nodes)),
+        Command::Rejoin(ref nodes) => ("rejoin", &ids(nodes)),
+        Command::IsolateLeader => ("isolateleader", &[]),
+        Command::DeafenLeader => ("deafenleader", &[]),
+        Command::SlowLink { from, to, by } => ("slow", &[from.0, to.0, micros(by)]),
+        Command::LossyLink { from, to, ppm } => ("lossy", &[from.0, to.0, ppm.into()]),
+        Command::Lose(Some(ppm)) => ("lose", &[ppm.into()]),
+        Command::Lose(None) => ("lose", &[]),
+        Command::Slow(by) => ("slow", &[micros(by)]),
+        Command::Message { id, fate: Fate::Drop } => ("drop", &[id]),
+        Command::Message { id, fate: Fate::Hold } => ("hold", &[id]),
+        Command::Message { id, fate: Fate::Release } => ("release", &[id]),
+        Command::Message { id, fate: Fate::Delay(by) } => ("delay", &[id, micros(by)]),
+        Command::Message { id, fate: Fate::Duplicate } => ("double", &[id]),
+        Command::Message { id, fate: Fate::Deliver } => ("deliver", &[id]),
+        Command::AskFirst(Some(node)) => ("ask", &[node.0]),
+        Command::AskFirst(None) => ("ask", &[]),
+        _ => return print_request(command),
+    };
+    Some(numbers.iter().fold(verb.to_owned(), |text, number| format!("{text}-{number}")))
+}
+
+/// What a client asks for, in letters.
+fn print_request(command: &Command) -> Option<String> {
+    let (verb, parts): (&str, &[&Bytes]) = match command {
+        Command::Write { key, value } => ("set", &[key, value]),
+        Command::WriteIf { key, value, condition: Condition::Absent } => ("create", &[key, value]),
+        Command::WriteIf { key, value, condition: Condition::Value(old) } => {
+            ("swap", &[key, old, value])
         }
-        Command::SlowDisk { node, sync: None } => one("mend", node),
-        Command::FullDisk { node, is_full: true } => one("full", node),
-        Command::FullDisk { node, is_full: false } => one("room", node),
-        Command::FailSync(node) => one("failsync", node),
-        Command::SetClock { node, rate_ppm } => format!("clock-{node}-{rate_ppm}"),
-        Command::FireTimer(node) => one("fire", node),
-        Command::Snapshot(node) => one("snapshot", node),
-        Command::Transfer(Some(node)) => one("transfer", node),
-        Command::Transfer(None) => "transfer".to_owned(),
-        Command::Add { node, goal: Goal::Vote } => one("add", node),
-        Command::Add { node, goal: Goal::Stay } => one("learn", node),
-        Command::Promote(node) => one("promote", node),
-        Command::Remove(node) => one("remove", node),
-        Command::Replace { node, by } => two("replace", node, by),
-        Command::Cut { from, to } => two("cut", from, to),
-        Command::Heal { from, to } => two("heal", from, to),
-        Command::HealAll => "healall".to_owned(),
-        Command::Split(nodes) => {
-            nodes.iter().fold("split".to_owned(), |text, node| format!("{text}-{node}"))
-        }
-        Command::Rejoin(nodes) => {
-            nodes.iter().fold("rejoin".to_owned(), |text, node| format!("{text}-{node}"))
-        }
-        Command::IsolateLeader => "isolateleader".to_owned(),
-        Command::DeafenLeader => "deafenleader".to_owned(),
-        Command::SlowLink { from, to, by } => {
-            format!("slow-{from}-{to}-{}", micros(*by))
-        }
-        Command::LossyLink { from, to, ppm } => format!("lossy-{from}-{to}-{ppm}"),
-        Command::Lose(Some(ppm)) => format!("lose-{ppm}"),
-        Command::Lose(None) => "lose".to_owned(),
-        Command::Slow(by) => format!("slow-{}", micros(*by)),
-        Command::Message { id, fate } => match fate {
-            Fate::Drop => format!("drop-{id}"),
-            Fate::Hold => format!("hold-{id}"),
-            Fate::Release => format!("release-{id}"),
-            Fate::Delay(by) => format!("delay-{id}-{}", micros(*by)),
-            Fate::Duplicate => format!("double-{id}"),
-            Fate::Deliver => format!("deliver-{id}"),
-        },
-        Command::Write { key, value } => format!("set-{}-{}", plain(key), plain(value)),
-        Command::WriteIf { key, value, condition } => match condition {
-            Condition::Absent => format!("create-{}-{}", plain(key), plain(value)),
-            Condition::Value(old) => {
-                format!("swap-{}-{}-{}", plain(key), plain(old), plain(value))
-            }
-            Condition::Any | Condition::Revision(_) => return None,
-        },
-        Command::Delete { key } => format!("delete-{}", plain(key)),
-        Command::Read { key } => format!("get-{}", plain(key)),
-        Command::AskFirst(Some(node)) => one("ask", node),
-        Command::AskFirst(None) => "ask".to_owned(),
+        Command::Delete { key } => ("delete", &[key]),
+        Command::Read { key } => ("get", &[key]),
         _ => return None,
-    })
+    };
+    Some(parts.iter().fold(verb.to_owned(), |text, part| format!("{text}-{}", plain(part))))
 }
 
 /// The command of these letters; `None` if they are none.
