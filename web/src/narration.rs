@@ -115,6 +115,12 @@ pub fn unbroken(sentence: &str) -> String {
     unbroken
 }
 
+/// Whether two sentences differ in their numbers at most.
+pub fn is_same_but_for_numbers(one: &str, other: &str) -> bool {
+    let is_word = |byte: &u8| !byte.is_ascii_digit();
+    one.bytes().filter(is_word).eq(other.bytes().filter(is_word))
+}
+
 /// What too few voters can do for the cluster to go on, if anything.
 fn too_few(scene: &Scene, majority: usize) -> Option<String> {
     let all = Some(scene.voters().count()).filter(|all| *all > 0)?;

@@ -217,9 +217,11 @@ impl State {
         let (since, shown) = &self.sentence;
         // That a real node is gone is to be read at once.
         let stays_ms = if self.attached.is_some() { PANELS_MS } else { SENTENCE_MS };
-        if *shown != sentence && (all || !self.playing || now_ms - since >= stays_ms) {
+        // Its numbers do not wait: they would contradict the stage.
+        let counts_on = narration::is_same_but_for_numbers(shown, &sentence);
+        if *shown != sentence && (all || !self.playing || counts_on || now_ms - since >= stays_ms) {
             self.write("#sentence", &narration::unbroken(&sentence))?;
-            self.sentence = (now_ms, sentence);
+            self.sentence = (if counts_on { *since } else { now_ms }, sentence);
         }
         self.say(scene, all, now_ms)?;
         let view_box =
