@@ -13,6 +13,7 @@ pub(crate) const SCENES: &[Scene] = scenes![
     link_is_cut_by_pointer_by_tap_by_keys_and_from_the_menu,
     links_show_to_a_pointer_and_a_finger_and_when_one_is_cut,
     bar_of_each_log_stands_after_what_its_node_knows_to_be_committed,
+    numbers_of_the_sentence_follow_the_stage_while_time_runs,
     focus_on_the_stage_goes_to_the_node_that_a_key_picks,
     shared_link_is_the_same_run_at_the_same_moment,
     run_that_no_link_can_hold_is_not_offered_as_one,
@@ -170,9 +171,26 @@ fn bar_of_each_log_stands_after_what_its_node_knows_to_be_committed(page: &Page)
     let before_bars = page.browser.script(
         "return [...document.querySelectorAll('#logs .cell b')] \
          .filter((words) => getComputedStyle(words, '::before').content !== 'none') \
-         .map((words) => words.parentNode.previousSibling.dataset.act).join(' ')",
+         .map((words) => words.parentNode.cellIndex).join(' ')",
     );
-    assert_eq!(before_bars, "entry:2 entry:2 entry:2 entry:3 entry:2");
+    assert_eq!(before_bars, "2 2 2 3 2");
+}
+
+fn numbers_of_the_sentence_follow_the_stage_while_time_runs(page: &Page) {
+    page.open("/#v1.seed=42.nodes=5.do=6000000-set-x-1.at=80-0000000000000000");
+    // The page's clock alone says how long a sentence stays: here each frame takes 16 ms of it.
+    let said = page.browser.script_later(
+        "const done = arguments[0], said = new Set(), ask = requestAnimationFrame.bind(window); \
+         let now = performance.now(); \
+         window.requestAnimationFrame = (draw) => ask(() => { \
+             draw(now += 16); \
+             const disks = document.querySelector('#sentence').textContent.match(/on.(\\d) of/); \
+             if (disks) said.add(disks[1]); \
+             if (document.querySelector('.client .asks')?.textContent.includes('✓')) done([...said].join(' ')); \
+         }); \
+         document.querySelector('#play').click()",
+    );
+    assert!(said.split(' ').count() > 2, "of the disks that held the entry it said only: {said}");
 }
 
 fn focus_on_the_stage_goes_to_the_node_that_a_key_picks(page: &Page) {

@@ -452,7 +452,11 @@ fn an_old_entry_that_is_picked_is_in_view_with_those_before_it_and_with_all_who_
     let facts: Vec<_> = inside.facts.iter().map(|fact| (fact.name, &*fact.value)).collect();
     assert_eq!(
         facts,
-        [("on disk", "x=1 of term 1: node 1, 2, 3"), ("committed", "known to node 1, 2")]
+        [
+            ("on disk", "x=1 of term 1: node 1, 2, 3"),
+            ("committed", "yes"),
+            ("known to", "node 1, 2")
+        ]
     );
 }
 

@@ -76,6 +76,7 @@ fn snapshot_shortens_a_short_log_and_is_named_on_its_way() {
     run.seek_time(run.sim().now() + Duration::from_secs(3));
     let logs = panels::logs(&look::scene(&run, &VIEW));
     assert_eq!(logs[1].print().matches("≤8").count(), 1);
+    assert_eq!(logs[1].print().matches("cell folded commit").count(), 1, "its bar stands after it");
 }
 
 #[test]
@@ -439,6 +440,16 @@ fn write_with_a_condition_does_not_look_like_one_that_took_effect() {
     let run = after(&[("create-x-2", 3), ("swap-x-1-3", 3)]);
     let held = |index| fact(&run, Picked::Entry(Index(index)), "on disk").value;
     assert_eq!(held(2), "x=1 of term 1: node 1, 2, 3, 4, 5");
-    assert_eq!(held(3), "x=2? of term 1, to take effect only if absent: node 1, 2, 3, 4, 5");
-    assert_eq!(held(4), "x=3? of term 1, to take effect only if it is 1: node 1, 2, 3, 4, 5");
+    assert_eq!(held(3), "?x=2 of term 1, to take effect only if absent: node 1, 2, 3, 4, 5");
+    assert_eq!(held(4), "?x=3 of term 1, to take effect only if it is 1: node 1, 2, 3, 4, 5");
+}
+
+#[test]
+fn write_that_is_sent_again_is_told_from_one_that_says_the_same() {
+    let link = "v1.seed=42.nodes=5.do=4000000-set-x-2~6000000-set-x-2~6420000-crash-4";
+    let mut run = Run::new(Session::from_link(link).expect("a good link"));
+    run.seek_time(Instant(17_000_000));
+    let held = |index| fact(&run, Picked::Entry(Index(index)), "on disk").value;
+    assert!(held(3).starts_with("x=2 of term 1: "), "{}", held(3));
+    assert_eq!(held(5), "x=2 of term 2, which repeats the write in entry 3: node 1, 2, 3, 5");
 }

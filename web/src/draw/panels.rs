@@ -41,7 +41,8 @@ pub fn logs(scene: &Scene) -> Vec<Mark> {
     let rows = scene.nodes.iter().zip(&scene.logs.rows).map(|(node, row)| {
         let role = if node.machine.frozen { "frozen" } else { node.role_word() };
         let discarded = scene.discarded(node.id);
-        let cell = |(cell, index)| self::cell(cell, index, row, discarded.contains(&index));
+        let cell =
+            |(cell, index)| self::cell(cell, index, row, node.commit, discarded.contains(&index));
         let name = Mark::new("th")
             .set("scope", "row")
             .with(badge(node))
@@ -56,8 +57,14 @@ pub fn logs(scene: &Scene) -> Vec<Mark> {
 
 /// The more certain an entry, the more solid: dashed rim until on disk, hatched until committed,
 /// underlined once applied. What the leader believes of a follower is a dot and an arrow. A bracket
-/// closes what is in the snapshot, and dots go round the place of what was discarded.
-fn cell(cell: &Cell, index: Index, &Row { believed, snapshot, .. }: &Row, discarded: bool) -> Mark {
+/// closes what is in the snapshot, a bar stands after the `commit` index, and dots go round the place of what was discarded.
+fn cell(
+    cell: &Cell,
+    index: Index,
+    &Row { believed, snapshot, .. }: &Row,
+    commit: Index,
+    discarded: bool,
+) -> Mark {
     let word = |is: bool, yes: &'static str, no: &'static str| if is { yes } else { no };
     let is_last_match = believed.is_some_and(|leader| leader.matching == index);
     let is_next = believed.is_some_and(|leader| leader.next == Some(index));
@@ -113,6 +120,9 @@ fn cell(cell: &Cell, index: Index, &Row { believed, snapshot, .. }: &Row, discar
     if index == snapshot && matches!(cell, Cell::Entry { .. }) {
         class += " snapshot";
         title += "; the node's snapshot reaches up to here";
+    }
+    if index == commit && !matches!(cell, Cell::Empty) {
+        class += " commit";
     }
     if discarded {
         class += " discarded";

@@ -18,7 +18,6 @@ use raft_core::raft::{self, Raft};
 use raft_core::replica::Replica;
 use raft_core::text;
 use raft_core::time::{Instant, micros};
-use raft_sim::words::OnlyIf;
 use raft_sim::{Flight, Node, Place};
 use std::rc::Rc;
 
@@ -359,12 +358,8 @@ fn entry(run: &Run, index: Index) -> Inside {
         let (name, what) = match log.cell(index) {
             Cell::Entry { term, says, durable, committed, .. } => {
                 knowing.extend(committed.then(|| id.to_string()));
-                let what = match log.condition(index) {
-                    Some(it) => {
-                        format!("{says} of term {term}, to take effect only{}: ", OnlyIf(&it))
-                    }
-                    None => format!("{says} of term {term}: "),
-                };
+                let what =
+                    format!("{says} of term {term}{}: ", log.caveat(index).unwrap_or_default());
                 (if durable { "on disk" } else { "in memory" }, what)
             }
             Cell::Folded(_) => {
@@ -386,12 +381,12 @@ fn entry(run: &Run, index: Index) -> Inside {
     let commits =
         |told: &&Rc<Happening>| told.turn == Turn::Committed && told.reaches >= Some(index);
     let first = told.iter().find(commits);
-    let words = match (&*knowing, first) {
-        ([], None) => "not yet".to_owned(),
-        ([], Some(_)) => "yes".to_owned(),
-        (nodes, _) => format!("known to node {}", nodes.join(", ")),
-    };
+    let words = if knowing.is_empty() && first.is_none() { "not yet" } else { "yes" };
     facts.push(since(fact("committed", words), first.map(|told| (told.step, told.at))));
+    // Apart from that moment: followers hear of it later.
+    if !knowing.is_empty() {
+        facts.push(fact("known to", format!("node {}", knowing.join(", "))));
+    }
     let names = |happening: &Happening| {
         first.is_some_and(|first| first.id == happening.id)
             || happening.says.contains(&format!("entry {index} "))

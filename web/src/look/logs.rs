@@ -6,12 +6,12 @@ use crate::scene::Node;
 use crate::scene::inside::Picked;
 use crate::scene::logs::{Believed, Cell, Logs, Row};
 use raft_core::id::{EntryId, Index, NodeId};
-use raft_core::kv::command::{Command, Condition, Write};
+use raft_core::kv::command::{Command, Condition};
 use raft_core::raft::Role;
 use raft_core::raft::disk::Durable;
 use raft_core::raft::message::{Entry, Payload};
 use raft_core::replica::Replica;
-use raft_sim::words::Short;
+use raft_sim::words::{OnlyIf, Short};
 
 /// The logs of these nodes.
 pub(super) fn of(run: &Run, view: &View, nodes: &[Node]) -> Logs {
@@ -80,12 +80,20 @@ impl<'a> Log<'a> {
         }
     }
 
-    /// What must hold for the write in an entry to change anything, if something must.
-    pub(super) fn condition(&self, index: Index) -> Option<Condition> {
+    /// Why the write in an entry may change nothing, as the end of a sentence; of other entries nothing.
+    pub(super) fn caveat(&self, index: Index) -> Option<String> {
         let Payload::Command(bytes) = &self.entry(index)?.payload else { return None };
-        let (Write::Set { condition, .. } | Write::Delete { condition, .. }) =
-            Command::decode(bytes)?.write;
-        Some(condition).filter(|condition| *condition != Condition::Any)
+        let command = Command::decode(bytes)?;
+        // Only its session tells a write that is sent again from another that says the same (§8).
+        let is_it = |earlier: &u64| matches!(self.entry(Index(*earlier)), Some(Entry { payload: Payload::Command(it), .. }) if it == bytes);
+        match (
+            command.session.and((self.base().index.0 + 1..index.0).find(is_it)),
+            command.write.condition(),
+        ) {
+            (Some(first), _) => Some(format!(", which repeats the write in entry {first}")),
+            (None, Condition::Any) => None,
+            (None, condition) => Some(format!(", to take effect only{}", OnlyIf(condition))),
+        }
     }
 
     /// One place of the log.
@@ -107,6 +115,7 @@ impl<'a> Log<'a> {
 }
 
 /// What an entry says, in a few letters. A question mark is for a condition: applied, it may have changed nothing.
+/// It comes first, since a cell may have no room for the end.
 pub(super) fn says(entry: &Entry) -> String {
     match &entry.payload {
         Payload::Noop => "no-op".to_owned(),
@@ -115,8 +124,8 @@ pub(super) fn says(entry: &Entry) -> String {
             Some(Command { write, .. }) => {
                 let doubt = if *write.condition() == Condition::Any { "" } else { "?" };
                 match write.value() {
-                    Some(value) => format!("{}={}{doubt}", Short(write.key()), Short(value)),
-                    None => format!("−{}{doubt}", Short(write.key())),
+                    Some(value) => format!("{doubt}{}={}", Short(write.key()), Short(value)),
+                    None => format!("{doubt}−{}", Short(write.key())),
                 }
             }
             None => "command".to_owned(),
