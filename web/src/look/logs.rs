@@ -85,11 +85,12 @@ impl<'a> Log<'a> {
         let Payload::Command(bytes) = &self.entry(index)?.payload else { return None };
         let command = Command::decode(bytes)?;
         // Only its session tells a write that is sent again from another that says the same (§8).
-        let is_it = |earlier: &u64| matches!(self.entry(Index(*earlier)), Some(Entry { payload: Payload::Command(it), .. }) if it == bytes);
-        match (
-            command.session.and((self.base().index.0 + 1..index.0).find(is_it)),
-            command.write.condition(),
-        ) {
+        let is_it = |earlier: &u64| match self.entry(Index(*earlier)) {
+            Some(Entry { payload: Payload::Command(it), .. }) => it == bytes,
+            _ => false,
+        };
+        let first = command.session.and((self.base().index.0 + 1..index.0).find(is_it));
+        match (first, command.write.condition()) {
             (Some(first), _) => Some(format!(", which repeats the write in entry {first}")),
             (None, Condition::Any) => None,
             (None, condition) => Some(format!(", to take effect only{}", OnlyIf(condition))),
