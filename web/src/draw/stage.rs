@@ -182,7 +182,12 @@ fn timer(scene: &Scene, node: &Node) -> Option<Mark> {
 }
 
 fn nodes(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
-    let before = before.filter(|before| before.joint == scene.joint);
+    // A node's name says whom it is cut off from.
+    let cuts = |link: &Link| (link.cut_there, link.cut_back);
+    let before = before.filter(|before| {
+        let mut links = before.links.iter().zip(&scene.links);
+        before.joint == scene.joint && links.all(|(before, now)| cuts(before) == cuts(now))
+    });
     let mark = |(place, node): (usize, &Node)| {
         let (timer, timer_us) = (node.timer, node.timer_us);
         let known = before.and_then(|before| before.nodes.get(place));
@@ -407,4 +412,52 @@ fn capital(word: &str) -> String {
     // The words are ours, and the letters of all languages are ten thousand bytes of page.
     word.get_mut(..1).map(str::make_ascii_uppercase);
     word
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::look::{self, View};
+    use crate::run::Run;
+    use crate::scene::timeline::Window;
+    use crate::session::Session;
+    use raft_core::time::Instant;
+    use std::time::Duration;
+
+    /// Asserts that what is `kept` as it was `before` is so `now`, and counts it.
+    fn count_kept(kept: &Mark, before: Option<&Mark>, now: &Mark) -> usize {
+        if kept.0.stays {
+            let print = |mark: &Mark| mark.clone().at(Point::default()).print();
+            assert_eq!(before.map(print), Some(print(now)));
+            return 1;
+        }
+        let children = kept.0.children.iter().zip(&now.0.children).enumerate();
+        let counts = children.map(|(place, (kept, now))| {
+            let was = before.and_then(|before| match kept.0.key {
+                Some(_) => before.0.children.iter().find(|was| was.0.key == kept.0.key),
+                None => before.0.children.get(place),
+            });
+            count_kept(kept, was, now)
+        });
+        counts.sum()
+    }
+
+    #[test]
+    fn what_is_not_drawn_again_would_be_drawn_the_same() {
+        let view = View::of(Window { from: Instant(0), length: Duration::from_secs(9) });
+        let whole = |marks| Mark::new("svg").with_all(marks);
+        for seed in 0..12 {
+            let session = Session::from_link(&format!("v1.seed={seed}.run=swarm")).unwrap();
+            let (mut run, mut kept) = (Run::new(session), 0);
+            let mut before = look::scene(&run, &view);
+            for _ in 0..150 {
+                run.seek(run.steps() + 23);
+                let now = look::scene(&run, &view);
+                let [was, is] = [&before, &now].map(|scene| whole(draw(scene, None)));
+                kept += count_kept(&whole(draw(&now, Some(&before))), Some(&was), &is);
+                before = now;
+            }
+            assert!(kept > 0, "seed {seed}");
+        }
+    }
 }
