@@ -282,10 +282,11 @@ impl Live {
     }
 
     fn event(&mut self, id: NodeId, leads: bool, event: &Event) {
-        if matches!(event, Event::Committed { .. }) && !leads {
+        let Some(before) = self.nodes.get(&id).map(|node| *node.spell()) else { return };
+        // It may have stepped down since.
+        if matches!(event, Event::Committed { .. }) && !leads && before.role != Role::Leader {
             return;
         }
-        let Some(before) = self.nodes.get(&id).map(|node| *node.spell()) else { return };
         let others = self.nodes.iter().filter(|(other, _)| *other != id);
         let others = others.map(|(other, node)| (*other, *node.spell()));
         // Whether another still leads shows when it is heard from next.

@@ -426,9 +426,9 @@ pub fn usual_speed(run: &Run) -> f64 {
     usual_flight_us(run) as f64 / 750_000.0
 }
 
-/// How many nodes have a leader's entry on disk, those that are down too.
+/// How many of a leader's voters have its entry on disk, those that are down too.
 pub(crate) fn disks(run: &Run, leader: &Raft, index: Index) -> usize {
-    let logs = run.sim().nodes().filter_map(|node| logs::Log::of(run, node.id()));
+    let logs = leader.configuration().all_voters().filter_map(|id| logs::Log::of(run, id));
     logs.filter(|log| log.cell(index).term_on_disk() == leader.log().term_at(index)).count()
 }
 

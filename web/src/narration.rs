@@ -331,7 +331,7 @@ fn campaigner(scene: &Scene) -> Option<&Node> {
     let candidates = scene
         .nodes
         .iter()
-        .filter(|node| matches!(node.role, Role::Candidate | Role::PreCandidate))
+        .filter(|node| matches!(node.role, Role::Candidate | Role::PreCandidate) && runs(node))
         .filter(|node| side_of(scene, node).is_none_or(|side| side.quorum));
     candidates.max_by_key(|node| (node.term, node.role == Role::Candidate, votes(node)))
 }

@@ -330,6 +330,8 @@ pub enum Turn {
     SteppedDown,
     /// The leader commits.
     Committed,
+    /// The visitor's client has its answer, and does not ask again.
+    Answered,
     /// A log is shortened, replaced or caught up.
     Log,
     /// The members, or what one of them can do, change.
@@ -350,9 +352,9 @@ impl Turn {
         !matches!(self, Self::Detail | Self::Voted)
     }
 
-    /// Whether it stands out in the story, and has a flag on the timeline: commits are too many.
+    /// Whether it stands out in the story, and has a flag on the timeline: commits and answers are too many.
     pub fn is_turning_point(self) -> bool {
-        self.is_of_interest() && self != Self::Committed
+        self.is_of_interest() && !matches!(self, Self::Committed | Self::Answered)
     }
 }
 

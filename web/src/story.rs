@@ -37,7 +37,10 @@ pub(crate) fn happening(
             let why = why.unwrap_or_default();
             let lost = if line.text.starts_with("misses") { " lost on its way" } else { "" };
             let says = format!("answer{lost}: {}", answer.replace('_', " "));
-            Told { says, why, by: "client", ..Told::default() }
+            let asks_again = sim.asking().is_some_and(|it| it.sent > 1 || it.error.is_some());
+            let ends = sim.options().workload.is_none() && (!asks_again || !why.is_empty());
+            let turn = if ends { Turn::Answered } else { Turn::Detail };
+            Told { says, why, by: "client", turn, ..Told::default() }
         }
         (None, _) if let Some(violation) = sim.violation() => Told {
             says: format!("{} does not hold any more", violation.property),
@@ -89,16 +92,19 @@ fn of_event(
     event: &Event,
     seen: impl Fn(NodeId) -> Option<Spell>,
 ) -> Option<Told> {
-    let leads = || {
-        let replica = sim.nodes().find(|other| other.id() == node)?.replica()?;
-        Some(replica.raft().leader() == Some(node))
-    };
-    if matches!(event, Event::Committed { .. }) && leads() != Some(true) {
+    let (machine, before) = (sim.nodes().find(|other| other.id() == node)?, seen(node));
+    // A leader that commits its own removal has stepped down by the end of the step.
+    let led = |term| before.is_some_and(|was| (was.role, was.term) == (Role::Leader, term));
+    if matches!(event, Event::Committed { to } if !machine.leads() && !led(to.term)) {
         return None;
     }
     let others = sim.nodes().map(raft_sim::Node::id).filter(|other| *other != node);
     let others = others.filter_map(|other| Some((other, seen(other)?)));
-    Some(Told::of_event(&line.text, event, seen(node), others))
+    let mut told = Told::of_event(&line.text, event, before, others);
+    if told.turn == Turn::Voted && machine.slow_sync().is_some() {
+        told.why.push_str("; it is not sent before it is on disk");
+    }
+    Some(told)
 }
 
 impl Told {

@@ -1,6 +1,8 @@
 //! What the page says of a run is true, also after unusual things were done to it.
 #![cfg(not(target_arch = "wasm32"))]
 
+#[path = "words/damage.rs"]
+mod damage;
 #[path = "words/messages.rs"]
 mod messages;
 
@@ -244,7 +246,7 @@ fn disk_of_a_node_that_has_crashed_still_has_the_entry() {
     let waits = ("slowdisk-2-9000000~slowdisk-3-9000000~slowdisk-5-9000000~set-x-2", 2);
     for run in [after(&[waits]), after(&[waits, ("crash-1", 0)])] {
         let answer = &look::scene(&run, &VIEW).requests[0].answer;
-        assert!(answer.starts_with("entry 3 is on 2 disks"), "{answer}");
+        assert!(answer.starts_with("entry 3 is on 2 of 5 disks"), "{answer}");
         assert!(sentence(&run).contains("It is on 2 of 5 disks"), "{}", sentence(&run));
     }
 }

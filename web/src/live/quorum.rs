@@ -114,6 +114,18 @@ impl Live {
         }
     }
 
+    /// Whether a node's log is shorter `at` a moment than it had told its leader `before`.
+    pub(super) fn has_lost_entries(
+        &self,
+        id: NodeId,
+        before: Instant,
+        at: Instant,
+    ) -> Option<bool> {
+        let leader = self.nodes.get(&self.best(at)?.leader?)?.at(before)?;
+        let told = leader.followers.iter().find(|follower| follower.node == id)?.match_index;
+        Some(self.nodes.get(&id)?.at(at)?.last < told)
+    }
+
     /// The leader, with its term, if it was not heard from here in that term.
     pub(super) fn led_unheard(&self, at: Instant) -> Option<(NodeId, Term)> {
         self.led(at).filter(|(id, term)| {

@@ -121,6 +121,11 @@ impl Live {
                 && self.is_heard_by_leader(*id, here) == Some(false)
         });
         if let Some(id) = apart.next() {
+            if self.has_lost_entries(id, lately, here) == Some(true) {
+                return format!(
+                    "Node {id} answers without its data, and has no vote until its leader takes it back."
+                );
+            }
             return format!(
                 "Node {id} answers here, but its leader does not hear from it: look at the network between the two."
             );
@@ -213,12 +218,14 @@ impl Live {
         let Some(seen) = self.nodes[&leader].at(here) else { return String::new() };
         let is_heard = |id: NodeId| self.nodes.get(&id).is_some_and(|node| !node.is_silent(here));
         let lags = seen.followers.iter().filter(|follower| is_heard(follower.node));
-        // A new leader knows nothing of its followers yet; what one knows to be committed, it has.
+        // A new leader knows nothing of its followers yet; what one has on disk and knows to be committed, it has.
         let lags = lags.map(|follower| {
             let has = match self.nodes[&follower.node].at(here) {
                 // It was wiped, and its leader has not found out.
-                Some(own) if own.cluster != seen.cluster => own.commit,
-                own => follower.match_index.max(own.map_or(Index(0), |own| own.commit)),
+                Some(own) if own.cluster != seen.cluster || own.last == Index(0) => own.commit,
+                own => follower
+                    .match_index
+                    .max(own.map_or(Index(0), |own| own.commit.min(own.durable))),
             };
             (seen.commit.0.saturating_sub(has.0), follower.node)
         });

@@ -20,7 +20,9 @@ pub fn chance(sim: &Sim, node: NodeId) -> Option<Chance> {
     let (members, last) = (candidate.configuration(), candidate.log().last());
     let grants = |voter: &Node| {
         let answers = !voter.is_paused() || voter.id() == node;
+        // A vote counts once it is on disk, its own too.
         answers
+            && voter.slow_sync().is_none_or(|sync| sync < super::HUNG)
             && !members.is_stranger(voter.id(), voter.life())
             && voter.replica().is_some_and(|replica| replica.raft().log().last() <= last)
     };

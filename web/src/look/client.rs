@@ -81,11 +81,9 @@ fn in_log(run: &Run, asking: &Asking) -> Option<String> {
     if index <= leader.commit_index() {
         return Some(format!("entry {index} is committed, the client has not heard"));
     }
-    Some(match super::disks(run, leader, index) {
-        0 => format!("entry {index} is only in memory"),
-        1 => format!("entry {index} is on 1 disk"),
-        disks => format!("entry {index} is on {disks} disks"),
-    })
+    let (disks, all) =
+        (super::disks(run, leader, index), leader.configuration().all_voters().count());
+    Some(format!("entry {index} is on {disks} of {all} disks"))
 }
 
 fn request(id: u64, operation: &Operation) -> Request {

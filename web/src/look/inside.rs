@@ -269,13 +269,19 @@ fn down(disk: &Durable) -> Vec<Fact> {
 fn group(run: &Run, group: Group) -> Inside {
     let members = super::configuration(run);
     let voters = || members.into_iter().flat_map(|members| &members.voters).copied();
-    let is_majority = members.is_some_and(|members| members.has_quorum(|id| group.has(id)));
+    let is_majority = |group: Group| members.is_some_and(|all| all.has_quorum(|id| group.has(id)));
+    let runs = |node: &&Node| group.has(node.id()) && node.is_up() && !node.is_paused();
+    let running = Group::of(run.sim().nodes().filter(runs).map(Node::id));
     let nodes: Vec<String> = group.nodes().map(|id| id.to_string()).collect();
     let votes = format!(
         "{} of {}: {}",
         voters().filter(|id| group.has(*id)).count(),
         voters().count(),
-        if is_majority { "a majority, so they can elect and commit" } else { "no majority" }
+        match (is_majority(group), is_majority(running)) {
+            (_, true) => "a majority, so they can elect and commit",
+            (true, false) => "a majority, but too few run",
+            (false, false) => "no majority",
+        }
     );
     let leader = |node: &Node| {
         let side = if group.has(node.id()) { "one of them" } else { "on the other side" };
@@ -316,38 +322,28 @@ fn link(run: &Run, a: NodeId, b: NodeId) -> Option<Inside> {
         }
         let ends = (Place::Node(from), Place::Node(to));
         let on_it = sim.flights().filter(|flight| (flight.from, flight.to) == ends).count();
-        format!("{words}; {on_it} under way")
+        format!("{from} to {to}: {words}; {on_it} under way")
     };
-    let names = [format!("{a} to {b}"), format!("{b} to {a}")];
-    let [there, back] = names.clone().map(|name| name.replace(" to ", "->"));
-    let both = format!("between {a} and {b}");
     let told = run.record().happenings_before(run.steps());
-    let of_it = |happening: &Happening| {
-        happening.turn == Turn::Fault
-            && [
-                &there,
-                &back,
-                &*both,
-                "heal all",
-                "split",
-                "reconnect",
-                "isolate the leader",
-                "links to the leader",
-            ]
-            .iter()
-            .any(|words| happening.says.contains(*words))
-    };
-    let why = newest(told, WHY_MAX, &of_it);
-    let mut facts = vec![
-        fact("there", format!("{}: {}", names[0], way(a, b))),
-        fact("back", format!("{}: {}", names[1], way(b, a))),
-    ];
+    let why = newest(told, WHY_MAX, &|told| told.turn == Turn::Fault && touches(&told.says, a, b));
+    let mut facts = vec![fact("there", way(a, b)), fact("back", way(b, a))];
     let (later, loss_ppm) = sim.trouble_of_all();
     if !later.is_zero() || loss_ppm > 0 {
         let (later_ms, percent) = (micros(later) / 1_000, loss_ppm.div_ceil(10_000));
         facts.push(fact("all links", format!("{later_ms} ms later than usual, lose {percent} %")));
     }
     Some(Inside { title: format!("Link {a}–{b}"), facts, why, near: Vec::new() })
+}
+
+/// Whether a fault, as the story says it, may have changed the link between two nodes.
+fn touches(says: &str, a: NodeId, b: NodeId) -> bool {
+    let names = |id: NodeId| says.split(' ').any(|word| word.parse() == Ok(id.0));
+    if says.starts_with("split") || says.starts_with("reconnect") {
+        return names(a) != names(b);
+    }
+    let of_all = ["heal all", "isolate the leader", "links to the leader"];
+    let own = [format!("{a}->{b}"), format!("{b}->{a}"), format!("between {a} and {b}")];
+    of_all.iter().any(|words| says.contains(words)) || own.iter().any(|words| says.contains(words))
 }
 
 /// An index of the log: what the nodes have there. They may have different entries.

@@ -123,7 +123,7 @@ pub(crate) fn flags(happenings: &[Rc<Happening>], window: Window) -> Vec<Flag> {
             // Elections and their ends show in the lanes.
             Turn::Campaign | Turn::Elected | Turn::SteppedDown => false,
             Turn::Committed => !crowded,
-            turn => turn.is_of_interest(),
+            turn => turn.is_turning_point(),
         };
         if !is_shown {
             continue;

@@ -21,9 +21,7 @@ fn request_is_followed_from_the_asking_to_the_answer() {
         stages,
         [
             "waits for node ",
-            "entry  is only in memory",
-            "entry  is on  disk",
-            "entry  is on  disks",
+            "entry  is on  of  disks",
             "entry  is committed, the client has not heard"
         ]
     );

@@ -1,0 +1,123 @@
+//! What is said counts those who can take part, and no others.
+
+use super::*;
+use raft_web::live::Live;
+use raft_web::scene::Turn;
+use raft_web::scene::group::Group;
+use raft_web::trace;
+
+/// Three nodes, of which node 1 leads from the fifth second on, with these commands, at a moment.
+fn three(commands: &str, at_ms: u64) -> Run {
+    let session = Session::from_link(&format!("v1.seed=42.nodes=3.do={commands}"));
+    let mut run = Run::new(session.expect("a good link"));
+    run.seek_time(Instant(at_ms * 1_000));
+    run
+}
+
+/// All that the page says of a run when it is shown as a recording, moment after moment.
+fn recorded(run: &Run) -> Vec<String> {
+    let (text, _) = trace::print(run.session(), run.steps());
+    let mut live = Live::default();
+    let moments = trace::read(&text).expect("a good trace").into_iter();
+    let says = moments.map(|(at, sighting)| {
+        live.take_in(at, sighting.expect("a run writes no others")).expect("it is of the cluster");
+        live.sentence()
+    });
+    says.collect()
+}
+
+#[test]
+fn next_thing_of_interest_is_also_the_answer_that_one_waits_for() {
+    let mut run = three("6000000-get-x", 6_000);
+    run.seek_next_turn();
+    assert_eq!(look::scene(&run, &VIEW).story[0].says, "answer: not found");
+
+    let mut run = three("6000000-promote-2", 6_000);
+    run.seek_next_turn();
+    assert_eq!(look::scene(&run, &VIEW).story[0].says, "answer: refused");
+}
+
+#[test]
+fn answer_after_which_the_client_asks_again_is_of_no_interest() {
+    let run = three("6000000-crash-1~6000000-crash-2~9000000-get-x", 40_000);
+    let answers = run.record().happenings().iter().filter(|told| told.by == "client");
+    let turns: Vec<Turn> = answers.map(|told| told.turn).collect();
+    assert!(!turns.is_empty() && turns.iter().all(|turn| !turn.is_of_interest()), "{turns:?}");
+}
+
+#[test]
+fn leader_that_removes_itself_is_the_one_that_commits_it() {
+    let run = three("6000000-remove-1", 10_000);
+    let commits = run.record().happenings().iter().filter(|told| told.reaches.is_some());
+    let commits: Vec<_> = commits.map(|told| (told.node, told.reaches)).collect();
+    let by = |node, index| (Some(NodeId(node)), Some(Index(index)));
+    assert_eq!(commits, [by(1, 1), by(1, 2), by(2, 3)]);
+}
+
+#[test]
+fn frozen_node_is_not_said_to_ask_for_votes() {
+    let said = sentence(&three("6000000-fire-2~6000000-pause-2", 20_000));
+    assert!(said.starts_with("Node 1 leads term 1."), "{said}");
+}
+
+#[test]
+fn vote_needs_a_disk() {
+    let hung = "6000000-slowdisk-2-60000000~6000000-slowdisk-3-60000000";
+    let run = three(&format!("{hung}~6100000-crash-1~7000000-restart-1"), 30_000);
+    let chance = fact(&run, node(1), "without a leader").value;
+    assert!(chance.starts_with("could not win: 1 of 3"), "{chance}");
+
+    let run = three("6000000-slowdisk-1-60000000~6500000-set-x-1", 15_000);
+    let mut votes = run.record().happenings().iter().filter(|told| told.turn == Turn::Voted);
+    let waits = |node| (node == Some(NodeId(1)), "; it is not sent before it is on disk");
+    assert!(votes.clone().any(|told| told.node == Some(NodeId(1))));
+    assert!(votes.all(|told| waits(told.node).0 == told.why.ends_with(waits(told.node).1)));
+}
+
+#[test]
+fn majority_that_does_not_run_decides_nothing() {
+    let all = Picked::Group(Group::of([1, 2, 3].map(NodeId)));
+    let votes = |commands| fact(&three(commands, 7_000), all, "votes").value;
+    assert_eq!(votes("6000000-crash-2"), "3 of 3: a majority, so they can elect and commit");
+    assert_eq!(votes("6000000-crash-2~6000000-pause-3"), "3 of 3: a majority, but too few run");
+}
+
+#[test]
+fn disk_of_a_learner_does_not_count_for_a_write() {
+    let learner = "6000000-restart-4~6000000-learn-4";
+    let run = three(&format!("{learner}~8000000-crash-2~8000000-crash-3~8100000-set-x-1"), 9_044);
+    assert!(fact(&run, Picked::Entry(Index(3)), "on disk").value.ends_with("node 1, 4"));
+    assert_eq!(look::scene(&run, &VIEW).requests[0].answer, "entry 3 is on 1 of 3 disks");
+}
+
+#[test]
+fn link_is_explained_only_by_splits_that_part_its_ends() {
+    let run = three("6000000-split-3~7000000-rejoin-3~7100000-split-1-2", 8_000);
+    let reasons = |a, b| {
+        let view = View { picked: Some(Picked::Link(NodeId(a), NodeId(b))), ..VIEW };
+        look::inside::inside(&run, &view).expect("it is there").why.len()
+    };
+    assert_eq!([reasons(1, 2), reasons(1, 3)], [0, 3]);
+}
+
+#[test]
+fn recording_does_not_blame_the_network_for_a_wiped_node() {
+    let said = recorded(&three("6000000-set-x-1~8000000-wipe-2~8100000-restart-2", 20_000));
+    assert_eq!(said.iter().find(|said| said.contains("network")), None);
+    for words in ["Node 2 lacks 2 committed entries", "Node 2 answers without its data"] {
+        assert!(said.iter().any(|said| said.contains(words)), "{words}");
+    }
+    assert!(said.last().is_some_and(|said| said.ends_with("have all that is committed.")));
+}
+
+#[test]
+fn recording_blames_the_network_for_a_cut_link() {
+    let said = recorded(&three("6000000-cut-2-1", 12_000));
+    assert!(said.last().is_some_and(|said| said.starts_with("Node 2 answers here, but")));
+}
+
+#[test]
+fn recording_does_not_count_what_a_follower_has_only_in_memory() {
+    let said = recorded(&three("6000000-slowdisk-2-60000000~6500000-set-x-1", 13_000));
+    assert_eq!(said.last().unwrap(), "Node 1 leads term 1. Node 2 lacks 1 committed entry.");
+}
