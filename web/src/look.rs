@@ -146,7 +146,7 @@ fn started(sim: &Sim) -> impl Iterator<Item = &raft_sim::Node> {
     sim.nodes().filter(|node| node.has_started())
 }
 
-/// The members as the node sees them that knows best: the leader of the latest term, or who was last led,
+/// The members as the node sees them that knows best: the leader of the latest term, or who could be the next,
 /// unless a node that is down knows later ones to be committed.
 fn configuration(run: &Run) -> Option<&Configuration> {
     let sim = run.sim();
@@ -154,9 +154,11 @@ fn configuration(run: &Run) -> Option<&Configuration> {
         return Some(leader.raft().configuration());
     }
     let running = sim.nodes().filter_map(raft_sim::Node::replica).map(Replica::raft);
-    // Who has just started for the first time knows nobody.
-    let knows =
-        |raft: &&Raft| (!raft.configuration().members.is_empty(), raft.term(), raft.log().last());
+    // A change that only a deposed leader has will be discarded. Who has just started for the first time knows nobody.
+    let knows = |raft: &&Raft| {
+        let knows_some = !raft.configuration().members.is_empty();
+        (chance::could_win(sim, raft.id()), knows_some, raft.term(), raft.log().last())
+    };
     let best = running.max_by_key(knows);
     // Those who run may all have been removed, and have missed what was committed since.
     let disks = sim.nodes().filter_map(|node| committed_configuration(run.on_disk(node.id())?));

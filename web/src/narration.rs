@@ -127,10 +127,11 @@ fn too_few(scene: &Scene, majority: usize) -> Option<String> {
     let count = |can: &dyn Fn(&Node) -> bool| {
         scene.voters().filter(|node| node.role.is_up() && can(node)).count()
     };
-    let (up, votes) = (count(&|_| true), count(&|node| !node.is_stranger));
+    let up = count(&|_| true);
     // Where no side has a majority, that is the thing to say.
     let in_reach =
         |node: &Node| has_no_majority(scene) || side_of(scene, node).is_none_or(|side| side.quorum);
+    let votes = count(&|node| runs(node) && !node.is_stranger && in_reach(node));
     let disks = count(&|node| stores(node) && in_reach(node));
     let nodes = if all == scene.nodes.len() { "nodes" } else { "voters" };
     Some(if up == 0 {
@@ -147,7 +148,7 @@ fn too_few(scene: &Scene, majority: usize) -> Option<String> {
         format!("Only {} of {all} voters can answer, so nobody is elected.", count(&runs))
     } else if votes < majority && scene.leader().is_none() {
         format!(
-            "Only {votes} of {all} {nodes} can vote, so nobody is elected. One with a wiped disk has no vote until a \
+            "Only {votes} of {all} {nodes} can vote together, so nobody is elected. One with a wiped disk has no vote until a \
              leader takes it back."
         )
     } else if disks < majority {
@@ -319,8 +320,9 @@ fn leaderless(scene: &Scene, majority: usize) -> String {
             "Nobody leads. When the ring of node {next} runs out, it is elected at once: it is its own majority."
         ),
         (_, Some(next)) => format!(
-            "Nobody leads and no heartbeats come. The ring of node {next} runs out first; it will need \
-             {majority} votes."
+            "Nobody leads and no heartbeats come. {} ring of node {next} runs out first; it will need \
+             {majority} votes.",
+            if scene.sides.is_empty() { "The" } else { "Of those that can win, the" }
         ),
         (_, None) => "Nobody leads.".to_owned(),
     }

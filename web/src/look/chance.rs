@@ -16,10 +16,20 @@ pub struct Chance {
 
 /// The chance of a node; `None` if it is down.
 pub fn chance(sim: &Sim, node: NodeId) -> Option<Chance> {
+    count(sim, node, false)
+}
+
+/// Whether a node could win with the links as they are.
+pub(super) fn could_win(sim: &Sim, node: NodeId) -> bool {
+    count(sim, node, true).is_some_and(|chance| chance.wins)
+}
+
+fn count(sim: &Sim, node: NodeId, heeds_cuts: bool) -> Option<Chance> {
     let candidate = sim.nodes().find(|other| other.id() == node)?.replica()?.raft();
     let (members, last) = (candidate.configuration(), candidate.log().last());
     let grants = |voter: &Node| {
-        let answers = !voter.is_paused() || voter.id() == node;
+        let is_cut = heeds_cuts && (sim.is_cut(node, voter.id()) || sim.is_cut(voter.id(), node));
+        let answers = !(voter.is_paused() || is_cut) || voter.id() == node;
         // A vote counts once it is on disk, its own too.
         answers
             && voter.slow_sync().is_none_or(|sync| sync < super::HUNG)

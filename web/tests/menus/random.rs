@@ -4,6 +4,8 @@ use super::common::Numbers;
 use super::*;
 use raft_sim::Command;
 use raft_web::look::inside::inside;
+use raft_web::narration;
+use raft_web::scene::Turn;
 use std::collections::BTreeSet;
 
 const SESSIONS: u64 = 60;
@@ -63,4 +65,40 @@ fn anything(run: &Run, numbers: &mut Numbers) -> Vec<Command> {
 fn verb(command: &Command) -> String {
     let letters = print_commands(std::slice::from_ref(command));
     letters.split('-').next().unwrap_or_default().to_owned()
+}
+
+/// Whether something happens in the half minute after all has arrived that is under way, if nobody presses anything.
+fn comes(run: &Run, is_it: fn(Turn) -> bool) -> bool {
+    let (mut run, settled) = (run.fork(), run.sim().now() + Duration::from_secs(3));
+    run.advance(settled + Duration::from_secs(30), u64::MAX, None);
+    run.record().happenings().iter().any(|told| told.at > settled && is_it(told.turn))
+}
+
+#[test]
+fn what_the_sentence_rules_out_does_not_happen() {
+    let elects: fn(Turn) -> bool = |turn| matches!(turn, Turn::Elected | Turn::SecondLeader);
+    let commits: fn(Turn) -> bool = |turn| turn == Turn::Committed;
+    let claims = [
+        ("nobody is elected", elects),
+        ("nobody can be elected", elects),
+        ("othing is committed", commits),
+    ];
+    let mut said = BTreeSet::new();
+    for seed in 0..SESSIONS * 4 {
+        let mut numbers = Numbers(seed);
+        let mut run = Run::new(Session::new(seed, Cluster::Playground(2 + seed % 4)));
+        run.advance(Instant(6_000_000), u64::MAX, None);
+        for _ in 0..9 {
+            anything(&run, &mut numbers).into_iter().for_each(|command| run.act(command));
+            let longest = *numbers.one_of(&WAITS_US).expect("a wait");
+            run.advance(Instant(run.sim().now().0 + numbers.below(longest + 1)), u64::MAX, None);
+            let sentence = narration::sentence(&see(&run, None));
+            for (words, is_it) in claims.into_iter().filter(|(words, _)| sentence.contains(words)) {
+                said.insert(words);
+                let (link, now) = (run.session().to_link(), run.sim().now());
+                assert!(!comes(&run, is_it), "#{link} at {now}: {sentence}");
+            }
+        }
+    }
+    assert_eq!(said.len(), claims.len(), "{said:?}");
 }

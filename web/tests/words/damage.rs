@@ -101,6 +101,28 @@ fn link_is_explained_only_by_splits_that_part_its_ends() {
 }
 
 #[test]
+fn change_that_only_a_deposed_leader_knows_takes_nobodys_vote() {
+    let link = "v1.seed=89.nodes=3.do=6000000-split-2~6069191-remove-1~7524965-clock-3-100000";
+    let mut run = Run::new(Session::from_link(link).expect("a good link"));
+    run.seek_time(Instant(10_858_994));
+    let scene = look::scene(&run, &VIEW);
+    assert!(scene.leader().is_none() && scene.nodes[1].last > scene.nodes[0].last);
+    assert!(stage::svg_string(&scene).contains(">a majority: 2 of 3<"), "{}", sentence(&run));
+}
+
+#[test]
+fn wiped_node_is_named_where_it_keeps_a_side_from_electing() {
+    let said = sentence(&three("6000000-split-1~6000000-wipe-2~6100000-restart-2", 20_000));
+    assert!(said.starts_with("Only 1 of 3 nodes can vote together, so nobody"), "{said}");
+}
+
+#[test]
+fn ring_of_a_node_that_is_cut_off_may_run_out_before_the_one_that_is_named() {
+    let mut run = after(&[("crash-4~split-5", 0)]);
+    comes_to(&mut run, "Of those that can win, the ring of node");
+}
+
+#[test]
 fn recording_does_not_blame_the_network_for_a_wiped_node() {
     let said = recorded(&three("6000000-set-x-1~8000000-wipe-2~8100000-restart-2", 20_000));
     assert_eq!(said.iter().find(|said| said.contains("network")), None);
