@@ -401,11 +401,15 @@ fn sides(sim: &Sim, members: Option<&Configuration>) -> Vec<Side> {
     let mut left: Vec<NodeId> =
         sim.nodes().filter(|node| node.is_up()).map(raft_sim::Node::id).collect();
     let mut sides = Vec::new();
+    // No vote is passed on: who has none is with the first side that it reaches, and joins no two.
+    let votes = |id: &NodeId| members.is_some_and(|members| members.is_voter(*id));
     while !left.is_empty() {
-        let mut nodes = vec![left.remove(0)];
+        let mut nodes = vec![left.remove(left.iter().position(votes).unwrap_or(0))];
         let mut reached = 0;
         while let Some(&from) = nodes.get(reached) {
-            let is_linked = |to: &mut NodeId| !sim.is_cut(from, *to) && !sim.is_cut(*to, from);
+            let is_linked = |to: &mut NodeId| {
+                (votes(&from) || !votes(to)) && !sim.is_cut(from, *to) && !sim.is_cut(*to, from)
+            };
             nodes.extend(left.extract_if(.., is_linked));
             reached += 1;
         }

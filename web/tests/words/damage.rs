@@ -123,6 +123,13 @@ fn ring_of_a_node_that_is_cut_off_may_run_out_before_the_one_that_is_named() {
 }
 
 #[test]
+fn node_without_a_vote_joins_no_sides() {
+    let said = sentence(&three("6000000-cut-3-2~6000000-crash-1~6000000-restart-4", 15_000));
+    assert!(said.starts_with("No side has a majority"), "{said}");
+    assert_eq!(look::scene(&three("6000000-remove-1", 15_000), &VIEW).sides, []);
+}
+
+#[test]
 fn recording_does_not_blame_the_network_for_a_wiped_node() {
     let said = recorded(&three("6000000-set-x-1~8000000-wipe-2~8100000-restart-2", 20_000));
     assert_eq!(said.iter().find(|said| said.contains("network")), None);
