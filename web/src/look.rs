@@ -284,7 +284,7 @@ fn node(
         term: raft.term(),
         vote: raft.vote(),
         leader: raft.leader(),
-        timer_us,
+        timer_us: timer_us.map(|left| left * 1_000_000 / node.clock_rate_ppm().max(1)),
         timer: timer_us.map(|left| left as f64 / longest_us),
         ballots: ballots(sim, stage, raft, scene.outwards),
         last,

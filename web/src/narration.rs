@@ -60,7 +60,7 @@ pub fn sentence(scene: &Scene) -> String {
     };
     match (leader, leader.as_ref().and_then(rival)) {
         (Some(new), Some(old)) => format!(
-            "Nodes {} and {} both believe they lead. Node {} is stuck in term {} and can commit nothing.",
+            "Nodes {} and {} both believe they lead. Node {} is stuck in term {} and can commit nothing new.",
             old.id, new.id, old.id, old.term
         ),
         (Some(leader), None) => led(scene, leader, majority),
@@ -162,13 +162,23 @@ fn too_few(scene: &Scene, majority: usize) -> Option<String> {
 
 fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
     let Node { id, term, .. } = leader;
-    if let Some(side) = side_of(scene, leader).filter(|side| !side.quorum && runs(leader)) {
-        let answers = match running_of(scene, &side.nodes) - 1 {
+    let side = side_of(scene, leader);
+    let is_linked = |node: &Node| scene.carries(*id, node.id) && scene.carries(node.id, *id);
+    let is_near =
+        |node: &&Node| runs(node) && side.is_none_or(|side| side.nodes.contains(&node.id));
+    // Others on its side may reach each other, and not it: no answer is passed on.
+    let (mut heard, mut unheard) = (0, 0);
+    for node in scene.voters().filter(is_near) {
+        *(if is_linked(node) { &mut heard } else { &mut unheard }) += 1;
+    }
+    if runs(leader) && (side.is_some_and(|side| !side.quorum) || (heard < majority && unheard > 0))
+    {
+        let answers = match heard - usize::from(leader.standing == Standing::Voter) {
             0 => "no answer from the others".to_owned(),
             others => format!("answers from only {others} of the others"),
         };
         return format!(
-            "Node {id} still leads term {term} but gets {answers}. It can commit nothing, and should step down."
+            "Node {id} still leads term {term} but gets {answers}. It can commit nothing new, and should step down."
         );
     }
     // Who is cut off from a leader that runs asks again and again, in vain.
@@ -190,7 +200,7 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
     if running < majority {
         let all = scene.voters().count();
         return format!(
-            "Only {running} of {all} voters can answer. Leader {id} can commit nothing, and should step down."
+            "Only {running} of {all} voters can answer. Leader {id} can commit nothing new, and should step down."
         );
     }
     if leader.last > leader.commit {
@@ -216,8 +226,7 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
     }
     let in_reach = |node: &&Node| {
         let follows = node.role == Role::Follower && node.standing != Standing::Outside;
-        let is_linked = scene.carries(*id, node.id) && scene.carries(node.id, *id);
-        follows && node.id != *id && !node.machine.frozen && is_linked
+        follows && node.id != *id && !node.machine.frozen && is_linked(node)
     };
     if let Some(Node { id: wiped, .. }) =
         scene.nodes.iter().filter(in_reach).find(|node| node.is_stranger)
@@ -301,9 +310,7 @@ fn leaderless(scene: &Scene, majority: usize) -> String {
     let next = scene
         .voters()
         .filter(has_chance)
-        .filter_map(|node| {
-            Some((node.timer_us? * 1_000_000 / node.machine.clock_ppm.max(1), node.id))
-        })
+        .filter_map(|node| Some((node.timer_us?, node.id)))
         .min()
         .map(|(_, id)| id);
     let first = scene.nodes.iter().all(|node| node.term.0 == 0);

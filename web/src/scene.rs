@@ -131,7 +131,7 @@ pub struct Node {
     pub vote: Option<NodeId>,
     /// The leader it follows.
     pub leader: Option<NodeId>,
-    /// Microseconds until it stands for election.
+    /// Microseconds until it stands for election, by the run's clock and not by its own.
     pub timer_us: Option<u64>,
     /// The same as a share of the longest election timeout, from 0 to 1.
     pub timer: Option<f64>,

@@ -5,8 +5,12 @@ use crate::record::Spell;
 use crate::scene::{Happening, Role, Turn};
 use raft_core::id::{Index, NodeId, Term};
 use raft_core::raft::event::{Event, WhyFollower};
+use raft_core::raft::message::VoteRefusal;
 use raft_sim::Sim;
 use raft_sim::trace::Line;
+
+/// Why a leader refuses its vote. The core says of it what it says of a follower: that it hears from the leader.
+pub(crate) const I_LEAD: &str = "I lead (thesis §4.2.3)";
 
 /// What a line of the trace tells, if it is worth telling. `seen` is how a node was before.
 pub(crate) fn happening(
@@ -133,7 +137,15 @@ impl Told {
             Event::Committed { .. } => "a majority has it on disk (§5.3)",
             _ => "",
         };
-        let mut why = if why.is_empty() { usual } else { why }.to_owned();
+        let mut why = match (event, &before) {
+            (
+                Event::VoteRefused { why: VoteRefusal::LeaderAlive { .. }, .. },
+                Some(Spell { role: Role::Leader, .. }),
+            ) => I_LEAD,
+            _ if why.is_empty() => usual,
+            _ => why,
+        }
+        .to_owned();
         let turn = match event {
             Event::Committed { .. } => Turn::Committed,
             Event::PreVoteStarted { .. } | Event::ElectionStarted { .. } => {
@@ -191,6 +203,10 @@ impl Told {
         let told = Self { why, ..Self::of(says, "", turn) };
         match *event {
             Event::Committed { to } => Self { reaches: Some(to.index), ..told },
+            // Those of its entries that contradict the leader's are not counted.
+            Event::LeaderKnown { behind: 1.., .. } => {
+                Self { says: told.says + " at least", ..told }
+            }
             Event::Truncated { from, last } => Self { discards: Some([from, last]), ..told },
             _ => told,
         }

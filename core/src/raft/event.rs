@@ -73,7 +73,7 @@ pub enum Event {
         leader: NodeId,
         /// Of this term.
         term: Term,
-        /// How many committed entries the follower lacks at that moment.
+        /// How many committed entries the follower lacks at that moment, at least: some of its own may be others.
         behind: u64,
     },
     /// A follower that was behind when it learned of its leader has all that was committed then.

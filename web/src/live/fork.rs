@@ -69,15 +69,18 @@ impl Live {
             run = Run::new(Session::new(1, Cluster::Playground(plan.voters)));
             has = plan.build(&mut run);
         }
-        let mut numbers = String::new();
+        let mut differs = String::new();
         for (id, number) in ids.iter().zip(1..).filter(|(id, number)| id.0 != *number) {
-            numbers += &format!(" Your node {id} is {number} here.");
+            differs += &format!(" Your node {id} is {number} here.");
+        }
+        if ids.iter().any(|id| self.is_wiped(*id, here)) {
+            differs += " Who has lost its data is down here, and would come back with it.";
         }
         let says = format!(
             "A simulation that begins as your cluster was: {}. Keys and values are not copied: nodes never show \
              them, nor what is on its way, nor how long each will wait.{}{}",
             has.join(", "),
-            numbers,
+            differs,
             if ids.len() < shown.len() { " Who is not a member is left out." } else { "" },
         );
         Fork { link: Link::to(&run, None, None), says }
@@ -113,7 +116,7 @@ impl Live {
         };
         let sketch = |(id, number): (&NodeId, u64)| Sketch {
             id: NodeId(number),
-            is_up: self.answers(*id, here) != Some(false),
+            is_up: self.answers(*id, here) != Some(false) && !self.is_wiped(*id, here),
             behind: last - has(*id).unwrap_or(last).min(last),
         };
         let place = ids.iter().position(|id| *id == leader)?;

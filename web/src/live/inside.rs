@@ -68,7 +68,8 @@ impl Live {
                     format!("{term}, {disk}{known}")
                 }
             };
-            facts.push(fact("node", format!("{id} {words}")));
+            let when = if self.nodes[id].is_silent(here) { ", as it was last seen," } else { "" };
+            facts.push(fact("node", format!("{id}{when} {words}")));
         }
         facts.push(fact("what it says", "is not shown: nodes tell watchers no keys and no values"));
         Inside { title: format!("Entry {index}"), facts, why: Vec::new(), near: Vec::new() }

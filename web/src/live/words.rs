@@ -91,11 +91,12 @@ impl Live {
         if self.nodes.values().all(|node| node.is_silent(here)) {
             return ALL_SILENT.to_owned();
         }
-        if !quorum.holds
-            && let Some(id) = self.nodes.keys().find(|id| self.is_wiped(**id, here))
-        {
+        let mut wiped = self.nodes.keys().filter(|id| !quorum.holds && self.is_wiped(**id, here));
+        if let Some(id) = wiped.next() {
+            let others = wiped.fold(String::new(), |all, id| format!("{all} So does node {id}."));
             return format!(
-                "Quorum lost: node {id} answers without its data, and has no vote. “raft-cli status” says what to do."
+                "Quorum lost: node {id} answers without its data, and has no vote.{others} The nodes’ own messages say \
+                 what to do."
             );
         }
         if !quorum.holds {

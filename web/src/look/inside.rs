@@ -18,6 +18,7 @@ use raft_core::raft::{self, Raft};
 use raft_core::replica::Replica;
 use raft_core::text;
 use raft_core::time::{Instant, micros};
+use raft_core::vec_map::VecSet;
 use raft_sim::{Flight, Node, Place};
 use std::rc::Rc;
 
@@ -233,7 +234,7 @@ fn store(replica: &Replica) -> Vec<Fact> {
     }
     let sessions = store.sessions().newest().take(SESSIONS_MAX);
     let sessions = sessions.map(|(client, number, at)| {
-        fact("session", format!("client {:x}: write {number} is done, as entry {at}", client.0))
+        fact("session", format!("client {:x}: write {number} was decided by entry {at}", client.0))
     });
     let mut facts = vec![fact("store", keys.join(", "))];
     facts.extend(sessions);
@@ -268,21 +269,22 @@ fn down(disk: &Durable) -> Vec<Fact> {
 /// Several nodes: what they could decide among themselves.
 fn group(run: &Run, group: Group) -> Inside {
     let members = super::configuration(run);
-    let voters = || members.into_iter().flat_map(|members| &members.voters).copied();
-    let is_majority = |group: Group| members.is_some_and(|all| all.has_quorum(|id| group.has(id)));
-    let runs = |node: &&Node| group.has(node.id()) && node.is_up() && !node.is_paused();
-    let running = Group::of(run.sim().nodes().filter(runs).map(Node::id));
     let nodes: Vec<String> = group.nodes().map(|id| id.to_string()).collect();
-    let votes = format!(
-        "{} of {}: {}",
-        voters().filter(|id| group.has(*id)).count(),
-        voters().count(),
-        match (is_majority(group), is_majority(running)) {
-            (_, true) => "a majority, so they can elect and commit",
-            (true, false) => "a majority, but too few run",
-            (false, false) => "no majority",
+    let share = |voters: &VecSet<NodeId>| {
+        format!("{} of {}", voters.iter().filter(|id| group.has(**id)).count(), voters.len())
+    };
+    let votes = members.map_or_else(String::new, |members| {
+        let count = match members.is_joint() {
+            true => format!("{} old, {} new", share(&members.outgoing), share(&members.voters)),
+            false => share(&members.voters),
+        };
+        // Whether they run, store and hear each other is another matter.
+        match members.has_quorum(|id| group.has(id)) {
+            true => count + ": a majority, as it takes to elect and to commit",
+            false if members.is_joint() => count + ": no majority of both",
+            false => count + ": no majority",
         }
-    );
+    });
     let leader = |node: &Node| {
         let side = if group.has(node.id()) { "one of them" } else { "on the other side" };
         node.leads().then(|| fact("leader", format!("node {}, {side}", node.id())))

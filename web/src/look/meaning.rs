@@ -1,8 +1,9 @@
 //! What a message means: what its sender would say to a person, and what such messages are for.
 
 use super::logs;
+use crate::story::I_LEAD;
 use raft_core::error::Error;
-use raft_core::id::EntryId;
+use raft_core::id::{EntryId, NodeId};
 use raft_core::raft::message::{AppendResult, Body, Entry, Message, VoteRefusal};
 use raft_core::replica::{Envelope, PeerBody};
 use raft_core::request::{Reply, Response};
@@ -19,7 +20,9 @@ pub(super) fn of(cargo: &Cargo) -> (String, &'static str) {
         "A follower passes to the leader what only a leader can do (thesis §6.2).",
     );
     match cargo {
-        Cargo::Peer(Envelope { body: PeerBody::Raft(message), .. }) => of_raft(message),
+        Cargo::Peer(Envelope { from, body: PeerBody::Raft(message), .. }) => {
+            of_raft(*from, message)
+        }
         Cargo::Peer(Envelope { body: PeerBody::Forward { request, .. }, .. }) => {
             (Asked(request).to_string(), passed_on)
         }
@@ -50,7 +53,7 @@ fn answer(response: &Response) -> String {
     }
 }
 
-fn of_raft(message: &Message) -> (String, &'static str) {
+fn of_raft(from: NodeId, message: &Message) -> (String, &'static str) {
     let of_vote = |pre_vote: bool| match pre_vote {
         true => {
             "A node asks before it stands, so that who cannot win raises no term (thesis §9.6)."
@@ -76,6 +79,9 @@ fn of_raft(message: &Message) -> (String, &'static str) {
                 Some(VoteRefusal::LogBehind { voter_last }) => {
                     let log = with("ends with", *voter_last, "is empty");
                     format!("No, yours is behind my log, which {log}.")
+                }
+                Some(VoteRefusal::LeaderAlive { leader }) if *leader == from => {
+                    format!("No, {I_LEAD}.")
                 }
                 Some(why) => format!("No, {why}."),
             };

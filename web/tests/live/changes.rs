@@ -285,7 +285,23 @@ fn nodes_that_were_wiped_are_no_quorum() {
         live.take_in(ms(400), seen).unwrap();
     }
     assert_eq!((live.quorum().heard, live.quorum().holds), (1, false));
-    assert!(live.sentence().contains("node 2 answers without its data"), "{}", live.sentence());
+    let words = "node 2 answers without its data, and has no vote. So does node 3.";
+    assert!(live.sentence().contains(words), "{}", live.sentence());
+
+    let (mut run, says) = forked(&live);
+    run.seek_time(run.sim().now() + std::time::Duration::from_secs(30));
+    assert!(!raft_web::look::has_leader(&run));
+    assert!(says.contains("node 3 is down") && says.contains("lost its data"), "{says}");
+}
+
+#[test]
+fn what_a_silent_node_has_is_said_as_of_then() {
+    let mut live = Live::default();
+    healthy(&mut live, 0, 1_000, &[1, 2, 3], 2, 4);
+    healthy(&mut live, 1_000, 4_000, &[1, 2], 2, 4);
+    let facts = live.inside(&view(Some(Picked::Entry(Index(8))))).expect("an index").facts;
+    assert_eq!(facts[1].value, "2 has no such entry");
+    assert_eq!(facts[2].value, "3, as it was last seen, has no such entry");
 }
 
 #[test]

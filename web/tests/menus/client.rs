@@ -48,7 +48,7 @@ fn inside_of_a_node_has_its_store_and_the_newest_write_of_each_client() {
     let inside = look::inside::inside(&run, &View { picked, ..VIEW }).expect("it is there");
     let fact = |name| inside.facts.iter().find(|fact| fact.name == name).expect(name).value.clone();
     assert_eq!(fact("store"), "x = 1");
-    assert_eq!(fact("session"), "client 1: write 1 is done, as entry 2");
+    assert_eq!(fact("session"), "client 1: write 1 was decided by entry 2");
 }
 
 fn press_write(run: &mut Run) {

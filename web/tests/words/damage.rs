@@ -75,11 +75,50 @@ fn vote_needs_a_disk() {
 }
 
 #[test]
-fn majority_that_does_not_run_decides_nothing() {
-    let all = Picked::Group(Group::of([1, 2, 3].map(NodeId)));
-    let votes = |commands| fact(&three(commands, 7_000), all, "votes").value;
-    assert_eq!(votes("6000000-crash-2"), "3 of 3: a majority, so they can elect and commit");
-    assert_eq!(votes("6000000-crash-2~6000000-pause-3"), "3 of 3: a majority, but too few run");
+fn group_is_said_to_be_enough_and_not_to_be_able() {
+    let votes = |run: &Run, ids: [u64; 2]| {
+        fact(run, Picked::Group(Group::of(ids.map(NodeId))), "votes").value
+    };
+    let run = three("6000000-crash-2", 7_000);
+    assert_eq!(votes(&run, [1, 2]), "2 of 3: a majority, as it takes to elect and to commit");
+    let mut run = three("6000000-restart-4~6500000-replace-1-4", 6_500);
+    comes_to(&mut run, "both count now");
+    assert_eq!(votes(&run, [2, 4]), "1 of 3 old, 2 of 3 new: no majority of both");
+}
+
+#[test]
+fn leader_is_not_answered_through_a_node_that_hears_the_others() {
+    let said = sentence(&after(&[("cut-2-4~cut-3-4~cut-5-4~set-x-2", 1)]));
+    assert!(
+        said.starts_with("Node 4 still leads term 1 but gets answers from only 1 of"),
+        "{said}"
+    );
+}
+
+#[test]
+fn time_to_an_election_is_that_of_the_page_whatever_a_clock_shows() {
+    let mut run = three("6000000-clock-3-4000000~6000000-crash-1", 6_400);
+    let left_us = look::scene(&run, &VIEW).nodes[2].timer_us.expect("it will stand");
+    run.seek_next_turn();
+    assert_eq!(look::scene(&run, &VIEW).story[0].node, Some(NodeId(3)));
+    assert!(run.sim().now().0.abs_diff(6_400_000 + left_us) < 1_000, "{left_us}");
+}
+
+#[test]
+fn leader_does_not_say_that_it_hears_from_itself() {
+    let run = three("6000000-fire-2", 6_000);
+    messages::messages_say(run.clone(), &["No, I lead (thesis §4.2.3)."]);
+    let run = three("6000000-fire-2", 7_000);
+    let reason = |id| {
+        let mut told = run.record().happenings().iter();
+        let told =
+            told.find(|told| told.node == Some(NodeId(id)) && told.says.starts_with("refuses"));
+        told.expect("it refuses").why.clone()
+    };
+    assert_eq!(
+        [reason(1), reason(3)],
+        ["I lead (thesis §4.2.3)", "I hear from leader 1 (thesis §4.2.3)"]
+    );
 }
 
 #[test]

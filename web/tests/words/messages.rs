@@ -3,7 +3,7 @@
 use super::*;
 
 /// Asserts that messages come to say all of this, in this order.
-fn messages_say(mut run: Run, sentences: &[&str]) {
+pub(crate) fn messages_say(mut run: Run, sentences: &[&str]) {
     for sentence in sentences {
         let is_said = |_| {
             run.step();
