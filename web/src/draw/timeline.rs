@@ -1,104 +1,18 @@
 //! The space-time diagram: time runs along, nodes stand across. On a narrow screen time runs down the
 //! page, elsewhere to the right; nothing else differs.
 
+mod frame;
+
+pub use frame::Frame;
+
 use crate::draw::{is_striped, term_class};
 use crate::layout::{Point, within};
-use crate::mark::{Mark, length, points};
+use crate::mark::{Mark, length};
 use crate::record::{Arrow, BAND_ROWS, Band, Spell};
 use crate::scene::timeline::{Flag, Lane, Timeline, Versus};
 use crate::scene::{Role, Turn};
-use raft_core::time::{Instant, micros};
-use std::borrow::Cow;
-
-/// What the names of the lanes take up, along.
-const GUTTER: f64 = 34.0;
-
-/// What the times take up, across.
-const AXIS: f64 = 16.0;
-
-/// Where the present's grip begins, across: clear of the times' digits.
-const GRIP: f64 = 12.5;
-
-/// What clients and commands take up, across.
-const BANDS: f64 = 20.0;
-
-/// What the overview of the whole run takes up, across, and what keeps it apart.
-const OVERVIEW: f64 = 18.0;
-const GAP: f64 = 8.0;
-
-/// The size and direction of a timeline, in pixels.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Frame {
-    /// Whether time runs down the page.
-    pub down: bool,
-    /// How long it is in the direction of time.
-    pub along: f64,
-    /// How far it reaches in the other.
-    pub across: f64,
-}
-
-impl Frame {
-    /// The width and height of the picture.
-    pub fn size(&self) -> (f64, f64) {
-        if self.down { (self.across, self.along) } else { (self.along, self.across) }
-    }
-
-    /// The moment at a place in the picture: on the overview one of the whole run, else one of the window.
-    pub fn moment(&self, timeline: &Timeline, at: Point) -> Instant {
-        let (along, across) = if self.down { (at.y, at.x) } else { (at.x, at.y) };
-        let share = within((along - GUTTER) / self.reach(), 0.0, 1.0);
-        let us = |us: u64| (us as f64 * share) as u64;
-        let at = match across > self.across - OVERVIEW - GAP / 2.0 {
-            true => us(overview_end(timeline).0),
-            false => timeline.window.from.0 + us(micros(timeline.window.length)),
-        };
-        Instant(at).min(timeline.end)
-    }
-
-    fn reach(&self) -> f64 {
-        (self.along - GUTTER).max(1.0)
-    }
-
-    fn along(&self, timeline: &Timeline, at: Instant) -> f64 {
-        GUTTER + self.reach() * timeline.window.share(at)
-    }
-
-    fn point(&self, along: f64, across: f64) -> Point {
-        if self.down { Point { x: across, y: along } } else { Point { x: along, y: across } }
-    }
-
-    fn lane_height(&self, timeline: &Timeline) -> f64 {
-        let room = self.across - AXIS - BANDS - GAP - OVERVIEW;
-        room / timeline.lanes.len().max(1) as f64
-    }
-
-    /// The middle of a lane.
-    fn lane(&self, timeline: &Timeline, place: usize) -> f64 {
-        AXIS + BANDS + self.lane_height(timeline) * (place as f64 + 0.5)
-    }
-
-    fn rect(&self, class: String, along: (f64, f64), across: (f64, f64)) -> Mark {
-        let (from, to) = (self.point(along.0, across.0), self.point(along.1, across.1));
-        Mark::of("rect", class)
-            .place("x y width height", &[from.x, from.y, to.x - from.x, to.y - from.y])
-    }
-
-    fn line(&self, class: &'static str, from: (f64, f64), to: (f64, f64)) -> Mark {
-        let ends = [self.point(from.0, from.1), self.point(to.0, to.1)];
-        Mark::of("polyline", class).set("points", points(&ends))
-    }
-
-    fn text(
-        &self,
-        class: impl Into<Cow<'static, str>>,
-        along: f64,
-        across: f64,
-        text: String,
-    ) -> Mark {
-        let at = self.point(along, across);
-        Mark::of("text", class).place("x y", &[at.x, at.y]).text(text)
-    }
-}
+use frame::{BANDS, GAP, GUTTER, OVERVIEW};
+use raft_core::time::Instant;
 
 /// Everything inside the timeline's `<svg>`, from back to front. `before` is what is there already, in the same
 /// frame: what looks the same is not drawn again.
@@ -192,7 +106,7 @@ fn axis(timeline: &Timeline, frame: &Frame) -> Vec<Mark> {
             true => frame.text("time down", along + 4.0, 2.0, text),
             false => frame.text("time", along, 11.0, text),
         };
-        marks.push(frame.line("tick", (along, AXIS), (along, bottom)).key(at.0 * 2));
+        marks.push(frame.line("tick", (along, frame.axis()), (along, bottom)).key(at.0 * 2));
         marks.push(word.key(at.0 * 2 + 1));
         at = Instant(at.0 + step_us);
     }
@@ -367,7 +281,13 @@ fn bands(timeline: &Timeline, frame: &Frame) -> Vec<Mark> {
         let until = band.until.map_or(timeline.end, |(_, at)| at);
         let Some(row) = ends.iter().position(|end| *end <= band.from) else { continue };
         ends[row] = until;
-        marks.push(self::band(timeline, frame, band, until, AXIS + row as f64 * BANDS / 2.0));
+        marks.push(self::band(
+            timeline,
+            frame,
+            band,
+            until,
+            frame.axis() + row as f64 * BANDS / 2.0,
+        ));
     }
     marks
 }
@@ -411,9 +331,9 @@ fn flag(timeline: &Timeline, frame: &Frame, flag: &Flag) -> Mark {
         }
         None => {
             let corners = [(0.0, 3.0), (8.0, 7.0), (0.0, 11.0)]
-                .map(|(x, y)| frame.point(along + x, AXIS + y - 3.0));
-            mark.with(frame.line("reach", (along, AXIS), (along, bottom)))
-                .with(frame.line("pole", (along, AXIS), (along, bottom)))
+                .map(|(x, y)| frame.point(along + x, frame.axis() + y - 3.0));
+            mark.with(frame.line("reach", (along, frame.axis()), (along, bottom)))
+                .with(frame.line("pole", (along, frame.axis()), (along, bottom)))
                 .with(Mark::polygon("cloth", &corners))
         }
     }
@@ -459,10 +379,11 @@ fn present(timeline: &Timeline, frame: &Frame) -> Vec<Mark> {
     let bottom = frame.across - OVERVIEW - GAP;
     let now = within(frame.along(timeline, timeline.now), GUTTER, frame.along);
     let end = within(frame.along(timeline, timeline.end), now, frame.along);
-    let mut marks = vec![frame.rect("veil".to_owned(), (now, end), (AXIS, bottom))];
+    let mut marks = vec![frame.rect("veil".to_owned(), (now, end), (frame.axis(), bottom))];
     marks.extend(forks(timeline, frame, bottom));
-    let tip = [(-5.0, 0.0), (5.0, 0.0), (0.0, 6.0)].map(|(x, y)| frame.point(now + x, GRIP + y));
-    marks.push(frame.line("now", (now, GRIP), (now, bottom)));
+    let top = frame.axis() - 3.5;
+    let tip = [(-5.0, 0.0), (5.0, 0.0), (0.0, 6.0)].map(|(x, y)| frame.point(now + x, top + y));
+    marks.push(frame.line("now", (now, top), (now, bottom)));
     marks.push(Mark::polygon("grip", &tip));
     marks
 }
@@ -479,7 +400,7 @@ fn forks(timeline: &Timeline, frame: &Frame, bottom: f64) -> Vec<Mark> {
     }
     let (mut marks, mut names, mut first) = (Vec::new(), String::new(), 0);
     for (place, &(along, name)) in forks.iter().enumerate() {
-        marks.push(frame.line("fork", (along, AXIS), (along, bottom)));
+        marks.push(frame.line("fork", (along, frame.axis()), (along, bottom)));
         names += name;
         let words = format!("{names} {}", if place == first { "begins" } else { "begin" });
         let long = if frame.down { 16.0 } else { 6.0 * words.len() as f64 + 8.0 };
@@ -490,7 +411,7 @@ fn forks(timeline: &Timeline, frame: &Frame, bottom: f64) -> Vec<Mark> {
         // At the end of the window they stand before the first.
         let from = if along + long > frame.along { forks[first].0 - long } else { along };
         marks.push(match frame.down {
-            true => frame.text("fork-name", from + 12.0, AXIS + BANDS + 12.0, words),
+            true => frame.text("fork-name", from + 12.0, frame.axis() + BANDS + 12.0, words),
             false => frame.text("fork-name", from + 4.0, bottom - 3.0, words),
         });
         (names, first) = (String::new(), place + 1);
