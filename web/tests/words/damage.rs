@@ -16,8 +16,11 @@ fn three(commands: &str, at_ms: u64) -> Run {
 
 /// All that the page says of a run when it is shown as a recording, moment after moment.
 fn recorded(run: &Run) -> Vec<String> {
+    take_in(run, &mut Live::default())
+}
+
+fn take_in(run: &Run, live: &mut Live) -> Vec<String> {
     let (text, _) = trace::print(run.session(), run.steps());
-    let mut live = Live::default();
     let moments = trace::read(&text).expect("a good trace").into_iter();
     let says = moments.map(|(at, sighting)| {
         live.take_in(at, sighting.expect("a run writes no others")).expect("it is of the cluster");
@@ -52,6 +55,17 @@ fn leader_that_removes_itself_is_the_one_that_commits_it() {
     let commits: Vec<_> = commits.map(|told| (told.node, told.reaches)).collect();
     let by = |node, index| (Some(NodeId(node)), Some(Index(index)));
     assert_eq!(commits, [by(1, 1), by(1, 2), by(2, 3)]);
+
+    let mut live = Live::default();
+    take_in(&run, &mut live);
+    assert!(live.scene(&VIEW).story.iter().any(|told| (told.node, told.reaches) == by(1, 2)));
+}
+
+#[test]
+fn follower_with_an_entry_that_will_be_discarded_may_lack_more_than_it_knows() {
+    let run = three("6000000-ask-1~6000000-split-1~6000000-set-x-1~16000000-healall", 19_000);
+    let told = run.record().happenings().iter().rfind(|told| told.says.contains("behind"));
+    assert!(told.expect("node 1 is behind").says.ends_with("1 entry behind at least"), "{told:?}");
 }
 
 #[test]
@@ -107,7 +121,7 @@ fn time_to_an_election_is_that_of_the_page_whatever_a_clock_shows() {
 #[test]
 fn leader_does_not_say_that_it_hears_from_itself() {
     let run = three("6000000-fire-2", 6_000);
-    messages::messages_say(run.clone(), &["No, I lead (thesis §4.2.3)."]);
+    messages::messages_say(run, &["No, I lead (thesis §4.2.3)."]);
     let run = three("6000000-fire-2", 7_000);
     let reason = |id| {
         let mut told = run.record().happenings().iter();
