@@ -401,21 +401,29 @@ fn sides(sim: &Sim, members: Option<&Configuration>) -> Vec<Side> {
     let mut left: Vec<NodeId> =
         sim.nodes().filter(|node| node.is_up()).map(raft_sim::Node::id).collect();
     let mut sides = Vec::new();
-    // No vote is passed on: who has none is with the first side that it reaches, and joins no two.
-    let votes = |id: &NodeId| members.is_some_and(|members| members.is_voter(*id));
+    // No vote is passed on: who neither votes nor leads joins no two sides, and is with the leader if it can be.
+    let leader = latest_leader(sim).map(|leader| leader.raft().id());
+    let leads = |id: &NodeId| leader == Some(*id);
+    let counts = |id: &NodeId| leads(id) || members.is_some_and(|members| members.is_voter(*id));
     while !left.is_empty() {
-        let mut nodes = vec![left.remove(left.iter().position(votes).unwrap_or(0))];
+        let first = left.iter().position(leads).or(left.iter().position(counts));
+        let mut nodes = vec![left.remove(first.unwrap_or(0))];
         let mut reached = 0;
         while let Some(&from) = nodes.get(reached) {
             let is_linked = |to: &mut NodeId| {
-                (votes(&from) || !votes(to)) && !sim.is_cut(from, *to) && !sim.is_cut(*to, from)
+                (counts(&from) || !counts(to)) && !sim.is_cut(from, *to) && !sim.is_cut(*to, from)
             };
             nodes.extend(left.extract_if(.., is_linked));
             reached += 1;
         }
-        let is_frozen = |id: NodeId| sim.nodes().any(|node| node.id() == id && node.is_paused());
-        let answers = |id: NodeId| nodes.contains(&id) && !is_frozen(id);
-        let quorum = members.is_some_and(|members| members.has_quorum(answers));
+        let quorum = members.is_some_and(|members| {
+            let can = |node: &raft_sim::Node| {
+                !node.is_paused() && !members.is_stranger(node.id(), node.life())
+            };
+            members.has_quorum(|id| {
+                nodes.contains(&id) && sim.nodes().any(|node| node.id() == id && can(node))
+            })
+        });
         sides.push(Side { nodes, quorum });
     }
     if sides.len() > 1 { sides } else { Vec::new() }

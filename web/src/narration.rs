@@ -131,7 +131,7 @@ fn too_few(scene: &Scene, majority: usize) -> Option<String> {
     // Where no side has a majority, that is the thing to say.
     let in_reach =
         |node: &Node| has_no_majority(scene) || side_of(scene, node).is_none_or(|side| side.quorum);
-    let votes = count(&|node| runs(node) && !node.is_stranger && in_reach(node));
+    let votes = count(&|node| runs(node) && !node.is_stranger);
     let disks = count(&|node| stores(node) && in_reach(node));
     let nodes = if all == scene.nodes.len() { "nodes" } else { "voters" };
     Some(if up == 0 {
@@ -148,7 +148,7 @@ fn too_few(scene: &Scene, majority: usize) -> Option<String> {
         format!("Only {} of {all} voters can answer, so nobody is elected.", count(&runs))
     } else if votes < majority && scene.leader().is_none() {
         format!(
-            "Only {votes} of {all} {nodes} can vote together, so nobody is elected. One with a wiped disk has no vote until a \
+            "Only {votes} of {all} {nodes} can vote, so nobody is elected. One with a wiped disk has no vote until a \
              leader takes it back."
         )
     } else if disks < majority {
@@ -167,13 +167,13 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
     let is_near =
         |node: &&Node| runs(node) && side.is_none_or(|side| side.nodes.contains(&node.id));
     // Others on its side may reach each other, and not it: no answer is passed on.
-    let (mut heard, mut unheard) = (0, 0);
-    for node in scene.voters().filter(is_near) {
+    let (mut heard, mut unheard) = (0_usize, 0);
+    for node in scene.voters().filter(is_near).filter(|node| !node.is_stranger) {
         *(if is_linked(node) { &mut heard } else { &mut unheard }) += 1;
     }
     if runs(leader) && (side.is_some_and(|side| !side.quorum) || (heard < majority && unheard > 0))
     {
-        let answers = match heard - usize::from(leader.standing == Standing::Voter) {
+        let answers = match heard.saturating_sub(usize::from(leader.standing == Standing::Voter)) {
             0 => "no answer from the others".to_owned(),
             others => format!("answers from only {others} of the others"),
         };
@@ -329,7 +329,7 @@ fn leaderless(scene: &Scene, majority: usize) -> String {
         (_, Some(next)) => format!(
             "Nobody leads and no heartbeats come. {} ring of node {next} runs out first; it will need \
              {majority} votes.",
-            if scene.sides.is_empty() { "The" } else { "Of those that can win, the" }
+            if scene.sides.is_empty() { "The" } else { "In the majority, the" }
         ),
         (_, None) => "Nobody leads.".to_owned(),
     }
@@ -342,7 +342,10 @@ fn campaigner(scene: &Scene) -> Option<&Node> {
         .iter()
         .filter(|node| matches!(node.role, Role::Candidate | Role::PreCandidate) && runs(node))
         .filter(|node| side_of(scene, node).is_none_or(|side| side.quorum));
-    candidates.max_by_key(|node| (node.term, node.role == Role::Candidate, votes(node)))
+    let hopes =
+        |node: &Node| node.ballots.iter().filter(|it| it.state != BallotState::Refused).count();
+    candidates
+        .max_by_key(|node| (node.term, node.role == Role::Candidate, hopes(node), votes(node)))
 }
 
 fn campaign(node: &Node, scene: &Scene) -> String {

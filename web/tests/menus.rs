@@ -282,7 +282,7 @@ fn nodes_are_picked_together_by_keys_and_are_cut_off_and_crashed_together() {
     assert!(on(&run, one) && on(&run, Group::of([2, 4, 5].map(NodeId))) && !on(&run, other));
     press(&mut run, Picked::Group(other), "Cut off");
     let sides: Vec<usize> = see(&run, None).sides.iter().map(|side| side.nodes.len()).collect();
-    assert_eq!(sides, [2, 2, 1]);
+    assert_eq!(sides, [1, 2, 2]);
     assert_eq!(Action::of_key("x", &see(&run, Picked::Group(other))), {
         let scene = see(&run, Picked::Group(other));
         Action::of_element(&item(&scene, "Cut off").act, &scene)

@@ -268,6 +268,11 @@ fn marks_of(scene: &Scene, node: &Node) -> impl Iterator<Item = &'static str> {
 pub(super) fn troubles(scene: &Scene, node: &Node) -> String {
     let mut words =
         marks_of(scene, node).fold(String::new(), |words, word| format!("{words}, {word}"));
+    match node.standing {
+        Standing::Voter if node.is_stranger => words += ", has lost its vote",
+        Standing::Learner | Standing::Outside if node.role == Role::Leader => words += ", leads",
+        _ => {}
+    }
     for (way, mut begins) in [
         ((false, false), ", cut off from"),
         ((false, true), ", does not reach"),

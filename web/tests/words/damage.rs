@@ -164,15 +164,53 @@ fn change_that_only_a_deposed_leader_knows_takes_nobodys_vote() {
 }
 
 #[test]
-fn wiped_node_is_named_where_it_keeps_a_side_from_electing() {
-    let said = sentence(&three("6000000-split-1~6000000-wipe-2~6100000-restart-2", 20_000));
-    assert!(said.starts_with("Only 1 of 3 nodes can vote together, so nobody"), "{said}");
+fn wiped_node_makes_no_majority_of_a_side() {
+    let run = three("6000000-split-1~6000000-wipe-2~6100000-restart-2", 20_000);
+    assert!(sentence(&run).starts_with("No side has a majority"), "{}", sentence(&run));
+    let stage = stage::svg_string(&look::scene(&run, &VIEW));
+    assert!(stage.contains(">no majority: 1 of 3<"), "{stage}");
+    assert!(stage.contains(", has lost its vote, cut off from 1</title>"), "{stage}");
+
+    let said = sentence(&after(&[("wipe-1~restart-1~split-2-3", 1)]));
+    assert!(
+        said.starts_with("Node 4 still leads term 1 but gets answers from only 1 of"),
+        "{said}"
+    );
+}
+
+#[test]
+fn leader_that_removes_itself_joins_those_that_only_it_reaches() {
+    let mut run = three("6000000-cut-2-3~6000000-cut-3-2~6000000-remove-1", 6_000);
+    comes_to(&mut run, "sends entry 2 (config)");
+    let stage = stage::svg_string(&look::scene(&run, &VIEW));
+    assert!(stage.contains("Node 1, not a member, term 1, leads</title>"), "{stage}");
+}
+
+#[test]
+fn learner_that_reaches_both_sides_is_on_that_of_its_leader() {
+    let run = after(&[("restart-6~learn-6", 3), ("split-1~heal-1-6~heal-6-1", 1)]);
+    let sides = look::scene(&run, &VIEW).sides;
+    let of_learner = sides.iter().find(|side| side.nodes.contains(&NodeId(6)));
+    assert!(of_learner.is_some_and(|side| side.quorum), "{sides:?}");
+}
+
+#[test]
+fn node_that_asks_now_is_named_before_one_that_was_refused() {
+    let mut scene = look::scene(&three("6000000-fire-2~7000000-crash-1", 7_000), &VIEW);
+    let asks = look::scene(&three("6000000-fire-3", 6_000), &VIEW).nodes[2].clone();
+    let refused =
+        look::scene(&three("6000000-cut-1-2~6000000-fire-2", 7_000), &VIEW).nodes[1].clone();
+    // Whichever comes first.
+    for nodes in [[&asks, &refused], [&refused, &asks]] {
+        scene.nodes[1..].clone_from_slice(&nodes.map(Node::clone));
+        assert!(narration::sentence(&scene).starts_with("The ring of node 3 ran out"));
+    }
 }
 
 #[test]
 fn ring_of_a_node_that_is_cut_off_may_run_out_before_the_one_that_is_named() {
     let mut run = after(&[("crash-4~split-5", 0)]);
-    comes_to(&mut run, "Of those that can win, the ring of node");
+    comes_to(&mut run, "In the majority, the ring of node");
 }
 
 #[test]
