@@ -31,7 +31,7 @@ pub fn sentence(scene: &Scene) -> String {
         return format!("The leader has refused: {why}.");
     }
     // Of what a frozen leader believes the others may know nothing.
-    if let Some(sets) = scene.joint.as_ref().filter(|_| scene.leader().is_none_or(runs)) {
+    if let Some(sets) = scene.joint.as_ref().filter(|_| scene.leader().is_none_or(Node::runs)) {
         for (set, name) in
             sets.iter().zip(["old members (dashed line)", "new members (solid line)"])
         {
@@ -56,7 +56,7 @@ pub fn sentence(scene: &Scene) -> String {
     let rival = |leader: &&Node| {
         let leads = |node: &&Node| node.role == Role::Leader && node.id != leader.id;
         // One that is frozen stays so for long, and is no news beside a write.
-        scene.nodes.iter().find(leads).filter(|old| runs(old) || leader.last == leader.commit)
+        scene.nodes.iter().find(leads).filter(|old| old.runs() || leader.last == leader.commit)
     };
     match (leader, leader.as_ref().and_then(rival)) {
         (Some(new), Some(old)) => format!(
@@ -124,15 +124,13 @@ pub fn is_same_but_for_numbers(one: &str, other: &str) -> bool {
 /// What too few voters can do for the cluster to go on, if anything.
 fn too_few(scene: &Scene, majority: usize) -> Option<String> {
     let all = Some(scene.voters().count()).filter(|all| *all > 0)?;
-    let count = |can: &dyn Fn(&Node) -> bool| {
-        scene.voters().filter(|node| node.role.is_up() && can(node)).count()
-    };
-    let up = count(&|_| true);
+    let up = scene.count_voters(&|node| node.role.is_up());
+    let running = scene.count_voters(&Node::runs);
     // Where no side has a majority, that is the thing to say.
     let in_reach =
         |node: &Node| has_no_majority(scene) || side_of(scene, node).is_none_or(|side| side.quorum);
-    let votes = count(&|node| runs(node) && !node.is_stranger);
-    let disks = count(&|node| stores(node) && in_reach(node));
+    let votes = scene.count_voters(&Node::takes_part);
+    let disks = scene.count_voters(&|node| node.role.is_up() && stores(node) && in_reach(node));
     let nodes = if all == scene.nodes.len() { "nodes" } else { "voters" };
     Some(if up == 0 {
         "No voter is up. Nothing is committed, but nothing on disk is lost.".to_owned()
@@ -142,10 +140,10 @@ fn too_few(scene: &Scene, majority: usize) -> Option<String> {
             "Only {up} of {all} {nodes} {are} up. Without a majority nothing is committed, but nothing on disk is \
              lost."
         )
-    } else if count(&runs) == 0 {
+    } else if running == 0 {
         "Every voter is frozen or down. Nothing happens until one goes on.".to_owned()
-    } else if count(&runs) < majority && scene.leader().is_none() {
-        format!("Only {} of {all} voters can answer, so nobody is elected.", count(&runs))
+    } else if running < majority && scene.leader().is_none() {
+        format!("Only {running} of {all} voters can answer, so nobody is elected.")
     } else if votes < majority && scene.leader().is_none() {
         format!(
             "Only {votes} of {all} {nodes} can vote, so nobody is elected. One with a wiped disk has no vote until a \
@@ -165,13 +163,11 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
     let side = side_of(scene, leader);
     let is_linked = |node: &Node| scene.carries(*id, node.id) && scene.carries(node.id, *id);
     let is_near =
-        |node: &&Node| runs(node) && side.is_none_or(|side| side.nodes.contains(&node.id));
+        |node: &Node| node.takes_part() && side.is_none_or(|side| side.nodes.contains(&node.id));
     // Others on its side may reach each other, and not it: no answer is passed on.
-    let (mut heard, mut unheard) = (0_usize, 0);
-    for node in scene.voters().filter(is_near).filter(|node| !node.is_stranger) {
-        *(if is_linked(node) { &mut heard } else { &mut unheard }) += 1;
-    }
-    if runs(leader) && (side.is_some_and(|side| !side.quorum) || (heard < majority && unheard > 0))
+    let heard = scene.count_voters(&|node| is_near(node) && is_linked(node));
+    let unheard = scene.count_voters(&is_near) - heard;
+    if leader.runs() && (side.is_some_and(|side| !side.quorum) || (heard < majority && unheard > 0))
     {
         let answers = match heard.saturating_sub(usize::from(leader.standing == Standing::Voter)) {
             0 => "no answer from the others".to_owned(),
@@ -183,7 +179,7 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
     }
     // Who is cut off from a leader that runs asks again and again, in vain.
     let stands = |rival: &&Node| {
-        let is_news = !runs(leader) || scene.carries(*id, rival.id);
+        let is_news = !leader.runs() || scene.carries(*id, rival.id);
         rival.role == Role::PreCandidate && is_news || rival.term > *term
     };
     if let Some(rival) = campaigner(scene).filter(stands) {
@@ -196,7 +192,7 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
         };
         return format!("Leader {id} is frozen and sends nothing. {then}.");
     }
-    let running = scene.voters().filter(|node| runs(node)).count();
+    let running = scene.count_voters(&Node::runs);
     if running < majority {
         let all = scene.voters().count();
         return format!(
@@ -272,7 +268,7 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
     if scene.nodes.iter().all(|node| node.id == *id || node.standing == Standing::Outside) {
         return format!("Node {id} leads term {term} alone: it is its own majority.");
     }
-    let is_deaf = |node: &&Node| runs(node) && !scene.carries(*id, node.id);
+    let is_deaf = |node: &&Node| node.runs() && !scene.carries(*id, node.id);
     if let Some(deaf) = scene.voters().find(is_deaf) {
         let then = match (deaf.role, deaf.timer) {
             (Role::PreCandidate, _) => {
@@ -340,7 +336,7 @@ fn campaigner(scene: &Scene) -> Option<&Node> {
     let candidates = scene
         .nodes
         .iter()
-        .filter(|node| matches!(node.role, Role::Candidate | Role::PreCandidate) && runs(node))
+        .filter(|node| matches!(node.role, Role::Candidate | Role::PreCandidate) && node.runs())
         .filter(|node| side_of(scene, node).is_none_or(|side| side.quorum));
     let hopes =
         |node: &Node| node.ballots.iter().filter(|it| it.state != BallotState::Refused).count();
@@ -392,15 +388,11 @@ fn has_no_majority(scene: &Scene) -> bool {
 }
 
 fn running_of(scene: &Scene, nodes: &[NodeId]) -> usize {
-    scene.nodes.iter().filter(|node| runs(node) && nodes.contains(&node.id)).count()
+    scene.nodes.iter().filter(|node| node.runs() && nodes.contains(&node.id)).count()
 }
 
 fn stores(node: &Node) -> bool {
     !node.machine.full_disk && !node.machine.hung_disk
-}
-
-fn runs(node: &Node) -> bool {
-    node.role.is_up() && !node.machine.frozen
 }
 
 fn votes(node: &Node) -> usize {

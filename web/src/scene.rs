@@ -203,7 +203,7 @@ pub struct Link {
     pub selected: bool,
 }
 
-/// Nodes that reach each other and no others.
+/// Nodes that reach each other, if need be through one that votes or leads. One that does neither joins no two sides.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Side {
     /// The nodes.
@@ -317,6 +317,11 @@ impl Scene {
         self.nodes.iter().filter(|node| node.standing == Standing::Voter)
     }
 
+    /// How many of them are so.
+    pub fn count_voters(&self, is_so: &dyn Fn(&Node) -> bool) -> usize {
+        self.voters().filter(|node| is_so(node)).count()
+    }
+
     /// Whether what one node sends another gets there.
     pub fn carries(&self, from: NodeId, to: NodeId) -> bool {
         !self.links.iter().any(|link| {
@@ -340,6 +345,16 @@ impl Scene {
 }
 
 impl Node {
+    /// Whether it is up and not frozen.
+    pub fn runs(&self) -> bool {
+        self.role.is_up() && !self.machine.frozen
+    }
+
+    /// Whether its answers count, if it is a voter: it runs, and has the disk that the members know.
+    pub fn takes_part(&self) -> bool {
+        self.runs() && !self.is_stranger
+    }
+
     /// What it is, in a word or three.
     pub fn role_word(&self) -> &'static str {
         match (self.standing, self.role) {

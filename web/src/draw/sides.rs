@@ -41,8 +41,7 @@ pub(super) fn name_at(scene: &Scene, side: &Side) -> Option<(Point, String)> {
         return None;
     }
     let all = scene.voters().count();
-    let votes = |node: &&Node| is_here(node) && !node.machine.frozen && !node.is_stranger;
-    let count = scene.voters().filter(votes).count();
+    let count = scene.count_voters(&|node| is_here(&node) && node.takes_part());
     let words = match (scene.joint.is_some(), side.quorum) {
         (true, true) => "majorities of both".to_owned(),
         (true, false) => "no majority of both".to_owned(),

@@ -50,7 +50,7 @@ pub enum Turn {
     SteppedDown,
     /// The leader commits.
     Committed,
-    /// The visitor's client has its answer, and does not ask again.
+    /// The answer to the visitor's client comes or is lost, and it is not one after which the client asks again.
     Answered,
     /// A log is shortened, replaced or caught up.
     Log,
