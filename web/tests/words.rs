@@ -22,12 +22,17 @@ use std::time::Duration;
 
 const VIEW: View = View::of(Window { from: Instant(0), length: Duration::from_secs(9) });
 
+/// The run of a link at a moment.
+fn at(link: &str, at_us: u64) -> Run {
+    let mut run = Run::new(Session::from_link(link).expect("a good link"));
+    run.seek_time(Instant(at_us));
+    run
+}
+
 /// Five nodes, of which node 4 leads and has committed two entries. Then these commands, and so many seconds after
 /// each group of them.
 fn after(deeds: &[(&str, u64)]) -> Run {
-    let session = Session::from_link("v1.seed=42.nodes=5.do=5283600-set-x-1");
-    let mut run = Run::new(session.expect("a good link"));
-    run.seek_time(Instant(8_216_936));
+    let mut run = at("v1.seed=42.nodes=5.do=5283600-set-x-1", 8_216_936);
     for (letters, seconds) in deeds {
         let commands = session::read_commands(letters).expect("commands");
         commands.into_iter().for_each(|command| run.act(command));
@@ -38,6 +43,12 @@ fn after(deeds: &[(&str, u64)]) -> Run {
 
 fn sentence(run: &Run) -> String {
     narration::sentence(&look::scene(run, &VIEW))
+}
+
+#[track_caller]
+fn assert_begins(run: &Run, words: &str) {
+    let said = sentence(run);
+    assert!(said.starts_with(words), "{said}");
 }
 
 fn fact(run: &Run, picked: Picked, name: &str) -> Fact {
@@ -84,7 +95,7 @@ fn snapshot_shortens_a_short_log_and_is_named_on_its_way() {
 #[test]
 fn frozen_nodes_make_no_majority_of_a_side() {
     let run = after(&[("pause-1~cut-1-4~cut-1-5~cut-2-4~cut-2-5~cut-3-4~cut-3-5", 20)]);
-    assert!(sentence(&run).starts_with("No side has a majority"), "{}", sentence(&run));
+    assert_begins(&run, "No side has a majority");
     assert!(!stage::svg_string(&look::scene(&run, &VIEW)).contains("a majority: "));
 }
 
@@ -107,7 +118,7 @@ fn two_sets_without_a_majority_of_one_are_said_to_decide_nothing() {
         .unwrap()
         .into_iter()
         .for_each(|it| run.act(it));
-    assert!(sentence(&run).starts_with("No majority of the old"), "{}", sentence(&run));
+    assert_begins(&run, "No majority of the old");
 }
 
 #[test]
@@ -125,7 +136,7 @@ fn node_that_asks_in_vain_or_is_frozen_does_not_hide_a_write() {
 fn hand_over_stalled_disk_and_slow_clock_are_reckoned_with() {
     comes_to(&mut after(&[("transfer-1", 0)]), "hands over");
     let run = after(&[("slowdisk-1-60000000~set-y-2", 9)]);
-    assert!(sentence(&run).starts_with("Node 1 has a stalled disk"), "{}", sentence(&run));
+    assert_begins(&run, "Node 1 has a stalled disk");
     for slow in [1, 2, 3, 5] {
         let mut run = after(&[(&format!("clock-{slow}-100000~crash-4"), 0)]);
         comes_to(&mut run, "runs out first");
@@ -138,7 +149,7 @@ fn wiped_and_frozen_nodes_are_no_votes_to_count_on() {
     let run = after(&[("wipe-1~wipe-2~crash-4~restart-1~restart-2", 30)]);
     assert!(!look::has_leader(&run));
     assert!(fact(&run, node(5), "without a leader").value.starts_with("could not win: 2 of 5"));
-    assert!(sentence(&run).starts_with("Only 2 of 5 nodes can vote"), "{}", sentence(&run));
+    assert_begins(&run, "Only 2 of 5 nodes can vote");
     assert_eq!(stage::svg_string(&look::scene(&run, &VIEW)).matches(">lost its vote<").count(), 2);
     let run = after(&[("pause-1~pause-2~pause-3", 0)]);
     assert!(fact(&run, node(5), "without a leader").value.starts_with("could not win: 2 of 5"));
@@ -190,7 +201,7 @@ fn members_stay_what_they_were_when_the_last_who_knows_them_is_down() {
     let run = after(&[&removals[..], &[("crash-4", 1)]].concat());
     let voters: Vec<NodeId> = look::scene(&run, &VIEW).voters().map(|node| node.id).collect();
     assert_eq!(voters, [NodeId(4)]);
-    assert!(sentence(&run).starts_with("No voter is up."), "{}", sentence(&run));
+    assert_begins(&run, "No voter is up.");
 }
 
 #[test]
@@ -214,20 +225,21 @@ fn message_is_not_promised_to_a_node_that_it_cannot_reach() {
 
 #[test]
 fn sentence_says_what_keeps_nodes_from_going_on() {
-    let frozen = sentence(&after(&[("pause-1~pause-2~pause-3~pause-4~pause-5", 1)]));
-    assert!(frozen.starts_with("Every voter is frozen or down."), "{frozen}");
-    let full = sentence(&after(&[("full-2~set-x-2", 5)]));
-    assert!(full.starts_with("Node 2 has a full disk"), "{full}");
+    assert_begins(
+        &after(&[("pause-1~pause-2~pause-3~pause-4~pause-5", 1)]),
+        "Every voter is frozen or down.",
+    );
+    assert_begins(&after(&[("full-2~set-x-2", 5)]), "Node 2 has a full disk");
     for deed in ["full-1~full-2~full-3", "full-1~full-2~full-3~full-4~full-5"] {
-        let full = sentence(&after(&[(&format!("{deed}~set-x-2"), 5)]));
-        assert!(full.starts_with("Disks in reach that take writes: "), "{full}");
+        assert_begins(
+            &after(&[(&format!("{deed}~set-x-2"), 5)]),
+            "Disks in reach that take writes: ",
+        );
     }
-    let wiped = sentence(&after(&[("wipe-2~restart-2", 1)]));
-    assert!(wiped.starts_with("Node 2 has lost its disk"), "{wiped}");
+    assert_begins(&after(&[("wipe-2~restart-2", 1)]), "Node 2 has lost its disk");
     let lossy = sentence(&after(&[("lose-1000000", 1)]));
     assert!(lossy.contains("100 % of all messages are lost"), "{lossy}");
-    let few = sentence(&after(&[("restart-6~crash-1~crash-2~crash-3", 0)]));
-    assert!(few.starts_with("Only 2 of 5 voters are up"), "{few}");
+    assert_begins(&after(&[("restart-6~crash-1~crash-2~crash-3", 0)]), "Only 2 of 5 voters are up");
     let alone = sentence(&Run::new(Session::from_link("v1.nodes=1").expect("a good link")));
     assert!(alone.ends_with("it is its own majority."), "{alone}");
 }
@@ -253,8 +265,10 @@ fn disk_of_a_node_that_has_crashed_still_has_the_entry() {
 
 #[test]
 fn good_disk_that_is_cut_off_takes_no_writes() {
-    let few = sentence(&after(&[("full-1~full-2~split-3~set-x-2", 5)]));
-    assert!(few.starts_with("Disks in reach that take writes: 2 of 5"), "{few}");
+    assert_begins(
+        &after(&[("full-1~full-2~split-3~set-x-2", 5)]),
+        "Disks in reach that take writes: 2 of 5",
+    );
 }
 
 #[test]
@@ -332,8 +346,7 @@ fn pause_at_a_vote_that_nobody_won_says_so() {
 #[test]
 fn message_that_is_held_as_it_leaves_covers_no_node() {
     let link = "v1.seed=42.nodes=3.do=4503613-set-x-1~4670052-hold-23";
-    let mut run = Run::new(Session::from_link(link).expect("a good link"));
-    run.seek_time(Instant(10_000_000));
+    let run = at(link, 10_000_000);
     let scene = look::scene(&run, &VIEW);
     let held = scene.messages.iter().find(|message| message.held).expect("it is held").at;
     let far = |node: &Node| node.at.distance(held);
@@ -423,9 +436,7 @@ fn ring_that_is_not_there_is_not_spoken_of() {
 #[test]
 fn leader_shows_its_lease_running_out_by_its_own_clock() {
     let lease = |deeds: &str, at_ms: u64| {
-        let session = Session::from_link(&format!("v1.seed=42.nodes=5.lease=10.do={deeds}"));
-        let mut run = Run::new(session.expect("a good link"));
-        run.seek_time(Instant(at_ms * 1_000));
+        let run = at(&format!("v1.seed=42.nodes=5.lease=10.do={deeds}"), at_ms * 1_000);
         let leader = look::scene(&run, &VIEW).leader().expect("one leads").id;
         fact(&run, Picked::Node(leader), "lease").value
     };
@@ -449,8 +460,7 @@ fn write_with_a_condition_does_not_look_like_one_that_took_effect() {
 #[test]
 fn write_that_is_sent_again_is_told_from_one_that_says_the_same() {
     let link = "v1.seed=42.nodes=5.do=4000000-set-x-2~6000000-set-x-2~6420000-crash-4";
-    let mut run = Run::new(Session::from_link(link).expect("a good link"));
-    run.seek_time(Instant(17_000_000));
+    let run = at(link, 17_000_000);
     let held = |index| fact(&run, Picked::Entry(Index(index)), "on disk").value;
     assert!(held(3).starts_with("x=2 of term 1: "), "{}", held(3));
     assert_eq!(held(5), "x=2 of term 2, which repeats the write in entry 3: node 1, 2, 3, 5");

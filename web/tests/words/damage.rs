@@ -8,10 +8,7 @@ use raft_web::trace;
 
 /// Three nodes, of which node 1 leads from the fifth second on, with these commands, at a moment.
 fn three(commands: &str, at_ms: u64) -> Run {
-    let session = Session::from_link(&format!("v1.seed=42.nodes=3.do={commands}"));
-    let mut run = Run::new(session.expect("a good link"));
-    run.seek_time(Instant(at_ms * 1_000));
-    run
+    at(&format!("v1.seed=42.nodes=3.do={commands}"), at_ms * 1_000)
 }
 
 /// All that the page says of a run when it is shown as a recording, moment after moment.
@@ -70,8 +67,7 @@ fn follower_with_an_entry_that_will_be_discarded_may_lack_more_than_it_knows() {
 
 #[test]
 fn frozen_node_is_not_said_to_ask_for_votes() {
-    let said = sentence(&three("6000000-fire-2~6000000-pause-2", 20_000));
-    assert!(said.starts_with("Node 1 leads term 1."), "{said}");
+    assert_begins(&three("6000000-fire-2~6000000-pause-2", 20_000), "Node 1 leads term 1.");
 }
 
 #[test]
@@ -102,10 +98,9 @@ fn group_is_said_to_be_enough_and_not_to_be_able() {
 
 #[test]
 fn leader_is_not_answered_through_a_node_that_hears_the_others() {
-    let said = sentence(&after(&[("cut-2-4~cut-3-4~cut-5-4~set-x-2", 1)]));
-    assert!(
-        said.starts_with("Node 4 still leads term 1 but gets answers from only 1 of"),
-        "{said}"
+    assert_begins(
+        &after(&[("cut-2-4~cut-3-4~cut-5-4~set-x-2", 1)]),
+        "Node 4 still leads term 1 but gets answers from only 1 of",
     );
 }
 
@@ -156,8 +151,7 @@ fn link_is_explained_only_by_splits_that_part_its_ends() {
 #[test]
 fn change_that_only_a_deposed_leader_knows_takes_nobodys_vote() {
     let link = "v1.seed=89.nodes=3.do=6000000-split-2~6069191-remove-1~7524965-clock-3-100000";
-    let mut run = Run::new(Session::from_link(link).expect("a good link"));
-    run.seek_time(Instant(10_858_994));
+    let run = at(link, 10_858_994);
     let scene = look::scene(&run, &VIEW);
     assert!(scene.leader().is_none() && scene.nodes[1].last > scene.nodes[0].last);
     assert!(stage::svg_string(&scene).contains(">a majority: 2 of 3<"), "{}", sentence(&run));
@@ -166,15 +160,14 @@ fn change_that_only_a_deposed_leader_knows_takes_nobodys_vote() {
 #[test]
 fn wiped_node_makes_no_majority_of_a_side() {
     let run = three("6000000-split-1~6000000-wipe-2~6100000-restart-2", 20_000);
-    assert!(sentence(&run).starts_with("No side has a majority"), "{}", sentence(&run));
+    assert_begins(&run, "No side has a majority");
     let stage = stage::svg_string(&look::scene(&run, &VIEW));
     assert!(stage.contains(">no majority: 1 of 3<"), "{stage}");
     assert!(stage.contains(", has lost its vote, cut off from 1</title>"), "{stage}");
 
-    let said = sentence(&after(&[("wipe-1~restart-1~split-2-3", 1)]));
-    assert!(
-        said.starts_with("Node 4 still leads term 1 but gets answers from only 1 of"),
-        "{said}"
+    assert_begins(
+        &after(&[("wipe-1~restart-1~split-2-3", 1)]),
+        "Node 4 still leads term 1 but gets answers from only 1 of",
     );
 }
 
@@ -215,8 +208,10 @@ fn ring_of_a_node_that_is_cut_off_may_run_out_before_the_one_that_is_named() {
 
 #[test]
 fn node_without_a_vote_joins_no_sides() {
-    let said = sentence(&three("6000000-cut-3-2~6000000-crash-1~6000000-restart-4", 15_000));
-    assert!(said.starts_with("No side has a majority"), "{said}");
+    assert_begins(
+        &three("6000000-cut-3-2~6000000-crash-1~6000000-restart-4", 15_000),
+        "No side has a majority",
+    );
     assert_eq!(look::scene(&three("6000000-remove-1", 15_000), &VIEW).sides, []);
 }
 
