@@ -32,6 +32,12 @@ const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 const PINGS_MAX: u32 = 1_000;
 const PINGS_WITHIN: Duration = Duration::from_secs(15);
 
+/// The longest header of a fragment (RFC 6455 §5.2).
+const HEADER_BYTES_MAX: usize = 14;
+
+/// Fragments of so many bytes are worth their headers.
+const FRAGMENT_BYTES_MIN: usize = 125;
+
 /// A close frame holds 125 bytes, two of which are its code.
 const CLOSE_REASON_BYTES_MAX: usize = 123;
 
@@ -89,6 +95,14 @@ pub fn stream(connection: TcpStream) -> Stream {
 /// come in empty fragments without end (RFC 6455 §5.4), and none of them is shown to us.
 pub fn ration(socket: &mut Socket, bytes: u64) {
     socket.get_mut().reader_mut().set_limit(bytes);
+}
+
+/// Gives back to the ration what a message of so many `bytes` has taken, up to a ration of `bytes_max`: then only
+/// what carries nothing uses it up.
+pub fn refund(socket: &mut Socket, bytes: usize, bytes_max: u64) {
+    let headers = HEADER_BYTES_MAX * (1 + bytes / FRAGMENT_BYTES_MIN);
+    let left = socket.get_ref().reader().limit();
+    ration(socket, left.saturating_add((bytes + headers) as u64).min(bytes_max));
 }
 
 /// Buffers for a connection: frames up to `frame_bytes_max` are read, and `read_buffer_bytes` at a time.
@@ -197,6 +211,8 @@ pub async fn part(socket: &mut Socket) {
 }
 
 async fn end(socket: &mut Socket, close: CloseFrame) {
+    // What is still on its way is only thrown away.
+    ration(socket, u64::MAX);
     let farewell = async {
         socket.send(Message::Close(Some(close))).await?;
         let stream = socket.get_mut();

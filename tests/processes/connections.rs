@@ -23,6 +23,12 @@ use tokio_tungstenite::{WebSocketStream, client_async};
 
 type Socket = WebSocketStream<TcpStream>;
 
+// The first byte of a fragment (RFC 6455 §5.2).
+const CONTINUATION: u8 = 0;
+const TEXT: u8 = 1;
+const BINARY: u8 = 2;
+const FINAL: u8 = 0x80;
+
 #[test]
 fn frames_that_are_malformed_foreign_or_out_of_place_close_the_connection_with_a_reason() {
     let cluster = Cluster::start();
@@ -227,14 +233,55 @@ fn watcher_that_sends_empty_fragments_is_cut_off() {
         let mut socket = welcomed(cluster.address(1)).await;
         socket.send(Message::Binary(Frame::Watch.encode().into())).await.unwrap();
         assert!(matches!(next_frame(&mut socket).await, Some(Frame::Sighting(_))));
-        // A binary message that begins and goes on, masked and never final (RFC 6455 §5.2).
-        let fragment = |opcode| [opcode, 0x80, 0, 0, 0, 0];
-        let fragments = [&fragment(2)[..], &fragment(0).repeat(3_000)].concat();
-        socket.get_mut().write_all(&fragments).await.unwrap();
+        socket.get_mut().write_all(&empty_fragments(3_000)).await.unwrap();
         let sightings = socket.take(20).take_while(|message| ready(message.is_ok()));
         assert!(sightings.count().await < 20, "it is still shown the node");
     });
     goes_on(&cluster);
+}
+
+#[test]
+fn empty_fragments_are_cut_off_before_the_hello_and_after() {
+    let cluster = Cluster::start();
+    let address = cluster.address(1);
+    let hello = Frame::Hello(Hello { version: VERSION, cluster: None, peer: None }).encode();
+    let is_answered = async |socket: &mut Socket, empty, frame: &[u8]| {
+        // The node may close before all of it is sent.
+        let bytes = [empty_fragments(empty), fragment(FINAL, frame)].concat();
+        let _ = socket.get_mut().write_all(&bytes).await;
+        next_frame(socket).await.is_some()
+    };
+    block_on(async {
+        for path in [CLIENT_PATH, PEER_PATH] {
+            assert!(is_answered(&mut dial(address, path).await, 100, &hello).await, "{path}");
+            assert!(!is_answered(&mut dial(address, path).await, 10_000, &hello).await, "{path}");
+        }
+        // A request between them does not begin the count anew.
+        let (mut socket, mut answers) = (welcomed(address).await, 0);
+        while is_answered(&mut socket, 100_000, &request(2)).await {
+            answers += 1;
+            assert!(answers < 100, "it is still served");
+        }
+        assert!(answers > 0);
+    });
+    goes_on(&cluster);
+}
+
+#[test]
+fn longest_requests_in_short_fragments_are_served_without_end() {
+    let cluster = Cluster::start();
+    let mut json = br#"{"request": {"id": 2, "request": "status"}}"#.to_vec();
+    json.resize(CLIENT_FRAME_BYTES_MAX, b' ');
+    let middle = json.chunks(125).flat_map(|part| fragment(CONTINUATION, part)).collect();
+    let message = [fragment(TEXT, &[]), middle, fragment(FINAL, &[])].concat();
+    block_on(async {
+        let mut socket = welcomed(cluster.address(1)).await;
+        // Their headers alone are more than a ration has to spare.
+        for _ in 0..8 {
+            socket.get_mut().write_all(&message).await.unwrap();
+            assert!(matches!(next_frame(&mut socket).await, Some(Frame::Response { id: 2, .. })));
+        }
+    });
 }
 
 #[test]
@@ -316,6 +363,16 @@ fn peer_id(node: u64, to: u64) -> PeerId {
 
 fn request(id: u64) -> Vec<u8> {
     Frame::Request { id, request: Request::Status }.encode()
+}
+
+/// A masked part of a message, of at most 125 bytes.
+fn fragment(kind: u8, bytes: &[u8]) -> Vec<u8> {
+    [&[kind, 0x80 | bytes.len() as u8, 0, 0, 0, 0], bytes].concat()
+}
+
+/// A message that begins, goes on so often with nothing, and is not at its end.
+fn empty_fragments(count: usize) -> Vec<u8> {
+    [fragment(BINARY, &[]), fragment(CONTINUATION, &[]).repeat(count)].concat()
 }
 
 /// A connection that is upgraded, and has not said hello.

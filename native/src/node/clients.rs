@@ -10,7 +10,7 @@ use raft_core::config::Limits;
 use raft_core::error::Error;
 use raft_core::kv::command::Read;
 use raft_core::request::{Request, Response};
-use raft_core::wire::Frame;
+use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Frame};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
@@ -38,6 +38,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(45);
 
 /// Most bytes that are read from a watcher within [`PING_INTERVAL`]: it has nothing to say but that it is there.
 const WATCHER_BYTES_MAX: u64 = 16 << 10;
+
+/// The same for any other client, not counting its requests once they are whole: the longest one, and room to spare.
+const UNFINISHED_BYTES_MAX: u64 = CLIENT_FRAME_BYTES_MAX as u64 + (1 << 20);
 
 /// How long a client may take to make room for one answer.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -95,6 +98,7 @@ impl<'a> Session<'a> {
         let mut answered = Vec::new();
         let mut heard = Instant::now();
         let mut ping = interval_at(tokio::time::Instant::now() + PING_INTERVAL, PING_INTERVAL);
+        self.renew_ration(socket);
         loop {
             let sent = tokio::select! {
                 biased;
@@ -121,9 +125,7 @@ impl<'a> Session<'a> {
                     if self.under_way.is_empty() && heard.elapsed() > SILENCE_MAX {
                         return Fault::Gone("silence".to_owned());
                     }
-                    if self.sightings.is_some() {
-                        socket::ration(socket, WATCHER_BYTES_MAX);
-                    }
+                    self.renew_ration(socket);
                     in_time(SEND_TIMEOUT, socket.send(Message::Ping(Vec::new().into()))).await
                 }
             };
@@ -173,6 +175,7 @@ impl<'a> Session<'a> {
                 Err(Fault::Foul(invalid("who watches only listens; ask on another connection")))
             }
             Some((Frame::Request { id, request }, _)) => {
+                socket::refund(socket, bytes, UNFINISHED_BYTES_MAX);
                 let bytes = bytes + page_bytes_max(&request);
                 if self.under_way.insert(id, bytes).is_some() {
                     let reason = format!("request {id} is under way already; number each anew");
@@ -183,7 +186,7 @@ impl<'a> Session<'a> {
             }
             Some((Frame::Watch, _)) => {
                 self.sightings = Some(self.node.watchers.subscribe().map_err(Fault::Foul)?);
-                socket::ration(socket, WATCHER_BYTES_MAX);
+                self.renew_ration(socket);
                 Ok(None)
             }
             Some(_) => {
@@ -205,6 +208,11 @@ impl<'a> Session<'a> {
             in_time(SEND_TIMEOUT, socket.feed(frame)).await?;
         }
         in_time(SEND_TIMEOUT, socket.flush()).await
+    }
+
+    fn renew_ration(&self, socket: &mut Socket) {
+        let watches = self.sightings.is_some();
+        socket::ration(socket, if watches { WATCHER_BYTES_MAX } else { UNFINISHED_BYTES_MAX });
     }
 
     fn has_room(&self) -> bool {

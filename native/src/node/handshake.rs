@@ -11,6 +11,9 @@ use raft_core::wire::{Frame, Hello, PeerId, VERSION, Welcome};
 use std::sync::atomic::Ordering;
 use tokio::time::timeout;
 
+/// Most bytes that are read until the hello is whole; it takes a few hundred.
+const HELLO_BYTES_MAX: u64 = 16 << 10;
+
 /// The hello of the node that this is, or will be.
 pub fn hello(identity: &Identity, start: Start, address: &str, to: NodeId, bulk: bool) -> Hello {
     let Identity { cluster, node, incarnation, .. } = *identity;
@@ -26,7 +29,9 @@ impl Node {
 
     /// Waits for the hello of whoever dialled: of this version, and for this cluster if it names one.
     pub async fn receive_hello(&self, socket: &mut Socket) -> Result<(Hello, Form), Fault> {
+        socket::ration(socket, HELLO_BYTES_MAX);
         let first = timeout(HANDSHAKE_TIMEOUT, socket::next_frame(socket)).await;
+        socket::ration(socket, u64::MAX);
         let (hello, form) = match first {
             Ok(Ok((Frame::Hello(hello), form))) => (hello, form),
             Ok(Ok(_)) => {
