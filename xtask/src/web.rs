@@ -38,9 +38,9 @@ const GROWTH_PERCENT_MAX: u64 = 5;
 /// How the page's module is compiled, beyond the profile `web`: all of it from source, the standard library too, and
 /// without the words of panics. What is longer than a number is copied by one instruction, not a number at a time, and
 /// loops are left as they are written, where LLVM would count in several ways at once. Nor is code moved to where it
-/// runs less often: that takes more branches and locals, and the browser's compiler can do it. Rust promises none of these
-/// options, but the toolchain is pinned, and `RUSTC_BOOTSTRAP` lets it take them. The page's tests are built as
-/// everything else is.
+/// runs less often: that takes more branches and locals, and the browser's compiler can do it. What is marked `#[inline]` is
+/// inlined no sooner than anything else. Rust promises none of these options, but the toolchain is pinned, and
+/// `RUSTC_BOOTSTRAP` lets it take them. The page's tests are built as everything else is.
 const SMALL: &[&str] = &[
     "-Zbuild-std=std,panic_abort",
     "-Zbuild-std-features=optimize_for_size",
@@ -48,7 +48,8 @@ const SMALL: &[&str] = &[
     "target.wasm32-unknown-unknown.rustflags = [\
      '-Zunstable-options', '-Cpanic=immediate-abort', '-Zlocation-detail=none', '-Zfmt-debug=none', \
      '-Cllvm-args=-disable-lsr -max-store-memcpy=1 -max-store-memmove=1', \
-     '-Cllvm-args=-enable-pre=false -machine-sink-split=false -disable-machine-licm']",
+     '-Cllvm-args=-enable-pre=false -machine-sink-split=false -disable-machine-licm', \
+     '-Cllvm-args=-inlinehint-threshold=50']",
 ];
 
 /// When Rust optimises for size it inlines nothing before LLVM does. That suits what draws, but not the simulator, of
