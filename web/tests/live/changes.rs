@@ -285,6 +285,7 @@ fn nodes_that_were_wiped_are_no_quorum() {
         live.take_in(ms(400), seen).unwrap();
     }
     assert_eq!((live.quorum().heard, live.quorum().holds), (1, false));
+    assert_eq!(live.state()[0], "quorum: 1 of 3 can vote");
     let words = "node 2 answers without its data, and has no vote. So does node 3.";
     assert!(live.sentence().contains(words), "{}", live.sentence());
 
