@@ -6,6 +6,7 @@ use std::time::Instant;
 
 pub(crate) const SCENES: &[Scene] = scenes![
     trace_that_is_dropped_on_the_page_is_shown_run_and_scrubbed,
+    mistake_that_is_switched_on_is_not_made_by_a_recorded_cluster,
     stage_that_is_saved_as_png_is_a_picture_of_it,
 ];
 
@@ -13,22 +14,9 @@ fn trace_that_is_dropped_on_the_page_is_shown_run_and_scrubbed(page: &Page) {
     let browser = &page.browser;
     // What the page itself saves of a run in which the leader crashes.
     page.open("/#v1.seed=2.nodes=5.do=7000000-crashleader.at=400-0000000000000000");
-    browser.script(
-        "URL.createObjectURL = (blob) => { blob.text().then((text) => window.saved = text); return '#'; }; \
-         HTMLAnchorElement.prototype.click = () => {}; return ''",
-    );
-    browser.wait_for("body[data-trace-hash]", ELECTION_MAX);
-    save(page, "trace");
+    save_trace(page);
     let hash = page.hash();
-    let drop = |text: &str| {
-        browser.script(&format!(
-            "const files = new DataTransfer(); \
-             files.items.add(new File([{text}], 'trace.jsonl')); \
-             document.querySelector('main').dispatchEvent(new DragEvent('drop', \
-               {{ bubbles: true, cancelable: true, dataTransfer: files }})); \
-             return ''"
-        ));
-    };
+    let drop = |text: &str| drop_file(page, text);
     // A run of this simulator is played again to its end, with all that was done to it.
     browser.click("[data-act=start]");
     drop("saved");
@@ -93,6 +81,21 @@ fn trace_that_is_dropped_on_the_page_is_shown_run_and_scrubbed(page: &Page) {
     assert_eq!(page.hash(), hash);
 }
 
+fn mistake_that_is_switched_on_is_not_made_by_a_recorded_cluster(page: &Page) {
+    let browser = &page.browser;
+    let two_of_four = "do=0-crash-3~0-crash-4.at=200-0000000000000000";
+    page.open(&format!("/#v1.seed=42.nodes=4.{two_of_four}"));
+    save_trace(page);
+    browser.script(&format!(
+        "location.hash = 'v1.seed=42.nodes=4.mistake=half.{two_of_four}'; return ''"
+    ));
+    browser.wait_for(".wrong-code", ELECTION_MAX);
+    drop_file(page, "saved.slice(0, saved.lastIndexOf('{'))");
+    browser.wait_for(".recording .node", ELECTION_MAX);
+    browser.click("[data-act=end]");
+    browser.wait_for_text("#sentence", "Quorum lost", ELECTION_MAX);
+}
+
 fn stage_that_is_saved_as_png_is_a_picture_of_it(page: &Page) {
     let browser = &page.browser;
     page.open_led("/#v1.seed=2.nodes=5");
@@ -115,6 +118,27 @@ fn stage_that_is_saved_as_png_is_a_picture_of_it(page: &Page) {
     );
     save(page, "photo");
     assert_eq!(browser.script("return saved"), "raft-stage.png true true");
+}
+
+/// Has the page save its run as a trace, into `saved`.
+fn save_trace(page: &Page) {
+    page.browser.script(
+        "URL.createObjectURL = (blob) => { blob.text().then((text) => window.saved = text); return '#'; }; \
+         HTMLAnchorElement.prototype.click = () => {}; return ''",
+    );
+    page.browser.wait_for("body[data-trace-hash]", ELECTION_MAX);
+    save(page, "trace");
+}
+
+/// Drops a file on the page; `text` is the script that gives its content.
+fn drop_file(page: &Page, text: &str) {
+    page.browser.script(&format!(
+        "const files = new DataTransfer(); \
+         files.items.add(new File([{text}], 'trace.jsonl')); \
+         document.querySelector('main').dispatchEvent(new DragEvent('drop', \
+           {{ bubbles: true, cancelable: true, dataTransfer: files }})); \
+         return ''"
+    ));
 }
 
 /// Has the page save something, and waits until the script that takes it has put it into `saved`.

@@ -25,7 +25,7 @@ use raft_core::id::{EntryId, Index, NodeId, Term};
 use raft_core::raft::disk::Durable;
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::{Body, Payload};
-use raft_core::raft::{self, Raft};
+use raft_core::raft::{self, Raft, quorum};
 use raft_core::replica::{Envelope, PeerBody, Replica};
 use raft_core::time::{Instant, micros};
 use raft_sim::{Cargo, Flight, Place, Sim};
@@ -109,6 +109,7 @@ pub fn scene(run: &Run, view: &View) -> Scene {
         everywhere: trouble(sim.trouble_of_all()),
         sides: sides(sim, members),
         joint: members.and_then(joint),
+        outlook: chance::outlook(sim),
         messages,
         fast: view.fast,
         crowd: view.crowd,
@@ -298,7 +299,7 @@ fn node(
 
 /// How many voters are a majority, unless two sets of them count.
 pub(crate) fn majority(members: &Configuration) -> Option<usize> {
-    (!members.is_joint()).then_some(members.voters.len() / 2 + 1)
+    (!members.is_joint()).then_some(quorum::majority(members.voters.len()))
 }
 
 /// The old voters and the new, while both count.

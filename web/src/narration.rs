@@ -1,8 +1,11 @@
 //! One sentence that says what is to be seen, and follows the state. Also what a screen reader says.
 
 use crate::scene::logs::Cell;
-use crate::scene::{BallotState, Happening, Kind, Node, Role, Scene, Side, Standing, Turn};
+use crate::scene::{
+    BallotState, Happening, Kind, Node, Outlook, Role, Scene, Side, Standing, Turn,
+};
 use raft_core::id::{Index, NodeId};
+use raft_core::raft::quorum;
 use std::time::Duration;
 
 /// What the story says of a request that was refused.
@@ -30,12 +33,16 @@ pub fn sentence(scene: &Scene) -> String {
         let why = refused.why.split(';').next().unwrap_or_default();
         return format!("The leader has refused: {why}.");
     }
+    if scene.outlook == Outlook::EntriesUnderWay {
+        return "Nobody leads, and no node could win a majority now. Entries of the last leader are still on their way."
+            .to_owned();
+    }
     // Of what a frozen leader believes the others may know nothing.
     if let Some(sets) = scene.joint.as_ref().filter(|_| scene.leader().is_none_or(Node::runs)) {
         for (set, name) in
             sets.iter().zip(["old members (dashed line)", "new members (solid line)"])
         {
-            if 2 * running_of(scene, set) <= set.len() {
+            if running_of(scene, set) < quorum::majority(set.len()) {
                 return format!(
                     "No majority of the {name} runs. While both sets count, nothing is decided (§6)."
                 );
@@ -45,7 +52,7 @@ pub fn sentence(scene: &Scene) -> String {
                 majority of each (§6)."
             .to_owned();
     }
-    let majority = scene.voters().count() / 2 + 1;
+    let majority = quorum::majority(scene.voters().count());
     if let Some(sentence) = too_few(scene, majority) {
         return sentence;
     }
@@ -240,6 +247,13 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
             "Node {stuck} has a {kind} disk and stores no more writes. The others go on without it."
         );
     }
+    let in_conflict = |node: &Node| Some((node.id, conflict(scene, node, leader)?));
+    if let Some((other, index)) = scene.nodes.iter().filter(in_reach).find_map(in_conflict) {
+        return format!(
+            "Entry {index} of node {other} is not that of leader {id}. It was never committed, and will be \
+             replaced (§5.3)."
+        );
+    }
     let late = scene.nodes.iter().filter(in_reach).find(|node| node.last < leader.commit);
     if let Some(late) = late.filter(|late| leader.commit.0 - late.last.0 > 1) {
         let behind = leader.commit.0 - late.last.0;
@@ -292,6 +306,13 @@ fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
 fn leaderless(scene: &Scene, majority: usize) -> String {
     if has_no_majority(scene) {
         return "No side has a majority, so nobody can be elected. Heal a link and see.".to_owned();
+    }
+    // A candidate may have the votes of nodes that are gone since.
+    if scene.outlook == Outlook::Deadlocked
+        && scene.nodes.iter().all(|node| node.role != Role::Candidate)
+    {
+        return "No node reaches a majority that would vote for it, so nobody can be elected (§5.4.1)."
+            .to_owned();
     }
     let newest = scene.story.first().filter(|told| told.turn == Turn::NoWinner);
     if let Some((id, why)) = newest.and_then(|told| Some((told.node?, &told.why))) {
@@ -408,6 +429,18 @@ fn cell_of<'a>(scene: &'a Scene, node: &Node, index: Index) -> Option<&'a Cell> 
     let row = scene.nodes.iter().position(|other| other.id == node.id)?;
     let column = scene.logs.indexes.iter().position(|shown| *shown == index)?;
     scene.logs.rows.get(row)?.cells.get(column)
+}
+
+/// The first place in view at which a node has an entry of another term than its leader has.
+fn conflict(scene: &Scene, node: &Node, leader: &Node) -> Option<Index> {
+    scene.logs.indexes.iter().copied().find(|index| {
+        match (cell_of(scene, node, *index), cell_of(scene, leader, *index)) {
+            (Some(Cell::Entry { term, .. }), Some(Cell::Entry { term: right, .. })) => {
+                term != right
+            }
+            _ => false,
+        }
+    })
 }
 
 /// What an entry says, if it is in view.

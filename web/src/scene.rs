@@ -35,6 +35,8 @@ pub struct Scene {
     pub sides: Vec<Side>,
     /// The old voters and the new while both count: whatever is decided needs a majority of each (§6).
     pub joint: Option<[Vec<NodeId>; 2]>,
+    /// What can be said of the next election.
+    pub outlook: Outlook,
     /// Messages under way.
     pub messages: Vec<Message>,
     /// Whether time runs too fast to show messages one by one; lanes then show traffic.
@@ -63,6 +65,17 @@ pub struct Scene {
     pub events: u64,
     /// The hash of everything that happened so far.
     pub trace_hash: u64,
+}
+
+/// What can be said of the next election.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outlook {
+    /// A node leads, or nothing is known that would keep all from winning.
+    Open,
+    /// With logs and links as they are, nobody could win.
+    Deadlocked,
+    /// Nobody could win yet, but entries on their way may change whose log is newer (§5.4.1), or who is a member (§6).
+    EntriesUnderWay,
 }
 
 /// A node's role, as far as it can be seen.

@@ -104,6 +104,24 @@ fn search_finds_a_link_to_a_failed_check_that_the_right_code_passes() {
 
 #[test]
 #[cfg(seeded_bugs)]
+fn sentence_counts_as_the_mistaken_code_does() {
+    use raft_core::time::Instant;
+    use raft_web::scene::timeline::Window;
+    use raft_web::{look, narration};
+
+    let _turn = turn();
+    let session = Session::from_link("v1.seed=42.nodes=4.do=0-crash-3~0-crash-4").expect("a link");
+    let window = Window { from: Instant(0), length: std::time::Duration::from_secs(9) };
+    for (what_if, words) in [(None, "Only 2 of 4"), (whatif::named("half"), "leads term 1")] {
+        let mut run = Run::new(Session { what_if, ..session.clone() });
+        run.seek_time(Instant(20_000_000));
+        let said = narration::sentence(&look::scene(&run, &look::View::of(window)));
+        assert!(said.contains(words), "{said}");
+    }
+}
+
+#[test]
+#[cfg(seeded_bugs)]
 fn link_to_a_run_in_which_a_node_stops_opens_one_event_before() {
     use raft_core::seeded::{Bug, make};
     use raft_sim::replay::{Failure, Replay};

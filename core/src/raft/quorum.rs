@@ -4,14 +4,16 @@ use crate::id::NodeId;
 use crate::seeded::{Bug, makes};
 use crate::vec_map::VecSet;
 
+/// How many of so many voters are a majority: more than half.
+pub fn majority(voters: usize) -> usize {
+    if makes(Bug::HalfIsMajority) { voters.div_ceil(2) } else { voters / 2 + 1 }
+}
+
 /// Whether more than half of `voters` say yes. An empty set agrees to everything: it is the outgoing
 /// half of a configuration that is not joint.
 pub fn has_majority(voters: &VecSet<NodeId>, yes: impl Fn(NodeId) -> bool) -> bool {
     let count = voters.iter().filter(|voter| yes(**voter)).count();
-    if makes(Bug::HalfIsMajority) {
-        return count * 2 >= voters.len();
-    }
-    voters.is_empty() || count > voters.len() / 2
+    voters.is_empty() || count >= majority(voters.len())
 }
 
 /// The largest value that more than half of `voters` have reached; `None` for an empty set.

@@ -5,6 +5,7 @@ use crate::layout::{Layout, Point, within};
 use crate::mark::{Mark, decimal, length};
 use crate::scene::{Ballot, BallotState, Link, Node, Role, Scene, Standing, Trouble};
 use raft_core::id::{NodeId, Term};
+use raft_core::raft::quorum;
 
 /// How far outside a node's rim its timer runs.
 pub(super) const RING: f64 = 12.0;
@@ -350,7 +351,7 @@ fn note(scene: &Scene, node: &Node) -> String {
                 Some([old, new]) => {
                     let count = |set: &[NodeId]| {
                         let have = granted().filter(|ballot| set.contains(&ballot.voter)).count();
-                        format!("{have}/{}", set.len() / 2 + 1)
+                        format!("{have}/{}", quorum::majority(set.len()))
                     };
                     format!("old {}, new {}", count(old), count(new))
                 }

@@ -28,6 +28,7 @@ impl Live {
             everywhere: Trouble::default(),
             sides: Vec::new(),
             joint: self.best(here).and_then(|seen| look::joint(&seen.members)),
+            outlook: scene::Outlook::Open,
             messages: self.messages(view, &stage),
             fast: false,
             crowd: view.crowd,
@@ -194,7 +195,9 @@ impl Live {
                     (leader.cluster, Some(&leader.term)) == (seen.cluster, seen.tail.last())
                 })
             });
-            let stored = leader.and(believed).filter(|_| up).map_or(Index(0), |it| it.matching);
+            let stored = leader.and(believed).map_or(Index(0), |it| it.matching);
+            // One that is silent is shown as far as it was seen.
+            let stored = if up { stored } else { stored.min(node.last) };
             let cell = |index: &Index| {
                 seen.map_or(Cell::Empty, |seen| seen.cell(*index, up, leader, stored))
             };

@@ -1,7 +1,10 @@
 //! Who could win an election: the voting rule (§5.4.1), asked of the logs as they are.
 
+use crate::scene::Outlook;
 use raft_core::id::NodeId;
-use raft_sim::{Node, Sim};
+use raft_core::raft::message::Body;
+use raft_core::replica::{Envelope, PeerBody};
+use raft_sim::{Flight, Node, Sim};
 
 /// What a node could count on if it stood for election now, and all who run heard it and no leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +27,29 @@ pub(super) fn could_win(sim: &Sim, node: NodeId) -> bool {
     count(sim, node, true).is_some_and(|chance| chance.wins)
 }
 
+/// Whether any node that runs could, each by the members that it knows.
+pub(super) fn outlook(sim: &Sim) -> Outlook {
+    if sim.nodes().any(|node| node.leads() || (!node.is_paused() && could_win(sim, node.id()))) {
+        Outlook::Open
+    } else if sim.flights().any(|flight| brings_entries(sim, flight)) {
+        Outlook::EntriesUnderWay
+    } else {
+        Outlook::Deadlocked
+    }
+}
+
+/// Whether a message is going to bring entries to a node that is up.
+fn brings_entries(sim: &Sim, flight: &Flight) -> bool {
+    let Some(Envelope { from, to, body: PeerBody::Raft(message), .. }) = super::envelope(flight)
+    else {
+        return false;
+    };
+    let Body::AppendEntries { entries, .. } = &message.body else { return false };
+    !(flight.lost || flight.held || sim.is_cut(*from, *to))
+        && sim.nodes().any(|node| node.id() == *to && node.is_up())
+        && !entries.is_empty()
+}
+
 fn count(sim: &Sim, node: NodeId, heeds_cuts: bool) -> Option<Chance> {
     let candidate = sim.nodes().find(|other| other.id() == node)?.replica()?.raft();
     let (members, last) = (candidate.configuration(), candidate.log().last());
@@ -40,7 +66,8 @@ fn count(sim: &Sim, node: NodeId, heeds_cuts: bool) -> Option<Chance> {
     Some(Chance {
         votes: members.all_voters().filter(|voter| votes(*voter)).count(),
         voters: members.all_voters().count(),
-        wins: members.is_voter(node) && members.has_quorum(votes),
+        // One whose removal is not committed stands too (thesis §4.2.2).
+        wins: (members.is_voter(node) || candidate.may_stand()) && members.has_quorum(votes),
     })
 }
 

@@ -28,6 +28,7 @@ use crate::scene::inside::Picked;
 use crate::scene::timeline::Timeline;
 use crate::scene::{PauseWhen, Scene};
 use crate::session::Session;
+use crate::whatif;
 use lesson::Learning;
 use raft_core::time::Instant;
 use raft_core::vec_map::VecMap;
@@ -188,6 +189,8 @@ impl State {
     }
 
     pub(super) fn scene(&self) -> Scene {
+        // Majorities are counted by the core, and a real cluster makes none of the visitor's mistakes.
+        whatif::make(self.run().session().what_if.filter(|_| self.attached.is_none()));
         match &self.attached {
             Some(attached) => attached.live.scene(&self.view),
             None => look::scene(self.run(), &self.view),

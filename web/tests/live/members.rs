@@ -2,7 +2,7 @@
 
 use crate::sightings::{founded, healthy, ms, sighting, waits};
 use crate::{forked, roles, view};
-use raft_core::id::{Incarnation, NodeId, Term};
+use raft_core::id::{Incarnation, Index, NodeId, Term};
 use raft_core::raft::membership::Goal;
 use raft_core::sighting::Sighting;
 use raft_web::live::Live;
@@ -153,4 +153,17 @@ fn recording_of_many_replaced_nodes_opens_where_it_is_kept() {
     };
     let live = Live::of_recording((2..=14).flat_map(round).collect());
     assert!(live.sentence().starts_with("Node 1 leads"), "{}", live.sentence());
+}
+
+#[test]
+fn entry_that_a_silent_node_has_acknowledged_is_on_its_disk() {
+    let mut live = Live::default();
+    let mut follower = sighting(1, 2, 4, 7);
+    follower.status.durable_index = Index(6);
+    live.take_in(ms(1), follower).unwrap();
+    live.lose(ms(2), NodeId(1));
+    live.take_in(ms(30), sighting(2, 2, 4, 8)).unwrap();
+    let cells = &live.scene(&view(None)).logs.rows[0].cells;
+    assert!(matches!(cells[6], Cell::Entry { durable: true, .. }), "{cells:?}");
+    assert_eq!(cells[7], Cell::Empty, "it is shown as it was last seen");
 }

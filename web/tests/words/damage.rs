@@ -236,3 +236,38 @@ fn recording_does_not_count_what_a_follower_has_only_in_memory() {
     let said = recorded(&three("6000000-slowdisk-2-60000000~6500000-set-x-1", 13_000));
     assert_eq!(said.last().unwrap(), "Node 1 leads term 1. Node 2 lacks 1 committed entry.");
 }
+
+#[test]
+fn no_election_is_promised_by_a_change_that_only_a_deposed_leader_knows() {
+    let link = "v1.seed=25.nodes=2.do=4446019-ask-1~4446019-split-1~4446019-remove-1";
+    assert_begins(&at(link, 20_000_000), "No node reaches a majority that would vote for it");
+}
+
+#[test]
+fn entry_that_contradicts_the_leader_is_told_until_it_is_discarded() {
+    let mut run = three("6000000-ask-1~6000000-split-1~6000000-set-x-1~16000000-healall", 16_000);
+    comes_to(&mut run, "Entry 2 of node 1 is not that of leader");
+    let discarded = |run: &Run| look::scene(run, &VIEW).discarded(NodeId(1)).contains(&Index(2));
+    while !discarded(&run) {
+        assert_begins(&run, "Entry 2 of node 1");
+        run.step();
+    }
+    assert!(!sentence(&run).starts_with("Entry 2 of node 1"));
+}
+
+#[test]
+fn entries_that_a_dead_leader_has_sent_may_still_make_a_majority() {
+    let removal = "seed=9508.nodes=2.do=6000000-set-x-1~6117631-remove-1~6343127-crash-1";
+    let write = "seed=26550.nodes=4.do=6000000-set-x-1~6250517-set-x-2~6260090-set-x-3~6404205-crash-3\
+                 ~6424844-cut-4-1";
+    let frozen = "seed=27571.nodes=5.do=6000000-restart-6~6000000-add-6~15866216-pause-3~16035952-remove-2\
+                  ~16232647-pause-2~16300000-crash-1";
+    for (link, at_us) in [(removal, 6_423_909), (write, 6_463_496), (frozen, 16_300_000)] {
+        let mut run = at(&format!("v1.{link}"), at_us);
+        assert_begins(&run, "Nobody leads, and no node could win a majority now");
+        run.advance(Instant(40_000_000), u64::MAX, None);
+        assert!(look::scene(&run, &VIEW).leader().is_some(), "{link}");
+    }
+    let cut_off = at(&format!("v1.{removal}~6400000-cut-1-2"), 6_423_909);
+    assert_begins(&cut_off, "Only 1 of 2 nodes is up");
+}
