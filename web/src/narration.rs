@@ -1,10 +1,9 @@
 //! One sentence that says what is to be seen, and follows the state. Also what a screen reader says.
 
-use crate::scene::logs::Cell;
-use crate::scene::{
-    BallotState, Happening, Kind, Node, Outlook, Role, Scene, Side, Standing, Turn,
-};
-use raft_core::id::{Index, NodeId};
+mod led;
+
+use crate::scene::{BallotState, Happening, Kind, Node, Outlook, Role, Scene, Side, Turn};
+use raft_core::id::NodeId;
 use raft_core::raft::quorum;
 use std::time::Duration;
 
@@ -70,7 +69,7 @@ pub fn sentence(scene: &Scene) -> String {
             "Nodes {} and {} both believe they lead. Node {} is stuck in term {} and can commit nothing new.",
             old.id, new.id, old.id, old.term
         ),
-        (Some(leader), None) => led(scene, leader, majority),
+        (Some(leader), None) => led::sentence(scene, leader, majority),
         (None, _) => leaderless(scene, majority),
     }
 }
@@ -163,144 +162,6 @@ fn too_few(scene: &Scene, majority: usize) -> Option<String> {
     } else {
         return None;
     })
-}
-
-fn led(scene: &Scene, leader: &Node, majority: usize) -> String {
-    let Node { id, term, .. } = leader;
-    let side = side_of(scene, leader);
-    let is_linked = |node: &Node| scene.carries(*id, node.id) && scene.carries(node.id, *id);
-    let is_near =
-        |node: &Node| node.takes_part() && side.is_none_or(|side| side.nodes.contains(&node.id));
-    // Others on its side may reach each other, and not it: no answer is passed on.
-    let heard = scene.count_voters(&|node| is_near(node) && is_linked(node));
-    let unheard = scene.count_voters(&is_near) - heard;
-    if leader.runs() && (side.is_some_and(|side| !side.quorum) || (heard < majority && unheard > 0))
-    {
-        let answers = match heard.saturating_sub(usize::from(leader.standing == Standing::Voter)) {
-            0 => "no answer from the others".to_owned(),
-            others => format!("answers from only {others} of the others"),
-        };
-        return format!(
-            "Node {id} still leads term {term} but gets {answers}. It can commit nothing new, and should step down."
-        );
-    }
-    // Who is cut off from a leader that runs asks again and again, in vain.
-    let stands = |rival: &&Node| {
-        let is_news = !leader.runs() || scene.carries(*id, rival.id);
-        rival.role == Role::PreCandidate && is_news || rival.term > *term
-    };
-    if let Some(rival) = campaigner(scene).filter(stands) {
-        return campaign(rival, scene);
-    }
-    if leader.machine.frozen && scene.nodes.len() > 1 {
-        let then = match has_no_majority(scene) {
-            true => "No side has a majority",
-            false => "The rings of the others run out",
-        };
-        return format!("Leader {id} is frozen and sends nothing. {then}.");
-    }
-    let running = scene.count_voters(&Node::runs);
-    if running < majority {
-        let all = scene.voters().count();
-        return format!(
-            "Only {running} of {all} voters can answer. Leader {id} can commit nothing new, and should step down."
-        );
-    }
-    if leader.last > leader.commit {
-        if majority == 1 && leader.standing == Standing::Voter {
-            return format!(
-                "Leader {id} is its own majority: entry {} is committed once it is on disk.",
-                leader.last
-            );
-        }
-        // At the same place others may have another entry.
-        let has = |node: &&Node| {
-            cell_of(scene, node, leader.last).and_then(Cell::term_on_disk) == Some(*term)
-        };
-        let have = scene.voters().filter(has).count();
-        let does = match says(scene, leader, leader.last) {
-            Some("no-op") => format!("Node {id} won term {term} and sends an empty first entry."),
-            Some(says) => format!("Leader {id} sends entry {} ({says}) to all.", leader.last),
-            // Out of view, where nobody can count who has it.
-            None => return format!("Leader {id} sends entry {} to all.", leader.last),
-        };
-        let all = scene.voters().count();
-        return format!("{does} It is on {have} of {all} disks; {majority} make it committed.");
-    }
-    let in_reach = |node: &&Node| {
-        let follows = node.role == Role::Follower && node.standing != Standing::Outside;
-        follows && node.id != *id && !node.machine.frozen && is_linked(node)
-    };
-    if let Some(Node { id: wiped, .. }) =
-        scene.nodes.iter().filter(in_reach).find(|node| node.is_stranger)
-    {
-        return format!(
-            "Node {wiped} has lost its disk, and with it its vote. Leader {id} will fill it again."
-        );
-    }
-    let is_stuck = |node: &&Node| !stores(node) && node.durable < leader.commit;
-    if let Some(Node { id: stuck, machine, .. }) =
-        scene.nodes.iter().filter(in_reach).find(is_stuck)
-    {
-        let kind = if machine.full_disk { "full" } else { "stalled" };
-        return format!(
-            "Node {stuck} has a {kind} disk and stores no more writes. The others go on without it."
-        );
-    }
-    let in_conflict = |node: &Node| Some((node.id, conflict(scene, node, leader)?));
-    if let Some((other, index)) = scene.nodes.iter().filter(in_reach).find_map(in_conflict) {
-        return format!(
-            "Entry {index} of node {other} is not that of leader {id}. It was never committed, and will be \
-             replaced (§5.3)."
-        );
-    }
-    let late = scene.nodes.iter().filter(in_reach).find(|node| node.last < leader.commit);
-    if let Some(late) = late.filter(|late| leader.commit.0 - late.last.0 > 1) {
-        let behind = leader.commit.0 - late.last.0;
-        return match is_sent(scene, |kind| kind == Kind::Snapshot) {
-            true => format!(
-                "Leader {id} has dropped entries that a node lacks, and sends its snapshot instead."
-            ),
-            false => format!(
-                "Node {} lacks {behind} entries. Leader {id} brings it up to date.",
-                late.id
-            ),
-        };
-    }
-    let lagging = scene.nodes.iter().filter(in_reach).any(|node| node.commit < leader.commit);
-    if lagging && leader.commit > Index(0) {
-        let what = match says(scene, leader, leader.commit) {
-            Some("no-op") | None => String::new(),
-            Some(says) => format!(" ({says})"),
-        };
-        return format!(
-            "Entry {}{what} is on a majority of disks: committed, and never lost. Leader {id} tells the \
-             others.",
-            leader.commit
-        );
-    }
-    if scene.nodes.iter().all(|node| node.id == *id || node.standing == Standing::Outside) {
-        return format!("Node {id} leads term {term} alone: it is its own majority.");
-    }
-    let is_deaf = |node: &&Node| node.runs() && !scene.carries(*id, node.id);
-    if let Some(deaf) = scene.voters().find(is_deaf) {
-        let then = match (deaf.role, deaf.timer) {
-            (Role::PreCandidate, _) => {
-                " It asks who would vote for it; who hears the leader says no."
-            }
-            (_, Some(_)) => " When its ring runs out, it tries to become leader.",
-            (_, None) => "",
-        };
-        return format!("No heartbeat of leader {id} reaches node {}.{then}", deaf.id);
-    }
-    if let loss @ 1.. = scene.everywhere.loss_percent {
-        return format!(
-            "Node {id} leads term {term} while enough gets through: {loss} % of all messages are lost."
-        );
-    }
-    format!(
-        "Node {id} leads term {term}. While its heartbeats refill the rings of the others, nobody else stands."
-    )
 }
 
 fn leaderless(scene: &Scene, majority: usize) -> String {
@@ -422,33 +283,6 @@ fn votes(node: &Node) -> usize {
 
 fn side_of<'a>(scene: &'a Scene, node: &Node) -> Option<&'a Side> {
     scene.sides.iter().find(|side| side.nodes.contains(&node.id))
-}
-
-/// A place of a node's log, if it is in view.
-fn cell_of<'a>(scene: &'a Scene, node: &Node, index: Index) -> Option<&'a Cell> {
-    let row = scene.nodes.iter().position(|other| other.id == node.id)?;
-    let column = scene.logs.indexes.iter().position(|shown| *shown == index)?;
-    scene.logs.rows.get(row)?.cells.get(column)
-}
-
-/// The first place in view at which a node has an entry of another term than its leader has.
-fn conflict(scene: &Scene, node: &Node, leader: &Node) -> Option<Index> {
-    scene.logs.indexes.iter().copied().find(|index| {
-        match (cell_of(scene, node, *index), cell_of(scene, leader, *index)) {
-            (Some(Cell::Entry { term, .. }), Some(Cell::Entry { term: right, .. })) => {
-                term != right
-            }
-            _ => false,
-        }
-    })
-}
-
-/// What an entry says, if it is in view.
-fn says<'a>(scene: &'a Scene, node: &Node, index: Index) -> Option<&'a str> {
-    match cell_of(scene, node, index)? {
-        Cell::Entry { says, .. } => Some(says),
-        Cell::Empty | Cell::Behind(_) | Cell::Folded(_) => None,
-    }
 }
 
 #[cfg(test)]

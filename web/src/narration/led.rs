@@ -1,0 +1,187 @@
+//! The sentence while there is one leader: the most pressing of what could be said.
+
+use super::{campaign, campaigner, has_no_majority, is_sent, side_of, stores};
+use crate::scene::logs::Cell;
+use crate::scene::{Kind, Node, Role, Scene, Standing};
+use raft_core::id::Index;
+
+pub(super) fn sentence(scene: &Scene, leader: &Node, majority: usize) -> String {
+    threatened(scene, leader, majority)
+        .or_else(|| committing(scene, leader, majority))
+        .or_else(|| behind(scene, leader))
+        .unwrap_or_else(|| at_rest(scene, leader))
+}
+
+/// Why it will not lead for long.
+fn threatened(scene: &Scene, leader: &Node, majority: usize) -> Option<String> {
+    let Node { id, term, .. } = leader;
+    let side = side_of(scene, leader);
+    let is_near =
+        |node: &Node| node.takes_part() && side.is_none_or(|side| side.nodes.contains(&node.id));
+    // Others on its side may reach each other, and not it: no answer is passed on.
+    let heard = scene.count_voters(&|node| is_near(node) && are_linked(scene, leader, node));
+    let unheard = scene.count_voters(&is_near) - heard;
+    if leader.runs() && (side.is_some_and(|side| !side.quorum) || (heard < majority && unheard > 0))
+    {
+        let answers = match heard.saturating_sub(usize::from(leader.standing == Standing::Voter)) {
+            0 => "no answer from the others".to_owned(),
+            others => format!("answers from only {others} of the others"),
+        };
+        return Some(format!(
+            "Node {id} still leads term {term} but gets {answers}. It can commit nothing new, and should step down."
+        ));
+    }
+    // Who is cut off from a leader that runs asks again and again, in vain.
+    let stands = |rival: &&Node| {
+        let is_news = !leader.runs() || scene.carries(*id, rival.id);
+        rival.role == Role::PreCandidate && is_news || rival.term > *term
+    };
+    if let Some(rival) = campaigner(scene).filter(stands) {
+        return Some(campaign(rival, scene));
+    }
+    if leader.machine.frozen && scene.nodes.len() > 1 {
+        let then = match has_no_majority(scene) {
+            true => "No side has a majority",
+            false => "The rings of the others run out",
+        };
+        return Some(format!("Leader {id} is frozen and sends nothing. {then}."));
+    }
+    let (running, all) = (scene.count_voters(&Node::runs), scene.voters().count());
+    (running < majority).then(|| {
+        format!(
+            "Only {running} of {all} voters can answer. Leader {id} can commit nothing new, and should step down."
+        )
+    })
+}
+
+/// How far its last entry is, until that is committed.
+fn committing(scene: &Scene, leader: &Node, majority: usize) -> Option<String> {
+    let Node { id, term, last, .. } = leader;
+    if *last <= leader.commit {
+        return None;
+    }
+    if majority == 1 && leader.standing == Standing::Voter {
+        return Some(format!(
+            "Leader {id} is its own majority: entry {last} is committed once it is on disk."
+        ));
+    }
+    let does = match says(scene, leader, *last) {
+        Some("no-op") => format!("Node {id} won term {term} and sends an empty first entry."),
+        Some(says) => format!("Leader {id} sends entry {last} ({says}) to all."),
+        // Out of view, where nobody can count who has it.
+        None => return Some(format!("Leader {id} sends entry {last} to all.")),
+    };
+    // At the same place others may have another entry.
+    let has = |node: &Node| cell_of(scene, node, *last).and_then(Cell::term_on_disk) == Some(*term);
+    let (have, all) = (scene.count_voters(&has), scene.voters().count());
+    Some(format!("{does} It is on {have} of {all} disks; {majority} make it committed."))
+}
+
+/// What a follower in reach still lacks, once all of the leader's log is committed.
+fn behind(scene: &Scene, leader: &Node) -> Option<String> {
+    let Node { id, commit, .. } = leader;
+    let followers = || {
+        scene.nodes.iter().filter(|node| {
+            let follows = node.role == Role::Follower && node.standing != Standing::Outside;
+            follows && node.id != *id && !node.machine.frozen && are_linked(scene, leader, node)
+        })
+    };
+    if let Some(Node { id: wiped, .. }) = followers().find(|node| node.is_stranger) {
+        return Some(format!(
+            "Node {wiped} has lost its disk, and with it its vote. Leader {id} will fill it again."
+        ));
+    }
+    let is_stuck = |node: &&Node| !stores(node) && node.durable < *commit;
+    if let Some(Node { id: stuck, machine, .. }) = followers().find(is_stuck) {
+        let kind = if machine.full_disk { "full" } else { "stalled" };
+        return Some(format!(
+            "Node {stuck} has a {kind} disk and stores no more writes. The others go on without it."
+        ));
+    }
+    let in_conflict = |node: &Node| Some((node.id, conflict(scene, node, leader)?));
+    if let Some((other, index)) = followers().find_map(in_conflict) {
+        return Some(format!(
+            "Entry {index} of node {other} is not that of leader {id}. It was never committed, and will be \
+             replaced (§5.3)."
+        ));
+    }
+    let late = followers().find(|node| node.last < *commit);
+    if let Some((late, lacks @ 2..)) = late.map(|late| (late.id, commit.0 - late.last.0)) {
+        return Some(match is_sent(scene, |kind| kind == Kind::Snapshot) {
+            true => format!(
+                "Leader {id} has dropped entries that a node lacks, and sends its snapshot instead."
+            ),
+            false => {
+                format!("Node {late} lacks {lacks} entries. Leader {id} brings it up to date.")
+            }
+        });
+    }
+    followers().any(|node| node.commit < *commit).then(|| {
+        let what = match says(scene, leader, *commit) {
+            Some("no-op") | None => String::new(),
+            Some(says) => format!(" ({says})"),
+        };
+        format!(
+            "Entry {commit}{what} is on a majority of disks: committed, and never lost. Leader {id} tells the \
+             others."
+        )
+    })
+}
+
+/// What there is to know while nothing is under way.
+fn at_rest(scene: &Scene, leader: &Node) -> String {
+    let Node { id, term, .. } = leader;
+    if scene.nodes.iter().all(|node| node.id == *id || node.standing == Standing::Outside) {
+        return format!("Node {id} leads term {term} alone: it is its own majority.");
+    }
+    let is_deaf = |node: &&Node| node.runs() && !scene.carries(*id, node.id);
+    if let Some(deaf) = scene.voters().find(is_deaf) {
+        let then = match (deaf.role, deaf.timer) {
+            (Role::PreCandidate, _) => {
+                " It asks who would vote for it; who hears the leader says no."
+            }
+            (_, Some(_)) => " When its ring runs out, it tries to become leader.",
+            (_, None) => "",
+        };
+        return format!("No heartbeat of leader {id} reaches node {}.{then}", deaf.id);
+    }
+    if let loss @ 1.. = scene.everywhere.loss_percent {
+        return format!(
+            "Node {id} leads term {term} while enough gets through: {loss} % of all messages are lost."
+        );
+    }
+    format!(
+        "Node {id} leads term {term}. While its heartbeats refill the rings of the others, nobody else stands."
+    )
+}
+
+fn are_linked(scene: &Scene, one: &Node, other: &Node) -> bool {
+    scene.carries(one.id, other.id) && scene.carries(other.id, one.id)
+}
+
+/// A place of a node's log, if it is in view.
+fn cell_of<'a>(scene: &'a Scene, node: &Node, index: Index) -> Option<&'a Cell> {
+    let row = scene.nodes.iter().position(|other| other.id == node.id)?;
+    let column = scene.logs.indexes.iter().position(|shown| *shown == index)?;
+    scene.logs.rows.get(row)?.cells.get(column)
+}
+
+/// The first place in view at which a node has an entry of another term than its leader has.
+fn conflict(scene: &Scene, node: &Node, leader: &Node) -> Option<Index> {
+    scene.logs.indexes.iter().copied().find(|index| {
+        match (cell_of(scene, node, *index), cell_of(scene, leader, *index)) {
+            (Some(Cell::Entry { term, .. }), Some(Cell::Entry { term: right, .. })) => {
+                term != right
+            }
+            _ => false,
+        }
+    })
+}
+
+/// What an entry says, if it is in view.
+fn says<'a>(scene: &'a Scene, node: &Node, index: Index) -> Option<&'a str> {
+    match cell_of(scene, node, index)? {
+        Cell::Entry { says, .. } => Some(says),
+        Cell::Empty | Cell::Behind(_) | Cell::Folded(_) => None,
+    }
+}
