@@ -17,7 +17,7 @@ use crate::scene::inside::Picked;
 use crate::scene::menu::Menu;
 use crate::scene::timeline::Window;
 use crate::scene::{
-    Ballot, BallotState, Link, Machine, Node, Role, Scene, Side, Standing, Trouble,
+    Awaited, Ballot, BallotState, Link, Machine, Node, Role, Scene, Side, Standing, Trouble,
 };
 use crate::story;
 pub(crate) use client::asks;
@@ -260,6 +260,7 @@ fn node(
         selected: view.has_picked(id),
         standing: standing(sim, members, id),
         is_stranger: members.is_some_and(|members| members.is_stranger(id, node.life())),
+        awaits: None,
         machine: Machine {
             frozen: node.is_paused(),
             slow_disk: node.slow_sync().is_some_and(|sync| sync < HUNG),
@@ -293,6 +294,10 @@ fn node(
         majority: majority(raft.configuration()),
         commit: raft.commit_index(),
         applied: replica.applied_index(),
+        awaits: match raft.transfer_target() {
+            Some(heir) => Some(Awaited::Heir(heir)),
+            None => raft.is_confirming_reads().then_some(Awaited::Confirmation),
+        },
         ..scene
     }
 }

@@ -32,7 +32,7 @@ pub fn sentence(scene: &Scene) -> String {
         let why = refused.why.split(';').next().unwrap_or_default();
         return format!("The leader has refused: {why}.");
     }
-    if scene.outlook == Outlook::EntriesUnderWay {
+    if scene.outlook == Outlook::EntriesUnderWay && scene.leader().is_none() {
         return "Nobody leads, and no node could win a majority now. Entries of the last leader are still on their way."
             .to_owned();
     }
@@ -168,10 +168,7 @@ fn leaderless(scene: &Scene, majority: usize) -> String {
     if has_no_majority(scene) {
         return "No side has a majority, so nobody can be elected. Heal a link and see.".to_owned();
     }
-    // A candidate may have the votes of nodes that are gone since.
-    if scene.outlook == Outlook::Deadlocked
-        && scene.nodes.iter().all(|node| node.role != Role::Candidate)
-    {
+    if is_deadlocked(scene) {
         return "No node reaches a majority that would vote for it, so nobody can be elected (§5.4.1)."
             .to_owned();
     }
@@ -267,6 +264,12 @@ fn is_sent(scene: &Scene, is_it: fn(Kind) -> bool) -> bool {
 /// Whether the nodes are split into sides of which none can decide.
 fn has_no_majority(scene: &Scene) -> bool {
     !scene.sides.is_empty() && scene.sides.iter().all(|side| !side.quorum)
+}
+
+/// Whether no election can be won. A candidate may have the votes of nodes that are gone since.
+fn is_deadlocked(scene: &Scene) -> bool {
+    scene.outlook == Outlook::Deadlocked
+        && scene.nodes.iter().all(|node| node.role != Role::Candidate)
 }
 
 fn running_of(scene: &Scene, nodes: &[NodeId]) -> usize {

@@ -70,7 +70,7 @@ pub struct Scene {
 /// What can be said of the next election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outlook {
-    /// A node leads, or nothing is known that would keep all from winning.
+    /// A node that runs leads, or nothing is known that would keep all from winning.
     Open,
     /// With logs and links as they are, nobody could win.
     Deadlocked,
@@ -167,10 +167,21 @@ pub struct Node {
     pub standing: Standing,
     /// Whether its disk is not the one that the members know: it has no vote until a leader takes it back.
     pub is_stranger: bool,
+    /// What it waits for as a leader, other than commits.
+    pub awaits: Option<Awaited>,
     /// What is the matter with its machine.
     pub machine: Machine,
     /// Whether the visitor has picked it.
     pub selected: bool,
+}
+
+/// What a leader waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Awaited {
+    /// That this node takes over (thesis §3.10).
+    Heir(NodeId),
+    /// That a majority shows that it still follows, so that reads can be answered (§8).
+    Confirmation,
 }
 
 /// A vote, from the candidate's side.

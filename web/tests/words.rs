@@ -3,6 +3,8 @@
 
 #[path = "words/damage.rs"]
 mod damage;
+#[path = "words/leaders.rs"]
+mod leaders;
 #[path = "words/messages.rs"]
 mod messages;
 

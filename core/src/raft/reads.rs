@@ -94,6 +94,11 @@ impl Raft {
         Ok(())
     }
 
+    /// Whether this server leads, and has reads that wait for a round to show that it still does (thesis §6.4).
+    pub fn is_confirming_reads(&self) -> bool {
+        matches!(&self.role, Role::Leader(leader) if !leader.reads.waiting.0.is_empty())
+    }
+
     fn take_read(&mut self, reader: Reader) {
         if let Role::Leader(leader) = &mut self.role {
             // Until an entry of its own term is committed, a leader does not know what is (§8).

@@ -130,6 +130,7 @@ impl Live {
             applied: index(|seen| seen.applied),
             standing: self.standing(id, here),
             is_stranger: false,
+            awaits: None,
             machine: Machine {
                 frozen: false,
                 slow_disk: false,

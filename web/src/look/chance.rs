@@ -29,7 +29,7 @@ pub(super) fn could_win(sim: &Sim, node: NodeId) -> bool {
 
 /// Whether any node that runs could, each by the members that it knows.
 pub(super) fn outlook(sim: &Sim) -> Outlook {
-    if sim.nodes().any(|node| node.leads() || (!node.is_paused() && could_win(sim, node.id()))) {
+    if sim.nodes().any(|node| !node.is_paused() && (node.leads() || could_win(sim, node.id()))) {
         Outlook::Open
     } else if sim.flights().any(|flight| brings_entries(sim, flight)) {
         Outlook::EntriesUnderWay

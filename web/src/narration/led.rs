@@ -1,13 +1,14 @@
 //! The sentence while there is one leader: the most pressing of what could be said.
 
-use super::{campaign, campaigner, has_no_majority, is_sent, side_of, stores};
+use super::{campaign, campaigner, has_no_majority, is_deadlocked, is_sent, side_of, stores};
 use crate::scene::logs::Cell;
-use crate::scene::{Kind, Node, Role, Scene, Standing};
+use crate::scene::{Awaited, Kind, Link, Node, Role, Scene, Standing};
 use raft_core::id::Index;
 
 pub(super) fn sentence(scene: &Scene, leader: &Node, majority: usize) -> String {
     threatened(scene, leader, majority)
         .or_else(|| committing(scene, leader, majority))
+        .or_else(|| waiting(leader))
         .or_else(|| behind(scene, leader))
         .unwrap_or_else(|| at_rest(scene, leader))
 }
@@ -36,12 +37,13 @@ fn threatened(scene: &Scene, leader: &Node, majority: usize) -> Option<String> {
         let is_news = !leader.runs() || scene.carries(*id, rival.id);
         rival.role == Role::PreCandidate && is_news || rival.term > *term
     };
-    if let Some(rival) = campaigner(scene).filter(stands) {
+    if let Some(rival) = campaigner(scene).filter(stands).filter(|_| !is_deadlocked(scene)) {
         return Some(campaign(rival, scene));
     }
     if leader.machine.frozen && scene.nodes.len() > 1 {
         let then = match has_no_majority(scene) {
             true => "No side has a majority",
+            false if is_deadlocked(scene) => "No other node can win, so nobody is elected",
             false => "The rings of the others run out",
         };
         return Some(format!("Leader {id} is frozen and sends nothing. {then}."));
@@ -75,6 +77,19 @@ fn committing(scene: &Scene, leader: &Node, majority: usize) -> Option<String> {
     let has = |node: &Node| cell_of(scene, node, *last).and_then(Cell::term_on_disk) == Some(*term);
     let (have, all) = (scene.count_voters(&has), scene.voters().count());
     Some(format!("{does} It is on {have} of {all} disks; {majority} make it committed."))
+}
+
+/// What else it waits for.
+fn waiting(leader: &Node) -> Option<String> {
+    let id = leader.id;
+    Some(match leader.awaits? {
+        Awaited::Heir(heir) => format!(
+            "Leader {id} hands over to node {heir}. It takes no writes until that is done or given up."
+        ),
+        Awaited::Confirmation => format!(
+            "Leader {id} has a read to answer. First it asks whether a majority still follows it (§8)."
+        ),
+    })
 }
 
 /// What a follower in reach still lacks, once all of the leader's log is committed.
@@ -134,6 +149,16 @@ fn at_rest(scene: &Scene, leader: &Node) -> String {
     if scene.nodes.iter().all(|node| node.id == *id || node.standing == Standing::Outside) {
         return format!("Node {id} leads term {term} alone: it is its own majority.");
     }
+    if leader.machine.hung_disk {
+        return format!(
+            "The disk of leader {id} hangs. Once a write has waited for it too long, the leader steps down."
+        );
+    }
+    if leader.machine.clock_ppm < 1_000_000 {
+        return format!(
+            "Leader {id} has a slow clock, so its heartbeats are rare. The ring of another may run out between two."
+        );
+    }
     let is_deaf = |node: &&Node| node.runs() && !scene.carries(*id, node.id);
     if let Some(deaf) = scene.voters().find(is_deaf) {
         let then = match (deaf.role, deaf.timer) {
@@ -145,14 +170,30 @@ fn at_rest(scene: &Scene, leader: &Node) -> String {
         };
         return format!("No heartbeat of leader {id} reaches node {}.{then}", deaf.id);
     }
-    if let loss @ 1.. = scene.everywhere.loss_percent {
+    if let Some((loss, messages)) = loss(scene, leader) {
         return format!(
-            "Node {id} leads term {term} while enough gets through: {loss} % of all messages are lost."
+            "Node {id} leads term {term} while enough gets through: {loss} % of {messages} are lost."
         );
     }
     format!(
         "Node {id} leads term {term}. While its heartbeats refill the rings of the others, nobody else stands."
     )
+}
+
+/// How many of a hundred are lost, and of which messages: all, or those of the leader's worst link.
+fn loss(scene: &Scene, leader: &Node) -> Option<(u32, String)> {
+    if let loss @ 1.. = scene.everywhere.loss_percent {
+        return Some((loss, "all messages".to_owned()));
+    }
+    let mut worst = (0, leader.id, leader.id);
+    for Link { pair: (one, other), there, back, .. } in &scene.links {
+        if [*one, *other].contains(&leader.id) {
+            worst = worst.max((there.loss_percent, *one, *other));
+            worst = worst.max((back.loss_percent, *other, *one));
+        }
+    }
+    let (loss @ 1.., from, to) = worst else { return None };
+    Some((loss, format!("the messages from node {from} to node {to}")))
 }
 
 fn are_linked(scene: &Scene, one: &Node, other: &Node) -> bool {

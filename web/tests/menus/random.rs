@@ -5,7 +5,7 @@ use super::*;
 use raft_sim::Command;
 use raft_web::look::inside::inside;
 use raft_web::narration;
-use raft_web::scene::Turn;
+use raft_web::scene::{Kind, Turn};
 use std::collections::BTreeSet;
 
 const SESSIONS: u64 = 60;
@@ -81,6 +81,7 @@ fn what_the_sentence_rules_out_does_not_happen() {
     let claims = [
         ("nobody is elected", elects),
         ("nobody can be elected", elects),
+        ("nobody else stands", elects),
         ("othing is committed", commits),
     ];
     let mut said = BTreeSet::new();
@@ -92,7 +93,13 @@ fn what_the_sentence_rules_out_does_not_happen() {
             anything(&run, &mut numbers).into_iter().for_each(|command| run.act(command));
             let longest = *numbers.one_of(&WAITS_US).expect("a wait");
             run.advance(Instant(run.sim().now().0 + numbers.below(longest + 1)), u64::MAX, None);
-            let sentence = narration::sentence(&see(&run, None));
+            let scene = see(&run, None);
+            let sentence = narration::sentence(&scene);
+            // What is on its way to a leader at rest may ask it to hand over.
+            let is_asked = scene.messages.iter().any(|message| message.kind == Kind::Forward);
+            if is_asked && sentence.contains("nobody else stands") {
+                continue;
+            }
             for (words, is_it) in claims.into_iter().filter(|(words, _)| sentence.contains(words)) {
                 said.insert(words);
                 let (link, now) = (run.session().to_link(), run.sim().now());

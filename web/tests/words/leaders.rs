@@ -1,0 +1,65 @@
+//! A leader is said to be at rest only if it is; and what is said to come, comes.
+
+use super::*;
+
+/// Who leads after so many more seconds, in which nobody does anything, and in which term.
+fn leader_after(run: &mut Run, seconds: u64) -> Option<(u64, u64)> {
+    run.seek_time(run.sim().now() + Duration::from_secs(seconds));
+    look::scene(run, &VIEW).leader().map(|leader| (leader.id.0, leader.term.0))
+}
+
+#[test]
+fn round_that_a_read_waits_for_is_told_until_it_is_answered() {
+    let mut run = after(&[("get-x", 0)]);
+    comes_to(&mut run, "Leader 4 has a read to answer");
+    assert_eq!(look::scene(&run, &VIEW).requests[0].done, None);
+    comes_to(&mut run, "nobody else stands");
+    run.seek_time(run.sim().now() + Duration::from_millis(500));
+    assert_eq!(look::scene(&run, &VIEW).requests[0].done, Some(true));
+}
+
+#[test]
+fn hand_over_is_told_until_it_is_given_up() {
+    let mut run = after(&[("pause-2~transfer-2", 2)]);
+    assert_begins(&run, "Leader 4 hands over to node 2. It takes no writes");
+    comes_to(&mut run, "did not take over in time");
+    assert_eq!(leader_after(&mut run, 2), Some((4, 1)));
+    assert!(sentence(&run).ends_with("nobody else stands."));
+}
+
+#[test]
+fn leader_whose_disk_hangs_is_said_to_step_down_for_a_write() {
+    let mut run = after(&[("slowdisk-4-60000000", 20)]);
+    assert_begins(&run, "The disk of leader 4 hangs. Once a write");
+    let mut written = after(&[("slowdisk-4-60000000~set-x-2", 3)]);
+    assert_begins(&written, "The disk of leader 4 hangs");
+    assert_eq!(leader_after(&mut run, 15), Some((4, 1)));
+    assert!(leader_after(&mut written, 15).is_some_and(|(id, _)| id != 4));
+}
+
+#[test]
+fn slow_clock_of_a_leader_is_told_before_it_costs_the_lead() {
+    let mut run = after(&[("clock-4-100000", 0)]);
+    assert_begins(&run, "Leader 4 has a slow clock");
+    assert!(leader_after(&mut run, 30).is_some_and(|(_, term)| term > 1));
+    assert!(sentence(&after(&[("clock-2-100000", 0)])).ends_with("nobody else stands."));
+}
+
+#[test]
+fn loss_is_told_of_the_worst_link_of_the_leader() {
+    let said = |commands| sentence(&after(&[(commands, 0)]));
+    let worst = said("lossy-4-1-100000~lossy-2-4-500000~lossy-4-5-200000");
+    assert!(worst.ends_with("50 % of the messages from node 2 to node 4 are lost."), "{worst}");
+    assert!(said("lossy-4-1-100000").contains("from node 4 to node 1"));
+    assert!(said("lossy-1-2-500000").ends_with("nobody else stands."));
+}
+
+#[test]
+fn frozen_leader_is_not_replaced_by_too_few() {
+    let mut run = after(&[("crash-1~crash-2~pause-4", 0)]);
+    for _ in 0..3 {
+        assert_begins(&run, "Leader 4 is frozen and sends nothing. No other node can win");
+        assert_eq!(leader_after(&mut run, 10), Some((4, 1)));
+    }
+    assert!(sentence(&after(&[("crash-1~pause-4", 0)])).ends_with("the others run out."));
+}
