@@ -110,12 +110,13 @@ fn happening(told: &Happening) -> String {
     }
 }
 
-/// The sentence with its numbers tied to the words before them, so that no line begins with a number.
+/// The sentence with its numbers tied to the words before them, so that no line begins with a number or its per cent sign.
 pub fn unbroken(sentence: &str) -> String {
     let mut letters = sentence.chars().peekable();
     let mut unbroken = String::with_capacity(sentence.len() + 8);
     while let Some(letter) = letters.next() {
-        let ties = letter == ' ' && letters.peek().is_some_and(char::is_ascii_digit);
+        let ties =
+            letter == ' ' && letters.peek().is_some_and(|next| matches!(next, '0'..='9' | '%'));
         unbroken.push(if ties { '\u{a0}' } else { letter });
     }
     unbroken
@@ -295,5 +296,6 @@ mod tests {
     #[test]
     fn no_line_begins_with_a_number() {
         assert_eq!(unbroken("Node 2 has 1 of 3 votes."), "Node\u{a0}2 has\u{a0}1 of\u{a0}3 votes.");
+        assert_eq!(unbroken("Only 50 % come."), "Only\u{a0}50\u{a0}% come.");
     }
 }

@@ -170,20 +170,18 @@ fn at_rest(scene: &Scene, leader: &Node) -> String {
         };
         return format!("No heartbeat of leader {id} reaches node {}.{then}", deaf.id);
     }
-    if let Some((loss, messages)) = loss(scene, leader) {
-        return format!(
-            "Node {id} leads term {term} while enough gets through: {loss} % of {messages} are lost."
-        );
+    if let Some(loss) = loss(scene, leader) {
+        return format!("Node {id} leads term {term} while enough gets through: {loss}.");
     }
     format!(
         "Node {id} leads term {term}. While its heartbeats refill the rings of the others, nobody else stands."
     )
 }
 
-/// How many of a hundred are lost, and of which messages: all, or those of the leader's worst link.
-fn loss(scene: &Scene, leader: &Node) -> Option<(u32, String)> {
+/// How much is lost, in words: of all messages, or on the leader's worst link.
+fn loss(scene: &Scene, leader: &Node) -> Option<String> {
     if let loss @ 1.. = scene.everywhere.loss_percent {
-        return Some((loss, "all messages".to_owned()));
+        return Some(format!("{loss} % of all messages are lost"));
     }
     let mut worst = (0, leader.id, leader.id);
     for Link { pair: (one, other), there, back, .. } in &scene.links {
@@ -193,7 +191,7 @@ fn loss(scene: &Scene, leader: &Node) -> Option<(u32, String)> {
         }
     }
     let (loss @ 1.., from, to) = worst else { return None };
-    Some((loss, format!("the messages from node {from} to node {to}")))
+    Some(format!("{loss} % is lost from node {from} to {to}"))
 }
 
 fn are_linked(scene: &Scene, one: &Node, other: &Node) -> bool {

@@ -49,8 +49,8 @@ fn slow_clock_of_a_leader_is_told_before_it_costs_the_lead() {
 fn loss_is_told_of_the_worst_link_of_the_leader() {
     let said = |commands| sentence(&after(&[(commands, 0)]));
     let worst = said("lossy-4-1-100000~lossy-2-4-500000~lossy-4-5-200000");
-    assert!(worst.ends_with("50 % of the messages from node 2 to node 4 are lost."), "{worst}");
-    assert!(said("lossy-4-1-100000").contains("from node 4 to node 1"));
+    assert!(worst.ends_with("50 % is lost from node 2 to 4."), "{worst}");
+    assert!(said("lossy-4-1-100000").contains("from node 4 to 1"));
     assert!(said("lossy-1-2-500000").ends_with("nobody else stands."));
 }
 
