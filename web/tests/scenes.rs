@@ -455,7 +455,8 @@ fn an_old_entry_that_is_picked_is_in_view_with_those_before_it_and_with_all_who_
         [
             ("on disk", "x=1 of term 1: node 1, 2, 3"),
             ("committed", "yes"),
-            ("known to", "node 1, 2")
+            ("known to", "node 1, 2"),
+            ("took effect", "yes")
         ]
     );
 }

@@ -457,6 +457,24 @@ fn write_with_a_condition_does_not_look_like_one_that_took_effect() {
     assert_eq!(held(2), "x=1 of term 1: node 1, 2, 3, 4, 5");
     assert_eq!(held(3), "?x=2 of term 1, to take effect only if absent: node 1, 2, 3, 4, 5");
     assert_eq!(held(4), "?x=3 of term 1, to take effect only if it is 1: node 1, 2, 3, 4, 5");
+    let took_effect = |index| fact(&run, Picked::Entry(Index(index)), "took effect").value;
+    assert_eq!([2, 3, 4].map(took_effect), ["yes", "no: it changed no key", "yes"]);
+}
+
+#[test]
+fn nothing_is_said_of_the_effect_of_a_write_until_it_is_applied() {
+    let mut run = after(&[("set-x-2", 0)]);
+    let took_effect = |run: &Run, index| {
+        let view = View { picked: Some(Picked::Entry(Index(index))), ..VIEW };
+        let facts = look::inside::inside(run, &view).expect("it is there").facts;
+        facts.into_iter().find(|fact| fact.name == "took effect").map(|fact| fact.value)
+    };
+    while look::scene(&run, &VIEW).leader().expect("a leader").applied < Index(3) {
+        assert_eq!(took_effect(&run, 3), None);
+        run.step();
+    }
+    assert_eq!(took_effect(&run, 3).as_deref(), Some("yes"));
+    assert_eq!(took_effect(&run, 1), None, "the first entry is no write");
 }
 
 #[test]
@@ -466,4 +484,5 @@ fn write_that_is_sent_again_is_told_from_one_that_says_the_same() {
     let held = |index| fact(&run, Picked::Entry(Index(index)), "on disk").value;
     assert!(held(3).starts_with("x=2 of term 1: "), "{}", held(3));
     assert_eq!(held(5), "x=2 of term 2, which repeats the write in entry 3: node 1, 2, 3, 5");
+    assert_eq!(fact(&run, Picked::Entry(Index(5)), "took effect").value, "no: it changed no key");
 }

@@ -351,8 +351,10 @@ fn touches(says: &str, a: NodeId, b: NodeId) -> bool {
 /// An index of the log: what the nodes have there. They may have different entries.
 fn entry(run: &Run, index: Index) -> Inside {
     let (mut facts, mut knowing) = (Vec::<Fact>::new(), Vec::new());
+    let mut is_applied_write = false;
     for id in run.sim().nodes().map(Node::id) {
         let Some(log) = Log::of(run, id) else { continue };
+        is_applied_write |= log.has_applied_write(index);
         let (name, what) = match log.cell(index) {
             Cell::Entry { term, says, durable, committed, .. } => {
                 knowing.extend(committed.then(|| id.to_string()));
@@ -384,6 +386,11 @@ fn entry(run: &Run, index: Index) -> Inside {
     // Apart from that moment: followers hear of it later.
     if !knowing.is_empty() {
         facts.push(fact("known to", format!("node {}", knowing.join(", "))));
+    }
+    // The checker knows what a write should have done; once a check has failed, it may have done something else.
+    if is_applied_write && run.sim().violation().is_none() {
+        let took_effect = run.sim().effects().iter().any(|effect| effect.index == index);
+        facts.push(fact("took effect", if took_effect { "yes" } else { "no: it changed no key" }));
     }
     let names = |happening: &Happening| {
         first.is_some_and(|first| first.id == happening.id)

@@ -97,6 +97,12 @@ impl<'a> Log<'a> {
         }
     }
 
+    /// Whether an entry is a write that its node has applied.
+    pub(super) fn has_applied_write(&self, index: Index) -> bool {
+        matches!(self, Self::Running(replica) if index <= replica.applied_index())
+            && matches!(self.entry(index), Some(Entry { payload: Payload::Command(_), .. }))
+    }
+
     /// One place of the log.
     pub(super) fn cell(&self, index: Index) -> Cell {
         if index <= self.base().index {
