@@ -27,7 +27,7 @@ pub(super) fn could_win(sim: &Sim, node: NodeId) -> bool {
     count(sim, node, true).is_some_and(|chance| chance.wins)
 }
 
-/// Whether any node that runs could, each by the members that it knows.
+/// Whether any node that runs leads or could win, each by the members that it knows.
 pub(super) fn outlook(sim: &Sim) -> Outlook {
     if sim.nodes().any(|node| !node.is_paused() && (node.leads() || could_win(sim, node.id()))) {
         Outlook::Open

@@ -13,7 +13,7 @@ pub(super) fn sentence(scene: &Scene, leader: &Node, majority: usize) -> String 
         .unwrap_or_else(|| at_rest(scene, leader))
 }
 
-/// Why it will not lead for long.
+/// Why it cannot go on leading, or who contests it.
 fn threatened(scene: &Scene, leader: &Node, majority: usize) -> Option<String> {
     let Node { id, term, .. } = leader;
     let side = side_of(scene, leader);
@@ -143,7 +143,7 @@ fn behind(scene: &Scene, leader: &Node) -> Option<String> {
     })
 }
 
-/// What there is to know while nothing is under way.
+/// While it waits for nothing: what is wrong with its machine or its links, or that all is well.
 fn at_rest(scene: &Scene, leader: &Node) -> String {
     let Node { id, term, .. } = leader;
     if scene.nodes.iter().all(|node| node.id == *id || node.standing == Standing::Outside) {
