@@ -23,7 +23,7 @@ use crate::story;
 pub(crate) use client::asks;
 use raft_core::id::{EntryId, Index, NodeId, Term};
 use raft_core::raft::disk::Durable;
-use raft_core::raft::membership::Configuration;
+use raft_core::raft::membership::{Configuration, Goal};
 use raft_core::raft::message::{Body, Payload};
 use raft_core::raft::{self, Raft, quorum};
 use raft_core::replica::{Envelope, PeerBody, Replica};
@@ -294,12 +294,22 @@ fn node(
         majority: majority(raft.configuration()),
         commit: raft.commit_index(),
         applied: replica.applied_index(),
-        awaits: match raft.transfer_target() {
-            Some(heir) => Some(Awaited::Heir(heir)),
-            None => raft.is_confirming_reads().then_some(Awaited::Confirmation),
-        },
+        awaits: awaits(raft),
         ..scene
     }
+}
+
+/// The most pressing of what a node waits for, if it leads.
+fn awaits(raft: &Raft) -> Option<Awaited> {
+    if let Some(heir) = raft.transfer_target() {
+        return Some(Awaited::Heir(heir));
+    }
+    if raft.is_confirming_reads() {
+        return Some(Awaited::Confirmation);
+    }
+    let (learner, _) =
+        raft.configuration().learners.iter().find(|(_, goal)| *goal != Goal::Stay)?;
+    (role(raft) == Role::Leader).then_some(Awaited::Learner(*learner))
 }
 
 /// How many voters are a majority, unless two sets of them count.

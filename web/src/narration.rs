@@ -2,7 +2,7 @@
 
 mod led;
 
-use crate::scene::{BallotState, Happening, Kind, Node, Outlook, Role, Scene, Side, Turn};
+use crate::scene::{BallotState, Happening, Kind, Node, Outlook, Role, Scene, Side, Trouble, Turn};
 use raft_core::id::NodeId;
 use raft_core::raft::quorum;
 use std::time::Duration;
@@ -12,6 +12,9 @@ const REFUSED: &str = "answer: refused";
 
 /// For so long, in simulated time, a change that was refused is the main thing to say.
 const REFUSAL_STAYS: Duration = Duration::from_millis(1_500);
+
+/// Messages that are so many milliseconds late take, there and back, half of the playground's shortest election timeout.
+const SLOW_MS: u64 = 500;
 
 /// About so many letters are said at once; the story has all.
 const NEWS_MAX: usize = 240;
@@ -190,6 +193,7 @@ fn leaderless(scene: &Scene, majority: usize) -> String {
         .min()
         .map(|(_, id)| id);
     let first = scene.nodes.iter().all(|node| node.term.0 == 0);
+    let Trouble { later_ms, loss_percent } = scene.everywhere;
     match (first, next) {
         (true, Some(_)) if scene.nodes.len() > 1 => {
             "No leader yet. When the ring around a node runs out, it stands for election. The shortest ring is \
@@ -201,6 +205,12 @@ fn leaderless(scene: &Scene, majority: usize) -> String {
         }
         (_, Some(next)) if majority == 1 => format!(
             "Nobody leads. When the ring of node {next} runs out, it is elected at once: it is its own majority."
+        ),
+        (_, Some(_)) if loss_percent > 0 => format!(
+            "Nobody leads, and {loss_percent} % of all messages are lost. An election may take many tries."
+        ),
+        (_, Some(_)) if later_ms >= SLOW_MS => format!(
+            "Nobody leads. With all messages {later_ms} ms late, votes may split again and again (§5.6)."
         ),
         (_, Some(next)) => format!(
             "Nobody leads and no heartbeats come. {} ring of node {next} runs out first; it will need \

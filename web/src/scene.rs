@@ -182,6 +182,8 @@ pub enum Awaited {
     Heir(NodeId),
     /// That a majority shows that it still follows, so that reads can be answered (§8).
     Confirmation,
+    /// That this learner catches up, so that it can be given its vote (thesis §4.2.1).
+    Learner(NodeId),
 }
 
 /// A vote, from the candidate's side.

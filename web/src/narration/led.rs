@@ -2,8 +2,9 @@
 
 use super::{campaign, campaigner, has_no_majority, is_deadlocked, is_sent, side_of, stores};
 use crate::scene::logs::Cell;
-use crate::scene::{Awaited, Kind, Link, Node, Role, Scene, Standing};
+use crate::scene::{Awaited, Kind, Link, Node, Outlook, Role, Scene, Standing};
 use raft_core::id::Index;
+use raft_core::raft::quorum;
 
 pub(super) fn sentence(scene: &Scene, leader: &Node, majority: usize) -> String {
     threatened(scene, leader, majority)
@@ -44,14 +45,27 @@ fn threatened(scene: &Scene, leader: &Node, majority: usize) -> Option<String> {
         let then = match has_no_majority(scene) {
             true => "No side has a majority",
             false if is_deadlocked(scene) => "No other node can win, so nobody is elected",
+            false if scene.outlook == Outlook::EntriesUnderWay => {
+                "Its last entries are on their way"
+            }
             false => "The rings of the others run out",
         };
         return Some(format!("Leader {id} is frozen and sends nothing. {then}."));
     }
-    let (running, all) = (scene.count_voters(&Node::runs), scene.voters().count());
-    (running < majority).then(|| {
+    let is_later =
+        |node: &&Node| node.runs() && node.term > *term && are_linked(scene, leader, node);
+    if let Some(Node { id: other, term: later, .. }) = scene.voters().find(is_later) {
+        return Some(format!(
+            "Node {id} still leads term {term}. It steps down once it hears that node {other} is in term {later} (§5.1)."
+        ));
+    }
+    let (able, all) = (scene.count_voters(&Node::takes_part), scene.voters().count());
+    // To take the vote from one that has lost its disk needs a majority of the rest.
+    let is_wiped = able < scene.count_voters(&Node::runs);
+    (able < if is_wiped { quorum::majority(all - 1) } else { majority }).then(|| {
+        let what = if is_wiped { "vote" } else { "answer" };
         format!(
-            "Only {running} of {all} voters can answer. Leader {id} can commit nothing new, and should step down."
+            "Only {able} of {all} voters can {what}. Leader {id} can commit nothing new, and should step down."
         )
     })
 }
@@ -89,6 +103,8 @@ fn waiting(leader: &Node) -> Option<String> {
         Awaited::Confirmation => format!(
             "Leader {id} has a read to answer. First it asks whether a majority still follows it (§8)."
         ),
+        // That may be for long, and keeps it from nothing.
+        Awaited::Learner(_) => return None,
     })
 }
 
@@ -143,7 +159,7 @@ fn behind(scene: &Scene, leader: &Node) -> Option<String> {
     })
 }
 
-/// While it waits for nothing: what is wrong with its machine or its links, or that all is well.
+/// While nothing holds it up: what is wrong with its machine or its links, who is still to get a vote, or that all is well.
 fn at_rest(scene: &Scene, leader: &Node) -> String {
     let Node { id, term, .. } = leader;
     if scene.nodes.iter().all(|node| node.id == *id || node.standing == Standing::Outside) {
@@ -172,6 +188,11 @@ fn at_rest(scene: &Scene, leader: &Node) -> String {
     }
     if let Some(loss) = loss(scene, leader) {
         return format!("Node {id} leads term {term} while enough gets through: {loss}.");
+    }
+    if let Some(Awaited::Learner(learner)) = leader.awaits {
+        return format!(
+            "Node {id} leads term {term}. Learner {learner} gets its vote once it answers and has caught up (thesis §4.2.1)."
+        );
     }
     format!(
         "Node {id} leads term {term}. While its heartbeats refill the rings of the others, nobody else stands."

@@ -63,3 +63,47 @@ fn frozen_leader_is_not_replaced_by_too_few() {
     }
     assert!(sentence(&after(&[("crash-1~pause-4", 0)])).ends_with("the others run out."));
 }
+
+#[test]
+fn frozen_leader_whose_entries_are_under_way_is_not_said_to_be_replaced() {
+    let mut run = at("v1.seed=7680.nodes=2.do=6000000-pause-1", 6_014_996);
+    assert_begins(&run, "Leader 1 is frozen and sends nothing. Its last entries are on their way.");
+    assert_eq!(leader_after(&mut run, 30), Some((1, 2)));
+    assert!(sentence(&run).ends_with("so nobody is elected."));
+}
+
+#[test]
+fn leader_of_an_earlier_term_is_not_at_rest_when_its_successor_is_gone() {
+    let link = "v1.seed=8473.nodes=3.do=6000000-split-1~9584749-crash-2~9585512-healall~9585512-restartall";
+    let mut run = at(link, 9_600_000);
+    assert_begins(&run, "Node 1 still leads term 1. It steps down once it hears that node 2");
+    assert_eq!(leader_after(&mut run, 1), None);
+}
+
+#[test]
+fn wiped_node_is_said_to_be_filled_only_if_the_rest_has_a_majority() {
+    let mut enough = after(&[("pause-1~wipe-2~restart-2", 1)]);
+    assert_begins(&enough, "Node 2 has lost its disk, and with it its vote. Leader 4 will fill it");
+    assert_eq!(leader_after(&mut enough, 30), Some((4, 1)));
+    assert!(look::scene(&enough, &VIEW).nodes[1].takes_part());
+
+    let mut too_few = after(&[("pause-1~pause-3~wipe-2~restart-2", 1)]);
+    assert_begins(&too_few, "Only 2 of 5 voters can vote. Leader 4 can commit");
+    assert_eq!(leader_after(&mut too_few, 30), None);
+}
+
+#[test]
+fn learner_that_is_to_vote_is_told_until_it_does() {
+    let mut run = after(&[("restart-6~add-6", 0)]);
+    comes_to(&mut run, "Learner 6 gets its vote once");
+    comes_to(&mut run, "nobody else stands");
+    assert_eq!(look::scene(&run, &VIEW).voters().count(), 6);
+}
+
+#[test]
+fn election_on_a_bad_network_is_not_promised() {
+    let said = |commands| sentence(&after(&[("crash-4", 1), (commands, 0)]));
+    assert!(said("lose-300000").starts_with("Nobody leads, and 30 % of all messages are lost."));
+    assert!(said("slow-720000").starts_with("Nobody leads. With all messages 720 ms late"));
+    assert!(said("slow-180000").ends_with("it will need 3 votes."));
+}
