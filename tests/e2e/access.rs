@@ -1,7 +1,7 @@
 //! Whether everybody can use the page: what axe-core finds, and screens of every width.
 
 use crate::page::{self, Page};
-use crate::states::{DARK, NARROW, WIDE, every_state};
+use crate::states::{DARK, NARROW, WIDE, after, every_state};
 use crate::{Scene, scenes};
 use std::fs;
 
@@ -11,7 +11,8 @@ pub(crate) const SCENES: &[Scene] = scenes![
     page_that_is_opened_as_a_file_says_what_it_needs,
     all_nodes_are_in_view_in_a_low_window,
     phone_held_sideways_shows_stage_and_time_at_once,
-    stage_takes_the_shape_that_a_menu_leaves_it
+    stage_takes_the_shape_that_a_menu_leaves_it,
+    long_sentence_does_not_move_the_stage
 ];
 
 /// WCAG 2.2, levels A and AA, as axe names them.
@@ -113,6 +114,19 @@ fn phone_held_sideways_shows_stage_and_time_at_once(page: &Page) {
             fits, "true",
             "a lesson begins with its words and all nodes in view: {screen:?}"
         );
+    }
+}
+
+fn long_sentence_does_not_move_the_stage(page: &Page) {
+    const BEYOND: &str = "const sentence = document.querySelector('#sentence'); \
+        return String(Math.round(sentence.offsetHeight - parseFloat(getComputedStyle(sentence).minHeight)))";
+    for (events, words) in [(0, "No leader yet"), (90, "should step down")] {
+        after(page, "/#v1.seed=42.nodes=5.do=6000000-split-4-5", events);
+        page.browser.wait_for_text("#sentence", words, page::ELECTION_MAX);
+        for width in [320, 360, 400, 720, ALL_AT_ONCE] {
+            page.browser.screen((width, 800));
+            assert_eq!(page.browser.script(BEYOND), "0", "{width} wide: {words}");
+        }
     }
 }
 

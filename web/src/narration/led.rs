@@ -25,12 +25,12 @@ fn threatened(scene: &Scene, leader: &Node, majority: usize) -> Option<String> {
     let unheard = scene.count_voters(&is_near) - heard;
     if leader.runs() && (side.is_some_and(|side| !side.quorum) || (heard < majority && unheard > 0))
     {
-        let answers = match heard.saturating_sub(usize::from(leader.standing == Standing::Voter)) {
-            0 => "no answer from the others".to_owned(),
-            others => format!("answers from only {others} of the others"),
+        let hears = match heard.saturating_sub(usize::from(leader.standing == Standing::Voter)) {
+            0 => "gets no answer from the others".to_owned(),
+            others => format!("hears from only {others} of the others"),
         };
         return Some(format!(
-            "Node {id} still leads term {term} but gets {answers}. It can commit nothing new, and should step down."
+            "Node {id} still leads term {term} but {hears}. It can commit nothing new, and should step down."
         ));
     }
     // Who is cut off from a leader that runs asks again and again, in vain.

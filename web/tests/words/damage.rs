@@ -100,7 +100,7 @@ fn group_is_said_to_be_enough_and_not_to_be_able() {
 fn leader_is_not_answered_through_a_node_that_hears_the_others() {
     assert_begins(
         &after(&[("cut-2-4~cut-3-4~cut-5-4~set-x-2", 1)]),
-        "Node 4 still leads term 1 but gets answers from only 1 of",
+        "Node 4 still leads term 1 but hears from only 1 of",
     );
 }
 
@@ -167,7 +167,7 @@ fn wiped_node_makes_no_majority_of_a_side() {
 
     assert_begins(
         &after(&[("wipe-1~restart-1~split-2-3", 1)]),
-        "Node 4 still leads term 1 but gets answers from only 1 of",
+        "Node 4 still leads term 1 but hears from only 1 of",
     );
 }
 
