@@ -107,6 +107,11 @@ impl Checker {
         Index(self.committed.len() as u64)
     }
 
+    /// The term of the entry that is committed at `index`, if one is.
+    pub fn committed_term(&self, index: Index) -> Option<Term> {
+        Some(self.committed.get(usize::try_from(index.0.checked_sub(1)?).ok()?)?.term)
+    }
+
     /// Every write that took effect, in order.
     pub fn effects(&self) -> &Pieces<Effect> {
         self.truth.effects()

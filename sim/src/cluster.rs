@@ -34,7 +34,7 @@ use crate::sometimes::{Point, Sometimes};
 use crate::trace::Trace;
 use crate::watch::Watch;
 use crate::workload::{Act, Answered, Asking, Workload};
-use raft_core::id::{ClusterId, Incarnation, NodeId};
+use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Term};
 use raft_core::pieces::Pieces;
 use raft_core::raft::membership::{Configuration, Member, Refusal};
 use raft_core::replica::Input;
@@ -308,6 +308,11 @@ impl Sim {
     /// Why the leader refused the change or the transfer that it was asked for last, if it did.
     pub fn refusal(&self) -> Option<&Refusal> {
         self.operator.refusal.as_ref()
+    }
+
+    /// The term of the entry that some leader has committed at `index`, whether or not any node knows of it now.
+    pub fn committed_term(&self, index: Index) -> Option<Term> {
+        self.checker.committed_term(index)
     }
 
     /// Every write that took effect, in the order of the log.

@@ -34,6 +34,8 @@ pub(crate) struct Watch {
     /// Every node as it was, in order.
     nodes: Vec<Past>,
     leaders: VecMap<Term, NodeId>,
+    /// The highest commit index that any node has had.
+    committed: Index,
     /// No node has been up since the last election.
     all_were_down: bool,
     questions: Questions,
@@ -91,6 +93,7 @@ impl Watch {
             sometimes: Sometimes::default(),
             nodes: vec![Past::default(); nodes],
             leaders: VecMap::new(),
+            committed: Index(0),
             all_were_down: false,
             questions: Questions::default(),
             newest: VecMap::new(),
@@ -318,7 +321,9 @@ impl Watch {
     fn committed(&mut self, node: &Node, raft: &Raft, to: EntryId, cut: bool) {
         let s = &mut self.sometimes;
         let past = &mut self.nodes[place(node.id())];
-        let (log, first) = (raft.log(), past.commit.next());
+        // A new leader that finds out what an earlier one has committed is not Figure 8.
+        let (log, first) = (raft.log(), self.committed.next());
+        self.committed = self.committed.max(to.index);
         let Role::Leader(leader) = raft.role() else {
             let told = std::mem::take(&mut past.told);
             s.hit_if(to.index < told && raft.term() == past.term, Point::CommitHeldBack);

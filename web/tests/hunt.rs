@@ -1,7 +1,7 @@
 //! Seeds that show what one looks for, found and made small.
 #![cfg(not(target_arch = "wasm32"))]
 
-use raft_core::id::{EntryId, NodeId};
+use raft_core::id::{EntryId, Index, NodeId};
 use raft_core::raft::event::Event;
 use raft_core::replica::Replica;
 use raft_sim::trace::Line;
@@ -134,8 +134,9 @@ fn shows(name: &str, scene: &Scene) -> bool {
         }),
         "figure-8" => leaders().any(|leader| {
             let raft = leader.raft();
-            let before = running(&scene.before).find(|node| node.raft().id() == raft.id()).unwrap();
-            let first = before.raft().commit_index().next();
+            // Not what an earlier leader had committed, and this one had not heard of.
+            let first =
+                (1..).map(Index).find(|it| scene.before.committed_term(*it).is_none()).unwrap();
             first <= raft.commit_index()
                 && raft.log().term_at(first).is_some_and(|term| term < raft.term())
         }),
