@@ -54,7 +54,11 @@ pub(crate) fn happening(
             ..Told::default()
         },
         (None, _) if sim.options().faults.is_some() => Told::of(&line.text, "plan", Turn::Fault),
-        (None, _) => Told::of(&line.text, "you", Turn::Fault),
+        (None, _) => {
+            let node = line.text.strip_prefix("restart node ").and_then(|id| id.parse().ok());
+            let is_first = sim.nodes().any(|it| Some(it.id().0) == node && !it.has_restarted());
+            Told::of(&line.text[if is_first { "re".len() } else { 0 }..], "you", Turn::Fault)
+        }
     };
     let term = line.node.and_then(|id| sim.nodes().find(|node| node.id() == id)?.replica());
     Some(Happening {
@@ -213,8 +217,8 @@ impl Told {
     }
 }
 
-/// Entry ids as `5@t2` are for traces; a sentence says entry 5 of term 2. So it is with small units, and with
-/// commands that have another name on their button.
+/// Entry ids as `5@t2` are for traces; a sentence says entry 5 of term 2. So it is with small units, with
+/// revisions, and with commands that have another name on their button. A trace's own words are in its hash, and so in every link.
 pub(crate) fn in_words(text: &str) -> String {
     let word = |word: &str| match word.split_once("@t") {
         Some((index, term)) if index.parse::<u64>().is_ok() => {
@@ -226,6 +230,9 @@ pub(crate) fn in_words(text: &str) -> String {
     words
         .replace("pause node", "freeze node")
         .replace("double message", "duplicate message")
+        .replace("I am in a later term", "I am in a later term than you")
+        .replace(" at revision ", " as entry ")
+        .replace(" of revision ", ", from entry ")
         .replace("000 us", " ms")
         .replace(" by 0 us", " no more")
         .replace(" 0 us", " 0 ms")

@@ -351,13 +351,15 @@ fn touches(says: &str, a: NodeId, b: NodeId) -> bool {
 /// An index of the log: what the nodes have there. They may have different entries.
 fn entry(run: &Run, index: Index) -> Inside {
     let (mut facts, mut knowing) = (Vec::<Fact>::new(), Vec::new());
-    let mut is_applied_write = false;
+    let (mut is_applied_write, mut has_rival) = (false, false);
+    let winner = run.sim().committed_term(index);
     for id in run.sim().nodes().map(Node::id) {
         let Some(log) = Log::of(run, id) else { continue };
         is_applied_write |= log.has_applied_write(index);
         let (name, what) = match log.cell(index) {
             Cell::Entry { term, says, durable, committed, .. } => {
                 knowing.extend(committed.then(|| id.to_string()));
+                has_rival |= Some(term) != winner;
                 let what =
                     format!("{says} of term {term}{}: ", log.caveat(index).unwrap_or_default());
                 (if durable { "on disk" } else { "in memory" }, what)
@@ -381,7 +383,11 @@ fn entry(run: &Run, index: Index) -> Inside {
     let commits =
         |told: &&Rc<Happening>| told.turn == Turn::Committed && told.reaches >= Some(index);
     let first = told.iter().find(commits);
-    let words = if knowing.is_empty() && first.is_none() { "not yet" } else { "yes" };
+    let words = match winner {
+        Some(term) if has_rival => format!("only the entry of term {term}"),
+        None if knowing.is_empty() && first.is_none() => "not yet".to_owned(),
+        _ => "yes".to_owned(),
+    };
     facts.push(since(fact("committed", words), first.map(|told| (told.step, told.at))));
     // Apart from that moment: followers hear of it later.
     if !knowing.is_empty() {

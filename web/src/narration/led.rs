@@ -90,7 +90,12 @@ fn committing(scene: &Scene, leader: &Node, majority: usize) -> Option<String> {
     // At the same place others may have another entry.
     let has = |node: &Node| cell_of(scene, node, *last).and_then(Cell::term_on_disk) == Some(*term);
     let (have, all) = (scene.count_voters(&has), scene.voters().count());
-    Some(format!("{does} It is on {have} of {all} disks; {majority} make it committed."))
+    Some(match have < majority {
+        true => format!("{does} It is on {have} of {all} disks; {majority} make it committed."),
+        false => {
+            format!("{does} It is on {have} of {all} disks, but the leader has to hear of it.")
+        }
+    })
 }
 
 /// What else it waits for.
@@ -177,7 +182,12 @@ fn at_rest(scene: &Scene, leader: &Node) -> String {
     }
     let is_deaf = |node: &&Node| node.runs() && !scene.carries(*id, node.id);
     if let Some(deaf) = scene.voters().find(is_deaf) {
+        let hears =
+            |node: &Node| node.id != deaf.id && node.runs() && scene.carries(deaf.id, node.id);
         let then = match (deaf.role, deaf.timer) {
+            (Role::PreCandidate, _) if !scene.voters().any(hears) => {
+                " It asks who would vote for it, and nobody hears that."
+            }
             (Role::PreCandidate, _) => {
                 " It asks who would vote for it; who hears the leader says no."
             }

@@ -271,3 +271,30 @@ fn entries_that_a_dead_leader_has_sent_may_still_make_a_majority() {
     let cut_off = at(&format!("v1.{removal}~6400000-cut-1-2"), 6_423_909);
     assert_begins(&cut_off, "Only 1 of 2 nodes is up");
 }
+
+#[test]
+fn of_two_entries_at_one_index_the_committed_one_is_named() {
+    let committed = |run: &Run| fact(run, Picked::Entry(Index(3)), "committed").value;
+    let rivals = ("split-4~ask-4~set-y-2", 12);
+    assert_eq!(committed(&after(&[rivals])), "only the entry of term 2");
+    assert_eq!(committed(&after(&[rivals, ("crashall", 0)])), "only the entry of term 2");
+    assert_eq!(committed(&after(&[rivals, ("healall", 5)])), "yes");
+}
+
+#[test]
+fn story_tells_a_first_start_from_a_restart() {
+    let run = after(&[("restart-6~crash-6", 1), ("restart-6", 0)]);
+    let done = run.record().happenings().iter().filter(|told| told.says.contains("start node"));
+    assert_eq!(
+        done.map(|told| &*told.says).collect::<Vec<_>>(),
+        ["start node 6", "restart node 6"]
+    );
+}
+
+#[test]
+fn refusal_of_a_pre_vote_says_whose_term_is_earlier() {
+    let run = at("v1.seed=343332.nodes=3", 2_800_000);
+    let mut refusals =
+        run.record().happenings().iter().filter(|told| told.says.starts_with("refuses"));
+    assert!(refusals.any(|told| told.why == "I am in a later term than you (§5.1)"));
+}

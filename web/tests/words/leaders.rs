@@ -107,3 +107,17 @@ fn election_on_a_bad_network_is_not_promised() {
     assert!(said("slow-720000").starts_with("Nobody leads. With all messages 720 ms late"));
     assert!(said("slow-180000").ends_with("it will need 3 votes."));
 }
+
+#[test]
+fn nobody_is_said_to_refuse_a_node_that_nobody_hears() {
+    let said = sentence(&after(&[("split-1", 8)]));
+    assert!(said.ends_with("It asks who would vote for it, and nobody hears that."), "{said}");
+}
+
+#[test]
+fn entry_on_enough_disks_is_not_committed_before_the_leader_hears_of_it() {
+    let mut run = after(&[("set-y-2", 0)]);
+    comes_to(&mut run, "It is on 2 of 5 disks; 3 make it committed.");
+    comes_to(&mut run, "It is on 3 of 5 disks, but the leader has to hear of it.");
+    assert_eq!(fact(&run, Picked::Entry(Index(3)), "committed").value, "not yet");
+}

@@ -72,7 +72,7 @@ fn answer_that_is_dropped_is_not_told_as_heard() {
     run.seek_time(run.sim().now() + Duration::from_secs(1));
     let story = look::scene(&run, &VIEW).story;
     let told = story.iter().find(|told| told.by == "client").expect("of the answer");
-    assert_eq!(told.says, "answer lost on its way: written at revision 3");
+    assert_eq!(told.says, "answer lost on its way: written as entry 3");
 }
 
 #[test]
