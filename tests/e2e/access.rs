@@ -12,7 +12,9 @@ pub(crate) const SCENES: &[Scene] = scenes![
     all_nodes_are_in_view_in_a_low_window,
     phone_held_sideways_shows_stage_and_time_at_once,
     stage_takes_the_shape_that_a_menu_leaves_it,
-    long_sentence_does_not_move_the_stage
+    long_sentence_does_not_move_the_stage,
+    stage_is_in_view_with_what_moves_time,
+    refusal_is_seen_beside_a_lesson_on_a_phone
 ];
 
 /// WCAG 2.2, levels A and AA, as axe names them.
@@ -128,6 +130,33 @@ fn long_sentence_does_not_move_the_stage(page: &Page) {
             assert_eq!(page.browser.script(BEYOND), "0", "{width} wide: {words}");
         }
     }
+}
+
+fn stage_is_in_view_with_what_moves_time(page: &Page) {
+    page.browser.screen((768, 1024));
+    page.open("/#v1.seed=42.nodes=5");
+    let both = page.bottom(".timeline") - page.bottom("#sentence");
+    assert!(both < page.bottom(".transport") - 100.0, "a tablet has no room for {both} pixels");
+    for screen in [(600, 600), (900, 600), (1200, 600)] {
+        page.browser.screen(screen);
+        page.open("/?embed=1&panels=logs,do,picked#v1.seed=42.nodes=5");
+        assert!(page.bottom("#play") <= 600.0, "{screen:?}");
+    }
+}
+
+fn refusal_is_seen_beside_a_lesson_on_a_phone(page: &Page) {
+    page.browser.screen(NARROW);
+    page.open("/#v1.lesson=joint.step=2");
+    page.press("[data-act=add-node]");
+    for _ in 0..200 {
+        if page.count(".refused") > 0 {
+            break;
+        }
+        page.press("[data-act=step]");
+    }
+    page.browser.script("document.querySelector('#dock').scrollIntoView(); return ''");
+    assert!(page.browser.text("#sentence").starts_with("The leader has refused"));
+    assert!((page.bottom("#frame")..500.0).contains(&page.bottom("#sentence")));
 }
 
 fn stage_takes_the_shape_that_a_menu_leaves_it(page: &Page) {

@@ -99,7 +99,7 @@ fn mistake_that_is_switched_on_is_not_made_by_a_recorded_cluster(page: &Page) {
 fn stage_that_is_saved_as_png_is_a_picture_of_it(page: &Page) {
     let browser = &page.browser;
     page.open_led("/#v1.seed=2.nodes=5");
-    // What would be downloaded is drawn again, and its colours are counted.
+    // What would be downloaded is drawn again, and its colours are counted. It has room for labels at its sides.
     browser.script(
         "HTMLAnchorElement.prototype.click = async function () { \
            const image = new Image(); \
@@ -112,7 +112,8 @@ fn stage_that_is_saved_as_png_is_a_picture_of_it(page: &Page) {
            const paint = getComputedStyle(document.querySelector('.stage .leader .body')).fill; \
            const [red, green, blue] = paint.match(/\\d+/g).map(Number); \
            const shows = colours.has((0xff << 24 | blue << 16 | green << 8 | red) >>> 0); \
-           window.saved = `${this.download} ${image.width > 500} ${shows}`; \
+           const room = image.width / 2 - document.querySelector('#stage').viewBox.baseVal.width; \
+           window.saved = `${this.download} ${image.width > 500 && room > 30} ${shows}`; \
          }; \
          return ''",
     );

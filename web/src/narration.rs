@@ -10,6 +10,9 @@ use std::time::Duration;
 /// What the story says of a request that was refused.
 const REFUSED: &str = "answer: refused";
 
+/// How the sentence begins that tells of it.
+pub const REFUSAL: &str = "The leader has refused";
+
 /// For so long, in simulated time, a change that was refused is the main thing to say.
 const REFUSAL_STAYS: Duration = Duration::from_millis(1_500);
 
@@ -33,7 +36,7 @@ pub fn sentence(scene: &Scene) -> String {
     if let Some(refused) = lately.find(|told| told.says == REFUSED && !told.why.is_empty()) {
         // What to do about it is in the story.
         let why = refused.why.split(';').next().unwrap_or_default();
-        return format!("The leader has refused: {why}.");
+        return format!("{REFUSAL}: {why}.");
     }
     if scene.outlook == Outlook::EntriesUnderWay && scene.leader().is_none() {
         return "Nobody leads, and no node could win a majority now. Entries of the last leader are still on their way."

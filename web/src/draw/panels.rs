@@ -291,7 +291,9 @@ pub fn branches(timeline: &Timeline) -> Vec<Mark> {
         None => String::new(),
     };
     let group = Mark::of("span", "tabs").set("role", "group").set("aria-label", "Branches");
-    vec![group.with_all(timeline.branches.iter().map(tab)), Mark::of("span", "quiet").text(words)]
+    // Beside a lesson its end may be cut off.
+    let words = Mark::of("span", "quiet").set("title", words.clone()).text(words);
+    vec![group.with_all(timeline.branches.iter().map(tab)), words]
 }
 
 /// What one can do, as a button.

@@ -15,6 +15,9 @@ use web_sys::{
 /// How many pixels of a photo there are to one of the stage: sharp on a slide.
 const PIXELS: f64 = 2.0;
 
+/// What a file has round a picture, in its units: on the page, a long label may reach into the border of its card.
+const MARGIN: u64 = 20;
+
 const SVG: &str = "http://www.w3.org/2000/svg";
 
 impl State {
@@ -61,11 +64,13 @@ impl State {
             }
         }
         let view_box = svg.get_attribute("viewBox").unwrap_or_default();
-        let sides: Vec<&str> = view_box.split(' ').collect();
+        let side = |side: &str| Some(side.split('.').next()?.parse::<u64>().ok()? + 2 * MARGIN);
+        let sides: Vec<u64> = view_box.split(' ').filter_map(side).collect();
         let &[_, _, width, height] = &*sides else { return Err("a picture has a size".into()) };
         let picture: Element = svg.clone_node_with_deep(true)?.unchecked_into();
-        picture.set_attribute("width", width)?;
-        picture.set_attribute("height", height)?;
+        picture.set_attribute("viewBox", &format!("-{MARGIN} -{MARGIN} {width} {height}"))?;
+        picture.set_attribute("width", &width.to_string())?;
+        picture.set_attribute("height", &height.to_string())?;
         let style = self.document()?.create_element_ns(Some(SVG), "style")?;
         // A file has no page behind it: the background is a part of the picture.
         styles.push_str("svg { position: static !important; background: var(--card); }");

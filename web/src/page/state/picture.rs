@@ -221,6 +221,8 @@ impl State {
         let counts_on = narration::is_same_but_for_numbers(shown, &sentence);
         if *shown != sentence && (all || !self.playing || counts_on || now_ms - since >= stays_ms) {
             self.write("#sentence", &narration::unbroken(&sentence))?;
+            let is_refusal = sentence.starts_with(narration::REFUSAL);
+            self.root.class_list().toggle_with_force("refused", is_refusal)?;
             self.sentence = (if counts_on { *since } else { now_ms }, sentence);
         }
         self.say(scene, all, now_ms)?;
