@@ -1,6 +1,6 @@
 //! Full disks: the node is read-only until there is room, and nothing acknowledged is lost.
 
-use crate::harness::{Cluster, skipped, wait_until};
+use crate::harness::{Cluster, Node, cli_command, skipped, wait_until};
 use crate::load::{Load, block_on, set};
 use raft_core::error::Error;
 use raft_native::client::{Client, Failure};
@@ -47,10 +47,16 @@ fn a_node_alone_whose_disk_is_full_refuses_writes_serves_reads_and_goes_on_when_
     cluster.lines(1).wait_for("that the disk is full", |line| line.contains("] Disk full: "));
     let keys = cluster.cli(["list", "--keys-only"]).stdout;
     assert_eq!(keys.lines().count(), written);
+    // Who begins to watch only now is told, and once.
+    let watch = Node::spawn(cli_command().env("RAFT_CLUSTER", cluster.list()).arg("watch"));
+    let is_told = |line: &str| line.ends_with("has a full disk and takes no writes");
+    watch.lines.wait_for("that the disk is full", is_told);
 
     disk.grow();
     let room = |line: &str| line == "[LEADER] Disk has room again: takes writes";
     cluster.lines(1).wait_for("that there is room", room);
+    watch.lines.wait_for("that there is room", |line| line.ends_with("space on its disk again"));
+    assert_eq!(watch.lines.all().iter().filter(|line| is_told(line)).count(), 1);
     let set = cluster.cli(["set", "name", "Alice"]);
     assert_eq!(set.all(), (0, "OK (committed to 1/1 nodes)\n", ""));
 }

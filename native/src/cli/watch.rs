@@ -14,6 +14,7 @@ use raft_core::wire::Frame;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};
+use std::mem;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -26,7 +27,8 @@ Examples:
 It goes on until Ctrl-C, and watches members that are added meanwhile, too. A line is the time
 since the start, the node, and what happened there, with the section of the Raft paper or thesis
 that has the rule. With --json, \"at\" is that time in microseconds; while no node is heard from,
-lines have nothing else. Keys and values are never shown.";
+lines have nothing else. Keys and values are never shown. The page opens such a file of up
+to 16 MiB, some minutes of a busy cluster; of a longer one, take the end with tail.";
 
 /// How long a node may take to accept a watcher.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -128,6 +130,7 @@ impl Members {
 struct Known {
     node: Option<NodeId>,
     state: State,
+    is_disk_full: bool,
 }
 
 #[derive(Default, PartialEq, Eq)]
@@ -158,8 +161,15 @@ impl Known {
         if sighting.missed > 0 {
             lines.push(format!("({} moments were missed here)", sighting.missed));
         }
-        let is_shown = |event: &&Event| all || !matches!(event, Event::Committed { .. });
+        let is_shown = |event: &&Event| match event {
+            Event::Committed { .. } => all,
+            Event::DiskFull { is_full } => {
+                *is_full != mem::replace(&mut self.is_disk_full, *is_full)
+            }
+            _ => true,
+        };
         lines.extend(sighting.events.iter().filter(is_shown).map(ToString::to_string));
+        self.is_disk_full = sighting.is_disk_full();
         lines
     }
 }
