@@ -29,7 +29,7 @@ use node::Node;
 use raft_core::id::{Incarnation, NodeId, Term};
 use raft_core::raft::event::{Event, RoleName};
 use raft_core::request::Status;
-use raft_core::sighting::Sighting;
+use raft_core::sighting::{EVENTS_MAX, Sighting};
 use raft_core::time::Instant;
 use raft_core::vec_map::VecMap;
 use sample::Samples;
@@ -138,18 +138,27 @@ impl Live {
         self.make_room(id);
         let Some(was) = self.nodes.get_mut(&id) else { return Ok(()) };
         let before = was.heard_at.replace(at);
+        let mut was_full = was.seen.last().is_some_and(|seen| seen.is_disk_full);
         let comes = before.is_none() || was.spell().role == Role::Silent;
         if comes {
             let says = format!("is heard from: {}", words::status(status));
             self.tell(id, status.term, Told::of(&says, "", Turn::Started));
         }
-        let gap = sighting.missed.saturating_add(sighting.left_out);
         if sighting.missed > 0 {
             let says = format!("showed {} moments that this page missed", sighting.missed);
             self.tell(id, status.term, Told::of(&says, "", Turn::Gap));
         }
         for event in &sighting.events {
+            // It is told again while it lasts.
+            if let Event::DiskFull { is_full } = event
+                && *is_full == std::mem::replace(&mut was_full, *is_full)
+            {
+                continue;
+            }
             self.event(id, status.leader == Some(id), event);
+        }
+        if sighting.events.len() >= EVENTS_MAX {
+            self.tell(id, status.term, Told::of("did more than it could show", "", Turn::Gap));
         }
         if status.role == RoleName::Leader {
             self.catch_up(id, status.term);
@@ -160,7 +169,6 @@ impl Live {
         let before = self.nodes.get(&id).and_then(|node| node.seen.last());
         let has_stored = before.is_some_and(|before| before.durable < seen.durable);
         if let Some(node) = self.nodes.get_mut(&id) {
-            node.missed = node.missed.saturating_add(gap);
             node.keep(seen);
         }
         // Not whom this one names: a node that catches up names members of long ago.

@@ -4,6 +4,8 @@
 mod changes;
 #[path = "live/members.rs"]
 mod members;
+#[path = "live/operations.rs"]
+mod operations;
 #[path = "live/sightings.rs"]
 mod sightings;
 
@@ -12,7 +14,7 @@ use raft_core::raft::Raft;
 use raft_core::raft::event::{Event, RoleName, WhyFollower};
 use raft_core::raft::membership::{Goal, Member};
 use raft_core::replica::Replica;
-use raft_core::sighting::{Kind, Sent, Sighting};
+use raft_core::sighting::{EVENTS_MAX, Kind, Sent, Sighting};
 use raft_core::time::Instant;
 use raft_web::draw::{panels, stage, timeline};
 use raft_web::link::Link;
@@ -45,7 +47,7 @@ fn cluster_is_shown_as_its_nodes_say_it_is() {
     assert_eq!(scene.leader().map(|leader| leader.commit), Some(Index(7)));
     let cell = &scene.logs.rows[0].cells[0];
     assert!(matches!(cell, Cell::Entry { term: Term(4), applied: true, .. }), "{cell:?}");
-    let words = "Node 2 leads term 4. Its followers have all that is committed.";
+    let words = "Node 2 leads term 4. Its followers keep up.";
     assert_eq!(live.sentence(), words);
     // It may have led for long before it was heard here.
     assert_eq!(
@@ -76,7 +78,7 @@ fn who_comes_back_to_a_cluster_is_told_of_no_failure() {
     live.take_in(ms(300_000), sighting(1, 2, 4, 7)).unwrap();
     assert!(live.quorum().holds);
     healthy(&mut live, 300_050, 301_000, &[1, 2, 3], 2, 4);
-    let words = "Node 2 leads term 4. Its followers have all that is committed.";
+    let words = "Node 2 leads term 4. Its followers keep up.";
     assert_eq!(live.sentence(), words);
     let story = live.scene(&view(None)).story;
     assert!(story.iter().all(|says| says.turn != Turn::Fault), "{story:?}");
@@ -85,7 +87,8 @@ fn who_comes_back_to_a_cluster_is_told_of_no_failure() {
 /// A browser that reaches one node alone, as through a forwarded port.
 #[test]
 fn who_was_never_heard_from_here_is_as_the_others_say() {
-    for (leader, heard, words) in [(1, 3, "leads term 4."), (2, 1, "leads term 4, as others say.")]
+    for (leader, heard, words) in
+        [(1, 3, "leads term 4. Its followers keep up."), (2, 1, "leads term 4, as others say.")]
     {
         let mut live = Live::default();
         (0..=2_000)
@@ -203,7 +206,14 @@ fn what_was_missed_is_said() {
     live.take_in(ms(60), Sighting { missed: 12, left_out: 3, ..sighting(1, 1, 1, 2) }).unwrap();
     let gaps: Vec<Turn> = live.scene(&view(None)).story.iter().map(|told| told.turn).collect();
     assert_eq!(gaps, [Turn::Gap, Turn::Started]);
-    assert_eq!(live.state().last().map(String::as_str), Some("15 things left out"));
+    assert_eq!(live.state().last().map(String::as_str), Some("1 gap in what was seen"));
+    live.stay(ms(30));
+    assert!(live.state().iter().all(|words| !words.contains("gap")), "not before it");
+    let events = vec![Event::BecameLeader { term: Term(1) }; EVENTS_MAX];
+    live.take_in(ms(90), Sighting { left_out: 500, ..sighting(1, 1, 1, 2) }).unwrap();
+    live.take_in(ms(140), Sighting { events, ..sighting(1, 1, 1, 2) }).unwrap();
+    live.follow();
+    assert_eq!(live.state().last().map(String::as_str), Some("2 gaps in what was seen"));
 }
 
 #[test]
@@ -435,17 +445,6 @@ fn who_is_not_heard_by_the_leader_does_not_count_for_the_quorum() {
         assert!(live.quorum().holds);
         assert!(live.sentence().starts_with("Node 3 answers here, but its leader does not hear"));
     }
-}
-
-#[test]
-fn numbers_from_outside_are_added_up_to_the_largest() {
-    let mut live = Live::default();
-    let most = 1 << 53;
-    for at in 1..4_000 {
-        let seen = Sighting { missed: most, left_out: most, ..sighting(1 + at % 2, 1, 1, 2) };
-        live.take_in(ms(at), seen).unwrap();
-    }
-    assert!(live.state().contains(&format!("{} things left out", u64::MAX)));
 }
 
 #[test]

@@ -299,10 +299,13 @@ fn words(scene: &Scene, node: &Node) -> Vec<Mark> {
             .text(text)
     };
     let term = if r < 30.0 { format!("t{}", node.term) } else { format!("term {}", node.term) };
+    // A real node may have any number; three digits fill the circle.
+    let id = node.id.to_string();
+    let size = r * 0.74 * (3.0 / id.len().max(3) as f64);
     let mut words = match node.role {
-        Role::Down | Role::Silent => vec![word("id", 0.0, r * 0.26, r * 0.74, node.id.to_string())],
+        Role::Down | Role::Silent => vec![word("id", 0.0, r * 0.26, size, id)],
         _ => vec![
-            word("id", 0.0, r * 0.12, r * 0.74, node.id.to_string()),
+            word("id", 0.0, r * 0.12, size, id),
             word("term", 0.0, r * 0.52, (r * 0.31).max(10.5), term),
         ],
     };

@@ -50,6 +50,7 @@ struct Plan {
 struct Sketch {
     id: NodeId,
     is_up: bool,
+    is_disk_full: bool,
     /// Entries of the leader that it has not.
     behind: u64,
 }
@@ -75,6 +76,13 @@ impl Live {
         }
         if ids.iter().any(|id| self.is_wiped(*id, here)) {
             differs += " Who has lost its data is down here, and would come back with it.";
+        }
+        let is_changing = |seen: &Seen| {
+            seen.members.is_joint()
+                || seen.members.learners.values().any(|goal| *goal != Goal::Stay)
+        };
+        if self.best(here).is_some_and(is_changing) {
+            differs += " The change of members that is under way does not go on here.";
         }
         let says = format!(
             "A simulation that begins as your cluster was: {}. Keys and values are not copied: nodes never show \
@@ -114,9 +122,13 @@ impl Live {
             let told = followers.filter(|follower| follower.node == id).map(|f| f.match_index.0);
             told.chain(seen(id).map(|seen| seen.last.0)).max()
         };
+        // One that its leader has not missed yet is crossed out on the stage already.
+        let answers =
+            |id| self.answers(id, here).unwrap_or(self.is_heard_by_leader(id, here).is_none());
         let sketch = |(id, number): (&NodeId, u64)| Sketch {
             id: NodeId(number),
-            is_up: self.answers(*id, here) != Some(false) && !self.is_wiped(*id, here),
+            is_up: answers(*id) && !self.is_wiped(*id, here),
+            is_disk_full: self.is_disk_full(*id, here),
             behind: last - has(*id).unwrap_or(last).min(last),
         };
         let place = ids.iter().position(|id| *id == leader)?;
@@ -136,13 +148,14 @@ impl Plan {
     /// Brings it about. Returns what has come of it, in words.
     fn build(&self, run: &mut Run) -> Vec<String> {
         let learners = self.nodes.len() as u64 - self.voters;
-        let mut has = vec![format!("{} voters", self.voters)];
+        let many = |count, what| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
+        let mut has = vec![many(self.voters, "voter")];
         let term = lead(run, self.leader, self.term);
         for number in self.voters + 1..=self.nodes.len() as u64 {
             add(run, NodeId(number));
         }
         if learners > 0 {
-            has.push(format!("{learners} learner{}", if learners == 1 { "" } else { "s" }));
+            has.push(many(learners, "learner"));
         }
         let leads = match (self.leads, self.is_named) {
             (true, _) => "leads",
@@ -169,6 +182,8 @@ impl Plan {
             }
             if !node.is_up {
                 has.push(format!("node {} is down", node.id));
+            } else if node.is_disk_full {
+                has.push(format!("node {} has a full disk", node.id));
             }
         }
         if !self.leads {
@@ -177,7 +192,7 @@ impl Plan {
         has
     }
 
-    /// Writes so many entries, of which those that are behind miss the last. Then who is down crashes. Returns
+    /// Writes so many entries, of which those that are behind miss the last. Then who is down crashes, and disks fill up. Returns
     /// how many entries each node has.
     fn write(&self, run: &mut Run, entries: u64) -> Vec<u64> {
         let (mut apart, end) = (Vec::new(), last(run) + entries);
@@ -203,12 +218,20 @@ impl Plan {
         for node in self.nodes.iter().filter(|node| !node.is_up) {
             run.act(Command::Crash(node.id));
         }
+        for node in self.nodes.iter().filter(|node| node.is_disk_full) {
+            run.act(Command::FullDisk { node: node.id, is_full: true });
+        }
         if !self.leads && self.nodes.iter().any(|node| node.id == self.leader && node.is_up) {
             run.act(Command::Crash(self.leader));
             run.act(Command::Restart(self.leader));
         }
         if !apart.is_empty() {
             run.act(Command::HealAll);
+        }
+        if leader(run).is_some() && self.leads {
+            // Who was apart for long has begun to ask for votes; the real one follows.
+            let asks = |replica: &Replica| look::role(replica.raft()) == Role::PreCandidate;
+            play(run, |run| !run.sim().nodes().filter_map(raft_sim::Node::replica).any(asks));
         }
         lasts
     }

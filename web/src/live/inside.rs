@@ -100,6 +100,9 @@ fn facts_of(seen: &Seen, stayed: Duration) -> Vec<Fact> {
         fact("committed", up_to(seen.commit)),
         fact("applied", up_to(seen.applied)),
     ];
+    if seen.is_disk_full {
+        facts.insert(0, fact("disk", "full: it stores no more writes"));
+    }
     if seen.snapshot > Index(0) {
         facts.push(fact("snapshot", up_to(seen.snapshot)));
     }

@@ -135,7 +135,7 @@ impl Live {
                 frozen: false,
                 slow_disk: false,
                 hung_disk: false,
-                full_disk: false,
+                full_disk: self.is_disk_full(id, here),
                 clock_ppm: 1_000_000,
             },
             selected: view.has_picked(id),

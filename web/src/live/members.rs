@@ -44,7 +44,9 @@ impl Live {
         if self.is_forgotten(at) {
             return None;
         }
-        let all = || self.nodes.iter().filter_map(|(id, node)| Some((*id, node.at(at)?)));
+        let all = self.nodes.iter().filter_map(|(id, node)| Some((*id, node.at(at)?)));
+        let all: Vec<_> = all.filter(|(id, seen)| !self.is_undone(*id, seen, at)).collect();
+        let all = || all.iter().copied();
         // One that was removed learns of later terms from those who turn it away, but not that it was removed.
         let is_left_behind = |id: NodeId, seen: &Seen| {
             all().any(|(_, other)| {
@@ -62,6 +64,17 @@ impl Live {
                 seen.members.members.len(),
             )
         })
+    }
+
+    /// Whether a node was last seen in a term that a majority has not reached since: they were restored from a backup.
+    fn is_undone(&self, id: NodeId, seen: &Seen, at: Instant) -> bool {
+        let is_earlier = |voter: NodeId| {
+            let other = self.nodes.get(&voter).and_then(|node| node.at(at));
+            // One that is wiped is in an earlier term, too, and of no cluster.
+            let other = other.filter(|other| other.cluster == seen.cluster);
+            other.is_some_and(|other| other.at > seen.at && other.term < seen.term)
+        };
+        self.nodes[&id].is_silent(at) && seen.members.has_quorum(is_earlier)
     }
 
     /// Whether a moment is too long ago. One that is kept of quiet nodes alone would look like an outage of the busy ones.

@@ -23,20 +23,12 @@ pub(super) struct Node {
     pub(super) heard_at: Option<Instant>,
     /// How it was before this moment is forgotten.
     pub(super) kept_from: Instant,
-    /// What it left out, or was too slow to be told, since it was first heard from.
-    pub(super) missed: u64,
 }
 
 impl Node {
     pub(super) fn new(at: Instant) -> Self {
         let spell = Spell { step: 0, from: at, role: Role::Silent, term: Term(0), frozen: false };
-        Self {
-            seen: Vec::new(),
-            spells: [spell].into(),
-            heard_at: None,
-            kept_from: Instant(0),
-            missed: 0,
-        }
+        Self { seen: Vec::new(), spells: [spell].into(), heard_at: None, kept_from: Instant(0) }
     }
 
     /// Whether it would be known at a moment that it is silent.

@@ -52,6 +52,12 @@ impl Live {
         is_foreign && self.led(at).is_none()
     }
 
+    /// Whether a node answers and has no room for writes.
+    pub(super) fn is_disk_full(&self, id: NodeId, at: Instant) -> bool {
+        let heard = self.nodes.get(&id).filter(|node| !node.is_silent(at));
+        heard.and_then(|node| node.at(at)).is_some_and(|seen| seen.is_disk_full)
+    }
+
     /// Whether nobody listened at a moment, or had done so again for less than `since`.
     pub(super) fn was_away(&self, at: Instant, since: Duration) -> bool {
         self.away

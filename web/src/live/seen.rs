@@ -25,6 +25,7 @@ pub(super) struct Seen {
     pub(super) applied: Index,
     pub(super) snapshot: Index,
     pub(super) keys: u64,
+    pub(super) is_disk_full: bool,
     pub(super) members: Rc<Configuration>,
     pub(super) followers: Vec<FollowerStatus>,
     pub(super) tail: Vec<Term>,
@@ -45,6 +46,7 @@ impl Seen {
             applied: status.applied_index,
             snapshot: status.snapshot_index,
             keys: status.keys,
+            is_disk_full: sighting.is_disk_full(),
             members: Rc::new(status.configuration),
             followers: status.followers,
             tail: sighting.tail.clone(),
@@ -74,6 +76,7 @@ impl Seen {
         let (these, those): (Vec<_>, Vec<_>) = (has(self), has(other));
         self.stands_as(other)
             && logs(self) == logs(other)
+            && self.is_disk_full == other.is_disk_full
             && these == those
             && self.tail == other.tail
             && self.members == other.members

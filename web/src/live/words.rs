@@ -7,12 +7,15 @@ use crate::record::Arrow;
 use crate::scene::{Kind, Role, Standing, Turn};
 use raft_core::id::{Index, NodeId};
 use raft_core::raft::event::RoleName;
-use raft_core::request::Status;
+use raft_core::request::{FollowerStatus, Status};
 use raft_core::time::{Instant, micros};
 use std::time::Duration;
 
 /// Elections are counted over so long.
 const HOUR_US: u64 = 3_600_000_000;
+
+/// A follower keeps up if it has what was committed so long ago.
+const LAG_MAX: Duration = Duration::from_secs(1);
 
 const ALL_SILENT: &str = "No node is heard from: all are down, or out of reach.";
 
@@ -58,9 +61,16 @@ impl Live {
             1 => format!("1 election seen in {watched}"),
             many => format!("{many} elections seen in {watched}"),
         });
-        let missed = self.nodes.values().fold(0, |sum: u64, node| sum.saturating_add(node.missed));
-        if missed > 0 {
-            state.push(format!("{missed} things left out"));
+        // Messages are samples anyway.
+        match self
+            .happenings
+            .iter()
+            .filter(|told| told.turn == Turn::Gap && told.at <= here)
+            .count()
+        {
+            0 => {}
+            1 => state.push("1 gap in what was seen".to_owned()),
+            gaps => state.push(format!("{gaps} gaps in what was seen")),
         }
         state
     }
@@ -196,7 +206,8 @@ impl Live {
                 }
             };
         };
-        format!("Node {id} leads term {}.{}{but}", spell.term, self.lag(id))
+        let then = self.full_disks().unwrap_or_else(|| self.lag(id));
+        format!("Node {id} leads term {}.{then}{but}", spell.term)
     }
 
     /// Why nothing can be said of the cluster at a moment.
@@ -215,28 +226,48 @@ impl Live {
         words.to_owned()
     }
 
+    /// Whose disks are full, if any are, and whether that stops writes.
+    fn full_disks(&self) -> Option<String> {
+        let here = self.here();
+        let is_full = |id: NodeId| self.is_disk_full(id, here);
+        let full = self.shown(here).into_iter().filter(|id| is_full(*id));
+        let full: Vec<String> = full.map(|id| id.to_string()).collect();
+        let stores = |id: NodeId| !is_full(id) && self.answers(id, here) != Some(false);
+        let then = match self.best(here)?.members.has_quorum(stores) {
+            true => "",
+            false => " Nothing can be written until there is room.",
+        };
+        (!full.is_empty()).then(|| format!(" Full disk: node {}.{then}", full.join(", node ")))
+    }
+
     /// How far the followers are behind their leader, in a sentence.
     fn lag(&self, leader: NodeId) -> String {
-        let here = self.here();
-        let Some(seen) = self.nodes[&leader].at(here) else { return String::new() };
-        let is_heard = |id: NodeId| self.nodes.get(&id).is_some_and(|node| !node.is_silent(here));
-        let lags = seen.followers.iter().filter(|follower| is_heard(follower.node));
-        // A new leader knows nothing of its followers yet; what one has on disk and knows to be committed, it has.
-        let lags = lags.map(|follower| {
-            let has = match self.nodes[&follower.node].at(here) {
+        let (here, node) = (self.here(), &self.nodes[&leader]);
+        let Some(seen) = node.at(here) else { return String::new() };
+        // Under load each lacks some at any moment, and the sentence would never stand still.
+        let due = node.at(Instant(here.0.saturating_sub(micros(LAG_MAX)))).unwrap_or(seen).commit;
+        // What each has; nothing if that is not known.
+        let has = |follower: &FollowerStatus| {
+            let heard = self.nodes.get(&follower.node).filter(|node| !node.is_silent(here));
+            let has = match heard.and_then(|node| node.at(here)) {
                 // It was wiped, and its leader has not found out.
-                Some(own) if own.cluster != seen.cluster || own.last == Index(0) => own.commit,
-                own => follower
-                    .match_index
-                    .max(own.map_or(Index(0), |own| own.commit.min(own.durable))),
+                Some(own) if own.cluster != seen.cluster || own.last == Index(0) => {
+                    Some(own.commit)
+                }
+                // A new leader knows nothing of its followers yet; what one has on disk and knows to be committed, it has.
+                Some(own) => Some(follower.match_index.max(own.commit.min(own.durable))),
+                None if self.answers(follower.node, here) != Some(true) => return None,
+                None => Some(follower.match_index).filter(|known| known.0 > 0),
             };
-            (seen.commit.0.saturating_sub(has.0), follower.node)
-        });
-        match lags.max() {
-            Some((0, _)) => " Its followers have all that is committed.".to_owned(),
-            Some((1, id)) => format!(" Node {id} lacks 1 committed entry."),
-            Some((lag, id)) => format!(" Node {id} lacks {lag} committed entries."),
-            None => String::new(),
+            Some((has, follower.node))
+        };
+        match seen.followers.iter().filter_map(has).min() {
+            Some((Some(has), id)) if has < due.min(seen.commit) => match seen.commit.0 - has.0 {
+                1 => format!(" Node {id} lacks 1 committed entry."),
+                lag => format!(" Node {id} lacks {lag} committed entries."),
+            },
+            Some((Some(_), _)) => " Its followers keep up.".to_owned(),
+            Some((None, _)) | None => String::new(),
         }
     }
 }

@@ -222,7 +222,7 @@ fn recording_does_not_blame_the_network_for_a_wiped_node() {
     for words in ["Node 2 lacks 2 committed entries", "Node 2 answers without its data"] {
         assert!(said.iter().any(|said| said.contains(words)), "{words}");
     }
-    assert!(said.last().is_some_and(|said| said.ends_with("have all that is committed.")));
+    assert!(said.last().is_some_and(|said| said.ends_with("keep up.")));
 }
 
 #[test]

@@ -71,6 +71,10 @@ impl State {
         picture.set_attribute("viewBox", &format!("-{MARGIN} -{MARGIN} {width} {height}"))?;
         picture.set_attribute("width", &width.to_string())?;
         picture.set_attribute("height", &height.to_string())?;
+        if self.attached.is_some() {
+            // Its styles ask for this of the page.
+            picture.class_list().add_1("attached")?;
+        }
         let style = self.document()?.create_element_ns(Some(SVG), "style")?;
         // A file has no page behind it: the background is a part of the picture.
         styles.push_str("svg { position: static !important; background: var(--card); }");

@@ -1,0 +1,153 @@
+//! What an operator does to a cluster, and what befalls it: load, full disks, a backup that is restored.
+
+use crate::sightings::{founded, healthy, ms, sighting};
+use crate::{forked, raft, view};
+use raft_core::id::{Incarnation, Index, NodeId};
+use raft_core::raft::event::{Event, RoleName};
+use raft_core::sighting::Sighting;
+use raft_web::live::Live;
+use raft_web::look;
+
+/// For two seconds these nodes are heard from. Node 2 leads term 4, and each is as `but` makes it.
+fn heard(live: &mut Live, nodes: &[u64], but: impl Fn(&mut Sighting)) {
+    let from = live.end().0 / 1_000 + 50;
+    for at in (from..from + 2_000).step_by(50) {
+        for node in nodes {
+            let mut seen = sighting(*node, 2, 4, 40);
+            but(&mut seen);
+            live.take_in(ms(at), seen).unwrap();
+        }
+    }
+}
+
+fn full(nodes: &[u64]) -> impl Fn(&mut Sighting) {
+    |seen| {
+        if nodes.contains(&seen.status.node.0) {
+            seen.events.push(Event::DiskFull { is_full: true });
+        }
+    }
+}
+
+#[test]
+fn full_disks_are_shown_while_they_last_and_told_once() {
+    let mut live = Live::default();
+    heard(&mut live, &[1, 2, 3], full(&[1]));
+    assert_eq!(live.sentence(), "Node 2 leads term 4. Full disk: node 1.");
+    heard(&mut live, &[1, 2, 3], full(&[1, 3]));
+    assert!(
+        live.sentence().ends_with("node 1, node 3. Nothing can be written until there is room.")
+    );
+    let scene = live.scene(&view(None));
+    let marks: Vec<bool> = scene.nodes.iter().map(|node| node.machine.full_disk).collect();
+    assert_eq!(marks, [true, false, true]);
+    assert_eq!(scene.story.iter().filter(|told| told.says.contains("full disk")).count(), 2);
+
+    let (run, says) = forked(&live);
+    assert!(says.contains("node 3 has a full disk"), "{says}");
+    let is_full = |id| raft(&run, id).expect("it runs").disk_is_full();
+    assert_eq!([1, 2, 3].map(is_full), [true, false, true]);
+
+    heard(&mut live, &[1, 2, 3], full(&[]));
+    assert_eq!(live.sentence(), "Node 2 leads term 4. Its followers keep up.");
+}
+
+#[test]
+fn cluster_that_is_restored_from_a_backup_has_the_members_of_the_backup() {
+    let mut live = Live::default();
+    heard(&mut live, &[1, 2, 4], |seen| seen.status.configuration = founded([1, 2, 4].into_iter()));
+    [1, 2, 4].into_iter().for_each(|id| live.lose(live.end(), NodeId(id)));
+    healthy(&mut live, 2_100, 4_000, &[1, 2, 3], 3, 2);
+    let members = |live: &Live| live.members().iter().map(|(id, _)| id.0).collect::<Vec<u64>>();
+    assert_eq!((members(&live), live.quorum().heard), (vec![1, 2, 3], 3));
+    healthy(&mut live, 4_000, 7_000, &[1, 3], 3, 2);
+    assert!(live.quorum().holds, "{}", live.sentence());
+    live.stay(ms(1_000));
+    assert_eq!(live.scene(&view(None)).nodes.last().map(|node| node.id), Some(NodeId(4)));
+}
+
+#[test]
+fn sentence_stands_still_under_load_until_a_follower_falls_behind() {
+    let mut live = Live::default();
+    let mut load = |at: u64, has: u64| {
+        let mut leader = sighting(2, 2, 4, at);
+        leader.status.followers[0].match_index = Index(has);
+        for seen in [leader, sighting(1, 2, 4, has), sighting(3, 2, 4, at)] {
+            live.take_in(ms(at), seen).unwrap();
+        }
+        live.sentence()
+    };
+    for at in (100..3_000).step_by(50) {
+        let said = load(at, at - at % 150 / 2);
+        assert!(at < 1_100 || said.ends_with("keep up."), "{at}: {said}");
+    }
+    let said = (3_000..=4_500).step_by(50).map(|at| load(at, 3_000)).last();
+    assert!(said.is_some_and(|said| said.ends_with("Node 1 lacks 1500 committed entries.")));
+}
+
+#[test]
+fn follower_that_only_its_leader_hears_is_not_said_to_keep_up_if_it_does_not() {
+    for (has, words) in [(5, " Node 1 lacks 35 committed entries."), (0, "")] {
+        let mut live = Live::default();
+        heard(&mut live, &[2, 3], |seen| {
+            seen.status.followers.iter_mut().take(1).for_each(|it| it.match_index = Index(has));
+        });
+        assert_eq!(
+            live.sentence(),
+            format!("Node 2 leads term 4.{words} This page does not reach node 1.")
+        );
+    }
+}
+
+#[test]
+fn fork_at_the_moment_of_a_crash_has_the_node_down() {
+    let mut live = Live::default();
+    heard(&mut live, &[1, 2, 3], |_| {});
+    live.lose(live.end(), NodeId(3));
+    let (run, says) = forked(&live);
+    assert!(raft(&run, 3).is_none() && says.contains("node 3 is down"), "{says}");
+}
+
+#[test]
+fn follower_that_is_far_behind_begins_a_fork_as_a_follower_and_behind() {
+    for behind in [&[1][..], &[1, 3]] {
+        let mut live = Live::default();
+        heard(&mut live, &[1, 2, 3], |seen| {
+            if behind.contains(&seen.status.node.0) {
+                *seen = sighting(seen.status.node.0, 2, 4, 20);
+            }
+            let late = seen.status.followers.iter_mut().filter(|it| behind.contains(&it.node.0));
+            late.for_each(|it| it.match_index = Index(20));
+        });
+        let (run, says) = forked(&live);
+        let nodes = look::scene(&run, &view(None)).nodes;
+        assert_eq!(raft(&run, 1).map(|raft| raft.role_name()), Some(RoleName::Follower));
+        let lacks = nodes[1].last.0 - nodes[0].last.0;
+        assert!(
+            lacks > 0 && says.contains(&format!("node 1 is behind by {lacks} ")),
+            "{lacks}: {says}"
+        );
+    }
+}
+
+#[test]
+fn fork_says_that_a_change_of_members_does_not_go_on() {
+    let mut live = Live::default();
+    heard(&mut live, &[1, 2, 3], |_| {});
+    assert!(!forked(&live).1.contains("change of members"));
+    heard(&mut live, &[1, 2, 3], |seen| {
+        seen.status.configuration.outgoing = [NodeId(1), NodeId(2)].into_iter().collect();
+    });
+    assert!(forked(&live).1.contains("The change of members that is under way does not go on"));
+}
+
+#[test]
+fn majority_that_is_wiped_is_not_taken_for_a_backup() {
+    let mut live = Live::default();
+    heard(&mut live, &[1, 2, 3], |seen| seen.status.configuration.founder = Incarnation(2));
+    [1, 2, 3].into_iter().for_each(|id| live.lose(live.end(), NodeId(id)));
+    heard(&mut live, &[1, 3], |seen| {
+        *seen = sighting(seen.status.node.0, 2, 0, 0);
+        seen.status.leader = None;
+    });
+    assert!(live.sentence().contains("node 1 answers without its data"), "{}", live.sentence());
+}
