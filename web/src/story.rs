@@ -56,8 +56,10 @@ pub(crate) fn happening(
         (None, _) if sim.options().faults.is_some() => Told::of(&line.text, "plan", Turn::Fault),
         (None, _) => {
             let node = line.text.strip_prefix("restart node ").and_then(|id| id.parse().ok());
-            let is_first = sim.nodes().any(|it| Some(it.id().0) == node && !it.has_restarted());
-            Told::of(&line.text[if is_first { "re".len() } else { 0 }..], "you", Turn::Fault)
+            match sim.nodes().find(|it| Some(it.id().0) == node && !it.has_restarted()) {
+                Some(new) => Told::of(&format!("start node {}", new.id()), "you", Turn::Fault),
+                None => Told::of(&line.text, "you", Turn::Fault),
+            }
         }
     };
     let term = line.node.and_then(|id| sim.nodes().find(|node| node.id() == id)?.replica());

@@ -228,10 +228,12 @@ impl Plan {
         if !apart.is_empty() {
             run.act(Command::HealAll);
         }
-        if leader(run).is_some() && self.leads {
+        if self.leads {
             // Who was apart for long has begun to ask for votes; the real one follows.
             let asks = |replica: &Replica| look::role(replica.raft()) == Role::PreCandidate;
-            play(run, |run| !run.sim().nodes().filter_map(raft_sim::Node::replica).any(asks));
+            let any_asks =
+                |run: &Run| run.sim().nodes().filter_map(raft_sim::Node::replica).any(asks);
+            play(run, |run| !any_asks(run) || leader(run).is_none());
         }
         lasts
     }

@@ -62,12 +62,8 @@ impl Live {
             many => format!("{many} elections seen in {watched}"),
         });
         // Messages are samples anyway.
-        match self
-            .happenings
-            .iter()
-            .filter(|told| told.turn == Turn::Gap && told.at <= here)
-            .count()
-        {
+        let gaps = self.happenings.iter().filter(|told| told.turn == Turn::Gap && told.at <= here);
+        match gaps.count() {
             0 => {}
             1 => state.push("1 gap in what was seen".to_owned()),
             gaps => state.push(format!("{gaps} gaps in what was seen")),
