@@ -14,12 +14,14 @@ mod node;
 mod quorum;
 mod sample;
 mod seen;
+mod trouble;
 mod words;
 
 pub(crate) use belief::NUMBER_MAX;
 pub use belief::believe;
 pub use door::Door;
 pub use fork::Fork;
+pub use quorum::Quorum;
 
 use crate::record::{Spell, bound};
 use crate::scene::{Happening, Role, Turn};
@@ -30,7 +32,7 @@ use raft_core::id::{Incarnation, NodeId, Term};
 use raft_core::raft::event::{Event, RoleName};
 use raft_core::request::Status;
 use raft_core::sighting::{EVENTS_MAX, Sighting};
-use raft_core::time::Instant;
+use raft_core::time::{Instant, micros};
 use raft_core::vec_map::VecMap;
 use sample::Samples;
 use seen::Seen;
@@ -369,6 +371,11 @@ impl Live {
     /// The moment that is looked at.
     pub fn here(&self) -> Instant {
         self.here.unwrap_or(self.now)
+    }
+
+    /// The moment so long before it, or the first.
+    fn ago(&self, time: Duration) -> Instant {
+        Instant(self.here().0.saturating_sub(micros(time)))
     }
 
     /// The newest moment.

@@ -205,7 +205,7 @@ impl Report {
             |nodes: &[NodeId]| configuration.all_voters().filter(|id| nodes.contains(id)).count();
         let of = configuration.all_voters().count();
         if has_quorum(&remembering) {
-            "No leader: an election is under way; ask again in a moment".to_owned()
+            "No leader: an election is under way; ask again in a moment, and if it stays so, look at the network between the nodes".to_owned()
         } else if has_quorum(&up) {
             format!(
                 "No quorum: only {} of {of} nodes remember what was decided; their own messages say what to do",

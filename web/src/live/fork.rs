@@ -84,6 +84,9 @@ impl Live {
         if self.best(here).is_some_and(is_changing) {
             differs += " The change of members that is under way does not go on here.";
         }
+        if self.hidden_trouble().is_some() {
+            differs += " No link is cut here, and no disk hangs: nodes do not show which does.";
+        }
         let says = format!(
             "A simulation that begins as your cluster was: {}. Keys and values are not copied: nodes never show \
              them, nor what is on its way, nor how long each will wait.{}{}",

@@ -2,7 +2,7 @@
 
 use super::{Live, Node, Seen};
 use crate::layout::NODES_MAX;
-use crate::scene::Standing;
+use crate::scene::{Role, Standing};
 use raft_core::id::NodeId;
 use raft_core::raft::event::RoleName;
 use raft_core::time::Instant;
@@ -45,7 +45,7 @@ impl Live {
             return None;
         }
         let all = self.nodes.iter().filter_map(|(id, node)| Some((*id, node.at(at)?)));
-        let all: Vec<_> = all.filter(|(id, seen)| !self.is_undone(*id, seen, at)).collect();
+        let all: Vec<_> = all.filter(|(id, _)| !self.is_outdated(*id, at)).collect();
         let all = || all.iter().copied();
         // One that was removed learns of later terms from those who turn it away, but not that it was removed.
         let is_left_behind = |id: NodeId, seen: &Seen| {
@@ -66,15 +66,15 @@ impl Live {
         })
     }
 
-    /// Whether a node was last seen in a term that a majority has not reached since: they were restored from a backup.
-    fn is_undone(&self, id: NodeId, seen: &Seen, at: Instant) -> bool {
-        let is_earlier = |voter: NodeId| {
-            let other = self.nodes.get(&voter).and_then(|node| node.at(at));
-            // One that is wiped is in an earlier term, too, and of no cluster.
-            let other = other.filter(|other| other.cluster == seen.cluster);
-            other.is_some_and(|other| other.at > seen.at && other.term < seen.term)
+    /// Whether another has begun to lead since a node fell silent. Then that one knows better, and be it in an earlier term
+    /// and with a shorter log: the cluster may have been restored from a backup.
+    fn is_outdated(&self, id: NodeId, at: Instant) -> bool {
+        let silent = self.nodes[&id].spell_at(at);
+        let has_led = |node: &Node| {
+            let mut since = node.spells.iter().rev().take_while(|spell| spell.from > silent.from);
+            since.any(|spell| spell.role == Role::Leader && spell.from <= at)
         };
-        self.nodes[&id].is_silent(at) && seen.members.has_quorum(is_earlier)
+        silent.role == Role::Silent && self.nodes.values().any(has_led)
     }
 
     /// Whether a moment is too long ago. One that is kept of quiet nodes alone would look like an outage of the busy ones.

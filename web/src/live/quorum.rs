@@ -2,7 +2,7 @@
 //! known is nothing bad.
 
 use super::{DIAL_INTERVAL_MS, Live, Node, SILENCE_MAX};
-use crate::scene::{Role, Standing};
+use crate::scene::{Kind, Role, Standing};
 use raft_core::id::{NodeId, Term};
 use raft_core::time::Instant;
 use std::time::Duration;
@@ -20,6 +20,9 @@ pub struct Quorum {
 
 /// How long it may take until a node that is up is heard from: the longest wait to be dialled, and time to answer.
 pub(super) const DIALLED_WITHIN: Duration = Duration::from_millis(DIAL_INTERVAL_MS.1 as u64 + 500);
+
+/// A leader that is alive is answered once in so many microseconds at least.
+const HEARTBEAT_MAX_US: u64 = 3_000_000;
 
 impl Live {
     /// Whether there is a quorum at the moment that is looked at.
@@ -98,7 +101,7 @@ impl Live {
     }
 
     /// The leader of the latest term, by the word of those that are heard from.
-    fn led(&self, at: Instant) -> Option<(NodeId, Term)> {
+    pub(super) fn led(&self, at: Instant) -> Option<(NodeId, Term)> {
         let heard = self.nodes.values().filter(|node| !node.is_silent(at));
         let seen = heard.filter_map(|node| node.at(at));
         let seen = seen.max_by_key(|seen| (seen.term, seen.leader.is_some()))?;
@@ -132,11 +135,20 @@ impl Live {
         Some(self.nodes.get(&id)?.at(at)?.last < told)
     }
 
-    /// The leader, with its term, if it was not heard from here in that term.
+    /// The leader, with its term, if it is not heard from here: not in that term, or no longer while others answer it.
     pub(super) fn led_unheard(&self, at: Instant) -> Option<(NodeId, Term)> {
         self.led(at).filter(|(id, term)| {
             let spell = self.nodes.get(id).map(|node| node.spell_at(at));
-            spell.is_none_or(|spell| spell.role == Role::Silent && spell.term < *term)
+            // That they name it is not enough: they do until their timeout, also if it is dead.
+            let is_answered = |since: Instant| {
+                let from =
+                    (since + SILENCE_MAX).max(Instant(at.0.saturating_sub(HEARTBEAT_MAX_US)));
+                let mut sent = self.samples.between(from, at);
+                sent.any(|sent| sent.to == *id && sent.answer.is_some() && sent.kind != Kind::Vote)
+            };
+            spell.is_none_or(|spell| {
+                spell.role == Role::Silent && (spell.term < *term || is_answered(spell.from))
+            })
         })
     }
 }

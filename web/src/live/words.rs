@@ -1,21 +1,19 @@
 //! A cluster that is watched, in sentences.
 
+use super::Live;
 use super::quorum::DIALLED_WITHIN;
-use super::{Live, SILENCE_MAX};
+use super::trouble::LAG_MAX;
 use crate::layout::NODES_MAX;
 use crate::record::Arrow;
 use crate::scene::{Kind, Role, Standing, Turn};
 use raft_core::id::{Index, NodeId};
 use raft_core::raft::event::RoleName;
 use raft_core::request::{FollowerStatus, Status};
-use raft_core::time::{Instant, micros};
+use raft_core::time::Instant;
 use std::time::Duration;
 
 /// Elections are counted over so long.
 const HOUR_US: u64 = 3_600_000_000;
-
-/// A follower keeps up if it has what was committed so long ago.
-const LAG_MAX: Duration = Duration::from_secs(1);
 
 const ALL_SILENT: &str = "No node is heard from: all are down, or out of reach.";
 
@@ -122,23 +120,41 @@ impl Live {
                 quorum.heard, quorum.voters
             );
         }
-        let shown = self.shown(here).into_iter();
-        // Of one that has just come back its leader has not had the time to tell.
-        let lately = Instant(here.0.saturating_sub(micros(SILENCE_MAX)));
-        let mut apart = shown.filter(|id| {
-            [lately, here].iter().all(|at| self.nodes[id].spell_at(*at).role != Role::Silent)
-                && self.is_heard_by_leader(*id, here) == Some(false)
-        });
-        if let Some(id) = apart.next() {
-            if self.has_lost_entries(id, lately, here) == Some(true) {
-                return format!(
-                    "Node {id} answers without its data, and has no vote until its leader takes it back."
-                );
-            }
-            return format!(
-                "Node {id} answers here, but its leader does not hear from it: look at the network between the two."
-            );
+        self.trouble().unwrap_or_else(|| self.who_leads())
+    }
+
+    /// Who leads or stands, while nothing is known that would keep the cluster from working.
+    fn who_leads(&self) -> String {
+        let (here, but) = (self.here(), self.who_is_silent(true));
+        let spells = self.nodes.iter().map(|(id, node)| (*id, *node.spell_at(here)));
+        let role = |role| {
+            let of = spells.clone().filter(move |(_, spell)| spell.role == role);
+            of.max_by_key(|(_, spell)| spell.term)
+        };
+        // One whose disk hangs stands for ever, and nobody hears of it.
+        let is_news = |from: Instant| role(Role::Leader).is_none() || here - from < LAG_MAX;
+        if let Some((id, spell)) = role(Role::Candidate).filter(|(_, it)| is_news(it.from)) {
+            return format!("Node {id} stands for election in term {}.{but}", spell.term);
         }
+        let Some((id, spell)) = role(Role::Leader) else {
+            return match (self.led_unheard(here), role(Role::PreCandidate)) {
+                (Some((id, term)), _) => {
+                    format!("Node {id} leads term {term}, as others say.{but}")
+                }
+                (None, Some((id, _))) => {
+                    format!("Nobody leads. Node {id} asks whether it would win an election.{but}")
+                }
+                (None, None) => {
+                    format!("Nobody leads: an election begins when a timeout passes.{but}")
+                }
+            };
+        };
+        format!("Node {id} leads term {}.{}{but}", spell.term, self.lag(id))
+    }
+
+    /// Who is not heard from, in sentences that follow another. If the rest `goes_on`, that is said too.
+    pub(super) fn who_is_silent(&self, goes_on: bool) -> String {
+        let (here, quorum) = (self.here(), self.quorum());
         // Those that are gone, and those that only this page does not hear.
         let is_silent = |id: NodeId, at: Instant, is_gone: bool| {
             let spell = self.nodes[&id].spell_at(at);
@@ -146,7 +162,7 @@ impl Live {
                 && (self.answers(id, at) == Some(false)) == is_gone
         };
         // One that has just come, or come back, may not have been dialled yet.
-        let dialled = Instant(here.0.saturating_sub(micros(DIALLED_WITHIN)));
+        let dialled = self.ago(DIALLED_WITHIN);
         let silent = |is_gone: bool| {
             let silent = self.shown(here).into_iter().filter(|id| {
                 self.standing(*id, here) == Standing::Voter
@@ -158,7 +174,7 @@ impl Live {
         let mut but = match &*silent(true) {
             [] => String::new(),
             // Of another it is not known yet.
-            many if quorum.heard <= quorum.voters / 2 => {
+            many if !goes_on || quorum.heard <= quorum.voters / 2 => {
                 format!(" Not heard from: node {}.", many.join(", node "))
             }
             [one] => {
@@ -181,59 +197,7 @@ impl Live {
         {
             but += &format!(" Learner {id} is not heard from.");
         }
-        let spells = self.nodes.iter().map(|(id, node)| (*id, *node.spell_at(here)));
-        let role = |role| {
-            let of = spells.clone().filter(move |(_, spell)| spell.role == role);
-            of.max_by_key(|(_, spell)| spell.term)
-        };
-        if let Some((id, spell)) = role(Role::Candidate) {
-            return format!("Node {id} stands for election in term {}.{but}", spell.term);
-        }
-        let Some((id, spell)) = role(Role::Leader) else {
-            return match (self.led_unheard(here), role(Role::PreCandidate)) {
-                (Some((id, term)), _) => {
-                    format!("Node {id} leads term {term}, as others say.{but}")
-                }
-                (None, Some((id, _))) => {
-                    format!("Nobody leads. Node {id} asks whether it would win an election.{but}")
-                }
-                (None, None) => {
-                    format!("Nobody leads: an election begins when a timeout passes.{but}")
-                }
-            };
-        };
-        let then = self.full_disks().unwrap_or_else(|| self.lag(id));
-        format!("Node {id} leads term {}.{then}{but}", spell.term)
-    }
-
-    /// Why nothing can be said of the cluster at a moment.
-    fn why_unknown(&self, at: Instant) -> String {
-        let words = if self.is_forgotten(at) {
-            "How the nodes were so long ago is not kept, but for their roles on the timeline."
-        } else if self.was_away(at, Duration::ZERO) && !self.follows() {
-            "Nobody was watching then."
-        } else if self.best(at).is_none() {
-            "No node of the cluster has answered yet."
-        } else if self.was_away(at, DIALLED_WITHIN) {
-            DIALLED_AGAIN
-        } else {
-            ALL_SILENT
-        };
-        words.to_owned()
-    }
-
-    /// Whose disks are full, if any are, and whether that stops writes.
-    fn full_disks(&self) -> Option<String> {
-        let here = self.here();
-        let is_full = |id: NodeId| self.is_disk_full(id, here);
-        let full = self.shown(here).into_iter().filter(|id| is_full(*id));
-        let full: Vec<String> = full.map(|id| id.to_string()).collect();
-        let stores = |id: NodeId| !is_full(id) && self.answers(id, here) != Some(false);
-        let then = match self.best(here)?.members.has_quorum(stores) {
-            true => "",
-            false => " Nothing can be written until there is room.",
-        };
-        (!full.is_empty()).then(|| format!(" Full disk: node {}.{then}", full.join(", node ")))
+        but
     }
 
     /// How far the followers are behind their leader, in a sentence.
@@ -241,7 +205,7 @@ impl Live {
         let (here, node) = (self.here(), &self.nodes[&leader]);
         let Some(seen) = node.at(here) else { return String::new() };
         // Under load each lacks some at any moment, and the sentence would never stand still.
-        let due = node.at(Instant(here.0.saturating_sub(micros(LAG_MAX)))).unwrap_or(seen).commit;
+        let due = node.at(self.ago(LAG_MAX)).unwrap_or(seen).commit;
         // What each has; nothing if that is not known.
         let has = |follower: &FollowerStatus| {
             let heard = self.nodes.get(&follower.node).filter(|node| !node.is_silent(here));
@@ -265,6 +229,22 @@ impl Live {
             Some((Some(_), _)) => " Its followers keep up.".to_owned(),
             Some((None, _)) | None => String::new(),
         }
+    }
+
+    /// Why nothing can be said of the cluster at a moment.
+    fn why_unknown(&self, at: Instant) -> String {
+        let words = if self.is_forgotten(at) {
+            "How the nodes were so long ago is not kept, but for their roles on the timeline."
+        } else if self.was_away(at, Duration::ZERO) && !self.follows() {
+            "Nobody was watching then."
+        } else if self.best(at).is_none() {
+            "No node of the cluster has answered yet."
+        } else if self.was_away(at, DIALLED_WITHIN) {
+            DIALLED_AGAIN
+        } else {
+            ALL_SILENT
+        };
+        words.to_owned()
     }
 }
 

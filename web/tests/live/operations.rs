@@ -1,11 +1,11 @@
-//! What an operator does to a cluster, and what befalls it: load, full disks, a backup that is restored.
+//! What an operator does to a cluster, and what befalls it: load, bad disks and links, a backup that is restored.
 
 use crate::sightings::{founded, healthy, ms, sighting};
 use crate::{forked, raft, view};
 use raft_core::id::{Incarnation, Index, NodeId};
 use raft_core::raft::event::{Event, RoleName};
-use raft_core::sighting::Sighting;
-use raft_web::live::Live;
+use raft_core::sighting::{Kind, Sent, Sighting};
+use raft_web::live::{Live, Quorum};
 use raft_web::look;
 
 /// For two seconds these nodes are heard from. Node 2 leads term 4, and each is as `but` makes it.
@@ -34,9 +34,9 @@ fn full_disks_are_shown_while_they_last_and_told_once() {
     heard(&mut live, &[1, 2, 3], full(&[1]));
     assert_eq!(live.sentence(), "Node 2 leads term 4. Full disk: node 1.");
     heard(&mut live, &[1, 2, 3], full(&[1, 3]));
-    assert!(
-        live.sentence().ends_with("node 1, node 3. Nothing can be written until there is room.")
-    );
+    assert!(live.sentence().ends_with(
+        "node 1, node 3. Nothing can be written until a majority answers and has room."
+    ));
     let scene = live.scene(&view(None));
     let marks: Vec<bool> = scene.nodes.iter().map(|node| node.machine.full_disk).collect();
     assert_eq!(marks, [true, false, true]);
@@ -150,4 +150,86 @@ fn majority_that_is_wiped_is_not_taken_for_a_backup() {
         seen.status.leader = None;
     });
     assert!(live.sentence().contains("node 1 answers without its data"), "{}", live.sentence());
+}
+
+#[test]
+fn backup_is_followed_also_into_the_same_term_and_by_a_bare_majority() {
+    let mut live = Live::default();
+    heard(&mut live, &[1, 2, 3, 4, 5], |seen| seen.status.configuration = founded(1..=5));
+    (1..=5).for_each(|id| live.lose(live.end(), NodeId(id)));
+    healthy(&mut live, 2_100, 5_000, &[1, 3], 3, 4);
+    assert_eq!(live.quorum(), Quorum { heard: 2, voters: 3, holds: true });
+    live.lose(live.end(), NodeId(3));
+    assert_eq!(live.quorum().voters, 3, "nor do the others come back without a leader");
+}
+
+#[test]
+fn leader_that_this_page_has_lost_leads_on_if_it_is_answered() {
+    for (is_answered, words) in
+        [(true, "Node 2 leads term 4, as others say."), (false, "Quorum lost")]
+    {
+        let mut live = Live::default();
+        heard(&mut live, &[1, 2, 3], |_| {});
+        [2, 3].into_iter().for_each(|id| live.lose(live.end(), NodeId(id)));
+        let answer = Sent { to: NodeId(2), kind: Kind::Stored };
+        heard(&mut live, &[1], |seen| seen.sent.extend(is_answered.then_some(answer)));
+        assert!(live.sentence().starts_with(words), "{}", live.sentence());
+        assert_eq!(raft(&forked(&live).0, 2).is_some(), is_answered);
+    }
+}
+
+#[test]
+fn followers_that_store_nothing_are_not_said_to_keep_up() {
+    let mut live = Live::default();
+    heard(&mut live, &[1, 2, 3], |seen| {
+        seen.status.last_index = Index(42);
+        if seen.status.node.0 == 2 {
+            seen.status.durable_index = Index(42);
+        }
+    });
+    let words =
+        "Node 2 leads term 4 and commits nothing. Entry 41 waits to be stored by node 1, node 3.";
+    assert_eq!(live.sentence(), words);
+    assert!(forked(&live).1.contains("no disk hangs"));
+}
+
+#[test]
+fn election_that_does_not_end_is_an_outage() {
+    let mut live = Live::default();
+    heard(&mut live, &[1, 2, 3], |_| {});
+    live.lose(live.end(), NodeId(2));
+    let mut said = Vec::new();
+    for _ in 0..3 {
+        heard(&mut live, &[1, 3], |seen| {
+            (seen.status.role, seen.status.leader) = (RoleName::PreCandidate, None);
+        });
+        said.push(live.sentence());
+    }
+    assert!(said[1].starts_with("Nobody leads. Node 3 asks"), "{said:?}");
+    assert!(said[2].starts_with("Nobody gets elected, though a majority answers"), "{said:?}");
+    assert!(said[2].ends_with("Nothing can be written. Not heard from: node 2."), "{said:?}");
+}
+
+#[test]
+fn node_that_its_leader_does_not_hear_hides_no_full_disk() {
+    let mut live = Live::default();
+    heard(&mut live, &[1, 2, 3], |seen| {
+        full(&[3])(seen);
+        seen.status.followers.iter_mut().take(1).for_each(|it| it.silent_ms = Some(5_000));
+    });
+    let said = live.sentence();
+    assert!(said.starts_with("Node 1 answers here, but its leader does not hear"), "{said}");
+    assert!(said.contains("Full disk: node 3. Nothing can be written"), "{said}");
+}
+
+#[test]
+fn candidate_that_nobody_hears_of_does_not_hide_the_leader() {
+    let mut live = Live::default();
+    heard(&mut live, &[1, 2, 3], |seen| {
+        if seen.status.node.0 == 3 {
+            (seen.status.role, seen.status.leader) = (RoleName::Candidate, None);
+            seen.status.term.0 += 1;
+        }
+    });
+    assert!(live.sentence().starts_with("Node 2 leads term 4."), "{}", live.sentence());
 }
