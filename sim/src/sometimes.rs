@@ -33,7 +33,7 @@ points! {
     ElectedAgain: "a leader was elected again, in a later term",
     ElectedAfterAnother: "leadership went from one node to another",
     ElectedBesideOldLeader: "a leader was elected while an older one still believed it led",
-    ElectedWithShorterLog: "a leader's log was shorter than one that ends in an earlier term",
+    ElectedWithShorterLog: "a leader's log was shorter than a voter's that ends in an earlier term",
     ElectedWithUncommitted: "a leader was elected with entries that were not committed",
     ElectedAfterAllCrashed: "a leader was elected after every node had been down",
     ElectedWhileNodesAreDown: "a leader was elected while other nodes were down",

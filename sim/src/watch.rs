@@ -303,8 +303,10 @@ impl Watch {
         let ends = raft.log().term_at(last).map(|term| EntryId { term, index: last });
         let is_longer = |other: &Node| {
             other.replica().zip(ends).is_some_and(|(other, ends)| {
+                // One that is cut off was not compared with it.
+                let voted = (other.raft().term(), other.raft().vote()) == (term, Some(node.id()));
                 let other = other.raft().log().last();
-                other.index > ends.index && other.term < ends.term
+                voted && other.index > ends.index && other.term < ends.term
             })
         };
         s.hit_if(others.any(is_longer), Point::ElectedWithShorterLog);

@@ -1,7 +1,7 @@
 //! Seeds that show what one looks for, found and made small.
 #![cfg(not(target_arch = "wasm32"))]
 
-use raft_core::id::{EntryId, Index, NodeId};
+use raft_core::id::{Index, NodeId};
 use raft_core::raft::event::Event;
 use raft_core::replica::Replica;
 use raft_sim::trace::Line;
@@ -119,18 +119,15 @@ fn shows(name: &str, scene: &Scene) -> bool {
                 .any(|(leader, event)| leader == node && *event == Event::BecameLeader { term })
         }
         "shorter-log" => leaders().any(|leader| {
-            let last = leader.raft().log().last();
-            let is_longer = |other: EntryId| other.index > last.index && other.term < last.term;
             // The leader's first entry is new; that of the election is the one before it.
             let before = running(&scene.before).find(|node| node.raft().id() == leader.raft().id());
-            let own = before.map(|node| node.raft().log().last());
-            running(&scene.then).any(|node| is_longer(node.raft().log().last()))
-                || own.is_some_and(|own| {
-                    running(&scene.then).any(|node| {
-                        let other = node.raft().log().last();
-                        other.index > own.index && other.term < own.term
-                    })
-                })
+            let own = before.expect("it stood").raft().log().last();
+            running(&scene.then).map(Replica::raft).any(|voter| {
+                let other = voter.log().last();
+                (voter.term(), voter.vote()) == (leader.raft().term(), Some(leader.raft().id()))
+                    && other.index > own.index
+                    && other.term < own.term
+            })
         }),
         "figure-8" => leaders().any(|leader| {
             let raft = leader.raft();
