@@ -181,7 +181,7 @@ fn leaderless(scene: &Scene, majority: usize) -> String {
     }
     let newest = scene.story.first().filter(|told| told.turn == Turn::NoWinner);
     if let Some((id, why)) = newest.and_then(|told| Some((told.node?, &told.why))) {
-        return format!("Node {id} has lost its patience and tries anew: {why}.");
+        return format!("Node {id} has lost its patience and begins another round: {why}.");
     }
     if let Some(candidate) = campaigner(scene) {
         return campaign(candidate, scene);

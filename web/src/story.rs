@@ -57,8 +57,10 @@ pub(crate) fn happening(
         (None, _) => {
             let node = line.text.strip_prefix("restart node ").and_then(|id| id.parse().ok());
             match sim.nodes().find(|it| Some(it.id().0) == node && !it.has_restarted()) {
-                Some(new) => Told::of(&format!("start node {}", new.id()), "you", Turn::Fault),
-                None => Told::of(&line.text, "you", Turn::Fault),
+                Some(new) if seen(new.id()).is_none_or(|was| was.role == Role::Down) => {
+                    Told::of(&format!("start node {}", new.id()), "you", Turn::Fault)
+                }
+                _ => Told::of(&line.text, "you", Turn::Fault),
             }
         }
     };

@@ -68,7 +68,7 @@ pub const ALL: &[WhatIf] = &[
         bug: Bug::ReadsBeforeOwnCommit,
         mistake: "A new leader answers reads before it has committed anything.",
         rule: "Until its first entry is committed it does not know what is (§8).",
-        shows: "seed=46.nodes=5.do=4268000-remove-4~5722000-get-x",
+        shows: "seed=46.nodes=5.do=4268000-remove-4~5722000-ask-1~5722000-get-x",
     },
     WhatIf {
         name: "reads-locally",
