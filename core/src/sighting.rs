@@ -27,7 +27,7 @@ pub struct Sighting {
     /// How it is.
     pub status: Status,
     /// What happened, in order. Of several moves of the commit index in a row only the last is told. That the disk is full
-    /// is told again in every sighting while it is, for who comes later.
+    /// is told again in every sighting while it is, for who comes later: [`Sighting::news`] leaves that out.
     pub events: Vec<Event>,
     /// Messages that it sent, the first of them.
     pub sent: Vec<Sent>,
@@ -124,6 +124,14 @@ impl Sighting {
     /// Whether the node's disk has no room for writes.
     pub fn is_disk_full(&self) -> bool {
         is_disk_full(&self.events)
+    }
+
+    /// The events that are news to who was shown last that the disk `was_full`, or was not.
+    pub fn news(&self, mut was_full: bool) -> impl Iterator<Item = &Event> {
+        self.events.iter().filter(move |event| match event {
+            Event::DiskFull { is_full } => *is_full != std::mem::replace(&mut was_full, *is_full),
+            _ => true,
+        })
     }
 }
 

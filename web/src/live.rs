@@ -140,7 +140,7 @@ impl Live {
         self.make_room(id);
         let Some(was) = self.nodes.get_mut(&id) else { return Ok(()) };
         let before = was.heard_at.replace(at);
-        let mut was_full = was.seen.last().is_some_and(|seen| seen.is_disk_full);
+        let was_full = was.seen.last().is_some_and(|seen| seen.is_disk_full);
         let comes = before.is_none() || was.spell().role == Role::Silent;
         if comes {
             let says = format!("is heard from: {}", words::status(status));
@@ -150,13 +150,7 @@ impl Live {
             let says = format!("showed {} moments that this page missed", sighting.missed);
             self.tell(id, status.term, Told::of(&says, "", Turn::Gap));
         }
-        for event in &sighting.events {
-            // It is told again while it lasts.
-            if let Event::DiskFull { is_full } = event
-                && *is_full == std::mem::replace(&mut was_full, *is_full)
-            {
-                continue;
-            }
+        for event in sighting.news(was_full) {
             self.event(id, status.leader == Some(id), event);
         }
         if sighting.events.len() >= EVENTS_MAX {

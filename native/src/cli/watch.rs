@@ -14,7 +14,6 @@ use raft_core::wire::Frame;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};
-use std::mem;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -161,14 +160,8 @@ impl Known {
         if sighting.missed > 0 {
             lines.push(format!("({} moments were missed here)", sighting.missed));
         }
-        let is_shown = |event: &&Event| match event {
-            Event::Committed { .. } => all,
-            Event::DiskFull { is_full } => {
-                *is_full != mem::replace(&mut self.is_disk_full, *is_full)
-            }
-            _ => true,
-        };
-        lines.extend(sighting.events.iter().filter(is_shown).map(ToString::to_string));
+        let is_shown = |event: &&Event| all || !matches!(event, Event::Committed { .. });
+        lines.extend(sighting.news(self.is_disk_full).filter(is_shown).map(ToString::to_string));
         self.is_disk_full = sighting.is_disk_full();
         lines
     }
