@@ -34,7 +34,7 @@ use raft_core::request::Status;
 use raft_core::sighting::{EVENTS_MAX, Sighting};
 use raft_core::time::{Instant, micros};
 use raft_core::vec_map::VecMap;
-use sample::Samples;
+use sample::{FLIGHT, Samples};
 use seen::Seen;
 use std::rc::Rc;
 use std::time::Duration;
@@ -353,7 +353,7 @@ impl Live {
 
     /// Whether something is on its way on the stage.
     pub fn moves(&self) -> bool {
-        self.follows() && self.samples.between(sample::before(self.now), self.now).next().is_some()
+        self.follows() && self.samples.between(before(self.now, FLIGHT), self.now).next().is_some()
     }
 
     /// How many moments, changes, happenings and messages are kept.
@@ -365,11 +365,6 @@ impl Live {
     /// The moment that is looked at.
     pub fn here(&self) -> Instant {
         self.here.unwrap_or(self.now)
-    }
-
-    /// The moment so long before it, or the first.
-    fn ago(&self, time: Duration) -> Instant {
-        Instant(self.here().0.saturating_sub(micros(time)))
     }
 
     /// The newest moment.
@@ -421,6 +416,11 @@ impl Happening {
     fn is(&self, turns: bool) -> bool {
         !turns || self.turn.is_turning_point()
     }
+}
+
+/// The moment so long before another, or the first.
+fn before(at: Instant, time: Duration) -> Instant {
+    Instant(at.0.saturating_sub(micros(time)))
 }
 
 fn role(name: RoleName) -> Role {

@@ -1,6 +1,6 @@
 //! Looking inside a node, an entry or a message of a cluster that is watched.
 
-use super::{Live, SILENCE_MAX, Seen, words};
+use super::{Live, SILENCE_MAX, Seen, before, words};
 use crate::look::View;
 use crate::look::inside::{after_role, fact, members};
 use crate::record::newest;
@@ -76,7 +76,7 @@ impl Live {
     }
 
     fn message(&self, id: u64) -> Option<Inside> {
-        let from = raft_core::time::Instant(self.here().0.saturating_sub(10_000_000));
+        let from = before(self.here(), Duration::from_secs(10));
         let arrow = self.samples.between(from, self.here()).find(|arrow| arrow.id == id)?;
         let facts = vec![
             fact("message", words::message(arrow)),

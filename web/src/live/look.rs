@@ -1,7 +1,7 @@
 //! Looking at a cluster that is watched: from what was seen to a scene, as of a run of the simulator.
 
-use super::sample::{self, FLIGHT};
-use super::{Live, Seen, words};
+use super::sample::FLIGHT;
+use super::{Live, Seen, before, words};
 use crate::look::timeline::{ARROWS_MAX, PARTS, flags};
 use crate::look::{self, STORY_MAX, Stage, View, majority};
 use crate::record::{Arrow, between, newest};
@@ -144,7 +144,7 @@ impl Live {
 
     /// What a message under way says, in one line.
     pub fn message_says(&self, id: u64) -> Option<String> {
-        let mut shown = self.samples.between(sample::before(self.here()), self.here());
+        let mut shown = self.samples.between(before(self.here(), FLIGHT), self.here());
         shown.find(|arrow| arrow.id == id).map(words::message)
     }
 
@@ -172,7 +172,7 @@ impl Live {
                 selected: view.picked == Some(Picked::Message(arrow.id)),
             }
         };
-        self.samples.between(sample::before(here), here).filter(is_shown).map(message).collect()
+        self.samples.between(before(here, FLIGHT), here).filter(is_shown).map(message).collect()
     }
 
     fn logs(&self, view: &View, nodes: &[scene::Node]) -> Logs {

@@ -1,7 +1,7 @@
 //! Who of a cluster that is watched is there, by what the page hears and what the nodes say of each other. What is not
 //! known is nothing bad.
 
-use super::{DIAL_INTERVAL_MS, Live, Node, SILENCE_MAX};
+use super::{DIAL_INTERVAL_MS, Live, Node, SILENCE_MAX, before};
 use crate::scene::{Kind, Role, Standing};
 use raft_core::id::{NodeId, Term};
 use raft_core::time::Instant;
@@ -21,8 +21,8 @@ pub struct Quorum {
 /// How long it may take until a node that is up is heard from: the longest wait to be dialled, and time to answer.
 pub(super) const DIALLED_WITHIN: Duration = Duration::from_millis(DIAL_INTERVAL_MS.1 as u64 + 500);
 
-/// A leader that is alive is answered once in so many microseconds at least.
-const HEARTBEAT_MAX_US: u64 = 3_000_000;
+/// For so long an answer to a leader shows that it is alive: longer than heartbeats are apart with any usual timing.
+const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
 
 impl Live {
     /// Whether there is a quorum at the moment that is looked at.
@@ -141,8 +141,7 @@ impl Live {
             let spell = self.nodes.get(id).map(|node| node.spell_at(at));
             // That they name it is not enough: they do until their timeout, also if it is dead.
             let is_answered = |since: Instant| {
-                let from =
-                    (since + SILENCE_MAX).max(Instant(at.0.saturating_sub(HEARTBEAT_MAX_US)));
+                let from = (since + SILENCE_MAX).max(before(at, ANSWERED_WITHIN));
                 let mut sent = self.samples.between(from, at);
                 sent.any(|sent| sent.to == *id && sent.answer.is_some() && sent.kind != Kind::Vote)
             };

@@ -4,7 +4,7 @@ use crate::record::{Arrow, bound};
 use crate::scene::Kind;
 use raft_core::id::{NodeId, Term};
 use raft_core::sighting::{self, Sent};
-use raft_core::time::{Instant, micros};
+use raft_core::time::Instant;
 use raft_core::vec_map::VecMap;
 use std::time::Duration;
 
@@ -16,11 +16,6 @@ const INTERVAL: Duration = Duration::from_millis(400);
 
 /// The most messages kept.
 const ARROWS_MAX: usize = 20_000;
-
-/// Who was sent after this moment is under way.
-pub(super) fn before(now: Instant) -> Instant {
-    Instant(now.0.saturating_sub(micros(FLIGHT)))
-}
 
 /// The messages that are shown.
 #[derive(Debug, Default)]

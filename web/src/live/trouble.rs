@@ -1,6 +1,6 @@
 //! What is the matter with a cluster that is watched although a majority answers: its network, or its disks.
 
-use super::{Live, Node, SILENCE_MAX};
+use super::{Live, Node, SILENCE_MAX, before};
 use crate::scene::{Role, Standing};
 use raft_core::id::NodeId;
 use std::time::Duration;
@@ -20,14 +20,14 @@ impl Live {
             let answers = [self.answers(id, here), self.is_heard_by_leader(id, here)];
             !is_full(id) && !answers.contains(&Some(false))
         };
+        let full = self.named(&is_full);
         let mut words = self.hidden_trouble().or_else(|| {
-            let (leader, term) = self.led(here).filter(|_| self.named(&is_full).is_some())?;
+            let (leader, term) = full.as_ref().and(self.led(here))?;
             Some(format!("Node {leader} leads term {term}."))
         })?;
-        let has_room = self.best(here)?.members.has_quorum(stores);
-        if let Some(full) = self.named(&is_full) {
+        if let Some(full) = full {
             words += &format!(" Full disk: {full}.");
-            if !has_room {
+            if self.best(here).is_some_and(|best| !best.members.has_quorum(stores)) {
                 words += " Nothing can be written until a majority answers and has room.";
             }
         }
@@ -42,7 +42,7 @@ impl Live {
     /// Who answers here, and not its leader.
     fn apart(&self) -> Option<String> {
         // Of one that has just come back its leader has not had the time to tell.
-        let (here, lately) = (self.here(), self.ago(SILENCE_MAX));
+        let (here, lately) = (self.here(), before(self.here(), SILENCE_MAX));
         let is_apart = |id: NodeId| {
             [lately, here].iter().all(|at| !self.nodes[&id].is_silent(*at))
                 && self.is_heard_by_leader(id, here) == Some(false)
@@ -62,7 +62,7 @@ impl Live {
 
     /// That all who answer have been without a leader for long, though they ask for votes.
     fn no_winner(&self) -> Option<String> {
-        let (here, then) = (self.here(), self.ago(ELECTION_MAX));
+        let (here, then) = (self.here(), before(self.here(), ELECTION_MAX));
         let heard = || self.nodes.values().filter(|node| !node.is_silent(here));
         let waits = |node: &Node| {
             let since = node.seen.iter().rev().take_while(|seen| seen.at > then);
@@ -83,14 +83,13 @@ impl Live {
         let here = self.here();
         let (id, term) = self.led(here)?;
         let node = self.nodes.get(&id).filter(|node| node.spell_at(here).role == Role::Leader)?;
-        let (now, before) = (node.at(here)?, node.at(self.ago(LAG_MAX))?);
+        let (now, then) = (node.at(here)?, node.at(before(here, LAG_MAX))?);
         let lacks = |voter: NodeId| {
             let known = now.followers.iter().find(|follower| follower.node == voter);
             let has = known.map_or(now.durable, |follower| follower.match_index);
             has <= now.commit && self.standing(voter, here) == Standing::Voter
         };
-        let late =
-            self.named(&lacks).filter(|_| before.stands_as(now) && before.last > now.commit)?;
+        let late = self.named(&lacks).filter(|_| then.stands_as(now) && then.last > now.commit)?;
         Some(format!(
             "Node {id} leads term {term} and commits nothing. Entry {} waits to be stored by {late}.",
             now.commit.next()

@@ -1,8 +1,8 @@
 //! A cluster that is watched, in sentences.
 
-use super::Live;
 use super::quorum::DIALLED_WITHIN;
 use super::trouble::LAG_MAX;
+use super::{Live, before};
 use crate::layout::NODES_MAX;
 use crate::record::Arrow;
 use crate::scene::{Kind, Role, Standing, Turn};
@@ -162,7 +162,7 @@ impl Live {
                 && (self.answers(id, at) == Some(false)) == is_gone
         };
         // One that has just come, or come back, may not have been dialled yet.
-        let dialled = self.ago(DIALLED_WITHIN);
+        let dialled = before(here, DIALLED_WITHIN);
         let silent = |is_gone: bool| {
             let silent = self.shown(here).into_iter().filter(|id| {
                 self.standing(*id, here) == Standing::Voter
@@ -205,7 +205,7 @@ impl Live {
         let (here, node) = (self.here(), &self.nodes[&leader]);
         let Some(seen) = node.at(here) else { return String::new() };
         // Under load each lacks some at any moment, and the sentence would never stand still.
-        let due = node.at(self.ago(LAG_MAX)).unwrap_or(seen).commit;
+        let due = node.at(before(here, LAG_MAX)).unwrap_or(seen).commit;
         // What each has; nothing if that is not known.
         let has = |follower: &FollowerStatus| {
             let heard = self.nodes.get(&follower.node).filter(|node| !node.is_silent(here));
