@@ -92,7 +92,7 @@ fn keyboard_that_asked_for_help_goes_on_to_the_next_step() {
 
 #[wasm_bindgen_test]
 fn head_names_the_run_that_a_step_opens() {
-    let visit = Visit::to("v1.lesson=divergence.step=4");
+    let visit = Visit::to("v1.lesson=divergence.step=6");
     visit.click("[data-act=lesson-next]");
     assert_eq!(visit.find("#nodes").unchecked_into::<web_sys::HtmlSelectElement>().value(), "7");
 }

@@ -5,10 +5,11 @@ use crate::run::Run;
 use crate::scene::{Role, Turn};
 use raft_core::id::{Index, Term};
 use raft_core::raft::Raft;
-use raft_core::replica::Replica;
+use raft_core::raft::message::{AppendResult, Body};
+use raft_core::replica::{Envelope, PeerBody, Replica};
 use raft_core::time::Instant;
-use raft_sim::Command;
 use raft_sim::linearizability::{Call, Operation};
+use raft_sim::{Cargo, Command, Flight};
 
 /// Something that can be so of a run. Those that name a happening are about what happened since then.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,6 +80,8 @@ pub enum Milestone {
     Whole,
     /// `differ`: at one index two logs have different entries.
     Differ,
+    /// `mismatch`: a follower's answer is on its way, that it lacks the entry which its leader would go on from.
+    Mismatch,
     /// `same`: all logs of nodes that are up are the same, and committed to the end.
     Same,
     /// `voters 4`: so many nodes vote, as the leader has it, and no change is under way.
@@ -166,6 +169,7 @@ impl Milestone {
             "cut" => Self::Cut,
             "whole" => Self::Whole,
             "differ" => Self::Differ,
+            "mismatch" => Self::Mismatch,
             "same" => Self::Same,
             "learner" => Self::Learner,
             "joint" => Self::Joint,
@@ -277,6 +281,7 @@ impl Milestone {
             Self::Cut => is_cut(run),
             Self::Whole => !is_cut(run),
             Self::Differ => do_differ(run),
+            Self::Mismatch => sim.flights().any(is_mismatch),
             Self::Same => are_same(run),
             Self::Voters(n) => {
                 configuration().is_some_and(|c| !c.is_joint() && c.all_voters().count() == *n)
@@ -332,6 +337,13 @@ fn do_differ(run: &Run) -> bool {
         terms.next().is_some_and(|first| terms.any(|term| term != first))
     };
     indexes.any(differ)
+}
+
+fn is_mismatch(flight: &Flight) -> bool {
+    let Cargo::Peer(Envelope { body: PeerBody::Raft(message), .. }) = &flight.cargo else {
+        return false;
+    };
+    matches!(message.body, Body::AppendEntriesReply { result: AppendResult::Mismatch { .. }, .. })
 }
 
 fn are_same(run: &Run) -> bool {

@@ -27,6 +27,7 @@ fn task_whose_point_is_missed_is_not_done_and_says_why() {
         ("who-may-win", 0, &[(0, "split-1-2~set-x-1")][..], "before there was a leader"),
         ("snapshot", 0, &[(0, "split-1~set-x-1~set-x-2~set-x-3~set-x-4~set-x-5")], "before there"),
         ("snapshot", 1, &[(0, "snapshot-{follower}")], "not the leader"),
+        ("divergence", 2, &[(0, "healall")], "too soon"),
         ("lease", 2, &[(20, "set-x-2~get-x")], "has run out"),
         ("stale-read", 1, &[(0, "set-x-2~get-x~get-x")], "was not asked"),
         ("minority-leader", 1, &[(0, "ask-1~set-x-1")], "has not taken"),
@@ -59,5 +60,29 @@ fn write_before_a_fault_does_not_count_for_it_and_the_next_does() {
         act(&mut branches, "set-x-2");
         let is_done = |_| branches.run_mut().step() && course.notice(branches.run());
         assert!((0..2_000).any(is_done), "{name} {place}");
+    }
+}
+
+#[test]
+fn mark_next_goes_back_whoever_is_made_leader_and_whenever() {
+    let _turn = turn();
+    let seen = |branches: &Branches| look::scene(branches.run(), &View::of(WINDOW));
+    for (follower, seconds) in (0..3).flat_map(|follower| [(follower, 0), (follower, 9)]) {
+        let (mut course, mut branches) = Course::at(lesson::named("divergence").unwrap(), 2);
+        stays_open(&mut course, &mut branches, seconds, "");
+        let scene = seen(&branches);
+        let leader = scene.leader().expect("a leader");
+        let away = scene.nodes.iter().position(|node| node.term < leader.term).expect("cut off");
+        let mut near = scene.nodes.iter().filter(|it| it.term == leader.term && it.id != leader.id);
+        act(&mut branches, &format!("transfer-{}", near.nth(follower).expect("three").id));
+        assert!((0..500).any(|_| branches.run_mut().step() && course.notice(branches.run())));
+        act(&mut branches, "healall");
+        let marks = (0..200).filter_map(|_| {
+            branches.run_mut().step();
+            Some(seen(&branches).logs.rows[away].believed?.next?.0)
+        });
+        let mut marks: Vec<u64> = marks.collect();
+        marks.dedup();
+        assert!(marks[0] > 2 && marks[1] == 2, "{follower} after {seconds} s: {marks:?}");
     }
 }
