@@ -1,10 +1,12 @@
 //! The page in a frame of another page.
 
+use crate::browser::key::TAB;
 use crate::page::{ELECTION_MAX, Page};
 use crate::{Scene, scenes};
 
 pub(crate) const SCENES: &[Scene] = scenes![
     stage_and_time_fit_into_a_small_frame,
+    tab_goes_from_top_to_bottom_while_time_runs,
     page_round_a_frame_commands_it_and_is_told_how_it_is,
 ];
 
@@ -15,6 +17,30 @@ fn stage_and_time_fit_into_a_small_frame(page: &Page) {
         let lowest = page.bottom(".timeline");
         assert!(lowest <= f64::from(height), "{width} x {height}: {lowest}");
         assert_eq!(page.sideways(), "0");
+    }
+}
+
+fn tab_goes_from_top_to_bottom_while_time_runs(page: &Page) {
+    let browser = &page.browser;
+    page.open("/?embed=1&panels=logs,picked#v1.seed=2.nodes=3");
+    page.press("#play");
+    browser.script(
+        "window.parts = new Set(); \
+         addEventListener('focusin', ({ target }) => parts.add(target.closest('main > *').className)); return ''",
+    );
+    // Whether a key comes between a change and its layout is chance.
+    for _ in 0..10 {
+        browser.script("parts.clear(); document.querySelector('.node').focus(); return ''");
+        for _ in 0..30 {
+            browser.keys(&TAB.to_string());
+            if page.count(".picked:focus") > 0 {
+                break;
+            }
+        }
+        assert_eq!(
+            browser.script("return [...parts].join(' ')"),
+            "scene transport timeline logs picked"
+        );
     }
 }
 
