@@ -210,10 +210,15 @@ fn name(timeline: &Timeline, frame: &Frame, place: usize, lane: &Lane) -> Mark {
     let class = if radius < 7.5 { format!("{class} tiny") } else { class };
     let (wide, round) = (2.0 * radius, if lane.votes { radius } else { 2.0 });
     let shape = [at.x - radius, at.y - radius, wide, wide, round];
+    let mut id = Mark::new("text").place("x y", &[at.x, at.y + 4.0]).text(lane.node.to_string());
+    // A real node may have any number; two digits fill the circle.
+    if lane.node.0 > 99 {
+        id = id.place("textLength", &[18.0]).set("lengthAdjust", "spacingAndGlyphs");
+    }
     Mark::of("g", class)
         .set("data-act", format!("select:{}", lane.node))
         .with(Mark::new("rect").place("x y width height rx", &shape))
-        .with(Mark::new("text").place("x y", &[at.x, at.y + 4.0]).text(lane.node.to_string()))
+        .with(id)
 }
 
 fn stretch_at(lane: &Lane, at: Instant) -> Option<&Spell> {
