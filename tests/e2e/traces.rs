@@ -7,6 +7,7 @@ use std::time::Instant;
 pub(crate) const SCENES: &[Scene] = scenes![
     trace_that_is_dropped_on_the_page_is_shown_run_and_scrubbed,
     mistake_that_is_switched_on_is_not_made_by_a_recorded_cluster,
+    outage_is_red_and_is_said_through_a_notice_and_so_is_its_end,
     stage_that_is_saved_as_png_is_a_picture_of_it,
 ];
 
@@ -94,6 +95,29 @@ fn mistake_that_is_switched_on_is_not_made_by_a_recorded_cluster(page: &Page) {
     browser.wait_for(".recording .node", ELECTION_MAX);
     browser.click("[data-act=end]");
     browser.wait_for_text("#sentence", "Quorum lost", ELECTION_MAX);
+}
+
+fn outage_is_red_and_is_said_through_a_notice_and_so_is_its_end(page: &Page) {
+    let browser = &page.browser;
+    page.open(
+        "/#v1.seed=2.nodes=3.do=2000000-full-2~2000000-full-3~9000000-room-2~9000000-room-3\
+         .at=400-0000000000000000",
+    );
+    save_trace(page);
+    drop_file(page, "saved.slice(0, saved.lastIndexOf('{'))");
+    browser.wait_for(".recording .node", ELECTION_MAX);
+    browser.click("#play");
+    browser.script(
+        "window.said = ''; \
+         const listen = () => said += `${attached.querySelector('.outage') ? 'red' : 'well'}: ${live.textContent}\\n`; \
+         new MutationObserver(listen).observe(live, { subtree: true, childList: true, characterData: true }); return ''",
+    );
+    drop_file(page, "'nonsense'");
+    browser.wait_for_text("#live", "keep up", ELECTION_MAX);
+    assert_eq!(browser.attribute("#play", "data-runs"), "true");
+    let said = browser.script("return said");
+    let all = ["red: ", "cannot be read", "Nothing can be written"];
+    assert!(said.lines().any(|line| all.iter().all(|words| line.contains(words))), "{said}");
 }
 
 fn stage_that_is_saved_as_png_is_a_picture_of_it(page: &Page) {

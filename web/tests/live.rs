@@ -6,6 +6,8 @@ mod changes;
 mod members;
 #[path = "live/operations.rs"]
 mod operations;
+#[path = "live/outages.rs"]
+mod outages;
 #[path = "live/sightings.rs"]
 mod sightings;
 

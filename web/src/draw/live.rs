@@ -3,7 +3,7 @@
 use crate::live::Live;
 use crate::mark::Mark;
 
-/// Whether it is live, whether there is a quorum, who leads, how often that changed.
+/// Whether it is live, whether it can be written to, who leads, how often that changed.
 pub fn strip(live: &Live) -> Vec<Mark> {
     let (class, word) = match (live.is_recording(), live.follows()) {
         (true, _) => ("recorded", "Recorded"),
@@ -11,9 +11,9 @@ pub fn strip(live: &Live) -> Vec<Mark> {
         (false, false) => ("frozen", "Frozen"),
     };
     let mut marks = vec![Mark::of("li", class).key(0).with(Mark::new("b").text(word))];
-    let quorum = if live.quorum().holds { "holds" } else { "lost" };
+    let first = if live.has_outage() { "outage" } else { "" };
     marks.extend(live.state().into_iter().zip(1..).map(|(words, key)| {
-        Mark::of("li", if key == 1 { quorum } else { "" }).key(key).text(words)
+        Mark::of("li", if key == 1 { first } else { "" }).key(key).text(words)
     }));
     marks
 }

@@ -12,31 +12,50 @@ pub(super) const LAG_MAX: Duration = Duration::from_secs(1);
 const ELECTION_MAX: Duration = Duration::from_secs(5);
 
 impl Live {
+    /// Whether it is known that nothing can be written at the moment that is looked at, for want of a quorum or in spite
+    /// of one. An election of usual length is no outage.
+    pub fn has_outage(&self) -> bool {
+        let quorum = self.quorum();
+        quorum.voters > 0 && (!quorum.holds || self.standstill().is_some() || self.lacks_room())
+    }
+
     /// All of it in sentences, if anything is.
     pub(super) fn trouble(&self) -> Option<String> {
         let here = self.here();
-        let is_full = |id| self.is_disk_full(id, here);
-        let stores = |id| {
-            let answers = [self.answers(id, here), self.is_heard_by_leader(id, here)];
-            !is_full(id) && !answers.contains(&Some(false))
-        };
-        let full = self.named(&is_full);
+        let full = self.named(&|id| self.is_disk_full(id, here));
         let mut words = self.hidden_trouble().or_else(|| {
-            let (leader, term) = full.as_ref().and(self.led(here))?;
-            Some(format!("Node {leader} leads term {term}."))
+            full.as_ref().map(|_| match self.led(here) {
+                Some((leader, term)) => format!("Node {leader} leads term {term}."),
+                None => "Nobody leads.".to_owned(),
+            })
         })?;
         if let Some(full) = full {
             words += &format!(" Full disk: {full}.");
-            if self.best(here).is_some_and(|best| !best.members.has_quorum(stores)) {
-                words += " Nothing can be written until a majority answers and has room.";
-            }
+        }
+        if self.lacks_room() {
+            words += " Nothing can be written until a majority answers and has room.";
         }
         Some(words + &self.who_is_silent(false))
     }
 
-    /// What no node reports: it shows only in what they do not get done.
+    /// What no node reports: it shows only in what they do not get done. The worst of it, if there is more.
     pub(super) fn hidden_trouble(&self) -> Option<String> {
-        self.apart().or_else(|| self.no_winner()).or_else(|| self.no_commit())
+        self.standstill().or_else(|| self.apart())
+    }
+
+    /// That the cluster gets nothing done.
+    fn standstill(&self) -> Option<String> {
+        self.no_winner().or_else(|| self.no_commit())
+    }
+
+    /// Whether full disks leave too few to store an entry.
+    fn lacks_room(&self) -> bool {
+        let here = self.here();
+        let stores = |id| {
+            let answers = [self.answers(id, here), self.is_heard_by_leader(id, here)];
+            !self.is_disk_full(id, here) && !answers.contains(&Some(false))
+        };
+        self.best(here).is_some_and(|best| !best.members.has_quorum(stores))
     }
 
     /// Who answers here, and not its leader.
@@ -60,7 +79,7 @@ impl Live {
         ))
     }
 
-    /// That all who answer have been without a leader for long, though they ask for votes.
+    /// That all who answer have been without a leader for long, though one asks for votes, or would if its disk did not hang.
     fn no_winner(&self) -> Option<String> {
         let (here, then) = (self.here(), before(self.here(), ELECTION_MAX));
         let heard = || self.nodes.values().filter(|node| !node.is_silent(here));
@@ -71,7 +90,10 @@ impl Live {
         };
         let stood =
             |node: &Node| matches!(node.spell_at(then).role, Role::PreCandidate | Role::Candidate);
-        (heard().all(waits) && heard().any(stood)).then(|| {
+        let hangs = |node: &Node| {
+            node.at(then).zip(node.at(here)).is_some_and(|(then, now)| now.durable < then.last)
+        };
+        (heard().all(waits) && heard().any(|node| stood(node) || hangs(node))).then(|| {
             "Nobody gets elected, though a majority answers here: look at the network between them, and at their \
              disks. Nothing can be written."
                 .to_owned()

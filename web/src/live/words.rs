@@ -28,7 +28,8 @@ impl Live {
         }
         let is_wiped = self.nodes.keys().any(|id| self.is_wiped(*id, here));
         let counts = if is_wiped { "can vote" } else { "heard from" };
-        let mut state = vec![format!("quorum: {} of {} {counts}", quorum.heard, quorum.voters)];
+        let how = if quorum.holds && self.has_outage() { "cannot write" } else { "quorum" };
+        let mut state = vec![format!("{how}: {} of {} {counts}", quorum.heard, quorum.voters)];
         match self.beyond(here) {
             0 => {}
             1 => state.push(format!("1 more is not shown: there is room for {NODES_MAX}")),

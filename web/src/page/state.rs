@@ -102,6 +102,8 @@ pub(super) struct State {
     pub(super) left: Vec<Attached>,
     /// The number of the newest happening that a screen reader needs no word of, and when it was last told anything.
     said: (u64, f64),
+    /// Whether it was last told of an outage, and so is to hear of its end.
+    said_outage: bool,
 }
 
 impl State {
@@ -158,6 +160,7 @@ impl State {
             attached: None,
             left: Vec::new(),
             said: (0, 0.0),
+            said_outage: false,
         };
         state.put_in_frame()?;
         state.show("#legend", panels::legend())?;

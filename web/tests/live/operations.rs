@@ -6,7 +6,7 @@ use raft_core::id::{Incarnation, Index, NodeId};
 use raft_core::raft::event::{Event, RoleName};
 use raft_core::sighting::{Kind, Sent, Sighting};
 use raft_web::live::{Live, Quorum};
-use raft_web::look;
+use raft_web::{draw, look};
 
 /// For two seconds these nodes are heard from. Node 2 leads term 4, and each is as `but` makes it.
 fn heard(live: &mut Live, nodes: &[u64], but: impl Fn(&mut Sighting)) {
@@ -18,6 +18,12 @@ fn heard(live: &mut Live, nodes: &[u64], but: impl Fn(&mut Sighting)) {
             live.take_in(ms(at), seen).unwrap();
         }
     }
+}
+
+/// What stands in red above the stage.
+fn alarm(live: &Live) -> Option<String> {
+    let is_red = draw::live::strip(live).iter().any(|chip| chip.print().contains("outage"));
+    is_red.then(|| live.state().remove(0))
 }
 
 fn full(nodes: &[u64]) -> impl Fn(&mut Sighting) {
@@ -33,7 +39,9 @@ fn full_disks_are_shown_while_they_last_and_told_once() {
     let mut live = Live::default();
     heard(&mut live, &[1, 2, 3], full(&[1]));
     assert_eq!(live.sentence(), "Node 2 leads term 4. Full disk: node 1.");
+    assert_eq!(alarm(&live), None);
     heard(&mut live, &[1, 2, 3], full(&[1, 3]));
+    assert_eq!(alarm(&live).as_deref(), Some("cannot write: 3 of 3 heard from"));
     assert!(live.sentence().ends_with(
         "node 1, node 3. Nothing can be written until a majority answers and has room."
     ));
@@ -48,6 +56,7 @@ fn full_disks_are_shown_while_they_last_and_told_once() {
     assert_eq!([1, 2, 3].map(is_full), [true, false, true]);
 
     heard(&mut live, &[1, 2, 3], full(&[]));
+    assert_eq!(alarm(&live), None);
     assert_eq!(live.sentence(), "Node 2 leads term 4. Its followers keep up.");
 }
 
@@ -175,6 +184,7 @@ fn leader_that_this_page_has_lost_leads_on_if_it_is_answered() {
         heard(&mut live, &[1], |seen| seen.sent.extend(is_answered.then_some(answer)));
         assert!(live.sentence().starts_with(words), "{}", live.sentence());
         assert_eq!(raft(&forked(&live).0, 2).is_some(), is_answered);
+        assert_eq!(alarm(&live).is_none(), is_answered);
     }
 }
 
@@ -191,6 +201,7 @@ fn followers_that_store_nothing_are_not_said_to_keep_up() {
         "Node 2 leads term 4 and commits nothing. Entry 41 waits to be stored by node 1, node 3.";
     assert_eq!(live.sentence(), words);
     assert!(forked(&live).1.contains("no disk hangs"));
+    assert_eq!(alarm(&live).as_deref(), Some("cannot write: 3 of 3 heard from"));
 }
 
 #[test]
@@ -208,6 +219,9 @@ fn election_that_does_not_end_is_an_outage() {
     assert!(said[1].starts_with("Nobody leads. Node 3 asks"), "{said:?}");
     assert!(said[2].starts_with("Nobody gets elected, though a majority answers"), "{said:?}");
     assert!(said[2].ends_with("Nothing can be written. Not heard from: node 2."), "{said:?}");
+    assert_eq!(alarm(&live).as_deref(), Some("cannot write: 2 of 3 heard from"));
+    live.stay(ms(4_000));
+    assert_eq!(alarm(&live), None, "an election takes its time");
 }
 
 #[test]
@@ -232,4 +246,19 @@ fn candidate_that_nobody_hears_of_does_not_hide_the_leader() {
         }
     });
     assert!(live.sentence().starts_with("Node 2 leads term 4."), "{}", live.sentence());
+}
+
+#[test]
+fn node_that_its_leader_does_not_hear_is_no_outage_and_hides_none() {
+    for (last, words) in
+        [(40, "Node 1 answers here"), (42, "Node 2 leads term 4 and commits nothing")]
+    {
+        let mut live = Live::default();
+        heard(&mut live, &[1, 2, 3], |seen| {
+            seen.status.last_index = Index(last);
+            seen.status.followers.iter_mut().take(1).for_each(|it| it.silent_ms = Some(5_000));
+        });
+        assert!(live.sentence().starts_with(words), "{}", live.sentence());
+        assert_eq!(alarm(&live).is_some(), last > 40);
+    }
 }

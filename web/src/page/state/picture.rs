@@ -205,13 +205,17 @@ impl State {
 
     fn draw_words(&mut self, scene: &Scene, all: bool) -> Result<()> {
         let now_ms = self.frame_at.map_or_else(|| self.now_ms(), Ok)?;
-        if self.playing && self.complaint == self.sentence.1 && now_ms - self.sentence.0 > NOTICE_MS
-        {
+        let is_told = !self.complaint.is_empty() && self.sentence.1.starts_with(&self.complaint);
+        if self.playing && is_told && now_ms - self.sentence.0 > NOTICE_MS {
             self.complaint.clear();
         }
         self.root.class_list().toggle_with_force("told", !self.complaint.is_empty())?;
         let sentence = match &*self.complaint {
             "" => self.sentence(scene),
+            // A real cluster does not wait for a notice to be read.
+            complaint if self.playing && self.attached.is_some() => {
+                format!("{complaint} {}", self.sentence(scene))
+            }
             complaint => complaint.to_owned(),
         };
         let (since, shown) = &self.sentence;
@@ -223,7 +227,8 @@ impl State {
             self.write("#sentence", &narration::unbroken(&sentence))?;
             let is_refusal = sentence.starts_with(narration::REFUSAL);
             self.root.class_list().toggle_with_force("refused", is_refusal)?;
-            self.sentence = (if counts_on { *since } else { now_ms }, sentence);
+            let goes_on = counts_on || (is_told && !self.complaint.is_empty());
+            self.sentence = (if goes_on { *since } else { now_ms }, sentence);
         }
         self.say(scene, all, now_ms)?;
         let view_box =
@@ -261,24 +266,25 @@ impl State {
         self.tell_parent(scene)
     }
 
-    /// Tells a screen reader how things are whenever the visitor has done something, and while time runs of turning points
-    /// and answers alone, each once.
+    /// Tells a screen reader how things are whenever the visitor has done something, and while time runs of turning points,
+    /// answers, outages and their ends alone, each once.
     fn say(&mut self, scene: &Scene, is_asked: bool, now_ms: f64) -> Result<()> {
         let sentence = &self.sentence.1;
-        let is_bad =
-            sentence.starts_with("Quorum lost") || sentence.starts_with("No node is heard");
+        let is_bad = self.attached.as_ref().is_some_and(|attached| attached.live.has_outage())
+            || sentence.starts_with("No node is heard");
         let asks = is_asked || !self.playing;
         let waits = !asks && !is_bad && now_ms - self.said.1 < SENTENCE_MS;
-        // A notice is said already, and is not to be cut short.
-        if waits || !self.complaint.is_empty() || self.scrubs.is_some() {
+        // A notice is said already, and only an outage cuts it short.
+        if waits || !(self.complaint.is_empty() || is_bad) || self.scrubs.is_some() {
             return Ok(());
         }
         let news = narration::news(scene, self.said.0, self.playing && !is_bad, asks);
         let state = match asks {
             true => narration::picked(scene) + sentence,
-            false if is_bad => sentence.clone(),
+            false if is_bad || self.said_outage => sentence.clone(),
             false => String::new(),
         };
+        self.said_outage = is_bad;
         self.said.0 = scene.story.first().map_or(0, |newest| newest.id);
         let said = find(&self.root, "#live")?.text_content().unwrap_or_default();
         if news.is_empty() && said.ends_with(&state) {
