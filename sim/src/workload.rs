@@ -72,6 +72,9 @@ struct UnderWay {
     refused: u32,
     /// The name of the question under way, if one is.
     waiting: Option<(Ticket, NodeId)>,
+    /// Times it got no answer, and from whom the last time.
+    unanswered: u32,
+    silent: Option<NodeId>,
     /// The code of the error that it was answered with, until it is sent again.
     error: Option<&'static str>,
 }
@@ -243,7 +246,9 @@ impl Workload {
             return Act { send: None, again_at: None };
         }
         let under_way = self.clients[client].under_way.as_mut().expect("begun");
+        under_way.silent = under_way.waiting.map(|(_, node)| node).or(under_way.silent);
         let unanswered = under_way.waiting.take().is_some();
+        under_way.unanswered += u32::from(unanswered);
         let gives_up = unanswered && !self.ending && self.random.chance(self.options.give_up_ppm);
         sometimes.hit_if(gives_up, Point::GaveUp);
         if gives_up || (unanswered && is_sent_once(&under_way.request)) {
@@ -357,6 +362,8 @@ impl Workload {
             sent: 0,
             refused: 0,
             waiting: None,
+            unanswered: 0,
+            silent: None,
             error: None,
         });
         if client == 0 {
@@ -385,9 +392,14 @@ impl Workload {
             true => nodes.iter().filter(|node| node.has_started()).collect(),
             false => told,
         };
-        let any = known[self.random.below(known.len() as u64) as usize];
-        let is_new = self.clients[client].under_way.as_ref().is_some_and(|asks| asks.sent == 0);
-        let first = self.first.filter(|_| client == 0 && is_new);
+        // A playground's one client is watched by a person: it goes round a silent node, and only silence
+        // makes it more patient. Those of tests try anything.
+        let is_watched = self.options.clients == 0;
+        let asks = self.clients[client].under_way.as_ref().expect("something is under way");
+        let place = self.random.below(known.len() as u64) as usize;
+        let goes_round = is_watched && asks.silent == Some(known[place].id());
+        let any = known[(place + usize::from(goes_round)) % known.len()];
+        let first = self.first.filter(|_| client == 0 && asks.sent == 0);
         let node = first.and_then(|id| nodes.iter().find(|node| node.id() == id && node.is_up()));
         let node = node.unwrap_or(any);
         let Some(replica) = node.replica() else {
@@ -412,7 +424,8 @@ impl Workload {
         under_way.sent += 1;
         (under_way.waiting, under_way.error) = (Some((ticket, node.id())), None);
         // Patience grows, or a slow cluster would drown in questions asked again.
-        let again_at = Some(now + self.options.patience * under_way.sent.min(PATIENCE_GROWTH_MAX));
+        let times = if is_watched { under_way.unanswered + 1 } else { under_way.sent };
+        let again_at = Some(now + self.options.patience * times.min(PATIENCE_GROWTH_MAX));
         Act { send: Some((node.id(), ticket, under_way.request.clone())), again_at }
     }
 

@@ -8,7 +8,7 @@ use crate::run::Run;
 use crate::scene::group::Group;
 use crate::scene::inside::Picked;
 use crate::scene::timeline::WINDOW_MAX;
-use crate::session::{Cluster, Session};
+use crate::session::Session;
 use raft_core::id::{Index, NodeId};
 use raft_core::time::{Instant, micros};
 use std::ops::RangeInclusive;
@@ -66,13 +66,17 @@ pub struct Seen {
 /// What to say to a link that another simulator made.
 pub(crate) const FOREIGN: &str = "This link is damaged, or of another version of the simulator: the run may not be the one that was seen.";
 
-/// How this simulator plays, as a number: the fingerprint of a run in which much happens.
+/// How this simulator plays, as a number: the fingerprints of a test run in which much happens, and of a playground,
+/// which has settings and a client of its own.
 pub fn build() -> u32 {
     static BUILD: LazyLock<u32> = LazyLock::new(|| {
-        let session = Session::new(1, Cluster::Swarm);
-        let mut play = Play::begin(&session);
-        (0..BUILD_STEPS).for_each(|_| _ = play.step(&session));
-        play.sim.trace_hash() as u32
+        let runs = ["v1.seed=1.run=swarm", "v1.seed=2.nodes=3.do=6000000-pause-1~6000000-set-x-1"];
+        runs.iter().fold(0, |build, link| {
+            let session = Session::from_link(link).expect("a good link");
+            let mut play = Play::begin(&session);
+            (0..BUILD_STEPS).for_each(|_| _ = play.step(&session));
+            build ^ play.sim.trace_hash() as u32
+        })
     });
     *BUILD
 }
@@ -251,6 +255,7 @@ fn picked(text: &str) -> Option<Picked> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::session::Cluster;
 
     fn played() -> Run {
         let mut run = Run::new(Session::new(7, Cluster::Playground(3)));

@@ -51,6 +51,24 @@ fn inside_of_a_node_has_its_store_and_the_newest_write_of_each_client() {
     assert_eq!(fact("session"), "client 1: write 1 was decided by entry 2");
 }
 
+#[test]
+fn frozen_leader_does_not_keep_the_client_waiting_for_long() {
+    let mut waits = Vec::new();
+    for seed in 0..200 {
+        let link = format!("v1.seed={seed}.nodes=3.do=9000000-pauseleader~9000000-set-x-1");
+        let mut run = Run::new(Session::from_link(&link).expect("a link"));
+        while run.sim().history().iter().all(|write| write.result.is_none()) {
+            assert!(run.step() && run.steps() < 20_000, "{link}");
+        }
+        let mut told = run.record().happenings().iter();
+        let elected = told.rfind(|told| told.says.starts_with("leads")).expect("a leader").at;
+        waits.push(((run.sim().now() - elected).as_secs(), seed));
+    }
+    // Its patience once, a pause, and the write's own time.
+    waits.retain(|(seconds, _)| *seconds > 12);
+    assert_eq!(waits, [], "seconds after the election, and seeds");
+}
+
 fn press_write(run: &mut Run) {
     let commands = read_commands("set-x-1").expect("a write");
     commands.into_iter().for_each(|command| run.act(command));
