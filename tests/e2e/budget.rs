@@ -12,8 +12,11 @@ use std::fs;
 use std::thread::{available_parallelism, sleep};
 use std::time::Duration;
 
-pub(crate) const SCENES: &[Scene] =
-    scenes![hundred_thousand_events_fit_into_64_mib, message_of_a_crowd_is_picked_by_a_click];
+pub(crate) const SCENES: &[Scene] = scenes![
+    hundred_thousand_events_fit_into_64_mib,
+    message_of_a_crowd_is_picked_by_a_click,
+    crowd_that_stands_has_tails_and_tells_the_pointer_what_each_message_says
+];
 
 /// Run by `cargo xtask web --budget` alone.
 pub(crate) const MEASURED: &[Scene] = scenes![budget];
@@ -98,18 +101,39 @@ fn message_of_a_crowd_is_picked_by_a_click(page: &Page) {
          speed.dispatchEvent(new Event('input', { bubbles: true })); return ''",
     );
     page.press("#play");
-    browser.wait_for(".crowd polyline", ELECTION_MAX);
+    browser.wait_for(".moving .crowd polyline", ELECTION_MAX);
+    let at = first_of_crowd(browser);
+    browser.press_at(at, "mouse");
+    browser.wait_for(".message.selected", ELECTION_MAX);
+    let picked = browser.point_of(".message.selected .reach", 0.5);
+    assert!((picked.0 - at.0).hypot(picked.1 - at.1) < 16.0, "{picked:?} is not at {at:?}");
+    assert_eq!(page.count(".moving"), 0, "time stands still");
+}
+
+fn crowd_that_stands_has_tails_and_tells_the_pointer_what_each_message_says(page: &Page) {
+    let browser = &page.browser;
+    page.open(&busy(BUSY_STEPS));
+    let all = "[...document.querySelectorAll('.crowd')]";
+    let tails = format!("{all}.map((it) => it.firstChild.getAttribute('d').split('M').length - 1)");
+    let shapes = browser.numbers(&format!("{all}.map((it) => it.lastChild.points.length - 2)"));
+    assert!(shapes.iter().sum::<f64>() > 100.0, "{shapes:?}");
+    assert_eq!(browser.numbers(&tails), shapes);
+    browser.press_at(first_of_crowd(browser), "mouse");
+    let says = browser.attribute("#frame", "title");
+    assert!(says.contains(" to "), "{says}");
+    browser.wait_for(".message.selected", ELECTION_MAX);
+    browser.keys("d");
+    assert_eq!(page.count(".message.lost"), 1);
+}
+
+/// Where in the window the first message of a crowd is.
+fn first_of_crowd(browser: &Browser) -> (f64, f64) {
     let at = browser.numbers(
         "((line) => { \
              const at = line.points[1].matrixTransform(line.getScreenCTM()); return [at.x, at.y]; \
          })(document.querySelector('.crowd polyline'))",
     );
-    browser.press_at((at[0], at[1]), "mouse");
-    browser.wait_for(".message.selected", ELECTION_MAX);
-    let picked = browser.point_of(".message.selected .reach", 0.5);
-    assert!((picked.0 - at[0]).hypot(picked.1 - at[1]) < 16.0, "{picked:?} is not at {at:?}");
-    assert_eq!(page.count(".crowd"), 0, "time stands still, and each has an element");
-    assert!(page.count(".message[data-act]") > 100);
+    (at[0], at[1])
 }
 
 fn budget(page: &Page) {

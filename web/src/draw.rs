@@ -40,6 +40,7 @@ mod tests {
     use crate::mark::Mark;
     use crate::scene::inside::Picked;
     use crate::scene::timeline::Window;
+    use crate::scene::{Crowd, Scene};
     use crate::session::{Cluster, Session};
     use raft_core::time::Instant;
     use std::time::Duration;
@@ -78,8 +79,10 @@ mod tests {
             let picked =
                 branches.run().sim().flights().next().map(|flight| Picked::Message(flight.id));
             let picked = picked.filter(|_| step.is_multiple_of(3));
-            let view = View { fast: step % 50 > 25, crowd: step % 20 > 12, picked, ..view };
-            (look::scene(branches.run(), &view), look::timeline::timeline(branches, &view))
+            let view = View { fast: step % 50 > 25, picked, ..view };
+            let crowd = [None, Some(Crowd::Moving), Some(Crowd::Standing)][step as usize / 7 % 3];
+            let scene = Scene { crowd, ..look::scene(branches.run(), &view) };
+            (scene, look::timeline::timeline(branches, &view))
         };
         let (mut before, mut on_stage, mut in_time) = (see(&branches, 0), 0, 0);
         for step in 1..400 {

@@ -44,8 +44,6 @@ pub struct View {
     pub still: bool,
     /// Whether time runs too fast to follow single messages.
     pub fast: bool,
-    /// Whether so many messages move that they are drawn as a crowd.
-    pub crowd: bool,
     /// The stretch of time on the timeline.
     pub window: Window,
 }
@@ -56,8 +54,7 @@ const ASPECT: f64 = 0.7;
 impl View {
     /// In a wide frame, with nothing picked.
     pub const fn of(window: Window) -> Self {
-        let (picked, narrow, still, fast, crowd) = (None, false, false, false, false);
-        Self { picked, narrow, aspect: ASPECT, still, fast, crowd, window }
+        Self { picked: None, narrow: false, aspect: ASPECT, still: false, fast: false, window }
     }
 
     pub(crate) fn has_picked(&self, node: NodeId) -> bool {
@@ -112,7 +109,7 @@ pub fn scene(run: &Run, view: &View) -> Scene {
         outlook: chance::outlook(sim),
         messages,
         fast: view.fast,
-        crowd: view.crowd,
+        crowd: None,
         logs: logs::of(run, view, &nodes),
         requests: client::requests(run),
         asks_first: sim.asks_first(),

@@ -165,7 +165,7 @@ impl Page {
             self.state.borrow().write_moment()?;
         }
         let message = self.state.borrow().in_crowd(&target, &event)?;
-        if let Some(message) = message {
+        if let Some(message) = message.filter(|_| by_pointer) {
             self.act(Action::Pick(message))?;
         } else if let Some(element) = target.closest("[data-act]")? {
             self.act_of(&element)?;
@@ -255,7 +255,7 @@ impl Page {
                     return Ok(());
                 }
             }
-            "pointermove" => self.state.borrow().point_at(target.as_ref())?,
+            "pointermove" => self.state.borrow().point_at(target.as_ref(), event)?,
             name => {
                 let mut state = self.state.borrow_mut();
                 let taps = name == "pointerup" && event.pointer_type() == "touch";

@@ -41,8 +41,8 @@ pub struct Scene {
     pub messages: Vec<Message>,
     /// Whether time runs too fast to show messages one by one; lanes then show traffic.
     pub fast: bool,
-    /// Whether so many messages move that they are drawn as a crowd.
-    pub crowd: bool,
+    /// Whether the messages are drawn as a crowd. It is for the page to say, which knows if time runs.
+    pub crowd: Option<Crowd>,
     /// What the nodes' logs hold.
     pub logs: Logs,
     /// What clients asked for last, newest first.
@@ -329,6 +329,15 @@ impl Role {
             Self::Leader => "leader",
         }
     }
+}
+
+/// So many messages that an element for each would be too much for a browser.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Crowd {
+    /// Their motion shows where they go.
+    Moving,
+    /// Their tails do.
+    Standing,
 }
 
 impl Scene {

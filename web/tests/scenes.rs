@@ -13,7 +13,7 @@ use raft_web::run::Run;
 use raft_web::scene::inside::Picked;
 use raft_web::scene::logs::Cell;
 use raft_web::scene::timeline::Window;
-use raft_web::scene::{BallotState, Role, Scene};
+use raft_web::scene::{BallotState, Crowd, Role, Scene};
 use raft_web::session::{Cluster, Session};
 use std::time::Duration;
 
@@ -71,7 +71,7 @@ fn crowd_has_each_message_once_at_its_place_and_in_its_shape() {
     let (mut run, mut in_crowds) = (Run::new(Session::new(8, Cluster::Swarm)), 0);
     for _ in 0..2_000 {
         run.step();
-        let scene = look::scene(&run, &View { crowd: true, ..VIEW });
+        let scene = Scene { crowd: Some(Crowd::Standing), ..look::scene(&run, &VIEW) };
         let picture = stage::svg_string(&scene);
         let mut drawn = Vec::new();
         for alike in picture.split("<marker ").skip(1) {

@@ -1,10 +1,10 @@
-//! The messages on the stage: each an element of its own, or, in a crowd that moves, one line for all that look alike.
+//! The messages on the stage: each an element of its own, or, in a crowd, one line for all that look alike.
 
 use crate::draw::stage::corners;
 use crate::draw::{shapes, term_class};
 use crate::layout::Point;
 use crate::mark::{Mark, points};
-use crate::scene::{Kind, Message, Scene};
+use crate::scene::{Crowd, Kind, Message, Scene};
 use raft_core::vec_map::VecMap;
 
 /// How near a pointer has to come to a message, in units of the stage.
@@ -14,14 +14,14 @@ pub const REACH: f64 = 16.0;
 pub(super) fn draw(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
     let before = before.filter(|before| before.crowd == scene.crowd);
     let before = before.map_or(&[][..], |before| &before.messages);
-    let mut alike: VecMap<u64, (&Message, Vec<Point>)> = VecMap::new();
+    let mut alike: VecMap<u64, Vec<&Message>> = VecMap::new();
     // Those of one shape are together, in the order of sending. So what is new comes last, and at another moment each
     // element has another message of its shape to stand for: the browser neither moves nor styles it again.
     let mut layers: VecMap<u64, Vec<Mark>> = VecMap::new();
     for message in &scene.messages {
         let stands_out = message.lost || message.held || message.late || message.selected;
-        if scene.crowd && !stands_out {
-            alike.get_or_insert_with(look(message), || (message, Vec::new())).1.push(message.at);
+        if scene.crowd.is_some() && !stands_out {
+            alike.get_or_insert_with(look(message), Vec::new).push(message);
             continue;
         }
         let known = before.iter().find(|known| known.id == message.id);
@@ -34,8 +34,8 @@ pub(super) fn draw(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
         marks.insert(earlier, mark);
     }
     let mut marks = Vec::new();
-    for (look, (message, places)) in alike {
-        marks.push(many(look, message, places));
+    for (look, messages) in alike {
+        marks.push(many(look, &messages, scene.crowd == Some(Crowd::Standing)));
     }
     for (layer, inside) in layers {
         marks.push(Mark::new("g").key(layer).with_all(inside));
@@ -59,21 +59,35 @@ fn look(message: &Message) -> u64 {
 }
 
 /// Messages that look alike, as a shape at each corner of a line that is not drawn. A browser works out style and
-/// geometry for each element that moves: with 150 messages that is a third of a frame. They have no tails, for
-/// they move.
-fn many(look: u64, message: &Message, mut places: Vec<Point>) -> Mark {
+/// geometry for each element that moves: with 150 messages that is a third of a frame, and of a seek.
+fn many(look: u64, messages: &[&Message], has_tails: bool) -> Mark {
+    let message = messages[0];
     let shape = Mark::of("marker", "message")
         .set("id", format!("crowd-{look}"))
         .set("markerUnits", "userSpaceOnUse")
         .set("overflow", "visible")
         .with_all(shapes::message(message.kind, message.answer, message.term));
     // The ends of a line are no corners.
-    places.insert(0, places[0]);
-    places.push(places[0]);
+    let (mut places, mut tails) = (vec![message.at], String::new());
+    for message in messages {
+        places.push(message.at);
+        if has_tails {
+            tails.push('M');
+            tails += &points(&tail(message.at, message.heading));
+        }
+    }
+    places.push(message.at);
+    let tails = Mark::of("path", format!("tail {}", term_class(message.term))).set("d", tails);
     let line = Mark::new("polyline")
         .set("marker-mid", format!("url(#crowd-{look})"))
         .set("points", points(&places));
-    Mark::new("g").key(look).with(shape).with(line)
+    Mark::of("g", "crowd").key(look).with(tails).with(shape).with(line)
+}
+
+/// The corners of a tail. It points back to the sender, so that direction shows even when time stands still.
+fn tail(at: Point, heading: Point) -> [Point; 3] {
+    let left = Point { x: heading.y, y: -heading.x };
+    [at.along(left, 4.5), at.along(heading, -34.0), at.along(left, -4.5)]
 }
 
 /// How far in front a message is: what is common hides nothing that is rare.
@@ -98,10 +112,7 @@ fn one(message: &Message) -> Mark {
     ] {
         class.push_str(if is_so { word } else { "" });
     }
-    // The tail points back to the sender, so that direction shows even when time stands still.
-    let (origin, left) = (Point::default(), Point { x: message.heading.y, y: -message.heading.x });
-    let tail = [(left, 4.5), (message.heading, -34.0), (left, -4.5)]
-        .map(|(direction, distance)| origin.along(direction, distance));
+    let tail = tail(Point::default(), message.heading);
     let tail = Mark::polygon(format!("tail {}", term_class(message.term)), &tail);
     let mut mark = Mark::of("g", class)
         .key(message.id)

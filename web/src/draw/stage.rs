@@ -3,7 +3,7 @@
 use crate::draw::{is_striped, labels, messages, panels, sides, term_class};
 use crate::layout::{Layout, Point, within};
 use crate::mark::{Mark, decimal, length};
-use crate::scene::{Ballot, BallotState, Link, Node, Role, Scene, Standing, Trouble};
+use crate::scene::{Ballot, BallotState, Crowd, Link, Node, Role, Scene, Standing, Trouble};
 use raft_core::id::{NodeId, Term};
 use raft_core::raft::quorum;
 
@@ -39,7 +39,7 @@ pub fn draw(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
         layer("nodes", nodes(scene, before)),
         unsaid("labels", labels::links(scene)),
         unsaid(
-            if scene.crowd { "messages crowd" } else { "messages" },
+            if scene.crowd == Some(Crowd::Moving) { "messages moving" } else { "messages" },
             messages::draw(scene, before),
         ),
         unsaid(

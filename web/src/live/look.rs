@@ -31,7 +31,7 @@ impl Live {
             outlook: scene::Outlook::Open,
             messages: self.messages(view, &stage),
             fast: false,
-            crowd: view.crowd,
+            crowd: None,
             logs: self.logs(view, &nodes),
             requests: Vec::new(),
             asks_first: None,

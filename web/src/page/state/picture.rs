@@ -6,8 +6,8 @@ use crate::draw::{inside, messages, panels, stage};
 use crate::look::{self, View};
 use crate::mark::length;
 use crate::narration;
-use crate::scene::Scene;
 use crate::scene::inside::Picked;
+use crate::scene::{Crowd, Scene};
 use wasm_bindgen::JsCast;
 use web_sys::{Element, Event, MouseEvent};
 
@@ -36,7 +36,7 @@ const NOTICE_MS: f64 = 6_000.0;
 /// Below this flights are too short to see, in milliseconds: three frames.
 const FLIGHT_MS_MIN: f64 = 50.0;
 
-/// More messages than these become a crowd, which they stay until they are half as many: it would flicker else.
+/// More messages than these become a crowd, which moves as one until they are half as many: tails would flicker else.
 const CROWD: usize = 80;
 
 impl State {
@@ -46,18 +46,15 @@ impl State {
         let flight_ms =
             look::usual_flight_us(self.run()) as f64 / 1_000.0 / controls::speed(self.notch);
         let still = self.wants_still.matches();
-        let messages = self.drawn.as_ref().map_or(0, |drawn| drawn.messages.len());
         self.view = View {
             narrow: self.wants_narrow.matches(),
             still,
-            crowd: self.playing
-                && !still
-                && messages > if self.view.crowd { CROWD / 2 } else { CROWD },
             fast: self.attached.is_none() && self.playing && flight_ms < FLIGHT_MS_MIN,
             window: self.turn_page(),
             ..self.view
         };
         let mut scene = self.scene();
+        scene.crowd = self.crowd(scene.messages.len());
         let now_ms = self.frame_at.unwrap_or_default();
         let panels = match (all || !self.playing, &self.attached) {
             (true, _) => 0..PANELS,
@@ -71,8 +68,8 @@ impl State {
         // Writing the clock has the whole page laid out: it shares the turns of two light panels, requests and dock.
         let ticks = panels.contains(&2) || panels.contains(&6);
         // Under a crowd the timers take a turn as well, the table's: all nodes are painted again with them.
-        if let Some(drawn) = self.drawn.as_ref().filter(|_| scene.crowd && !panels.contains(&TABLE))
-        {
+        let timers_wait = scene.crowd == Some(Crowd::Moving) && !panels.contains(&TABLE);
+        if let Some(drawn) = self.drawn.as_ref().filter(|_| timers_wait) {
             for (node, drawn) in scene.nodes.iter_mut().zip(&drawn.nodes) {
                 node.timer = node.timer.and(drawn.timer);
             }
@@ -100,6 +97,15 @@ impl State {
         Ok(())
     }
 
+    /// The crowd that so many messages are.
+    fn crowd(&self, messages: usize) -> Option<Crowd> {
+        if !self.playing || self.view.still {
+            return (messages > CROWD).then_some(Crowd::Standing);
+        }
+        let was_one = self.drawn.as_ref().is_some_and(|drawn| drawn.crowd.is_some());
+        (messages > if was_one { CROWD / 2 } else { CROWD }).then_some(Crowd::Moving)
+    }
+
     /// Has the table drawn later, if nobody sees it and no frame is to come. Returns whether it is so.
     fn put_off_table(&mut self, scene: &Scene) -> Result<bool> {
         // Rows do not wait: the length of the page and the stops of the keyboard depend on them.
@@ -122,10 +128,15 @@ impl State {
     }
 
     /// Gives the stage the tooltip of the message under the pointer: the words of all would be a tenth of each frame.
-    pub(crate) fn point_at(&self, target: Option<&Element>) -> Result<()> {
+    pub(crate) fn point_at(&self, target: Option<&Element>, event: &Event) -> Result<()> {
         let says = target.and_then(|target| {
-            let act = target.closest(".message").ok()??.get_attribute("data-act")?;
-            let id = act.strip_prefix("message:")?.parse().ok()?;
+            let id = match self.in_crowd(target, event).ok()? {
+                Some(Picked::Message(id)) => id,
+                _ => {
+                    let act = target.closest(".message").ok()??.get_attribute("data-act")?;
+                    act.strip_prefix("message:")?.parse().ok()?
+                }
+            };
             match &self.attached {
                 Some(attached) => attached.live.message_says(id),
                 None => look::message::says(self.run().sim(), id),
@@ -136,8 +147,9 @@ impl State {
 
     /// The message of a crowd that an event of the pointer is on: it has no element to be the `target`.
     pub(crate) fn in_crowd(&self, target: &Element, event: &Event) -> Result<Option<Picked>> {
-        let is_on_stage = target.closest("#stage")?.is_some();
-        let crowd = self.drawn.as_ref().filter(|drawn| drawn.crowd && is_on_stage);
+        // One that stands out has its element, and lies on top.
+        let is_on_stage = target.matches("#stage, #stage :not(.message *)")?;
+        let crowd = self.drawn.as_ref().filter(|drawn| drawn.crowd.is_some() && is_on_stage);
         let (Some(scene), Some(event)) = (crowd, event.dyn_ref::<MouseEvent>()) else {
             return Ok(None);
         };
