@@ -7,6 +7,7 @@ use crate::{Scene, scenes};
 
 pub(crate) const SCENES: &[Scene] = scenes![
     focus_goes_through_the_whole_page_and_is_always_seen,
+    parts_are_read_in_the_order_in_which_they_are_seen_and_keep_the_focus,
     keys_alone_run_pause_step_and_scrub,
     keys_alone_pick_a_node_a_link_a_message_and_an_entry_and_command_them,
     keys_alone_write_and_see_it_commit,
@@ -69,6 +70,22 @@ fn focus_goes_through_the_whole_page_and_is_always_seen(page: &Page) {
             last.to_string(),
             "{path} {screen:?}"
         );
+    }
+}
+
+fn parts_are_read_in_the_order_in_which_they_are_seen_and_keep_the_focus(page: &Page) {
+    let browser = &page.browser;
+    page.open("/#v1.seed=2.nodes=3");
+    browser.script("document.querySelector('.panels [data-act$=logs]').click(); return ''");
+    for (screen, focus, order) in [
+        ((800, 1000), "#scrub", ".scene + .transport + .timeline + .logs + .panels"),
+        (NARROW, "#checks summary", ".top:has(#checks + .setup) + main .panels + .logs"),
+        (WIDE, "#seed", ".top:has(.setup ~ #checks) + main .scene + .logs + .panels ~ .timeline"),
+    ] {
+        browser.script(&format!("document.querySelector('{focus}').focus(); return ''"));
+        browser.screen(screen);
+        browser.wait_for(order, ELECTION_MAX);
+        assert_eq!(page.count(&format!("{focus}:focus")), 1, "{screen:?}");
     }
 }
 

@@ -168,7 +168,7 @@ fn patch_all(
         }
     }
     if !stands {
-        put_in_order(parent, live)?;
+        put_in_order(parent, &mut live.iter().filter_map(|live| live.element.get()))?;
     }
     if loses_focus { focus_near(parent) } else { Ok(()) }
 }
@@ -228,9 +228,9 @@ fn focus_near(place: &Element) -> Result<()> {
 }
 
 /// Moves only elements that stand in the wrong place: moving one takes its focus away.
-fn put_in_order(parent: &Element, live: &[Live]) -> Result<()> {
+pub fn put_in_order(parent: &Element, children: &mut dyn Iterator<Item = &Element>) -> Result<()> {
     let mut next = parent.first_element_child();
-    for child in live.iter().filter_map(|live| live.element.get()) {
+    for child in children {
         match &next {
             Some(here) if here == child => next = here.next_element_sibling(),
             here => {

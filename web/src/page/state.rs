@@ -4,6 +4,7 @@ mod address;
 mod asks;
 mod checks;
 mod files;
+mod focus;
 mod frame;
 mod lasso;
 mod lesson;
@@ -36,8 +37,7 @@ use raft_sim::Command;
 use wasm_bindgen::{JsCast, JsValue};
 use web_sys::js_sys::{Function, Math};
 use web_sys::{
-    Document, Element, HtmlDetailsElement, HtmlElement, HtmlInputElement, HtmlSelectElement,
-    MediaQueryList, Window,
+    Document, Element, HtmlElement, HtmlInputElement, HtmlSelectElement, MediaQueryList, Window,
 };
 
 /// The longest stretch of real time that one frame makes up for, in milliseconds. After a pause of the
@@ -52,6 +52,8 @@ pub(super) struct State {
     pub(super) root: Element,
     /// What the page has been filled with, by where it stands.
     parts: VecMap<&'static str, Living>,
+    /// What may change places with the screen, in the order of `index.html`.
+    as_written: Vec<Element>,
     /// What is on the stage.
     drawn: Option<Scene>,
     /// What is on the timeline, and how large it was then.
@@ -128,6 +130,7 @@ impl State {
         let notch = notch_for(run);
         let mut state = Self {
             parts: VecMap::new(),
+            as_written: focus::as_written(root)?,
             drawn: None,
             timed: None,
             wants_narrow: media("(max-width: 719px)")?,
@@ -235,6 +238,7 @@ impl State {
 
     /// Fits the stage to its frame. A narrow stage has a shape of its own, and the frame follows it.
     pub(super) fn measure(&mut self) -> Result<()> {
+        self.follow_order()?;
         let frame = find(&self.root, "#frame")?;
         let (width, height) = (frame.client_width(), frame.client_height());
         self.view.aspect = f64::from(height) / f64::from(width.max(1));
@@ -445,31 +449,6 @@ impl State {
         complaint.clone_into(&mut self.complaint);
         self.write("#live", complaint)?;
         self.draw(true)
-    }
-
-    /// Opens a sheet and goes to a part of it, or closes it.
-    fn open_sheet(&self, id: &str, part: &str) -> Result<()> {
-        let sheet: HtmlDetailsElement = find(&self.root, id)?.dyn_into()?;
-        self.close_sheets(Some(&sheet))?;
-        sheet.set_open(!sheet.open());
-        find(&sheet, part)?.dyn_into::<HtmlElement>()?.focus()
-    }
-
-    /// Closes all sheets but one, and says whether any was open. The focus does not go with what was in one.
-    pub(super) fn close_sheets(&self, except: Option<&Element>) -> Result<bool> {
-        let mut closes = false;
-        for id in ["#share", "#hunt", "#checks", "#whatif", "#help"] {
-            let sheet = find(&self.root, id)?;
-            if except == Some(&sheet) || !sheet.has_attribute("open") {
-                continue;
-            }
-            if sheet.contains(self.document()?.active_element().as_deref()) {
-                find(&sheet, "summary")?.dyn_into::<HtmlElement>()?.focus()?;
-            }
-            sheet.remove_attribute("open")?;
-            closes = true;
-        }
-        Ok(closes)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The page in a frame of another page, and in a theme that its address names.
 
-use super::{Result, State, find};
+use super::{Result, State};
 use crate::draw::panels;
 use crate::embed::{Embed, Theme};
 use crate::scene::Scene;
@@ -14,12 +14,6 @@ impl State {
         self.root.class_list().toggle_with_force("embedded", *is_embedded)?;
         let panels = panels.iter().fold(String::new(), |all, panel| all + " " + panel);
         self.root.set_attribute("data-panels", panels.trim())?;
-        if *is_embedded {
-            // Tab is to follow what is seen. With `reading-flow` Chromium skips whole parts while time runs.
-            for panel in [".logs", ".picked", ".clients", ".story"] {
-                find(&self.root, "main")?.append_child(find(&self.root, panel)?.as_ref())?;
-            }
-        }
         let Some(theme) = theme else { return Ok(()) };
         let (name, dark_is) = match theme {
             // Colours that the system forces decide it all the same: ours have to be seen on them.
