@@ -445,8 +445,9 @@ fn button_that_is_to_be_pressed_next_is_there() {
             let Some(act) = course.hint(&scene, branches.run()) else { continue };
             let nodes = scene.nodes.iter().map(|node| Picked::Node(node.id));
             let links = scene.links.iter().map(|link| Picked::Link(link.pair.0, link.pair.1));
-            let menus =
-                nodes.chain(links).map(|picked| see(Some(picked)).menu).chain([scene.tries]);
+            let messages = scene.messages.iter().map(|message| Picked::Message(message.id));
+            let all = nodes.chain(links).chain(messages);
+            let menus = all.map(|picked| see(Some(picked)).menu).chain([scene.tries]);
             let mut items = menus.flat_map(|menu| menu.items);
             assert!(items.any(|item| item.act == act), "{}: no {act} in step {place}", lesson.name);
         }

@@ -3,7 +3,7 @@
 use crate::branches::{BRANCHES_MAX, Branches};
 use crate::controls::Action;
 use crate::lesson::guesses::Guesses;
-use crate::lesson::milestone::{Milestone, Since};
+use crate::lesson::milestone::{self, Milestone, Since};
 use crate::lesson::{Answer, Do, Lesson, Step};
 use crate::look::{self, View};
 use crate::run::Run;
@@ -399,6 +399,7 @@ fn resolved(act: &str, scene: &Scene, run: &Run) -> String {
         Some(node) => act.replace(name, &node.id.to_string()),
         None => act,
     });
+    let act = act.replace("{chunk}", &milestone::chunk(run, false).unwrap_or_default().to_string());
     // A command's button is named after its letters.
     let letters = act.replacen(':', "-", 1);
     if session::command(&letters).is_some() { format!("do:{letters}") } else { act }

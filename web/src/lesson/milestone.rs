@@ -2,7 +2,7 @@
 
 use crate::look;
 use crate::run::Run;
-use crate::scene::{Role, Turn};
+use crate::scene::{Kind, Role, Turn};
 use raft_core::id::{Index, Term};
 use raft_core::raft::Raft;
 use raft_core::raft::message::{AppendResult, Body};
@@ -82,6 +82,10 @@ pub enum Milestone {
     Differ,
     /// `mismatch`: a follower's answer is on its way, that it lacks the entry which its leader would go on from.
     Mismatch,
+    /// `chunk`: a piece of a snapshot is on its way.
+    Chunk,
+    /// `lost chunk`: one has just been lost.
+    LostChunk,
     /// `same`: all logs of nodes that are up are the same, and committed to the end.
     Same,
     /// `voters 4`: so many nodes vote, as the leader has it, and no change is under way.
@@ -170,6 +174,8 @@ impl Milestone {
             "whole" => Self::Whole,
             "differ" => Self::Differ,
             "mismatch" => Self::Mismatch,
+            "chunk" => Self::Chunk,
+            "lost chunk" => Self::LostChunk,
             "same" => Self::Same,
             "learner" => Self::Learner,
             "joint" => Self::Joint,
@@ -282,6 +288,8 @@ impl Milestone {
             Self::Whole => !is_cut(run),
             Self::Differ => do_differ(run),
             Self::Mismatch => sim.flights().any(is_mismatch),
+            Self::Chunk => chunk(run, false).is_some(),
+            Self::LostChunk => chunk(run, true).is_some(),
             Self::Same => are_same(run),
             Self::Voters(n) => {
                 configuration().is_some_and(|c| !c.is_joint() && c.all_voters().count() == *n)
@@ -344,6 +352,13 @@ fn is_mismatch(flight: &Flight) -> bool {
         return false;
     };
     matches!(message.body, Body::AppendEntriesReply { result: AppendResult::Mismatch { .. }, .. })
+}
+
+/// The number of a message with a piece of a snapshot: of one that is `lost`, or of one that is not.
+pub(super) fn chunk(run: &Run, lost: bool) -> Option<u64> {
+    let sim = run.sim();
+    let is_chunk = |flight| matches!(look::message::kind(sim, flight), (Kind::Snapshot, None, _));
+    sim.flights().find(|flight| flight.lost == lost && is_chunk(flight)).map(|flight| flight.id)
 }
 
 fn are_same(run: &Run) -> bool {

@@ -30,7 +30,7 @@
 //!
 //! A task may have several `astray` and `do`. In a `do` a node can be named by what it is then: `{leader}`; `{follower}`
 //! and `{another}`, the first two; `{unrestarted}`, a follower that was never started again; `{behind}`, the one with
-//! the shortest log; `{stale}`, a leader that has a successor; `{down}`.
+//! the shortest log; `{stale}`, a leader that has a successor; `{down}`. `{chunk}` is a message with a piece of a snapshot.
 
 use super::milestone::Milestone;
 use super::{Answer, Do, Lesson, Question, Step, Task};

@@ -27,6 +27,7 @@ fn task_whose_point_is_missed_is_not_done_and_says_why() {
         ("who-may-win", 0, &[(0, "split-1-2~set-x-1")][..], "before there was a leader"),
         ("snapshot", 0, &[(0, "split-1~set-x-1~set-x-2~set-x-3~set-x-4~set-x-5")], "before there"),
         ("snapshot", 1, &[(0, "snapshot-{follower}")], "not the leader"),
+        ("snapshot", 3, &[], "has arrived"),
         ("divergence", 2, &[(0, "healall")], "too soon"),
         ("lease", 2, &[(20, "set-x-2~get-x")], "has run out"),
         ("stale-read", 1, &[(0, "set-x-2~get-x~get-x")], "was not asked"),
@@ -60,6 +61,21 @@ fn write_before_a_fault_does_not_count_for_it_and_the_next_does() {
         act(&mut branches, "set-x-2");
         let is_done = |_| branches.run_mut().step() && course.notice(branches.run());
         assert!((0..2_000).any(is_done), "{name} {place}");
+    }
+}
+
+#[test]
+fn chunk_can_be_lost_and_comes_again_whenever_the_link_is_healed() {
+    let _turn = turn();
+    for steps in (0..400).step_by(3) {
+        let (mut course, mut branches) = Course::at(lesson::named("snapshot").unwrap(), 2);
+        branches.run_mut().advance(Instant(u64::MAX), steps, None);
+        for place in 2..5 {
+            assert!(!course.notice(branches.run()), "step {place}, {steps} events late");
+            course.finish(&mut branches);
+            assert!(course.is_done(), "step {place}, {steps} events late");
+            assert!(course.next(&branches).is_none(), "it is the visitor's run that goes on");
+        }
     }
 }
 
