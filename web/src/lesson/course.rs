@@ -9,7 +9,7 @@ use crate::look::{self, View};
 use crate::run::Run;
 use crate::scene::inside::Picked;
 use crate::scene::timeline::Window;
-use crate::scene::{Node, Role, Scene};
+use crate::scene::{Node, PauseWhen, Role, Scene};
 use crate::session;
 use raft_core::time::Instant;
 use raft_sim::Command;
@@ -287,11 +287,6 @@ impl Course {
         }
     }
 
-    /// The visitor does it after all.
-    pub fn end_help(&mut self) {
-        self.doing = None;
-    }
-
     /// Does what is to be done at this moment.
     pub fn help(&mut self, branches: &mut Branches) -> Help {
         let (Some(doing), Some(task)) = (self.doing, &self.step().task) else { return Help::Over };
@@ -318,6 +313,29 @@ impl Course {
         Help::Acted
     }
 
+    /// Helps, if it is asked to, and lets one thing happen, or time pass `until` then. Returns whether to stop: the `pause`
+    /// has come, or the task is done and there is something to read.
+    pub fn advance(
+        &mut self,
+        branches: &mut Branches,
+        until: Instant,
+        pause: Option<PauseWhen>,
+    ) -> bool {
+        let mut paused = false;
+        match self.help(branches) {
+            // What was done is noticed before anything else happens: the next event may undo it.
+            Help::Acted => {}
+            helped => {
+                if helped == Help::Over {
+                    self.doing = None;
+                }
+                let until = self.waits_until().map_or(until, |at| at.min(until));
+                paused = branches.run_mut().advance(until, 1, pause);
+            }
+        }
+        (self.notice(branches.run()) && !self.lesson.is_guided) || paused
+    }
+
     /// Does the whole task at once.
     pub fn finish(&mut self, branches: &mut Branches) {
         self.begin_help(branches.run());
@@ -331,7 +349,7 @@ impl Course {
     }
 
     /// When the time is over that is waited for; time shall not run past it before what comes next is done.
-    pub fn waits_until(&self) -> Option<Instant> {
+    fn waits_until(&self) -> Option<Instant> {
         let (doing, task) = (self.doing?, self.step().task.as_ref()?);
         match task.does.get(doing.next)? {
             Do::Wait(time) => Some(doing.since.at() + *time),

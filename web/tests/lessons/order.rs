@@ -80,6 +80,26 @@ fn chunk_can_be_lost_and_comes_again_whenever_the_link_is_healed() {
 }
 
 #[test]
+fn help_does_every_task_however_fast_time_runs() {
+    let _turn = turn();
+    let lessons = lesson::groups().iter().flat_map(|(_, lessons)| lessons);
+    for lesson in lessons.filter(|lesson| whatif::CAN || !lesson.is_mistaken()) {
+        for frame in [4, 70, 60_000].map(Duration::from_millis) {
+            for place in 0..lesson.steps.len() {
+                let (mut course, mut branches) = Course::at(lesson, place);
+                course.begin_help(branches.run());
+                let is_done = |_| {
+                    let until = branches.run().sim().now() + frame;
+                    course.advance(&mut branches, until, None);
+                    course.is_done()
+                };
+                assert!((0..100_000).any(is_done), "{} {place}, frames of {frame:?}", lesson.name);
+            }
+        }
+    }
+}
+
+#[test]
 fn mark_next_goes_back_whoever_is_made_leader_and_whenever() {
     let _turn = turn();
     let seen = |branches: &Branches| look::scene(branches.run(), &View::of(WINDOW));

@@ -3,7 +3,7 @@
 use super::{Result, State, find};
 use crate::controls::{self, Learn, Notch};
 use crate::draw;
-use crate::lesson::course::{Course, Help};
+use crate::lesson::course::Course;
 use crate::lesson::{self, Place};
 use crate::link::{Link, Seen};
 use crate::look;
@@ -229,24 +229,11 @@ impl State {
         let Some(course) = &mut self.learning.course else {
             return self.branches.run_mut().advance(until, 100, self.pause);
         };
-        // All that is to be done at this moment comes before anything else happens, however fast time runs.
-        let helped = loop {
-            match course.help(&mut self.branches) {
-                Help::Acted => {}
-                helped => break helped,
-            }
-        };
-        if helped == Help::Over {
-            course.end_help();
-        }
-        let until = course.waits_until().map_or(until, |at| at.min(until));
-        let paused = self.branches.run_mut().advance(until, 1, self.pause);
-        let is_ticked = course.notice(self.branches.run());
-        let is_guided = course.lesson().is_guided;
+        let stops = course.advance(&mut self.branches, until, self.pause);
         if !course.is_helping() {
             self.take_speed_back();
         }
-        paused || (is_ticked && !is_guided)
+        stops
     }
 
     /// Turns the page of a lesson that goes on by itself.
