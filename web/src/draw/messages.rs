@@ -59,7 +59,7 @@ fn look(message: &Message) -> u64 {
 }
 
 /// Messages that look alike, as a shape at each corner of a line that is not drawn. A browser works out style and
-/// geometry for each element that moves: with 150 messages that is a third of a frame, and of a seek.
+/// geometry for each element that moves: with 150 messages that is a third of a frame, and a fifth of a seek.
 fn many(look: u64, messages: &[&Message], has_tails: bool) -> Mark {
     let message = messages[0];
     let shape = Mark::of("marker", "message")
