@@ -5,7 +5,7 @@ use crate::dom;
 use wasm_bindgen::JsCast;
 use web_sys::{Element, HtmlDetailsElement, HtmlElement};
 
-/// The elements whose children have another `order` on some screens.
+/// The elements whose children have another `order` on some screens, never one below 0.
 const PARENTS: [&str; 3] = [".top", "main", ".transport"];
 
 /// The children of all [`PARENTS`], as `index.html` has them.
@@ -26,7 +26,7 @@ impl State {
         let focused = document.active_element();
         for parent in PARENTS {
             let parent = find(&self.root, parent)?;
-            let mut seen: Vec<(i32, &Element)> = Vec::new();
+            let mut seen: Vec<(u64, &Element)> = Vec::new();
             let is_child = |it: &&Element| it.parent_element().as_ref() == Some(&parent);
             for child in self.as_written.iter().filter(is_child) {
                 let style = self.window.get_computed_style(child)?;
