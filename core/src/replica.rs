@@ -458,6 +458,7 @@ impl Replica {
             applied_index: if raft.is_loading() { Index(0) } else { self.applied.index },
             snapshot_index: raft.snapshot_last().index,
             keys: self.store.len() as u64,
+            disk: raft.disk_health(),
             configuration: raft.configuration().clone(),
             followers: raft.followers().map(follower).collect(),
         }

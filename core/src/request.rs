@@ -6,6 +6,7 @@ use crate::error::Error;
 use crate::id::{Index, NodeId, Term};
 use crate::kv::command::{Condition, Found, Item, Read, Session, Write, Written};
 use crate::raft::change::Outlook;
+use crate::raft::disk::DiskHealth;
 use crate::raft::event::RoleName;
 use crate::raft::membership::{Change, Configuration};
 use crate::text;
@@ -147,6 +148,8 @@ pub struct Status {
     pub snapshot_index: Index,
     /// Keys in its store.
     pub keys: u64,
+    /// How its disk is.
+    pub disk: DiskHealth,
     /// The configuration it acts by.
     pub configuration: Configuration,
     /// A leader's view of the others.

@@ -10,7 +10,7 @@ use crate::request::Status;
 use crate::time::Instant;
 use serde::{Deserialize, Serialize};
 
-/// Most events in one sighting, but for a full disk. Only a node in great trouble has more in a moment.
+/// Most events in one sighting. Only a node in great trouble has more in a moment.
 pub const EVENTS_MAX: usize = 256;
 
 /// Most messages in one sighting: more than an eye can follow.
@@ -26,8 +26,7 @@ pub struct Sighting {
     pub at: Instant,
     /// How it is.
     pub status: Status,
-    /// What happened, in order. Of several moves of the commit index in a row only the last is told. That the disk is full
-    /// is told again in every sighting while it is, for who comes later: [`Sighting::news`] leaves that out.
+    /// What happened, in order. Of several moves of the commit index in a row only the last is told.
     pub events: Vec<Event>,
     /// Messages that it sent, the first of them.
     pub sent: Vec<Sent>,
@@ -111,33 +110,10 @@ impl Collected {
 
     /// The sighting of a node as it is now. What is collected begins anew.
     pub fn take(&mut self, at: Instant, replica: &Replica) -> Sighting {
-        let Self { mut events, sent, left_out } = std::mem::take(self);
-        if replica.raft().disk_is_full() && !is_disk_full(&events) {
-            events.push(Event::DiskFull { is_full: true });
-        }
+        let Self { events, sent, left_out } = std::mem::take(self);
         let (status, tail) = (replica.status(), tail(replica.raft().log()));
         Sighting { at, status, events, sent, tail, left_out, missed: 0 }
     }
-}
-
-impl Sighting {
-    /// Whether the node's disk has no room for writes.
-    pub fn is_disk_full(&self) -> bool {
-        is_disk_full(&self.events)
-    }
-
-    /// The events that are news to who was shown last that the disk `was_full`, or was not.
-    pub fn news(&self, mut was_full: bool) -> impl Iterator<Item = &Event> {
-        self.events.iter().filter(move |event| match event {
-            Event::DiskFull { is_full } => *is_full != std::mem::replace(&mut was_full, *is_full),
-            _ => true,
-        })
-    }
-}
-
-fn is_disk_full(events: &[Event]) -> bool {
-    let last = events.iter().rfind(|event| matches!(event, Event::DiskFull { .. }));
-    matches!(last, Some(Event::DiskFull { is_full: true }))
 }
 
 /// The terms of the last entries.

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The version of the protocol and of its encoding, first byte of every binary frame.
-pub const VERSION: u8 = 2;
+pub const VERSION: u8 = 3;
 
 /// The largest frame a client may send, in bytes: a value, its key and room for the rest, twice over
 /// for JSON's escapes.

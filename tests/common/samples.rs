@@ -6,6 +6,7 @@ use raft_core::id::{
     Ticket,
 };
 use raft_core::kv::command::{Command, Condition, Item, Read, Session, Write};
+use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::event::{Event, RoleName, WhyFollower};
 use raft_core::raft::membership::{Change, Configuration, Goal, Member, Refusal};
 use raft_core::raft::message::{
@@ -373,6 +374,7 @@ fn status() -> Status {
         commit_index: Index(901),
         applied_index: Index(901),
         snapshot_index: Index(900),
+        disk: DiskHealth::Hung,
         keys: 17,
         configuration: configuration(),
         followers: vec![FollowerStatus {

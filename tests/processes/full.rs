@@ -39,6 +39,9 @@ fn a_node_alone_whose_disk_is_full_refuses_writes_serves_reads_and_goes_on_when_
     let full = |line: &str| line == "[LEADER] Disk full: read-only until there is room";
     cluster.lines(1).wait_for("that the disk is full", full);
     assert_eq!(cluster.cli(["get", "key-0"]).code, 0);
+    let status = cluster.cli(["status"]).stdout;
+    let words = "  No writes: too few disks work. Full disk on node 1; free some space\n";
+    assert!(status.contains(" entries, full disk) *\n") && status.ends_with(words), "{status}");
     // A node that starts on a disk without a byte of room remembers everything, too.
     cluster.kill(1);
     disk.fill();
@@ -55,7 +58,7 @@ fn a_node_alone_whose_disk_is_full_refuses_writes_serves_reads_and_goes_on_when_
     disk.grow();
     let room = |line: &str| line == "[LEADER] Disk has room again: takes writes";
     cluster.lines(1).wait_for("that there is room", room);
-    watch.lines.wait_for("that there is room", |line| line.ends_with("space on its disk again"));
+    watch.lines.wait_for("that there is room", |line| line.ends_with("a working disk again"));
     assert_eq!(watch.lines.all().iter().filter(|line| is_told(line)).count(), 1);
     let set = cluster.cli(["set", "name", "Alice"]);
     assert_eq!(set.all(), (0, "OK (committed to 1/1 nodes)\n", ""));

@@ -53,6 +53,31 @@ fn a_leader_whose_disk_hangs_is_replaced_and_nothing_waits_for_it() {
     });
 }
 
+#[test]
+fn status_names_hung_disks_and_says_when_too_few_work() {
+    let cluster = Cluster::start();
+    let leader = cluster.leader();
+    let followers: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
+    let (one, other) = (followers[0], followers[1]);
+    let mut tracers = Vec::new();
+    for (id, words) in [
+        (one, format!("Hung disk on node {one}")),
+        (other, format!("No writes: too few disks work. Hung disk on node {one} and node {other}")),
+    ] {
+        let Some(tracer) = Tracer::attach(&cluster, id, "fdatasync:delay_enter=120s") else {
+            return;
+        };
+        tracers.push(tracer);
+        cluster.cli(["--timeout", "2", "set", "name", "Alice"]);
+        wait_until(&words, || cluster.report()["trouble"] == format!("{words}; check the device"));
+        let status = cluster.cli(["status"]).stdout;
+        let line = status.lines().nth(id as usize).unwrap_or_default();
+        assert!(line.ends_with(" entries, hung disk)"), "{status}");
+    }
+    drop(tracers);
+    wait_until("all is well", || cluster.report()["trouble"].is_null());
+}
+
 /// After a power cut a file may be there without its name, or under its old one, or without what was written to it. So both are
 /// made durable before anything relies on them.
 #[test]

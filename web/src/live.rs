@@ -29,6 +29,7 @@ use crate::story::{Told, in_words};
 use crate::trace::Moments;
 use node::Node;
 use raft_core::id::{Incarnation, NodeId, Term};
+use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::event::{Event, RoleName};
 use raft_core::request::Status;
 use raft_core::sighting::{EVENTS_MAX, Sighting};
@@ -140,7 +141,7 @@ impl Live {
         self.make_room(id);
         let Some(was) = self.nodes.get_mut(&id) else { return Ok(()) };
         let before = was.heard_at.replace(at);
-        let was_full = was.seen.last().is_some_and(|seen| seen.is_disk_full);
+        let disk = was.seen.last().map_or(DiskHealth::Well, |seen| seen.disk);
         let comes = before.is_none() || was.spell().role == Role::Silent;
         if comes {
             let says = format!("is heard from: {}", words::status(status));
@@ -150,7 +151,11 @@ impl Live {
             let says = format!("showed {} moments that this page missed", sighting.missed);
             self.tell(id, status.term, Told::of(&says, "", Turn::Gap));
         }
-        for event in sighting.news(was_full) {
+        // By the status and not by events, for who comes later.
+        if status.disk != disk {
+            self.tell(id, status.term, Told::of(status.disk.news(), "", Turn::Fault));
+        }
+        for event in sighting.events.iter().filter(|it| !matches!(it, Event::DiskFull { .. })) {
             self.event(id, status.leader == Some(id), event);
         }
         if sighting.events.len() >= EVENTS_MAX {

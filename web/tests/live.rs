@@ -271,7 +271,7 @@ fn history_is_bounded_however_long_and_busy() {
     for n in 0..60_000_u64 {
         let (node, term) = (1 + n % 2, Term(n));
         let mut seen = sighting(node, node, n, n);
-        seen.events = vec![Event::BecameLeader { term }, Event::DiskFull { is_full: true }];
+        seen.events = vec![Event::BecameLeader { term }, Event::CaughtUp { leader: NodeId(node) }];
         seen.sent = sent.clone();
         live.take_in(ms(n * 40), seen).unwrap();
         // A node that names another each time adds nobody beyond whom there is room for.

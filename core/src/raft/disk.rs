@@ -8,6 +8,7 @@ use crate::raft::log::Log;
 use crate::raft::message::{Entry, SnapshotMeta};
 use crate::raft::{HardState, Raft, Role};
 use crate::time::Instant;
+use serde::{Deserialize, Serialize};
 
 /// All that a server remembers when it starts, but for the state that its snapshot holds.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -39,6 +40,30 @@ pub struct WriteOut {
     pub entries: Vec<Entry>,
     /// The [commit index](Raft::durable_commit) to remember.
     pub commit: Index,
+}
+
+/// Whether a server's disk stores what it is given.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DiskHealth {
+    /// Nothing is known against it. That it hangs shows only once it has something to write.
+    #[default]
+    Well,
+    /// It has no room for commands.
+    Full,
+    /// It has room, and a write has waited for the longest election timeout.
+    Hung,
+}
+
+impl DiskHealth {
+    /// What to say of a server whose disk has become so, after its name.
+    pub fn news(self) -> &'static str {
+        match self {
+            Self::Well => "has a working disk again",
+            Self::Full => "has a full disk and takes no writes",
+            Self::Hung => "has a hung disk",
+        }
+    }
 }
 
 /// How far the disk is.
@@ -127,6 +152,15 @@ impl Raft {
     /// Whether the disk takes no commands.
     pub fn disk_is_full(&self) -> bool {
         self.disk.is_full
+    }
+
+    /// How the disk was at the last step, which is at most an election timeout ago.
+    pub fn disk_health(&self) -> DiskHealth {
+        match (self.disk.is_full, self.disk_is_stalled()) {
+            (true, _) => DiskHealth::Full,
+            (false, true) => DiskHealth::Hung,
+            (false, false) => DiskHealth::Well,
+        }
     }
 
     /// Whether the newest snapshot is still to be handed out.

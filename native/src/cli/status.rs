@@ -6,6 +6,7 @@ use crate::client::{self, Failure};
 use futures_util::future::join_all;
 use raft_core::error::Error;
 use raft_core::id::{ClusterId, Incarnation, NodeId};
+use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::event::RoleName;
 use raft_core::raft::membership::{Configuration, Member};
 use raft_core::request::Status;
@@ -16,6 +17,9 @@ use std::time::Duration;
 
 /// How long a node may take to say how it is: a live one needs milliseconds.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A follower that its leader has not heard for longer is taken for gone.
+const SILENT_MS_MAX: u64 = 1_000;
 
 /// What the nodes say of themselves, in the order of their ids.
 pub(super) struct Report {
@@ -142,6 +146,9 @@ impl Report {
                 "Node {foreign} is of another cluster that was founded under the same name; its own messages say what to do"
             ));
         }
+        if self.lacks_disks() {
+            return self.bad_disks().map(|disks| format!("No writes: too few disks work. {disks}"));
+        }
         // A node knows a leader only while it hears it, and a leader leads only while a majority hears it.
         let known = self.statuses().filter(|status| status.leader.is_some());
         let newest = known.max_by_key(|status| status.term);
@@ -159,6 +166,30 @@ impl Report {
         Some(format!("Node {} leads and still reads its snapshot; requests wait", leader.node))
     }
 
+    /// Whether a quorum answers, and is none without those whose disks store nothing.
+    fn lacks_disks(&self) -> bool {
+        let disk = |id| self.statuses().find(|status| status.node == id).map(|status| status.disk);
+        // One that cannot be reached from here may still store for its leader.
+        let is_heard = |id| {
+            let mut followers = self.leader().into_iter().flat_map(|leader| &leader.followers);
+            followers.any(|it| it.node == id && it.silent_ms.is_some_and(|ms| ms <= SILENT_MS_MAX))
+                || self.statuses().any(|status| status.leader == Some(id))
+        };
+        let stores = |id| disk(id).map_or_else(|| is_heard(id), |disk| disk == DiskHealth::Well);
+        self.newest().is_some_and(|Status { configuration, .. }| {
+            configuration.has_quorum(|id| disk(id).is_some()) && !configuration.has_quorum(stores)
+        })
+    }
+
+    /// Whose disks store nothing, and what to do.
+    fn bad_disks(&self) -> Option<String> {
+        let with = |disk| named(self.statuses().filter(|it| it.disk == disk).map(|it| it.node));
+        sentences([
+            with(DiskHealth::Full).map(|nodes| format!("Full disk on {nodes}; free some space")),
+            with(DiskHealth::Hung).map(|nodes| format!("Hung disk on {nodes}; check the device")),
+        ])
+    }
+
     /// A node that is of another cluster than the newest.
     fn foreign(&self) -> Option<NodeId> {
         let founder = |status: &Status| status.configuration.founder;
@@ -171,10 +202,10 @@ impl Report {
             .map(|its| its.node)
     }
 
-    /// Who did not answer. A person sees that in their lines.
-    fn missing(&self) -> Option<String> {
-        let down: Vec<String> = self.down().iter().map(|id| format!("node {id}")).collect();
-        (!down.is_empty()).then(|| format!("No answer from {}", down.join(" and ")))
+    /// What the cluster goes on with. A person sees that in the nodes' lines.
+    fn lesser_trouble(&self) -> Option<String> {
+        let missing = named(self.down()).map(|nodes| format!("No answer from {nodes}"));
+        sentences([missing, self.bad_disks()])
     }
 
     fn why_nobody_leads(&self) -> String {
@@ -238,6 +269,11 @@ impl Report {
                         } else if !configuration.members.contains_key(&id) {
                             log += ", no member";
                         }
+                        log += match status.disk {
+                            DiskHealth::Well => "",
+                            DiskHealth::Full => ", full disk",
+                            DiskHealth::Hung => ", hung disk",
+                        };
                         writeln!(out, "  Node {id}: {role:<9} ({log}){mark}")?;
                     }
                     Err(Failure::Unreachable { .. }) => {
@@ -269,9 +305,19 @@ impl Report {
             "leader": self.leader().map(|status| status.node),
             "commit_index": self.newest().map(|status| status.commit_index),
             "applied_index": self.newest().map(|status| status.applied_index),
-            "trouble": self.trouble().or_else(|| self.missing()),
+            "trouble": self.trouble().or_else(|| self.lesser_trouble()),
         })
     }
+}
+
+/// Nodes in words, if there are any.
+fn named(nodes: impl IntoIterator<Item = NodeId>) -> Option<String> {
+    nodes.into_iter().map(|id| format!("node {id}")).reduce(|all, next| all + " and " + &next)
+}
+
+/// Those that there are, one after the other.
+fn sentences(all: [Option<String>; 2]) -> Option<String> {
+    all.into_iter().flatten().reduce(|all, next| all + ". " + &next)
 }
 
 /// A role in a word. A candidate that only asks (thesis §9.6) is a candidate to a person, and a follower

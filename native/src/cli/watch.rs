@@ -6,6 +6,7 @@ use crate::client::{Connection, Failure};
 use crate::socket::{self, Fault, Form, next_frame};
 use futures_util::SinkExt;
 use raft_core::id::NodeId;
+use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::event::{Event, RoleName};
 use raft_core::request::Status;
 use raft_core::sighting::Sighting;
@@ -129,7 +130,7 @@ impl Members {
 struct Known {
     node: Option<NodeId>,
     state: State,
-    is_disk_full: bool,
+    disk: DiskHealth,
 }
 
 #[derive(Default, PartialEq, Eq)]
@@ -160,9 +161,16 @@ impl Known {
         if sighting.missed > 0 {
             lines.push(format!("({} moments were missed here)", sighting.missed));
         }
-        let is_shown = |event: &&Event| all || !matches!(event, Event::Committed { .. });
-        lines.extend(sighting.news(self.is_disk_full).filter(is_shown).map(ToString::to_string));
-        self.is_disk_full = sighting.is_disk_full();
+        // By the status and not by events, for who comes later.
+        if std::mem::replace(&mut self.disk, sighting.status.disk) != self.disk {
+            lines.push(self.disk.news().to_owned());
+        }
+        let is_shown = |event: &&Event| match event {
+            Event::Committed { .. } => all,
+            Event::DiskFull { .. } => false,
+            _ => true,
+        };
+        lines.extend(sighting.events.iter().filter(is_shown).map(ToString::to_string));
         lines
     }
 }

@@ -112,6 +112,7 @@ pub async fn next(sightings: &mut Option<Sightings>) -> Sighting {
 mod tests {
     use super::*;
     use raft_core::id::{Index, NodeId, Term};
+    use raft_core::raft::disk::DiskHealth;
     use raft_core::raft::event::RoleName;
     use raft_core::raft::membership::Configuration;
     use raft_core::request::Status;
@@ -128,6 +129,7 @@ mod tests {
             applied_index: Index(0),
             snapshot_index: Index(0),
             keys: 0,
+            disk: DiskHealth::Well,
             configuration: Configuration::default(),
             followers: Vec::new(),
         };

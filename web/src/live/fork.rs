@@ -10,6 +10,7 @@ use crate::scene::{Role, Standing};
 use crate::session::{Cluster, Session};
 use raft_core::id::NodeId;
 use raft_core::raft::Raft;
+use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::membership::Goal;
 use raft_core::replica::Replica;
 use raft_sim::Command;
@@ -50,7 +51,7 @@ struct Plan {
 struct Sketch {
     id: NodeId,
     is_up: bool,
-    is_disk_full: bool,
+    disk: DiskHealth,
     /// Entries of the leader that it has not.
     behind: u64,
 }
@@ -85,7 +86,7 @@ impl Live {
             differs += " The change of members that is under way does not go on here.";
         }
         if self.hidden_trouble().is_some() {
-            differs += " No link is cut here, and no disk hangs: nodes do not show which does.";
+            differs += " No link is cut here: nodes do not show which is.";
         }
         let says = format!(
             "A simulation that begins as your cluster was: {}. Keys and values are not copied: nodes never show \
@@ -123,7 +124,9 @@ impl Live {
         let has = |id: NodeId| {
             let followers = best.map_or(&[][..], |seen| &seen.followers).iter();
             let told = followers.filter(|follower| follower.node == id).map(|f| f.match_index.0);
-            told.chain(seen(id).map(|seen| seen.last.0)).max()
+            // What waits for a follower's hung disk is to wait in the simulation, too.
+            let waits = id != leader && self.disk(id, here) == DiskHealth::Hung;
+            told.chain(seen(id).map(|seen| if waits { seen.durable.0 } else { seen.last.0 })).max()
         };
         // One that its leader has not missed yet is crossed out on the stage already.
         let answers =
@@ -131,7 +134,7 @@ impl Live {
         let sketch = |(id, number): (&NodeId, u64)| Sketch {
             id: NodeId(number),
             is_up: answers(*id) && !self.is_wiped(*id, here),
-            is_disk_full: self.is_disk_full(*id, here),
+            disk: self.disk(*id, here),
             behind: last - has(*id).unwrap_or(last).min(last),
         };
         let place = ids.iter().position(|id| *id == leader)?;
@@ -185,8 +188,8 @@ impl Plan {
             }
             if !node.is_up {
                 has.push(format!("node {} is down", node.id));
-            } else if node.is_disk_full {
-                has.push(format!("node {} has a full disk", node.id));
+            } else if node.disk != DiskHealth::Well {
+                has.push(format!("node {} {}", node.id, node.disk.news()));
             }
         }
         if !self.leads {
@@ -195,7 +198,7 @@ impl Plan {
         has
     }
 
-    /// Writes so many entries, of which those that are behind miss the last. Then who is down crashes, and disks fill up. Returns
+    /// Writes so many entries, of which those that are behind miss the last. Then who is down crashes, and disks fail. Returns
     /// how many entries each node has.
     fn write(&self, run: &mut Run, entries: u64) -> Vec<u64> {
         let (mut apart, end) = (Vec::new(), last(run) + entries);
@@ -221,8 +224,12 @@ impl Plan {
         for node in self.nodes.iter().filter(|node| !node.is_up) {
             run.act(Command::Crash(node.id));
         }
-        for node in self.nodes.iter().filter(|node| node.is_disk_full) {
-            run.act(Command::FullDisk { node: node.id, is_full: true });
+        for &Sketch { id: node, disk, .. } in &self.nodes {
+            run.act(match disk {
+                DiskHealth::Well => continue,
+                DiskHealth::Full => Command::FullDisk { node, is_full: true },
+                DiskHealth::Hung => Command::SlowDisk { node, sync: Some(look::HUNG) },
+            });
         }
         if !self.leads && self.nodes.iter().any(|node| node.id == self.leader && node.is_up) {
             run.act(Command::Crash(self.leader));

@@ -7,6 +7,7 @@ use crate::record::newest;
 use crate::scene::inside::{Fact, Inside, Picked};
 use crate::scene::{Happening, Role};
 use raft_core::id::{Index, NodeId};
+use raft_core::raft::disk::DiskHealth;
 use raft_core::time::micros;
 use std::time::Duration;
 
@@ -100,8 +101,13 @@ fn facts_of(seen: &Seen, stayed: Duration) -> Vec<Fact> {
         fact("committed", up_to(seen.commit)),
         fact("applied", up_to(seen.applied)),
     ];
-    if seen.is_disk_full {
-        facts.insert(0, fact("disk", "full: it stores no more writes"));
+    let ailment = match seen.disk {
+        DiskHealth::Well => None,
+        DiskHealth::Full => Some("full: it stores no more writes"),
+        DiskHealth::Hung => Some("hung: a write has waited for an election timeout"),
+    };
+    if let Some(ailment) = ailment {
+        facts.insert(0, fact("disk", ailment));
     }
     if seen.snapshot > Index(0) {
         facts.push(fact("snapshot", up_to(seen.snapshot)));

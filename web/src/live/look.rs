@@ -11,6 +11,7 @@ use crate::scene::menu::{Item, Menu};
 use crate::scene::timeline::{Lane, Timeline};
 use crate::scene::{self, Kind, Link, Machine, Message, Role, Scene, Standing, Trouble};
 use raft_core::id::{Index, NodeId, Term};
+use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::event::RoleName;
 use raft_core::request::FollowerStatus;
 use raft_core::time::Instant;
@@ -134,8 +135,8 @@ impl Live {
             machine: Machine {
                 frozen: false,
                 slow_disk: false,
-                hung_disk: false,
-                full_disk: self.is_disk_full(id, here),
+                hung_disk: self.disk(id, here) == DiskHealth::Hung,
+                full_disk: self.disk(id, here) == DiskHealth::Full,
                 clock_ppm: 1_000_000,
             },
             selected: view.has_picked(id),

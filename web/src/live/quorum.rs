@@ -4,6 +4,7 @@
 use super::{DIAL_INTERVAL_MS, Live, Node, SILENCE_MAX, before};
 use crate::scene::{Kind, Role, Standing};
 use raft_core::id::{NodeId, Term};
+use raft_core::raft::disk::DiskHealth;
 use raft_core::time::Instant;
 use std::time::Duration;
 
@@ -55,10 +56,10 @@ impl Live {
         is_foreign && self.led(at).is_none()
     }
 
-    /// Whether a node answers and has no room for writes.
-    pub(super) fn is_disk_full(&self, id: NodeId, at: Instant) -> bool {
+    /// How the disk of a node is, if that answers.
+    pub(super) fn disk(&self, id: NodeId, at: Instant) -> DiskHealth {
         let heard = self.nodes.get(&id).filter(|node| !node.is_silent(at));
-        heard.and_then(|node| node.at(at)).is_some_and(|seen| seen.is_disk_full)
+        heard.and_then(|node| node.at(at)).map_or(DiskHealth::Well, |seen| seen.disk)
     }
 
     /// Whether nobody listened at a moment, or had done so again for less than `since`.
@@ -113,7 +114,8 @@ impl Live {
         let leader = self.best(at)?.leader?;
         let (node, max_ms) = (self.nodes.get(&leader)?, SILENCE_MAX.as_millis());
         let (spell, seen) = (node.spell_at(at), node.at(at)?);
-        if spell.role != Role::Leader {
+        // Answers can wait behind a vote for a hung disk: then silence says nothing of the node or its links.
+        if spell.role != Role::Leader || self.disk(id, at) == DiskHealth::Hung {
             return None;
         }
         let follower = seen.followers.iter().find(|follower| follower.node == id)?;

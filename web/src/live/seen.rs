@@ -2,6 +2,7 @@
 
 use super::SILENCE_MAX;
 use raft_core::id::{Index, NodeId, Term};
+use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::event::RoleName;
 use raft_core::raft::membership::Configuration;
 use raft_core::request::FollowerStatus;
@@ -25,7 +26,7 @@ pub(super) struct Seen {
     pub(super) applied: Index,
     pub(super) snapshot: Index,
     pub(super) keys: u64,
-    pub(super) is_disk_full: bool,
+    pub(super) disk: DiskHealth,
     pub(super) members: Rc<Configuration>,
     pub(super) followers: Vec<FollowerStatus>,
     pub(super) tail: Vec<Term>,
@@ -46,7 +47,7 @@ impl Seen {
             applied: status.applied_index,
             snapshot: status.snapshot_index,
             keys: status.keys,
-            is_disk_full: sighting.is_disk_full(),
+            disk: status.disk,
             members: Rc::new(status.configuration),
             followers: status.followers,
             tail: sighting.tail.clone(),
@@ -76,7 +77,7 @@ impl Seen {
         let (these, those): (Vec<_>, Vec<_>) = (has(self), has(other));
         self.stands_as(other)
             && logs(self) == logs(other)
-            && self.is_disk_full == other.is_disk_full
+            && self.disk == other.disk
             && these == those
             && self.tail == other.tail
             && self.members == other.members

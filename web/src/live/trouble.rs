@@ -3,6 +3,7 @@
 use super::{Live, Node, SILENCE_MAX, before};
 use crate::scene::{Role, Standing};
 use raft_core::id::NodeId;
+use raft_core::raft::disk::DiskHealth;
 use std::time::Duration;
 
 /// An entry that takes longer than this, to be committed or to reach a follower, is late.
@@ -16,31 +17,34 @@ impl Live {
     /// of one. An election of usual length is no outage.
     pub fn has_outage(&self) -> bool {
         let quorum = self.quorum();
-        quorum.voters > 0 && (!quorum.holds || self.standstill().is_some() || self.lacks_room())
+        quorum.voters > 0 && (!quorum.holds || self.standstill().is_some() || self.lacks_disks())
     }
 
     /// All of it in sentences, if anything is.
     pub(super) fn trouble(&self) -> Option<String> {
         let here = self.here();
-        let full = self.named(&|id| self.is_disk_full(id, here));
+        let mut disks = String::new();
+        for (disk, word) in [(DiskHealth::Full, "Full"), (DiskHealth::Hung, "Hung")] {
+            if let Some(nodes) = self.named(&|id| self.disk(id, here) == disk) {
+                disks += &format!(" {word} disk: {nodes}.");
+            }
+        }
         let mut words = self.hidden_trouble().or_else(|| {
-            full.as_ref().map(|_| match self.led(here) {
+            (!disks.is_empty()).then(|| match self.led(here) {
                 Some((leader, term)) => format!("Node {leader} leads term {term}."),
                 None => "Nobody leads.".to_owned(),
             })
         })?;
-        if let Some(full) = full {
-            words += &format!(" Full disk: {full}.");
-        }
-        if self.lacks_room() {
-            words += " Nothing can be written until a majority answers and has room.";
+        words += &disks;
+        if self.lacks_disks() {
+            words += " Nothing can be written until a majority answers and has working disks.";
         }
         Some(words + &self.who_is_silent(false))
     }
 
     /// What no node reports: it shows only in what they do not get done. The worst of it, if there is more.
     pub(super) fn hidden_trouble(&self) -> Option<String> {
-        self.standstill().or_else(|| self.apart())
+        self.standstill().filter(|_| !self.lacks_disks()).or_else(|| self.apart())
     }
 
     /// That the cluster gets nothing done.
@@ -48,12 +52,12 @@ impl Live {
         self.no_winner().or_else(|| self.no_commit())
     }
 
-    /// Whether full disks leave too few to store an entry.
-    fn lacks_room(&self) -> bool {
+    /// Whether full and hung disks leave too few to store an entry.
+    fn lacks_disks(&self) -> bool {
         let here = self.here();
         let stores = |id| {
             let answers = [self.answers(id, here), self.is_heard_by_leader(id, here)];
-            !self.is_disk_full(id, here) && !answers.contains(&Some(false))
+            self.disk(id, here) == DiskHealth::Well && !answers.contains(&Some(false))
         };
         self.best(here).is_some_and(|best| !best.members.has_quorum(stores))
     }
@@ -74,12 +78,12 @@ impl Live {
         }
         let others = self.named(&|other| other != id && is_apart(other));
         Some(format!(
-            "Node {id} answers here, but its leader does not hear from it{}: look at the network, and at the disk.",
+            "Node {id} answers here, but its leader does not hear from it{}: look at the network.",
             others.map_or(String::new(), |others| format!(", nor from {others}"))
         ))
     }
 
-    /// That all who answer have been without a leader for long, though one asks for votes, or would if its disk did not hang.
+    /// That all who answer have been without a leader for long, though one asks for votes.
     fn no_winner(&self) -> Option<String> {
         let (here, then) = (self.here(), before(self.here(), ELECTION_MAX));
         let heard = || self.nodes.values().filter(|node| !node.is_silent(here));
@@ -90,10 +94,7 @@ impl Live {
         };
         let stood =
             |node: &Node| matches!(node.spell_at(then).role, Role::PreCandidate | Role::Candidate);
-        let hangs = |node: &Node| {
-            node.at(then).zip(node.at(here)).is_some_and(|(then, now)| now.durable < then.last)
-        };
-        (heard().all(waits) && heard().any(|node| stood(node) || hangs(node))).then(|| {
+        (heard().all(waits) && heard().any(stood)).then(|| {
             "Nobody gets elected, though a majority answers here: look at the network between them, and at their \
              disks. Nothing can be written."
                 .to_owned()

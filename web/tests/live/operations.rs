@@ -3,10 +3,12 @@
 use crate::sightings::{founded, healthy, ms, sighting};
 use crate::{forked, raft, view};
 use raft_core::id::{Incarnation, Index, NodeId};
+use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::event::{Event, RoleName};
 use raft_core::sighting::{Kind, Sent, Sighting};
 use raft_web::live::{Live, Quorum};
 use raft_web::{draw, look};
+use std::time::Duration;
 
 /// For two seconds these nodes are heard from. Node 2 leads term 4, and each is as `but` makes it.
 fn heard(live: &mut Live, nodes: &[u64], but: impl Fn(&mut Sighting)) {
@@ -29,6 +31,7 @@ fn alarm(live: &Live) -> Option<String> {
 fn full(nodes: &[u64]) -> impl Fn(&mut Sighting) {
     |seen| {
         if nodes.contains(&seen.status.node.0) {
+            seen.status.disk = DiskHealth::Full;
             seen.events.push(Event::DiskFull { is_full: true });
         }
     }
@@ -43,7 +46,7 @@ fn full_disks_are_shown_while_they_last_and_told_once() {
     heard(&mut live, &[1, 2, 3], full(&[1, 3]));
     assert_eq!(alarm(&live).as_deref(), Some("cannot write: 3 of 3 heard from"));
     assert!(live.sentence().ends_with(
-        "node 1, node 3. Nothing can be written until a majority answers and has room."
+        "node 1, node 3. Nothing can be written until a majority answers and has working disks."
     ));
     let scene = live.scene(&view(None));
     let marks: Vec<bool> = scene.nodes.iter().map(|node| node.machine.full_disk).collect();
@@ -58,6 +61,31 @@ fn full_disks_are_shown_while_they_last_and_told_once() {
     heard(&mut live, &[1, 2, 3], full(&[]));
     assert_eq!(alarm(&live), None);
     assert_eq!(live.sentence(), "Node 2 leads term 4. Its followers keep up.");
+}
+
+#[test]
+fn hung_disks_are_named_and_hang_in_the_fork() {
+    let mut live = Live::default();
+    heard(&mut live, &[1, 2, 3], |seen| {
+        seen.status.last_index = Index(41);
+        match seen.status.node.0 {
+            2 => seen.status.durable_index = Index(41),
+            _ => seen.status.disk = DiskHealth::Hung,
+        }
+    });
+    let said = live.sentence();
+    assert!(said.starts_with("Node 2 leads term 4. Hung disk: node 1, node 3. Nothing"), "{said}");
+    let scene = live.scene(&view(None));
+    let marks: Vec<bool> = scene.nodes.iter().map(|node| node.machine.hung_disk).collect();
+    assert_eq!(marks, [true, false, true]);
+    assert_eq!(scene.story.iter().filter(|told| told.says.contains("hung disk")).count(), 2);
+
+    let (mut run, says) = forked(&live);
+    assert!(says.contains("node 3 has a hung disk") && !says.contains("No link"), "{says}");
+    run.seek_time(run.sim().now() + Duration::from_secs(20));
+    let nodes = [1, 2, 3].map(|id| raft(&run, id).expect("it runs"));
+    assert_eq!(nodes.map(|node| node.disk_health() == DiskHealth::Hung), [true, false, true]);
+    assert!(nodes[1].commit_index() < nodes[1].log().last_index());
 }
 
 #[test]
@@ -200,7 +228,7 @@ fn followers_that_store_nothing_are_not_said_to_keep_up() {
     let words =
         "Node 2 leads term 4 and commits nothing. Entry 41 waits to be stored by node 1, node 3.";
     assert_eq!(live.sentence(), words);
-    assert!(forked(&live).1.contains("no disk hangs"));
+    assert!(forked(&live).1.contains("No link is cut here"));
     assert_eq!(alarm(&live).as_deref(), Some("cannot write: 3 of 3 heard from"));
 }
 

@@ -10,7 +10,7 @@ use raft_web::trace;
 const FAULTS: [&str; 5] = ["restart-N", "crash-N", "split-N", "slowdisk-N-60000000", "full-N"];
 
 #[test]
-fn outage_is_shown_if_and_only_if_a_write_does_not_get_through() {
+fn outage_is_shown_if_and_only_if_a_write_does_not_get_through_and_no_fault_is_made_up() {
     let mut wrong = Vec::new();
     for number in 0..FAULTS.len().pow(3) {
         let faults = [1, 2, 3].map(|node| {
@@ -26,12 +26,17 @@ fn outage_is_shown_if_and_only_if_a_write_does_not_get_through() {
 
         let (text, _) = trace::print(run.session(), run.steps());
         let mut live = Live::of_recording(trace::read(&text).expect("a trace"));
-        // A trace ends with the last node that runs.
-        while live.end() < run.sim().now() {
+        // A trace ends with the last event. Only if no node runs does silence follow.
+        let is_dead = !run.sim().nodes().any(raft_sim::Node::is_up);
+        while is_dead && live.end() < run.sim().now() {
             live.pass(live.end() + TICK);
         }
         live.follow();
-        if live.has_outage() == is_written {
+        let blames_network = live.sentence().contains("network") && !link.contains("split");
+        let would_start = live.sentence().contains("start stopped")
+            && !link.contains("crash")
+            && !link.contains("split");
+        if live.has_outage() == is_written || blames_network || would_start {
             wrong.push(format!("{link}: written: {is_written}. {}", live.sentence()));
         }
     }

@@ -1,6 +1,7 @@
 //! What nodes would show of themselves.
 
 use raft_core::id::{Incarnation, Index, NodeId, Term};
+use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::event::RoleName;
 use raft_core::raft::membership::{Configuration, Member};
 use raft_core::request::{FollowerStatus, Status};
@@ -47,6 +48,7 @@ pub(crate) fn sighting(node: u64, leader: u64, term: u64, last: u64) -> Sighting
         commit_index: Index(last),
         applied_index: Index(last),
         snapshot_index: Index(0),
+        disk: DiskHealth::Well,
         keys: 1,
         configuration: members(),
         followers,
