@@ -358,8 +358,8 @@ impl Connection {
         let hello = Frame::Hello(Hello { version: VERSION, cluster, peer: None });
         let sent = socket.send(socket::encode(&hello, form)).await;
         sent.map_err(|error| unreachable(address, error.to_string()))?;
-        let first = next_frame(&mut socket).await;
-        let (first, _) = first.map_err(|fault| unreachable(address, reason(fault)))?;
+        let first = socket::answer_to_hello(&mut socket).await;
+        let first = first.map_err(|fault| unreachable(address, reason(fault)))?;
         Ok((socket, first))
     }
 

@@ -194,6 +194,16 @@ pub async fn next_frame(socket: &mut Socket) -> Result<(Frame, Form), Fault> {
     }
 }
 
+/// What a node answers to our hello. One of another version says goodbye in that, of which we can read the first byte.
+pub async fn answer_to_hello(socket: &mut Socket) -> Result<Frame, Fault> {
+    match next_frame(socket).await {
+        Err(Fault::Foul(Error::VersionMismatch { have: ours, want: its })) => {
+            Ok(Frame::Goodbye(Error::VersionMismatch { have: its, want: ours }))
+        }
+        answer => answer.map(|(frame, _)| frame),
+    }
+}
+
 /// Says why, closes, and lets the other side read it: a socket that is dropped with bytes unread is
 /// reset, and a reset overtakes the reason.
 pub async fn say_goodbye(mut socket: Socket, form: Form, error: Error) {

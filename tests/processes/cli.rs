@@ -218,6 +218,14 @@ fn a_node_may_listen_elsewhere_than_at_its_own_address() {
 }
 
 #[test]
+fn status_does_not_take_a_refusal_for_a_lost_quorum() {
+    let node = FakeNode::refusing(Error::VersionMismatch { have: 0, want: 1 });
+    let status = Ran::of(cli_command().args(["--cluster", &node.address, "status"]));
+    let words = "(version_mismatch)\n  No leader is known from here: node 1 refused the question\n";
+    assert!(status.code == 9 && status.stdout.ends_with(words), "{status:?}");
+}
+
+#[test]
 fn every_kind_of_failure_has_its_exit_code_and_one_sentence() {
     let cluster = Cluster::start();
     let fails = |list: &str, arguments: &[&str], code: i32, named: &str| {
@@ -256,7 +264,7 @@ fn every_kind_of_failure_has_its_exit_code_and_one_sentence() {
     ];
     let foreign = Error::ClusterMismatch { have: ClusterId(1), want: ClusterId(2) };
     let greetings = [
-        (Error::VersionMismatch { have: 0, want: 1 }, 9, "wrong protocol version"),
+        (Error::VersionMismatch { have: 0, want: 1 }, 9, "version, the node speaks 0 and"),
         (foreign, 9, "wrong cluster"),
     ];
     std::thread::scope(|scope| {

@@ -92,7 +92,12 @@ fn converse(
     let Frame::Hello(hello) = receive(&mut socket)? else { return Ok(()) };
     // A test may not care what a fake node is sent.
     let _ = hellos.send(hello);
-    socket.send(Message::Binary(greeting.encode().into()))?;
+    let mut bytes = greeting.encode();
+    // A node of another version says goodbye in that one, too.
+    if let Frame::Goodbye(Error::VersionMismatch { have, .. }) = greeting {
+        bytes[0] = *have;
+    }
+    socket.send(Message::Binary(bytes.into()))?;
     loop {
         let Frame::Request { id, request } = receive(&mut socket)? else { return Ok(()) };
         let _ = requests.send(request);

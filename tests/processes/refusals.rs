@@ -1,7 +1,10 @@
 //! Starts that are refused: one line, an exit code, and nothing on disk has changed.
 
+use crate::fake::FakeNode;
 use crate::files::{contents, flip_a_bit, segments, write_a_little};
 use crate::harness::{Cluster, Ran, join_command, node_command, wait_until};
+use raft_core::error::Error;
+use raft_core::wire::VERSION;
 use rustix::fs::{OFlags, fcntl_setfl};
 use std::fs;
 use std::io::{self, PipeWriter, Write as _};
@@ -63,6 +66,21 @@ fn a_port_in_use_is_refused() {
     let ran = Ran::of(&mut node_command(1, &cluster.list(), &cluster.data_dir(1)));
     is_refused(&ran, 1, cluster.address(1));
     assert!(!cluster.data_dir(1).exists());
+}
+
+/// The other may remember a cluster, and cannot say so: two such nodes would found a second one.
+#[test]
+fn a_node_without_data_neither_founds_nor_joins_beside_one_of_another_version() {
+    let cluster = Cluster::prepare();
+    let older = FakeNode::refusing(Error::VersionMismatch { have: 1, want: VERSION });
+    let (own, data_dir) = (cluster.address(1), cluster.data_dir(1));
+    let list = format!("{own},{},{}", cluster.address(2), older.address);
+    for mut command in
+        [join_command(1, &older.address, own, &data_dir), node_command(1, &list, &data_dir)]
+    {
+        is_refused(&Ran::of(&mut command), 9, "the node speaks 1 and");
+        assert!(!data_dir.exists());
+    }
 }
 
 #[test]

@@ -209,6 +209,11 @@ impl Report {
     }
 
     fn why_nobody_leads(&self) -> String {
+        // They are up, and may well have a leader.
+        let refusing = self.nodes.iter().filter(|it| matches!(it.answer, Err(Failure::Refused(_))));
+        if let Some(nodes) = named(refusing.map(|node| node.id)) {
+            return format!("No leader is known from here: {nodes} refused the question");
+        }
         let newest = self.newest().map(|status| status.configuration.clone());
         let mut configuration = newest.unwrap_or_default();
         if configuration.members.is_empty() {

@@ -81,7 +81,10 @@ pub async fn settle(orders: &Orders, must_begin_anew: Option<&str>) -> Result<Se
         let refusals: Vec<Error> = answers.into_iter().flatten().collect();
         let is_older_copy = |error: &Error| matches!(error, Error::OlderCopy { .. });
         let is_taken = |error: &&Error| matches!(error, Error::NodeTaken { .. });
-        let is_foreign = |error: &&Error| matches!(error, Error::ClusterMismatch { .. });
+        // One of another version cannot say whether it remembers a cluster.
+        let is_foreign = |error: &&Error| {
+            matches!(error, Error::ClusterMismatch { .. } | Error::VersionMismatch { .. })
+        };
         if lost.is_none() && refusals.iter().any(is_older_copy) {
             lost = Some(Process::OLDER_COPY.to_owned());
         } else if let Some(taken) = refusals.iter().find(is_taken) {
@@ -156,12 +159,19 @@ async fn clusters(addresses: &[String]) -> Vec<ClusterId> {
 /// Asks for the cluster at each address, until one answers.
 async fn ask(addresses: &[String]) -> Result<(ClusterId, Configuration), Refusal> {
     let mut reason = "no address is given".to_owned();
+    let mut mismatch = None;
     for address in addresses {
         match client::status(address, ASK_TIMEOUT).await {
             Ok((its, status)) => return Ok((its.cluster, status.configuration)),
             Err(client::Failure::Unreachable { reason: why, .. }) => reason = why,
+            Err(client::Failure::Refused(error @ Error::VersionMismatch { .. })) => {
+                mismatch = Some(error);
+            }
             Err(client::Failure::Refused(error)) => reason = error.to_string(),
         }
+    }
+    if let Some(error) = mismatch {
+        return Err(Refusal::identity(error.to_string()));
     }
     Err(Refusal::other(format!(
         "no node answers at --join {} ({reason}); start one of them or check the addresses",

@@ -243,7 +243,7 @@ pub(super) async fn introduce(
             .await;
     let (mut socket, _) = upgraded.map_err(gone)?;
     socket.send(socket::encode(&Frame::Hello(hello), Form::Binary)).await.map_err(gone)?;
-    let (frame, _) = socket::next_frame(&mut socket).await?;
+    let frame = socket::answer_to_hello(&mut socket).await?;
     Ok((socket, frame))
 }
 
