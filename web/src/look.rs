@@ -275,7 +275,7 @@ fn node(
         return Node { term: state.term, vote: state.vote, ..scene };
     };
     let raft = replica.raft();
-    let longest_us = sim.options().timing.election_timeout_max.as_micros() as f64;
+    let longest_us = micros(sim.options().timing.election_timeout_max) as f64;
     let timer_us = patience_us(sim, raft, node.time(sim.now()));
     let last = raft.log().last_index();
     Node {

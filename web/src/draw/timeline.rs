@@ -12,7 +12,7 @@ use crate::record::{Arrow, BAND_ROWS, Band, Spell};
 use crate::scene::timeline::{Flag, Lane, Timeline, Versus};
 use crate::scene::{Role, Turn};
 use frame::{BANDS, GAP, GUTTER, OVERVIEW};
-use raft_core::time::Instant;
+use raft_core::time::{Instant, micros};
 
 /// Everything inside the timeline's `<svg>`, from back to front. `before` is what is there already, in the same
 /// frame: what looks the same is not drawn again.
@@ -78,7 +78,7 @@ fn tick(at: Instant, step_us: u64) -> String {
 /// Times, at round distances that leave room for their digits.
 fn axis(timeline: &Timeline, frame: &Frame) -> Vec<Mark> {
     let room = if frame.down { 48.0 } else { 72.0 };
-    let least_us = timeline.window.length.as_micros() as f64 / frame.reach() * room;
+    let least_us = micros(timeline.window.length) as f64 / frame.reach() * room;
     let mut step_us = 1_u64;
     for times in [2, 5, 10].into_iter().cycle() {
         if step_us as f64 >= least_us {

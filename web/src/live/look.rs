@@ -14,7 +14,7 @@ use raft_core::id::{Index, NodeId, Term};
 use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::event::RoleName;
 use raft_core::request::FollowerStatus;
-use raft_core::time::Instant;
+use raft_core::time::{Instant, micros};
 
 impl Live {
     /// What there is to see at the moment that is looked at.
@@ -155,7 +155,7 @@ impl Live {
         let is_shown =
             |arrow: &&Arrow| [arrow.from, arrow.to].iter().all(|id| stage.ids.contains(id));
         let message = |arrow: &Arrow| {
-            let flown = (here - arrow.sent).as_micros() as f64 / FLIGHT.as_micros() as f64;
+            let flown = micros(here - arrow.sent) as f64 / micros(FLIGHT) as f64;
             let share = if view.still { 0.5 } else { flown.min(1.0) };
             let rim = |id: NodeId| (stage.at(id), stage.layout.radius);
             let lane = stage.layout.lane(rim(arrow.from), rim(arrow.to));

@@ -112,7 +112,7 @@ impl Live {
     /// Whether the leader hears from a node, if there is a leader and it has had the time to find out.
     pub(super) fn is_heard_by_leader(&self, id: NodeId, at: Instant) -> Option<bool> {
         let leader = self.best(at)?.leader?;
-        let (node, max_ms) = (self.nodes.get(&leader)?, SILENCE_MAX.as_millis());
+        let node = self.nodes.get(&leader)?;
         let (spell, seen) = (node.spell_at(at), node.at(at)?);
         // Answers can wait behind a vote for a hung disk: then silence says nothing of the node or its links.
         if spell.role != Role::Leader || self.disk(id, at) == DiskHealth::Hung {
@@ -120,8 +120,8 @@ impl Live {
         }
         let follower = seen.followers.iter().find(|follower| follower.node == id)?;
         match follower.silent_ms {
-            Some(silent_ms) => Some(u128::from(silent_ms) <= max_ms),
-            None => ((at - spell.from).as_millis() > max_ms).then_some(false),
+            Some(silent_ms) => Some(Duration::from_millis(silent_ms) <= SILENCE_MAX),
+            None => (at - spell.from > SILENCE_MAX).then_some(false),
         }
     }
 

@@ -125,13 +125,13 @@ impl Window {
     /// The window so many times as long, with a moment in the same place of it.
     pub fn zoomed(self, now: Instant, (times, of): (u32, u32), shortest: Duration) -> Self {
         let length = (self.length * times / of).clamp(shortest, WINDOW_MAX);
-        let before = now.0.saturating_sub(self.from.0) as f64 / self.length.as_micros() as f64;
-        let before = (length.as_micros() as f64 * before) as u64;
+        let before = now.0.saturating_sub(self.from.0) as f64 / micros(self.length) as f64;
+        let before = (micros(length) as f64 * before) as u64;
         Self { from: Instant(now.0.saturating_sub(before)), length }
     }
 
     /// Which share of it lies before a moment: from 0 to 1 inside.
     pub fn share(self, at: Instant) -> f64 {
-        (at.0 as f64 - self.from.0 as f64) / self.length.as_micros().max(1) as f64
+        (at.0 as f64 - self.from.0 as f64) / micros(self.length).max(1) as f64
     }
 }
