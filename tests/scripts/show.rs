@@ -2,6 +2,7 @@
 
 use raft_core::id::{EntryId, Incarnation, Index, Term};
 use raft_core::kv::command::{Command, Condition, Item, Read, Write};
+use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::disk::Durable;
 use raft_core::raft::log::Log;
 use raft_core::raft::membership::{Change, Member};
@@ -15,8 +16,9 @@ use raft_core::wal;
 pub(crate) fn status(replica: &Replica) -> String {
     let status = replica.status();
     let leader = status.leader.map_or_else(|| "-".to_owned(), |leader| format!("n{leader}"));
+    let hung = if status.disk == DiskHealth::Hung { "  hung disk" } else { "" };
     format!(
-        "{:<13} term {}  leader {leader:<2}  log {}  commit {}  applied {}",
+        "{:<13} term {}  leader {leader:<2}  log {}  commit {}  applied {}{hung}",
         status.role.to_string(),
         status.term,
         status.last_index,

@@ -51,7 +51,7 @@ pub enum DiskHealth {
     Well,
     /// It has no room for commands.
     Full,
-    /// It has room, and a write has waited for the longest election timeout.
+    /// It has room, and a write has waited for the longest election timeout. A leader's snapshot may take any time.
     Hung,
 }
 
@@ -79,6 +79,8 @@ pub(super) struct Disk {
     pub(super) snapshot_changed: bool,
     /// A leader's snapshot took the place of the log since the newest write.
     pub(super) log_replaced: bool,
+    /// The write of such a snapshot, until that is finished and none that waited behind it is late.
+    installing: Option<WriteSeq>,
     /// No commands can be taken in; what is small can.
     pub(super) is_full: bool,
 }
@@ -89,6 +91,9 @@ impl Raft {
         let before = self.begin(now);
         let seq = seq.min(self.disk.given);
         while self.disk.under_way.take_up_to(seq).is_some() {}
+        if self.disk.installing.is_some_and(|write| write <= seq) && !self.disk_is_stalled() {
+            self.disk.installing = None;
+        }
         self.log.persisted(seq);
         let was_open = self.outbox.is_open();
         self.outbox.persisted(seq);
@@ -156,7 +161,7 @@ impl Raft {
 
     /// How the disk was at the last step, which is at most an election timeout ago.
     pub fn disk_health(&self) -> DiskHealth {
-        match (self.disk.is_full, self.disk_is_stalled()) {
+        match (self.disk.is_full, self.disk_is_stalled() && self.disk.installing.is_none()) {
             (true, _) => DiskHealth::Full,
             (false, true) => DiskHealth::Hung,
             (false, false) => DiskHealth::Well,
@@ -182,6 +187,9 @@ impl Raft {
         disk.given = disk.given.next();
         disk.under_way.push(disk.given, self.now);
         let (first, entries) = self.log.hand_out(disk.given, limits.write_bytes_max, disk.is_full);
+        if disk.log_replaced {
+            disk.installing = Some(disk.given);
+        }
         let is_whole = disk.log_replaced || is_covered(&self.log);
         Some(WriteOut {
             seq: disk.given,

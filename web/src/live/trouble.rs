@@ -78,7 +78,7 @@ impl Live {
         }
         let others = self.named(&|other| other != id && is_apart(other));
         Some(format!(
-            "Node {id} answers here, but its leader does not hear from it{}: look at the network.",
+            "Node {id} answers here, but its leader does not hear from it{}: look at the network, and at the disk.",
             others.map_or(String::new(), |others| format!(", nor from {others}"))
         ))
     }
