@@ -233,8 +233,10 @@ fn recording_blames_the_network_for_a_cut_link() {
 
 #[test]
 fn recording_does_not_count_what_a_follower_has_only_in_memory() {
-    let said = recorded(&three("6000000-slowdisk-2-60000000~6500000-set-x-1", 13_000));
-    assert_eq!(said.last().unwrap(), "Node 1 leads term 1. Node 2 lacks 1 committed entry.");
+    let mut said = recorded(&three("6000000-slowdisk-2-60000000~6500000-set-x-1", 13_000));
+    said.dedup();
+    let last = ["Node 2 lacks 1 committed entry.", "Hung disk: node 2."];
+    assert!(said.ends_with(&last.map(|it| format!("Node 1 leads term 1. {it}"))), "{said:#?}");
 }
 
 #[test]
