@@ -86,6 +86,7 @@ fn only_the_network_modules_of_a_node_touch_sockets() {
         "node/peers/",
         "node/http.rs",
         "socket.rs",
+        "socket/",
         "client.rs",
     ];
     none(&outside(touching, &network), "bounds and deadlines of connections are kept in one place");

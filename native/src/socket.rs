@@ -1,14 +1,17 @@
 //! What peers' and clients' connections have in common: WebSocket messages as frames, in two forms.
 
+mod reader;
+
 use futures_util::future::poll_immediate;
 use futures_util::{SinkExt, StreamExt};
 use raft_core::error::Error;
 use raft_core::wire::{DecodeError, Frame, VERSION};
+use reader::Reader;
 use std::pin::pin;
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, Join, Take, join};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, Join, join};
 use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::tcp::OwnedWriteHalf;
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite;
@@ -20,7 +23,7 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Message, WebSocketCon
 pub type Socket = WebSocketStream<Stream>;
 
 /// Its bytes: those that come can be [rationed](ration).
-pub type Stream = Join<Take<OwnedReadHalf>, OwnedWriteHalf>;
+pub type Stream = Join<Reader, OwnedWriteHalf>;
 
 /// How long each step of a handshake may take.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -88,21 +91,18 @@ impl Pings {
 /// What a [`Socket`] is made of, with no ration yet.
 pub fn stream(connection: TcpStream) -> Stream {
     let (reader, writer) = connection.into_split();
-    join(reader.take(u64::MAX), writer)
+    join(Reader::new(reader), writer)
 }
 
-/// Reads at most `bytes` from now on; with more the connection ends. To count messages is not enough: one may
-/// come in empty fragments without end (RFC 6455 §5.4), and none of them is shown to us.
-pub fn ration(socket: &mut Socket, bytes: u64) {
-    socket.get_mut().reader_mut().set_limit(bytes);
+/// Reads at most `bytes` from now on, a little at a time; with more the connection ends. `None` lifts that.
+pub fn ration(socket: &mut Socket, bytes: Option<u64>) {
+    socket.get_mut().reader_mut().ration(bytes);
 }
 
-/// Gives back to the ration what a message of so many `bytes` has taken, up to a ration of `bytes_max`: then only
-/// what carries nothing uses it up.
-pub fn refund(socket: &mut Socket, bytes: usize, bytes_max: u64) {
+/// Gives back to the ration what a message of so many `bytes` has taken: then only what carries nothing uses it up.
+pub fn refund(socket: &mut Socket, bytes: usize) {
     let headers = HEADER_BYTES_MAX * (1 + bytes / FRAGMENT_BYTES_MIN);
-    let left = socket.get_ref().reader().limit();
-    ration(socket, left.saturating_add((bytes + headers) as u64).min(bytes_max));
+    socket.get_mut().reader_mut().refund(bytes + headers);
 }
 
 /// Buffers for a connection: frames up to `frame_bytes_max` are read, and `read_buffer_bytes` at a time.
@@ -222,7 +222,7 @@ pub async fn part(socket: &mut Socket) {
 
 async fn end(socket: &mut Socket, close: CloseFrame) {
     // What is still on its way is only thrown away.
-    ration(socket, u64::MAX);
+    ration(socket, None);
     let farewell = async {
         socket.send(Message::Close(Some(close))).await?;
         let stream = socket.get_mut();

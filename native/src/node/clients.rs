@@ -175,7 +175,7 @@ impl<'a> Session<'a> {
                 Err(Fault::Foul(invalid("who watches only listens; ask on another connection")))
             }
             Some((Frame::Request { id, request }, _)) => {
-                socket::refund(socket, bytes, UNFINISHED_BYTES_MAX);
+                socket::refund(socket, bytes);
                 let bytes = bytes + page_bytes_max(&request);
                 if self.under_way.insert(id, bytes).is_some() {
                     let reason = format!("request {id} is under way already; number each anew");
@@ -212,7 +212,8 @@ impl<'a> Session<'a> {
 
     fn renew_ration(&self, socket: &mut Socket) {
         let watches = self.sightings.is_some();
-        socket::ration(socket, if watches { WATCHER_BYTES_MAX } else { UNFINISHED_BYTES_MAX });
+        let bytes = if watches { WATCHER_BYTES_MAX } else { UNFINISHED_BYTES_MAX };
+        socket::ration(socket, Some(bytes));
     }
 
     fn has_room(&self) -> bool {

@@ -29,9 +29,9 @@ impl Node {
 
     /// Waits for the hello of whoever dialled: of this version, and for this cluster if it names one.
     pub async fn receive_hello(&self, socket: &mut Socket) -> Result<(Hello, Form), Fault> {
-        socket::ration(socket, HELLO_BYTES_MAX);
+        socket::ration(socket, Some(HELLO_BYTES_MAX));
         let first = timeout(HANDSHAKE_TIMEOUT, socket::next_frame(socket)).await;
-        socket::ration(socket, u64::MAX);
+        socket::ration(socket, None);
         let (hello, form) = match first {
             Ok(Ok((Frame::Hello(hello), form))) => (hello, form),
             Ok(Ok(_)) => {
