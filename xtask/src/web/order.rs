@@ -4,7 +4,9 @@
 use std::convert::Infallible;
 use wasm_encoder::reencode::{Error, Reencode};
 use wasm_encoder::{CodeSection, FunctionSection, Module};
-use wasmparser::{CodeSectionReader, FunctionSectionReader, Parser, Payload, TypeRef};
+use wasmparser::{
+    CodeSectionReader, CustomSectionReader, FunctionSectionReader, Parser, Payload, TypeRef,
+};
 
 /// How many bytes in a row are a phrase that functions can have in common.
 const PHRASE_BYTES: usize = 6;
@@ -19,7 +21,7 @@ const HALF_LIFE_BYTES: f64 = 12_000.0;
 const RARITY: f64 = 0.75;
 const SIZE: f64 = 0.7;
 
-/// The same module with its functions in another order.
+/// The same module with its functions in another order, and without custom sections.
 pub(super) fn by_likeness(module: &[u8]) -> Result<Vec<u8>, Error> {
     let (mut imported, mut bodies) = (0, Vec::new());
     for payload in Parser::new(0).parse_all(module) {
@@ -93,6 +95,15 @@ impl Reencode for Order {
 
     fn function_index(&mut self, old: u32) -> Result<u32, Error> {
         Ok(self.indexes[old as usize])
+    }
+
+    /// Left out: what is there, the list of the target's features, is for linkers.
+    fn parse_custom_section(
+        &mut self,
+        _: &mut Module,
+        _: CustomSectionReader<'_>,
+    ) -> Result<(), Error> {
+        Ok(())
     }
 
     fn parse_function_section(
