@@ -116,13 +116,12 @@ fn happening(told: &Happening) -> String {
     }
 }
 
-/// The sentence with its numbers tied to the words before them, so that no line begins with a number or its per cent sign.
+/// The sentence with its numbers tied to the words before them, so that no line begins with a number, `%` or `=`.
 pub fn unbroken(sentence: &str) -> String {
-    let mut letters = sentence.chars().peekable();
     let mut unbroken = String::with_capacity(sentence.len() + 8);
-    while let Some(letter) = letters.next() {
-        let ties =
-            letter == ' ' && letters.peek().is_some_and(|next| matches!(next, '0'..='9' | '%'));
+    for (place, letter) in sentence.char_indices() {
+        let next = sentence.as_bytes().get(place + 1);
+        let ties = letter == ' ' && matches!(next, Some(b'0'..=b'9' | b'%' | b'='));
         unbroken.push(if ties { '\u{a0}' } else { letter });
     }
     unbroken

@@ -486,3 +486,9 @@ fn write_that_is_sent_again_is_told_from_one_that_says_the_same() {
     assert_eq!(held(5), "x=2 of term 2, which repeats the write in entry 3: node 1, 2, 3, 5");
     assert_eq!(fact(&run, Picked::Entry(Index(5)), "took effect").value, "no: it changed no key");
 }
+
+#[test]
+fn no_line_ends_within_a_write_or_before_a_number() {
+    let tied = narration::unbroken("Node 2 has x = 1 and loses 50 %");
+    assert_eq!(tied.replace('\u{a0}', "_"), "Node_2 has x_=_1 and loses_50_%");
+}
