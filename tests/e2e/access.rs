@@ -1,6 +1,6 @@
 //! Whether everybody can use the page: what axe-core finds, and screens of every width.
 
-use crate::page::{self, Page};
+use crate::page::{self, ELECTION_MAX, Page};
 use crate::states::{DARK, NARROW, WIDE, after, every_state};
 use crate::{Scene, scenes};
 use std::fs;
@@ -13,6 +13,7 @@ pub(crate) const SCENES: &[Scene] = scenes![
     phone_held_sideways_shows_stage_and_time_at_once,
     stage_takes_the_shape_that_a_menu_leaves_it,
     long_sentence_does_not_move_the_stage,
+    check_that_fails_does_not_move_the_page,
     stage_is_in_view_with_what_moves_time,
     refusal_is_seen_beside_a_lesson_on_a_phone
 ];
@@ -124,12 +125,26 @@ fn long_sentence_does_not_move_the_stage(page: &Page) {
         return String(Math.round(sentence.offsetHeight - parseFloat(getComputedStyle(sentence).minHeight)))";
     for (events, words) in [(0, "No leader yet"), (90, "should step down")] {
         after(page, "/#v1.seed=42.nodes=5.do=6000000-split-4-5", events);
-        page.browser.wait_for_text("#sentence", words, page::ELECTION_MAX);
+        page.browser.wait_for_text("#sentence", words, ELECTION_MAX);
         for width in [320, 360, 400, 720, ALL_AT_ONCE] {
             page.browser.screen((width, 800));
             assert_eq!(page.browser.script(BEYOND), "0", "{width} wide: {words}");
         }
     }
+}
+
+fn check_that_fails_does_not_move_the_page(page: &Page) {
+    let head = |width| {
+        page.browser.screen((width, 800));
+        (width, page.bottom(".top"))
+    };
+    let heads = || (320..440).step_by(10).chain([1500]).map(head).collect::<Vec<_>>();
+    page.open("/#v1.seed=2");
+    let before = heads();
+    page.press("[data-act='show-mistake:half']");
+    page.full_speed();
+    page.browser.wait_for(".broken #play[data-runs=false]", ELECTION_MAX);
+    assert_eq!(heads(), before);
 }
 
 fn stage_is_in_view_with_what_moves_time(page: &Page) {

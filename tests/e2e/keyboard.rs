@@ -78,7 +78,7 @@ fn parts_are_read_in_the_order_in_which_they_are_seen_and_keep_the_focus(page: &
     page.open("/#v1.seed=2.nodes=3");
     browser.script("document.querySelector('.panels [data-act$=logs]').click(); return ''");
     for (screen, focus, order) in [
-        ((800, 1000), "#scrub", ".scene + .transport + .timeline + .logs + .panels"),
+        ((800, 1000), "#scrub", ".scene + .timeline + .logs + .panels ~ .transport:last-child"),
         (NARROW, "#checks summary", ".top:has(#checks + .setup) + main .panels + .logs"),
         (WIDE, "#seed", ".top:has(.setup ~ #checks) + main .scene + .logs + .panels ~ .timeline"),
     ] {
