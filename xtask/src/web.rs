@@ -196,9 +196,19 @@ fn number(folder: &Path) -> Result {
                 }
             }
         }
+        // The module's names keep their lengths until `reorder` writes it anew.
+        if name.ends_with(".js") {
+            bytes = unpadded(&String::from_utf8_lossy(&bytes)).into_bytes();
+        }
         fs::write(path, bytes).map_err(failed)?;
     }
     Ok(())
+}
+
+/// The text without the zeros that [`number`] has filled names with.
+fn unpadded(text: &str) -> String {
+    let parts = text.split("__wbg_0").map(|part| part.trim_start_matches('0'));
+    parts.collect::<Vec<_>>().join("__wbg_0")
 }
 
 /// Rewrites the module so that gzip finds more in it twice. That it plays as before is held by `tests/e2e/parity.rs`.

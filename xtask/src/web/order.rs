@@ -3,9 +3,10 @@
 
 use std::convert::Infallible;
 use wasm_encoder::reencode::{Error, Reencode};
-use wasm_encoder::{CodeSection, FunctionSection, Module};
+use wasm_encoder::{CodeSection, FunctionSection, ImportSection, Module};
 use wasmparser::{
-    CodeSectionReader, CustomSectionReader, FunctionSectionReader, Parser, Payload, TypeRef,
+    CodeSectionReader, CustomSectionReader, FunctionSectionReader, ImportSectionReader, Parser,
+    Payload, TypeRef,
 };
 
 /// How many bytes in a row are a phrase that functions can have in common.
@@ -21,7 +22,7 @@ const HALF_LIFE_BYTES: f64 = 12_000.0;
 const RARITY: f64 = 0.75;
 const SIZE: f64 = 0.7;
 
-/// The same module with its functions in another order, and without custom sections.
+/// The same module with its functions in another order, its imports' names unpadded, and without custom sections.
 pub(super) fn by_likeness(module: &[u8]) -> Result<Vec<u8>, Error> {
     let (mut imported, mut bodies) = (0, Vec::new());
     for payload in Parser::new(0).parse_all(module) {
@@ -95,6 +96,18 @@ impl Reencode for Order {
 
     fn function_index(&mut self, old: u32) -> Result<u32, Error> {
         Ok(self.indexes[old as usize])
+    }
+
+    fn parse_import_section(
+        &mut self,
+        new: &mut ImportSection,
+        old: ImportSectionReader<'_>,
+    ) -> Result<(), Error> {
+        for import in old.into_imports() {
+            let import = import?;
+            new.import(import.module, &super::unpadded(import.name), self.entity_type(import.ty)?);
+        }
+        Ok(())
     }
 
     /// Left out: what is there, the list of the target's features, is for linkers.
