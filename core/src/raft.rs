@@ -214,7 +214,7 @@ impl Raft {
         if is_foreign && message.body.is_a_leaders() && self.leads_others(from, &message) {
             return;
         }
-        let is_stranger = self.meet(from, life, term);
+        let is_stranger = self.meet(from, life, &message);
         if let Body::RequestVote { campaign, pre_vote, transfer, last } = message.body {
             // A candidate may be turned away without regard to its term (thesis §4.2.3).
             let ballot = Ballot { life, is_foreign, campaign, pre_vote, transfer, last };

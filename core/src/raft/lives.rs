@@ -8,9 +8,9 @@
 //! that takes one voter away, it needs the votes of those who remember: if too few are left, nothing can
 //! be decided, and that is right.
 
-use crate::id::{EntryId, Incarnation, Index, NodeId, Term};
+use crate::id::{EntryId, Epoch, Incarnation, Index, NodeId, Term};
 use crate::raft::event::{Event, WhyFollower};
-use crate::raft::message::{Message, VoteRefusal};
+use crate::raft::message::{AppendResult, Body, Message, VoteRefusal};
 use crate::raft::{Raft, Role};
 use crate::seeded::{Bug, makes};
 use crate::time::Instant;
@@ -44,21 +44,26 @@ struct Stranger {
 }
 
 impl Raft {
-    /// Hears from `life` of `node` in `term`. Returns whether that is not the life that was admitted.
-    pub(super) fn meet(&mut self, node: NodeId, life: Incarnation, term: Term) -> bool {
-        let heard_by_leader = match &self.role {
-            Role::Leader(leader) => leader.followers.get(&node).map(|progress| progress.life),
+    /// Hears from `life` of `node`. Returns whether that is not the life that was admitted.
+    pub(super) fn meet(&mut self, node: NodeId, life: Incarnation, message: &Message) -> bool {
+        let progress = match &self.role {
+            Role::Leader(leader) => leader.followers.get(&node),
             Role::Follower(_) | Role::Candidate(_) => None,
         };
-        let is_stranger = match heard_by_leader {
+        let is_stranger = match progress {
             // Of a founding member, the first life that this leader heard of is the one.
-            Some(known) => known != Incarnation::UNKNOWN && known != life,
+            Some(known) => known.life != Incarnation::UNKNOWN && known.life != life,
             None => self.configuration().is_stranger(node, life),
         };
         if makes(Bug::TrustsAnyLife) {
             return false;
         }
         if is_stranger {
+            // A stream begins when a life is admitted: what does not answer it may be late, from a life before.
+            if progress.is_some_and(|progress| !answers(&message.body, progress.epoch)) {
+                return true;
+            }
+            let term = message.term;
             let known = self.lives.strangers.get(&node).filter(|known| known.life == life);
             let is_lost = known.is_some_and(|known| known.is_lost);
             self.lives.strangers.insert(node, Stranger { life, term, heard_at: self.now, is_lost });
@@ -197,5 +202,16 @@ impl Raft {
             let is_admitted = own.is_some_and(|own| own.incarnation == self.config.incarnation);
             self.lives.turned_away = *index == Index(0) || !is_admitted;
         }
+    }
+}
+
+/// Whether this answers what a leader sent in `stream`. The epoch that comes back with a stale term is one of that term.
+fn answers(body: &Body, stream: Epoch) -> bool {
+    match body {
+        Body::AppendEntriesReply { result: AppendResult::StaleTerm, .. } => false,
+        Body::AppendEntriesReply { epoch, .. } | Body::InstallSnapshotReply { epoch, .. } => {
+            *epoch == stream
+        }
+        _ => false,
     }
 }
