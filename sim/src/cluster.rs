@@ -385,7 +385,10 @@ impl Sim {
         let Flight { cargo, .. } = flight;
         self.trace.line(self.now, Some(to), format_args!("hears from {from}: {cargo}"));
         match (to, cargo) {
-            (Place::Node(node), Cargo::Peer(envelope)) => self.deliver(node, Input::Peer(envelope)),
+            (Place::Node(node), Cargo::Peer(envelope)) => {
+                self.note_late_answer(&envelope);
+                self.deliver(node, Input::Peer(envelope))
+            }
             (Place::Node(node), Cargo::Request { ticket, request }) => {
                 self.deliver(node, Input::Client { ticket, request })
             }

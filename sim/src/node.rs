@@ -3,7 +3,7 @@
 use crate::clock::Clock;
 use crate::disk::Disk;
 use crate::queue::Key;
-use raft_core::id::{EntryId, Incarnation, NodeId, Process, Start};
+use raft_core::id::{EntryId, Incarnation, NodeId, Process, Start, Term};
 use raft_core::raft::disk::Durable;
 use raft_core::replica::{Input, Replica};
 use raft_core::time::Instant;
@@ -28,6 +28,8 @@ pub struct Node {
     pub(crate) sync_fails: bool,
     /// How far its log went before an older copy took its place.
     pub(crate) set_back_from: EntryId,
+    /// The last campaign for which it got an answer from a life that was over by then.
+    pub(crate) misled_about: Term,
     /// The process of each other node that it heard last.
     pub(crate) seats: VecMap<NodeId, Process>,
     /// Its disk has no room for more commands.
@@ -60,6 +62,7 @@ impl Node {
             is_told_founders: disk.is_founder(),
             sync_fails: false,
             set_back_from: EntryId::default(),
+            misled_about: Term::default(),
             seats: VecMap::new(),
             disk_is_full: false,
             abandoned: false,

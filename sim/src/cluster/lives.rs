@@ -10,6 +10,8 @@ use crate::sometimes::Point;
 use raft_core::id::{EntryId, Incarnation, Index, NodeId, Process};
 use raft_core::raft::disk::Durable;
 use raft_core::raft::membership::Configuration;
+use raft_core::raft::message::{Body, Message};
+use raft_core::replica::{Envelope, PeerBody};
 use raft_core::request::Request;
 
 /// Lives of the founding are the numbers of their nodes; later ones come after this.
@@ -112,22 +114,40 @@ impl Sim {
         self.nodes[place].is_told_founders && self.members.len() == 1
     }
 
-    /// Whether too few nodes remember, so that nothing can be decided, nobody leads, and somebody has said why:
-    /// one who remembers, or one who refuses to start.
+    /// Whether too few nodes remember, so that nothing can be decided, nobody leads, and somebody has said why if
+    /// anybody can: one who remembers, or one who refuses to start.
     pub(super) fn has_halted(&self) -> bool {
         let nobody_leads = !self.nodes.iter().any(Node::leads);
         let too_few = !self.has_well_quorum(&|node| self.nodes[self.place(node)].abandoned);
-        // Who has no vote, as far as it knows, asks nobody and learns nothing.
+        // Who has no vote, as far as it knows, asks nobody and learns nothing. And it knows of a loss only by another life than
+        // its log names: not of an older copy, nor of a founder whose life it was never told.
+        let sees_it = |own: &Configuration, voter: NodeId| {
+            let passes = |other| !own.is_stranger(other, self.nodes[self.place(other)].life());
+            own.is_voter(voter) && !own.has_quorum(passes)
+        };
         let could_tell = |now: &Configuration, voter: NodeId| {
             let replica = self.nodes[self.place(voter)].replica();
-            replica.is_some_and(|replica| replica.raft().configuration().is_voter(voter))
+            replica.is_some_and(|replica| sees_it(replica.raft().configuration(), voter))
                 && self.remembers(now, voter)
         };
-        let all_forgot = !self
+        let nobody_can = !self
             .checker
             .configurations()
             .any(|now| now.all_voters().any(|voter| could_tell(now, voter)));
-        nobody_leads && too_few && (self.is_loss_told || all_forgot)
+        nobody_leads && too_few && (self.is_loss_told || nobody_can)
+    }
+
+    /// Pre-votes for one term are asked for again and again, and an answer does not say when: one from a life that is over
+    /// cannot be told from that of a life that has just begun.
+    pub(super) fn note_late_answer(&mut self, envelope: &Envelope) {
+        let Envelope { from, incarnation, to, body } = envelope;
+        if let PeerBody::Raft(Message { body: Body::RequestVoteReply { campaign, .. }, .. }) = body
+            && *incarnation != self.nodes[self.place(*from)].life()
+        {
+            let place = self.place(*to);
+            let known = &mut self.nodes[place].misled_about;
+            *known = (*known).max(*campaign);
+        }
     }
 
     fn lose_life(&mut self, place: usize, is_founder: bool) {

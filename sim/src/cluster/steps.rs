@@ -151,8 +151,9 @@ impl Sim {
                     // Who was away, and hears nobody who knows better, acts by the members of then.
                     let of_now =
                         self.checker.configurations().any(|c| c == replica.raft().configuration());
+                    let is_misled = self.nodes[place].misled_about > replica.raft().term();
                     ensure(
-                        !of_now || !self.has_well_quorum(&|_| false),
+                        !of_now || is_misled || !self.has_well_quorum(&|_| false),
                         Property::Membership,
                         || {
                             format!(
