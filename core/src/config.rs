@@ -44,7 +44,8 @@ pub struct Timing {
     /// faster. A sync costs a disk the same for one entry as for many, and a machine with several nodes has
     /// less to do. Zero: none gather.
     pub gathering_max: Duration,
-    /// How long a node keeps a request for which no answer comes before it says so.
+    /// How long a node keeps a request for which no answer comes before it says so. A leader refuses writes while an entry
+    /// has waited half as long for its commit.
     pub request_timeout: Duration,
     /// How long a write that asks for the number of copies is held back for slower nodes.
     pub copies_wait: Duration,

@@ -17,6 +17,9 @@ use crate::seeded::{Bug, makes};
 use crate::time::{ClusterTime, Instant, micros};
 use crate::vec_map::VecMap;
 
+/// The answer to a command that would wait too long.
+const OVERLOADED: Error = Error::Overloaded { retry_after_ms: 100 };
+
 /// A leader's state.
 #[derive(Clone, Debug)]
 pub struct Leader {
@@ -47,6 +50,12 @@ impl Leader {
     pub fn since(&self) -> Instant {
         self.clock.0
     }
+
+    /// The cluster's clock.
+    fn time(&self, now: Instant) -> ClusterTime {
+        let (since, time) = self.clock;
+        ClusterTime(time.0.saturating_add(micros(now - since)))
+    }
 }
 
 impl Raft {
@@ -69,21 +78,30 @@ impl Raft {
         let waiting_bytes = leader.uncommitted_bytes.max(self.log.unwritten_bytes());
         let is_too_much = waiting_bytes > self.config.limits.uncommitted_bytes_max;
         if is_too_much || leader.transfer.is_some() {
-            return Err(Error::Overloaded { retry_after_ms: 100 });
+            return Err(OVERLOADED);
         }
         self.look_for_room()?;
+        if self.is_congested(leader) {
+            return Err(OVERLOADED);
+        }
         let id = self.append(payload);
         before.check(self);
         Ok(id)
+    }
+
+    /// Whether an entry of this term has waited for half of the time that a request has. One behind it would be given up and
+    /// sent again, and the copies alone can keep the wait that long for ever.
+    fn is_congested(&self, leader: &Leader) -> bool {
+        let patience_us = micros(self.config.timing.request_timeout) / 2;
+        let oldest = self.log.entry(self.commit.next().max(leader.first));
+        oldest.is_some_and(|entry| leader.time(self.now).0 - entry.time.0 > patience_us)
     }
 
     /// Adds an entry of this leader's term.
     pub(super) fn append(&mut self, payload: Payload) -> EntryId {
         let (now, term) = (self.now, self.term());
         let Role::Leader(leader) = &mut self.role else { unreachable!("only leaders append") };
-        let (since, time) = leader.clock;
-        let elapsed_us = micros(now - since);
-        let entry = Entry { term, time: ClusterTime(time.0.saturating_add(elapsed_us)), payload };
+        let entry = Entry { term, time: leader.time(now), payload };
         leader.uncommitted_bytes += entry.size();
         let id = self.log.append(entry);
         self.adopt_configurations(id.index);
