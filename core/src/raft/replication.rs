@@ -274,16 +274,18 @@ impl Raft {
             false => self.log.conflict_hint(hint).index.min(refused.prev()),
         };
         let Some(progress) = self.follower(from) else { return };
-        if progress.takes_back(hint.index, round) {
+        // The hint may be the refused place itself, with an entry of another term.
+        if progress.takes_back(hint.index.min(refused.prev()), round) {
             return progress.forget_all();
         }
         // Only the answer to the newest question counts; a late one says nothing new.
         let is_late = match progress.mode {
             Mode::Probe { .. } => refused != progress.next_index.prev(),
-            Mode::Replicate => refused <= progress.match_index,
+            Mode::Replicate => false,
             Mode::Snapshot { .. } => true,
         };
-        if !is_late {
+        // There is no going back behind what was acknowledged: the same question would get the same answer, at once and again.
+        if !is_late && refused > progress.match_index {
             progress.back_off(agreed);
         }
     }
