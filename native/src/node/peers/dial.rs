@@ -5,6 +5,7 @@ use crate::node::peers::links::is_long;
 use crate::node::peers::{PEER_PATH, PING_INTERVAL, SILENCE_MAX};
 use crate::socket::{self, Fault, Form, HANDSHAKE_TIMEOUT, Socket, in_time};
 use futures_util::{SinkExt, StreamExt};
+use raft_core::config::Timing;
 use raft_core::error::Error;
 use raft_core::id::{NodeId, Process};
 use raft_core::raft::message::Body;
@@ -43,6 +44,25 @@ const BATCHES_MAX: usize = 32;
 /// How long a connection for what is long is kept without any: a snapshot under way pauses less.
 const BULK_IDLE_MAX: Duration = Duration::from_secs(15);
 
+/// Envelopes for one node, and when they were made.
+pub type Batch = (Vec<Envelope>, Instant);
+
+/// A message that waits for its turn on a connection.
+#[derive(Debug)]
+struct Outgoing {
+    message: Message,
+    /// Since when, if it holds nothing but clients' writes that are passed on.
+    passed_on_at: Option<Instant>,
+}
+
+impl Outgoing {
+    /// Whether half of a request's time is gone. If all were sent in their turn, a link that is too slow would carry only
+    /// writes that were given up, and those that clients send in their place would wait behind them.
+    fn is_stale(&self, now: Instant) -> bool {
+        self.passed_on_at.is_some_and(|at| now - at > Timing::default().request_timeout / 2)
+    }
+}
+
 /// Where a node is looked for.
 #[derive(Clone, Debug)]
 pub struct Whereabouts {
@@ -66,7 +86,7 @@ pub async fn keep_connected(
     node: Arc<Node>,
     to: NodeId,
     place: Whereabouts,
-    mut queue: mpsc::Receiver<Vec<Envelope>>,
+    mut queue: mpsc::Receiver<Batch>,
 ) {
     let arrival = node.seats.arrival(to);
     let (mut said, mut pause) = (None, PAUSE_MIN);
@@ -106,9 +126,9 @@ pub async fn carry_long(
     node: Arc<Node>,
     to: NodeId,
     place: Whereabouts,
-    mut queue: mpsc::Receiver<Vec<Envelope>>,
+    mut queue: mpsc::Receiver<Batch>,
 ) {
-    while let Some(first) = queue.recv().await {
+    while let Some((first, made_at)) = queue.recv().await {
         let Ok((mut socket, _)) = find(&node, to, &place, true).await else {
             // What has waited meanwhile is old by now.
             while queue.try_recv().is_ok() {}
@@ -116,7 +136,7 @@ pub async fn carry_long(
             continue;
         };
         let mut messages = Vec::new();
-        encode_batch(first, &mut messages);
+        encode_batch(first, made_at, &mut messages);
         if send_all(&mut socket, messages).await.is_ok() {
             send_batches(&mut socket, &mut queue, Some(BULK_IDLE_MAX)).await;
         }
@@ -250,7 +270,7 @@ pub(super) async fn introduce(
 /// Sends until the connection ends, or there was nothing to send for `idle_max`, and returns why.
 async fn send_batches(
     socket: &mut Socket,
-    queue: &mut mpsc::Receiver<Vec<Envelope>>,
+    queue: &mut mpsc::Receiver<Batch>,
     idle_max: Option<Duration>,
 ) -> Trouble {
     let mut batches = Vec::with_capacity(BATCHES_MAX);
@@ -276,12 +296,12 @@ async fn send_batches(
                 if idle_max.is_some_and(|max| sent.elapsed() > max) {
                     return Trouble::gone("it is not needed now");
                 }
-                messages.push(Message::Ping(Vec::new().into()));
+                messages.push(Outgoing { message: Message::Ping(Vec::new().into()), passed_on_at: None });
             }
             // After the ping, without which a node that always has something to take in would seem silent.
             _ = queue.recv_many(&mut batches, BATCHES_MAX) => {
                 sent = Instant::now();
-                batches.drain(..).for_each(|batch| encode_batch(batch, &mut messages));
+                batches.drain(..).for_each(|(batch, at)| encode_batch(batch, at, &mut messages));
             }
         }
         let began = Instant::now();
@@ -296,9 +316,11 @@ async fn send_batches(
 }
 
 /// All messages with one flush at the end. A slow link has its time for each of them.
-async fn send_all(socket: &mut Socket, messages: Vec<Message>) -> Result<(), Trouble> {
-    for message in messages {
-        in_time(SEND_TIMEOUT, socket.feed(message)).await?;
+async fn send_all(socket: &mut Socket, messages: Vec<Outgoing>) -> Result<(), Trouble> {
+    for outgoing in messages {
+        if !outgoing.is_stale(Instant::now()) {
+            in_time(SEND_TIMEOUT, socket.feed(outgoing.message)).await?;
+        }
     }
     Ok(in_time(SEND_TIMEOUT, socket.flush()).await?)
 }
@@ -306,24 +328,28 @@ async fn send_all(socket: &mut Socket, messages: Vec<Message>) -> Result<(), Tro
 /// One frame for the batch, or one for each AppendEntries with entries and all else that is long, so that who receives them
 /// begins with the first while the others are on their way; and as many as it takes to keep each below the limit. An
 /// envelope that is above it alone is lost, as any may be.
-fn encode_batch(mut batch: Vec<Envelope>, messages: &mut Vec<Message>) {
+fn encode_batch(mut batch: Vec<Envelope>, made_at: Instant, messages: &mut Vec<Outgoing>) {
     if let Some(first) =
         batch.iter().position(|envelope| has_entries(envelope) || is_long(envelope))
         && first + 1 < batch.len()
     {
         let rest = batch.split_off(first + 1);
-        encode_batch(batch, messages);
-        return encode_batch(rest, messages);
+        encode_batch(batch, made_at, messages);
+        return encode_batch(rest, made_at, messages);
     }
+    let is_passed_on = |envelope: &Envelope| matches!(envelope.body, PeerBody::Forward { .. });
+    let passed_on_at = batch.iter().all(is_passed_on).then_some(made_at);
     let frame = Frame::Peer(batch);
     let bytes =
         tungstenite::Bytes::from(frame.encode_behind(HEADER_BYTES_MAX)).slice(HEADER_BYTES_MAX..);
     match frame {
-        _ if bytes.len() <= PEER_FRAME_BYTES_MAX => messages.push(Message::Binary(bytes)),
+        _ if bytes.len() <= PEER_FRAME_BYTES_MAX => {
+            messages.push(Outgoing { message: Message::Binary(bytes), passed_on_at });
+        }
         Frame::Peer(mut batch) if batch.len() > 1 => {
             let rest = batch.split_off(batch.len() / 2);
-            encode_batch(batch, messages);
-            encode_batch(rest, messages);
+            encode_batch(batch, made_at, messages);
+            encode_batch(rest, made_at, messages);
         }
         _ => {}
     }
@@ -374,7 +400,7 @@ mod tests {
     fn each_append_entries_of_many_is_a_frame_and_all_else_shares_one() {
         let frames = |batch: Vec<Envelope>| {
             let mut messages = Vec::new();
-            encode_batch(batch, &mut messages);
+            encode_batch(batch, Instant::now(), &mut messages);
             messages.len()
         };
         assert_eq!(frames(vec![append(0), forward(1, 1), append(5)]), 1);
@@ -385,9 +411,9 @@ mod tests {
     fn a_batch_over_the_frame_limit_goes_in_several_frames_in_order() {
         let batch: Vec<Envelope> = (0..40).map(|ticket| forward(ticket, 1 << 20)).collect();
         let mut messages = Vec::new();
-        encode_batch(batch.clone(), &mut messages);
+        encode_batch(batch.clone(), Instant::now(), &mut messages);
         assert!(messages.len() > 1);
-        let received = messages.into_iter().flat_map(|message| {
+        let received = messages.into_iter().flat_map(|Outgoing { message, .. }| {
             let bytes = message.into_data();
             assert!(bytes.len() <= PEER_FRAME_BYTES_MAX);
             match Frame::decode(&bytes) {
@@ -402,8 +428,20 @@ mod tests {
     fn an_envelope_that_fits_no_frame_is_dropped_and_the_others_go() {
         let batch = vec![forward(1, 1), forward(2, PEER_FRAME_BYTES_MAX + 1), forward(3, 1)];
         let mut messages = Vec::new();
-        encode_batch(batch, &mut messages);
+        encode_batch(batch, Instant::now(), &mut messages);
         assert_eq!(messages.len(), 2);
+    }
+
+    #[test]
+    fn only_writes_that_are_passed_on_go_stale() {
+        let is_stale = |batch, seconds| {
+            let (mut messages, made_at) = (Vec::new(), Instant::now());
+            encode_batch(batch, made_at, &mut messages);
+            messages[0].is_stale(made_at + Duration::from_secs(seconds))
+        };
+        assert!(!is_stale(vec![forward(1, 1)], 2));
+        assert!(is_stale(vec![forward(1, 1)], 3));
+        assert!(!is_stale(vec![forward(1, 1), append(0)], 3));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! whoever dialled us, who waits for an answer.
 
 use crate::node::Node;
-use crate::node::peers::dial::{self, Whereabouts};
+use crate::node::peers::dial::{self, Batch, Whereabouts};
 use raft_core::id::NodeId;
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::Body;
@@ -45,8 +45,8 @@ struct Link {
     address: String,
     /// Where the node says that it is.
     said: watch::Sender<String>,
-    queue: mpsc::Sender<Vec<Envelope>>,
-    bulk: mpsc::Sender<Vec<Envelope>>,
+    queue: mpsc::Sender<Batch>,
+    bulk: mpsc::Sender<Batch>,
     /// Ends with the link.
     _tasks: JoinSet<()>,
     /// For a node that is no member: when it is no longer dialled.
@@ -100,23 +100,23 @@ impl Links {
 
     /// Sends each envelope to its node, in one batch for each; drops what finds no room.
     pub fn send(&mut self, mut envelopes: Vec<Envelope>) {
-        self.drop_those_that_ended();
+        let now = Instant::now();
+        self.drop_those_that_ended(now);
         for (id, Link { queue, bulk, .. }) in &self.links {
             let mut batch: Vec<Envelope> =
                 envelopes.extract_if(.., |envelope| envelope.to == *id).collect();
             let long: Vec<Envelope> = batch.extract_if(.., |envelope| is_long(envelope)).collect();
             if !batch.is_empty() {
-                let _ = queue.try_send(batch);
+                let _ = queue.try_send((batch, now));
             }
             if !long.is_empty() {
-                let _ = bulk.try_send(long);
+                let _ = bulk.try_send((long, now));
             }
         }
     }
 
     /// Looks now and then which links have come to their end.
-    fn drop_those_that_ended(&mut self) {
-        let now = Instant::now();
+    fn drop_those_that_ended(&mut self, now: Instant) {
         if now < self.look_at {
             return;
         }
