@@ -39,8 +39,9 @@ struct Stranger {
     life: Incarnation,
     term: Term,
     heard_at: Instant,
-    /// It has no vote, as it said last, or knows nothing that this server does not: nobody has admitted it.
-    is_lost: bool,
+    /// It has no vote, as it said last, or knows nothing that this server does not: nobody has admitted it. That is
+    /// believed until then, whatever else is heard of it, which may be late.
+    lost_until: Option<Instant>,
 }
 
 impl Raft {
@@ -65,8 +66,10 @@ impl Raft {
             }
             let term = message.term;
             let known = self.lives.strangers.get(&node).filter(|known| known.life == life);
-            let is_lost = known.is_some_and(|known| known.is_lost);
-            self.lives.strangers.insert(node, Stranger { life, term, heard_at: self.now, is_lost });
+            let lost_until = known.and_then(|known| known.lost_until);
+            self.lives
+                .strangers
+                .insert(node, Stranger { life, term, heard_at: self.now, lost_until });
             self.look_for_a_quorum();
         } else if self.lives.strangers.remove(&node).is_some() {
             self.lives.quorum_lost = false;
@@ -87,9 +90,7 @@ impl Raft {
     /// may not know of the lives that were admitted since, and goes by what they answer.
     fn look_for_a_quorum(&mut self) {
         let leads = matches!(self.role, Role::Leader(_));
-        let is_of_now = |known: &Stranger| {
-            known.is_lost && self.now - known.heard_at <= self.config.timing.election_timeout_max
-        };
+        let is_of_now = |known: &Stranger| known.lost_until >= Some(self.now);
         let is_lost = |voter: NodeId| match leads {
             true => !self.is_up(voter) && self.stranger(voter).is_some(),
             false => self.lives.strangers.get(&voter).is_some_and(is_of_now),
@@ -111,7 +112,8 @@ impl Raft {
     pub(super) fn note_answer(&mut self, node: NodeId, refused: Option<VoteRefusal>) {
         let is_lost = matches!(refused, None | Some(VoteRefusal::TurnedAway));
         if let Some(stranger) = self.lives.strangers.get_mut(&node) {
-            stranger.is_lost = is_lost;
+            stranger.lost_until =
+                is_lost.then_some(self.now + self.config.timing.election_timeout_max);
             self.look_for_a_quorum();
         }
     }
