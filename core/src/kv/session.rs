@@ -84,9 +84,8 @@ impl Sessions {
     /// done for many at once, and needs no second table in the order of their use.
     fn forget_oldest(&mut self) {
         let mut uses: Vec<Index> = self.by_client.iter().map(|(_, known)| known.used).collect();
-        let newest_forgotten = (uses.len() - 1) / FORGOTTEN_SHARE;
-        let (_, forgotten, _) = uses.select_nth_unstable(newest_forgotten);
-        self.forgotten = *forgotten;
+        uses.sort_unstable();
+        self.forgotten = uses[(uses.len() - 1) / FORGOTTEN_SHARE];
         let old: Vec<ClientId> = self
             .by_client
             .iter()
