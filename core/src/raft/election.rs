@@ -47,10 +47,10 @@ impl Raft {
     /// the entry that removes this server. For the same reason a learner may stand whose vote others miss
     /// (thesis §4.2.2).
     pub fn may_stand(&self) -> bool {
-        let (id, life) = (self.id(), self.config.incarnation);
+        let id = self.id();
         let mut known = self.configurations.since(self.commit).iter();
         (known.any(|(_, configuration)| configuration.is_voter(id)) || self.lives.asked_in_vain)
-            && !self.configuration().is_stranger(id, life)
+            && !self.is_stranger_here()
             && !self.is_turned_away()
             && !self.leaves_it_to_others()
     }
@@ -139,6 +139,8 @@ impl Raft {
             (None, Some(candidate)) if campaign == self.term() && candidate != from => {
                 Some(VoteRefusal::AlreadyVoted { candidate })
             }
+            // Else the candidate would think that the newer log may admit this life, and not say that the quorum is lost.
+            _ if is_behind && self.is_stranger_here() => Some(VoteRefusal::TurnedAway),
             // §5.4.1: the log that ends in the later term, or is longer in the same, is newer.
             _ if is_behind => Some(VoteRefusal::LogBehind { voter_last: self.log.last() }),
             _ if is_foreign => Some(VoteRefusal::LacksCommitted),

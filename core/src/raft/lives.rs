@@ -97,10 +97,9 @@ impl Raft {
         };
         let configuration = self.configuration();
         let has_quorum = configuration.has_quorum(|voter| !is_lost(voter));
-        let is_member = !configuration.is_stranger(self.id(), self.config.incarnation);
         // Whoever has a leader knows that enough remember, whatever became of those that it knew.
         let follows = !leads && self.leader().is_some();
-        if !has_quorum && is_member && !follows && !self.lives.quorum_lost {
+        if !has_quorum && !self.is_stranger_here() && !follows && !self.lives.quorum_lost {
             let lost = configuration.all_voters().filter(|voter| is_lost(*voter));
             let event = Event::QuorumLost { lost: lost.collect() };
             self.output.events.push(event);
@@ -166,6 +165,11 @@ impl Raft {
         *index == Index(0)
             && self.log.last() == EntryId::default()
             && members.any(|member| member.incarnation == Incarnation::UNKNOWN)
+    }
+
+    /// Whether this server's own configuration names another life of it.
+    pub(super) fn is_stranger_here(&self) -> bool {
+        self.configuration().is_stranger(self.id(), self.config.incarnation)
     }
 
     /// Whether this life is not admitted, as far as it knows.
