@@ -13,6 +13,10 @@ use std::time::Duration;
 /// How many entries gather at most for a follower that no commit waits for.
 const GATHERED_ENTRIES_MAX: u64 = 512;
 
+/// Entries under way may hold a heartbeat up if they are more than one in so many parts of the longest message: 64 KiB, which
+/// take a link of 2 Mbit/s an election timeout.
+const CLOGGING_PARTS: usize = 16;
+
 /// Invariant: `match_index < next_index`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Progress {
@@ -46,6 +50,8 @@ pub struct Progress {
     /// AppendEntries that are not acknowledged, oldest first: the last index and the bytes of each.
     window: Queue<Index, usize>,
     window_bytes: usize,
+    /// When it last acknowledged something in the window, or was last heard before that began to fill.
+    moved_at: Option<Instant>,
 }
 
 /// How a leader sends to a follower.
@@ -86,6 +92,7 @@ impl Progress {
             sent_all_at: Instant::default(),
             window: Queue::default(),
             window_bytes: 0,
+            moved_at: None,
         }
     }
 
@@ -107,6 +114,13 @@ impl Progress {
             && self.window_bytes < limits.append_window_bytes_max
     }
 
+    /// Whether a heartbeat may wait long behind the entries that are under way. If none of them has arrived in the time that a
+    /// request has, the way is not slow but broken, and another leader may have a better one.
+    pub fn is_clogged(&self, now: Instant, config: &Config) -> bool {
+        self.window_bytes > config.limits.append_bytes_max / CLOGGING_PARTS
+            && self.moved_at.is_some_and(|at| now - at < config.timing.request_timeout)
+    }
+
     /// Until when entries gather for it, `last` being the newest; `None` if they do not. No commit waits for one
     /// that is late, and should one come to, it waits no longer than this.
     pub fn gathers_until(&self, last: Index, config: &Config) -> Option<Instant> {
@@ -119,6 +133,9 @@ impl Progress {
     /// Entries up to `last` were sent.
     pub fn sent(&mut self, last: Index, bytes: usize) {
         self.next_index = last.next();
+        if self.window_bytes == 0 {
+            self.moved_at = self.heard_at;
+        }
         self.window.push(last, bytes);
         self.window_bytes += bytes;
     }
@@ -133,6 +150,7 @@ impl Progress {
     pub fn matched(&mut self, match_index: Index, round: Round) -> bool {
         while let Some(bytes) = self.window.take_up_to(match_index) {
             self.window_bytes -= bytes;
+            self.moved_at = self.heard_at;
         }
         self.next_index = self.next_index.max(match_index.next());
         let news = match_index > self.match_index;

@@ -169,6 +169,13 @@ impl Raft {
                 let index = next.prev();
                 EntryId { term: log.term_at(index).expect("looked up before"), index }
             };
+            if announce
+                && (progress.is_in_snapshot() || progress.is_clogged(self.now, &self.config))
+            {
+                // However long a chunk or entries are on their way, this heartbeat may overtake them. It asks for nothing:
+                // before its first entry every log is like every other.
+                send(EntryId::default(), Vec::new());
+            }
             match &mut progress.mode {
                 Mode::Probe { asked: true } if !announce => {}
                 Mode::Probe { asked } => {
@@ -189,11 +196,6 @@ impl Raft {
                     let due = progress.due_chunk(self.now, &self.config);
                     let chunk = due.map(|offset| ChunkWanted { to: *node, last, offset });
                     self.output.chunks.extend(chunk);
-                    if announce {
-                        // However long the chunk is on its way, the heartbeat is not. It asks for nothing:
-                        // before its first entry every log is like every other.
-                        send(EntryId::default(), Vec::new());
-                    }
                 }
                 Mode::Replicate => {
                     let (first, last) = (progress.next_index, log.last_index());

@@ -1,6 +1,7 @@
 //! Connections between nodes. Each node dials the others and sends; what it receives comes over the
 //! connections that the others dialled. So a connection has one direction and one owner who restores it.
 //! Snapshots, and writes with long values that are passed on, have connections of their own, so that nothing else waits behind them.
+//! A leader's heartbeats use those to overtake long entries.
 
 pub mod dial;
 pub mod greeting;

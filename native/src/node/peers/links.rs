@@ -3,7 +3,7 @@
 
 use crate::node::Node;
 use crate::node::peers::dial::{self, Batch, Whereabouts};
-use raft_core::id::NodeId;
+use raft_core::id::{Index, NodeId};
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::Body;
 use raft_core::replica::{Envelope, PeerBody};
@@ -105,12 +105,12 @@ impl Links {
         for (id, Link { queue, bulk, .. }) in &self.links {
             let mut batch: Vec<Envelope> =
                 envelopes.extract_if(.., |envelope| envelope.to == *id).collect();
-            let long: Vec<Envelope> = batch.extract_if(.., |envelope| is_long(envelope)).collect();
+            let aside = take_aside(&mut batch);
             if !batch.is_empty() {
                 let _ = queue.try_send((batch, now));
             }
-            if !long.is_empty() {
-                let _ = bulk.try_send((long, now));
+            if !aside.is_empty() {
+                let _ = bulk.try_send((aside, now));
             }
         }
     }
@@ -148,6 +148,21 @@ impl Link {
         tasks.spawn(dial::carry_long(node.clone(), id, place, long));
         Self { address: address.to_owned(), said, queue, bulk, _tasks: tasks, ends_at }
     }
+}
+
+/// Takes out what goes on the second connection: what is long, except entries, which must stay in order. There it is the
+/// heartbeat that steps aside: the one that asks for nothing, which the core adds when the usual one may be held up.
+fn take_aside(batch: &mut Vec<Envelope>) -> Vec<Envelope> {
+    let replicates = batch.iter().any(|envelope| asks_for_nothing(envelope) == Some(false));
+    let overtakes = |envelope: &Envelope| replicates && asks_for_nothing(envelope) == Some(true);
+    batch.extract_if(.., |envelope| is_long(envelope) || overtakes(envelope)).collect()
+}
+
+/// Whether an AppendEntries fits every log and adds nothing; `None` for other messages.
+fn asks_for_nothing(envelope: &Envelope) -> Option<bool> {
+    let PeerBody::Raft(message) = &envelope.body else { return None };
+    let Body::AppendEntries { prev, entries, .. } = &message.body else { return None };
+    Some(prev.index == Index(0) && entries.is_empty())
 }
 
 /// Whether it goes on the connection for what is long.
