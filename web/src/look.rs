@@ -124,8 +124,7 @@ pub fn scene(run: &Run, view: &View) -> Scene {
             format!(
                 "{} does not hold any more: {}",
                 violation.property,
-                // How every node stands is there to be seen.
-                story::in_words(violation.facts.split(": node ").next().unwrap_or_default())
+                story::in_words(story::gist(violation))
             )
         }),
         over: run.next_at().is_none() && sim.options().faults.is_some(),

@@ -6,8 +6,8 @@ use crate::scene::{Happening, Role, Turn};
 use raft_core::id::{Index, NodeId, Term};
 use raft_core::raft::event::{Event, WhyFollower};
 use raft_core::raft::message::VoteRefusal;
-use raft_sim::Sim;
 use raft_sim::trace::Line;
+use raft_sim::{Sim, Violation};
 
 /// Why a leader refuses its vote. The core says of it what it says of a follower: that it hears from the leader.
 pub(crate) const I_LEAD: &str = "I lead (thesis §4.2.3)";
@@ -19,6 +19,8 @@ pub(crate) fn happening(
     step: u64,
     seen: impl Fn(NodeId) -> Option<Spell>,
 ) -> Option<Happening> {
+    // The command that makes a check fail has a line of its own in the same step.
+    let violation = sim.violation().filter(|it| line.text.ends_with(&*it.facts));
     let told = match (line.node, &line.event) {
         (Some(node), Some(event)) => of_event(sim, line, node, event, seen)?,
         (Some(_), None) if line.text.starts_with("starts") => {
@@ -46,9 +48,9 @@ pub(crate) fn happening(
             let turn = if ends { Turn::Answered } else { Turn::Detail };
             Told { says, why, by: "client", turn, ..Told::default() }
         }
-        (None, _) if let Some(violation) = sim.violation() => Told {
+        (None, _) if let Some(violation) = violation => Told {
             says: format!("{} does not hold any more", violation.property),
-            why: violation.facts.clone(),
+            why: gist(violation).to_owned(),
             by: "check",
             turn: Turn::CheckFailed,
             ..Told::default()
@@ -78,6 +80,11 @@ pub(crate) fn happening(
         reaches: told.reaches,
         discards: told.discards,
     })
+}
+
+/// Why a check has failed, without how every node stands: that is there to be seen.
+pub(crate) fn gist(violation: &Violation) -> &str {
+    violation.facts.split(": node ").next().unwrap_or_default()
 }
 
 /// What is told of something that happened.

@@ -6,6 +6,7 @@ use raft_web::hunt::{self, Hunt, Task};
 use raft_web::link::Link;
 use raft_web::look::checks::{self, State};
 use raft_web::run::Run;
+use raft_web::scene::Turn;
 use raft_web::session::Session;
 use raft_web::whatif::{self, WhatIf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -69,6 +70,9 @@ fn every_mistake_is_caught_in_its_scenario() {
         assert_eq!(bad, [violation.property.to_string()], "{}", what_if.name);
         let compared = |at| run.record().state_at(at).ends_with(&format!("{} fails", broken.name));
         assert!(compared(broken.at) && !compared(Default::default()), "{}", what_if.name);
+        let told = run.record().happenings().iter().filter(|it| it.turn == Turn::CheckFailed);
+        let told: Vec<&str> = told.map(|it| &*it.why).collect();
+        assert!(matches!(told[..], [why] if why.len() < 250), "not once and briefly: {told:?}");
         // Going back leaves the mark, and the way there again.
         assert!(!run.step(), "nothing happens after a check that failed");
         run.seek(broken.step / 2);
