@@ -232,8 +232,11 @@ fn campaigner(scene: &Scene) -> Option<&Node> {
         .filter(|node| side_of(scene, node).is_none_or(|side| side.quorum));
     let hopes =
         |node: &Node| node.ballots.iter().filter(|it| it.state != BallotState::Refused).count();
-    candidates
-        .max_by_key(|node| (node.term, node.role == Role::Candidate, hopes(node), votes(node)))
+    // What another asked long ago may have been lost.
+    let last = scene.story.iter().find(|it| it.turn == Turn::Campaign).and_then(|it| it.node);
+    candidates.max_by_key(|node| {
+        (node.term, node.role == Role::Candidate, hopes(node), last == Some(node.id), votes(node))
+    })
 }
 
 fn campaign(node: &Node, scene: &Scene) -> String {

@@ -76,7 +76,7 @@ pub const ALL: &[WhatIf] = &[
         mistake: "A leader answers reads from its own store, without asking whether it still leads.",
         rule: "One that is cut off does not know of its successor: it has to hear from a majority first (§8).",
         shows: "seed=43.nodes=3.do=4000000-set-x-1~6000000-split-3~6000000-clock-3-250000\
-                ~9500000-set-x-2~10200000-get-x",
+                ~9500000-set-x-2~10400000-ask-3~10400000-get-x",
     },
     WhatIf {
         name: "no-pre-vote",

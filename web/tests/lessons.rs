@@ -6,6 +6,8 @@
 mod branches;
 #[path = "lessons/order.rs"]
 mod order;
+#[path = "lessons/shown.rs"]
+mod shown;
 
 use raft_core::time::Instant;
 use raft_sim::Command;
@@ -226,7 +228,7 @@ fn task_that_is_done_so_that_its_words_would_be_false_says_so() {
         ("leader-crash", 1, 0, "crashleader"),
         ("leader-crash", 2, 4, "crashleader"),
         ("leader-crash", 3, 1, "crashleader"),
-        ("figure-8", 2, 15, "healall~restartall"),
+        ("figure-8", 3, 1, "healall~restartall"),
         ("rolling-restart", 2, 0, "transfer-1~crash-2~set-x-3~restart-2"),
         ("rolling-restart", 0, 6, "crash-1~crash-3"),
         ("rolling-restart", 1, 0, "crash-1~set-x-2~restart-1"),

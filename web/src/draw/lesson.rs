@@ -83,7 +83,8 @@ fn quorums(all: usize) -> Mark {
         let cells = (1..=all).map(|write| cell(elect, write));
         Mark::new("tr").with(number(elect, "row")).with_all(cells)
     };
-    Mark::of("table", "quorums").with(head).with_all((1..=all).map(row))
+    let caption = Mark::new("caption").text(format!("{all} nodes"));
+    Mark::of("table", "quorums").with(caption).with(head).with_all((1..=all).map(row))
 }
 
 fn question(question: &Question, course: &Course) -> Mark {

@@ -82,7 +82,7 @@ fn committing(scene: &Scene, leader: &Node, majority: usize) -> Option<String> {
         ));
     }
     let does = match says(scene, leader, *last) {
-        Some("no-op") => format!("Node {id} won term {term} and sends an empty first entry."),
+        Some("no-op") => format!("Node {id} won term {term} and writes an empty first entry."),
         Some(says) => format!("Leader {id} sends entry {last} ({says}) to all."),
         // Out of view, where nobody can count who has it.
         None => return Some(format!("Leader {id} sends entry {last} to all.")),
