@@ -47,8 +47,16 @@ fn killing_a_real_leader_is_seen_within_a_second_and_then_the_next(page: &Page) 
     assert_eq!(sockets, "0");
 
     // Frozen, it shows a moment; and what commands simulated nodes is nowhere.
+    browser.keys("]]]]]");
     browser.click("#play");
     browser.wait_for("#attached .frozen", PATIENCE);
+    let share = browser.script(
+        "const whole = scrub.getBoundingClientRect(); \
+         const lines = [...scrub.querySelectorAll('.now')].map((line) => line.getBoundingClientRect().x); \
+         return `${(Math.min(...lines) - whole.x) / whole.width}`",
+    );
+    let is_full = (0.8..1.0).contains(&share.parse::<f64>().expect("a share"));
+    assert!(is_full, "what was in view is gone: the present has moved to {share} of the timeline");
     let is_since_it_opened = browser.script(
         "const opened = new Date(performance.timeOrigin); \
          const shown = new Date(opened).setHours(...events.textContent.slice(3).split(':')); \

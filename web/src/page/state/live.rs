@@ -125,6 +125,8 @@ impl State {
 
     /// Does what a visitor wants of the view. Returns what there is to do besides, which commands nothing.
     pub(super) fn act_live(&mut self, action: Action) -> Result<Option<Action>> {
+        // The present may have left the window since that was drawn, and be frozen now.
+        self.view.window = self.window_live().unwrap_or(self.view.window);
         let Some(attached) = &mut self.attached else { return Ok(Some(action)) };
         let live = &mut attached.live;
         match action {

@@ -83,7 +83,9 @@ impl State {
         if let Some(window) = self.window_live() {
             return window;
         }
-        if self.scrubs.is_some() && is_inside { window } else { window.holding(now) }
+        // The present of a live cluster is at the very edge, and who freezes it wants to look at what came before.
+        let stays = self.scrubs.is_some() || self.attached.is_some();
+        if stays && is_inside { window } else { window.holding(now) }
     }
 
     /// Draws the timeline and the branches.
