@@ -255,19 +255,23 @@ impl Progress {
     pub fn is_in_snapshot(&self) -> bool {
         matches!(self.mode, Mode::Snapshot { .. })
     }
-
-    /// What was asked may be lost: ask again.
-    pub fn ask_again(&mut self) {
-        match &mut self.mode {
-            Mode::Probe { asked } => *asked = false,
-            Mode::Snapshot { .. } | Mode::Replicate => {}
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn follower_that_was_silent_is_sent_its_chunk_again_at_once() {
+        let patience = Duration::from_micros(100);
+        let mut progress = Progress::new(Epoch::default(), Incarnation(1), Index(0));
+        progress.send_snapshot(EntryId::default(), Round::default());
+        for (at, due) in [(0, Some(0)), (100, None), (201, Some(0))] {
+            progress.heard(Instant(at), patience);
+            let Mode::Snapshot { chunks, .. } = &mut progress.mode else { panic!("no snapshot") };
+            assert_eq!(chunks.due(Instant(at), Duration::from_secs(1), 0), due, "at {at}");
+        }
+    }
 
     #[test]
     fn what_is_acknowledged_makes_room_for_as_many_bytes_as_it_had() {

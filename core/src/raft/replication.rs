@@ -126,9 +126,6 @@ impl Raft {
         } else if self.now >= leader.heartbeat_due {
             leader.heartbeat_due = self.now + self.config.timing.heartbeat_interval;
             leader.reads.begin_round(self.now);
-            for progress in leader.followers.values_mut() {
-                progress.ask_again();
-            }
             self.hand_over_if_better();
             return self.tend_members();
         } else {
@@ -177,6 +174,7 @@ impl Raft {
                 send(EntryId::default(), Vec::new());
             }
             match &mut progress.mode {
+                // What was asked may be lost: every round asks again.
                 Mode::Probe { asked: true } if !announce => {}
                 Mode::Probe { asked } => {
                     *asked = true;
