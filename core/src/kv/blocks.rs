@@ -237,6 +237,13 @@ mod tests {
     }
 
     #[test]
+    fn full_block_is_halved_by_a_key_that_is_not_the_last() {
+        let mut blocks = Blocks::default();
+        (0..=BLOCK_KEYS_MAX).rev().for_each(|key| blocks.insert(key, ()));
+        assert!(blocks.blocks.iter().all(|block| block.entries.keys.len() >= BLOCK_KEYS_MAX / 2));
+    }
+
+    #[test]
     fn a_clone_shares_what_has_not_changed() {
         let mut blocks = Blocks::default();
         (0..1_000).for_each(|key| blocks.insert(key, 0));

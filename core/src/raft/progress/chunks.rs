@@ -91,3 +91,39 @@ impl Chunks {
         self.go_back();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PATIENCE: Duration = Duration::from_micros(10);
+
+    /// The microseconds at which a chunk is sent that nobody answers.
+    fn repeated(chunks: &mut Chunks, during: std::ops::Range<u64>) -> Vec<u64> {
+        during.filter(|at| chunks.due(Instant(*at), PATIENCE, 0).is_some()).collect()
+    }
+
+    #[test]
+    fn wait_for_an_answer_is_doubled_three_times_and_short_again_after_a_silence() {
+        let mut chunks = Chunks::new(Round(0));
+        assert_eq!(repeated(&mut chunks, 0..240), [0, 10, 30, 70, 150, 230]);
+        chunks.resume();
+        assert_eq!(repeated(&mut chunks, 240..280), [240, 250, 270]);
+    }
+
+    #[test]
+    fn answer_that_asks_for_the_chunk_under_way_makes_no_copy_of_it() {
+        let mut chunks = Chunks::new(Round(0));
+        let due = |chunks: &mut Chunks| chunks.due(Instant(0), PATIENCE, 100);
+        assert_eq!(due(&mut chunks), Some(0));
+        chunks.answered(0, Round(1), Round(1));
+        assert_eq!(due(&mut chunks), None, "nothing was lost");
+
+        chunks.answered(40, Round(1), Round(1));
+        assert_eq!(due(&mut chunks), Some(40));
+        chunks.sent(40, 50);
+        assert_eq!(due(&mut chunks), Some(50));
+        chunks.answered(50, Round(1), Round(1));
+        assert_eq!(due(&mut chunks), None, "the last was sent ahead");
+    }
+}
