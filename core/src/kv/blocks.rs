@@ -244,6 +244,17 @@ mod tests {
     }
 
     #[test]
+    fn neighbours_are_joined_once_they_fill_half_a_block() {
+        let mut blocks = Blocks::default();
+        (0..2 * BLOCK_KEYS_MAX).for_each(|key| blocks.insert(key, ()));
+        for key in (0..2 * BLOCK_KEYS_MAX).filter(|key| key % 4 != 3) {
+            assert_eq!(blocks.blocks.len(), 2);
+            blocks.remove(&key);
+        }
+        assert_eq!(blocks.blocks.len(), 1);
+    }
+
+    #[test]
     fn a_clone_shares_what_has_not_changed() {
         let mut blocks = Blocks::default();
         (0..1_000).for_each(|key| blocks.insert(key, 0));

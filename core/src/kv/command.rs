@@ -246,6 +246,8 @@ mod tests {
                     let command = Command { session, write: write.clone() };
                     let bytes = command.encode();
                     assert_eq!(Command::decode(&bytes), Some(command.clone()));
+                    let shared = |part: &Bytes| bytes.as_ptr_range().contains(&part.as_ptr());
+                    assert!(Command::decode(&bytes).unwrap().write.value().is_none_or(shared));
                     assert_eq!(postcard::from_bytes(&bytes), Ok(command));
                     assert_eq!(Command::decode(&bytes.slice(1..bytes.len())), None);
                 }

@@ -198,6 +198,14 @@ mod tests {
     }
 
     #[test]
+    fn as_many_other_keys_are_not_the_same() {
+        let (mut one, mut other) = (Keys::default(), Keys::default());
+        set(&mut one, 0..2, 1);
+        set(&mut other, 1..3, 1);
+        assert!(one != other && one == one.clone());
+    }
+
+    #[test]
     fn changes_beside_the_table_are_taken_in_though_no_more_follow() {
         let mut keys = Keys::default();
         set(&mut keys, 0..1_000, 1);
@@ -206,6 +214,10 @@ mod tests {
         keys.take_in(100);
         assert_eq!(keys.beside.len(), 1_000, "the table is the clone's, too");
         drop(clone);
+        keys.take_in(0);
+        set(&mut keys, 1_000..1_001, 2);
+        assert_eq!(keys.beside.len(), 1_000, "another key goes into the table at once");
+        keys.delete(Key::new(&name(1_000)));
         keys.take_in(400);
         assert!((537..=600).contains(&keys.beside.len()) && keys.table.len() == keys.beside.len());
         keys.take_in(1_000);

@@ -106,6 +106,19 @@ mod tests {
     }
 
     #[test]
+    fn block_is_halved_when_full_and_gives_room_back_below_a_quarter() {
+        let mut order = Order::default();
+        (0..=512).rev().for_each(|place| order.insert(place, |_| false));
+        assert_eq!(order.blocks.iter().map(Vec::len).collect::<Vec<_>>(), [257, 256]);
+        let room = order.blocks[0].capacity();
+        for _ in room / 4..=257 {
+            assert_eq!(order.blocks[0].capacity(), room);
+            order.remove(|_| false);
+        }
+        assert_eq!(order.blocks[0].capacity(), room / 2);
+    }
+
+    #[test]
     fn what_comes_in_order_fills_its_blocks() {
         let mut order = Order::default();
         for place in 0..2_000 {
