@@ -19,7 +19,7 @@ each only on what survived those before. The last lines have the figures; exits
 1 below 85 %, and if something survives that is not listed. Fetches
 cargo-mutants into target/tools. What was tried is in target/mutants/mutants.out.
 
-  cargo xtask mutants            all of them; an hour and a half on two cores
+  cargo xtask mutants            all of them; some three hours on two cores
   cargo xtask mutants --again    those again that nobody noticed, and new ones
   cargo xtask mutants --slice    of one file only: two minutes (`test` does it)
 ";
