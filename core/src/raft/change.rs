@@ -25,7 +25,8 @@ pub struct Outlook {
 
 impl Raft {
     /// What `change` would lead to, or why it may not be made now.
-    pub fn look_at_change(&self, change: &Change) -> Result<Outlook, Error> {
+    pub fn look_at_change(&mut self, now: Instant, change: &Change) -> Result<Outlook, Error> {
+        self.now = self.now.max(now);
         let Role::Leader(_) = &self.role else {
             return Err(Error::NotLeader { hint: self.leader() });
         };
@@ -42,7 +43,7 @@ impl Raft {
     /// term; a joint configuration is then left without further asking.
     pub fn change(&mut self, now: Instant, change: &Change) -> Result<(EntryId, Outlook), Error> {
         let before = self.begin(now);
-        let outlook = self.look_at_change(change)?;
+        let outlook = self.look_at_change(now, change)?;
         let id = self.append(Payload::Configuration(Box::new(outlook.next.clone())));
         before.check(self);
         Ok((id, outlook))

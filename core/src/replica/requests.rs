@@ -47,7 +47,7 @@ impl Replica {
                 self.answer(origin, Err(Error::NotLeader { hint: self.raft.leader() }));
             }
             Request::Change { change, dry_run: true } => {
-                let outlook = self.raft.look_at_change(change);
+                let outlook = self.raft.look_at_change(self.now, change);
                 self.answer(origin, outlook.map(|outlook| Reply::changed(outlook, None)));
             }
             Request::Read { .. }
