@@ -24,6 +24,7 @@
 //!
 //! timeout 1                  its election timeout passes      heartbeat 1   its heartbeat is due
 //! time 100ms                 the clock goes on, all asleep    wake 1        it looks at the clock
+//! deadline 1                 when it wants to be woken
 //!
 //! deliver 1->2 n=1           messages in flight arrive: of a link (1->2, 1->, ->2), or all; the first n
 //! stabilize                  they arrive, and so do the answers, until all is quiet
@@ -43,9 +44,11 @@
 //!                            that noticed, and waits
 //! copy 1   back 1            its disk is copied; the copy is put back
 //! join 4                     a new node starts and waits to be added
+//! freed 1                    how many entries it has left to its driver to free
 //!
 //! set 1 x 5 if=absent session=7#1 opened=0 copies=true
 //!                            asks node 1; the rest is optional: if=value:5, if=revision:3; client#sequence
+//! set 1 x 5 times=1000       a long value
 //! delete 1 x   get 1 x   get 1 x local   list 1 prefix limit=2 after=x
 //!
 //! add 1 4 stay   promote 1 4   remove 1 3   replace 1 3 4   (dry)

@@ -117,7 +117,7 @@ impl<'a> Args<'a> {
             }
             "set" => {
                 let key = self.word("a key")?.to_owned().into();
-                let value = self.word("a value")?.to_owned().into();
+                let value = self.word("a value")?.repeat(self.named("times")?.unwrap_or(1)).into();
                 let condition = self.condition()?;
                 self.write(Write::Set { key, value, condition })
             }

@@ -7,7 +7,7 @@ use raft_core::config::{Config, Limits, Timing};
 use raft_core::id::{Incarnation, NodeId, Ticket};
 use raft_core::raft::membership::Member;
 use raft_core::raft::message::{Body, Message};
-use raft_core::replica::{Effects, Envelope, Input, PeerBody, Replica};
+use raft_core::replica::{Dropped, Effects, Envelope, Input, PeerBody, Replica};
 use raft_core::request::Request;
 use raft_core::time::Instant;
 use raft_core::wal::{Wal, Write};
@@ -51,6 +51,8 @@ pub(crate) struct Node {
     pub(crate) manual: bool,
     /// Writes that the disk was given and has not finished.
     unsynced: VecDeque<Write>,
+    /// How many entries it has left to its driver to free.
+    pub(crate) freed: usize,
 }
 
 impl Cluster {
@@ -147,7 +149,12 @@ impl Cluster {
     /// Carries out what follows from all steps so far: messages fly, automatic disks finish at once.
     pub(crate) fn settle(&mut self) -> Result<(), String> {
         while let Some(id) = self.stepped.pop_first() {
-            let Effects { write, send, reply, events, .. } = self.replica(id)?.effects();
+            let Effects { write, send, reply, events, dropped } = self.replica(id)?.effects();
+            for dropped in dropped {
+                if let Dropped::Entries(entries) = dropped {
+                    self.node(id)?.freed += entries.len();
+                }
+            }
             for event in events {
                 self.say(format!("n{id} {event}"));
             }
@@ -316,7 +323,7 @@ impl Node {
         let wal = wal.expect("a script's disk is not damaged");
         let replica = Some(Replica::restore(config.clone(), durable, now));
         let unsynced = VecDeque::new();
-        Self { config, replica, disk, copy: None, wal, manual: false, unsynced }
+        Self { config, replica, disk, copy: None, wal, manual: false, unsynced, freed: 0 }
     }
 
     /// A node that is up.

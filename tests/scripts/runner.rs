@@ -51,14 +51,14 @@ fn execute(cluster: &mut Cluster, together: &str) -> Result<(), String> {
             "deliver" | "drop" | "hold" | "release" | "duplicate" | "messages" | "stabilize"
             | "partition" | "heal" => network(cluster, name, &mut args)?,
             "disk" | "sync" | "crash" | "restart" | "load" | "join" | "wipe" | "damage"
-            | "copy" | "back" => machine(cluster, name, &mut args)?,
+            | "copy" | "back" | "freed" => machine(cluster, name, &mut args)?,
             "time" | "timeout" | "heartbeat" | "wake" => clock(cluster, name, &mut args)?,
             "set" | "delete" | "get" | "list" | "add" | "promote" | "remove" | "replace"
             | "transfer" => {
                 let id = args.node()?;
                 cluster.ask(id, args.request(name)?)?;
             }
-            "status" | "logs" | "log" | "store" | "members" | "lives" => {
+            "status" | "logs" | "log" | "store" | "members" | "lives" | "deadline" => {
                 look(cluster, name, &args.nodes()?);
             }
             other => return Err(format!("there is no command {other}")),
@@ -183,6 +183,11 @@ fn machine(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(),
         }
         "wipe" | "damage" => cluster.wipe(id, name == "damage"),
         "copy" | "back" => cluster.copy(id, name == "back"),
+        "freed" => {
+            let freed = cluster.node(id)?.freed;
+            cluster.say(format!("n{id} has left {freed} entries to be freed"));
+            Ok(())
+        }
         "load" => cluster.load(id),
         _ => {
             let is_loaded = !args.flag("unloaded");
@@ -217,6 +222,7 @@ fn look(cluster: &mut Cluster, name: &str, named: &[NodeId]) {
         "logs" => vec![show::terms(replica)],
         "log" => show::entries(replica.raft().log()),
         "members" => vec![replica.raft().configuration().to_string()],
+        "deadline" => vec![show::deadline(replica, cluster.now)],
         "lives" => vec![show::lives(replica)],
         _ => vec![show::store(replica)],
     };

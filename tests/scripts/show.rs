@@ -10,6 +10,7 @@ use raft_core::raft::message::{Entry, Payload};
 use raft_core::replica::{PeerBody, Replica};
 use raft_core::request::{Consistency, Reply, Request, Response};
 use raft_core::text::display;
+use raft_core::time::Instant;
 use raft_core::wal;
 
 /// One node in a line.
@@ -25,6 +26,14 @@ pub(crate) fn status(replica: &Replica) -> String {
         status.commit_index,
         status.applied_index
     )
+}
+
+/// When a node wants to be woken.
+pub(crate) fn deadline(replica: &Replica, now: Instant) -> String {
+    match replica.deadline() {
+        due if due <= now => "has something to do at once".to_owned(),
+        due => format!("sleeps for {} ms", (due - now).as_millis()),
+    }
 }
 
 /// A log as in Figure 7, the terms of its entries in a row. `|` is the commit index, `( )` is around
@@ -132,7 +141,8 @@ pub(crate) fn request(request: &Request) -> String {
         Request::Write { session: None, write, .. } => change(write),
         Request::Write { session: Some(session), write, .. } => match session.client.0 {
             ..1_000 => format!("{} [{}#{}]", change(write), session.client.0, session.sequence),
-            _ => format!("{} [own session]", change(write)),
+            _ if session.sequence.0 == 1 => format!("{} [own session]", change(write)),
+            _ => format!("{} [own session, write {}]", change(write), session.sequence),
         },
     }
 }
@@ -145,6 +155,9 @@ fn change(write: &Write) -> String {
         Condition::Revision(revision) => format!(" if at revision {revision}"),
     };
     match write {
+        Write::Set { key, value, .. } if value.len() > 10_000 => {
+            format!("set {} to {} bytes{condition}", display(key), value.len())
+        }
         Write::Set { key, value, .. } => {
             format!("set {}={}{condition}", display(key), display(value))
         }

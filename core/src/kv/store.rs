@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn further_writes_free_the_values_that_were_replaced_while_a_clone_was_held() {
+    fn further_writes_or_tidying_free_the_values_that_were_replaced_while_a_clone_was_held() {
         let (mut store, old, new) = (Store::default(), Bytes::from("old"), Bytes::from("new"));
         let write_all = |store: &mut Store, value: &Bytes| {
             let command = |number: usize| {
@@ -273,6 +273,14 @@ mod tests {
         assert_eq!(old.sharers(), 1_001);
         write_all(&mut store, &new);
         assert_eq!(old.sharers(), 1);
+
+        let clone = store.clone();
+        write_all(&mut store, &old);
+        drop(clone);
+        store.tidy();
+        assert!((2..=1_001 - TIDIED).contains(&new.sharers()), "some, and not all at once");
+        (0..1_000 / TIDIED).for_each(|_| store.tidy());
+        assert_eq!(new.sharers(), 1);
     }
 
     fn set(key: &'static str, value: &'static str, condition: Condition) -> Write {

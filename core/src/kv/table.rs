@@ -288,6 +288,13 @@ mod tests {
     }
 
     #[test]
+    fn hashes_spread_over_all_parts_of_the_index() {
+        let (mut rng, mut counts) = (Pcg32::seed_from_u64(7), [0; PARTS]);
+        (0..100 * PARTS).for_each(|_| counts[part(rng.next_u64())] += 1);
+        assert!(counts.iter().all(|count| (50..150).contains(count)), "{counts:?}");
+    }
+
+    #[test]
     fn a_slot_is_as_long_as_a_line_of_the_cache() {
         assert_eq!(size_of::<Slot>(), 64);
     }

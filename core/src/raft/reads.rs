@@ -307,4 +307,14 @@ mod tests {
             assert!(asking.new.ends_with(&Vec::from_iter(token.saturating_sub(9)..=token)));
         }
     }
+
+    #[test]
+    fn a_leader_keeps_as_many_reads_as_may_wait_and_at_most_twice_that() {
+        let mut reads = Reads::new(Instant(0));
+        for asked in 1..100 {
+            reads.add(Pending { reader: Reader::Own(asked), index: Index(1) }, 10);
+            reads.begin_round(Instant(0));
+            assert!((asked.min(10)..=20).contains(&(reads.waiting.0.len() as u64)));
+        }
+    }
 }
