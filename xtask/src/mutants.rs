@@ -9,19 +9,21 @@ use std::path::Path;
 use std::process::Command;
 
 pub(crate) const HELP: &str = "\
-usage: cargo xtask mutants [--slice | --again]
+usage: cargo xtask mutants [--again] [--slice | PATH...]
 
-Makes small mistakes in core/src/raft, core/src/wal and core/src/kv, one at a
-time, and runs the golden scripts on each. What is not noticed must be listed in
+Makes small mistakes in kv, raft, replica and wal of core/src, one at a time,
+and runs the golden scripts on each. What is not noticed must be listed in
 tests/mutants.txt with the reason; on what is not listed the formats and the
 core's own tests run, then crash images and properties, then simulated seeds,
 each only on what survived those before. The last lines have the figures; exits
-1 below 85 %, and if something survives that is not listed. Fetches
+1 if something survives that is not listed, and below 85 % of all. Fetches
 cargo-mutants into target/tools. What was tried is in target/mutants/mutants.out.
 
-  cargo xtask mutants            all of them; some three hours on two cores
-  cargo xtask mutants --again    those again that nobody noticed, and new ones
-  cargo xtask mutants --slice    of one file only: two minutes (`test` does it)
+  cargo xtask mutants                   all of them: hours on two cores
+  cargo xtask mutants core/src/wal      of one module and all inside
+  cargo xtask mutants core/src/wal.rs   of one file, as after changing it
+  cargo xtask mutants --again           only what nobody noticed, and new ones
+  cargo xtask mutants --slice           two minutes of them (`test` does it)
 ";
 
 /// Fewer in a hundred that are noticed are too few.
@@ -37,7 +39,7 @@ const SLICE: [&str; 1] = ["core/src/raft/quorum.rs"];
 const UNVIABLE: &str = "unviable.txt";
 
 /// What is mutated: these modules and all inside.
-const MODULES: [&str; 3] = ["core/src/kv", "core/src/raft", "core/src/wal"];
+const MODULES: [&str; 4] = ["core/src/kv", "core/src/raft", "core/src/replica", "core/src/wal"];
 
 /// Some tests, and how they are built.
 struct Pass {
@@ -82,24 +84,41 @@ const PASSES: [Pass; 4] = [
     },
 ];
 
-/// Makes all mutants, or a slice of them, or those again that no test noticed last time, and runs the tests
+/// Makes all mutants, or those of some paths, or those again that no test noticed last time, and runs the tests
 /// on each.
 pub(crate) fn run(arguments: &[&str]) -> Result {
-    let (slice, again) = match arguments {
-        [] => (false, false),
-        ["--slice"] => (true, false),
-        ["--again"] => (false, true),
-        other => return Err(run::senseless(other)),
+    let again = arguments.contains(&"--again");
+    let rest = arguments.iter().filter(|word| **word != "--again");
+    let rest: Vec<&str> = rest.map(|path| path.trim_end_matches('/')).collect();
+    let paths: &[&str] = match &rest[..] {
+        [] => &MODULES,
+        ["--slice"] => &SLICE,
+        paths
+            if paths
+                .iter()
+                .all(|path| path.starts_with("core/src/") && Path::new(path).exists()) =>
+        {
+            paths
+        }
+        _ => return Err(run::senseless(arguments)),
     };
     tools::cargo_mutants()?;
+    let mut viable = all(paths)?;
+    if viable.is_empty() {
+        return Err(format!(
+            "there is no code to change in {}; name another path",
+            paths.join(", ")
+        ));
+    }
     let folder = run::target_dir()?.join("mutants");
     let (first, others) = PASSES.split_first().expect("there are some");
     first.run_unmutated()?;
-    first.run_on_mutants(&folder, again, slice, &[])?;
+    first.run_on_mutants(&folder, again, paths, &[])?;
     note_unviable(&folder, again)?;
     let listed = listed()?;
     let mut survivors = missed(&folder)?;
-    for noticed in listed.difference(&survivors.values().cloned().collect()).filter(|_| !slice) {
+    let was_tried = |line: &&String| paths.iter().any(|path| line.starts_with(path));
+    for noticed in listed.difference(&survivors.values().cloned().collect()).filter(was_tried) {
         println!("noticed now, and still in {SURVIVORS}: {noticed}");
     }
     for tests in others {
@@ -108,20 +127,19 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
             break;
         }
         tests.run_unmutated()?;
-        tests.run_on_mutants(&folder, true, slice, &unlisted)?;
+        tests.run_on_mutants(&folder, true, paths, &unlisted)?;
         let missed = missed(&folder)?;
         survivors.retain(|mutant, _| !unlisted.contains(mutant) || missed.contains_key(mutant));
     }
     let unviable: BTreeSet<String> = lines(&folder.join(UNVIABLE))?.into_iter().collect();
-    let mut viable = all(slice)?;
     viable.retain(|mutant| !unviable.contains(mutant));
-    let percent = sum_up(&viable, &survivors);
+    let percent = sum_up(paths, &viable, &survivors);
     let unlisted = unlisted(&survivors, &listed);
     for survivor in &unlisted {
         println!("nobody notices: {}", survivors[survivor]);
     }
     match unlisted.len() {
-        0 if percent >= CAUGHT_PERCENT_MIN || slice => Ok(()),
+        0 if percent >= CAUGHT_PERCENT_MIN || paths != MODULES => Ok(()),
         0 => Err(format!("{percent} % of the mutants are noticed; it takes {CAUGHT_PERCENT_MIN}")),
         count => Err(format!(
             "{count} mutants survive that {SURVIVORS} does not name; write the test that notices them, \
@@ -144,7 +162,7 @@ impl Pass {
         &self,
         folder: &Path,
         survivors_only: bool,
-        slice: bool,
+        paths: &[&str],
         named: &[String],
     ) -> Result {
         let mut command = tools::tool("cargo", ["mutants", "--no-default-features", "--features"])?;
@@ -166,9 +184,10 @@ impl Pass {
             caught.write_all(ended.as_bytes()).map_err(cannot(&path))?;
             command.arg("--iterate");
         }
-        command.args(files(slice));
+        command.args(files(paths));
         command.args(named.iter().map(|mutant| format!("--re=^{}$", literally(mutant))));
-        if !slice {
+        // Each job builds everything first, which so few are not worth.
+        if paths != SLICE {
             command.arg(format!("--jobs={}", jobs()));
         }
         succeed(&mut command)
@@ -176,22 +195,20 @@ impl Pass {
 }
 
 /// Every mutant there is, as cargo-mutants calls it.
-fn all(slice: bool) -> Result<Vec<String>> {
+fn all(paths: &[&str]) -> Result<Vec<String>> {
     let mut command = tools::tool("cargo", ["mutants", "--list", "--colors=never"])?;
-    let listed = run::output(command.args(files(slice)));
+    let listed = run::output(command.args(files(paths)));
     let listed = listed.ok_or("`cargo mutants --list` failed; run it to see why")?;
     Ok(listed.lines().map(str::to_owned).collect())
 }
 
-fn files(slice: bool) -> Vec<String> {
-    let file = |path: &str| format!("--file={path}");
-    match slice {
-        true => SLICE.iter().map(|path| file(path)).collect(),
-        false => MODULES
-            .iter()
-            .flat_map(|module| [file(&format!("{module}.rs")), file(&format!("{module}/**"))])
-            .collect(),
-    }
+/// A module is its file and its folder.
+fn files(paths: &[&str]) -> Vec<String> {
+    let patterns = paths.iter().flat_map(|path| match path.ends_with(".rs") {
+        true => vec![format!("--file={path}")],
+        false => vec![format!("--file={path}.rs"), format!("--file={path}/**")],
+    });
+    patterns.collect()
 }
 
 /// Keeps the names of mutants that do not compile: later passes do not make them.
@@ -220,7 +237,7 @@ fn succeed(command: &mut Command) -> Result {
 }
 
 /// Prints the figures, and returns how many of a hundred were noticed.
-fn sum_up(viable: &[String], survivors: &BTreeMap<String, String>) -> usize {
+fn sum_up(paths: &[&str], viable: &[String], survivors: &BTreeMap<String, String>) -> usize {
     let line = |name: &str, folder: &str| {
         let is_there = |mutant: &&String| mutant.starts_with(folder);
         let all = viable.iter().filter(is_there).count();
@@ -230,8 +247,8 @@ fn sum_up(viable: &[String], survivors: &BTreeMap<String, String>) -> usize {
         println!("{name}: {all} mutants, {} noticed, {missed} not: {percent}", all - missed);
         permille / 10
     };
-    for module in MODULES {
-        line(module, module);
+    for path in paths {
+        line(path, path);
     }
     line("in all", "core")
 }
