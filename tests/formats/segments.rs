@@ -94,9 +94,11 @@ fn a_log_remembers_what_was_committed_with_each_write_and_at_its_end() {
     }
     disk.carry_out(wal.mark(Index(29)).expect("the log is at rest"));
     wal.synced();
+    assert!(!wal.knows_all_committed(), "a driver must mark it again");
     // The news that the last is committed, too, may come after the mark.
     disk.carry_out(wal.mark(Index(30)).expect("there is something new to say"));
     assert_eq!(commits(&disk), Index(30));
+    assert!(wal.knows_all_committed(), "a driver may sleep now");
     let mut wal = disk.wal(NODE, LIFE, 512).expect("nothing is damaged");
     let hard_state = Some(HardState { term: Term(2), vote: None });
     disk.carry_out(wal.append(&Write { hard_state, ..Write::default() }));

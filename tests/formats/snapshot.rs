@@ -16,6 +16,9 @@ use raft_core::wal::snapshot::{Decoder, Encoder, SnapshotError, decode, encode};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 
+/// Bytes before the first part: what it is, and in which version.
+const HEADER_BYTES: usize = 8;
+
 /// The longest value a key may have.
 const LONG_VALUE_BYTES: usize = 1 << 20;
 
@@ -66,6 +69,24 @@ fn random_states_are_encoded_as_a_naive_model_encodes_them() {
         forgot |= model.forgotten > 0;
     }
     assert!(forgot, "no session was ever forgotten");
+}
+
+#[test]
+fn a_part_longer_than_any_can_be_is_not_waited_for() {
+    let whole = encode(&meta(), &store());
+    let announce = |length: u32| {
+        Decoder::default().push(&[&whole[..HEADER_BYTES], &length.to_le_bytes()].concat())
+    };
+    assert_eq!(announce(16 << 20), Ok(()));
+    assert_eq!(announce((16 << 20) + 1), Err(SnapshotError::Damaged));
+    assert_eq!(announce(u32::MAX), Err(SnapshotError::Damaged));
+}
+
+/// A driver frees it where that holds up no request.
+#[test]
+fn an_encoder_gives_its_state_back() {
+    let encoder = Encoder::new(Snapshot { meta: meta(), store: store() }, 64);
+    assert_eq!(encoder.into_store(), store());
 }
 
 #[test]

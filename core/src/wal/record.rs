@@ -147,6 +147,18 @@ mod tests {
         assert_eq!(read(&behind(u64::MAX - 1)), None);
     }
 
+    /// A recycled segment is full of whole records of this log.
+    #[test]
+    fn a_record_of_another_place_or_version_is_none() {
+        let (mut bytes, _) = encode(&Body::default(), SALT, 8, 8, 0);
+        assert!(decode(&bytes, SALT, 8).is_some());
+        assert_eq!(decode(&bytes, SALT, 16), None);
+        bytes[28] = VERSION + 1;
+        let crc = checksum(SALT, &bytes[..HEADER_BYTES + binary::length(&Body::default())]);
+        bytes[4..8].copy_from_slice(&crc.to_le_bytes());
+        assert_eq!(decode(&bytes, SALT, 8), None);
+    }
+
     #[test]
     fn a_record_with_something_behind_its_body_is_none() {
         let (mut bytes, _) = encode(&Body::default(), SALT, 8, 8, 0);
