@@ -19,7 +19,6 @@ use raft_core::pieces::Pieces;
 use raft_core::request::{Consistency, Reply, Request, Response};
 use raft_core::time::Instant;
 use raft_core::vec_map::VecMap;
-use std::collections::VecDeque;
 use std::time::Duration;
 
 /// Most operations that wait for client 0; more are dropped.
@@ -53,7 +52,7 @@ struct Client {
     session: Option<Session>,
     sequence: Sequence,
     /// Operations that are to be done next, before any others.
-    script: VecDeque<(Bytes, Call)>,
+    script: Vec<(Bytes, Call)>,
     under_way: Option<UnderWay>,
     /// The key's revision that the client saw last, for conditions.
     seen: Option<Item>,
@@ -118,7 +117,7 @@ impl Workload {
         let client = Client {
             session: None,
             sequence: Sequence(0),
-            script: VecDeque::new(),
+            script: Vec::new(),
             under_way: None,
             seen: None,
         };
@@ -183,7 +182,7 @@ impl Workload {
     /// Gives client 0 something to do.
     pub(crate) fn script(&mut self, key: Bytes, call: Call) {
         if self.clients[0].script.len() < SCRIPT_MAX {
-            self.clients[0].script.push_back((key, call));
+            self.clients[0].script.push((key, call));
         }
     }
 
@@ -330,7 +329,8 @@ impl Workload {
 
     /// Begins the next operation. `false` if there is none.
     fn begin(&mut self, client: usize, now: Instant) -> bool {
-        let scripted = self.clients[client].script.pop_front();
+        let script = &mut self.clients[client].script;
+        let scripted = (!script.is_empty()).then(|| script.remove(0));
         let Some((key, call)) = scripted.or_else(|| self.invent(client)) else { return false };
         let read = Request::Read {
             read: Read::Get { key: key.clone() },
@@ -449,7 +449,7 @@ impl Workload {
         if client == 0 && operation.result.is_none() {
             // Commands are seen through: once more, as a new operation.
             let again = (operation.key.clone(), operation.call.clone());
-            self.clients[0].script.push_front(again);
+            self.clients[0].script.insert(0, again);
         }
         // Who does what commands say does not pause to think.
         let think_max = if client == 0 { Duration::ZERO } else { self.options.think_max };
