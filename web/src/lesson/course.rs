@@ -3,7 +3,7 @@
 use crate::branches::{BRANCHES_MAX, Branches};
 use crate::controls::Action;
 use crate::lesson::guesses::Guesses;
-use crate::lesson::milestone::{self, Milestone, Since};
+use crate::lesson::milestone::{Milestone, Since};
 use crate::lesson::{Answer, Do, Lesson, Step};
 use crate::look::{self, View};
 use crate::run::Run;
@@ -333,19 +333,33 @@ impl Course {
                 paused = branches.run_mut().advance(until, 1, pause);
             }
         }
-        (self.notice(branches.run()) && !self.lesson.is_guided) || paused
+        (self.arrives(branches.run_mut()) && !self.lesson.is_guided) || paused
     }
 
     /// Does the whole task at once.
     pub fn finish(&mut self, branches: &mut Branches) {
         self.begin_help(branches.run());
-        while !self.notice(branches.run()) {
+        while !self.arrives(branches.run_mut()) {
             match self.help(branches) {
                 Help::Acted => {}
                 Help::Waits if self.goes_on(branches.run_mut()) => {}
                 Help::Waits | Help::Over => return,
             }
         }
+    }
+
+    /// As [`Course::notice`], where time may be moved. A message that was waited for is still on its sender's rim, in its
+    /// colour: it goes half of its way, to be seen and picked.
+    fn arrives(&mut self, run: &mut Run) -> bool {
+        let is_met = self.notice(run);
+        let goal = self.step().task.as_ref().and_then(|task| task.goal.last());
+        if is_met && let Some(flight) = goal.and_then(|goal| goal.message(run)) {
+            let halfway = Instant(flight.sent_at.0.midpoint(flight.arrives_at.0));
+            run.advance(halfway.max(run.sim().now()), STEPS_MAX, None);
+            self.done.pop();
+            self.tick(run);
+        }
+        is_met
     }
 
     /// When the time is over that is waited for; time shall not run past it before what comes next is done.
@@ -417,7 +431,10 @@ fn resolved(act: &str, scene: &Scene, run: &Run) -> String {
         Some(node) => act.replace(name, &node.id.to_string()),
         None => act,
     });
-    let act = act.replace("{chunk}", &milestone::chunk(run, false).unwrap_or_default().to_string());
+    let act = act.replace(
+        "{chunk}",
+        &Milestone::Chunk.message(run).map(|flight| flight.id).unwrap_or_default().to_string(),
+    );
     // A command's button is named after its letters.
     let letters = act.replacen(':', "-", 1);
     if session::command(&letters).is_some() { format!("do:{letters}") } else { act }

@@ -287,8 +287,7 @@ impl Milestone {
             Self::Cut => is_cut(run),
             Self::Whole => !is_cut(run),
             Self::Differ => do_differ(run),
-            Self::Mismatch => sim.flights().any(is_mismatch),
-            Self::Chunk => chunk(run, false).is_some(),
+            Self::Mismatch | Self::Chunk => self.message(run).is_some(),
             Self::LostChunk => chunk(run, true).is_some(),
             Self::Same => are_same(run),
             Self::Voters(n) => {
@@ -303,6 +302,15 @@ impl Milestone {
             }),
             Self::Time(ms) => sim.now().0 >= since.at.0 + ms * 1_000,
             Self::Not(other) => !other.is_met(run, since),
+        }
+    }
+
+    /// The message on its way that makes it so, if it is about one.
+    pub fn message<'a>(&self, run: &'a Run) -> Option<&'a Flight> {
+        match self {
+            Self::Mismatch => run.sim().flights().find(|flight| is_mismatch(flight)),
+            Self::Chunk => chunk(run, false),
+            _ => None,
         }
     }
 }
@@ -354,11 +362,11 @@ fn is_mismatch(flight: &Flight) -> bool {
     matches!(message.body, Body::AppendEntriesReply { result: AppendResult::Mismatch { .. }, .. })
 }
 
-/// The number of a message with a piece of a snapshot: of one that is `lost`, or of one that is not.
-pub(super) fn chunk(run: &Run, lost: bool) -> Option<u64> {
+/// A message with a piece of a snapshot: one that is `lost`, or one that is not.
+fn chunk(run: &Run, lost: bool) -> Option<&Flight> {
     let sim = run.sim();
     let is_chunk = |flight| matches!(look::message::kind(sim, flight), (Kind::Snapshot, None, _));
-    sim.flights().find(|flight| flight.lost == lost && is_chunk(flight)).map(|flight| flight.id)
+    sim.flights().find(|flight| flight.lost == lost && is_chunk(flight))
 }
 
 fn are_same(run: &Run) -> bool {

@@ -70,3 +70,19 @@ fn stale_read_is_asked_for_after_the_write_was_answered() {
     let last = |words| told.iter().rposition(|it| it.says.starts_with(words)).expect(words);
     assert!(last("set x=2") < last("answer: written") && last("answer: written") < last("get x"));
 }
+
+#[test]
+fn message_that_a_task_waits_for_has_left_its_sender() {
+    let _turn = turn();
+    for (name, title, goal) in [
+        ("snapshot", "A chunk is lost", Milestone::Chunk),
+        ("divergence", "Back to where they agree", Milestone::Mismatch),
+    ] {
+        let lesson = lesson::named(name).unwrap();
+        let place = lesson.steps.iter().position(|step| step.title == title).unwrap();
+        let (_, branches) = Course::at(lesson, place);
+        let run = branches.run();
+        let share = goal.message(run).unwrap().share_ppm_at(run.sim().now());
+        assert!((150_000..850_000).contains(&share), "{name}: {share} millionths of its way");
+    }
+}
