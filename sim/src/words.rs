@@ -5,17 +5,20 @@ use raft_core::request::{Reply, Request, Response};
 use raft_core::text;
 use std::fmt;
 
-/// Bytes of a value that are shown; long values would hide everything else.
-const SHOWN_BYTES_MAX: usize = 24;
+/// Letters of a value that are shown; long values would hide everything else.
+const SHOWN_LETTERS_MAX: usize = 24;
 
-/// A key or a value, shortened.
+/// A key or a value, shortened, and then without the dots that the workload fills long values with.
 pub struct Short<'a>(pub &'a [u8]);
 
 impl fmt::Display for Short<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0.get(..SHOWN_BYTES_MAX).filter(|_| self.0.len() > SHOWN_BYTES_MAX) {
-            Some(shown) => write!(f, "{}... ({} bytes)", text::display(shown), self.0.len()),
-            None => f.write_str(&text::display(self.0)),
+        let all = text::display(self.0);
+        match all.char_indices().nth(SHOWN_LETTERS_MAX) {
+            Some((end, _)) => {
+                write!(f, "{}... ({} bytes)", all[..end].trim_end_matches('.'), self.0.len())
+            }
+            None => f.write_str(&all),
         }
     }
 }
@@ -78,5 +81,19 @@ impl fmt::Display for Answered<'_> {
             Ok(Reply::Transferred { leader }) => write!(f, "node {leader} leads"),
             Err(error) => write!(f, "{}", error.code()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_shortened_between_letters_and_without_their_filling() {
+        let short = |value: &str| Short(value.as_bytes()).to_string();
+        assert_eq!(short("1あいうえおかきくけこ"), "1あいうえおかきくけこ");
+        assert_eq!(short(&"é".repeat(25)), "é".repeat(24) + "... (50 bytes)");
+        assert_eq!(short(&format!("{:.<300}", 17)), "17... (300 bytes)");
+        assert_eq!(short("etc."), "etc.");
     }
 }

@@ -4,10 +4,9 @@ use crate::run::Run;
 use crate::scene::Request;
 use raft_core::kv::command::Command;
 use raft_core::raft::message::Payload;
-use raft_core::text;
 use raft_sim::Asking;
 use raft_sim::linearizability::{Call, Operation, Outcome};
-use raft_sim::words::OnlyIf;
+use raft_sim::words::{OnlyIf, Short};
 
 /// The most client requests shown.
 const REQUESTS_MAX: usize = 12;
@@ -35,10 +34,10 @@ pub(super) fn requests(run: &Run) -> Vec<Request> {
 
 /// What a client asks, in a few words.
 pub(crate) fn asks(operation: &Operation) -> String {
-    let key = text::display(&operation.key);
+    let key = Short(&operation.key);
     match &operation.call {
         Call::Set { value, condition } => {
-            format!("{key} = {}{}", text::display(value), OnlyIf(condition))
+            format!("{key} = {}{}", Short(value), OnlyIf(condition))
         }
         Call::Delete { condition } => format!("delete {key}{}", OnlyIf(condition)),
         Call::Get => format!("get {key}"),
@@ -97,9 +96,7 @@ fn request(id: u64, operation: &Operation) -> Request {
         (Some(Outcome::Value { value, .. }), _) if value.is_empty() => {
             (Some(true), format!("an empty value{took}"))
         }
-        (Some(Outcome::Value { value, .. }), _) => {
-            (Some(true), format!("{}{took}", text::display(value)))
-        }
+        (Some(Outcome::Value { value, .. }), _) => (Some(true), format!("{}{took}", Short(value))),
         (Some(Outcome::NotFound), _) => (Some(true), format!("no such key{took}")),
         (Some(Outcome::ConditionFailed { .. }), _) => (Some(false), "condition failed".to_owned()),
         (None, Some(_)) => (Some(false), "refused".to_owned()),

@@ -16,9 +16,9 @@ use raft_core::raft::membership::Configuration;
 use raft_core::raft::progress::Mode;
 use raft_core::raft::{self, Raft};
 use raft_core::replica::Replica;
-use raft_core::text;
 use raft_core::time::{Instant, micros};
 use raft_core::vec_map::VecSet;
+use raft_sim::words::Short;
 use raft_sim::{Flight, Node, Place};
 use std::rc::Rc;
 
@@ -223,7 +223,7 @@ fn store(replica: &Replica) -> Vec<Fact> {
         .take(KEYS_MAX)
         .map(|item| {
             let value = item.value.as_deref().unwrap_or_default();
-            format!("{} = {}", text::display(&item.key), text::display(value))
+            format!("{} = {}", Short(&item.key), Short(value))
         })
         .collect();
     if store.len() > KEYS_MAX {
