@@ -173,6 +173,8 @@ impl Pass {
         command.args(["--baseline=skip", "--colors=never", "--no-times"]);
         // A mutant may fail hundreds of tests, and nobody reads where.
         command.env("RUST_BACKTRACE", "0");
+        // CI keeps nothing for a second build, but here there are hundreds: 2.5 s each instead of 8.
+        command.env("CARGO_INCREMENTAL", "1");
         // Each job builds beside its own copy of the tree. In a folder that they share, one would run what
         // another has built of another mutant.
         command.env_remove("CARGO_TARGET_DIR").env_remove("CARGO_BUILD_TARGET_DIR");
