@@ -228,6 +228,21 @@ impl Told {
     }
 }
 
+/// What a trace says, and what the page says for it; replaced in this order.
+const OTHER_WORDS: &[(&str, &str)] = &[
+    ("pause node", "freeze node"),
+    ("double message", "duplicate message"),
+    ("I am in a later term", "I am in a later term than you"),
+    (" at revision ", " as entry "),
+    (" of revision ", ", from entry "),
+    ("000 us", " ms"),
+    (" by 0 us", " no more"),
+    (" 0 us", " 0 ms"),
+    ("lose 0 in a million", "lose no more"),
+    ("0000 in a million", " %"),
+    ("0000 messages in a million", " % of all messages"),
+];
+
 /// Entry ids as `5@t2` are for traces; a sentence says entry 5 of term 2. So it is with small units, with
 /// revisions, and with commands that have another name on their button. A trace's own words are in its hash, and so in every link.
 pub(crate) fn in_words(text: &str) -> String {
@@ -238,18 +253,7 @@ pub(crate) fn in_words(text: &str) -> String {
         _ => word.to_owned(),
     };
     let words = text.split(' ').map(word).collect::<Vec<String>>().join(" ");
-    words
-        .replace("pause node", "freeze node")
-        .replace("double message", "duplicate message")
-        .replace("I am in a later term", "I am in a later term than you")
-        .replace(" at revision ", " as entry ")
-        .replace(" of revision ", ", from entry ")
-        .replace("000 us", " ms")
-        .replace(" by 0 us", " no more")
-        .replace(" 0 us", " 0 ms")
-        .replace("lose 0 in a million", "lose no more")
-        .replace("0000 in a million", " %")
-        .replace("0000 messages in a million", " % of all messages")
+    OTHER_WORDS.iter().fold(words, |words, (trace, page)| words.replace(trace, page))
 }
 
 /// Both directions of a link, cut or healed at once, in one sentence.

@@ -53,13 +53,15 @@ const SMALL: &[&str] = &[
 ];
 
 /// When Rust optimises for size it inlines nothing before LLVM does. That suits what draws, but not the simulator, of
-/// which seeks and searches take many steps: so all but the page's own crate is inlined as in a build for speed.
+/// which seeks and searches take many steps: so all but the page's own crate is inlined as in a build for speed. In
+/// that one only what is shorter than its call is.
 const QUICK: &[&str] = &[
     "-Zprofile-rustflags",
     "--config",
     "profile.web.rustflags = ['-Zinline-mir=yes']",
     "--config",
-    "profile.web.package.raft-web.rustflags = ['-Zinline-mir=no']",
+    "profile.web.package.raft-web.rustflags = [\
+     '-Zinline-mir-threshold=15', '-Zinline-mir-hint-threshold=15', '-Zinline-mir=yes']",
 ];
 
 /// Where `--serve` shows the page, if it is not told.
