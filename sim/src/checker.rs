@@ -295,7 +295,7 @@ impl Checker {
                 *candidate == node && !view.configuration.is_stranger(voter, *life)
             }),
         };
-        ensure(members::has_quorum(view.configuration, voted), Property::ElectionSafety, || {
+        ensure(members::has_quorum(view.configuration, voted), Property::VoteRule, || {
             format!("node {node} leads term {term} without the votes of a quorum (§5.2)")
         })?;
         // Leaders of late terms commit late entries, so the last one from an earlier term decides.

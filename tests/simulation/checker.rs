@@ -38,7 +38,7 @@ fn no_leader_without_the_votes_of_a_quorum() {
     world.vote(2, 3, 5).unwrap();
     assert_eq!(
         broken(world.look(Node { leads: true, ..Node::new(1, 5, &[1]) })),
-        Property::ElectionSafety
+        Property::VoteRule
     );
 }
 

@@ -173,7 +173,7 @@ fn mistake_turns_a_check_red_and_one_can_go_there_again() {
     assert!(visit.text("#mistaken").contains("mistake on purpose"));
     assert!(address().contains("mistake=half"), "{}", address());
     visit.until("#checked .broken-check");
-    assert_eq!(visit.text("#checks-word"), "Election Safety fails");
+    assert_eq!(visit.text("#checks-word"), "Vote Rule fails");
     assert_eq!(visit.attribute("#play", "data-runs"), "false");
     let events = visit.events();
     visit.click("[data-act=read]");
@@ -181,7 +181,7 @@ fn mistake_turns_a_check_red_and_one_can_go_there_again() {
     visit.key("Home");
     assert_eq!(visit.text("#checks-word"), "A check will fail");
     visit.click("#checked [data-act^='go:']");
-    assert_eq!((visit.events(), &*visit.text("#checks-word")), (events, "Election Safety fails"));
+    assert_eq!((visit.events(), &*visit.text("#checks-word")), (events, "Vote Rule fails"));
     assert!(visit.count("#timeline .flag.check") > 0);
     visit.click("#mistaken [data-act='mistake:']");
     assert!(!address().contains("mistake="), "{}", address());

@@ -8,7 +8,7 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Property {
-    /// At most one leader can be elected in a given term, and by a quorum of votes (§5.2).
+    /// At most one leader can be elected in a given term (§5.2).
     ElectionSafety,
     /// A leader never overwrites or deletes entries in its log (§5.3).
     LeaderAppendOnly,
@@ -28,6 +28,8 @@ pub enum Property {
     Order,
     /// What a leader believes of a follower's disk is there.
     HonestProgress,
+    /// Nobody leads without the votes of a quorum (§5.2).
+    VoteRule,
     /// Only entries of a leader's own term are committed by counting (§5.4.2).
     CommitRule,
     /// One change at a time, overlapping quorums, and everyone acts by the configuration of its log (§6).
@@ -58,7 +60,7 @@ pub enum Property {
 
 impl Property {
     /// Every one, those of Figure 3 first.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 24] = [
         Self::ElectionSafety,
         Self::LeaderAppendOnly,
         Self::LogMatching,
@@ -69,6 +71,7 @@ impl Property {
         Self::Monotonicity,
         Self::Order,
         Self::HonestProgress,
+        Self::VoteRule,
         Self::CommitRule,
         Self::Membership,
         Self::FreshReads,
@@ -98,6 +101,7 @@ impl fmt::Display for Property {
             Self::Monotonicity => "Monotonicity",
             Self::Order => "Order",
             Self::HonestProgress => "Honest Progress",
+            Self::VoteRule => "Vote Rule",
             Self::CommitRule => "Commit Rule",
             Self::Membership => "Membership",
             Self::FreshReads => "Fresh Reads",

@@ -106,7 +106,7 @@ fn no_learner_helps_to_elect() {
     world.vote(3, 1, 5).unwrap();
     world.sync(1, 5, &[1]);
     let leader = Node { leads: true, ..Node::new(1, 5, &[1]) };
-    assert_eq!(broken(world.look(leader)), Property::ElectionSafety);
+    assert_eq!(broken(world.look(leader)), Property::VoteRule);
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn no_life_that_was_not_admitted_helps_to_elect() {
         member.incarnation = Incarnation(if id == 1 { 1 } else { 9 });
     }
     world.found();
-    assert_eq!(broken(world.leader(1, 5, &[1])), Property::ElectionSafety);
+    assert_eq!(broken(world.leader(1, 5, &[1])), Property::VoteRule);
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn no_vote_that_another_life_asked_for_helps_to_elect() {
     world.vote_for_life(3, 1, Incarnation(9), 5).unwrap();
     world.write(1, 5, 1, Vec::new());
     let leader = Node { leads: true, ..Node::new(1, 5, &[1]) };
-    assert_eq!(broken(world.look(leader)), Property::ElectionSafety);
+    assert_eq!(broken(world.look(leader)), Property::VoteRule);
 }
 
 #[test]

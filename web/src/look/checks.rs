@@ -94,6 +94,7 @@ const GROUPS: [(&str, &[Property]); 5] = [
         &[
             Property::Monotonicity,
             Property::Order,
+            Property::VoteRule,
             Property::CommitRule,
             Property::Membership,
             Property::CheckQuorum,
@@ -108,9 +109,7 @@ const GROUPS: [(&str, &[Property]); 5] = [
 
 fn claims(property: Property) -> &'static str {
     match property {
-        Property::ElectionSafety => {
-            "At most one leader in a term, by the votes of a majority (§5.2)"
-        }
+        Property::ElectionSafety => "At most one leader in a term (§5.2)",
         Property::LeaderAppendOnly => "A leader never rewrites its own log (§5.3)",
         Property::LogMatching => "Same index and term: the same log up to there (§5.3)",
         Property::LeaderCompleteness => {
@@ -131,6 +130,7 @@ fn claims(property: Property) -> &'static str {
         Property::NoLoss => "No committed entry is missing in the end",
         Property::Monotonicity => "Terms and votes never go back, and commits only in a restart",
         Property::Order => "Applied is committed, and committed is in the log",
+        Property::VoteRule => "Nobody leads without the votes of a majority (§5.2)",
         Property::CommitRule => "A leader counts copies only of entries of its own term (§5.4.2)",
         Property::Membership => "One change of the members at a time, with overlapping majorities",
         Property::Bounds => "Whatever can fill up has a bound",
