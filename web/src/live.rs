@@ -243,7 +243,9 @@ impl Live {
         bound(&mut self.away, HAPPENINGS_MAX);
         for id in self.nodes.keys().copied().collect::<Vec<NodeId>>() {
             let Some(node) = self.nodes.get_mut(&id) else { continue };
-            node.heard_at = None;
+            if node.heard_at.take().is_some() {
+                node.left_at = self.now;
+            }
             let term = node.spell().term;
             self.turn_into(id, Role::Silent, term);
         }

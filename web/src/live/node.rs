@@ -21,6 +21,8 @@ pub(super) struct Node {
     pub(super) spells: Vec<Spell>,
     /// When it was last heard from.
     pub(super) heard_at: Option<Instant>,
+    /// When the page last stopped listening to it.
+    pub(super) left_at: Instant,
     /// How it was before this moment is forgotten.
     pub(super) kept_from: Instant,
 }
@@ -28,12 +30,13 @@ pub(super) struct Node {
 impl Node {
     pub(super) fn new(at: Instant) -> Self {
         let spell = Spell { step: 0, from: at, role: Role::Silent, term: Term(0), frozen: false };
-        Self { seen: Vec::new(), spells: [spell].into(), heard_at: None, kept_from: Instant(0) }
+        let (left_at, kept_from) = (Instant(0), Instant(0));
+        Self { seen: Vec::new(), spells: [spell].into(), heard_at: None, left_at, kept_from }
     }
 
     /// Whether it would be known at a moment that it is silent.
     pub(super) fn is_watched(&self, at: Instant) -> bool {
-        self.heard_at.is_some() || !self.is_silent(at)
+        self.heard_at.is_some() || at < self.left_at || !self.is_silent(at)
     }
 
     pub(super) fn is_silent(&self, at: Instant) -> bool {

@@ -101,6 +101,17 @@ impl Live {
         }
     }
 
+    /// The first node that was heard from here a moment ago, and of which the others do not know yet whether it is gone.
+    pub(super) fn just_silent(&self, at: Instant) -> Option<NodeId> {
+        let is_it = |(id, node): &&(NodeId, Node)| {
+            let spell = node.spell_at(at);
+            (spell.role == Role::Silent && node.at(at).is_some())
+                && (at - spell.from < DIALLED_WITHIN && self.answers(*id, at).is_none())
+                && self.standing(*id, at) == Standing::Voter
+        };
+        self.nodes.iter().find(is_it).filter(|_| !self.was_away(at, DIALLED_WITHIN)).map(|it| it.0)
+    }
+
     /// The leader of the latest term, by the word of those that are heard from.
     pub(super) fn led(&self, at: Instant) -> Option<(NodeId, Term)> {
         let heard = self.nodes.values().filter(|node| !node.is_silent(at));

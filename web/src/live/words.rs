@@ -186,6 +186,9 @@ impl Live {
                 many.join(" and ")
             ),
         };
+        if let Some(id) = self.just_silent(here) {
+            but += &format!(" Node {id} has just fallen silent.");
+        }
         if let unheard @ [_, ..] = &*silent(false) {
             let who = if self.is_recording { "The recorder did" } else { "This page does" };
             but += &format!(" {who} not reach node {}.", unheard.join(" or node "));
@@ -227,8 +230,10 @@ impl Live {
                 1 => format!(" Node {id} lacks 1 committed entry."),
                 lag => format!(" Node {id} lacks {lag} committed entries."),
             },
-            Some((Some(_), _)) => " Its followers keep up.".to_owned(),
-            Some((None, _)) | None => String::new(),
+            Some((Some(_), _)) if self.just_silent(here).is_none() => {
+                " Its followers keep up.".to_owned()
+            }
+            _ => String::new(),
         }
     }
 

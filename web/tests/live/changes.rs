@@ -375,3 +375,38 @@ fn long_indexes_are_shortened_where_they_have_no_room() {
     let logs = format!("{:?}", panels::logs(&scene));
     assert!(logs.contains("…006") && logs.contains("Entry 123456006"), "{logs}");
 }
+
+/// Its leader misses it most of a second later than the page does. Who steps back by events comes to just this moment.
+#[test]
+fn follower_that_has_just_died_is_named_and_not_said_to_keep_up() {
+    let mut live = Live::default();
+    healthy(&mut live, 0, 3_000, &[1, 2, 3], 2, 4);
+    live.lose(ms(3_000), NodeId(3));
+    assert_eq!(live.sentence(), "Node 2 leads term 4. Node 3 has just fallen silent.");
+    healthy(&mut live, 3_050, 6_000, &[1, 2], 2, 4);
+    live.lose(ms(6_000), NodeId(1));
+    let words = "Node 2 leads term 4. Not heard from: node 3. Node 1 has just fallen silent.";
+    assert_eq!(live.sentence(), words);
+}
+
+#[test]
+fn past_is_the_same_after_the_page_was_away() {
+    let mut live = Live::default();
+    healthy(&mut live, 0, 3_000, &[1, 2, 3], 2, 4);
+    live.lose(ms(3_000), NodeId(3));
+    healthy(&mut live, 3_050, 6_000, &[1, 2], 2, 4);
+    live.lose(ms(6_000), NodeId(1));
+    healthy(&mut live, 6_050, 7_000, &[2], 2, 4);
+    let past = |live: &mut Live| {
+        [3_000, 4_000, 6_000, 6_900].map(|at| {
+            live.stay(ms(at));
+            (live.sentence(), live.state())
+        })
+    };
+    let before = past(&mut live);
+    for back_ms in [9_000, 12_000] {
+        live.leave();
+        live.pass(ms(back_ms));
+        assert_eq!(past(&mut live), before);
+    }
+}
