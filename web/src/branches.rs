@@ -16,6 +16,8 @@ pub const BRANCHES_MAX: usize = 8;
 pub struct Branches {
     branches: Vec<Branch>,
     current: usize,
+    /// The number of the branch that the visitor came from, if not by acting in its past.
+    left: Option<usize>,
 }
 
 /// One course of things.
@@ -63,7 +65,7 @@ impl Branches {
     /// The beginning of a session.
     pub fn new(session: Session) -> Self {
         let first = Branch { number: 0, fork: None, run: Run::new(session) };
-        Self { branches: vec![first], current: 0 }
+        Self { branches: vec![first], current: 0, left: None }
     }
 
     /// The branches, in the order of their beginnings.
@@ -103,6 +105,9 @@ impl Branches {
     pub fn switch(&mut self, place: usize) {
         if place < self.branches.len() {
             let at = self.run().sim().now();
+            if place != self.current {
+                self.left = Some(self.branches[self.current].number);
+            }
             self.current = place;
             let run = self.run_mut();
             let end = run.record().end();
@@ -163,7 +168,7 @@ impl Branches {
         let is_full = self.branches.len() == BRANCHES_MAX;
         let forgotten = is_full.then(|| self.forget_one());
         self.branches.push(branch);
-        self.current = self.branches.len() - 1;
+        (self.current, self.left) = (self.branches.len() - 1, None);
         forgotten
     }
 
@@ -185,11 +190,12 @@ pub fn name(number: usize) -> String {
     }
 }
 
-/// The place of the branch to compare this one with: the one it parted from, or the last one that parted
-/// from it.
+/// The place of the branch to compare this one with: the one that was looked at before it, so that any two can be
+/// compared; else the one it parted from, or the last one that parted from it.
 pub fn beside(branches: &Branches) -> Option<usize> {
     let current = &branches.branches[branches.current];
-    let parent = current.fork.and_then(|fork| branches.place_of(fork.from));
+    let before = branches.left.or(current.fork.map(|fork| fork.from));
     let is_child = |branch: &Branch| branch.fork.is_some_and(|fork| fork.from == current.number);
-    parent.or_else(|| branches.branches.iter().rposition(is_child))
+    let before = before.and_then(|number| branches.place_of(number));
+    before.or_else(|| branches.branches.iter().rposition(is_child))
 }

@@ -268,6 +268,27 @@ fn branches_are_shown_with_their_fork_and_their_difference() {
 }
 
 #[test]
+fn branch_is_compared_with_the_one_that_was_looked_at_before_also_behind_a_link() {
+    let mut branches = played(STORY, 14_000);
+    for (at_ms, node) in [(5_500, 3), (7_000, 1)] {
+        branches.switch(0);
+        branches.run_mut().seek_time(Instant(at_ms * 1_000));
+        branches.act(Command::Crash(NodeId(node)));
+        branches.run_mut().advance(Instant(14_000_000), u64::MAX, None);
+    }
+    let other = |branches: &Branches| {
+        let versus = see(branches, 0, 14_000).difference.expect("there are several");
+        (versus.name, versus.at.0 / 1_000)
+    };
+    assert_eq!(other(&branches), ("A".to_owned(), 7_000));
+    // To press the one in view changes nothing.
+    [1, 2, 2].into_iter().for_each(|place| branches.switch(place));
+    assert_eq!(other(&branches), ("B".to_owned(), 5_500));
+    let again = Branches::from_link(branches.run().session(), &branches.to_link().unwrap());
+    assert_eq!(other(&again.unwrap()), other(&branches));
+}
+
+#[test]
 fn branches_that_part_close_together_share_their_words_inside_the_picture() {
     let mut branches = played(STORY, 14_000);
     for at_ms in [5_510, 5_500, 5_520, 13_900, 2_000] {

@@ -1,4 +1,5 @@
-//! Branches in the letters of a link: the place of the one in view and how many there are, and then each.
+//! Branches in the letters of a link: the place of the one in view, how many there are, and the number of the one that was
+//! looked at before, if any; and then each.
 //!
 //! `1-2.branch=0-300-9000000-3735928559.branch=1-250-7000000-19088743-0-100-5000000~5000000-crash-2`
 //!
@@ -44,15 +45,20 @@ impl Branches {
             current = if place == self.current { Some(count) } else { current };
             count += 1;
         }
-        current.filter(|_| count > 1).map(|current| format!("{current}-{count}{text}"))
+        let left = self.left.map(|left| format!("-{left}")).unwrap_or_default();
+        current.filter(|_| count > 1).map(|current| format!("{current}-{count}{left}{text}"))
     }
 
     /// The branches of such letters, played again; each stands somewhere, and the one in view, which is `session`, at its
     /// beginning. `None` if they are damaged, or play differently.
     pub fn from_link(session: &Session, text: &str) -> Option<Self> {
         let mut parts = text.split(BRANCH);
-        let [current, count] = numbers(parts.next()?)?[..] else { return None };
-        let mut all = Self { branches: Vec::new(), current: usize::try_from(current).ok()? };
+        let (current, count, left) = match numbers(parts.next()?)?[..] {
+            [current, count] => (current, count, None),
+            [current, count, left @ ..NUMBER_MAX] => (current, count, Some(left as usize)),
+            _ => return None,
+        };
+        let mut all = Self { branches: Vec::new(), current: usize::try_from(current).ok()?, left };
         for part in parts.take(BRANCHES_MAX) {
             let branch = all.play_again(session, part)?;
             all.branches.push(branch);

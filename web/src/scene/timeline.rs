@@ -43,7 +43,7 @@ pub struct Timeline {
     pub kept_from: Instant,
     /// The branches, if there are several.
     pub branches: Vec<Tab>,
-    /// How the branch in view differs from the one it parted from, or the last one that parted from it.
+    /// How the branch in view differs from the one [beside](crate::branches::beside) it.
     pub difference: Option<Versus>,
 }
 
