@@ -82,6 +82,7 @@ fn going_back_and_acting_begins_a_branch_and_both_are_there(page: &Page) {
     assert_eq!(browser.text("#branches"), compared);
     browser.keys("n");
     assert_eq!(page.count("#branches .tab"), 0);
+    browser.wait_for_text("#sentence", "leads to your branches", ELECTION_MAX);
     browser.script("history.back(); return ''");
     browser.wait_for("#branches [data-act='branch:1'][aria-pressed=true]", ELECTION_MAX);
 

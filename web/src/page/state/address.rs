@@ -91,8 +91,10 @@ impl State {
 
     /// Begins a session at its beginning. The browser's way back leads to the one that was.
     pub(super) fn begin(&mut self, session: Session) -> Result<()> {
+        let had_branches = self.branches.all().len() > 1;
         self.keep_address()?;
-        self.open(Link::of_session(session))
+        self.open(Link::of_session(session))?;
+        if had_branches { self.tell_of_branches() } else { Ok(()) }
     }
 
     /// What comes next in the address does not take the place of what is there: the browser's way back leads to this moment.

@@ -15,9 +15,8 @@ use web_sys::HtmlElement;
 /// How long a step that goes on by itself stays after it is done, in milliseconds: to read what it says.
 const STAY_MS: f64 = 3_500.0;
 
-/// What is said when a lesson puts its own run in the place of branches.
-const PUT_ASIDE: &str =
-    "This is the lesson’s own run. The browser’s way back leads to your branches.";
+/// What is said when another run takes the place of branches.
+const PUT_ASIDE: &str = "This is another run. The browser’s way back leads to your branches.";
 
 /// What is beside the stage of it.
 #[derive(Default)]
@@ -217,10 +216,15 @@ impl State {
         if left.branches.is_some() && left.seen.is_some() && self.branches.all().len() == 1 {
             self.write_link(&format!("#{}", left.print()))?;
             self.push_link(None)?;
-            self.learning.aside_at = None;
-            self.complain(PUT_ASIDE)?;
+            self.tell_of_branches()?;
         }
         self.write_address()
+    }
+
+    /// Says for a while where the branches have gone.
+    pub(super) fn tell_of_branches(&mut self) -> Result<()> {
+        self.learning.aside_at = None;
+        self.complain(PUT_ASIDE)
     }
 
     /// Lets a little happen, under the eyes of the lesson. Returns whether to stop: what one waits for has
