@@ -60,6 +60,22 @@ fn of_two_that_nobody_has_refused_the_one_that_asked_last_is_named() {
     assert!(said.starts_with("The ring of node 1 ran out"), "{said}");
 }
 
+/// Where all logs end in one term, "the longest wins" is never found out to be wrong.
+#[test]
+fn longest_logs_lose_the_second_choice_of_winners() {
+    let _turn = turn();
+    let lesson = lesson::named("who-may-win").unwrap();
+    let place = lesson.steps.iter().rposition(|step| step.winners.is_some()).unwrap();
+    let (_, branches) = Course::at(lesson, place);
+    let sim = branches.run().sim();
+    let fate = |node: &raft_sim::Node| {
+        let last = node.replica()?.raft().log().last();
+        Some((last.index.0, last.term.0, look::chance::chance(sim, node.id())?.wins))
+    };
+    let fates: Vec<_> = sim.nodes().filter_map(fate).collect();
+    assert_eq!(fates, [(2, 2, true), (2, 2, true), (3, 1, false), (3, 1, false)]);
+}
+
 /// A read beside the write could rightly have either value.
 #[test]
 #[cfg(seeded_bugs)]
