@@ -149,8 +149,8 @@ fn too_few(scene: &Scene, majority: usize) -> Option<String> {
     } else if up < majority {
         let are = if up == 1 { "is" } else { "are" };
         format!(
-            "Only {up} of {all} {nodes} {are} up. Without a majority nothing is committed, but nothing on disk is \
-             lost."
+            "Only {up} of {all} {nodes} {are} up. Without a majority no new write is committed, but nothing on disk \
+             is lost."
         )
     } else if running == 0 {
         "Every voter is frozen or down. Nothing happens until one goes on.".to_owned()

@@ -175,6 +175,15 @@ fn timer_fires_leadership_is_handed_over_and_a_snapshot_is_taken() {
 }
 
 #[test]
+fn node_without_a_ring_has_no_timer_to_fire() {
+    let link = "v1.seed=42.nodes=5.do=4000000-crash-4~4000000-wipe-2~4500000-restart-2";
+    let mut run = Run::new(Session::from_link(link).unwrap());
+    run.seek_time(Instant(7_900_000));
+    let fire = item(&see(&run, Picked::Node(NodeId(2))), "Fire timer");
+    assert!(!fire.enabled && fire.means.contains("no ring"), "{fire:?}");
+}
+
+#[test]
 fn nodes_are_added_promoted_and_removed_and_nine_are_the_most() {
     let mut run = led(3);
     press(&mut run, None, "Add node 4");

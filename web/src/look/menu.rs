@@ -240,9 +240,13 @@ fn add_while_up(menu: &mut Menu, scene: &Scene, node: &Node, flight: Duration) {
     let (id, machine) = (node.id, &node.machine);
     let could_lead = node.standing == Standing::Voter && node.role != Role::Leader;
     let unless = |means| if could_lead { means } else { "That is for a voter that does not lead" };
-    let means = unless("Its election timeout ends now (§5.2)");
+    let has_ring = node.timer_us.is_some();
+    let means = match has_ring {
+        true => unless("Its election timeout ends now (§5.2)"),
+        false => unless("It has no ring: it will not stand for election"),
+    };
     let fire = menu.add("Fire timer", means, vec![Command::FireTimer(id)]);
-    (fire.key, fire.enabled) = ("T", could_lead);
+    (fire.key, fire.enabled) = ("T", could_lead && has_ring);
     let means = match scene.leader() {
         Some(_) => unless("The leader brings it up to date and hands over (thesis §3.10)"),
         None => NO_LEADER,
@@ -354,7 +358,10 @@ fn of_message(message: &Message, flight: Duration) -> Menu {
     let hold = [fate(Fate::Hold), fate(Fate::Release)];
     menu.switch(message.held, "Hold", "It stays where it is until you let it go", hold).key = "Z";
     menu.add("Delay", "It takes a round trip longer", vec![fate(Fate::Delay(flight * 2))]);
-    let means = "It arrives once more, a little later";
+    let means = match message.can_double {
+        true => "It arrives once more, a little later",
+        false => "That is for messages between nodes",
+    };
     let double = menu.add("Duplicate", means, vec![fate(Fate::Duplicate)]);
     (double.key, double.enabled) = ("U", message.can_double);
     menu.add("Deliver now", "It arrives at this moment", vec![fate(Fate::Deliver)]);
