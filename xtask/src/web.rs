@@ -54,7 +54,7 @@ const SMALL: &[&str] = &[
 
 /// When Rust optimises for size it inlines nothing before LLVM does. That suits what draws, but not the simulator, of
 /// which seeks and searches take many steps: so all but the page's own crate is inlined as in a build for speed. In
-/// that one only what is shorter than its call is.
+/// that one only the shortest functions are: 15, found by trying, makes the module smallest.
 const QUICK: &[&str] = &[
     "-Zprofile-rustflags",
     "--config",
