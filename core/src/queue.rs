@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 /// What waits, each with its name. Since none has a lower name than one before it, neither taking the first nor finding
 /// one takes long, however many wait.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Queue<K, V>(pub VecDeque<(K, V)>);
 
 impl<K: Ord, V> Queue<K, V> {
@@ -26,14 +26,6 @@ impl<K: Ord, V> Queue<K, V> {
     /// Takes the first, if its name is no higher than this one.
     pub fn take_up_to(&mut self, name: K) -> Option<V> {
         self.0.pop_front_if(|(own, _)| *own <= name).map(|(_, value)| value)
-    }
-}
-
-impl<K: Clone, V: Clone> Clone for Queue<K, V> {
-    /// The deque's own way to copy itself is ten times as much code, anew for each type that waits in one.
-    fn clone(&self) -> Self {
-        let (front, back) = self.0.as_slices();
-        Self([front, back].concat().into())
     }
 }
 

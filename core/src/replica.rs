@@ -22,12 +22,12 @@ use crate::replica::waiting::{Counting, Origin, Waiting};
 use crate::request::{FollowerStatus, Reply, Request, Response, Status};
 use crate::seeded::{Bug, makes};
 use crate::time::Instant;
-use crate::vec_map::VecMap;
 use crate::wal::snapshot::{Decoder, Encoder};
 use crate::wal::{Snapshot, Write};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// Something that happens to a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -127,7 +127,7 @@ pub struct Replica {
     /// The newest snapshot, until the disk has been given it and nobody is being sent it.
     snapshot: Option<Encoder>,
     /// The chunks of it that followers wait for.
-    chunks: VecMap<NodeId, ChunkWanted>,
+    chunks: BTreeMap<NodeId, ChunkWanted>,
     /// A leader's snapshot as far as it has arrived.
     incoming: Decoder,
     waiting: Waiting,
@@ -150,7 +150,7 @@ impl Replica {
             applied_bytes: 0,
             is_snapshot_asked: false,
             snapshot: None,
-            chunks: VecMap::new(),
+            chunks: BTreeMap::new(),
             incoming: Decoder::default(),
             waiting: Waiting::new(Ticket(rng.next_u64() >> 1)),
             rng,
@@ -440,7 +440,7 @@ impl Replica {
     /// How the node is, as `status` shows it.
     pub fn status(&self) -> Status {
         let raft = &self.raft;
-        let follower = |(node, progress): &(NodeId, Progress)| FollowerStatus {
+        let follower = |(node, progress): (&NodeId, &Progress)| FollowerStatus {
             node: *node,
             match_index: progress.match_index,
             silent_ms: progress

@@ -104,30 +104,6 @@ pub enum Bug {
     PromotesAtOnce,
 }
 
-impl Bug {
-    /// Whether a visitor of the page can switch it on. A build for browsers has no code for the others.
-    #[inline(always)]
-    pub const fn is_in_page(self) -> bool {
-        matches!(
-            self,
-            Self::HalfIsMajority
-                | Self::ForgetsVote
-                | Self::VotesBeforeDurable
-                | Self::AcknowledgesBeforeDurable
-                | Self::LeaderDoesNotWait
-                | Self::CommitsOldTermsByCounting
-                | Self::ReadsBeforeOwnCommit
-                | Self::ReadsLocally
-                | Self::NoPreVote
-                | Self::NoCheckQuorum
-                | Self::AppliesTwice
-                | Self::ConcurrentChanges
-                | Self::PromotesAtOnce
-                | Self::OneStepExchange
-        )
-    }
-}
-
 /// A mistake, and where it was found.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin {
@@ -380,8 +356,7 @@ static CHOSEN: AtomicU8 = AtomicU8::new(0);
 #[cfg(seeded_bugs)]
 #[inline(always)]
 pub(crate) fn makes(bug: Bug) -> bool {
-    (cfg!(not(target_arch = "wasm32")) || bug.is_in_page())
-        && CHOSEN.load(Ordering::Relaxed) == bug as u8
+    CHOSEN.load(Ordering::Relaxed) == bug as u8
 }
 
 /// Whether the mistake is to be made: never.

@@ -40,24 +40,24 @@ use raft_core::raft::disk::Durable;
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::{Body, Message};
 use raft_core::replica::{Effects, Envelope, PeerBody};
-use raft_core::vec_map::VecMap;
+use std::collections::BTreeMap;
 
 /// The one who sees all nodes at once.
 #[derive(Clone, Debug)]
 pub struct Checker {
     limits: Limits,
     founding: Configuration,
-    leaders: VecMap<Term, NodeId>,
+    leaders: BTreeMap<Term, NodeId>,
     /// Whom each voter gave its vote in each term, asked by which life, and in which life of its own.
-    votes: VecMap<(Term, NodeId, Incarnation), (NodeId, Incarnation)>,
+    votes: BTreeMap<(Term, NodeId, Incarnation), (NodeId, Incarnation)>,
     chains: Chains,
     committed: Pieces<Committed>,
     truth: Truth,
-    nodes: VecMap<NodeId, Box<Seen>>,
+    nodes: BTreeMap<NodeId, Box<Seen>>,
     /// For each read that a node has been asked, how many entries were committed then.
-    reads: VecMap<Ticket, Index>,
+    reads: BTreeMap<Ticket, Index>,
     /// What disks held when they were wiped, or set back.
-    graves: VecMap<(NodeId, Incarnation), Vec<Memory>>,
+    graves: BTreeMap<(NodeId, Incarnation), Vec<Memory>>,
 }
 
 /// A committed entry.
@@ -90,14 +90,14 @@ impl Checker {
     pub fn new(founding: Configuration, limits: Limits) -> Self {
         Self {
             founding,
-            leaders: VecMap::new(),
-            votes: VecMap::new(),
+            leaders: BTreeMap::new(),
+            votes: BTreeMap::new(),
             chains: Chains::default(),
             committed: Pieces::default(),
             truth: Truth::new(limits.clone()),
-            nodes: VecMap::new(),
-            reads: VecMap::new(),
-            graves: VecMap::new(),
+            nodes: BTreeMap::new(),
+            reads: BTreeMap::new(),
+            graves: BTreeMap::new(),
             limits,
         }
     }
@@ -127,21 +127,21 @@ impl Checker {
     pub fn wiped(&mut self, node: NodeId, life: Incarnation) {
         let before = self.nodes.insert(node, Box::new(Seen { life, ..Seen::default() }));
         if let Some(seen) = before {
-            self.graves.get_or_insert_with((node, seen.life), Default::default).push(seen.memory);
+            self.graves.entry((node, seen.life)).or_default().push(seen.memory);
         }
     }
 
     /// A node's disk is what it was at an earlier time of the same life.
     pub fn set_back(&mut self, node: NodeId, found: &Durable) {
-        let seen = self.nodes.get_or_insert_with(node, Default::default);
+        let seen = self.nodes.entry(node).or_default();
         let before = std::mem::replace(&mut seen.memory, Memory::of(found));
-        self.graves.get_or_insert_with((node, seen.life), Default::default).push(before);
+        self.graves.entry((node, seen.life)).or_default().push(before);
     }
 
     /// A node has started with what it found on its disk. Returns what became of the writes that were on
     /// their way there.
     pub fn started(&mut self, node: NodeId, found: &Durable) -> Result<Restart, Broken> {
-        let seen = self.nodes.get_or_insert_with(node, Default::default);
+        let seen = self.nodes.entry(node).or_default();
         let restart = seen.memory.restarted(node, found)?;
         let base = found.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
         **seen = Seen {
@@ -195,7 +195,7 @@ impl Checker {
                     "node {node} notes that {noted} entries are committed, and knows it of {known}"
                 )
             })?;
-            let memory = &mut self.nodes.get_or_insert_with(view.node, Default::default).memory;
+            let memory = &mut self.nodes.entry(view.node).or_default().memory;
             memory.given(write);
             bounds::check_writes(view.node, memory.writes_under_way(), &self.limits)?;
             bounds::check_reserve(view, write)?;
@@ -205,7 +205,7 @@ impl Checker {
 
     /// A node's disk has synced everything up to this write.
     pub fn synced(&mut self, node: NodeId, seq: WriteSeq) -> Check {
-        self.nodes.get_or_insert_with(node, Default::default).memory.synced(node, seq)
+        self.nodes.entry(node).or_default().memory.synced(node, seq)
     }
 
     /// A linearizable read has come to a node.
@@ -227,7 +227,7 @@ impl Checker {
         ensure(view.commit == committed, Property::NoLoss, || {
             format!("{committed} entries were committed, and node {node} knows of {}", view.commit)
         })?;
-        let seen = self.nodes.get_or_insert_with(node, Default::default);
+        let seen = self.nodes.entry(node).or_default();
         seen.log.check_whole(node, view.log)?;
         seen.memory.clone().restarted(node, found)?;
         self.truth.check_image(node, found, state)
@@ -284,7 +284,7 @@ impl Checker {
 
     fn check_new_leader(&mut self, seen: &Seen, view: &View<'_>) -> Check {
         let View { node, term, .. } = *view;
-        let leader = *self.leaders.get_or_insert_with(term, || node);
+        let leader = *self.leaders.entry(term).or_insert(node);
         ensure(leader == node, Property::ElectionSafety, || {
             format!("nodes {leader} and {node} both lead term {term} (§5.2)")
         })?;

@@ -11,8 +11,8 @@ use raft_core::id::NodeId;
 use raft_core::kv::command::Condition;
 use raft_core::raft::membership::Goal;
 use raft_core::text;
-use raft_core::vec_map::VecSet;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Something that is done to a cluster. What makes no sense at the moment (crashing a node that is
@@ -53,9 +53,9 @@ pub enum Command {
         to: NodeId,
     },
     /// All links between these nodes and the others are cut, both ways.
-    Split(VecSet<NodeId>),
+    Split(BTreeSet<NodeId>),
     /// Each of these links is cut, both ways.
-    CutLinks(VecSet<(NodeId, NodeId)>),
+    CutLinks(BTreeSet<(NodeId, NodeId)>),
     /// All links of the leader, if there is one, are cut, both ways.
     IsolateLeader,
     /// All links to the leader, if there is one, are cut; those from it are not.
@@ -124,7 +124,7 @@ pub enum Command {
     /// The leader, if there is one, is asked to hand over, to this node or to the fittest.
     Transfer(Option<NodeId>),
     /// When all faults end, these nodes stay down for ever. Does nothing if too few would be left.
-    Abandon(VecSet<NodeId>),
+    Abandon(BTreeSet<NodeId>),
     /// Client 0 sets a key.
     Write {
         /// The key.
@@ -199,7 +199,7 @@ pub enum Command {
     /// From now on client 0 asks this node first, as long as it is up; or any, as it likes.
     AskFirst(Option<NodeId>),
     /// All links between these nodes and the others are whole again, both ways.
-    Rejoin(VecSet<NodeId>),
+    Rejoin(BTreeSet<NodeId>),
 }
 
 /// The slowest that a clock can be set, in millionths of true time.

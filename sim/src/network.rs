@@ -9,8 +9,8 @@ use raft_core::raft::message::{Body, Entry, Message};
 use raft_core::replica::{Envelope, PeerBody};
 use raft_core::request::{Request, Response};
 use raft_core::time::Instant;
-use raft_core::vec_map::{VecMap, VecSet};
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -114,16 +114,16 @@ pub(crate) struct Network {
     loss_ppm: Option<u32>,
     /// What a command said that all messages take longer.
     later: Duration,
-    cuts: VecSet<(NodeId, NodeId)>,
+    cuts: BTreeSet<(NodeId, NodeId)>,
     /// What commands said of single links: how much longer they take, and what they lose in a million.
-    troubles: VecMap<(NodeId, NodeId), (Duration, u32)>,
+    troubles: BTreeMap<(NodeId, NodeId), (Duration, u32)>,
     /// Messages that stay where they are.
     held: Vec<Flight>,
     sent: u64,
     /// When the newest message of each [`link`] arrives, if links keep the order.
-    last_arrival: VecMap<u64, Instant>,
+    last_arrival: BTreeMap<u64, Instant>,
     /// Some of the messages of the whole run, to arrive once more.
-    old: VecMap<u64, Arc<Flight>>,
+    old: BTreeMap<u64, Arc<Flight>>,
 }
 
 impl Network {
@@ -133,12 +133,12 @@ impl Network {
             random: Random::new(seed, Purpose::Network),
             loss_ppm: None,
             later: Duration::ZERO,
-            cuts: VecSet::new(),
-            troubles: VecMap::new(),
+            cuts: BTreeSet::new(),
+            troubles: BTreeMap::new(),
             held: Vec::new(),
             sent: 0,
-            last_arrival: VecMap::new(),
-            old: VecMap::new(),
+            last_arrival: BTreeMap::new(),
+            old: BTreeMap::new(),
         }
     }
 
@@ -194,7 +194,7 @@ impl Network {
         let mut arrives_at =
             now + self.random.duration(delay_min, longest.max(delay_min)) + self.later + by;
         if self.options.in_order {
-            let last = self.last_arrival.get_or_insert_with(link(from, to), Default::default);
+            let last = self.last_arrival.entry(link(from, to)).or_default();
             // As over one connection: it comes when what was sent before it has come, and is all there.
             arrives_at = arrives_at.max(*last) + self.options.kib_time * kib(&cargo);
             *last = arrives_at;
@@ -268,11 +268,11 @@ impl Network {
     }
 
     pub(crate) fn slow(&mut self, from: NodeId, to: NodeId, by: Duration) {
-        self.troubles.get_or_insert_with((from, to), Default::default).0 = by.min(DELAY_MAX);
+        self.troubles.entry((from, to)).or_default().0 = by.min(DELAY_MAX);
     }
 
     pub(crate) fn lose_on(&mut self, from: NodeId, to: NodeId, ppm: u32) {
-        self.troubles.get_or_insert_with((from, to), Default::default).1 = ppm;
+        self.troubles.entry((from, to)).or_default().1 = ppm;
     }
 
     /// Whether nothing is cut between two nodes, either way.

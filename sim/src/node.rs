@@ -7,8 +7,8 @@ use raft_core::id::{EntryId, Incarnation, NodeId, Process, Start, Term};
 use raft_core::raft::disk::Durable;
 use raft_core::replica::{Input, Replica};
 use raft_core::time::Instant;
-use raft_core::vec_map::VecMap;
 use raft_core::wal::Snapshot;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Inputs that wait for a node, at most: what comes then is lost, as from a full socket. A node that
@@ -31,7 +31,7 @@ pub struct Node {
     /// The last campaign for which it got an answer from a life that was over by then.
     pub(crate) misled_about: Term,
     /// The process of each other node that it heard last.
-    pub(crate) seats: VecMap<NodeId, Process>,
+    pub(crate) seats: BTreeMap<NodeId, Process>,
     /// Its disk has no room for more commands.
     pub(crate) disk_is_full: bool,
     /// It stays down for ever when everything else is healed.
@@ -63,7 +63,7 @@ impl Node {
             sync_fails: false,
             set_back_from: EntryId::default(),
             misled_about: Term::default(),
-            seats: VecMap::new(),
+            seats: BTreeMap::new(),
             disk_is_full: false,
             abandoned: false,
             disk,

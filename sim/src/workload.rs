@@ -18,7 +18,7 @@ use raft_core::kv::command::{Item, Read, Session, Write};
 use raft_core::pieces::Pieces;
 use raft_core::request::{Consistency, Reply, Request, Response};
 use raft_core::time::Instant;
-use raft_core::vec_map::VecMap;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Most operations that wait for client 0; more are dropped.
@@ -36,7 +36,7 @@ pub(crate) struct Workload {
     /// The places in it of what client 0 asked.
     pub(crate) commanded: Vec<usize>,
     /// The newest write of each key that any client knows of.
-    newest: VecMap<Bytes, Index>,
+    newest: BTreeMap<Bytes, Index>,
     tickets: u64,
     sessions: u64,
     /// The network may double what nodes pass on for a client.
@@ -126,7 +126,7 @@ impl Workload {
             clients: vec![client; clients as usize + 1],
             history: Pieces::default(),
             commanded: Vec::new(),
-            newest: VecMap::new(),
+            newest: BTreeMap::new(),
             tickets: 0,
             sessions: 0,
             doubles: options.network.duplicate_ppm > 0,
@@ -443,7 +443,7 @@ impl Workload {
         if let Some(Outcome::Written { revision, .. } | Outcome::Value { revision, .. }) =
             operation.result
         {
-            let newest = self.newest.get_or_insert_with(operation.key.clone(), Default::default);
+            let newest = self.newest.entry(operation.key.clone()).or_default();
             *newest = revision.max(*newest);
         }
         if client == 0 && operation.result.is_none() {

@@ -34,9 +34,9 @@ use raft_core::raft::event::{Event, RoleName};
 use raft_core::request::Status;
 use raft_core::sighting::{EVENTS_MAX, Sighting};
 use raft_core::time::{Instant, micros};
-use raft_core::vec_map::VecMap;
 use sample::{FLIGHT, Samples};
 use seen::Seen;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -74,7 +74,7 @@ pub struct Live {
     here: Option<Instant>,
     /// Nothing comes any more: all of it was recorded.
     is_recording: bool,
-    nodes: VecMap<NodeId, Node>,
+    nodes: BTreeMap<NodeId, Node>,
     /// Before this moment nodes were heard from that have made room for others.
     kept_from: Instant,
     happenings: Vec<Rc<Happening>>,
@@ -183,7 +183,7 @@ impl Live {
     /// a leader, and the one before has none.
     fn cluster_of(&mut self, status: &Status) -> u32 {
         let founder = status.configuration.founder;
-        let is_led = |(id, node): &(NodeId, Node)| {
+        let is_led = |(id, node): (&NodeId, &Node)| {
             let is_led =
                 |seen: &Seen| seen.members.founder == self.founder && seen.leader.is_some();
             *id != status.node && !node.is_silent(self.now) && node.seen.last().is_some_and(is_led)
@@ -298,7 +298,7 @@ impl Live {
         if matches!(event, Event::Committed { .. }) && !leads && before.role != Role::Leader {
             return;
         }
-        let others = self.nodes.iter().filter(|(other, _)| *other != id);
+        let others = self.nodes.iter().filter(|(other, _)| **other != id);
         let others = others.map(|(other, node)| (*other, *node.spell()));
         // Whether another still leads shows when it is heard from next.
         let others = others.filter(|_| !matches!(event, Event::BecameLeader { .. }));

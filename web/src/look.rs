@@ -304,7 +304,7 @@ fn awaits(raft: &Raft) -> Option<Awaited> {
         return Some(Awaited::Confirmation);
     }
     let (learner, _) =
-        raft.configuration().learners.iter().find(|(_, goal)| *goal != Goal::Stay)?;
+        raft.configuration().learners.iter().find(|(_, goal)| **goal != Goal::Stay)?;
     (role(raft) == Role::Leader).then_some(Awaited::Learner(*learner))
 }
 

@@ -10,8 +10,8 @@ use crate::session::Session;
 use raft_core::id::{Incarnation, NodeId};
 use raft_core::raft::disk::Durable;
 use raft_core::time::Instant;
-use raft_core::vec_map::VecMap;
 use raft_sim::{Command, Sim};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// The most checkpoints kept. One of nine nodes with 64 clients and a thousand entries each is some 250 KiB: logs,
@@ -45,7 +45,7 @@ pub struct Run {
 struct Moment {
     play: Play,
     /// What the nodes that are down have on their disks.
-    disks: VecMap<NodeId, (Incarnation, Rc<Durable>)>,
+    disks: BTreeMap<NodeId, (Incarnation, Rc<Durable>)>,
 }
 
 impl Run {
@@ -54,7 +54,7 @@ impl Run {
         let mut play = Play::begin(&session);
         play.sim.keep_trace(true);
         let record = Record::new(&play.sim);
-        let here = Moment { play, disks: VecMap::new() };
+        let here = Moment { play, disks: BTreeMap::new() };
         Self {
             session,
             checkpoints: vec![Rc::new(here.clone())],

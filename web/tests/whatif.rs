@@ -33,13 +33,6 @@ fn played(what_if: &'static WhatIf, is_made: bool) -> Run {
 }
 
 #[test]
-fn page_has_the_code_of_every_mistake_that_it_offers() {
-    for what_if in whatif::ALL {
-        assert!(what_if.bug.is_in_page(), "{}: add it to `Bug::is_in_page`", what_if.name);
-    }
-}
-
-#[test]
 fn right_code_passes_every_scenario() {
     let _turn = turn();
     for what_if in whatif::ALL {

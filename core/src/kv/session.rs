@@ -84,8 +84,8 @@ impl Sessions {
     /// done for many at once, and needs no second table in the order of their use.
     fn forget_oldest(&mut self) {
         let mut uses: Vec<Index> = self.by_client.iter().map(|(_, known)| known.used).collect();
-        uses.sort_unstable();
-        self.forgotten = uses[(uses.len() - 1) / FORGOTTEN_SHARE];
+        let last_evicted = (uses.len() - 1) / FORGOTTEN_SHARE;
+        self.forgotten = *uses.select_nth_unstable(last_evicted).1;
         let old: Vec<ClientId> = self
             .by_client
             .iter()

@@ -8,7 +8,7 @@ use crate::raft::reads::Reads;
 use crate::raft::replication::Leader;
 use crate::raft::{Candidate, HardState, Raft, Role};
 use crate::seeded::{Bug, makes};
-use crate::vec_map::VecMap;
+use std::collections::BTreeMap;
 
 /// What a candidate asks for.
 #[derive(Clone, Copy, Debug)]
@@ -96,7 +96,7 @@ impl Raft {
             self.set_hard_state(HardState { term: campaign, vote: Some(self.id()) });
             self.output.events.push(Event::ElectionStarted { term: campaign });
         }
-        let votes = VecMap::from([(self.id(), true)]);
+        let votes = BTreeMap::from([(self.id(), true)]);
         let election_due = self.random_election_due();
         self.role =
             Role::Candidate(Candidate { campaign, pre_vote, transfer, votes, election_due });
@@ -254,7 +254,7 @@ impl Raft {
         let newest = self.log.entry(last).map(|entry| entry.time);
         let time = newest.or(self.snapshot.as_ref().map(|meta| meta.time)).unwrap_or_default();
         self.role = Role::Leader(Leader {
-            followers: VecMap::new(),
+            followers: BTreeMap::new(),
             reads: Reads::new(self.now),
             heartbeat_due: self.now,
             first: last.next(),

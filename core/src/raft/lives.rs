@@ -14,13 +14,13 @@ use crate::raft::message::{AppendResult, Body, Message, VoteRefusal};
 use crate::raft::{Raft, Role};
 use crate::seeded::{Bug, makes};
 use crate::time::Instant;
-use crate::vec_map::VecMap;
+use std::collections::BTreeMap;
 
 /// Which lives this server has heard of.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Lives {
     /// Members that speak as another life than the admitted one.
-    strangers: VecMap<NodeId, Stranger>,
+    strangers: BTreeMap<NodeId, Stranger>,
     /// This server's own life is not admitted: it was founded by nobody and added by nobody yet, or
     /// someone who must know has said so.
     turned_away: bool,

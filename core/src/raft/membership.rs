@@ -9,8 +9,8 @@
 use crate::id::{Incarnation, Index, NodeId};
 use crate::raft::quorum;
 use crate::seeded::{Bug, makes};
-use crate::vec_map::{VecMap, VecSet};
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// One server and how to reach it.
@@ -60,13 +60,13 @@ pub enum Goal {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Configuration {
     /// The voters; of a joint configuration, the voters to come.
-    pub voters: VecSet<NodeId>,
+    pub voters: BTreeSet<NodeId>,
     /// The voters of before, while a joint configuration is in force; else empty.
-    pub outgoing: VecSet<NodeId>,
+    pub outgoing: BTreeSet<NodeId>,
     /// Servers that receive the log and have no vote.
-    pub learners: VecMap<NodeId, Goal>,
+    pub learners: BTreeMap<NodeId, Goal>,
     /// How to reach each of them.
-    pub members: VecMap<NodeId, Member>,
+    pub members: BTreeMap<NodeId, Member>,
     /// The life that led when the lives of the founding members were written down, and for ever after;
     /// [`Incarnation::UNKNOWN`] until then. Two clusters that were founded under one name differ in it.
     pub founder: Incarnation,
@@ -177,7 +177,7 @@ impl Configuration {
 
     /// Every voter, of both sets if the configuration is joint, once and in order.
     pub fn all_voters(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.voters.union(&self.outgoing)
+        self.voters.union(&self.outgoing).copied()
     }
 
     /// Whether those for which `yes` holds decide: a majority of the voters and, if the configuration
@@ -271,7 +271,7 @@ impl Configuration {
     }
 
     /// The configuration in which the lives of founding members are known, as `leader` knows them.
-    pub fn with_lives(&self, lives: &VecMap<NodeId, Incarnation>, leader: Incarnation) -> Self {
+    pub fn with_lives(&self, lives: &BTreeMap<NodeId, Incarnation>, leader: Incarnation) -> Self {
         let mut next = self.clone();
         if next.founder == Incarnation::UNKNOWN {
             next.founder = leader;

@@ -2,7 +2,7 @@
 
 use crate::id::NodeId;
 use crate::seeded::{Bug, makes};
-use crate::vec_map::VecSet;
+use std::collections::BTreeSet;
 
 /// How many of so many voters are a majority: more than half.
 pub fn majority(voters: usize) -> usize {
@@ -11,14 +11,14 @@ pub fn majority(voters: usize) -> usize {
 
 /// Whether more than half of `voters` say yes. An empty set agrees to everything: it is the outgoing
 /// half of a configuration that is not joint.
-pub fn has_majority(voters: &VecSet<NodeId>, yes: impl Fn(NodeId) -> bool) -> bool {
+pub fn has_majority(voters: &BTreeSet<NodeId>, yes: impl Fn(NodeId) -> bool) -> bool {
     let count = voters.iter().filter(|voter| yes(**voter)).count();
     voters.is_empty() || count >= majority(voters.len())
 }
 
 /// The largest value that more than half of `voters` have reached; `None` for an empty set.
 pub fn majority_value<T: Ord + Copy>(
-    voters: &VecSet<NodeId>,
+    voters: &BTreeSet<NodeId>,
     value: impl Fn(NodeId) -> T,
 ) -> Option<T> {
     let mut values: Vec<T> = voters.iter().map(|voter| value(*voter)).collect();
@@ -36,7 +36,7 @@ pub fn majority_value<T: Ord + Copy>(
 mod tests {
     use super::*;
 
-    fn voters(n: u64) -> VecSet<NodeId> {
+    fn voters(n: u64) -> BTreeSet<NodeId> {
         (1..=n).map(NodeId).collect()
     }
 

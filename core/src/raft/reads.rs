@@ -17,7 +17,7 @@ use crate::raft::progress::Progress;
 use crate::raft::{Follower, Raft, Role};
 use crate::seeded::{Bug, makes};
 use crate::time::Instant;
-use crate::vec_map::VecMap;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The caller's name for a read.
@@ -280,7 +280,7 @@ impl Reads {
         &mut self,
         configuration: &Configuration,
         id: NodeId,
-        followers: &VecMap<NodeId, Progress>,
+        followers: &BTreeMap<NodeId, Progress>,
     ) {
         let answered = configuration.quorum_value(|voter| match followers.get(&voter) {
             Some(progress) => progress.round,

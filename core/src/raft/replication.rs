@@ -15,7 +15,7 @@ use crate::raft::transfer::Transfer;
 use crate::raft::{Raft, Role};
 use crate::seeded::{Bug, makes};
 use crate::time::{ClusterTime, Instant, micros};
-use crate::vec_map::VecMap;
+use std::collections::BTreeMap;
 
 /// The answer to a command that would wait too long.
 const OVERLOADED: Error = Error::Overloaded { retry_after_ms: 100 };
@@ -24,7 +24,7 @@ const OVERLOADED: Error = Error::Overloaded { retry_after_ms: 100 };
 #[derive(Clone, Debug)]
 pub struct Leader {
     /// The other servers as this leader sees them.
-    pub followers: VecMap<NodeId, Progress>,
+    pub followers: BTreeMap<NodeId, Progress>,
     /// Rounds, and reads that wait for them.
     pub(super) reads: Reads,
     /// When to speak even if there is nothing to say.
@@ -60,10 +60,10 @@ impl Leader {
 
 impl Raft {
     /// The other servers as this one sees them, if it leads.
-    pub fn followers(&self) -> std::slice::Iter<'_, (NodeId, Progress)> {
+    pub fn followers(&self) -> std::collections::btree_map::Iter<'_, NodeId, Progress> {
         match &self.role {
             Role::Leader(leader) => leader.followers.iter(),
-            Role::Follower(_) | Role::Candidate(_) => [].iter(),
+            Role::Follower(_) | Role::Candidate(_) => Default::default(),
         }
     }
 

@@ -87,7 +87,7 @@ impl Raft {
     /// next one it would begin anew, and come to no end while clients write.
     fn needless_up_to(&self, applied: Index) -> Index {
         let limits = &self.config.limits;
-        let catches_up = |(node, p): &&(NodeId, Progress)| {
+        let catches_up = |&(node, p): &(&NodeId, &Progress)| {
             p.snapshot_bytes.is_some() && !p.is_in_snapshot() && !p.is_full && self.is_up(*node)
         };
         let catching_up = self.followers().filter(catches_up);

@@ -87,9 +87,9 @@ impl Raft {
     }
 
     /// The other voters that this leader hears from.
-    fn voters_up(&self) -> impl DoubleEndedIterator<Item = &(NodeId, Progress)> {
+    fn voters_up(&self) -> impl DoubleEndedIterator<Item = (&NodeId, &Progress)> {
         let voters = &self.configuration().voters;
-        let is_up = |(node, _): &&(NodeId, Progress)| voters.contains(node) && self.is_up(*node);
+        let is_up = |&(node, _): &(&NodeId, &Progress)| voters.contains(node) && self.is_up(*node);
         self.followers().filter(is_up)
     }
 
@@ -170,7 +170,7 @@ impl Raft {
     /// Any other voter that could lead at once, as far as can be seen from here.
     fn draw_heir(&mut self) -> Option<NodeId> {
         let last = self.log.last_index();
-        let is_fit = |(_, p): &&(NodeId, Progress)| !p.is_full && p.match_index == last;
+        let is_fit = |(_, p): &(&NodeId, &Progress)| !p.is_full && p.match_index == last;
         let fit: Vec<NodeId> = self.voters_up().filter(is_fit).map(|(node, _)| *node).collect();
         let drawn = self.rng.next_u64().checked_rem(fit.len() as u64)?;
         fit.get(drawn as usize).copied()

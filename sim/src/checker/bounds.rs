@@ -6,8 +6,8 @@ use raft_core::config::Limits;
 use raft_core::id::{Index, NodeId};
 use raft_core::raft::message::{Body, Entry, Message, Payload};
 use raft_core::raft::progress::{Mode, Progress};
-use raft_core::vec_map::VecMap;
 use raft_core::wal::Write;
+use std::collections::BTreeMap;
 
 /// What a node keeps: sessions, and the log since its snapshot.
 pub(super) fn check_node(view: &View<'_>, disk_is_full: bool, limits: &Limits) -> Check {
@@ -29,7 +29,7 @@ pub(super) fn check_node(view: &View<'_>, disk_is_full: bool, limits: &Limits) -
         (view.snapshot.index.next().0..=view.applied.0).filter_map(|i| view.log.entry(Index(i)));
     let bytes = since.map(Entry::size).sum::<usize>() as u64;
     let got =
-        view.leads.into_iter().flat_map(VecMap::values).filter_map(|p| p.snapshot_bytes).max();
+        view.leads.into_iter().flat_map(BTreeMap::values).filter_map(|p| p.snapshot_bytes).max();
     ensure(bytes < got.unwrap_or_default(), Property::Bounds, || {
         format!("the log of node {node} has grown by {entries} entries since its snapshot")
     })

@@ -9,7 +9,7 @@ use raft_core::id::{EntryId, Index, NodeId};
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::Payload;
 use raft_core::time::Instant;
-use raft_core::vec_map::VecSet;
+use std::collections::BTreeSet;
 
 /// The configuration in force at an entry.
 pub(super) fn in_force<'a>(
@@ -99,11 +99,11 @@ pub(super) fn has_quorum(configuration: &Configuration, yes: impl Fn(NodeId) -> 
 
 /// Whether every quorum of one configuration has a node in common with every quorum of the other.
 fn overlap(one: &Configuration, other: &Configuration) -> bool {
-    let sets = |configuration: &Configuration| -> Vec<VecSet<NodeId>> {
+    let sets = |configuration: &Configuration| -> Vec<BTreeSet<NodeId>> {
         let both = [configuration.voters.clone(), configuration.outgoing.clone()];
         both.into_iter().filter(|set| !set.is_empty()).collect()
     };
-    let majority = |set: &VecSet<NodeId>| set.len() / 2 + 1;
+    let majority = |set: &BTreeSet<NodeId>| set.len() / 2 + 1;
     sets(one).iter().any(|one| {
         sets(other).iter().any(|other| majority(one) + majority(other) > one.union(other).count())
     })

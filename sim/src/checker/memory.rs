@@ -6,8 +6,8 @@ use raft_core::id::{EntryId, Index, NodeId, Term, WriteSeq};
 use raft_core::queue::Queue;
 use raft_core::raft::HardState;
 use raft_core::raft::disk::Durable;
-use raft_core::vec_map::VecMap;
 use raft_core::wal::Write;
+use std::collections::BTreeMap;
 
 /// What is durable, and what is on its way to be.
 #[derive(Clone, Debug, Default)]
@@ -22,7 +22,7 @@ pub(super) struct Memory {
     under_way: Queue<WriteSeq, Pending>,
     /// For each term, how far the log reached at most while the term was the node's own: an
     /// acknowledgement that leaves late may speak of an earlier term.
-    reached: VecMap<Term, Index>,
+    reached: BTreeMap<Term, Index>,
 }
 
 /// What became of the writes that were on their way to the disk when a node crashed.
@@ -92,7 +92,7 @@ impl Memory {
             self.terms.extend(terms.into_iter().skip(covered));
         }
         let last = self.last();
-        let reached = self.reached.get_or_insert_with(self.hard_state.term, Default::default);
+        let reached = self.reached.entry(self.hard_state.term).or_default();
         *reached = last.max(*reached);
         Ok(())
     }
@@ -155,9 +155,7 @@ impl Memory {
     pub(super) fn reached_in(&self, term: Term) -> Index {
         match term == self.hard_state.term {
             true => self.last(),
-            false => {
-                self.reached.at_least(&term).iter().map(|(_, last)| *last).max().unwrap_or_default()
-            }
+            false => self.reached.range(term..).map(|(_, last)| *last).max().unwrap_or_default(),
         }
     }
 }

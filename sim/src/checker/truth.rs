@@ -15,7 +15,7 @@ use raft_core::kv::store::Store;
 use raft_core::pieces::Pieces;
 use raft_core::raft::disk::Durable;
 use raft_core::raft::message::{Entry, Payload};
-use raft_core::vec_map::VecMap;
+use std::collections::BTreeMap;
 
 /// The meaning of the committed log so far.
 #[derive(Clone, Debug, Default)]
@@ -26,9 +26,9 @@ pub(super) struct Truth {
     /// The fingerprint of the state after each entry, by its index.
     states: Pieces<u64>,
     /// The keys once more, kept in the plainest way: values with their revisions.
-    plain: VecMap<Bytes, (Bytes, Index)>,
+    plain: BTreeMap<Bytes, (Bytes, Index)>,
     /// What the newest write of each session was answered when it first stood in the log.
-    answers: VecMap<ClientId, (Sequence, Result<Written, Error>)>,
+    answers: BTreeMap<ClientId, (Sequence, Result<Written, Error>)>,
     /// Every write that took effect, in order.
     effects: Pieces<Effect>,
 }

@@ -8,7 +8,7 @@ use raft_core::raft::membership::Configuration;
 use raft_core::raft::progress::Progress;
 use raft_core::replica::Replica;
 use raft_core::time::Instant;
-use raft_core::vec_map::VecMap;
+use std::collections::BTreeMap;
 
 /// What the checker sees of a node.
 #[derive(Clone, Copy, Debug)]
@@ -20,7 +20,7 @@ pub struct View<'a> {
     /// Its vote in that term.
     pub vote: Option<NodeId>,
     /// If it leads, the others as it sees them.
-    pub leads: Option<&'a VecMap<NodeId, Progress>>,
+    pub leads: Option<&'a BTreeMap<NodeId, Progress>>,
     /// Since when it leads, if it does.
     pub leads_since: Option<Instant>,
     /// Its commit index.

@@ -11,7 +11,7 @@ use raft_core::id::NodeId;
 use raft_core::kv::command::Condition;
 use raft_core::raft::membership::Configuration;
 use raft_core::replica::Input;
-use raft_core::vec_map::VecSet;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 impl Sim {
@@ -55,7 +55,7 @@ impl Sim {
                 Ok(())
             }
             Command::IsolateLeader => self.each(Self::is_leader, |sim, place| {
-                sim.split(&VecSet::from([sim.nodes[place].id]), Self::cut);
+                sim.split(&BTreeSet::from([sim.nodes[place].id]), Self::cut);
                 Ok(())
             }),
             Command::DeafenLeader => self.each(Self::is_leader, |sim, place| {
@@ -246,7 +246,7 @@ impl Sim {
     }
 
     /// Does this to every link between these nodes and the others, in each direction.
-    fn split(&mut self, side: &VecSet<NodeId>, act: fn(&mut Self, NodeId, NodeId)) {
+    fn split(&mut self, side: &BTreeSet<NodeId>, act: fn(&mut Self, NodeId, NodeId)) {
         let nodes = 1..=self.nodes.len() as u64;
         for from in nodes.clone().map(NodeId) {
             for to in nodes.clone().map(NodeId) {

@@ -5,8 +5,8 @@ use crate::random::Random;
 use crate::sometimes::{Point, Sometimes};
 use raft_core::bytes::Bytes;
 use raft_core::id::EntryId;
-use raft_core::vec_map::VecMap;
 use raft_core::wal::{self, Damage, Op, Replayed, SEGMENT_HEADER_BYTES, Snapshot, snapshot};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// Used segments kept for recycling, as the native node keeps them.
@@ -16,8 +16,8 @@ const SPARES_MAX: usize = 2;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Files {
     pub(super) identity: Identity,
-    pub(super) segments: VecMap<u64, Pages>,
-    pub(super) snapshots: VecMap<EntryId, Bytes>,
+    pub(super) segments: BTreeMap<u64, Pages>,
+    pub(super) snapshots: BTreeMap<EntryId, Bytes>,
     pub(super) spares: Vec<Pages>,
 }
 
@@ -51,7 +51,7 @@ impl Files {
                 sometimes.hit_if(self.spares.iter().any(fits), Point::SegmentRecycled);
             }
             Op::Retire { segment, .. } => {
-                let first = self.segments.first();
+                let first = self.segments.first_key_value();
                 sometimes.hit_if(first.is_some_and(|(n, _)| n < segment), Point::SegmentRetired);
             }
             Op::StoreSnapshot(_) | Op::Write { .. } => {}
@@ -101,7 +101,7 @@ impl Files {
     /// At most `most` of the segments below `segment` become spares.
     fn retire(&mut self, segment: u64, most: usize) {
         for _ in 0..most {
-            if self.segments.first().is_none_or(|(number, _)| *number >= segment) {
+            if self.segments.first_key_value().is_none_or(|(number, _)| *number >= segment) {
                 break;
             }
             self.spares.extend(self.segments.pop_first().map(|(_, bytes)| bytes));

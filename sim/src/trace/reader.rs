@@ -404,14 +404,14 @@ impl de::Error for Error {
 mod tests {
     use super::*;
     use raft_core::sighting::Kind;
-    use raft_core::vec_map::VecMap;
     use serde::{Deserialize, Serialize};
+    use std::collections::BTreeMap;
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Example {
         text: String,
         maybe: Option<u64>,
-        map: VecMap<u64, bool>,
+        map: BTreeMap<u64, bool>,
         kinds: Vec<Kind>,
     }
 
@@ -419,7 +419,7 @@ mod tests {
         Example {
             text: "a \"b\" \\ \u{1} ü\n".to_owned(),
             maybe: None,
-            map: VecMap::from([(1, true), (20, false)]),
+            map: BTreeMap::from([(1, true), (20, false)]),
             kinds: vec![Kind::Vote, Kind::Entries { count: u64::MAX }, Kind::Granted],
         }
     }

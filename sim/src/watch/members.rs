@@ -7,14 +7,14 @@ use raft_core::id::{Incarnation, Index, NodeId, Term};
 use raft_core::raft::Raft;
 use raft_core::raft::event::{Event, RoleName};
 use raft_core::raft::membership::{Configuration, Refusal};
-use raft_core::vec_map::VecSet;
+use std::collections::BTreeSet;
 
 /// What must be remembered of the members.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Members {
-    removed: VecSet<NodeId>,
+    removed: BTreeSet<NodeId>,
     /// Members that were found to have forgotten everything, and have no vote since.
-    lost: VecSet<NodeId>,
+    lost: BTreeSet<NodeId>,
     /// In which term two sets of voters began to decide together.
     joint_since: Option<Term>,
 }

@@ -5,7 +5,7 @@ use crate::draw::{shapes, term_class};
 use crate::layout::Point;
 use crate::mark::{Mark, points};
 use crate::scene::{Crowd, Kind, Message, Scene};
-use raft_core::vec_map::VecMap;
+use std::collections::BTreeMap;
 
 /// How near a pointer has to come to a message, in units of the stage.
 pub const REACH: f64 = 16.0;
@@ -14,14 +14,14 @@ pub const REACH: f64 = 16.0;
 pub(super) fn draw(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
     let before = before.filter(|before| before.crowd == scene.crowd);
     let before = before.map_or(&[][..], |before| &before.messages);
-    let mut alike: VecMap<u64, Vec<&Message>> = VecMap::new();
+    let mut alike: BTreeMap<u64, Vec<&Message>> = BTreeMap::new();
     // Those of one shape are together, in the order of sending. So what is new comes last, and at another moment each
     // element has another message of its shape to stand for: the browser neither moves nor styles it again.
-    let mut layers: VecMap<u64, Vec<Mark>> = VecMap::new();
+    let mut layers: BTreeMap<u64, Vec<Mark>> = BTreeMap::new();
     for message in &scene.messages {
         let stands_out = message.lost || message.held || message.late || message.selected;
         if scene.crowd.is_some() && !stands_out {
-            alike.get_or_insert_with(look(message), Vec::new).push(message);
+            alike.entry(look(message)).or_default().push(message);
             continue;
         }
         let known = before.iter().find(|known| known.id == message.id);
@@ -29,7 +29,7 @@ pub(super) fn draw(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
             true => Mark::as_before("g", message.id).at(message.at),
             false => one(message),
         };
-        let marks = layers.get_or_insert_with(layer(message), Vec::new);
+        let marks = layers.entry(layer(message)).or_default();
         let earlier = marks.partition_point(|mark| mark.0.key < Some(message.id));
         marks.insert(earlier, mark);
     }

@@ -93,7 +93,7 @@ impl Live {
         }
         let best = self.best(at);
         let is_member = |id: NodeId| best.is_none_or(|seen| seen.members.members.contains_key(&id));
-        let shown = self.nodes.iter().filter(|(id, node)| is_member(*id) || !node.is_silent(at));
+        let shown = self.nodes.iter().filter(|(id, node)| is_member(**id) || !node.is_silent(at));
         shown.map(|(id, _)| *id).collect()
     }
 

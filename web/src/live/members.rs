@@ -24,7 +24,7 @@ impl Live {
     /// Gives a node a place, if there is one. Of those that are gone, who was heard from longest ago makes room.
     pub(super) fn make_room(&mut self, id: NodeId) {
         if self.nodes.len() == NODES_MAX && !self.nodes.contains_key(&id) {
-            let is_gone = |(id, node): &&(NodeId, Node)| {
+            let is_gone = |&(id, node): &(&NodeId, &Node)| {
                 node.is_silent(self.now) && self.standing(*id, self.now) == Standing::Outside
             };
             let gone = self.nodes.iter().filter(is_gone).map(|(id, node)| match *node.seen {
@@ -35,7 +35,7 @@ impl Live {
             self.kept_from = self.kept_from.max(since);
             self.nodes.remove(&gone);
         }
-        self.nodes.get_or_insert_with(id, || Node::new(self.now));
+        self.nodes.entry(id).or_insert_with(|| Node::new(self.now));
     }
 
     /// What the node showed at a moment that knows best who belongs to the cluster: the leader of the latest

@@ -78,7 +78,7 @@ impl Live {
     /// Of each member, whether it is heard from here.
     pub(super) fn members_heard(&self, at: Instant) -> impl Iterator<Item = bool> {
         let is_member = move |id: NodeId| self.standing(id, at) != Standing::Outside;
-        let members = self.nodes.iter().filter(move |(id, _)| is_member(*id));
+        let members = self.nodes.iter().filter(move |(id, _)| is_member(**id));
         members.map(move |(_, node)| !node.is_silent(at))
     }
 
@@ -103,13 +103,13 @@ impl Live {
 
     /// The first node that was heard from here a moment ago, and of which the others do not know yet whether it is gone.
     pub(super) fn just_silent(&self, at: Instant) -> Option<NodeId> {
-        let is_it = |(id, node): &&(NodeId, Node)| {
+        let is_it = |&(id, node): &(&NodeId, &Node)| {
             let spell = node.spell_at(at);
             (spell.role == Role::Silent && node.at(at).is_some())
                 && (at - spell.from < DIALLED_WITHIN && self.answers(*id, at).is_none())
                 && self.standing(*id, at) == Standing::Voter
         };
-        self.nodes.iter().find(is_it).filter(|_| !self.was_away(at, DIALLED_WITHIN)).map(|it| it.0)
+        self.nodes.iter().find(is_it).filter(|_| !self.was_away(at, DIALLED_WITHIN)).map(|it| *it.0)
     }
 
     /// The leader of the latest term, by the word of those that are heard from.

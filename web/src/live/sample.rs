@@ -5,7 +5,7 @@ use crate::scene::Kind;
 use raft_core::id::{NodeId, Term};
 use raft_core::sighting::{self, Sent};
 use raft_core::time::Instant;
-use raft_core::vec_map::VecMap;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long a message is shown under way. A real one takes less than a screen needs to show it.
@@ -22,7 +22,7 @@ const ARROWS_MAX: usize = 20_000;
 pub(super) struct Samples {
     arrows: Vec<Arrow>,
     /// When the last was shown, of each kind between each two nodes.
-    last: VecMap<(NodeId, NodeId, &'static str, Option<bool>), Instant>,
+    last: BTreeMap<(NodeId, NodeId, &'static str, Option<bool>), Instant>,
     next: u64,
     /// Whether some have been forgotten.
     forgot: bool,

@@ -17,9 +17,9 @@ use raft_core::raft::progress::Mode;
 use raft_core::raft::{self, Raft};
 use raft_core::replica::Replica;
 use raft_core::time::{Instant, micros};
-use raft_core::vec_map::VecSet;
 use raft_sim::words::Short;
 use raft_sim::{Flight, Node, Place};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// The most reasons shown.
@@ -198,7 +198,7 @@ fn up(run: &Run, node: &Node, replica: &Replica) -> Vec<Fact> {
 fn followers(run: &Run, node: &Node, raft: &Raft) -> Vec<Fact> {
     let raft::Role::Leader(leader) = raft.role() else { return Vec::new() };
     let now = node.time(run.sim().now());
-    let follower = |(id, progress): &(NodeId, raft::progress::Progress)| {
+    let follower = |(id, progress): (&NodeId, &raft::progress::Progress)| {
         let sends = match progress.mode {
             Mode::Probe { .. } => "asks where the logs agree".to_owned(),
             Mode::Replicate => "sends as entries come".to_owned(),
@@ -270,7 +270,7 @@ fn down(disk: &Durable) -> Vec<Fact> {
 fn group(run: &Run, group: Group) -> Inside {
     let members = super::configuration(run);
     let nodes: Vec<String> = group.nodes().map(|id| id.to_string()).collect();
-    let share = |voters: &VecSet<NodeId>| {
+    let share = |voters: &BTreeSet<NodeId>| {
         format!("{} of {}", voters.iter().filter(|id| group.has(**id)).count(), voters.len())
     };
     let votes = members.map_or_else(String::new, |members| {

@@ -9,10 +9,10 @@ use crate::scene::{Link, Message, Node, Role, Scene, Standing};
 use crate::session::print_commands;
 use raft_core::id::NodeId;
 use raft_core::raft::membership::Goal;
-use raft_core::vec_map::VecSet;
 use raft_sim::options::PLAYGROUND_NODES_MAX;
 use raft_sim::{Command, Fate};
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// A clock that is right, in millionths.
@@ -378,7 +378,7 @@ fn cut(from: NodeId, to: NodeId) -> Command {
 }
 
 /// The most voters that are not a majority, the leader among them: the split from which most is learnt.
-fn minority(scene: &Scene) -> VecSet<NodeId> {
+fn minority(scene: &Scene) -> BTreeSet<NodeId> {
     let ids: Vec<NodeId> = scene.voters().map(|node| node.id).collect();
     let leader = scene.leader().map(|leader| leader.id);
     let first = ids.iter().position(|id| Some(*id) == leader).unwrap_or_default();

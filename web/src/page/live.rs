@@ -5,9 +5,9 @@ use crate::live::{DIAL_INTERVAL_MS, Door, Live, TICK};
 use raft_core::id::NodeId;
 use raft_core::sighting::Sighting;
 use raft_core::time::Instant;
-use raft_core::vec_map::VecMap;
 use raft_core::wire::VERSION;
 use raft_sim::trace::read_frame;
+use std::collections::BTreeMap;
 use wasm_bindgen::JsCast;
 use wasm_bindgen::closure::Closure;
 use web_sys::js_sys::Date;
@@ -24,7 +24,7 @@ pub(super) struct Attached {
     pub(super) live: Live,
     /// Where it attached; `None` for what was recorded.
     door: Option<Door>,
-    lines: VecMap<String, Line>,
+    lines: BTreeMap<String, Line>,
     /// When it began, by the browser's clock: no other began then, and the browser's history names it by that.
     pub(super) began_ms: f64,
     /// The calendar's milliseconds at moment 0, and since when it is so: some browsers' clocks stand still in a sleep.
@@ -69,7 +69,7 @@ impl Attached {
 
     /// What was recorded, with nobody to listen to.
     pub(super) fn recorded(live: Live, began_ms: f64) -> Self {
-        Self { live, door: None, lines: VecMap::new(), began_ms, calendar: (0.0, Instant::MAX) }
+        Self { live, door: None, lines: BTreeMap::new(), began_ms, calendar: (0.0, Instant::MAX) }
     }
 
     /// Whether it is what an address leads to, behind this door, which the browser's history may know by its beginning.

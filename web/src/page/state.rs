@@ -32,8 +32,8 @@ use crate::session::Session;
 use crate::whatif;
 use lesson::Learning;
 use raft_core::time::Instant;
-use raft_core::vec_map::VecMap;
 use raft_sim::Command;
+use std::collections::BTreeMap;
 use wasm_bindgen::{JsCast, JsValue};
 use web_sys::js_sys::{Function, Math};
 use web_sys::{
@@ -51,7 +51,7 @@ pub(super) struct State {
     pub(super) window: Window,
     pub(super) root: Element,
     /// What the page has been filled with, by where it stands.
-    parts: VecMap<&'static str, Living>,
+    parts: BTreeMap<&'static str, Living>,
     /// What may change places with the screen, in the order of `index.html`.
     as_written: Vec<Element>,
     /// What is on the stage.
@@ -129,7 +129,7 @@ impl State {
         let in_view = look::timeline::first_window(run);
         let notch = notch_for(run);
         let mut state = Self {
-            parts: VecMap::new(),
+            parts: BTreeMap::new(),
             as_written: focus::as_written(root)?,
             drawn: None,
             timed: None,

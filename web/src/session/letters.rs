@@ -9,9 +9,9 @@ use raft_core::id::NodeId;
 use raft_core::kv::command::Condition;
 use raft_core::raft::membership::Goal;
 use raft_core::time::micros;
-use raft_core::vec_map::VecSet;
 use raft_sim::faults::{DELAY_MAX, RATE_PPM_MAX, RATE_PPM_MIN};
 use raft_sim::{Command, Fate};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The highest number of a node in a link: the largest cluster that the simulator takes from outside.
@@ -26,7 +26,7 @@ const ALL_PPM: u32 = 1_000_000;
 /// A command in letters; `None` for those that only the simulator's tests give: they destroy what no visitor
 /// can see.
 pub(super) fn print(command: &Command) -> Option<String> {
-    let ids = |nodes: &VecSet<NodeId>| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
+    let ids = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
     let (verb, numbers): (&str, &[u64]) = match *command {
         Command::Crash(node) => ("crash", &[node.0]),
         Command::CrashLeader => ("crashleader", &[]),
@@ -166,7 +166,7 @@ pub(super) fn read(text: &str) -> Option<Command> {
     })
 }
 
-fn nodes(ids: &[&str]) -> Option<VecSet<NodeId>> {
+fn nodes(ids: &[&str]) -> Option<BTreeSet<NodeId>> {
     ids.iter().map(|id| node(id)).collect()
 }
 
