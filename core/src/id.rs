@@ -93,7 +93,7 @@ number! {
 number! {
     /// One unbroken stream of AppendEntries from a leader to a follower. A reply that carries another
     /// epoch is from before the stream was reset, and says nothing about today's log.
-    Epoch
+    StreamId
 }
 name! {
     /// The life of one data directory. A directory made anew gets a new one, so that a node that has

@@ -7,15 +7,15 @@
 //!
 //! Where to look: who may lead is in [`election`] and [`transfer`], how entries travel and commit in
 //! [`replication`] (a leader's side) and [`following`], reads in [`reads`], the short cut for those far
-//! behind in [`snapshot`], who belongs to the cluster in [`membership`], [`change`] and [`lives`].
+//! behind in [`snapshot`], who belongs to the cluster in [`membership`], [`change`] and [`incarnation`].
 
 pub mod change;
 pub mod disk;
 pub mod election;
 pub mod event;
 pub mod following;
+pub mod incarnation;
 mod invariants;
-pub mod lives;
 pub mod log;
 pub mod membership;
 pub mod message;
@@ -27,14 +27,15 @@ pub mod replication;
 pub mod snapshot;
 pub mod transfer;
 
+use crate::collections::chunked_vec::ChunkedVec;
 use crate::config::Config;
 use crate::id::{EntryId, Incarnation, Index, NodeId, Term};
-use crate::pieces::Pieces;
+use crate::injected::{Bug, injected};
 use crate::raft::disk::{Disk, Durable, WriteOut};
 use crate::raft::election::Ballot;
 use crate::raft::event::{Event, RoleName, WhyFollower};
+use crate::raft::incarnation::Incarnations;
 use crate::raft::invariants::Facts;
-use crate::raft::lives::Lives;
 use crate::raft::log::Log;
 use crate::raft::membership::{Configuration, Configurations};
 use crate::raft::message::{Body, Entry, Message, SnapshotMeta, VoteRefusal};
@@ -42,7 +43,6 @@ use crate::raft::outbox::Outbox;
 use crate::raft::reads::ConfirmedRead;
 use crate::raft::replication::Leader;
 use crate::raft::snapshot::{Chunk, ChunkWanted, Incoming};
-use crate::seeded::{Bug, makes};
 use crate::time::{Instant, micros};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
@@ -78,7 +78,7 @@ pub struct Raft {
     role: Role,
     outbox: Outbox,
     disk: Disk,
-    lives: Lives,
+    lives: Incarnations,
     /// When a leader was last heard from, in whatever term; at first, when the server started.
     leader_heard_at: Instant,
     /// Whether another server has led since this one started.
@@ -150,7 +150,7 @@ pub struct Output {
     /// Pieces of the snapshot to hand to [`Raft::send_chunk`].
     pub chunks: Vec<ChunkWanted>,
     /// Entries that the log holds no more since a snapshot includes them.
-    pub forgotten: Vec<Pieces<Entry>>,
+    pub forgotten: Vec<ChunkedVec<Entry>>,
     /// What happened.
     pub events: Vec<Event>,
 }
@@ -166,7 +166,7 @@ impl Raft {
         let mut raft = Self {
             rng: Pcg32::seed_from_u64(config.seed ^ config.id.0.rotate_left(32)),
             now,
-            hard_state: match makes(Bug::ForgetsVote) {
+            hard_state: match injected(Bug::ForgetsVote) {
                 true => HardState { vote: None, ..hard_state },
                 false => hard_state,
             },
@@ -178,7 +178,7 @@ impl Raft {
             role: Role::Follower(Follower::waiting(now, now)),
             outbox: Outbox::default(),
             disk: Disk::default(),
-            lives: Lives::default(),
+            lives: Incarnations::default(),
             leader_heard_at: now,
             has_followed: false,
             next_read_index: 0,
@@ -224,7 +224,7 @@ impl Raft {
                 message.body,
                 Body::RequestVoteReply { pre_vote: true, refused: Some(_), .. }
             );
-            let unteachable = is_refused_pre_vote && makes(Bug::PreVoteTeachesNothing);
+            let unteachable = is_refused_pre_vote && injected(Bug::PreVoteTeachesNothing);
             if term > self.term() && !unteachable {
                 // §5.1: whoever hears of a later term follows in it.
                 self.become_follower(term, WhyFollower::LaterTerm { from });
@@ -269,18 +269,18 @@ impl Raft {
             Body::RequestVoteReply { campaign, pre_vote, refused, .. } => {
                 self.on_vote_reply(from, campaign, pre_vote, refused);
             }
-            Body::AppendEntries { epoch, round, prev, commit, entries } => {
-                self.on_append_entries(from, epoch, round, prev, commit, entries);
+            Body::AppendEntries { stream, round, prev, commit, entries } => {
+                self.on_append_entries(from, stream, round, prev, commit, entries);
             }
-            Body::AppendEntriesReply { epoch, round, result } => {
-                self.on_append_reply(from, life, epoch, round, result);
+            Body::AppendEntriesReply { stream, round, result } => {
+                self.on_append_reply(from, life, stream, round, result);
             }
-            Body::InstallSnapshot { epoch, round, meta, offset, data, done } => {
+            Body::InstallSnapshot { stream, round, meta, offset, data, done } => {
                 let chunk = Chunk { meta: *meta, offset, data, done };
-                self.on_install_snapshot(from, epoch, round, chunk);
+                self.on_install_snapshot(from, stream, round, chunk);
             }
-            Body::InstallSnapshotReply { epoch, round, last, next_offset } => {
-                self.on_snapshot_reply(from, life, epoch, round, last, next_offset);
+            Body::InstallSnapshotReply { stream, round, last, next_offset } => {
+                self.on_snapshot_reply(from, life, stream, round, last, next_offset);
             }
             Body::TimeoutNow => self.on_timeout_now(from),
             Body::ReadIndex { number } => self.on_read_index(from, number),
@@ -291,10 +291,10 @@ impl Raft {
     /// A message of an earlier term: its sender learns of the later one by the answer (§5.1).
     fn on_stale(&mut self, from: NodeId, body: Body) {
         match body {
-            Body::AppendEntries { epoch, round, .. }
-            | Body::InstallSnapshot { epoch, round, .. } => {
+            Body::AppendEntries { stream, round, .. }
+            | Body::InstallSnapshot { stream, round, .. } => {
                 let result = message::AppendResult::StaleTerm;
-                self.send(from, Body::AppendEntriesReply { epoch, round, result });
+                self.send(from, Body::AppendEntriesReply { stream, round, result });
             }
             // Someone who would vote for us is allowed to be in an earlier term.
             Body::RequestVoteReply { campaign, pre_vote: true, refused: None, .. } => {

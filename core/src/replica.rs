@@ -7,11 +7,12 @@
 mod requests;
 mod waiting;
 
+use crate::collections::chunked_vec::ChunkedVec;
 use crate::config::Config;
 use crate::id::{EntryId, Incarnation, Index, NodeId, Ticket, WriteSeq};
+use crate::injected::{Bug, injected};
 use crate::kv::command::Command;
 use crate::kv::store::Store;
-use crate::pieces::Pieces;
 use crate::raft::disk::{Durable, WriteOut};
 use crate::raft::event::Event;
 use crate::raft::message::{Entry, Message, Payload};
@@ -20,7 +21,6 @@ use crate::raft::snapshot::{Chunk, ChunkWanted};
 use crate::raft::{Output, Raft};
 use crate::replica::waiting::{Counting, Origin, Waiting};
 use crate::request::{FollowerStatus, Reply, Request, Response, Status};
-use crate::seeded::{Bug, makes};
 use crate::time::Instant;
 use crate::wal::snapshot::{Decoder, Encoder};
 use crate::wal::{Snapshot, Write};
@@ -107,7 +107,7 @@ pub struct Effects {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Dropped {
     /// Entries that a snapshot includes.
-    Entries(Pieces<Entry>),
+    Entries(ChunkedVec<Entry>),
     /// The state of an older snapshot, or from before a leader's.
     Store(Store),
 }
@@ -387,7 +387,7 @@ impl Replica {
             Ok(snapshot) if snapshot.meta == meta => {
                 self.raft.install(self.now, meta);
                 self.applied = snapshot.meta.last;
-                if !makes(Bug::KeepsOldState) {
+                if !injected(Bug::KeepsOldState) {
                     let old = std::mem::replace(&mut self.store, snapshot.store.clone());
                     self.effects.dropped.push(Dropped::Store(old));
                 }

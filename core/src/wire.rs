@@ -5,14 +5,14 @@
 //! A connection begins with [`Frame::Hello`] from the side that dialled and [`Frame::Welcome`] or
 //! [`Frame::Goodbye`] from the other. A peer then sends [`Frame::Peer`] one way; a client sends
 //! [`Frame::Request`] and receives [`Frame::Response`], many at a time and in any order, and after a
-//! [`Frame::Watch`] a [`Frame::Sighting`] from time to time.
+//! [`Frame::Observe`] a [`Frame::StatusReport`] from time to time.
 
 use crate::binary;
 use crate::error::Error;
 use crate::id::{ClusterId, Incarnation, Index, NodeId, Start, Term};
 use crate::replica::Envelope;
 use crate::request::{Request, Response};
-use crate::sighting::Sighting;
+use crate::telemetry::StatusReport;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -53,9 +53,9 @@ pub enum Frame {
         response: Response,
     },
     /// A client wants to be shown the node from now on.
-    Watch,
+    Observe,
     /// The node as a watcher is shown it.
-    Sighting(Box<Sighting>),
+    StatusReport(Box<StatusReport>),
 }
 
 /// Who dials.

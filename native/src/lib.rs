@@ -1,9 +1,9 @@
 //! The core on a real machine: the node `raft-kv` ([`node`]), the command-line client `raft-cli` ([`cli`]), the client library
 //! ([`client`]) and a generator of load ([`mod@bench`]).
 
-#[cfg(seeded_bugs)]
+#[cfg(injected_bugs)]
 compile_error!(
-    "a node cannot be built with `--cfg seeded_bugs`: it would make the mistakes of others"
+    "a node cannot be built with `--cfg injected_bugs`: it would make the mistakes of others"
 );
 
 pub mod address;

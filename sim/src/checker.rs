@@ -32,10 +32,10 @@ pub(crate) use crate::checker::violation::ensure;
 use crate::linearizability::Operation;
 use crate::linearizability::certificate::Effect;
 use crate::sometimes::Sometimes;
+use raft_core::collections::chunked_vec::ChunkedVec;
 use raft_core::config::Limits;
 use raft_core::id::{EntryId, Incarnation, Index, NodeId, Term, Ticket, WriteSeq};
 use raft_core::kv::store::Store;
-use raft_core::pieces::Pieces;
 use raft_core::raft::disk::Durable;
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::{Body, Message};
@@ -51,7 +51,7 @@ pub struct Checker {
     /// Whom each voter gave its vote in each term, asked by which life, and in which life of its own.
     votes: BTreeMap<(Term, NodeId, Incarnation), (NodeId, Incarnation)>,
     chains: Chains,
-    committed: Pieces<Committed>,
+    committed: ChunkedVec<Committed>,
     truth: Truth,
     nodes: BTreeMap<NodeId, Box<Seen>>,
     /// For each read that a node has been asked, how many entries were committed then.
@@ -93,7 +93,7 @@ impl Checker {
             leaders: BTreeMap::new(),
             votes: BTreeMap::new(),
             chains: Chains::default(),
-            committed: Pieces::default(),
+            committed: ChunkedVec::default(),
             truth: Truth::new(limits.clone()),
             nodes: BTreeMap::new(),
             reads: BTreeMap::new(),
@@ -113,7 +113,7 @@ impl Checker {
     }
 
     /// Every write that took effect, in order.
-    pub fn effects(&self) -> &Pieces<Effect> {
+    pub fn effects(&self) -> &ChunkedVec<Effect> {
         self.truth.effects()
     }
 

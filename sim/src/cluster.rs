@@ -34,8 +34,8 @@ use crate::sometimes::{Point, Sometimes};
 use crate::trace::Trace;
 use crate::watch::Watch;
 use crate::workload::{Act, Answered, Asking, Workload};
+use raft_core::collections::chunked_vec::ChunkedVec;
 use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Term};
-use raft_core::pieces::Pieces;
 use raft_core::raft::membership::{Configuration, Member, Refusal};
 use raft_core::replica::Input;
 use raft_core::request::{Consistency, Request};
@@ -286,7 +286,7 @@ impl Sim {
     }
 
     /// What clients did, in the order of asking.
-    pub fn history(&self) -> &Pieces<Operation> {
+    pub fn history(&self) -> &ChunkedVec<Operation> {
         self.workload.history()
     }
 
@@ -316,7 +316,7 @@ impl Sim {
     }
 
     /// Every write that took effect, in the order of the log.
-    pub fn effects(&self) -> &Pieces<Effect> {
+    pub fn effects(&self) -> &ChunkedVec<Effect> {
         self.checker.effects()
     }
 

@@ -5,7 +5,7 @@ mod reader;
 use crate::network::Place;
 use raft_core::id::NodeId;
 use raft_core::raft::event::Event;
-use raft_core::sighting::Sighting;
+use raft_core::telemetry::StatusReport;
 use raft_core::time::Instant;
 use serde::Deserialize;
 use std::collections::VecDeque;
@@ -114,7 +114,7 @@ impl Trace {
 }
 
 /// What a node showed, as a line of JSON without its end: the form in which `raft-cli --json watch` prints it.
-pub fn print_sighting(sighting: &Sighting) -> String {
+pub fn print_sighting(sighting: &StatusReport) -> String {
     serde_json::to_string(sighting).expect("sightings are plain data")
 }
 
@@ -133,17 +133,17 @@ pub fn read_run(line: &str) -> Option<&str> {
 ///
 /// # Errors
 /// What is wrong with it, and in which column.
-pub fn read_sighting(line: &str) -> Result<Sighting, String> {
+pub fn read_sighting(line: &str) -> Result<StatusReport, String> {
     reader::read(line)
 }
 
 /// What a node showed, from the text of the frame in which a watcher is shown it; `None` for other frames.
-pub fn read_frame(text: &str) -> Option<Sighting> {
+pub fn read_frame(text: &str) -> Option<StatusReport> {
     #[derive(Deserialize)]
     struct Frame {
-        sighting: Sighting,
+        status_report: StatusReport,
     }
-    reader::read(text).ok().map(|Frame { sighting }| sighting)
+    reader::read(text).ok().map(|frame: Frame| frame.status_report)
 }
 
 impl fmt::Write for Trace {

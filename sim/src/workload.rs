@@ -12,10 +12,10 @@ use crate::options::{Options, WorkloadOptions};
 use crate::random::{Purpose, Random};
 use crate::sometimes::{Point, Sometimes};
 use raft_core::bytes::Bytes;
+use raft_core::collections::chunked_vec::ChunkedVec;
 use raft_core::error::Error;
 use raft_core::id::{ClientId, Index, NodeId, Sequence, Ticket};
 use raft_core::kv::command::{Item, Read, Session, Write};
-use raft_core::pieces::Pieces;
 use raft_core::request::{Consistency, Reply, Request, Response};
 use raft_core::time::Instant;
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ pub(crate) struct Workload {
     options: WorkloadOptions,
     random: Random,
     clients: Vec<Client>,
-    history: Pieces<Operation>,
+    history: ChunkedVec<Operation>,
     /// The places in it of what client 0 asked.
     pub(crate) commanded: Vec<usize>,
     /// The newest write of each key that any client knows of.
@@ -124,7 +124,7 @@ impl Workload {
         Self {
             random: Random::new(options.seed, Purpose::Workload),
             clients: vec![client; clients as usize + 1],
-            history: Pieces::default(),
+            history: ChunkedVec::default(),
             commanded: Vec::new(),
             newest: BTreeMap::new(),
             tickets: 0,
@@ -153,7 +153,7 @@ impl Workload {
         self.clients.len()
     }
 
-    pub(crate) fn history(&self) -> &Pieces<Operation> {
+    pub(crate) fn history(&self) -> &ChunkedVec<Operation> {
         &self.history
     }
 

@@ -2,8 +2,8 @@
 
 use raft_core::error::Error;
 use raft_core::id::{
-    ClientId, ClusterId, EntryId, Epoch, Incarnation, Index, NodeId, Round, Sequence, Start, Term,
-    Ticket,
+    ClientId, ClusterId, EntryId, Incarnation, Index, NodeId, Round, Sequence, Start, StreamId,
+    Term, Ticket,
 };
 use raft_core::kv::command::{Command, Condition, Item, Read, Session, Write};
 use raft_core::raft::disk::DiskHealth;
@@ -16,7 +16,7 @@ use raft_core::replica::{Envelope, PeerBody};
 use raft_core::request::{
     Changed, Consistency, Copies, FollowerStatus, Reply, Request, Response, Status,
 };
-use raft_core::sighting::{Kind, Sent, Sighting};
+use raft_core::telemetry::{Kind, Sent, StatusReport};
 use raft_core::time::{ClusterTime, Instant};
 use raft_core::wire::{Frame, Hello, PeerId, VERSION, Welcome};
 
@@ -38,8 +38,8 @@ pub(crate) fn frames() -> Vec<(String, Frame)> {
     for (name, response) in responses() {
         frames.push((format!("response {name}"), Frame::Response { id: 7, response }));
     }
-    frames.push(("watch".to_owned(), Frame::Watch));
-    frames.push(("sighting".to_owned(), Frame::Sighting(Box::new(sighting()))));
+    frames.push(("watch".to_owned(), Frame::Observe));
+    frames.push(("sighting".to_owned(), Frame::StatusReport(Box::new(sighting()))));
     frames
 }
 
@@ -138,11 +138,11 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
 
 fn messages() -> Vec<(&'static str, Body)> {
     let (campaign, last) = (Term(6), EntryId::new(5, 900));
-    let (epoch, round) = (Epoch(1), Round(77));
+    let (stream, round) = (StreamId(1), Round(77));
     let request = |pre_vote, transfer| Body::RequestVote { campaign, pre_vote, transfer, last };
     let life = Incarnation(7);
     let reply = |pre_vote, refused| Body::RequestVoteReply { campaign, pre_vote, life, refused };
-    let appended = |result| Body::AppendEntriesReply { epoch, round, result };
+    let appended = |result| Body::AppendEntriesReply { stream, round, result };
     let candidate = NodeId(2);
     let data = "piece".into();
     vec![
@@ -167,7 +167,7 @@ fn messages() -> Vec<(&'static str, Body)> {
         (
             "AppendEntries heartbeat",
             Body::AppendEntries {
-                epoch,
+                stream,
                 round,
                 prev: last,
                 commit: Index(899),
@@ -177,7 +177,7 @@ fn messages() -> Vec<(&'static str, Body)> {
         (
             "AppendEntries",
             Body::AppendEntries {
-                epoch,
+                stream,
                 round,
                 prev: last,
                 commit: Index(899),
@@ -194,7 +194,7 @@ fn messages() -> Vec<(&'static str, Body)> {
         (
             "InstallSnapshot",
             Body::InstallSnapshot {
-                epoch,
+                stream,
                 round,
                 meta: Box::new(meta()),
                 offset: 512,
@@ -204,7 +204,7 @@ fn messages() -> Vec<(&'static str, Body)> {
         ),
         (
             "InstallSnapshotReply",
-            Body::InstallSnapshotReply { epoch, round, last, next_offset: 517 },
+            Body::InstallSnapshotReply { stream, round, last, next_offset: 517 },
         ),
         ("TimeoutNow", Body::TimeoutNow),
         ("ReadIndex", Body::ReadIndex { number: 1000 }),
@@ -325,7 +325,7 @@ fn changed(index: Option<Index>) -> Changed {
     Changed { after: before.after_joint(), before, up, index }
 }
 
-fn sighting() -> Sighting {
+fn sighting() -> StatusReport {
     let (term, candidate, campaign) = (Term(5), NodeId(2), Term(6));
     let why = VoteRefusal::AlreadyVoted { candidate: NodeId(3) };
     let to = EntryId { term, index: Index(901) };
@@ -343,7 +343,7 @@ fn sighting() -> Sighting {
         Kind::ReadIndex,
         Kind::Forwarded,
     ];
-    Sighting {
+    StatusReport {
         at: Instant(2_000_000),
         status: status(),
         events: vec![

@@ -215,9 +215,9 @@ fn flood_of_pongs_is_cut_off_before_the_hello_and_after() {
 fn who_watches_can_ask_for_nothing_more() {
     let cluster = Cluster::start();
     block_on(async {
-        for more in [request(2), Frame::Watch.encode()] {
+        for more in [request(2), Frame::Observe.encode()] {
             let mut socket = welcomed(cluster.address(1)).await;
-            for frame in [Frame::Watch.encode(), more] {
+            for frame in [Frame::Observe.encode(), more] {
                 socket.feed(Message::Binary(frame.into())).await.unwrap();
             }
             socket.flush().await.unwrap();
@@ -231,8 +231,8 @@ fn watcher_that_sends_empty_fragments_is_cut_off() {
     let cluster = Cluster::start();
     block_on(async {
         let mut socket = welcomed(cluster.address(1)).await;
-        socket.send(Message::Binary(Frame::Watch.encode().into())).await.unwrap();
-        assert!(matches!(next_frame(&mut socket).await, Some(Frame::Sighting(_))));
+        socket.send(Message::Binary(Frame::Observe.encode().into())).await.unwrap();
+        assert!(matches!(next_frame(&mut socket).await, Some(Frame::StatusReport(_))));
         socket.get_mut().write_all(&empty_fragments(3_000)).await.unwrap();
         let sightings = socket.take(20).take_while(|message| ready(message.is_ok()));
         assert!(sightings.count().await < 20, "it is still shown the node");
@@ -291,7 +291,7 @@ fn watcher_too_many_is_told_that_others_watch() {
         let mut watchers = Vec::new();
         let refusal = loop {
             let mut socket = welcomed(cluster.address(1)).await;
-            socket.send(Message::Binary(Frame::Watch.encode().into())).await.unwrap();
+            socket.send(Message::Binary(Frame::Observe.encode().into())).await.unwrap();
             match next_frame(&mut socket).await {
                 Some(Frame::Goodbye(error)) => break error.to_string(),
                 _ => watchers.push(socket),

@@ -4,7 +4,7 @@
 use crate::cluster::Cluster;
 use crate::edit::edit;
 use crate::tape::Tape;
-use raft_core::id::{Epoch, Incarnation, NodeId, Round, Term};
+use raft_core::id::{Incarnation, NodeId, Round, StreamId, Term};
 use raft_core::raft::message::{Body, Message, SnapshotMeta};
 use raft_core::replica::{Envelope, PeerBody};
 use raft_core::time::ClusterTime;
@@ -60,9 +60,9 @@ fn invent(cluster: &mut Cluster, tape: &mut Tape) {
     }
     bytes.extend_from_slice(&crc32fast::hash(&bytes).to_le_bytes());
     let Ok(Snapshot { meta, .. }) = snapshot::decode(&bytes) else { return };
-    let (epoch, round) = (Epoch(1), Round(1));
+    let (stream, round) = (StreamId(1), Round(1));
     let body = Body::InstallSnapshot {
-        epoch,
+        stream,
         round,
         meta: Box::new(meta),
         offset: 0,

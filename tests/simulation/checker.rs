@@ -12,7 +12,7 @@ mod world;
 
 use crate::checker::world::{Node, World, broken, entry, set};
 use raft_core::config::Limits;
-use raft_core::id::{EntryId, Epoch, Incarnation, Index, NodeId, Round, Term};
+use raft_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
 use raft_core::kv::command::{Command, Condition, Write as StoreWrite};
 use raft_core::kv::store::Store;
 use raft_core::raft::HardState;
@@ -136,7 +136,7 @@ fn no_entry_is_acknowledged_before_it_is_on_disk() {
     let mut world = World::new();
     world.sync(1, 3, &[3]);
     let matched = |match_index| Body::AppendEntriesReply {
-        epoch: Epoch(1),
+        stream: StreamId(1),
         round: Round(1),
         result: AppendResult::Matched { match_index: Index(match_index) },
     };
@@ -163,7 +163,7 @@ fn no_leader_believes_more_than_is_on_a_disk() {
     let mut world = World::new();
     world.leader(1, 2, &[2, 2]).unwrap();
     world.sync(2, 2, &[2]);
-    let mut progress = Progress::new(Epoch(1), Incarnation::UNKNOWN, Index(2));
+    let mut progress = Progress::new(StreamId(1), Incarnation::UNKNOWN, Index(2));
     progress.matched(Index(1), Round(1));
     world.followers.insert(NodeId(2), progress.clone());
     let leader = Node { leads: true, ..Node::new(1, 2, &[2, 2]) };
@@ -228,7 +228,7 @@ fn no_leader_sends_a_follower_what_it_has() {
     let mut world = World::new();
     world.leader(1, 2, &[2]).unwrap();
     world.sync(2, 2, &[2]);
-    let mut progress = Progress::new(Epoch(1), Incarnation::UNKNOWN, Index(1));
+    let mut progress = Progress::new(StreamId(1), Incarnation::UNKNOWN, Index(1));
     progress.matched(Index(1), Round(1));
     progress.next_index = Index(1);
     world.followers.insert(NodeId(2), progress);

@@ -15,7 +15,7 @@ use crate::hunt::wanted::Watch;
 use crate::link::{Link, STEPS_MAX, Seen};
 use crate::play::Play;
 use crate::session::{Cluster, Session};
-use raft_core::seeded::Bug;
+use raft_core::injected::Bug;
 use raft_core::time::Instant;
 
 /// Seeds after which a search gives up: a browser plays them in a few minutes.

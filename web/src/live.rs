@@ -32,7 +32,7 @@ use raft_core::id::{Incarnation, NodeId, Term};
 use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::event::{Event, RoleName};
 use raft_core::request::Status;
-use raft_core::sighting::{EVENTS_MAX, Sighting};
+use raft_core::telemetry::{EVENTS_MAX, StatusReport};
 use raft_core::time::{Instant, micros};
 use sample::{FLIGHT, Samples};
 use seen::Seen;
@@ -133,7 +133,7 @@ impl Live {
     ///
     /// # Errors
     /// Why no node can have shown it; then nothing of it is taken in.
-    pub fn take_in(&mut self, at: Instant, sighting: Sighting) -> Result<(), String> {
+    pub fn take_in(&mut self, at: Instant, sighting: StatusReport) -> Result<(), String> {
         self.pass(at);
         believe(&sighting)?;
         let (id, status) = (sighting.status.node, &sighting.status);

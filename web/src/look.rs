@@ -323,7 +323,7 @@ pub(crate) fn joint(members: &Configuration) -> Option<[Vec<NodeId>; 2]> {
 /// heard from no quorum; none of one that will not stand. `now` is what its own clock shows.
 fn patience_us(sim: &Sim, raft: &Raft, now: Instant) -> Option<u64> {
     if let Some(due) = raft.election_due() {
-        return raft.may_stand().then(|| due.0.saturating_sub(now.0));
+        return raft.can_campaign().then(|| due.0.saturating_sub(now.0));
     }
     let raft::Role::Leader(leader) = raft.role() else { return None };
     let heard_at = |voter: &NodeId| match leader.followers.get(voter) {

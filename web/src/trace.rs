@@ -6,7 +6,7 @@ use crate::link::{Link, Seen};
 use crate::live::{NUMBER_MAX, believe};
 use crate::play::Play;
 use crate::session::Session;
-use raft_core::sighting::Sighting;
+use raft_core::telemetry::StatusReport;
 use raft_core::time::Instant;
 use raft_sim::trace::{print_run, print_sighting, read_run, read_sighting};
 
@@ -16,7 +16,7 @@ pub const BYTES_MAX: usize = 16 << 20;
 
 /// What was shown, and how long after the first line. All lines have the clock of who wrote them. With nothing
 /// shown, that one listened and heard nobody.
-pub type Moments = Vec<(Instant, Option<Sighting>)>;
+pub type Moments = Vec<(Instant, Option<StatusReport>)>;
 
 /// How long nothing is taken to have been recorded between a trace and one that was appended, in microseconds: so long that
 /// nothing is believed to have lasted through it.
@@ -105,7 +105,7 @@ pub fn too_long() -> String {
 }
 
 /// The time of a line, and its sighting if it has one, which a node could have shown and for whose cluster there is room.
-fn moment(line: &str) -> Result<(u64, Option<Sighting>), String> {
+fn moment(line: &str) -> Result<(u64, Option<StatusReport>), String> {
     let alone = line.strip_prefix("{\"at\":").and_then(|rest| rest.strip_suffix("}"));
     if let Some(at) = alone.and_then(|at| at.parse().ok()) {
         return Ok((at, None));

@@ -2,7 +2,7 @@
 //! core's seeded mistakes, which only a build that no node can be part of can make.
 
 use crate::session::Session;
-use raft_core::seeded::Bug;
+use raft_core::injected::Bug;
 
 /// A mistake to switch on.
 #[derive(Debug, PartialEq, Eq)]
@@ -134,17 +134,17 @@ impl WhatIf {
 }
 
 /// Whether this build can make mistakes.
-pub const CAN: bool = cfg!(seeded_bugs);
+pub const CAN: bool = cfg!(injected_bugs);
 
 /// The mistake of this name.
 pub fn named(name: &str) -> Option<&'static WhatIf> {
     ALL.iter().find(|what_if| what_if.name == name)
 }
 
-/// Makes this mistake from now on, or none. Without `--cfg seeded_bugs` the code has none to make.
+/// Makes this mistake from now on, or none. Without `--cfg injected_bugs` the code has none to make.
 pub fn make(what_if: Option<&WhatIf>) {
-    #[cfg(seeded_bugs)]
-    raft_core::seeded::make(what_if.map(|what_if| what_if.bug));
-    #[cfg(not(seeded_bugs))]
+    #[cfg(injected_bugs)]
+    raft_core::injected::make(what_if.map(|what_if| what_if.bug));
+    #[cfg(not(injected_bugs))]
     let _ = what_if;
 }

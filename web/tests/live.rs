@@ -16,7 +16,7 @@ use raft_core::raft::Raft;
 use raft_core::raft::event::{Event, RoleName, WhyFollower};
 use raft_core::raft::membership::{Goal, Member};
 use raft_core::replica::Replica;
-use raft_core::sighting::{EVENTS_MAX, Kind, Sent, Sighting};
+use raft_core::telemetry::{EVENTS_MAX, Kind, Sent, StatusReport};
 use raft_core::time::Instant;
 use raft_web::draw::{panels, stage, timeline};
 use raft_web::link::Link;
@@ -187,7 +187,7 @@ fn a_leader_that_hands_over_is_not_doubted_and_one_that_knows_of_no_other_is() {
         let mut live = Live::default();
         healthy(&mut live, 0, 200, &[1, 2, 3], 1, 1);
         let event = Event::BecameLeader { term: Term(2) };
-        let new = Sighting { events: vec![event], ..sighting(2, 2, 2, 7) };
+        let new = StatusReport { events: vec![event], ..sighting(2, 2, 2, 7) };
         live.take_in(ms(250), new).unwrap();
         // What node 1 shows next, it has known of the election or not.
         for at in [260, 300, 350] {
@@ -205,15 +205,15 @@ fn a_leader_that_hands_over_is_not_doubted_and_one_that_knows_of_no_other_is() {
 fn what_was_missed_is_said() {
     let mut live = Live::default();
     live.take_in(ms(1), sighting(1, 1, 1, 2)).unwrap();
-    live.take_in(ms(60), Sighting { missed: 12, left_out: 3, ..sighting(1, 1, 1, 2) }).unwrap();
+    live.take_in(ms(60), StatusReport { missed: 12, left_out: 3, ..sighting(1, 1, 1, 2) }).unwrap();
     let gaps: Vec<Turn> = live.scene(&view(None)).story.iter().map(|told| told.turn).collect();
     assert_eq!(gaps, [Turn::Gap, Turn::Started]);
     assert_eq!(live.state().last().map(String::as_str), Some("1 gap in what was seen"));
     live.stay(ms(30));
     assert!(live.state().iter().all(|words| !words.contains("gap")), "not before it");
     let events = vec![Event::BecameLeader { term: Term(1) }; EVENTS_MAX];
-    live.take_in(ms(90), Sighting { left_out: 500, ..sighting(1, 1, 1, 2) }).unwrap();
-    live.take_in(ms(140), Sighting { events, ..sighting(1, 1, 1, 2) }).unwrap();
+    live.take_in(ms(90), StatusReport { left_out: 500, ..sighting(1, 1, 1, 2) }).unwrap();
+    live.take_in(ms(140), StatusReport { events, ..sighting(1, 1, 1, 2) }).unwrap();
     live.follow();
     assert_eq!(live.state().last().map(String::as_str), Some("2 gaps in what was seen"));
 }
@@ -250,7 +250,7 @@ fn messages_are_sampled_and_fly_for_a_moment() {
             sent(Kind::Heartbeat),
             Sent { to: NodeId(99), ..sent(Kind::Vote) },
         ];
-        live.take_in(ms(at), Sighting { sent: heartbeats, ..sighting(1, 1, 1, 2) }).unwrap();
+        live.take_in(ms(at), StatusReport { sent: heartbeats, ..sighting(1, 1, 1, 2) }).unwrap();
     }
     let arrows = live.timeline(&view(None)).arrows;
     assert!((20..=26).contains(&arrows.len()), "{} arrows", arrows.len());
@@ -409,7 +409,7 @@ fn nothing_in_the_live_view_commands_a_cluster() {
 #[test]
 fn what_no_node_could_have_shown_is_not_taken_in() {
     let good = sighting(1, 1, 2, 7);
-    let wrong = |change: fn(&mut Sighting)| {
+    let wrong = |change: fn(&mut StatusReport)| {
         let mut sighting = good.clone();
         change(&mut sighting);
         sighting

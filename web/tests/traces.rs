@@ -7,7 +7,7 @@ mod draw;
 use draw::Draw;
 use raft_core::id::NodeId;
 use raft_core::raft::event::{Event, RoleName};
-use raft_core::sighting::Sighting;
+use raft_core::telemetry::StatusReport;
 use raft_core::time::Instant;
 use raft_sim::replay::Replay;
 use raft_sim::trace::{read_frame, read_run, read_sighting};
@@ -37,7 +37,7 @@ fn good() -> String {
     text
 }
 
-fn sightings(text: &str) -> Vec<(Instant, Sighting)> {
+fn sightings(text: &str) -> Vec<(Instant, StatusReport)> {
     let moments = trace::read(text).expect("a good trace").into_iter();
     moments.map(|(at, sighting)| (at, sighting.expect("a run writes no others"))).collect()
 }
@@ -46,7 +46,7 @@ fn sightings(text: &str) -> Vec<(Instant, Sighting)> {
 fn what_watchers_are_shown_is_a_line_of_a_trace_in_a_frame() {
     for line in good().lines().filter(|line| read_run(line).is_none()) {
         let sighting = read_sighting(line).expect("a good trace");
-        assert_eq!(read_frame(&format!("{{\"sighting\":{line}}}")), Some(sighting));
+        assert_eq!(read_frame(&format!("{{\"status_report\":{line}}}")), Some(sighting));
     }
     assert_eq!(read_frame("{\"goodbye\":\"not_found\"}"), None);
 }

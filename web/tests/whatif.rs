@@ -1,5 +1,5 @@
 //! Every mistake that a visitor can switch on: in its scenario a check turns red, and with the right code
-//! none does. Only a build with `--cfg seeded_bugs` can make them: `cargo xtask seeded-bugs --slice`.
+//! none does. Only a build with `--cfg injected_bugs` can make them: `cargo xtask injected-bugs --slice`.
 #![cfg(not(target_arch = "wasm32"))]
 
 use raft_web::hunt::{self, Hunt, Task};
@@ -44,8 +44,8 @@ fn right_code_passes_every_scenario() {
 
 #[test]
 #[cfg_attr(
-    not(seeded_bugs),
-    ignore = "this build makes no mistakes; cargo xtask seeded-bugs --slice"
+    not(injected_bugs),
+    ignore = "this build makes no mistakes; cargo xtask injected-bugs --slice"
 )]
 fn every_mistake_is_caught_in_its_scenario() {
     let _turn = turn();
@@ -79,8 +79,8 @@ fn every_mistake_is_caught_in_its_scenario() {
 
 #[test]
 #[cfg_attr(
-    not(seeded_bugs),
-    ignore = "this build makes no mistakes; cargo xtask seeded-bugs --slice"
+    not(injected_bugs),
+    ignore = "this build makes no mistakes; cargo xtask injected-bugs --slice"
 )]
 fn search_finds_a_link_to_a_failed_check_that_the_right_code_passes() {
     let _turn = turn();
@@ -100,7 +100,7 @@ fn search_finds_a_link_to_a_failed_check_that_the_right_code_passes() {
 }
 
 #[test]
-#[cfg(seeded_bugs)]
+#[cfg(injected_bugs)]
 fn sentence_counts_as_the_mistaken_code_does() {
     use raft_core::time::Instant;
     use raft_web::scene::timeline::Window;
@@ -118,9 +118,9 @@ fn sentence_counts_as_the_mistaken_code_does() {
 }
 
 #[test]
-#[cfg(seeded_bugs)]
+#[cfg(injected_bugs)]
 fn link_to_a_run_in_which_a_node_stops_opens_one_event_before() {
-    use raft_core::seeded::{Bug, make};
+    use raft_core::injected::{Bug, make};
     use raft_sim::replay::{Failure, Replay};
 
     let _turn = turn();

@@ -6,10 +6,10 @@ mod demo;
 mod deny;
 mod explore;
 mod fuzz;
+mod injected;
 mod instructions;
 mod mutants;
 mod run;
-mod seeded;
 mod soak;
 mod test;
 mod tools;
@@ -30,7 +30,7 @@ usage: cargo xtask COMMAND
   fuzz         any bytes into every reader, for as long as you say
   soak         simulated seeds, for as long as you say
   mutants      a thousand small mistakes in the core: do tests notice?
-  seeded-bugs  the mistakes of other Rafts: does the simulator catch each?
+  injected-bugs  the mistakes of other Rafts: does the simulator catch each?
   bench        how fast it is, beside etcd
   instructions what a request costs the core: has it become slower?
   deny         licences, advisories and duplicates of the dependencies
@@ -58,7 +58,7 @@ const COMMANDS: &[Command] = &[
     Command { name: "fuzz", help: fuzz::HELP, run: fuzz::run },
     Command { name: "soak", help: soak::HELP, run: soak::run },
     Command { name: "mutants", help: mutants::HELP, run: mutants::run },
-    Command { name: "seeded-bugs", help: seeded::HELP, run: seeded::run },
+    Command { name: "injected-bugs", help: injected::HELP, run: injected::run },
     Command { name: "bench", help: bench::HELP, run: bench::run },
     Command { name: "instructions", help: instructions::HELP, run: instructions::run },
     Command { name: "deny", help: deny::HELP, run: deny::run },

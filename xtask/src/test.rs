@@ -1,7 +1,7 @@
 //! `cargo xtask test`: everything CI runs.
 
 use crate::run::{self, Result, cargo};
-use crate::{chaos, deny, instructions, mutants, seeded, tools, web};
+use crate::{chaos, deny, injected, instructions, mutants, tools, web};
 use std::time::{Duration, Instant};
 
 pub(crate) const HELP: &str = "\
@@ -39,7 +39,7 @@ const STEPS: &[Step] = &[
     Step { name: "binaries", run: binaries },
     Step { name: "tests", run: tests },
     Step { name: "real faults", run: chaos::slice },
-    Step { name: "seeded bugs", run: || seeded::run(&["--slice"]) },
+    Step { name: "seeded bugs", run: || injected::run(&["--slice"]) },
     Step { name: "mutants", run: || mutants::run(&["--slice"]) },
     Step { name: "instructions", run: || instructions::run(&[]) },
     Step { name: "page in a browser", run: browser },

@@ -12,10 +12,10 @@
 
 use crate::error::Error;
 use crate::id::{ClientId, Index, Sequence};
+use crate::injected::{Bug, injected};
 use crate::kv::blocks::Blocks;
 use crate::kv::command::{Session, Written};
 use crate::kv::table::TOGETHER;
-use crate::seeded::{Bug, makes};
 
 /// One in so many sessions is forgotten when there are too many.
 const FORGOTTEN_SHARE: usize = 16;
@@ -51,7 +51,7 @@ impl Sessions {
     ) -> Result<Written, Error> {
         let known = self.by_client.get_mut(&session.client);
         match &known {
-            _ if makes(Bug::AppliesTwice) => {}
+            _ if injected(Bug::AppliesTwice) => {}
             Some(known) if session.sequence == known.sequence => return known.result.clone(),
             Some(known) if session.sequence < known.sequence => return Err(Error::SequencePassed),
             None if session.opened < self.forgotten => return Err(Error::SessionExpired),

@@ -3,12 +3,12 @@
 
 use crate::error::Error;
 use crate::id::{EntryId, Incarnation, Index, NodeId};
+use crate::injected::{Bug, injected};
 use crate::raft::event::{Event, WhyFollower};
 use crate::raft::membership::{Change, Configuration, Goal, Refusal};
 use crate::raft::message::{Body, Entry, Payload};
 use crate::raft::progress::{Mode, Progress};
 use crate::raft::{Raft, Role};
-use crate::seeded::{Bug, makes};
 use crate::time::Instant;
 use std::collections::BTreeMap;
 
@@ -53,7 +53,7 @@ impl Raft {
         self.may_change()?;
         let next = self.configuration().after(change, self.config.limits.members_max)?;
         if let Change::Promote(node) = change
-            && !makes(Bug::PromotesAtOnce)
+            && !injected(Bug::PromotesAtOnce)
         {
             self.has_caught_up(*node)?;
         }
@@ -69,11 +69,11 @@ impl Raft {
         let (index, newest) = self.configurations.newest();
         // Two leaders could else each change the members with a majority of their own (Ongaro, raft-dev
         // 2015).
-        if self.commit < leader.first && !makes(Bug::ChangesBeforeOwnCommit) {
+        if self.commit < leader.first && !injected(Bug::ChangesBeforeOwnCommit) {
             return Err(Refusal::TermNotCommitted);
         }
         let is_pending = *index > self.commit || newest.is_joint();
-        if is_pending && !makes(Bug::ConcurrentChanges) {
+        if is_pending && !injected(Bug::ConcurrentChanges) {
             return Err(Refusal::InProgress);
         }
         match leader.transfer {
@@ -222,13 +222,13 @@ impl Raft {
             configuration.members.get(node).is_some_and(|member| {
                 let is_first = member.incarnation == Incarnation::UNKNOWN;
                 !progress.lost && (is_first || progress.life == member.incarnation)
-            }) || makes(Bug::SameStreamAfterRejoin)
+            }) || injected(Bug::SameStreamAfterRejoin)
         });
         // What is under way from before is of another stream (drmingdrmer, raft-rejoin-bug).
-        let epoch = leader.next_epoch;
-        leader.next_epoch = epoch.next();
+        let stream = leader.next_stream;
+        leader.next_stream = stream.next();
         for member in configuration.members.values().filter(|member| member.id != id) {
-            let new = || Progress::new(epoch, member.incarnation, last);
+            let new = || Progress::new(stream, member.incarnation, last);
             leader.followers.entry(member.id).or_insert_with(new);
         }
         leader.lease_from = leader.reads.round().next();
@@ -239,7 +239,7 @@ impl Raft {
     pub(super) fn adopt_configurations(&mut self, first: Index) {
         let before = self.configurations.0.len();
         for index in first.0..=self.log.last_index().0 {
-            if makes(Bug::ConfigurationAtCommit) && index > self.commit.0 {
+            if injected(Bug::ConfigurationAtCommit) && index > self.commit.0 {
                 break;
             }
             if let Some(configuration) = self.log.configuration_at(Index(index)) {

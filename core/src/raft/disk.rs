@@ -1,8 +1,8 @@
 //! What this server's disk has been given, has finished, and has room for.
 
+use crate::collections::queue::Queue;
 use crate::error::Error;
 use crate::id::{Index, WriteSeq};
-use crate::queue::Queue;
 use crate::raft::event::Event;
 use crate::raft::log::Log;
 use crate::raft::message::{Entry, SnapshotMeta};

@@ -1,13 +1,13 @@
 //! Who may lead: elections (§5.2), the voting rule (§5.4.1), pre-votes (thesis §9.6) and the protection
 //! of a working leader from candidates that cannot hear it (thesis §4.2.3).
 
-use crate::id::{EntryId, Epoch, Incarnation, Index, NodeId, Round, Term};
+use crate::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
+use crate::injected::{Bug, injected};
 use crate::raft::event::{Event, WhyFollower};
 use crate::raft::message::{Body, Entry, Payload, VoteRefusal};
 use crate::raft::reads::Reads;
 use crate::raft::replication::Leader;
 use crate::raft::{Candidate, HardState, Raft, Role};
-use crate::seeded::{Bug, makes};
 use std::collections::BTreeMap;
 
 /// What a candidate asks for.
@@ -26,7 +26,7 @@ impl Raft {
     pub(super) fn on_election_timeout(&mut self) {
         // What it has said last, a vote or that it stands, may still wait for its disk.
         let is_held = !self.outbox.is_open();
-        if !self.may_stand() || is_held || self.disk_is_stalled() || self.is_bound_by_lease() {
+        if !self.can_campaign() || is_held || self.disk_is_stalled() || self.is_bound_by_lease() {
             return self.wait_for_a_leader();
         }
         self.forget_unwritable();
@@ -35,7 +35,7 @@ impl Raft {
             return self.become_candidate(self.term().next(), false, false);
         }
         let campaign = self.term().next();
-        let asks_first = !makes(Bug::NoPreVote);
+        let asks_first = !injected(Bug::NoPreVote);
         if asks_first {
             self.output.events.push(Event::PreVoteStarted { campaign });
         }
@@ -46,7 +46,7 @@ impl Raft {
     /// removal that is not committed does not count: it may be that nobody else can be elected, for want of
     /// the entry that removes this server. For the same reason a learner may stand whose vote others miss
     /// (thesis §4.2.2).
-    pub fn may_stand(&self) -> bool {
+    pub fn can_campaign(&self) -> bool {
         let id = self.id();
         let mut known = self.configurations.since(self.commit).iter();
         (known.any(|(_, configuration)| configuration.is_voter(id)) || self.lives.asked_in_vain)
@@ -113,7 +113,7 @@ impl Raft {
     pub(super) fn on_request_vote(&mut self, from: NodeId, is_stranger: bool, ballot: Ballot) {
         let Ballot { life, is_foreign, campaign, pre_vote, transfer, last } = ballot;
         // A transfer is the leader's own will.
-        let disturbs = makes(Bug::NoStickiness);
+        let disturbs = injected(Bug::NoStickiness);
         let leader_alive = self.live_leader().filter(|_| !transfer && !disturbs);
         let lease = self.is_bound_by_lease() && !transfer;
         let must_stay_out = self.must_stay_out(from, is_stranger, last) && !disturbs;
@@ -121,7 +121,7 @@ impl Raft {
             // §5.1. A pre-vote changes nothing, and one who hears a leader is not disturbed.
             self.become_follower(campaign, WhyFollower::LaterTerm { from });
         }
-        let is_behind = match makes(Bug::ComparesLength) {
+        let is_behind = match injected(Bug::ComparesLength) {
             true => last.index < self.log.last_index() || last.term < self.log.last().term,
             false => last < self.log.last(),
         };
@@ -261,14 +261,14 @@ impl Raft {
             transfer: None,
             lease_is_void: false,
             lease_from: Round(1),
-            next_epoch: Epoch(1),
+            next_stream: StreamId(1),
             uncommitted_bytes: uncommitted.map(Entry::size).sum(),
             clock: (self.now, time),
         });
         self.follow_configuration();
         self.output.events.push(Event::BecameLeader { term: self.term() });
         // §8: only an entry of its own term tells a leader what is committed.
-        if !makes(Bug::NoNoop) {
+        if !injected(Bug::NoNoop) {
             self.append(Payload::Noop);
         }
         self.on_leader_wake();

@@ -1,16 +1,16 @@
 //! The follower's side of AppendEntries (§5.3): whom to follow, what to take over, and what to acknowledge.
 
-use crate::id::{EntryId, Epoch, Index, NodeId, Round};
+use crate::id::{EntryId, Index, NodeId, Round, StreamId};
+use crate::injected::{Bug, injected};
 use crate::raft::event::{Event, WhyFollower};
 use crate::raft::message::{AppendResult, Body, Entry};
 use crate::raft::{Raft, Role};
-use crate::seeded::{Bug, makes};
 
 /// What a follower owes its leader an answer for. One answer covers all that arrived since the last,
 /// and another follows when the disk has caught up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Acknowledgement {
-    epoch: Epoch,
+    stream: StreamId,
     round: Round,
     /// The log equals the leader's up to here.
     pub(super) verified: Index,
@@ -42,17 +42,17 @@ impl Raft {
     pub(super) fn on_append_entries(
         &mut self,
         from: NodeId,
-        epoch: Epoch,
+        stream: StreamId,
         round: Round,
         prev: EntryId,
         commit: Index,
         entries: Vec<Entry>,
     ) {
-        if !self.follow(from, epoch, round, commit) {
+        if !self.follow(from, stream, round, commit) {
             return;
         }
         let known = prev.index < self.log.base().index;
-        if known && makes(Bug::CompactedIsConflict) {
+        if known && injected(Bug::CompactedIsConflict) {
             self.log.cut_after(self.log.base().index);
         }
         if !known && self.log.term_at(prev.index) != Some(prev.term) {
@@ -60,7 +60,7 @@ impl Raft {
             let hint = self.log.conflict_hint(prev);
             let result = AppendResult::Mismatch { refused: prev.index, hint };
             self.answered(round);
-            return self.send(from, Body::AppendEntriesReply { epoch, round, result });
+            return self.send(from, Body::AppendEntriesReply { stream, round, result });
         }
         let only_asks = entries.is_empty();
         let entries = self.log.admissible(prev.index, entries, self.disk.is_full);
@@ -90,7 +90,7 @@ impl Raft {
     pub(super) fn follow(
         &mut self,
         leader: NodeId,
-        epoch: Epoch,
+        stream: StreamId,
         round: Round,
         commit: Index,
     ) -> bool {
@@ -120,14 +120,14 @@ impl Raft {
             ),
         }
         let acknowledgement = &mut follower.acknowledgement;
-        if epoch > acknowledgement.epoch {
-            *acknowledgement = Acknowledgement { epoch, ..Acknowledgement::default() };
+        if stream > acknowledgement.stream {
+            *acknowledgement = Acknowledgement { stream, ..Acknowledgement::default() };
         }
         if round > acknowledgement.round {
             acknowledgement.round = round;
             acknowledgement.due = true;
         }
-        epoch == acknowledgement.epoch
+        stream == acknowledgement.stream
     }
 
     /// The log equals the leader's up to `index`. A question is answered at once, even with old news;
@@ -153,18 +153,18 @@ impl Raft {
         let Role::Follower(follower) = &mut self.role else { return };
         let Some(leader) = follower.leader else { return };
         let acknowledgement = &mut follower.acknowledgement;
-        let too_early = makes(Bug::AcknowledgesBeforeDurable);
+        let too_early = injected(Bug::AcknowledgesBeforeDurable);
         let match_index = if too_early { last } else { durable }.min(acknowledgement.verified);
         if !acknowledgement.due && match_index <= acknowledgement.acknowledged {
             return;
         }
         acknowledgement.due = false;
         acknowledgement.acknowledged = match_index;
-        let (epoch, round) = (acknowledgement.epoch, acknowledgement.round);
+        let (stream, round) = (acknowledgement.stream, acknowledgement.round);
         let result = match self.disk.is_full {
             true => AppendResult::Full { match_index },
             false => AppendResult::Matched { match_index },
         };
-        self.send(leader, Body::AppendEntriesReply { epoch, round, result });
+        self.send(leader, Body::AppendEntriesReply { stream, round, result });
     }
 }

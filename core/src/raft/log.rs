@@ -5,19 +5,19 @@
 //! index, the handed-out index and every mark under way are lowered to `i - 1`: a write that finishes
 //! after the truncation can then never vouch for the entries that took the place of its own.
 
+use crate::collections::chunked_vec::ChunkedVec;
+use crate::collections::queue::Queue;
 use crate::id::{EntryId, Index, Term, WriteSeq};
-use crate::pieces::Pieces;
-use crate::queue::Queue;
+use crate::injected::{Bug, injected};
 use crate::raft::membership::Configuration;
 use crate::raft::message::{Entry, Payload};
-use crate::seeded::{Bug, makes};
 
 /// Invariant: `base.index <= last_index()`, and `durable <= handed out <= last_index()`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Log {
     /// The entry before the first one held.
     base: EntryId,
-    entries: Pieces<Entry>,
+    entries: ChunkedVec<Entry>,
     /// Entries up to here were given to a write, or came from the disk.
     handed_out: Index,
     /// Bytes of the entries after `handed_out`.
@@ -123,12 +123,12 @@ impl Log {
     pub fn take_over(&mut self, prev: Index, entries: Vec<Entry>) -> Option<(Index, Index)> {
         let mut removed = None;
         let mut index = prev;
-        if makes(Bug::LateMessageTruncates) && prev >= self.base.index {
+        if injected(Bug::LateMessageTruncates) && prev >= self.base.index {
             self.cut_after(prev);
         }
         for entry in entries {
             index = index.next();
-            let is_compacted = index <= self.base.index && !makes(Bug::AppendsCompacted);
+            let is_compacted = index <= self.base.index && !injected(Bug::AppendsCompacted);
             if is_compacted || self.term_at(index) == Some(entry.term) {
                 continue;
             }
@@ -167,9 +167,9 @@ impl Log {
 
     /// Forgets entries up to `index`, which a snapshot includes, but none that no write has carried yet:
     /// the disk's log stays whole even where the snapshot takes longer to get there. Returns them.
-    pub fn compact(&mut self, index: Index) -> Pieces<Entry> {
+    pub fn compact(&mut self, index: Index) -> ChunkedVec<Entry> {
         let index = index.min(self.handed_out);
-        let Some(term) = self.term_at(index) else { return Pieces::default() };
+        let Some(term) = self.term_at(index) else { return ChunkedVec::default() };
         let forgotten = (index.0 - self.base.index.0) as usize;
         self.base = EntryId { term, index };
         self.entries.take_first(forgotten)
@@ -178,7 +178,7 @@ impl Log {
     /// Replaces the whole log by a snapshot up to `base`. The log agreed with the leader's up to
     /// `agreed`, the commit index; beyond it, nothing on disk counts until the snapshot is there. Returns
     /// the entries that went.
-    pub fn reset(&mut self, base: EntryId, agreed: Index) -> Pieces<Entry> {
+    pub fn reset(&mut self, base: EntryId, agreed: Index) -> ChunkedVec<Entry> {
         (self.base, self.unwritten_bytes) = (base, 0);
         self.lower_marks(agreed);
         std::mem::take(&mut self.entries)
@@ -214,12 +214,12 @@ impl Log {
 
     /// Every write up to `seq` is durable.
     pub fn persisted(&mut self, seq: WriteSeq) {
-        if makes(Bug::OlderReportOverwrites) && self.under_way.0.len() > 1 {
+        if injected(Bug::OlderReportOverwrites) && self.under_way.0.len() > 1 {
             self.under_way.0.truncate(1);
         }
         while let Some(last) = self.under_way.take_up_to(seq) {
             self.durable = self.durable.max(last);
-            if makes(Bug::ReportsAreNotCumulative) {
+            if injected(Bug::ReportsAreNotCumulative) {
                 break;
             }
         }

@@ -4,11 +4,11 @@
 //! majority after it (thesis §4.1). A change of more goes through a joint configuration, in which every
 //! decision needs a majority of both sets (§6). A member is a server *and* the life of its data directory:
 //! a life that was not admitted is a stranger under a known name, whose votes and acknowledgements count
-//! for nothing (see [`lives`](super::lives)).
+//! for nothing (see [`incarnation`](super::lives)).
 
 use crate::id::{Incarnation, Index, NodeId};
+use crate::injected::{Bug, injected};
 use crate::raft::quorum;
-use crate::seeded::{Bug, makes};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -183,10 +183,10 @@ impl Configuration {
     /// Whether those for which `yes` holds decide: a majority of the voters and, if the configuration
     /// is joint, also of the outgoing ones.
     pub fn has_quorum(&self, yes: impl Fn(NodeId) -> bool) -> bool {
-        if makes(Bug::LearnersCount) {
+        if injected(Bug::LearnersCount) {
             return quorum::has_majority(&self.members.keys().copied().collect(), &yes);
         }
-        if makes(Bug::JointLooksAtOneHalf) && self.voters.len() == 1 {
+        if injected(Bug::JointLooksAtOneHalf) && self.voters.len() == 1 {
             return quorum::has_majority(&self.voters, &yes);
         }
         quorum::has_majority(&self.voters, &yes) && quorum::has_majority(&self.outgoing, &yes)
@@ -194,11 +194,11 @@ impl Configuration {
 
     /// The largest value that a quorum has reached, when each voter has reached `value(voter)`.
     pub fn quorum_value<T: Ord + Copy>(&self, value: impl Fn(NodeId) -> T) -> Option<T> {
-        if makes(Bug::LearnersCount) {
+        if injected(Bug::LearnersCount) {
             return quorum::majority_value(&self.members.keys().copied().collect(), &value);
         }
         let incoming = quorum::majority_value(&self.voters, &value);
-        if makes(Bug::JointLooksAtOneHalf) && self.voters.len() == 1 {
+        if injected(Bug::JointLooksAtOneHalf) && self.voters.len() == 1 {
             return incoming;
         }
         let outgoing = quorum::majority_value(&self.outgoing, &value);
@@ -229,7 +229,7 @@ impl Configuration {
                 next.voters.insert(*node);
                 if let Goal::Replace(old) = goal {
                     match next.voters.remove(&old) {
-                        true if makes(Bug::OneStepExchange) => {}
+                        true if injected(Bug::OneStepExchange) => {}
                         true => next.outgoing.clone_from(&self.voters),
                         // It lost its vote meanwhile, and needs none any more.
                         false if next.learners.remove(&old).is_some() => {

@@ -1,7 +1,7 @@
 //! What servers say to each other, in the paper's words (§5, §7, Figures 2 and 13).
 
 use crate::bytes::Bytes;
-use crate::id::{EntryId, Epoch, Incarnation, Index, NodeId, Round, Term};
+use crate::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
 use crate::raft::membership::Configuration;
 use crate::time::ClusterTime;
 use serde::{Deserialize, Serialize};
@@ -97,7 +97,7 @@ pub enum Body {
     /// The leader's entries, or none as a heartbeat (§5.3).
     AppendEntries {
         /// The stream this belongs to.
-        epoch: Epoch,
+        stream: StreamId,
         /// The leader's newest round.
         round: Round,
         /// The entry before the first of `entries`.
@@ -110,7 +110,7 @@ pub enum Body {
     /// The answer.
     AppendEntriesReply {
         /// The stream that is answered.
-        epoch: Epoch,
+        stream: StreamId,
         /// The round that is answered.
         round: Round,
         /// How it went.
@@ -119,7 +119,7 @@ pub enum Body {
     /// A piece of the leader's snapshot, for a follower that needs entries the log no longer has (§7).
     InstallSnapshot {
         /// The stream this belongs to.
-        epoch: Epoch,
+        stream: StreamId,
         /// The leader's newest round.
         round: Round,
         /// Which snapshot. Boxed, since every message takes the room of the largest.
@@ -134,7 +134,7 @@ pub enum Body {
     /// The answer.
     InstallSnapshotReply {
         /// The stream that is answered.
-        epoch: Epoch,
+        stream: StreamId,
         /// The round that is answered.
         round: Round,
         /// Which snapshot.

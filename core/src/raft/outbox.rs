@@ -4,10 +4,10 @@
 //! crash could vote twice or follow two leaders of one term. So what is said after term or vote changed
 //! waits until that change is durable. Everything a server said before, it may say at once.
 
+use crate::collections::queue::Queue;
 use crate::id::{NodeId, WriteSeq};
-use crate::queue::Queue;
+use crate::injected::{Bug, injected};
 use crate::raft::message::Message;
-use crate::seeded::{Bug, makes};
 
 /// Most messages held: a disk that hangs must not fill the memory with answers to those who ask again and
 /// again. What is not held is lost, as in any network, and asked for again.
@@ -36,7 +36,7 @@ impl Outbox {
 
     /// Sends, now or when it may.
     pub fn send(&mut self, to: NodeId, message: Message) {
-        if self.is_open() || makes(Bug::VotesBeforeDurable) {
+        if self.is_open() || injected(Bug::VotesBeforeDurable) {
             self.ready.push((to, message));
         } else if self.held.0.len() < HELD_MAX {
             self.held.push(self.needs, (to, message));

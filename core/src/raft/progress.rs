@@ -4,9 +4,9 @@ mod chunks;
 
 pub use chunks::Chunks;
 
+use crate::collections::queue::Queue;
 use crate::config::{Config, Limits};
-use crate::id::{EntryId, Epoch, Incarnation, Index, Round};
-use crate::queue::Queue;
+use crate::id::{EntryId, Incarnation, Index, Round, StreamId};
 use crate::time::Instant;
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ const CLOGGING_PARTS: usize = 16;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Progress {
     /// The stream of this follower. Replies of another are ignored.
-    pub epoch: Epoch,
+    pub stream: StreamId,
     /// The life of the follower that answers; [`Incarnation::UNKNOWN`] until a founding member has.
     pub life: Incarnation,
     /// The follower lacks what it had acknowledged.
@@ -75,9 +75,9 @@ pub enum Mode {
 
 impl Progress {
     /// A follower of which nothing is known: its log may agree with the leader's up to the end.
-    pub fn new(epoch: Epoch, life: Incarnation, last: Index) -> Self {
+    pub fn new(stream: StreamId, life: Incarnation, last: Index) -> Self {
         Self {
-            epoch,
+            stream,
             life,
             lost: false,
             is_full: false,
@@ -264,7 +264,7 @@ mod tests {
     #[test]
     fn follower_that_was_silent_is_sent_its_chunk_again_at_once() {
         let patience = Duration::from_micros(100);
-        let mut progress = Progress::new(Epoch::default(), Incarnation(1), Index(0));
+        let mut progress = Progress::new(StreamId::default(), Incarnation(1), Index(0));
         progress.send_snapshot(EntryId::default(), Round::default());
         for (at, due) in [(0, Some(0)), (100, None), (201, Some(0))] {
             progress.heard(Instant(at), patience);
@@ -276,7 +276,7 @@ mod tests {
     #[test]
     fn what_is_acknowledged_makes_room_for_as_many_bytes_as_it_had() {
         let limits = Limits { append_window_bytes_max: 100, ..Limits::default() };
-        let mut progress = Progress::new(Epoch::default(), Incarnation(1), Index(0));
+        let mut progress = Progress::new(StreamId::default(), Incarnation(1), Index(0));
         progress.matched(Index(0), Round::default());
         progress.sent(Index(1), 60);
         progress.sent(Index(2), 60);

@@ -1,12 +1,12 @@
 //! Pure arithmetic over sets of voters.
 
 use crate::id::NodeId;
-use crate::seeded::{Bug, makes};
+use crate::injected::{Bug, injected};
 use std::collections::BTreeSet;
 
 /// How many of so many voters are a majority: more than half.
 pub fn majority(voters: usize) -> usize {
-    if makes(Bug::HalfIsMajority) { voters.div_ceil(2) } else { voters / 2 + 1 }
+    if injected(Bug::HalfIsMajority) { voters.div_ceil(2) } else { voters / 2 + 1 }
 }
 
 /// Whether more than half of `voters` say yes. An empty set agrees to everything: it is the outgoing
@@ -22,10 +22,10 @@ pub fn majority_value<T: Ord + Copy>(
     value: impl Fn(NodeId) -> T,
 ) -> Option<T> {
     let mut values: Vec<T> = voters.iter().map(|voter| value(*voter)).collect();
-    if !makes(Bug::UnsortedMatchIndexes) {
+    if !injected(Bug::UnsortedMatchIndexes) {
         values.sort_unstable();
     }
-    if makes(Bug::HalfIsMajority) {
+    if injected(Bug::HalfIsMajority) {
         return values.get(values.len() / 2).copied();
     }
     // Of n values in rising order, the one with n/2 at or above it besides itself.

@@ -8,14 +8,14 @@
 //! never used twice. A follower answers reads, too: it asks the leader how far to apply the log. Leases,
 //! if they are asked for, save the round and trust clocks instead (thesis §6.4.1).
 
+use crate::collections::queue::Queue;
 use crate::error::Error;
 use crate::id::{Index, NodeId, Round};
-use crate::queue::Queue;
+use crate::injected::{Bug, injected};
 use crate::raft::membership::Configuration;
 use crate::raft::message::Body;
 use crate::raft::progress::Progress;
 use crate::raft::{Follower, Raft, Role};
-use crate::seeded::{Bug, makes};
 use crate::time::Instant;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -102,7 +102,7 @@ impl Raft {
     fn take_read(&mut self, reader: Reader) {
         if let Role::Leader(leader) = &mut self.role {
             // Until an entry of its own term is committed, a leader does not know what is (§8).
-            let forgets = makes(Bug::ReadsBeforeOwnCommit) || makes(Bug::NoNoop);
+            let forgets = injected(Bug::ReadsBeforeOwnCommit) || injected(Bug::NoNoop);
             let index = if forgets { self.commit } else { self.commit.max(leader.first) };
             leader.reads.add(Pending { reader, index }, self.config.limits.requests_max);
         }
@@ -171,7 +171,7 @@ impl Raft {
     /// from its beginning, and by how much this clock may be slow and another fast.
     pub fn lease_left(&self, now: Instant) -> Duration {
         let timing = &self.config.timing;
-        let lies = makes(Bug::ReadsLocally);
+        let lies = injected(Bug::ReadsLocally);
         let drift = timing.lease_drift_percent.or(lies.then_some(0));
         let (Role::Leader(leader), Some(drift)) = (&self.role, drift) else {
             return Duration::ZERO;
@@ -181,7 +181,7 @@ impl Raft {
         let asked_today = leader.reads.quorum_round >= leader.lease_from;
         // With a transfer under way a successor may be elected at any moment.
         let is_handed_over = leader.lease_is_void || leader.transfer.is_some();
-        let is_sure = !is_handed_over || makes(Bug::LeaseDuringTransfer);
+        let is_sure = !is_handed_over || injected(Bug::LeaseDuringTransfer);
         match is_sure && self.commit >= leader.first {
             true if lies => lease,
             true if asked_today => lease.saturating_sub(now - leader.reads.quorum_at),
@@ -191,7 +191,7 @@ impl Raft {
 
     pub(super) fn confirm_reads(&mut self) {
         let mut confirmed = Vec::new();
-        let forgets = makes(Bug::ReadsBeforeOwnCommit) || makes(Bug::NoNoop);
+        let forgets = injected(Bug::ReadsBeforeOwnCommit) || injected(Bug::NoNoop);
         if let Role::Leader(leader) = &mut self.role
             && (self.commit >= leader.first || forgets)
         {
@@ -247,7 +247,7 @@ impl Reads {
     /// Whether no quorum has answered for so long that the leader had better give up (thesis §6.2): while
     /// others hear it they elect nobody (openraft #2080).
     pub(super) fn is_unanswered(&self, now: Instant, patience: Duration) -> bool {
-        now - self.quorum_at > patience && !makes(Bug::NoCheckQuorum)
+        now - self.quorum_at > patience && !injected(Bug::NoCheckQuorum)
     }
 
     /// While a leader can commit nothing reads wait. Of more than can wait the oldest were given up, or are asked again.

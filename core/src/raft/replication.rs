@@ -5,7 +5,8 @@
 //! that arrived together travels in one message.
 
 use crate::error::Error;
-use crate::id::{EntryId, Epoch, Incarnation, Index, NodeId, Round};
+use crate::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId};
+use crate::injected::{Bug, injected};
 use crate::raft::event::{Event, WhyFollower};
 use crate::raft::message::{AppendResult, Body, Entry, Message, Payload};
 use crate::raft::progress::{Mode, Progress};
@@ -13,7 +14,6 @@ use crate::raft::reads::Reads;
 use crate::raft::snapshot::ChunkWanted;
 use crate::raft::transfer::Transfer;
 use crate::raft::{Raft, Role};
-use crate::seeded::{Bug, makes};
 use crate::time::{ClusterTime, Instant, micros};
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ pub struct Leader {
     /// Only rounds from here on have asked the voters of today.
     pub(super) lease_from: Round,
     /// The stream of the next follower that is new.
-    pub(super) next_epoch: Epoch,
+    pub(super) next_stream: StreamId,
     /// Bytes of entries that are not committed.
     pub(super) uncommitted_bytes: usize,
     /// When this leader's term began, and the cluster's clock then.
@@ -151,15 +151,15 @@ impl Raft {
             let compacted = progress.next_index <= log.base().index;
             if compacted || progress.is_in_snapshot() {
                 // A transfer under way goes on, unless a newer snapshot has taken the place of its own.
-                if makes(Bug::NoSnapshotWhenCompacted) {
+                if injected(Bug::NoSnapshotWhenCompacted) {
                     continue;
                 }
                 let newest = self.snapshot.as_ref().expect("the log was compacted").last;
                 progress.send_snapshot(newest, round);
             }
-            let epoch = progress.epoch;
+            let stream = progress.stream;
             let mut send = |prev: EntryId, entries: Vec<Entry>| {
-                let body = Body::AppendEntries { epoch, round, prev, commit, entries };
+                let body = Body::AppendEntries { stream, round, prev, commit, entries };
                 self.outbox.send(*node, Message { term, founder, body });
             };
             let before = |next: Index| {
@@ -228,13 +228,13 @@ impl Raft {
         &mut self,
         from: NodeId,
         life: Incarnation,
-        epoch: Epoch,
+        stream: StreamId,
         round: Round,
         result: AppendResult,
     ) {
         // It may answer a message of an earlier term. If that was ours, too, its round was one of then, and must not confirm
         // a read of today.
-        if result == AppendResult::StaleTerm || !self.heard_from(from, life, epoch, round) {
+        if result == AppendResult::StaleTerm || !self.heard_from(from, life, stream, round) {
             return;
         }
         match result {
@@ -269,7 +269,7 @@ impl Raft {
 
     /// The follower lacks the entry at `refused`, or has another there; up to `hint` the logs may agree (§5.3).
     fn on_mismatch(&mut self, from: NodeId, round: Round, refused: Index, hint: EntryId) {
-        let agreed = match makes(Bug::HintDoesNotMove) {
+        let agreed = match injected(Bug::HintDoesNotMove) {
             true => refused,
             false => self.log.conflict_hint(hint).index.min(refused.prev()),
         };
@@ -303,12 +303,12 @@ impl Raft {
         &mut self,
         from: NodeId,
         life: Incarnation,
-        epoch: Epoch,
+        stream: StreamId,
         round: Round,
     ) -> bool {
         let id = self.id();
         let Role::Leader(leader) = &mut self.role else { return false };
-        let known = leader.followers.get_mut(&from).filter(|known| known.epoch == epoch);
+        let known = leader.followers.get_mut(&from).filter(|known| known.stream == stream);
         let Some(progress) = known else { return false };
         progress.life = life;
         progress.heard(self.now, self.config.timing.election_timeout_max);
@@ -329,7 +329,7 @@ impl Raft {
     pub(super) fn advance_commit(&mut self) {
         let (id, mut durable) = (self.id(), self.log.durable());
         let is_alone = || self.configuration().all_voters().eq([id]);
-        if makes(Bug::LeaderDoesNotWait) || (makes(Bug::LoneVoterDoesNotWait) && is_alone()) {
+        if injected(Bug::LeaderDoesNotWait) || (injected(Bug::LoneVoterDoesNotWait) && is_alone()) {
             durable = self.log.last_index();
         }
         let Role::Leader(leader) = &self.role else { return };
@@ -341,7 +341,7 @@ impl Raft {
             });
         let Some(reached) = reached.filter(|reached| *reached > self.commit) else { return };
         let is_own_term = self.log.term_at(reached) == Some(self.term());
-        if !is_own_term && !makes(Bug::CommitsOldTermsByCounting) {
+        if !is_own_term && !injected(Bug::CommitsOldTermsByCounting) {
             return;
         }
         let newly = (self.commit.next().0..=reached.0).filter_map(|i| self.log.entry(Index(i)));
@@ -360,7 +360,7 @@ impl Raft {
         let before = std::mem::replace(&mut self.commit, index);
         // The entries have come another way.
         self.incoming.take_if(|incoming| incoming.last.index <= index);
-        if makes(Bug::ConfigurationAtCommit) {
+        if injected(Bug::ConfigurationAtCommit) {
             self.adopt_configurations(before.next());
         }
         let term = self.log.term_at(index).expect("only entries of the log are committed");

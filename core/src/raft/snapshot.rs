@@ -4,13 +4,13 @@
 //! state.
 
 use crate::bytes::Bytes;
-use crate::id::{EntryId, Epoch, Incarnation, Index, NodeId, Round};
+use crate::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId};
+use crate::injected::{Bug, injected};
 use crate::raft::event::Event;
 use crate::raft::membership::Configurations;
 use crate::raft::message::{Body, Entry, SnapshotMeta};
 use crate::raft::progress::Progress;
 use crate::raft::{Raft, Role};
-use crate::seeded::{Bug, makes};
 use crate::time::Instant;
 
 /// A follower that has said nothing for so many election timeouts, two minutes as a rule, is away. It may be for
@@ -61,9 +61,9 @@ impl Raft {
         }
         let Entry { term, time, .. } = self.log.entry(applied)?;
         let mut in_force = self.configurations.0.iter().rfind(|(index, _)| *index <= applied)?;
-        if makes(Bug::SnapshotWithOldMembers) {
+        if injected(Bug::SnapshotWithOldMembers) {
             in_force = self.configurations.0.first()?;
-        } else if makes(Bug::SnapshotWithUncommittedMembers) {
+        } else if injected(Bug::SnapshotWithUncommittedMembers) {
             in_force = self.configurations.0.last()?;
         }
         if in_force.1.members.is_empty() {
@@ -144,9 +144,9 @@ impl Raft {
             progress.sent_chunk(offset, offset + data.len() as u64);
         }
         let next = progress.due_chunk(self.now, &self.config);
-        let (epoch, round) = (progress.epoch, leader.reads.round());
+        let (stream, round) = (progress.stream, leader.reads.round());
         let meta = Box::new(meta);
-        self.send(to, Body::InstallSnapshot { epoch, round, meta, offset, data, done });
+        self.send(to, Body::InstallSnapshot { stream, round, meta, offset, data, done });
         next.map(|offset| ChunkWanted { offset, ..wanted })
     }
 
@@ -154,18 +154,18 @@ impl Raft {
     pub(super) fn on_install_snapshot(
         &mut self,
         from: NodeId,
-        epoch: Epoch,
+        stream: StreamId,
         round: Round,
         chunk: Chunk,
     ) {
         let last = chunk.meta.last;
-        if !self.follow(from, epoch, round, last.index) {
+        if !self.follow(from, stream, round, last.index) {
             return;
         }
         let term_there = self.log.term_at(last.index);
         let has_it = term_there == Some(last.term)
-            || (makes(Bug::SnapshotByIndexOnly) && term_there.is_some());
-        let is_old = last.index <= self.commit && !makes(Bug::InstallsOlderSnapshot);
+            || (injected(Bug::SnapshotByIndexOnly) && term_there.is_some());
+        let is_old = last.index <= self.commit && !injected(Bug::InstallsOlderSnapshot);
         if is_old || has_it {
             // The log has it all: the leader need not send more.
             self.incoming = None;
@@ -189,7 +189,7 @@ impl Raft {
         }
         let next_offset = incoming.offset;
         self.answered(round);
-        self.send(from, Body::InstallSnapshotReply { epoch, round, last, next_offset });
+        self.send(from, Body::InstallSnapshotReply { stream, round, last, next_offset });
     }
 
     /// The chunk that has just arrived: to be read, and if it is the last, to be installed. If it cannot
@@ -211,7 +211,7 @@ impl Raft {
         self.output.forgotten.push(forgotten);
         self.commit = last.index;
         let configuration = self.configuration().clone();
-        if !makes(Bug::SnapshotLeavesConfiguration) {
+        if !injected(Bug::SnapshotLeavesConfiguration) {
             self.configurations = Configurations(vec![(last.index, meta.configuration.clone())]);
         }
         if configuration != meta.configuration {
@@ -238,12 +238,12 @@ impl Raft {
         &mut self,
         from: NodeId,
         life: Incarnation,
-        epoch: Epoch,
+        stream: StreamId,
         round: Round,
         snapshot: EntryId,
         next_offset: u64,
     ) {
-        if !self.heard_from(from, life, epoch, round) {
+        if !self.heard_from(from, life, stream, round) {
             return;
         }
         let Role::Leader(leader) = &mut self.role else { return };

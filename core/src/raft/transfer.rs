@@ -180,7 +180,7 @@ impl Raft {
     pub(super) fn on_timeout_now(&mut self, from: NodeId) {
         let follows =
             matches!(&self.role, Role::Follower(follower) if follower.leader == Some(from));
-        if !follows || !self.may_stand() || self.disk_is_stalled() {
+        if !follows || !self.can_campaign() || self.disk_is_stalled() {
             return;
         }
         self.output.events.push(Event::ToldToStand { leader: from });

@@ -7,7 +7,7 @@ use crate::kv::store::Store;
 use crate::raft::Role;
 use crate::raft::membership::Refusal;
 use crate::raft::message::Payload;
-use crate::replica::waiting::{Counting, Handover, Origin, PassedOn};
+use crate::replica::waiting::{Counting, Forwarded, Handover, Origin};
 use crate::replica::{PeerBody, Replica};
 use crate::request::{Consistency, Copies, Reply, Request, Response};
 use rand_core::Rng as _;
@@ -76,7 +76,7 @@ impl Replica {
                         Request::Write { session, write, count_copies },
                         Some(leader),
                         Origin::Client(ticket),
-                    ) => self.pass_on(leader, ticket, session, write, count_copies),
+                    ) => self.forward(leader, ticket, session, write, count_copies),
                     // What was passed on once is not passed on again: the first node looks anew. And to
                     // change the members twice is not the same as once.
                     (_, hint, _) => self.answer(origin, Err(Error::NotLeader { hint })),
@@ -118,7 +118,7 @@ impl Replica {
         }
     }
 
-    fn pass_on(
+    fn forward(
         &mut self,
         leader: NodeId,
         ticket: Ticket,
@@ -133,8 +133,8 @@ impl Replica {
         // The network may double what is passed on, so it goes in a session of this node's own.
         let lent = session.is_none().then(|| self.own_session());
         let due = self.now + self.config.timing.request_timeout;
-        let passed_on = PassedOn { ticket, leader: (leader, self.raft.term()), lent, bytes, due };
-        let ticket = self.waiting.pass_on(passed_on);
+        let passed_on = Forwarded { ticket, leader: (leader, self.raft.term()), lent, bytes, due };
+        let ticket = self.waiting.forward(passed_on);
         let request = Request::Write { session: session.or(lent), write, count_copies };
         self.send(leader, PeerBody::Forward { ticket, request: Box::new(request) });
     }
@@ -169,7 +169,7 @@ impl Replica {
             let error = if leads { Error::NoQuorum } else { Error::NotLeader { hint } };
             self.answer(origin, Err(error));
         }
-        for PassedOn { ticket, .. } in self.waiting.take_lost(in_power, self.now) {
+        for Forwarded { ticket, .. } in self.waiting.take_lost(in_power, self.now) {
             self.effects.reply.push((ticket, Err(Error::OutcomeUnknown)));
         }
         self.answer_transfers(hint);

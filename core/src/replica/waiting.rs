@@ -1,9 +1,9 @@
 //! Requests that wait for their answer.
 
+use crate::collections::queue::Queue;
 use crate::error::Error;
 use crate::id::{EntryId, Index, NodeId, Term, Ticket};
 use crate::kv::command::{Read, Session, Written};
-use crate::queue::Queue;
 use crate::raft::change::Outlook;
 use crate::raft::reads::{ConfirmedRead, ReadToken};
 use crate::request::Response;
@@ -21,7 +21,7 @@ pub(super) enum Origin {
 
 /// A request that was passed on to the leader.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct PassedOn {
+pub(super) struct Forwarded {
     pub(super) ticket: Ticket,
     /// To whom, and in which term.
     pub(super) leader: (NodeId, Term),
@@ -77,7 +77,7 @@ pub(super) struct Waiting {
     lists: VecDeque<(Origin, Read)>,
     counting: Vec<Counting>,
     /// By this node's own ticket; older ones first, and so due first.
-    passed_on: Queue<Ticket, PassedOn>,
+    passed_on: Queue<Ticket, Forwarded>,
     /// How long they are together.
     passed_on_bytes: usize,
     next_passed_on: Ticket,
@@ -215,7 +215,7 @@ impl Waiting {
         std::mem::take(&mut self.counting)
     }
 
-    pub(super) fn pass_on(&mut self, passed_on: PassedOn) -> Ticket {
+    pub(super) fn forward(&mut self, passed_on: Forwarded) -> Ticket {
         self.next_passed_on = self.next_passed_on.next();
         self.passed_on_bytes += passed_on.bytes;
         self.passed_on.push(self.next_passed_on, passed_on);
@@ -239,7 +239,7 @@ impl Waiting {
         response: Response,
         carries_once: bool,
     ) -> Option<(Ticket, Response)> {
-        let PassedOn { ticket, lent, bytes, .. } = self.passed_on.take(ticket)?;
+        let Forwarded { ticket, lent, bytes, .. } = self.passed_on.take(ticket)?;
         self.passed_on_bytes -= bytes;
         let nothing_done = |error: &Error| error.is_retriable() || *error == Error::DiskFull;
         let unknown = matches!(&response, Err(error) if !carries_once && nothing_done(error))
@@ -258,14 +258,14 @@ impl Waiting {
         &mut self,
         leader: Option<(NodeId, Term)>,
         now: Instant,
-    ) -> Vec<PassedOn> {
+    ) -> Vec<Forwarded> {
         let oldest = self.passed_on.0.front();
         if oldest.is_none_or(|(_, oldest)| oldest.due > now && Some(oldest.leader) == leader) {
             return Vec::new();
         }
-        let lost = |passed_on: &PassedOn| passed_on.due <= now || Some(passed_on.leader) != leader;
+        let lost = |passed_on: &Forwarded| passed_on.due <= now || Some(passed_on.leader) != leader;
         let all = self.passed_on.0.iter().map(|(_, passed_on)| *passed_on);
-        let taken: Vec<PassedOn> = all.filter(|passed_on| lost(passed_on)).collect();
+        let taken: Vec<Forwarded> = all.filter(|passed_on| lost(passed_on)).collect();
         self.passed_on_bytes -= taken.iter().map(|passed_on| passed_on.bytes).sum::<usize>();
         self.passed_on.0.retain(|(_, passed_on)| !lost(passed_on));
         taken

@@ -1,9 +1,9 @@
 //! From bytes back to what a node remembers.
 
 use crate::id::{EntryId, Index};
+use crate::injected::{Bug, injected};
 use crate::raft::HardState;
 use crate::raft::message::{Entry, SnapshotMeta};
-use crate::seeded::{Bug, makes};
 use crate::wal::record::{self, ALIGN, Body, Record};
 use crate::wal::{SEGMENT_HEADER_BYTES, SegmentHeader};
 use std::fmt;
@@ -181,11 +181,11 @@ impl Replay {
             let damage = Damage::Record { segment: *segment, offset: tail.offset };
             // Older segments went only after a record was durable in one of those that stayed.
             let lost_all = self.count == 1 && *segment > 1 && tail.offset == SEGMENT_HEADER_BYTES;
-            if lost_all || (self.is_followed && makes(Bug::TornTailIsDamage)) {
+            if lost_all || (self.is_followed && injected(Bug::TornTailIsDamage)) {
                 return Err(damage);
             }
         }
-        tail.torn = self.ended.is_some() || (self.is_followed && !makes(Bug::TornTailStays));
+        tail.torn = self.ended.is_some() || (self.is_followed && !injected(Bug::TornTailStays));
         self.replayed.finish()
     }
 }
@@ -241,7 +241,7 @@ fn fold(replayed: &mut Replayed, body: Body<'_>) -> Result<(), Damage> {
     } else if is_empty || body.first < replayed.first {
         (replayed.first, replayed.entries) = (body.first, body.entries.into_owned());
     } else {
-        if !makes(Bug::ReplayKeepsReplaced) {
+        if !injected(Bug::ReplayKeepsReplaced) {
             replayed.entries.truncate((body.first.0 - replayed.first.0) as usize);
         }
         replayed.entries.extend(body.entries.into_owned());
@@ -289,7 +289,7 @@ fn is_durable_after(segment: &[u8], salt: u32, position: u64) -> bool {
 /// Whether some record in `bytes`, which start at position `start`, was written when the log was
 /// durable beyond `position`.
 fn durable_record_in(bytes: &[u8], salt: u32, start: u64, position: u64) -> bool {
-    if makes(Bug::DamageIsTornTail) {
+    if injected(Bug::DamageIsTornTail) {
         return false;
     }
     synced_by(bytes, salt, start).is_some_and(|synced| synced > position)

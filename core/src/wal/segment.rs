@@ -2,9 +2,9 @@
 
 use crate::checksum::crc32;
 use crate::id::{ClusterId, EntryId, Incarnation, Index, NodeId};
+use crate::injected::{Bug, injected};
 use crate::raft::HardState;
 use crate::raft::message::SnapshotMeta;
-use crate::seeded::{Bug, makes};
 use crate::wal::record::{self, Body};
 use crate::wal::{Op, Replayed, Tail, Write};
 
@@ -192,7 +192,7 @@ impl Wal {
         }
         if self.is_first_in_segment() || !self.fits(&bytes) {
             // A segment begins with all that older segments say besides entries, so that they can go.
-            if !makes(Bug::SegmentWithoutVote) {
+            if !injected(Bug::SegmentWithoutVote) {
                 body.hard_state = Some(self.hard_state);
             }
             body.snapshot.clone_from(&self.snapshot);

@@ -9,7 +9,7 @@ use raft_core::id::NodeId;
 use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::event::{Event, RoleName};
 use raft_core::request::Status;
-use raft_core::sighting::Sighting;
+use raft_core::telemetry::StatusReport;
 use raft_core::time;
 use raft_core::wire::Frame;
 use serde_json::json;
@@ -47,7 +47,7 @@ const ADDRESSES_MAX: usize = 64;
 
 /// Something about the node at an address.
 enum News {
-    Seen(Box<Sighting>),
+    Seen(Box<StatusReport>),
     /// It does not answer any more, or not yet.
     Gone(Failure),
 }
@@ -83,7 +83,7 @@ pub(super) async fn run(addresses: &[String], all: bool, output: &Output) -> Res
                 // Of a node that starts again nobody could tell later how long it was gone.
                 written = Instant::now();
                 let at = time::Instant(time::micros(written - start));
-                output.json(&Sighting { at, ..*sighting })?;
+                output.json(&StatusReport { at, ..*sighting })?;
             }
             News::Seen(sighting) => {
                 let node = sighting.status.node;
@@ -153,7 +153,7 @@ impl State {
 
 impl Known {
     /// What to say of a sighting.
-    fn lines(&mut self, sighting: &Sighting, all: bool) -> Vec<String> {
+    fn lines(&mut self, sighting: &StatusReport, all: bool) -> Vec<String> {
         let mut lines = Vec::new();
         if self.state.set(State::Answers) {
             lines.push(describe(&sighting.status));
@@ -210,14 +210,14 @@ async fn watch(address: &str, news: &mpsc::Sender<(String, News)>) -> Failure {
         Ok(connection) => connection.socket,
         Err(failure) => return failure,
     };
-    if let Err(error) = socket.send(socket::encode(&Frame::Watch, Form::Binary)).await {
+    if let Err(error) = socket.send(socket::encode(&Frame::Observe, Form::Binary)).await {
         return gone(error.to_string());
     }
     // Second by second: when we were held up ourselves, what the node said meanwhile has not been read yet.
     let mut silent_seconds = 0;
     while silent_seconds < SILENT_SECONDS_MAX {
         match timeout(Duration::from_secs(1), next_frame(&mut socket)).await {
-            Ok(Ok((Frame::Sighting(sighting), _))) => {
+            Ok(Ok((Frame::StatusReport(sighting), _))) => {
                 silent_seconds = 0;
                 // Who takes them ends with the process.
                 let _ = news.send((address.to_owned(), News::Seen(sighting))).await;

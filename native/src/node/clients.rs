@@ -117,7 +117,7 @@ impl<'a> Session<'a> {
                     continue;
                 }
                 sighting = next(&mut self.sightings) => {
-                    let frame = socket::encode(&Frame::Sighting(Box::new(sighting)), self.form);
+                    let frame = socket::encode(&Frame::StatusReport(Box::new(sighting)), self.form);
                     in_time(SEND_TIMEOUT, socket.send(frame)).await
                 }
                 _ = ping.tick() => {
@@ -184,7 +184,7 @@ impl<'a> Session<'a> {
                 self.under_way_bytes += bytes;
                 Ok(Some((id, request)))
             }
-            Some((Frame::Watch, _)) => {
+            Some((Frame::Observe, _)) => {
                 self.sightings = Some(self.node.watchers.subscribe().map_err(Fault::Foul)?);
                 self.renew_ration(socket);
                 Ok(None)

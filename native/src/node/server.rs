@@ -21,7 +21,7 @@ use raft_core::raft::event::Event;
 use raft_core::raft::membership::{Configuration, Member};
 use raft_core::replica::{Effects, Envelope, Input, Replica};
 use raft_core::request::{Request, Response};
-use raft_core::sighting::Collected;
+use raft_core::telemetry::Collected;
 use raft_core::wal::Snapshot;
 use std::future::{poll_fn, ready};
 use std::mem::replace;

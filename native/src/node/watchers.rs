@@ -3,7 +3,7 @@
 
 use raft_core::error::Error;
 use raft_core::replica::Effects;
-use raft_core::sighting::{Collected, Sighting};
+use raft_core::telemetry::{Collected, StatusReport};
 use raft_core::time::Instant;
 use std::future::pending;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ const SIGHTINGS_MAX: usize = 64;
 
 /// Where watchers are shown the node.
 #[derive(Debug)]
-pub struct Watchers(Sender<Arc<Sighting>>);
+pub struct Watchers(Sender<Arc<StatusReport>>);
 
 /// What they are yet to be shown.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ pub struct Shown {
 /// What one watcher is shown.
 #[derive(Debug)]
 pub struct Sightings {
-    receiver: Receiver<Arc<Sighting>>,
+    receiver: Receiver<Arc<StatusReport>>,
     /// How many were lost since the last that was not.
     missed: u64,
 }
@@ -56,7 +56,7 @@ impl Watchers {
         shown: &mut Shown,
         effects: &Effects,
         now: Instant,
-        sight: impl FnOnce(&mut Collected) -> Sighting,
+        sight: impl FnOnce(&mut Collected) -> StatusReport,
     ) {
         if self.0.receiver_count() == 0 {
             if shown.at.is_some() {
@@ -93,13 +93,13 @@ impl Watchers {
 }
 
 /// The next sighting, for whoever watches; for all others there is none.
-pub async fn next(sightings: &mut Option<Sightings>) -> Sighting {
+pub async fn next(sightings: &mut Option<Sightings>) -> StatusReport {
     loop {
         let Some(Sightings { receiver, missed }) = sightings else { return pending().await };
         match receiver.recv().await {
             Ok(sighting) => {
                 let missed = std::mem::take(missed);
-                return Sighting { missed, ..Sighting::clone(&sighting) };
+                return StatusReport { missed, ..StatusReport::clone(&sighting) };
             }
             Err(RecvError::Lagged(count)) => *missed += count,
             // The loop has ended, and this life of the node with it.
@@ -117,7 +117,7 @@ mod tests {
     use raft_core::raft::membership::Configuration;
     use raft_core::request::Status;
 
-    fn sighting(at: Instant) -> Sighting {
+    fn sighting(at: Instant) -> StatusReport {
         let status = Status {
             node: NodeId(1),
             role: RoleName::Follower,
@@ -134,7 +134,7 @@ mod tests {
             followers: Vec::new(),
         };
         let (events, sent, tail) = (Vec::new(), Vec::new(), Vec::new());
-        Sighting { at, status, events, sent, tail, left_out: 0, missed: 0 }
+        StatusReport { at, status, events, sent, tail, left_out: 0, missed: 0 }
     }
 
     #[tokio::test]

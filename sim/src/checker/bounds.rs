@@ -71,7 +71,7 @@ pub(super) fn check_message(
 ) -> Check {
     let node = view.node;
     match &message.body {
-        Body::AppendEntries { entries, prev, epoch, .. } if !entries.is_empty() => {
+        Body::AppendEntries { entries, prev, stream, .. } if !entries.is_empty() => {
             let bytes: usize = entries.iter().map(Entry::size).sum();
             let fits = entries.len() <= limits.append_entries_max.max(1)
                 && (bytes <= limits.append_bytes_max || entries.len() == 1);
@@ -82,7 +82,7 @@ pub(super) fn check_message(
             // One that turned out to have lost its data is counted anew, in the same step or soon. Small
             // entries for a full disk go with a question, and where the logs agree is not known then.
             let is_counted =
-                |p: &&Progress| p.epoch == *epoch && !p.lost && p.mode == Mode::Replicate;
+                |p: &&Progress| p.stream == *stream && !p.lost && p.mode == Mode::Replicate;
             let Some(progress) = progress.filter(is_counted) else { return Ok(()) };
             let before = (progress.match_index.next().0..=prev.index.0)
                 .filter_map(|index| view.log.entry(Index(index)));

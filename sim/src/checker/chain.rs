@@ -2,8 +2,8 @@
 
 use crate::checker::fingerprint::fingerprint;
 use crate::checker::violation::{Broken, Check, Property, ensure};
+use raft_core::collections::chunked_vec::ChunkedVec;
 use raft_core::id::{EntryId, Index, NodeId, Term};
-use raft_core::pieces::Pieces;
 use raft_core::raft::log::Log;
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::{Entry, Payload};
@@ -22,13 +22,13 @@ pub(super) struct Link {
 
 /// By index, then by term: each entry that was in any log.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Chains(Pieces<Vec<Link>>);
+pub(super) struct Chains(ChunkedVec<Vec<Link>>);
 
 /// The log of one node as it was last seen.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SeenLog {
     base: (EntryId, Chain),
-    entries: Pieces<(Term, Chain)>,
+    entries: ChunkedVec<(Term, Chain)>,
 }
 
 impl Chains {
@@ -96,7 +96,7 @@ impl SeenLog {
             let facts = format!("a log begins after entry {base}, which was in no log");
             return Err(Broken { property: Property::LogMatching, facts });
         };
-        Ok(Self { base: (base, chain), entries: Pieces::default() })
+        Ok(Self { base: (base, chain), entries: ChunkedVec::default() })
     }
 
     pub(super) fn base(&self) -> EntryId {

@@ -1,7 +1,7 @@
 //! Two clusters of one name: a node follows nobody who leads another than the one that it remembers.
 
 use crate::checker::violation::{Check, Property, ensure};
-use raft_core::id::{EntryId, Epoch, Incarnation, Index, NodeId, Round};
+use raft_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId};
 use raft_core::kv::store::Store;
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::{Body, Entry, Message, Payload, SnapshotMeta};
@@ -13,7 +13,7 @@ use raft_core::wal::snapshot;
 pub(crate) fn check_foreign_leader(node: &Replica, now: Instant) -> Check {
     let raft = node.raft();
     let (to, founder, term) = (raft.id(), Incarnation(u64::MAX), raft.term().next());
-    let (epoch, round, time) = (Epoch(1), Round(1), ClusterTime(0));
+    let (stream, round, time) = (StreamId(1), Round(1), ClusterTime(0));
     let last = EntryId { term, index: raft.log().last_index().next() };
     let configuration = Configuration { founder, ..raft.configuration().clone() };
     let meta = SnapshotMeta { last, time, configuration };
@@ -21,8 +21,8 @@ pub(crate) fn check_foreign_leader(node: &Replica, now: Instant) -> Check {
     let entries = vec![Entry { term, time, payload: Payload::Noop }];
     let (prev, commit) = (EntryId::default(), Index(1));
     let bodies = [
-        Body::AppendEntries { epoch, round, prev, commit, entries },
-        Body::InstallSnapshot { epoch, round, meta: Box::new(meta), offset: 0, data, done: true },
+        Body::AppendEntries { stream, round, prev, commit, entries },
+        Body::InstallSnapshot { stream, round, meta: Box::new(meta), offset: 0, data, done: true },
         Body::TimeoutNow,
     ];
     bodies.into_iter().try_for_each(|body| {

@@ -2,8 +2,8 @@
 //! remembers after a crash.
 
 use crate::checker::violation::{Broken, Check, Property, ensure};
+use raft_core::collections::queue::Queue;
 use raft_core::id::{EntryId, Index, NodeId, Term, WriteSeq};
-use raft_core::queue::Queue;
 use raft_core::raft::HardState;
 use raft_core::raft::disk::Durable;
 use raft_core::wal::Write;

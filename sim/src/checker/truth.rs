@@ -7,12 +7,12 @@ use crate::linearizability::certificate::Effect;
 use crate::linearizability::{Call, Operation, Outcome};
 use crate::sometimes::{Point, Sometimes};
 use raft_core::bytes::Bytes;
+use raft_core::collections::chunked_vec::ChunkedVec;
 use raft_core::config::Limits;
 use raft_core::error::Error;
 use raft_core::id::{ClientId, Index, NodeId, Sequence};
 use raft_core::kv::command::{Command, Condition, Session, Written};
 use raft_core::kv::store::Store;
-use raft_core::pieces::Pieces;
 use raft_core::raft::disk::Durable;
 use raft_core::raft::message::{Entry, Payload};
 use std::collections::BTreeMap;
@@ -24,20 +24,20 @@ pub(super) struct Truth {
     applied: Index,
     store: Store,
     /// The fingerprint of the state after each entry, by its index.
-    states: Pieces<u64>,
+    states: ChunkedVec<u64>,
     /// The keys once more, kept in the plainest way: values with their revisions.
     plain: BTreeMap<Bytes, (Bytes, Index)>,
     /// What the newest write of each session was answered when it first stood in the log.
     answers: BTreeMap<ClientId, (Sequence, Result<Written, Error>)>,
     /// Every write that took effect, in order.
-    effects: Pieces<Effect>,
+    effects: ChunkedVec<Effect>,
 }
 
 impl Truth {
     pub(super) fn new(limits: Limits) -> Self {
         Self {
             limits,
-            states: Pieces::from_iter([fingerprint(&Store::default())]),
+            states: ChunkedVec::from_iter([fingerprint(&Store::default())]),
             ..Self::default()
         }
     }
@@ -126,7 +126,7 @@ impl Truth {
     }
 
     /// Every write that took effect, in order.
-    pub(super) fn effects(&self) -> &Pieces<Effect> {
+    pub(super) fn effects(&self) -> &ChunkedVec<Effect> {
         &self.effects
     }
 

@@ -3,7 +3,7 @@
 
 use crate::cluster::Sim;
 use raft_core::replica::Effects;
-use raft_core::sighting::{Collected, Sighting};
+use raft_core::telemetry::{Collected, StatusReport};
 use raft_core::time::Instant;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const QUIET_INTERVAL: Duration = Duration::from_millis(500);
 /// What was shown and not yet taken, and what is about to be.
 #[derive(Clone, Debug)]
 pub(crate) struct Sightings {
-    shown: Vec<Sighting>,
+    shown: Vec<StatusReport>,
     collected: Vec<Collected>,
     /// In which of its starts each node showed something last, and when.
     last: Vec<Option<(u64, Instant)>>,
@@ -40,7 +40,7 @@ impl Sim {
 
     /// What the nodes have shown since it was last taken, in the order of time. All of it is by one clock,
     /// that of the run.
-    pub fn take_sightings(&mut self) -> Vec<Sighting> {
+    pub fn take_sightings(&mut self) -> Vec<StatusReport> {
         self.sightings.as_mut().map(|kept| std::mem::take(&mut kept.shown)).unwrap_or_default()
     }
 

@@ -403,7 +403,7 @@ impl de::Error for Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_core::sighting::Kind;
+    use raft_core::telemetry::Kind;
     use serde::{Deserialize, Serialize};
     use std::collections::BTreeMap;
 

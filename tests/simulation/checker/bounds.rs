@@ -3,7 +3,7 @@
 use crate::checker::world::{Node, World, broken, entry, set};
 use raft_core::bytes::Bytes;
 use raft_core::config::Limits;
-use raft_core::id::{EntryId, Epoch, Incarnation, Index, NodeId, Round, Term};
+use raft_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::{Body, Entry, SnapshotMeta};
 use raft_core::raft::progress::{Mode, Progress};
@@ -15,9 +15,9 @@ fn no_more_goes_into_a_message_than_the_limits_say() {
     let mut world = World::new();
     world.sync(1, 3, &[]);
     let entries = vec![entry(3); Limits::default().append_entries_max + 1];
-    let (epoch, round) = (Epoch(1), Round(1));
+    let (stream, round) = (StreamId(1), Round(1));
     let (prev, commit) = (EntryId::default(), Index(0));
-    let append = Body::AppendEntries { epoch, round, prev, commit, entries };
+    let append = Body::AppendEntries { stream, round, prev, commit, entries };
     assert_eq!(broken(world.say(1, 3, append)), Property::Bounds);
 }
 
@@ -27,9 +27,9 @@ fn no_more_bytes_go_into_a_message_than_the_limits_say() {
     let mut world = World::with(limits);
     world.sync(1, 3, &[]);
     let append = |entries| {
-        let (epoch, round) = (Epoch(1), Round(1));
+        let (stream, round) = (StreamId(1), Round(1));
         let (prev, commit) = (EntryId::default(), Index(0));
-        Body::AppendEntries { epoch, round, prev, commit, entries: vec![entry(3); entries] }
+        Body::AppendEntries { stream, round, prev, commit, entries: vec![entry(3); entries] }
     };
     world.say(1, 3, append(2)).unwrap();
     assert_eq!(broken(world.say(1, 3, append(3))), Property::Bounds);
@@ -41,13 +41,13 @@ fn no_more_is_under_way_to_a_follower_than_the_limits_say() {
     let mut world = World::with(limits);
     world.leader(1, 2, &[2, 2, 2, 2]).unwrap();
     world.sync(1, 2, &[2, 2, 2, 2]);
-    let mut progress = Progress::new(Epoch(1), Incarnation::UNKNOWN, Index(0));
+    let mut progress = Progress::new(StreamId(1), Incarnation::UNKNOWN, Index(0));
     progress.mode = Mode::Replicate;
     world.followers.insert(NodeId(2), progress);
     let mut send = |before: u64| {
         let prev = EntryId { term: Term(2), index: Index(before) };
-        let (epoch, round, commit) = (Epoch(1), Round(1), Index(0));
-        let append = Body::AppendEntries { epoch, round, prev, commit, entries: vec![entry(2)] };
+        let (stream, round, commit) = (StreamId(1), Round(1), Index(0));
+        let append = Body::AppendEntries { stream, round, prev, commit, entries: vec![entry(2)] };
         let leader = Node { leads: true, ..Node::new(1, 2, &[2, 2, 2, 2]) };
         world.says(leader, append)
     };
@@ -98,7 +98,7 @@ fn no_more_of_a_snapshot_goes_into_a_message_than_the_limits_say() {
     let mut world = World::with(Limits { snapshot_chunk_bytes: 4, ..Limits::default() });
     world.sync(1, 3, &[]);
     let chunk = |bytes: usize| Body::InstallSnapshot {
-        epoch: Epoch(1),
+        stream: StreamId(1),
         round: Round(1),
         meta: Box::new(SnapshotMeta {
             last: EntryId::default(),

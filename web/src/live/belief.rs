@@ -1,7 +1,7 @@
 //! What is believed of a sighting, wherever it came from: of a file, or of a node.
 
 use raft_core::id::Index;
-use raft_core::sighting::{Sighting, TAIL_MAX};
+use raft_core::telemetry::{StatusReport, TAIL_MAX};
 
 /// Numbers in a sighting are at most this: what every program can hold in a number of JSON.
 pub(crate) const NUMBER_MAX: u64 = 1 << 53;
@@ -10,7 +10,7 @@ pub(crate) const NUMBER_MAX: u64 = 1 << 53;
 ///
 /// # Errors
 /// Why it could not.
-pub fn believe(sighting: &Sighting) -> Result<(), String> {
+pub fn believe(sighting: &StatusReport) -> Result<(), String> {
     let status = &sighting.status;
     let indexes = [
         status.last_index,

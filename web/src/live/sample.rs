@@ -3,7 +3,7 @@
 use crate::record::{Arrow, bound};
 use crate::scene::Kind;
 use raft_core::id::{NodeId, Term};
-use raft_core::sighting::{self, Sent};
+use raft_core::telemetry::{self, Sent};
 use raft_core::time::Instant;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -95,18 +95,18 @@ impl Samples {
 }
 
 /// What a message is and, for an answer, whether it is a yes.
-fn kind(kind: sighting::Kind) -> (Kind, Option<bool>) {
+fn kind(kind: telemetry::Kind) -> (Kind, Option<bool>) {
     match kind {
-        sighting::Kind::PreVote => (Kind::PreVote, None),
-        sighting::Kind::Vote => (Kind::Vote, None),
-        sighting::Kind::TimeoutNow => (Kind::HandOver, None),
-        sighting::Kind::Granted => (Kind::Vote, Some(true)),
-        sighting::Kind::Refused => (Kind::Vote, Some(false)),
-        sighting::Kind::Heartbeat => (Kind::Heartbeat, None),
-        sighting::Kind::Entries { count } => (Kind::Append(count as usize), None),
-        sighting::Kind::Stored => (Kind::Append(1), Some(true)),
-        sighting::Kind::Rejected => (Kind::Append(1), Some(false)),
-        sighting::Kind::Snapshot => (Kind::Snapshot, None),
-        sighting::Kind::ReadIndex | sighting::Kind::Forwarded => (Kind::Forward, None),
+        telemetry::Kind::PreVote => (Kind::PreVote, None),
+        telemetry::Kind::Vote => (Kind::Vote, None),
+        telemetry::Kind::TimeoutNow => (Kind::HandOver, None),
+        telemetry::Kind::Granted => (Kind::Vote, Some(true)),
+        telemetry::Kind::Refused => (Kind::Vote, Some(false)),
+        telemetry::Kind::Heartbeat => (Kind::Heartbeat, None),
+        telemetry::Kind::Entries { count } => (Kind::Append(count as usize), None),
+        telemetry::Kind::Stored => (Kind::Append(1), Some(true)),
+        telemetry::Kind::Rejected => (Kind::Append(1), Some(false)),
+        telemetry::Kind::Snapshot => (Kind::Snapshot, None),
+        telemetry::Kind::ReadIndex | telemetry::Kind::Forwarded => (Kind::Forward, None),
     }
 }

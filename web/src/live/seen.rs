@@ -6,7 +6,7 @@ use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::event::RoleName;
 use raft_core::raft::membership::Configuration;
 use raft_core::request::FollowerStatus;
-use raft_core::sighting::Sighting;
+use raft_core::telemetry::StatusReport;
 use raft_core::time::Instant;
 use std::rc::Rc;
 use std::time::Duration;
@@ -33,7 +33,7 @@ pub(super) struct Seen {
 }
 
 impl Seen {
-    pub(super) fn of(at: Instant, cluster: u32, sighting: &Sighting) -> Self {
+    pub(super) fn of(at: Instant, cluster: u32, sighting: &StatusReport) -> Self {
         let status = sighting.status.clone();
         Self {
             at,

@@ -67,7 +67,7 @@ fn count(sim: &Sim, node: NodeId, heeds_cuts: bool) -> Option<Chance> {
         votes: members.all_voters().filter(|voter| votes(*voter)).count(),
         voters: members.all_voters().count(),
         // One whose removal is not committed stands too (thesis §4.2.2).
-        wins: (members.is_voter(node) || candidate.may_stand()) && members.has_quorum(votes),
+        wins: (members.is_voter(node) || candidate.can_campaign()) && members.has_quorum(votes),
     })
 }
 

@@ -184,8 +184,8 @@ fn up(run: &Run, node: &Node, replica: &Replica) -> Vec<Fact> {
         }
         raft::Role::Follower(_) => {}
     }
-    let may_stand = raft.configuration().is_voter(node.id()) && raft.leader() != Some(node.id());
-    if let Some(chance) = chance(run.sim(), node.id()).filter(|_| may_stand) {
+    let can_campaign = raft.configuration().is_voter(node.id()) && raft.leader() != Some(node.id());
+    if let Some(chance) = chance(run.sim(), node.id()).filter(|_| can_campaign) {
         let could = if chance.wins { "could win" } else { "could not win" };
         facts.push(fact("without a leader", format!("{could}: {chance}, cuts aside (§5.4.1)")));
     }

@@ -3,7 +3,7 @@
 use super::{Page, Result, report, when_settled};
 use crate::live::{DIAL_INTERVAL_MS, Door, Live, TICK};
 use raft_core::id::NodeId;
-use raft_core::sighting::Sighting;
+use raft_core::telemetry::StatusReport;
 use raft_core::time::Instant;
 use raft_core::wire::VERSION;
 use raft_sim::trace::read_frame;
@@ -121,7 +121,7 @@ impl Attached {
     }
 
     /// Takes in what was shown at an address. Returns the addresses to be dialled, too.
-    fn see(&mut self, address: &str, sighting: Sighting, now: Instant) -> Vec<String> {
+    fn see(&mut self, address: &str, sighting: StatusReport, now: Instant) -> Vec<String> {
         let Some(line) = self.lines.get_mut(address) else { return Vec::new() };
         let node = sighting.status.node;
         if let Err(why) = self.live.take_in(now, sighting) {
@@ -320,5 +320,5 @@ fn later(window: &Window, wait_ms: i32, work: Box<dyn FnOnce() -> Result<()>>) -
 /// Says hello, and that the page wants to watch. In text, since so are traces: what nodes show is read in one form.
 fn greet(socket: &WebSocket) -> Result<()> {
     socket.send_with_str(&format!(r#"{{"hello":{{"version":{VERSION}}}}}"#))?;
-    socket.send_with_str(r#""watch""#)
+    socket.send_with_str(r#""observe""#)
 }

@@ -3,8 +3,8 @@
 
 use crate::look;
 use crate::scene::Kind;
+use raft_core::collections::chunked_vec::ChunkedVec;
 use raft_core::id::{NodeId, Term};
-use raft_core::pieces::Pieces;
 use raft_core::time::Instant;
 use raft_sim::{Flight, Place, Sim};
 use std::time::Duration;
@@ -40,7 +40,7 @@ pub struct Arrow {
 /// The newest messages of a run.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Arrows {
-    all: Pieces<Arrow>,
+    all: ChunkedVec<Arrow>,
     /// None was under way for longer.
     longest: Duration,
     /// The moment of the last one that was forgotten.

@@ -78,7 +78,7 @@ fn longest_logs_lose_the_second_choice_of_winners() {
 
 /// A read beside the write could rightly have either value.
 #[test]
-#[cfg(seeded_bugs)]
+#[cfg(injected_bugs)]
 fn stale_read_is_asked_for_after_the_write_was_answered() {
     let _turn = turn();
     let (branches, _) = after("stale-read", 2);

@@ -4,7 +4,7 @@ use crate::sightings::{founded, healthy, ms, sighting, waits};
 use crate::{forked, raft, view};
 use raft_core::id::{EntryId, Incarnation, Index, NodeId, Term};
 use raft_core::raft::event::{Event, RoleName};
-use raft_core::sighting::Sighting;
+use raft_core::telemetry::StatusReport;
 use raft_web::draw::{panels, stage};
 use raft_web::live::Live;
 use raft_web::narration;
@@ -194,7 +194,7 @@ fn fork_names_the_leader_that_has_stepped_down_and_guesses_none() {
 }
 
 /// A node of the cluster of these nodes, which this life has founded.
-fn of_cluster(founder: u64, nodes: u64, mut seen: Sighting) -> Sighting {
+fn of_cluster(founder: u64, nodes: u64, mut seen: StatusReport) -> StatusReport {
     seen.status.configuration = founded(1..=nodes);
     seen.status.configuration.founder = Incarnation(founder);
     seen

@@ -4,14 +4,14 @@ use crate::sightings::{founded, healthy, ms, sighting, waits};
 use crate::{forked, roles, view};
 use raft_core::id::{Incarnation, Index, NodeId, Term};
 use raft_core::raft::membership::Goal;
-use raft_core::sighting::Sighting;
+use raft_core::telemetry::StatusReport;
 use raft_web::live::Live;
 use raft_web::scene::Role;
 use raft_web::scene::inside::Picked;
 use raft_web::scene::logs::Cell;
 
 /// A node that knows these voters.
-fn among(voters: &[u64], mut seen: Sighting) -> Sighting {
+fn among(voters: &[u64], mut seen: StatusReport) -> StatusReport {
     seen.status.configuration = founded(voters.iter().copied());
     seen
 }

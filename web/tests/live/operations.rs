@@ -5,13 +5,13 @@ use crate::{forked, raft, view};
 use raft_core::id::{Incarnation, Index, NodeId};
 use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::event::{Event, RoleName};
-use raft_core::sighting::{Kind, Sent, Sighting};
+use raft_core::telemetry::{Kind, Sent, StatusReport};
 use raft_web::live::{Live, Quorum};
 use raft_web::{draw, look};
 use std::time::Duration;
 
 /// For two seconds these nodes are heard from. Node 2 leads term 4, and each is as `but` makes it.
-fn heard(live: &mut Live, nodes: &[u64], but: impl Fn(&mut Sighting)) {
+fn heard(live: &mut Live, nodes: &[u64], but: impl Fn(&mut StatusReport)) {
     let from = live.end().0 / 1_000 + 50;
     for at in (from..from + 2_000).step_by(50) {
         for node in nodes {
@@ -28,7 +28,7 @@ fn alarm(live: &Live) -> Option<String> {
     is_red.then(|| live.state().remove(0))
 }
 
-fn full(nodes: &[u64]) -> impl Fn(&mut Sighting) {
+fn full(nodes: &[u64]) -> impl Fn(&mut StatusReport) {
     |seen| {
         if nodes.contains(&seen.status.node.0) {
             seen.status.disk = DiskHealth::Full;

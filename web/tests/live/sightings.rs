@@ -5,7 +5,7 @@ use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::event::RoleName;
 use raft_core::raft::membership::{Configuration, Member};
 use raft_core::request::{FollowerStatus, Status};
-use raft_core::sighting::Sighting;
+use raft_core::telemetry::StatusReport;
 use raft_core::time::Instant;
 use raft_web::live::{Live, TICK};
 
@@ -30,7 +30,7 @@ pub(crate) fn founded(nodes: impl Iterator<Item = u64>) -> Configuration {
 }
 
 /// A node that follows `leader`, or is the leader, with `last` entries of that term, all committed.
-pub(crate) fn sighting(node: u64, leader: u64, term: u64, last: u64) -> Sighting {
+pub(crate) fn sighting(node: u64, leader: u64, term: u64, last: u64) -> StatusReport {
     let leads = node == leader;
     let follower = |id: u64| FollowerStatus {
         node: NodeId(id),
@@ -55,7 +55,7 @@ pub(crate) fn sighting(node: u64, leader: u64, term: u64, last: u64) -> Sighting
     };
     let tail = (1..=last.min(12)).map(|_| Term(term)).collect();
     let at = Instant(0);
-    Sighting { at, status, events: Vec::new(), sent: Vec::new(), tail, left_out: 0, missed: 0 }
+    StatusReport { at, status, events: Vec::new(), sent: Vec::new(), tail, left_out: 0, missed: 0 }
 }
 
 /// The page is awake until then, and hears nothing.

@@ -369,7 +369,7 @@ fn vary(pause: Duration) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_core::id::{EntryId, Epoch, Incarnation, Index, Round, Term, Ticket};
+    use raft_core::id::{EntryId, Incarnation, Index, Round, StreamId, Term, Ticket};
     use raft_core::kv::command::{Condition, Write};
     use raft_core::raft::message::{Entry, Message as Raft, Payload};
     use raft_core::request::Request;
@@ -386,7 +386,7 @@ mod tests {
     fn append(entries: usize) -> Envelope {
         let entry = Entry { term: Term(1), time: ClusterTime(0), payload: Payload::Noop };
         let body = Body::AppendEntries {
-            epoch: Epoch(1),
+            stream: StreamId(1),
             round: Round(1),
             prev: EntryId::default(),
             commit: Index(0),

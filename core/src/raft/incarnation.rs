@@ -8,17 +8,17 @@
 //! that takes one voter away, it needs the votes of those who remember: if too few are left, nothing can
 //! be decided, and that is right.
 
-use crate::id::{EntryId, Epoch, Incarnation, Index, NodeId, Term};
+use crate::id::{EntryId, Incarnation, Index, NodeId, StreamId, Term};
+use crate::injected::{Bug, injected};
 use crate::raft::event::{Event, WhyFollower};
 use crate::raft::message::{AppendResult, Body, Message, VoteRefusal};
 use crate::raft::{Raft, Role};
-use crate::seeded::{Bug, makes};
 use crate::time::Instant;
 use std::collections::BTreeMap;
 
 /// Which lives this server has heard of.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Lives {
+pub(super) struct Incarnations {
     /// Members that speak as another life than the admitted one.
     strangers: BTreeMap<NodeId, Stranger>,
     /// This server's own life is not admitted: it was founded by nobody and added by nobody yet, or
@@ -56,12 +56,12 @@ impl Raft {
             Some(known) => known.life != Incarnation::UNKNOWN && known.life != life,
             None => self.configuration().is_stranger(node, life),
         };
-        if makes(Bug::TrustsAnyLife) {
+        if injected(Bug::TrustsAnyIncarnation) {
             return false;
         }
         if is_stranger {
             // A stream begins when a life is admitted: what does not answer it may be late, from a life before.
-            if progress.is_some_and(|progress| !answers(&message.body, progress.epoch)) {
+            if progress.is_some_and(|progress| !answers(&message.body, progress.stream)) {
                 return true;
             }
             let term = message.term;
@@ -211,12 +211,12 @@ impl Raft {
     }
 }
 
-/// Whether this answers what a leader sent in `stream`. The epoch that comes back with a stale term is one of that term.
-fn answers(body: &Body, stream: Epoch) -> bool {
+/// Whether this answers what a leader sent in stream `current`. The epoch that comes back with a stale term is one of that term.
+fn answers(body: &Body, current: StreamId) -> bool {
     match body {
         Body::AppendEntriesReply { result: AppendResult::StaleTerm, .. } => false,
-        Body::AppendEntriesReply { epoch, .. } | Body::InstallSnapshotReply { epoch, .. } => {
-            *epoch == stream
+        Body::AppendEntriesReply { stream, .. } | Body::InstallSnapshotReply { stream, .. } => {
+            *stream == current
         }
         _ => false,
     }

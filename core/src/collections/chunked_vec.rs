@@ -12,7 +12,7 @@ const PIECE: usize = 64;
 
 /// A list of items, in pieces which clones share.
 #[derive(Clone)]
-pub struct Pieces<T> {
+pub struct ChunkedVec<T> {
     /// None is empty, and every one but the first is full.
     pieces: Vec<Arc<Vec<T>>>,
     /// How many items those hold.
@@ -21,7 +21,7 @@ pub struct Pieces<T> {
     newest: Vec<T>,
 }
 
-impl<T> Pieces<T> {
+impl<T> ChunkedVec<T> {
     /// How many items there are.
     pub fn len(&self) -> usize {
         self.in_pieces + self.newest.len()
@@ -92,7 +92,7 @@ impl<T> Pieces<T> {
     }
 }
 
-impl<T: Clone> Pieces<T> {
+impl<T: Clone> ChunkedVec<T> {
     /// The item in this place, to be changed.
     pub fn get_mut(&mut self, place: usize) -> Option<&mut T> {
         if let Some(place) = place.checked_sub(self.in_pieces) {
@@ -132,13 +132,13 @@ impl<T: Clone> Pieces<T> {
     }
 }
 
-impl<T> Default for Pieces<T> {
+impl<T> Default for ChunkedVec<T> {
     fn default() -> Self {
         Self { pieces: Vec::new(), in_pieces: 0, newest: Vec::new() }
     }
 }
 
-impl<T> FromIterator<T> for Pieces<T> {
+impl<T> FromIterator<T> for ChunkedVec<T> {
     fn from_iter<I: IntoIterator<Item = T>>(items: I) -> Self {
         let mut list = Self::default();
         items.into_iter().for_each(|item| list.push(item));
@@ -146,7 +146,7 @@ impl<T> FromIterator<T> for Pieces<T> {
     }
 }
 
-impl<T> Index<usize> for Pieces<T> {
+impl<T> Index<usize> for ChunkedVec<T> {
     type Output = T;
 
     fn index(&self, place: usize) -> &T {
@@ -155,15 +155,15 @@ impl<T> Index<usize> for Pieces<T> {
 }
 
 /// By the items, wherever the pieces end.
-impl<T: PartialEq> PartialEq for Pieces<T> {
+impl<T: PartialEq> PartialEq for ChunkedVec<T> {
     fn eq(&self, other: &Self) -> bool {
         self.iter().eq(other.iter())
     }
 }
 
-impl<T: Eq> Eq for Pieces<T> {}
+impl<T: Eq> Eq for ChunkedVec<T> {}
 
-impl<T: fmt::Debug> fmt::Debug for Pieces<T> {
+impl<T: fmt::Debug> fmt::Debug for ChunkedVec<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.iter()).finish()
     }
@@ -179,7 +179,7 @@ mod tests {
     fn each_of_two_clones_changes_as_a_list_of_its_own_does() {
         let mut rng = Pcg32::seed_from_u64(1);
         let mut below = |bound: usize| rng.next_u32() as usize % bound;
-        let mut pairs: [(Pieces<usize>, Vec<usize>); 2] = Default::default();
+        let mut pairs: [(ChunkedVec<usize>, Vec<usize>); 2] = Default::default();
         for round in 0..20_000 {
             let (list, plain) = &mut pairs[below(2)];
             let place = below(plain.len() + 1);
@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn a_search_finds_every_place() {
-        let list: Pieces<usize> = (0..3 * PIECE).collect();
+        let list: ChunkedVec<usize> = (0..3 * PIECE).collect();
         for place in 0..=list.len() {
             assert_eq!(list.partition_point(|item| *item < place), place);
         }
@@ -220,7 +220,7 @@ mod tests {
     fn a_clone_shares_all_but_the_newest_and_what_is_taken_out_is_not_kept() {
         let item = Arc::new(());
         let copies = || Arc::strong_count(&item) - 1;
-        let mut list: Pieces<_> = std::iter::repeat_n(item.clone(), 9 * PIECE + 5).collect();
+        let mut list: ChunkedVec<_> = std::iter::repeat_n(item.clone(), 9 * PIECE + 5).collect();
         let clone = list.clone();
         assert_eq!(copies(), list.len() + 5);
         drop((clone, list.take_first(PIECE + 7)));

@@ -4,17 +4,17 @@ use crate::run::{self, cargo};
 use std::process::Command;
 
 pub(crate) const HELP: &str = "\
-usage: cargo xtask seeded-bugs [--slice]
-       cargo xtask seeded-bugs [--seeds COUNT] [--only NUMBER]... [--at-least N]
+usage: cargo xtask injected-bugs [--slice]
+       cargo xtask injected-bugs [--seeds COUNT] [--only NUMBER]... [--at-least N]
 
 Builds the simulator with mistakes that other implementations of Raft have
-shipped (core/src/seeded.rs), makes them one by one, and prints a table: what
+shipped (core/src/injected.rs), makes them one by one, and prints a table: what
 caught each, and how many seeds that took. Exits 1 if one is not caught, or
 fewer than --at-least says.
 
-  cargo xtask seeded-bugs                    at most 100,000 seeds for each
-  cargo xtask seeded-bugs --slice            60 seeds for each (`test` does it)
-  cargo xtask seeded-bugs --only B01 --seeds 5000
+  cargo xtask injected-bugs                    at most 100,000 seeds for each
+  cargo xtask injected-bugs --slice            60 seeds for each (`test` does it)
+  cargo xtask injected-bugs --only B01 --seeds 5000
 ";
 
 /// What every test run does: so many seeds for each mistake take a quarter of a minute and catch most of
@@ -26,11 +26,11 @@ const SLICE: &[&str] = &["--seeds", "60", "--at-least", "35"];
 pub(crate) fn run(arguments: &[&str]) -> run::Result {
     let is_slice = arguments == ["--slice"];
     let arguments = if is_slice { SLICE } else { arguments };
-    let target = run::target_dir()?.join("seeded");
+    let target = run::target_dir()?.join("injected");
     let made = |command: &mut Command| {
         run::run(
             command
-                .env("RUSTFLAGS", "--cfg seeded_bugs")
+                .env("RUSTFLAGS", "--cfg injected_bugs")
                 .env("CARGO_TARGET_DIR", &target)
                 // It runs for less time than that would take.
                 .env("CARGO_PROFILE_RELEASE_LTO", "off"),
@@ -38,7 +38,7 @@ pub(crate) fn run(arguments: &[&str]) -> run::Result {
     };
     // Without default features, as the page has the simulator, so that it is compiled once for both.
     let table = ["run", "--release", "-q", "-p", "raft-sim", "--no-default-features"];
-    made(cargo(table).args(["--bin", "seeded-bugs", "--"]).args(arguments))?;
+    made(cargo(table).args(["--bin", "injected-bugs", "--"]).args(arguments))?;
     if !is_slice {
         return Ok(());
     }

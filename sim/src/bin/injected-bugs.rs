@@ -1,8 +1,8 @@
-//! Makes the mistakes of `raft_core::seeded` one by one, and shows how soon the simulator catches each:
+//! Makes the mistakes of `raft_core::injected` one by one, and shows how soon the simulator catches each:
 //! what its silence is worth.
 
 #![cfg_attr(
-    seeded_bugs,
+    injected_bugs,
     expect(clippy::disallowed_types, reason = "says how long it took, and runs on all cores")
 )]
 
@@ -20,14 +20,14 @@ The exit code is 0 if each was caught, or as many as --at-least says, 1 if not, 
 arguments.
 ";
 
-#[cfg(not(seeded_bugs))]
+#[cfg(not(injected_bugs))]
 fn main() -> ExitCode {
     print!("{HELP}");
-    eprintln!("error: this build makes no mistakes; run `cargo xtask seeded-bugs`");
+    eprintln!("error: this build makes no mistakes; run `cargo xtask injected-bugs`");
     ExitCode::from(2)
 }
 
-#[cfg(seeded_bugs)]
+#[cfg(injected_bugs)]
 fn main() -> ExitCode {
     match table::parse(std::env::args().skip(1)) {
         Ok(None) => {
@@ -42,9 +42,9 @@ fn main() -> ExitCode {
     }
 }
 
-#[cfg(seeded_bugs)]
+#[cfg(injected_bugs)]
 mod table {
-    use raft_core::seeded::{self, Bug, LIST, Mistake};
+    use raft_core::injected::{self, Bug, LIST, Mistake};
     use raft_sim::{Options, Sim};
     use std::cell::RefCell;
     use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -128,7 +128,7 @@ mod table {
 
     /// The first seed that shows the mistake, and what catches it.
     fn seeds_until_caught(bug: Bug, seeds: u64) -> Option<(u64, String)> {
-        seeded::make(Some(bug));
+        injected::inject(Some(bug));
         let next = AtomicU64::new(0);
         let first: Mutex<Option<(u64, String)>> = Mutex::new(None);
         let workers = std::thread::available_parallelism().map_or(1, usize::from);

@@ -1,11 +1,11 @@
 //! Mistakes that other implementations of Raft have shipped, to be made again on purpose: the simulator
 //! has to catch each of them, or its silence means little.
 //!
-//! A mistake is made only in a build with `--cfg seeded_bugs`, which refuses to contain a node, and only
+//! A mistake is made only in a build with `--cfg injected_bugs`, which refuses to contain a node, and only
 //! when `make` has chosen it. In any other build `makes` is `false` at compile time, and leaves no
 //! trace in the program. At each place the right rule stands beside the mistake that teaches it.
 
-#[cfg(seeded_bugs)]
+#[cfg(injected_bugs)]
 use std::sync::atomic::{AtomicU8, Ordering};
 
 /// A mistake of the list, by what goes wrong.
@@ -55,7 +55,7 @@ pub enum Bug {
     /// Reports of finished writes count only one by one.
     ReportsAreNotCumulative,
     /// A life that has forgotten everything is taken for the one that remembered.
-    TrustsAnyLife,
+    TrustsAnyIncarnation,
     /// A snapshot moves the applied index, and not the state.
     KeepsOldState,
     /// Entries that are compacted away are appended again.
@@ -236,7 +236,7 @@ pub const LIST: &[Origin] = &[
     Origin {
         number: "B23",
         origin: "tikv#7353, #10078, dragonboat#256, #393",
-        mistake: Mistake::Made(Bug::TrustsAnyLife),
+        mistake: Mistake::Made(Bug::TrustsAnyIncarnation),
     },
     Origin {
         number: "B24",
@@ -344,24 +344,24 @@ pub const LIST: &[Origin] = &[
 ];
 
 /// Chooses the mistake that is made from now on, by all threads; `None` is the right code again.
-#[cfg(seeded_bugs)]
-pub fn make(bug: Option<Bug>) {
+#[cfg(injected_bugs)]
+pub fn inject(bug: Option<Bug>) {
     CHOSEN.store(bug.map_or(0, |bug| bug as u8), Ordering::Relaxed);
 }
 
-#[cfg(seeded_bugs)]
+#[cfg(injected_bugs)]
 static CHOSEN: AtomicU8 = AtomicU8::new(0);
 
 /// Whether the mistake is to be made.
-#[cfg(seeded_bugs)]
+#[cfg(injected_bugs)]
 #[inline(always)]
-pub(crate) fn makes(bug: Bug) -> bool {
+pub(crate) fn injected(bug: Bug) -> bool {
     CHOSEN.load(Ordering::Relaxed) == bug as u8
 }
 
 /// Whether the mistake is to be made: never.
-#[cfg(not(seeded_bugs))]
+#[cfg(not(injected_bugs))]
 #[inline(always)]
-pub(crate) const fn makes(_: Bug) -> bool {
+pub(crate) const fn injected(_: Bug) -> bool {
     false
 }

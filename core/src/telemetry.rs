@@ -21,7 +21,7 @@ pub const TAIL_MAX: u64 = 12;
 
 /// A moment of a node, and what happened since the moment shown before.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sighting {
+pub struct StatusReport {
     /// When, by the node's clock; in a trace, by the clock of who wrote it.
     pub at: Instant,
     /// How it is.
@@ -109,10 +109,10 @@ impl Collected {
     }
 
     /// The sighting of a node as it is now. What is collected begins anew.
-    pub fn take(&mut self, at: Instant, replica: &Replica) -> Sighting {
+    pub fn take(&mut self, at: Instant, replica: &Replica) -> StatusReport {
         let Self { events, sent, left_out } = std::mem::take(self);
         let (status, tail) = (replica.status(), tail(replica.raft().log()));
-        Sighting { at, status, events, sent, tail, left_out, missed: 0 }
+        StatusReport { at, status, events, sent, tail, left_out, missed: 0 }
     }
 }
 

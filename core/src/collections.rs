@@ -1,0 +1,4 @@
+//! General-purpose containers that the standard library lacks.
+
+pub mod chunked_vec;
+pub mod queue;
