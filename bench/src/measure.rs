@@ -87,9 +87,10 @@ pub(crate) async fn fill(
         System::Etcd => load.fill::<ToEtcd>(&leader, |_| {}).await,
     };
     let filled = filled.map_err(|failure| failure.to_string())?;
-    match filled.failed.is_empty() {
-        true => Ok(()),
-        false => Err(format!("{} refused writes: {:?}", system.name(), filled.failed)),
+    if filled.failed.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("{} refused writes: {:?}", system.name(), filled.failed))
     }
 }
 

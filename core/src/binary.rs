@@ -45,9 +45,10 @@ impl Flavor for Behind<'_> {
     #[inline]
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
         const NUMBER_BYTES_MAX: usize = 10;
-        match bytes.len() <= NUMBER_BYTES_MAX {
-            true => bytes.iter().for_each(|byte| self.0.push(*byte)),
-            false => self.0.extend_from_slice(bytes),
+        if bytes.len() <= NUMBER_BYTES_MAX {
+            bytes.iter().for_each(|byte| self.0.push(*byte))
+        } else {
+            self.0.extend_from_slice(bytes)
         }
         Ok(())
     }

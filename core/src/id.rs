@@ -48,10 +48,11 @@ macro_rules! name {
 
         impl Serialize for $name {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                match serializer.is_human_readable() {
-                    true => serializer.collect_str(self),
-                    false => self.0.serialize(serializer),
-                }
+                if serializer.is_human_readable() {
+                    serializer.collect_str(self)
+                    } else {
+                    self.0.serialize(serializer)
+                    }
             }
         }
 

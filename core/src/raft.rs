@@ -166,9 +166,10 @@ impl Raft {
         let mut raft = Self {
             rng: Pcg32::seed_from_u64(config.seed ^ config.id.0.rotate_left(32)),
             now,
-            hard_state: match injected(Bug::ForgetsVote) {
-                true => HardState { vote: None, ..hard_state },
-                false => hard_state,
+            hard_state: if injected(Bug::ForgetsVote) {
+                HardState { vote: None, ..hard_state }
+            } else {
+                hard_state
             },
             configurations: Configurations(vec![(base.index, first)]),
             commit: commit.clamp(base.index, log.last_index()),

@@ -170,13 +170,19 @@ pub struct FollowerStatus {
 impl Request {
     /// Refuses a request that is over a limit, before it goes anywhere.
     pub fn check(&self, limits: &Limits) -> Result<(), Error> {
-        let within = |limit: usize, actual: usize| match actual > limit {
-            true => Err(Error::TooLarge { limit: limit as u64, actual: actual as u64 }),
-            false => Ok(()),
+        let within = |limit: usize, actual: usize| {
+            if actual > limit {
+                Err(Error::TooLarge { limit: limit as u64, actual: actual as u64 })
+            } else {
+                Ok(())
+            }
         };
-        let key = |key: &Bytes| match key.is_empty() {
-            true => Err(Error::Invalid { reason: "the key is empty; give it a name".to_owned() }),
-            false => within(limits.key_bytes_max, key.len()),
+        let key = |key: &Bytes| {
+            if key.is_empty() {
+                Err(Error::Invalid { reason: "the key is empty; give it a name".to_owned() })
+            } else {
+                within(limits.key_bytes_max, key.len())
+            }
         };
         match self {
             Self::Write { write, .. } => {

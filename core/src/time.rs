@@ -21,9 +21,10 @@ impl Instant {
 /// A stretch of time in whole microseconds. Saturates.
 pub fn micros(duration: Duration) -> u64 {
     // Compared first: WebAssembly has no cheap way to see whether a product overflows.
-    match duration.as_secs() < u64::MAX / 1_000_000 {
-        true => duration.as_secs() * 1_000_000 + u64::from(duration.subsec_micros()),
-        false => u64::MAX,
+    if duration.as_secs() < u64::MAX / 1_000_000 {
+        duration.as_secs() * 1_000_000 + u64::from(duration.subsec_micros())
+    } else {
+        u64::MAX
     }
 }
 

@@ -19,11 +19,12 @@ impl FromStr for Address {
     /// The error says how to write it.
     fn from_str(text: &str) -> Result<Self, String> {
         let address = to_listen_at(text)?;
-        match number(host_and_port(&address).0).is_some_and(|ip| ip.is_unspecified()) {
-            true => Err(format!(
+        if number(host_and_port(&address).0).is_some_and(|ip| ip.is_unspecified()) {
+            Err(format!(
                 "'{address}' means every machine to itself; give the address at which others reach it"
-            )),
-            false => Ok(Self(address)),
+            ))
+        } else {
+            Ok(Self(address))
         }
     }
 }
@@ -47,9 +48,10 @@ impl FromStr for Addresses {
             }
             addresses.push(address);
         }
-        match addresses.len() > MEMBERS_MAX {
-            true => Err(format!("{} addresses; give at most {MEMBERS_MAX}", addresses.len())),
-            false => Ok(Self(addresses)),
+        if addresses.len() > MEMBERS_MAX {
+            Err(format!("{} addresses; give at most {MEMBERS_MAX}", addresses.len()))
+        } else {
+            Ok(Self(addresses))
         }
     }
 }
@@ -85,15 +87,17 @@ fn check(address: &str) -> Result<(), String> {
         return wrong("has no port from 1 to 65535");
     }
     if let Some(bare) = host.strip_prefix('[') {
-        return match bare.strip_suffix(']').is_some_and(|ip| ip.parse::<Ipv6Addr>().is_ok()) {
-            true => Ok(()),
-            false => wrong("has no IPv6 address between its brackets"),
+        return if bare.strip_suffix(']').is_some_and(|ip| ip.parse::<Ipv6Addr>().is_ok()) {
+            Ok(())
+        } else {
+            wrong("has no IPv6 address between its brackets")
         };
     }
     let is_name = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_');
-    match !host.is_empty() && host.bytes().all(is_name) {
-        true => Ok(()),
-        false => wrong("has no host name or IP address"),
+    if !host.is_empty() && host.bytes().all(is_name) {
+        Ok(())
+    } else {
+        wrong("has no host name or IP address")
     }
 }
 

@@ -81,9 +81,10 @@ impl Pings {
             *self = Self { since: Some(Instant::now()), count: 0 };
         }
         self.count += 1;
-        match self.count > PINGS_MAX {
-            true => Err(Fault::Foul(invalid("too many pings or pongs; one a second is plenty"))),
-            false => Ok(()),
+        if self.count > PINGS_MAX {
+            Err(Fault::Foul(invalid("too many pings or pongs; one a second is plenty")))
+        } else {
+            Ok(())
         }
     }
 }

@@ -289,11 +289,14 @@ impl Checker {
             format!("nodes {leader} and {node} both lead term {term} (§5.2)")
         })?;
         let own = seen.memory.hard_state;
-        let voted = |voter| match voter == node {
-            true => own.term > term || own.vote == Some(node),
-            false => self.votes.get(&(term, voter, seen.life)).is_some_and(|(candidate, life)| {
-                *candidate == node && !view.configuration.is_stranger(voter, *life)
-            }),
+        let voted = |voter| {
+            if voter == node {
+                own.term > term || own.vote == Some(node)
+            } else {
+                self.votes.get(&(term, voter, seen.life)).is_some_and(|(candidate, life)| {
+                    *candidate == node && !view.configuration.is_stranger(voter, *life)
+                })
+            }
         };
         ensure(members::has_quorum(view.configuration, voted), Property::VoteRule, || {
             format!("node {node} leads term {term} without the votes of a quorum (§5.2)")
@@ -303,9 +306,10 @@ impl Checker {
         let Some(place) = from_earlier else { return Ok(()) };
         let index = Index(place as u64 + 1);
         let committed = self.committed[place];
-        let has = match seen.log.base().index > index {
-            true => true,
-            false => seen.log.at(index).is_some_and(|(_, chain)| chain == committed.chain),
+        let has = if seen.log.base().index > index {
+            true
+        } else {
+            seen.log.at(index).is_some_and(|(_, chain)| chain == committed.chain)
         };
         ensure(has, Property::LeaderCompleteness, || {
             format!(

@@ -458,12 +458,15 @@ impl Sim {
 
     /// A violation ends the run.
     fn settle(&mut self, check: Check) {
-        let check = check.and_then(|()| match self.events_now < EVENTS_AT_ONCE_MAX {
-            true => Ok(()),
-            false => Err(Broken {
-                property: Property::Liveness,
-                facts: format!("{EVENTS_AT_ONCE_MAX} events at one moment, and no end"),
-            }),
+        let check = check.and_then(|()| {
+            if self.events_now < EVENTS_AT_ONCE_MAX {
+                Ok(())
+            } else {
+                Err(Broken {
+                    property: Property::Liveness,
+                    facts: format!("{EVENTS_AT_ONCE_MAX} events at one moment, and no end"),
+                })
+            }
         });
         let Err(Broken { property, facts }) = check else { return };
         let (at, event, seed) = (self.now, self.counters.events, self.options.seed);

@@ -74,10 +74,7 @@ impl Flight {
 
     /// From this moment on it travels the rest of its way anew, in the time that it has left.
     pub(crate) fn turn(&mut self, now: Instant) {
-        let left = match self.held {
-            true => self.arrives_at - self.since,
-            false => self.arrives_at - now,
-        };
+        let left = if self.held { self.arrives_at - self.since } else { self.arrives_at - now };
         // More than nothing, so that it shows that the way was changed.
         (self.share_ppm, self.since) = (self.share_ppm_at(now).max(1), now);
         self.arrives_at = now + left;

@@ -388,9 +388,10 @@ impl Workload {
         let is_well = |node: &&Node| self.ending && !node.abandoned;
         let told: Vec<&Node> = nodes.iter().filter(is_well).filter(knows_a_leader).collect();
         // One that was never started is nobody that a client knows.
-        let known: Vec<&Node> = match told.is_empty() {
-            true => nodes.iter().filter(|node| node.has_started()).collect(),
-            false => told,
+        let known: Vec<&Node> = if told.is_empty() {
+            nodes.iter().filter(|node| node.has_started()).collect()
+        } else {
+            told
         };
         // A playground's one client is watched by a person: it goes round a silent node, and only silence
         // makes it more patient. Those of tests try anything.

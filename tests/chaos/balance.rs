@@ -194,8 +194,9 @@ fn reopen(cluster: &Cluster, id: usize, commit: Index) -> Result<Store, String> 
             let _ = store.apply(last, &command, &Limits::default());
         }
     }
-    match last >= commit {
-        true => Ok(store),
-        false => Err(format!("the disk of node {id} ends at entry {last} of {commit}")),
+    if last >= commit {
+        Ok(store)
+    } else {
+        Err(format!("the disk of node {id} ends at entry {last} of {commit}"))
     }
 }

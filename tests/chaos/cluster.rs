@@ -56,16 +56,15 @@ impl Cluster {
         random: &mut Random,
     ) -> Result<Self, String> {
         let all = founders + SPARES;
-        let (links, addresses) = match machine.has_links {
-            true => {
-                let links = Links::start(all, random).await;
-                let links = links.map_err(|error| format!("cannot open the links: {error}"))?;
-                write_hosts(dir, all)?;
-                let hosts = dir.join("hosts-0");
-                run(Command::new("mount").arg("--bind").arg(hosts).arg("/etc/hosts"))?;
-                (Some(links), (1..=all).map(|node| format!("node{node}:{PORT}")).collect())
-            }
-            false => (None, free_addresses(all)),
+        let (links, addresses) = if machine.has_links {
+            let links = Links::start(all, random).await;
+            let links = links.map_err(|error| format!("cannot open the links: {error}"))?;
+            write_hosts(dir, all)?;
+            let hosts = dir.join("hosts-0");
+            run(Command::new("mount").arg("--bind").arg(hosts).arg("/etc/hosts"))?;
+            (Some(links), (1..=all).map(|node| format!("node{node}:{PORT}")).collect())
+        } else {
+            (None, free_addresses(all))
         };
         let create = |id| Node::create(dir, id, &addresses, founders, machine, has_leases, random);
         let nodes = (1..=all).map(create).collect::<Result<_, _>>()?;

@@ -258,9 +258,12 @@ async fn trickle(to: &mut WriteHalf<'_>, piece: &[u8], rate: u64) -> io::Result<
 /// Everybody's names: a node knows itself by where it listens, and the others by the links to them.
 pub(crate) fn write_hosts(dir: &Path, nodes: usize) -> Result<(), String> {
     for place in 0..=nodes {
-        let line = |node: usize| match node == place {
-            true => format!("{} node{node}\n", listens_at(node)),
-            false => format!("{} node{node}\n", dialled_at(place, node)),
+        let line = |node: usize| {
+            if node == place {
+                format!("{} node{node}\n", listens_at(node))
+            } else {
+                format!("{} node{node}\n", dialled_at(place, node))
+            }
         };
         let hosts = format!("127.0.0.1 localhost\n{}", (1..=nodes).map(line).collect::<String>());
         fs::write(dir.join(format!("hosts-{place}")), hosts)

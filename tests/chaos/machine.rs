@@ -64,19 +64,19 @@ impl Machine {
         };
         tell("kill -9, SIGSTOP and SIGCONT", &Ok(()));
         let has_links = tell("a faulty proxy on every link", &isolate_names(dir));
-        let clocks = match has_links {
-            true => try_clock(),
-            false => Err("needs namespaces of its own".to_owned()),
-        };
+        let clocks =
+            if has_links { try_clock() } else { Err("needs namespaces of its own".to_owned()) };
         let has_clocks = tell("a clock of its own for every start of a node", &clocks);
-        let image = match has_links {
-            true => try_power_cut(dir),
-            false => Err("needs namespaces of its own".to_owned()),
+        let image = if has_links {
+            try_power_cut(dir)
+        } else {
+            Err("needs namespaces of its own".to_owned())
         };
         let has_images = tell("power cuts (ext4 on a loop image)", &image);
-        let tmpfs = match has_links {
-            true => try_full_disk(dir),
-            false => Err("needs namespaces of its own".to_owned()),
+        let tmpfs = if has_links {
+            try_full_disk(dir)
+        } else {
+            Err("needs namespaces of its own".to_owned())
         };
         let has_tmpfs = tell("full disks", &tmpfs);
         let can_trace = tell("failing and slow syncs (strace)", &try_tracer());
@@ -134,9 +134,10 @@ fn try_clock() -> Result<(), String> {
     let shown = Command::new(&words[0]).args(&words[1..]).args(["cat", "/proc/uptime"]).output();
     let shown = String::from_utf8(shown.map_err(|error| error.to_string())?.stdout);
     let seconds = shown.ok().and_then(|text| text.split('.').next()?.parse::<u64>().ok());
-    match seconds.is_some_and(|seconds| seconds >= SECONDS) {
-        true => Ok(()),
-        false => Err("needs a kernel that changes clocks at exec, and time namespaces".to_owned()),
+    if seconds.is_some_and(|seconds| seconds >= SECONDS) {
+        Ok(())
+    } else {
+        Err("needs a kernel that changes clocks at exec, and time namespaces".to_owned())
     }
 }
 
@@ -151,10 +152,7 @@ fn try_full_disk(dir: &Path) -> Result<(), String> {
     let full = volume.fill(0);
     let refused = fs::write(volume.path().join("more"), [1; 8 << 10]).is_err();
     volume.remove();
-    match full.map(|()| refused)? {
-        true => Ok(()),
-        false => Err("a full volume takes more".to_owned()),
-    }
+    if full.map(|()| refused)? { Ok(()) } else { Err("a full volume takes more".to_owned()) }
 }
 
 fn try_tracer() -> Result<(), String> {
@@ -188,12 +186,11 @@ pub(crate) fn run(command: &mut Command) -> Result<(), String> {
     let name = command.get_program().to_string_lossy().into_owned();
     let output = command.stdin(Stdio::null()).output();
     let output = output.map_err(|error| format!("{name}: {error}"))?;
-    match output.status.success() {
-        true => Ok(()),
-        false => {
-            let said = String::from_utf8_lossy(&output.stderr);
-            Err(format!("{name}: {}", said.lines().next().unwrap_or("failed")))
-        }
+    if output.status.success() {
+        Ok(())
+    } else {
+        let said = String::from_utf8_lossy(&output.stderr);
+        Err(format!("{name}: {}", said.lines().next().unwrap_or("failed")))
     }
 }
 

@@ -89,9 +89,10 @@ impl Options {
                 _ => return Err(format!("{flag} is unknown")),
             }
         }
-        match options.duration.is_zero() {
-            true => Err("give it some minutes".to_owned()),
-            false => Ok(options),
+        if options.duration.is_zero() {
+            Err("give it some minutes".to_owned())
+        } else {
+            Ok(options)
         }
     }
 }

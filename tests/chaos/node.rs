@@ -246,8 +246,9 @@ pub(crate) async fn wait_for_end(process: &mut Child) -> Option<ExitStatus> {
 fn node_binary() -> Result<PathBuf, String> {
     let this = std::env::current_exe().map_err(|error| format!("cannot find myself: {error}"))?;
     let path = this.with_file_name("raft-kv");
-    match path.exists() {
-        true => Ok(path),
-        false => Err(format!("{} is missing; build it with `cargo build`", path.display())),
+    if path.exists() {
+        Ok(path)
+    } else {
+        Err(format!("{} is missing; build it with `cargo build`", path.display()))
     }
 }

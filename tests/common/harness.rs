@@ -105,9 +105,10 @@ impl Cluster {
 
     /// The command that starts a node: a founding one, or one that joins.
     pub(crate) fn command(&self, id: u64) -> Command {
-        let mut command = match id as usize <= self.founders {
-            true => node_command(id, &self.list(), &self.data_dir(id)),
-            false => join_command(id, &self.list(), self.address(id), &self.data_dir(id)),
+        let mut command = if id as usize <= self.founders {
+            node_command(id, &self.list(), &self.data_dir(id))
+        } else {
+            join_command(id, &self.list(), self.address(id), &self.data_dir(id))
         };
         command.args(&self.flags);
         command

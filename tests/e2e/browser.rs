@@ -317,9 +317,10 @@ impl Driver {
             self.exchange(method, path, &body).map_err(|error| error.to_string())?;
         let answer: Value =
             serde_json::from_slice(&answer).map_err(|error| format!("{status}: {error}"))?;
-        match status.contains(" 200 ") {
-            true => Ok(answer["value"].clone()),
-            false => Err(answer["value"]["message"].to_string()),
+        if status.contains(" 200 ") {
+            Ok(answer["value"].clone())
+        } else {
+            Err(answer["value"]["message"].to_string())
         }
     }
 

@@ -130,9 +130,10 @@ impl Node {
     /// A node that has never run. It knows the founders if it is one of them.
     pub(crate) fn new(id: NodeId, founders: u8, leases: bool) -> Self {
         let founders = 1..=u64::from(founders);
-        let members = match founders.contains(&id.0) {
-            true => founders.map(|id| member(NodeId(id))).collect(),
-            false => Vec::new(),
+        let members = if founders.contains(&id.0) {
+            founders.map(|id| member(NodeId(id))).collect()
+        } else {
+            Vec::new()
         };
         let config = Config {
             id,
@@ -255,9 +256,10 @@ impl Node {
                 }
             }
             Input::Change(node) => {
-                let change = match self.raft.configuration().members.contains_key(&node) {
-                    true => Change::Remove(node),
-                    false => Change::Add { member: member(node), goal: Goal::Vote },
+                let change = if self.raft.configuration().members.contains_key(&node) {
+                    Change::Remove(node)
+                } else {
+                    Change::Add { member: member(node), goal: Goal::Vote }
                 };
                 let _ = self.raft.change(now, &change);
             }

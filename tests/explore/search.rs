@@ -181,9 +181,10 @@ impl Cluster {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { states, named, transitions, depth, time, nodes, moves, .. } = self;
-        let extent = match self.is_whole {
-            true => "all there are".to_owned(),
-            false => format!("all within {depth} steps, and some of those beyond"),
+        let extent = if self.is_whole {
+            "all there are".to_owned()
+        } else {
+            format!("all within {depth} steps, and some of those beyond")
         };
         write!(
             f,

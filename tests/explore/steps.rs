@@ -67,9 +67,10 @@ impl Cluster {
                 give(Input::Deliver(*packet));
             }
         }
-        if match leads {
-            true => has(Scarce::Heartbeat),
-            false => node.raft.term() < Term(u64::from(bounds.terms)),
+        if if leads {
+            has(Scarce::Heartbeat)
+        } else {
+            node.raft.term() < Term(u64::from(bounds.terms))
         } {
             give(Input::Timeout);
         }

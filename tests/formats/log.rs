@@ -200,9 +200,10 @@ fn behind_a_mark_no_record_passes_for_a_torn_one() {
                     segment[start..start + changed.len()].copy_from_slice(changed);
                     let durable = damaged.recover();
                     assert!(
-                        match is_mark {
-                            true => durable.as_ref() == Ok(&run.durable[place]),
-                            false => durable.is_err(),
+                        if is_mark {
+                            durable.as_ref() == Ok(&run.durable[place])
+                        } else {
+                            durable.is_err()
                         },
                         "segments of {}, after write {place}, byte {byte}: {durable:?}",
                         run.segment_bytes

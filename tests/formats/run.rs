@@ -61,9 +61,10 @@ fn apply((durable, newest): &mut (Durable, Option<Snapshot>), write: &Write) {
     let base = |durable: &Durable| durable.snapshot.as_ref().map_or(0, |meta| meta.last.index.0);
     if let Some(snapshot) = &write.snapshot {
         let covered = (snapshot.meta.last.index.0 - base(durable)) as usize;
-        match write.replaces_log {
-            true => durable.entries.clear(),
-            false => drop(durable.entries.drain(..covered)),
+        if write.replaces_log {
+            durable.entries.clear()
+        } else {
+            drop(durable.entries.drain(..covered))
         }
         durable.snapshot = Some(snapshot.meta.clone());
         *newest = Some(Snapshot::clone(snapshot));

@@ -258,12 +258,11 @@ impl Driver {
         let needed = self.segments.split_off(&first_needed);
         for (number, (file, length, _)) in std::mem::replace(&mut self.segments, needed) {
             let (from, to) = (Name::Segment(number), Name::Spare(number));
-            match self.spares.len() < SPARES_MAX {
-                true => {
-                    self.step(Step::Rename { from, to });
-                    self.spares.push((to, file, length));
-                }
-                false => self.step(Step::Remove { name: from }),
+            if self.spares.len() < SPARES_MAX {
+                self.step(Step::Rename { from, to });
+                self.spares.push((to, file, length));
+            } else {
+                self.step(Step::Remove { name: from })
             }
         }
         self.step(Step::SyncFolder);

@@ -171,9 +171,10 @@ fn crowd_that_does_not_say_who_it_is_makes_nobody_wait_and_has_its_time() {
             let mut first = TcpStream::connect(cluster.address(1)).await.unwrap();
             let (mut silent, mut without_hello) = (Vec::new(), Vec::new());
             for _ in 0..200 {
-                match is_upgraded {
-                    true => without_hello.push(dial(cluster.address(1), PEER_PATH).await),
-                    false => silent.push(TcpStream::connect(cluster.address(1)).await.unwrap()),
+                if is_upgraded {
+                    without_hello.push(dial(cluster.address(1), PEER_PATH).await)
+                } else {
+                    silent.push(TcpStream::connect(cluster.address(1)).await.unwrap())
                 }
             }
             welcomed(cluster.address(1)).await;

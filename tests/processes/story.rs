@@ -68,9 +68,12 @@ fn three_nodes_elect_serve_survive_kill_9_and_catch_up_in_the_words_of_the_readm
     wait_until("all nodes show the same log", || {
         let report = cluster.report();
         let index = report["commit_index"].as_u64().unwrap();
-        let roles = (1..=3).map(|id| match id == leader {
-            true => format!("  Node {id}: LEADER    (log: {index} entries) *\n"),
-            false => format!("  Node {id}: FOLLOWER  (log: {index} entries)\n"),
+        let roles = (1..=3).map(|id| {
+            if id == leader {
+                format!("  Node {id}: LEADER    (log: {index} entries) *\n")
+            } else {
+                format!("  Node {id}: FOLLOWER  (log: {index} entries)\n")
+            }
         });
         let roles: String = roles.collect();
         let expected =

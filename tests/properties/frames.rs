@@ -24,9 +24,10 @@ pub(crate) fn check(bytes: &[u8]) {
             let samples = samples::frames();
             let (_, frame) = tape.pick(&samples);
             let is_binary = way % 2 == 0;
-            let mut bytes = match is_binary {
-                true => frame.encode(),
-                false => serde_json::to_vec(frame).expect("frames encode"),
+            let mut bytes = if is_binary {
+                frame.encode()
+            } else {
+                serde_json::to_vec(frame).expect("frames encode")
             };
             while !tape.is_empty() {
                 edit(&mut bytes, &mut tape);

@@ -89,9 +89,10 @@ impl<'a> Args<'a> {
         let mut taken = Vec::new();
         let mut left = Vec::new();
         for envelope in from.drain(..) {
-            match wanted(&envelope) && taken.len() < most {
-                true => taken.push(envelope),
-                false => left.push(envelope),
+            if wanted(&envelope) && taken.len() < most {
+                taken.push(envelope)
+            } else {
+                left.push(envelope)
             }
         }
         *from = left;

@@ -64,9 +64,12 @@ impl Cluster {
         timing: Timing,
         limits: Limits,
     ) -> Self {
-        let founder = |id| match knows_lives {
-            true => member(NodeId(id)),
-            false => Member { incarnation: Incarnation::UNKNOWN, ..member(NodeId(id)) },
+        let founder = |id| {
+            if knows_lives {
+                member(NodeId(id))
+            } else {
+                Member { incarnation: Incarnation::UNKNOWN, ..member(NodeId(id)) }
+            }
         };
         let members: Vec<Member> = (1..=size).map(founder).collect();
         let mut cluster = Self {

@@ -103,9 +103,10 @@ impl Hunt {
         // Without pre-votes all is safe, but leaders do not stay. That is judged after a healing, and only the
         // simulator's own runs have one.
         let needs_healing = what_if.is_some_and(|what_if| what_if.bug == Bug::NoPreVote);
-        let session = match needs_healing && wanted.is_failure() {
-            true => Session::new(seed, Cluster::Swarm),
-            false => in_trouble(seed, nodes, wanted),
+        let session = if needs_healing && wanted.is_failure() {
+            Session::new(seed, Cluster::Swarm)
+        } else {
+            in_trouble(seed, nodes, wanted)
         };
         first(Session { what_if, ..session }, wanted, LASTING, &mut self.spent)
     }

@@ -362,10 +362,7 @@ fn ballots(sim: &Sim, stage: &Stage, raft: &Raft, outwards: Point) -> Vec<Ballot
     let own = stage.at(raft.id());
     let ballot = |voter: &NodeId| Ballot {
         voter: *voter,
-        towards: match *voter == raft.id() {
-            true => outwards,
-            false => own.towards(stage.at(*voter)),
-        },
+        towards: if *voter == raft.id() { outwards } else { own.towards(stage.at(*voter)) },
         state: match candidate.votes.get(voter) {
             Some(true) => BallotState::Granted,
             Some(false) => BallotState::Refused,

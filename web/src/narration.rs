@@ -101,9 +101,10 @@ pub fn news(scene: &Scene, said: u64, runs: bool, asks: bool) -> String {
 
 /// For a screen reader, to stand before the sentence: what is picked.
 pub fn picked(scene: &Scene) -> String {
-    match scene.menu.items.is_empty() {
-        true => String::new(),
-        false => format!("Picked: {}. ", scene.menu.title),
+    if scene.menu.items.is_empty() {
+        String::new()
+    } else {
+        format!("Picked: {}. ", scene.menu.title)
     }
 }
 

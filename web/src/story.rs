@@ -172,12 +172,11 @@ impl Told {
                 }
                 // A candidate loses its patience, or a voter does and begins the next term.
                 let is_next = matches!(event, Event::ElectionStarted { .. });
-                match (role == Role::Candidate || (stands && is_next)) && !leads {
-                    true => {
-                        why = format!("nobody won the election of term {term}");
-                        Turn::NoWinner
-                    }
-                    false => Turn::Campaign,
+                if (role == Role::Candidate || (stands && is_next)) && !leads {
+                    why = format!("nobody won the election of term {term}");
+                    Turn::NoWinner
+                } else {
+                    Turn::Campaign
                 }
             }
             Event::BecameLeader { .. } => {

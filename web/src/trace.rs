@@ -93,9 +93,10 @@ pub fn read(text: &str) -> Result<Moments, String> {
         moments.push((Instant(since.min(NUMBER_MAX)), sighting));
         clock = at;
     }
-    match moments.is_empty() {
-        true => Err("This trace is empty: it wants a line of JSON for each moment.".to_owned()),
-        false => Ok(moments),
+    if moments.is_empty() {
+        Err("This trace is empty: it wants a line of JSON for each moment.".to_owned())
+    } else {
+        Ok(moments)
     }
 }
 
@@ -113,8 +114,9 @@ fn moment(line: &str) -> Result<(u64, Option<StatusReport>), String> {
     let sighting = read_sighting(line)?;
     believe(&sighting)?;
     let members = sighting.status.configuration.members.len();
-    match members > NODES_MAX {
-        true => Err(format!("{members} nodes are more than the {NODES_MAX} that can be shown")),
-        false => Ok((sighting.at.0, Some(sighting))),
+    if members > NODES_MAX {
+        Err(format!("{members} nodes are more than the {NODES_MAX} that can be shown"))
+    } else {
+        Ok((sighting.at.0, Some(sighting)))
     }
 }

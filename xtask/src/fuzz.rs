@@ -56,11 +56,10 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
             }
         }
     }
-    match found.is_empty() {
-        true => Ok(()),
-        false => {
-            Err(format!("{} failed; make each input a test in tests/properties", found.join(", ")))
-        }
+    if found.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("{} failed; make each input a test in tests/properties", found.join(", ")))
     }
 }
 

@@ -62,12 +62,13 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         return fs::write(KNOWN, counted)
             .map_err(|error| format!("cannot write {KNOWN} ({error})"));
     }
-    match grown {
-        false => Ok(()),
-        true => Err(format!(
+    if grown {
+        Err(format!(
             "more than {GROWTH_PERCENT_MAX} % above {KNOWN}; find out why, and if it is worth it run \
-             `cargo xtask instructions --rewrite`"
-        )),
+                     `cargo xtask instructions --rewrite`"
+        ))
+    } else {
+        Ok(())
     }
 }
 

@@ -206,9 +206,12 @@ fn all(paths: &[&str]) -> Result<Vec<String>> {
 
 /// A module is its file and its folder.
 fn files(paths: &[&str]) -> Vec<String> {
-    let patterns = paths.iter().flat_map(|path| match path.ends_with(".rs") {
-        true => vec![format!("--file={path}")],
-        false => vec![format!("--file={path}.rs"), format!("--file={path}/**")],
+    let patterns = paths.iter().flat_map(|path| {
+        if path.ends_with(".rs") {
+            vec![format!("--file={path}")]
+        } else {
+            vec![format!("--file={path}.rs"), format!("--file={path}/**")]
+        }
     });
     patterns.collect()
 }

@@ -83,10 +83,7 @@ fn tools() -> Result {
     tools::axe()?;
     tools::faults()?;
     tools::browser()?;
-    match instructions::IS_KNOWN_HERE {
-        true => tools::valgrind(),
-        false => Ok(()),
-    }
+    if instructions::IS_KNOWN_HERE { tools::valgrind() } else { Ok(()) }
 }
 
 fn format() -> Result {

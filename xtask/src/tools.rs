@@ -114,18 +114,16 @@ pub(crate) fn axe() -> Result {
     let packed = format!("axe-core-{AXE_VERSION}.tgz");
     let unpack = ["-xzf", &packed, "--strip-components=1", "package/axe.min.js"];
     run::run(Command::new("tar").args(unpack).current_dir(&folder))?;
-    match is_there() {
-        true => Ok(()),
-        false => Err(format!("{} is not axe {AXE_VERSION}", script.display())),
-    }
+    if is_there() { Ok(()) } else { Err(format!("{} is not axe {AXE_VERSION}", script.display())) }
 }
 
 /// The programs with which real nodes are done to what happens to machines: cut links, small disks, syncs that fail.
 pub(crate) fn faults() -> Result {
     let runs = |name: &&str| output(Command::new(name).arg("-V")).is_some();
-    match ["ip", "mkfs.ext4", "strace"].iter().all(runs) {
-        true => Ok(()),
-        false => apt_install(&["iproute2", "e2fsprogs", "strace"]),
+    if ["ip", "mkfs.ext4", "strace"].iter().all(runs) {
+        Ok(())
+    } else {
+        apt_install(&["iproute2", "e2fsprogs", "strace"])
     }
 }
 
@@ -135,13 +133,12 @@ pub(crate) fn valgrind() -> Result {
     if !runs() {
         apt_install(&["valgrind"])?;
     }
-    match runs() {
-        true => Ok(()),
-        false => {
-            Err("counting instructions needs valgrind; install it (on Debian: apt-get install \
-                      valgrind) and try again"
-                .to_owned())
-        }
+    if runs() {
+        Ok(())
+    } else {
+        Err("counting instructions needs valgrind; install it (on Debian: apt-get install \
+                              valgrind) and try again"
+            .to_owned())
     }
 }
 
@@ -178,9 +175,10 @@ pub(crate) fn etcd() -> Result<PathBuf> {
         .find(|path| path.extension().is_some_and(|e| e == "deb"));
     let package = package.ok_or("apt-get downloaded no package")?;
     run::run(Command::new("dpkg").arg("--extract").arg(package).arg(&folder))?;
-    match runs(&unpacked) {
-        true => Ok(unpacked),
-        false => Err("there is no etcd to compare with; name one in ETCD".to_owned()),
+    if runs(&unpacked) {
+        Ok(unpacked)
+    } else {
+        Err("there is no etcd to compare with; name one in ETCD".to_owned())
     }
 }
 

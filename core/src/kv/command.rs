@@ -142,9 +142,8 @@ impl Command {
     pub fn decode(bytes: &Bytes) -> Option<Self> {
         let Borrowed { session, write } = postcard::from_bytes(bytes).ok()?;
         let take = |part: &[u8]| bytes.slice_ref(part);
-        let take_value = |value: &[u8]| match value.len() > bytes.len() / 2 {
-            true => take(value),
-            false => Bytes::copy_from_slice(value),
+        let take_value = |value: &[u8]| {
+            if value.len() > bytes.len() / 2 { take(value) } else { Bytes::copy_from_slice(value) }
         };
         let take_condition = |condition| match condition {
             BorrowedCondition::Any => Condition::Any,

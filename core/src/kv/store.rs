@@ -181,9 +181,10 @@ fn check(keys: &Keys, key: &Key, condition: &Condition) -> Result<(), Error> {
         Condition::Value(value) => before.is_some_and(|record| record.value == *value),
         Condition::Revision(revision) => before.is_some_and(|record| record.modified == *revision),
     };
-    match holds {
-        true => Ok(()),
-        false => Err(Error::ConditionFailed { revision: before.map(|record| record.modified) }),
+    if holds {
+        Ok(())
+    } else {
+        Err(Error::ConditionFailed { revision: before.map(|record| record.modified) })
     }
 }
 

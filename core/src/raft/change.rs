@@ -104,10 +104,7 @@ impl Raft {
             let missing = missing.filter_map(|index| self.log.entry(Index(index)));
             missing.map(Entry::size).sum::<usize>() > limits.append_window_bytes_max
         };
-        match is_behind {
-            true => Err(Refusal::Lagging { node, entries }),
-            false => Ok(()),
-        }
+        if is_behind { Err(Refusal::Lagging { node, entries }) } else { Ok(()) }
     }
 
     /// Whoever is sent a snapshot, or has just lost its data, is heard as well, and would keep all others waiting in the end.

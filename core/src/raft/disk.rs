@@ -142,9 +142,10 @@ impl Raft {
         if !configuration.has_quorum(has_room) {
             return Err(Error::DiskFull);
         }
-        match configuration.has_quorum(|voter| has_room(voter) && !self.is_silent(voter)) {
-            true => Ok(()),
-            false => Err(Error::NoQuorum),
+        if configuration.has_quorum(|voter| has_room(voter) && !self.is_silent(voter)) {
+            Ok(())
+        } else {
+            Err(Error::NoQuorum)
         }
     }
 

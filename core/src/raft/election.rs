@@ -121,9 +121,10 @@ impl Raft {
             // §5.1. A pre-vote changes nothing, and one who hears a leader is not disturbed.
             self.become_follower(campaign, WhyFollower::LaterTerm { from });
         }
-        let is_behind = match injected(Bug::ComparesLength) {
-            true => last.index < self.log.last_index() || last.term < self.log.last().term,
-            false => last < self.log.last(),
+        let is_behind = if injected(Bug::ComparesLength) {
+            last.index < self.log.last_index() || last.term < self.log.last().term
+        } else {
+            last < self.log.last()
         };
         let refused = match (leader_alive, self.vote()) {
             _ if must_stay_out => {

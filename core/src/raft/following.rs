@@ -161,9 +161,10 @@ impl Raft {
         acknowledgement.due = false;
         acknowledgement.acknowledged = match_index;
         let (stream, round) = (acknowledgement.stream, acknowledgement.round);
-        let result = match self.disk.is_full {
-            true => AppendResult::Full { match_index },
-            false => AppendResult::Matched { match_index },
+        let result = if self.disk.is_full {
+            AppendResult::Full { match_index }
+        } else {
+            AppendResult::Matched { match_index }
         };
         self.send(leader, Body::AppendEntriesReply { stream, round, result });
     }

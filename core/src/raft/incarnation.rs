@@ -91,9 +91,12 @@ impl Raft {
     fn look_for_a_quorum(&mut self) {
         let leads = matches!(self.role, Role::Leader(_));
         let is_of_now = |known: &Stranger| known.lost_until >= Some(self.now);
-        let is_lost = |voter: NodeId| match leads {
-            true => !self.is_up(voter) && self.stranger(voter).is_some(),
-            false => self.lives.strangers.get(&voter).is_some_and(is_of_now),
+        let is_lost = |voter: NodeId| {
+            if leads {
+                !self.is_up(voter) && self.stranger(voter).is_some()
+            } else {
+                self.lives.strangers.get(&voter).is_some_and(is_of_now)
+            }
         };
         let configuration = self.configuration();
         let has_quorum = configuration.has_quorum(|voter| !is_lost(voter));

@@ -193,9 +193,10 @@ impl Log {
         is_full: bool,
     ) -> (Index, Vec<Entry>) {
         let first = self.handed_out.max(self.base.index).next();
-        let entries = match is_full {
-            true => self.small_slice(first, usize::MAX, bytes_max),
-            false => self.slice(first, usize::MAX, bytes_max),
+        let entries = if is_full {
+            self.small_slice(first, usize::MAX, bytes_max)
+        } else {
+            self.slice(first, usize::MAX, bytes_max)
         };
         self.unwritten_bytes -= entries.iter().map(Entry::size).sum::<usize>();
         let last = Index(first.0 - 1 + entries.len() as u64);

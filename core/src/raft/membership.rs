@@ -221,9 +221,10 @@ impl Configuration {
             }
             Change::Promote(node) => {
                 let Some(goal) = next.learners.remove(node) else {
-                    return Err(match self.voters.contains(node) {
-                        true => Refusal::AlreadyAVoter(*node),
-                        false => Refusal::NotAMember(*node),
+                    return Err(if self.voters.contains(node) {
+                        Refusal::AlreadyAVoter(*node)
+                    } else {
+                        Refusal::NotAMember(*node)
                     });
                 };
                 next.voters.insert(*node);
@@ -302,9 +303,10 @@ impl Configuration {
         if let Goal::Replace(old) = goal
             && !self.voters.contains(&old)
         {
-            return Err(match self.members.contains_key(&old) {
-                true => Refusal::NotAVoter(old),
-                false => Refusal::NotAMember(old),
+            return Err(if self.members.contains_key(&old) {
+                Refusal::NotAVoter(old)
+            } else {
+                Refusal::NotAMember(old)
             });
         }
         if self.members.contains_key(&member.id) {
@@ -337,9 +339,10 @@ impl fmt::Display for Configuration {
             write!(f, "{} -> ", list(&mut self.outgoing.iter()))?;
         }
         write!(f, "{}", list(&mut self.voters.iter()))?;
-        match self.learners.is_empty() {
-            true => Ok(()),
-            false => write!(f, ", learners {}", list(&mut self.learners.keys())),
+        if self.learners.is_empty() {
+            Ok(())
+        } else {
+            write!(f, ", learners {}", list(&mut self.learners.keys()))
         }
     }
 }

@@ -179,13 +179,14 @@ impl Raft {
                 Mode::Probe { asked } => {
                     *asked = true;
                     // A full disk has room for what is small, and else its owner could commit nothing.
-                    let small = match progress.is_full {
-                        true => log.small_slice(
+                    let small = if progress.is_full {
+                        log.small_slice(
                             progress.next_index,
                             limits.append_entries_max,
                             limits.append_bytes_max,
-                        ),
-                        false => Vec::new(),
+                        )
+                    } else {
+                        Vec::new()
                     };
                     send(before(progress.next_index), small);
                 }
@@ -269,9 +270,10 @@ impl Raft {
 
     /// The follower lacks the entry at `refused`, or has another there; up to `hint` the logs may agree (§5.3).
     fn on_mismatch(&mut self, from: NodeId, round: Round, refused: Index, hint: EntryId) {
-        let agreed = match injected(Bug::HintDoesNotMove) {
-            true => refused,
-            false => self.log.conflict_hint(hint).index.min(refused.prev()),
+        let agreed = if injected(Bug::HintDoesNotMove) {
+            refused
+        } else {
+            self.log.conflict_hint(hint).index.min(refused.prev())
         };
         let Some(progress) = self.follower(from) else { return };
         // The hint may be the refused place itself, with an entry of another term.

@@ -126,9 +126,10 @@ impl Replay {
         let salt = self.salt;
         let tail = &mut self.replayed.tail;
         if let Some(damage) = &self.ended {
-            return match is_durable_after(bytes, salt, tail.position) {
-                true => Err(damage.clone()),
-                false => Ok(()),
+            return if is_durable_after(bytes, salt, tail.position) {
+                Err(damage.clone())
+            } else {
+                Ok(())
             };
         }
         let Some(header) = SegmentHeader::decode(bytes).filter(|header| header.number == number)
@@ -149,9 +150,10 @@ impl Replay {
         } else if number != last + 1 || (header.position, header.link) != (tail.position, tail.link)
         {
             // The log ended before. Cut there, unless what is missing was durable once.
-            let damage = match number == last + 1 {
-                true => Damage::Record { segment: last, offset: tail.offset },
-                false => Damage::Missing { segment: last + 1 },
+            let damage = if number == last + 1 {
+                Damage::Record { segment: last, offset: tail.offset }
+            } else {
+                Damage::Missing { segment: last + 1 }
             };
             if is_durable_after(bytes, salt, tail.position) {
                 return Err(damage);
@@ -272,9 +274,10 @@ impl Replayed {
         let last = self.snapshot.as_ref().map(|snapshot| snapshot.last).unwrap_or_default();
         self.drop_covered(last);
         self.tail.end = self.end();
-        match self.first > last.index.next() {
-            true => Err(Damage::Gap { index: last.index.next() }),
-            false => Ok(self),
+        if self.first > last.index.next() {
+            Err(Damage::Gap { index: last.index.next() })
+        } else {
+            Ok(self)
         }
     }
 }

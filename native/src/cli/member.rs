@@ -234,9 +234,10 @@ fn tell(change: &Change, changed: &Changed, output: &Output) -> Result<(), Stop>
             None => writeln!(out, "Would be done ({what})")?,
         }
         writeln!(out, "  {} -> {loss}", voters(before))?;
-        match down.is_empty() {
-            true => writeln!(out, "  All are up"),
-            false => writeln!(out, "  Down: {}", down.join(", ")),
+        if down.is_empty() {
+            writeln!(out, "  All are up")
+        } else {
+            writeln!(out, "  Down: {}", down.join(", "))
         }
     })?)
 }
@@ -278,10 +279,8 @@ async fn list(addresses: &[String], timeout: Duration, output: &Output) -> Resul
             if leaves {
                 notes.push("leaves".to_owned());
             }
-            let notes = match notes.is_empty() {
-                true => String::new(),
-                false => format!("  ({})", notes.join(", ")),
-            };
+            let notes =
+                if notes.is_empty() { String::new() } else { format!("  ({})", notes.join(", ")) };
             let mark = if leader == Some(*id) { " *" } else { "" };
             writeln!(out, "  Node {id}: {kind:<9} {address}{notes}{mark}")?;
         }

@@ -133,9 +133,10 @@ impl Output {
 
     /// The same for what is not a failed request.
     pub(super) fn error(&self, code: &str, message: &str, exit_code: u8) -> ExitCode {
-        let _ = match self.json {
-            true => writeln!(io::stderr(), "{}", json!({ "code": code, "message": message })),
-            false => writeln!(io::stderr(), "error: {message}"),
+        let _ = if self.json {
+            writeln!(io::stderr(), "{}", json!({ "code": code, "message": message }))
+        } else {
+            writeln!(io::stderr(), "error: {message}")
         };
         ExitCode::from(exit_code)
     }

@@ -94,13 +94,12 @@ pub struct Opened {
 pub fn look(path: &Path) -> Result<Found, Refusal> {
     let is_missing =
         path.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
-    let (dir, listing) = match is_missing {
-        true => (None, Listing::default()),
-        false => {
-            let dir = DataDir::lock(path)?;
-            let listing = Listing::read(path).map_err(|error| unusable("read", path, &error))?;
-            (Some(dir), listing)
-        }
+    let (dir, listing) = if is_missing {
+        (None, Listing::default())
+    } else {
+        let dir = DataDir::lock(path)?;
+        let listing = Listing::read(path).map_err(|error| unusable("read", path, &error))?;
+        (Some(dir), listing)
     };
     let content = match &dir {
         Some(dir) => Content::read(dir, &listing)?,
@@ -125,10 +124,8 @@ impl Found {
                 Content::Whole(memory) => memory.identity.founders().map(|(_, at)| at).collect(),
                 Content::Nothing | Content::Damaged { .. } => Vec::new(),
             };
-            let cluster = match founders.is_empty() {
-                true => owner.0.to_string(),
-                false => founders.join(","),
-            };
+            let cluster =
+                if founders.is_empty() { owner.0.to_string() } else { founders.join(",") };
             return Err(Refusal::identity(format!(
                 "data directory {path} belongs to the cluster {cluster}; check --cluster or --join, or choose another --data-dir"
             )));
@@ -413,12 +410,11 @@ impl Content {
         let aside = listing.set_aside.iter();
         let mut owners = Vec::new();
         for file in listing.segments.iter().map(|(_, file)| file).chain(aside) {
-            match listing::name(file).ends_with(&format!("{SET_ASIDE}{IDENTITY}")) {
-                true => owners.extend(read_identity(file)?.map(|its| (its.cluster, its.node))),
-                false => {
-                    let its = read_header(file).map(|header| header.owner);
-                    owners.extend(its.map(|its| (its.cluster, its.node)));
-                }
+            if listing::name(file).ends_with(&format!("{SET_ASIDE}{IDENTITY}")) {
+                owners.extend(read_identity(file)?.map(|its| (its.cluster, its.node)))
+            } else {
+                let its = read_header(file).map(|header| header.owner);
+                owners.extend(its.map(|its| (its.cluster, its.node)));
             }
         }
         owners.dedup();
@@ -466,9 +462,10 @@ fn remove(files: &[PathBuf]) -> io::Result<()> {
 }
 
 fn unusable(verb: &str, path: &Path, error: &io::Error) -> Refusal {
-    let way_out = match is_full(error) {
-        true => "free some space there, then start the node again",
-        false => "make it readable and writable or choose another --data-dir",
+    let way_out = if is_full(error) {
+        "free some space there, then start the node again"
+    } else {
+        "make it readable and writable or choose another --data-dir"
     };
     Refusal::other(format!("cannot {verb} data directory {} ({error}); {way_out}", path.display()))
 }

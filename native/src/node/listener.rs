@@ -206,10 +206,7 @@ fn open_files_max() -> u64 {
     let current = current.unwrap_or(FILES_MAX);
     let wanted = maximum.map_or(FILES_MAX, |maximum| maximum.min(FILES_MAX));
     let raised = Rlimit { current: Some(wanted), maximum };
-    match current < wanted && setrlimit(Resource::Nofile, raised).is_ok() {
-        true => wanted,
-        false => current,
-    }
+    if current < wanted && setrlimit(Resource::Nofile, raised).is_ok() { wanted } else { current }
 }
 
 /// How many connections there may be, and for how long.
@@ -283,9 +280,10 @@ impl Place {
     pub fn move_to_clients(&self, budget: &Budget) -> bool {
         let mut held = self.held();
         if let Held::Arriving(permit) = &mut *held {
-            let permit = match Arc::ptr_eq(permit.semaphore(), &budget.clients) {
-                true => permit.split(1),
-                false => budget.clients.clone().try_acquire_owned().ok(),
+            let permit = if Arc::ptr_eq(permit.semaphore(), &budget.clients) {
+                permit.split(1)
+            } else {
+                budget.clients.clone().try_acquire_owned().ok()
             };
             if let Some(_permit) = permit {
                 *held = Held::Client { _permit };

@@ -67,10 +67,8 @@ impl Names {
 /// All ways to write an address in a browser: a loopback host has three, and port 80 goes unsaid.
 fn names(address: &str) -> Vec<String> {
     let (host, port) = host_and_port(address);
-    let hosts = match is_loopback(host) {
-        true => vec![host, "localhost", "127.0.0.1", "[::1]"],
-        false => vec![host],
-    };
+    let hosts =
+        if is_loopback(host) { vec![host, "localhost", "127.0.0.1", "[::1]"] } else { vec![host] };
     let unsaid = hosts.iter().filter(|_| port == 80).map(|host| (*host).to_owned());
     let said = hosts.iter().map(|host| format!("{host}:{port}"));
     said.chain(unsaid).collect()

@@ -98,10 +98,11 @@ async fn receive_batches(node: &Node, socket: &mut Socket, peer: PeerId, mut sea
             biased;
             () = seat.replaced() => return Fault::Gone("a newer connection took its place".to_owned()),
             received = socket.next() => received,
-            _ = look.tick() => match heard.elapsed() > SILENCE_MAX {
-                true => return Fault::Gone("silence".to_owned()),
-                false => continue,
-            },
+            _ = look.tick() => if heard.elapsed() > SILENCE_MAX {
+                return Fault::Gone("silence".to_owned())
+                } else {
+                continue
+                },
         };
         heard = Instant::now();
         let is_long = matches!(&received, Some(Ok(message)) if message.len() >= LONG_FRAME_BYTES);

@@ -316,9 +316,10 @@ impl Server {
 /// `yield_now` looks at all sockets first, and so at all that clients have asked meanwhile.)
 async fn give_way() {
     let mut has_given = false;
-    poll_fn(|context| match replace(&mut has_given, true) {
-        true => Poll::Ready(()),
-        false => {
+    poll_fn(|context| {
+        if replace(&mut has_given, true) {
+            Poll::Ready(())
+        } else {
             context.waker().wake_by_ref();
             Poll::Pending
         }

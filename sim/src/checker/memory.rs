@@ -77,9 +77,10 @@ impl Memory {
         self.commit = self.commit.max(commit);
         self.hard_state = hard_state.unwrap_or(self.hard_state);
         if let Some(last) = snapshot {
-            match self.holds(last) && last.index > self.base.index {
-                true => drop(self.terms.drain(..(last.index.0 - self.base.index.0) as usize)),
-                false => self.terms.clear(),
+            if self.holds(last) && last.index > self.base.index {
+                drop(self.terms.drain(..(last.index.0 - self.base.index.0) as usize))
+            } else {
+                self.terms.clear()
             }
             self.base = last;
         }
@@ -153,9 +154,10 @@ impl Memory {
 
     /// How far the log reached at most in this term or after it, durably; now, if it is the present one.
     pub(super) fn reached_in(&self, term: Term) -> Index {
-        match term == self.hard_state.term {
-            true => self.last(),
-            false => self.reached.range(term..).map(|(_, last)| *last).max().unwrap_or_default(),
+        if term == self.hard_state.term {
+            self.last()
+        } else {
+            self.reached.range(term..).map(|(_, last)| *last).max().unwrap_or_default()
         }
     }
 }

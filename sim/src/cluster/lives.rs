@@ -72,14 +72,13 @@ impl Sim {
         let found = found.durable;
         let id = node.id;
         let is_told = self.is_told_that_it_is_a_copy(place, disk.starts() + 1);
-        let allowed = match is_told {
-            true => self.may_lose(place, Loss::Noticed),
-            false => {
-                // Votes are not taken back, and of what is taken back nothing is needed.
-                self.checker.has_voted_as(id, found.hard_state)
-                    && self.checker.last_on_disk(id).index <= self.checker.committed()
-                    && self.may_lose(place, Loss::Entries(last(&found)))
-            }
+        let allowed = if is_told {
+            self.may_lose(place, Loss::Noticed)
+        } else {
+            // Votes are not taken back, and of what is taken back nothing is needed.
+            self.checker.has_voted_as(id, found.hard_state)
+                && self.checker.last_on_disk(id).index <= self.checker.committed()
+                && self.may_lose(place, Loss::Entries(last(&found)))
         };
         if !allowed {
             self.watch.sometimes.hit(Point::LossForbidden);

@@ -15,9 +15,10 @@ impl Sim {
     /// A clock that is further off than the options say is right again.
     pub(super) fn mend_clock(&mut self, place: usize) -> Check {
         let clock = self.nodes[place].clock;
-        match clock.rate_ppm().abs_diff(TRUE_RATE_PPM) > u64::from(self.options.clock_skew_ppm) {
-            true => self.set_clock(place, clock.at_rate(self.now, TRUE_RATE_PPM)),
-            false => Ok(()),
+        if clock.rate_ppm().abs_diff(TRUE_RATE_PPM) > u64::from(self.options.clock_skew_ppm) {
+            self.set_clock(place, clock.at_rate(self.now, TRUE_RATE_PPM))
+        } else {
+            Ok(())
         }
     }
 

@@ -22,9 +22,10 @@ impl Sim {
             Fate::Release => flight.held = false,
             Fate::Deliver => (flight.arrives_at, flight.lost) = (self.now, false),
         }
-        match flight.held && matches!(fate, Fate::Delay(_) | Fate::Duplicate) {
-            true => self.network.hold(*flight),
-            false => self.fly(flight),
+        if flight.held && matches!(fate, Fate::Delay(_) | Fate::Duplicate) {
+            self.network.hold(*flight)
+        } else {
+            self.fly(flight)
         }
     }
 

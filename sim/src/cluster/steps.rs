@@ -54,9 +54,10 @@ impl Sim {
             limits: self.options.limits.clone(),
         };
         let now = node.clock.shows(self.now);
-        let silent_since = match self.options.early {
-            true => config.timing.silent_since(recovered.durable.hard_state.term, now),
-            false => now,
+        let silent_since = if self.options.early {
+            config.timing.silent_since(recovered.durable.hard_state.term, now)
+        } else {
+            now
         };
         let replica = Replica::restore(config, recovered.durable, silent_since);
         let (term, last) = (replica.raft().term(), replica.raft().log().last());
@@ -114,9 +115,10 @@ impl Sim {
             return Ok(());
         }
         let waiting = node.waiting();
-        let count = match !wake && self.random.chance(self.options.part_ppm) {
-            true => waiting.min(self.random.between(1, waiting.max(1) as u64) as usize),
-            false => waiting,
+        let count = if !wake && self.random.chance(self.options.part_ppm) {
+            waiting.min(self.random.between(1, waiting.max(1) as u64) as usize)
+        } else {
+            waiting
         };
         self.watch.sometimes.hit_if(count < waiting, Point::TookPart);
         node.work(self.now, count, wake);

@@ -166,10 +166,8 @@ impl Disk {
 fn is_witnessed(number: u64, hit: &Range<usize>, records: &[Record]) -> bool {
     let header = SEGMENT_HEADER_BYTES as usize;
     let is_hit = |record: &Record| {
-        let with_header = match record.bytes.start == header {
-            true => 0..record.bytes.end,
-            false => record.bytes.clone(),
-        };
+        let with_header =
+            if record.bytes.start == header { 0..record.bytes.end } else { record.bytes.clone() };
         record.segment == number && with_header.start < hit.end && hit.start < with_header.end
     };
     let Some(first) = records.iter().find(|record| is_hit(record)) else { return true };

@@ -26,9 +26,10 @@ pub(crate) fn plan(options: &Options) -> Vec<(Instant, Command)> {
     let weight = weights.iter().sum();
     let mut begin = Instant(0);
     loop {
-        let pause_max = match random.chance(faults.burst_ppm) {
-            true => options.timing.heartbeat_interval,
-            false => faults.interval_max,
+        let pause_max = if random.chance(faults.burst_ppm) {
+            options.timing.heartbeat_interval
+        } else {
+            faults.interval_max
         };
         begin = begin + random.duration(Duration::from_millis(1), pause_max);
         if weight == 0 || begin >= end {

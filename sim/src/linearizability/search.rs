@@ -100,9 +100,12 @@ impl<'a> Search<'a> {
                 returns[*operation] = place;
             }
         }
-        let element = |(_, is_return, operation): &(u64, bool, usize)| match is_return {
-            false => Element::Call { operation: *operation, returns: returns[*operation] },
-            true => Element::Return { operation: *operation },
+        let element = |(_, is_return, operation): &(u64, bool, usize)| {
+            if *is_return {
+                Element::Return { operation: *operation }
+            } else {
+                Element::Call { operation: *operation, returns: returns[*operation] }
+            }
         };
         let head = moments.len();
         Self {

@@ -62,9 +62,10 @@ impl<'de> Reader<'de> {
     }
 
     fn eat(&mut self, byte: u8) -> Result<()> {
-        match self.eat_if(byte) {
-            true => Ok(()),
-            false => self.refuse(&format!("expected `{}`", char::from(byte))),
+        if self.eat_if(byte) {
+            Ok(())
+        } else {
+            self.refuse(&format!("expected `{}`", char::from(byte)))
         }
     }
 
@@ -148,10 +149,7 @@ impl<'de> Reader<'de> {
 
     /// What stands between values, or ends them.
     fn comma(&mut self, end: u8) -> Result<()> {
-        match self.peek() == Some(end) {
-            true => Ok(()),
-            false => self.eat(b','),
-        }
+        if self.peek() == Some(end) { Ok(()) } else { self.eat(b',') }
     }
 }
 
@@ -207,10 +205,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        match self.eat_word("null") {
-            true => visitor.visit_none(),
-            false => visitor.visit_some(self),
-        }
+        if self.eat_word("null") { visitor.visit_none() } else { visitor.visit_some(self) }
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -257,10 +252,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         }
         let value =
             visitor.visit_enum(Variant { place: place as u32, has_content, reader: self })?;
-        match has_content {
-            true => self.eat(b'}').map(|()| value),
-            false => Ok(value),
-        }
+        if has_content { self.eat(b'}').map(|()| value) } else { Ok(value) }
     }
 
     forward_to_deserialize_any! {
@@ -283,9 +275,10 @@ impl Fields<'_, '_> {
     fn go_on(&mut self) -> Result<()> {
         let name = self.names.next().ok_or(Error)?;
         self.reader.at = self.first;
-        match self.reader.find(Some(name))? {
-            true => Ok(()),
-            false => self.reader.refuse(&format!("missing field `{name}`")),
+        if self.reader.find(Some(name))? {
+            Ok(())
+        } else {
+            self.reader.refuse(&format!("missing field `{name}`"))
         }
     }
 }
@@ -342,9 +335,10 @@ struct Variant<'a, 'de> {
 
 impl<'a, 'de> Variant<'a, 'de> {
     fn content(self) -> Result<&'a mut Reader<'de>> {
-        match self.has_content {
-            true => Ok(self.reader),
-            false => self.reader.refuse("expected `{` before the name"),
+        if self.has_content {
+            Ok(self.reader)
+        } else {
+            self.reader.refuse("expected `{` before the name")
         }
     }
 }
@@ -363,10 +357,7 @@ impl<'de> VariantAccess<'de> for Variant<'_, 'de> {
     type Error = Error;
 
     fn unit_variant(self) -> Result<()> {
-        match self.has_content {
-            true => self.reader.skip(),
-            false => Ok(()),
-        }
+        if self.has_content { self.reader.skip() } else { Ok(()) }
     }
 
     fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value> {

@@ -75,9 +75,10 @@ fn no_node_gets_a_vote_before_it_has_caught_up() {
         let next = voters(&[1, 2, 3]);
         leader.entries.push(configuration(5, &next));
         world.configuration = next;
-        match has_caught_up {
-            true => world.look(leader).unwrap(),
-            false => assert_eq!(broken(world.look(leader)), Property::Membership),
+        if has_caught_up {
+            world.look(leader).unwrap()
+        } else {
+            assert_eq!(broken(world.look(leader)), Property::Membership)
         }
     }
 }

@@ -77,9 +77,10 @@ fn wide(words: &str) -> f64 {
 
 /// A label for each direction that has a trouble, or one for both if it is the same.
 fn of_link(&Link { pair: (a, b), there, back, .. }: &Link) -> impl Iterator<Item = String> {
-    let ways = match there == back {
-        true => [(a, '–', b, there), (a, '–', b, Trouble::default())],
-        false => [(a, '→', b, there), (b, '→', a, back)],
+    let ways = if there == back {
+        [(a, '–', b, there), (a, '–', b, Trouble::default())]
+    } else {
+        [(a, '→', b, there), (b, '→', a, back)]
     };
     ways.into_iter()
         .filter(|(.., trouble)| *trouble != Trouble::default())
@@ -123,13 +124,12 @@ fn taken(scene: &Scene) -> Vec<Room> {
             // Its second mark, as wide as the longest.
             taken.push(Room::of_pill(beside(0.0, reach), "slow clock"));
         }
-        taken.push(match scene.layout.narrow {
-            true => Room::of_pill(beside(0.0, reach + 8.0), node.role_word()),
-            false => {
-                let Point { x, y } = words_at(scene, node);
-                let at = beside(x + 40.0_f64.copysign(x), y + 4.0);
-                Room { at, half: Point { x: 40.0, y: 16.0 }, more: 0.0 }
-            }
+        taken.push(if scene.layout.narrow {
+            Room::of_pill(beside(0.0, reach + 8.0), node.role_word())
+        } else {
+            let Point { x, y } = words_at(scene, node);
+            let at = beside(x + 40.0_f64.copysign(x), y + 4.0);
+            Room { at, half: Point { x: 40.0, y: 16.0 }, more: 0.0 }
         });
     }
     let cut = scene.links.iter().filter(|link| link.cut_there || link.cut_back);

@@ -25,9 +25,10 @@ pub(super) fn draw(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
             continue;
         }
         let known = before.iter().find(|known| known.id == message.id);
-        let mark = match known.is_some_and(|known| known.looks_like(message)) {
-            true => Mark::as_before("g", message.id).at(message.at),
-            false => one(message),
+        let mark = if known.is_some_and(|known| known.looks_like(message)) {
+            Mark::as_before("g", message.id).at(message.at)
+        } else {
+            one(message)
         };
         let marks = layers.entry(layer(message)).or_default();
         let earlier = marks.partition_point(|mark| mark.0.key < Some(message.id));

@@ -80,9 +80,10 @@ fn links(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
     let before = before.map_or(&[][..], |before| &before.links);
     let link = |(place, link): (usize, &Link)| {
         let key = link.pair.0.0 * 16 + link.pair.1.0;
-        match before.get(place) == Some(link) {
-            true => Mark::as_before("g", key),
-            false => self::link(scene, link).key(key),
+        if before.get(place) == Some(link) {
+            Mark::as_before("g", key)
+        } else {
+            self::link(scene, link).key(key)
         }
     };
     scene.links.iter().enumerate().map(link).collect()
@@ -192,9 +193,10 @@ fn nodes(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
     let mark = |(place, node): (usize, &Node)| {
         let (timer, timer_us) = (node.timer, node.timer_us);
         let known = before.and_then(|before| before.nodes.get(place));
-        match known.is_some_and(|known| Node { timer, timer_us, ..known.clone() } == *node) {
-            true => Mark::as_before("g", node.id.0),
-            false => self::node(scene, node),
+        if known.is_some_and(|known| Node { timer, timer_us, ..known.clone() } == *node) {
+            Mark::as_before("g", node.id.0)
+        } else {
+            self::node(scene, node)
         }
     };
     scene.nodes.iter().enumerate().map(mark).collect()

@@ -39,9 +39,10 @@ pub fn draw(timeline: &Timeline, frame: &Frame, before: Option<&Timeline>) -> Ve
     };
     let flag = |(place, flag): (usize, &Flag)| {
         let key = flag.step * 16 + flag.node.map_or(0, |node| node.0 % 16);
-        match before.is_some_and(|before| before.flags.get(place) == Some(flag)) {
-            true => Mark::as_before("g", key),
-            false => self::flag(timeline, frame, flag).key(key),
+        if before.is_some_and(|before| before.flags.get(place) == Some(flag)) {
+            Mark::as_before("g", key)
+        } else {
+            self::flag(timeline, frame, flag).key(key)
         }
     };
     vec![
@@ -102,9 +103,10 @@ fn axis(timeline: &Timeline, frame: &Frame) -> Vec<Mark> {
         if along + half > frame.along {
             text.clear();
         }
-        let word = match frame.down {
-            true => frame.text("time down", along + 4.0, 2.0, text),
-            false => frame.text("time", along, 11.0, text),
+        let word = if frame.down {
+            frame.text("time down", along + 4.0, 2.0, text)
+        } else {
+            frame.text("time", along, 11.0, text)
         };
         marks.push(frame.line("tick", (along, frame.axis()), (along, bottom)).key(at.0 * 2));
         marks.push(word.key(at.0 * 2 + 1));
@@ -190,9 +192,10 @@ fn term(frame: &Frame, spell: &Spell, along: (f64, f64), middle: f64, height: f6
         _ => spell.term.to_string(),
     };
     let class = class("term", spell);
-    Some(match frame.down {
-        true => frame.text(class + " middle", along.0 + 12.0, middle, word),
-        false => frame.text(class, along.0 + 5.0, middle + 4.0, word),
+    Some(if frame.down {
+        frame.text(class + " middle", along.0 + 12.0, middle, word)
+    } else {
+        frame.text(class, along.0 + 5.0, middle + 4.0, word)
     })
 }
 
@@ -415,9 +418,10 @@ fn forks(timeline: &Timeline, frame: &Frame, bottom: f64) -> Vec<Mark> {
         }
         // At the end of the window they stand before the first.
         let from = if along + long > frame.along { forks[first].0 - long } else { along };
-        marks.push(match frame.down {
-            true => frame.text("fork-name", from + 12.0, frame.axis() + BANDS + 12.0, words),
-            false => frame.text("fork-name", from + 4.0, bottom - 3.0, words),
+        marks.push(if frame.down {
+            frame.text("fork-name", from + 12.0, frame.axis() + BANDS + 12.0, words)
+        } else {
+            frame.text("fork-name", from + 4.0, bottom - 3.0, words)
         });
         (names, first) = (String::new(), place + 1);
     }

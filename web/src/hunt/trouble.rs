@@ -49,9 +49,10 @@ pub fn in_trouble(seed: u64, nodes: u64, wanted: &Wanted) -> Session {
     let turns = (1_u32..).map(|number| (Instant(0) + ASK_INTERVAL * number, number));
     for (at, number) in turns.take_while(|(at, _)| *at < LASTING) {
         let key = "x".into();
-        match reads && number % 2 == 0 {
-            true => add(at, Command::Read { key }),
-            false => add(at, Command::Write { key, value: number.to_string().into() }),
+        if reads && number % 2 == 0 {
+            add(at, Command::Read { key })
+        } else {
+            add(at, Command::Write { key, value: number.to_string().into() })
         }
     }
     (1..=nodes).for_each(|node| add(SNAPSHOT_AT, Command::Snapshot(NodeId(node))));

@@ -59,9 +59,10 @@ pub(super) fn read(name: &'static str, file: &str) -> Result<Lesson, String> {
     let is_whole = lesson.steps.first().is_some_and(|step| step.opens.is_some());
     let has_goals =
         lesson.steps.iter().flat_map(|step| &step.task).all(|task| !task.goal.is_empty());
-    match is_whole && has_goals {
-        true => Ok(lesson),
-        false => Err("the first step opens a session, and every task has a goal".to_owned()),
+    if is_whole && has_goals {
+        Ok(lesson)
+    } else {
+        Err("the first step opens a session, and every task has a goal".to_owned())
     }
 }
 

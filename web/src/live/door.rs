@@ -41,12 +41,10 @@ impl Door {
                 .bytes()
                 .rposition(|byte| byte == b':')
                 .is_none_or(|colon| has_port(&address[colon + 1..]));
-        Some(match is_fine {
-            true => Ok(Self { secure, address: address.to_owned() }),
-            false => {
-                Err("This address names no node: it should end like #attach=ws://host:8001."
-                    .to_owned())
-            }
+        Some(if is_fine {
+            Ok(Self { secure, address: address.to_owned() })
+        } else {
+            Err("This address names no node: it should end like #attach=ws://host:8001.".to_owned())
         })
     }
 

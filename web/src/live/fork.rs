@@ -168,9 +168,10 @@ impl Plan {
             (false, true) => "led",
             (false, false) => "stands in for the unknown leader of",
         };
-        has.push(match term == self.term {
-            true => format!("node {} {leads} term {term}", self.leader),
-            false => format!("node {} {leads} term {term} and not {}", self.leader, self.term),
+        has.push(if term == self.term {
+            format!("node {} {leads} term {term}", self.leader)
+        } else {
+            format!("node {} {leads} term {term} and not {}", self.leader, self.term)
         });
         let written = self.entries.saturating_sub(last(run)).min(ENTRIES_MAX);
         let lasts = self.write(run, written);

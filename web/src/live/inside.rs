@@ -54,20 +54,19 @@ impl Live {
         let here = self.here();
         let mut facts = Vec::new();
         for (id, seen) in self.nodes.iter().filter_map(|(id, node)| Some((id, node.at(here)?))) {
-            let words = match index > seen.last {
-                true => "has no such entry".to_owned(),
-                false => {
-                    let term = seen.term_at(index);
-                    let term =
-                        term.map_or("has it".to_owned(), |term| format!("has it, of term {term}"));
-                    let disk = if index <= seen.durable { "on disk" } else { "in memory" };
-                    let known = match (index <= seen.applied, index <= seen.commit) {
-                        (true, _) => ", applied",
-                        (false, true) => ", known to be committed",
-                        (false, false) => ", not known to be committed",
-                    };
-                    format!("{term}, {disk}{known}")
-                }
+            let words = if index > seen.last {
+                "has no such entry".to_owned()
+            } else {
+                let term = seen.term_at(index);
+                let term =
+                    term.map_or("has it".to_owned(), |term| format!("has it, of term {term}"));
+                let disk = if index <= seen.durable { "on disk" } else { "in memory" };
+                let known = match (index <= seen.applied, index <= seen.commit) {
+                    (true, _) => ", applied",
+                    (false, true) => ", known to be committed",
+                    (false, false) => ", not known to be committed",
+                };
+                format!("{term}, {disk}{known}")
             };
             let when = if self.nodes[id].is_silent(here) { ", as it was last seen," } else { "" };
             facts.push(fact("node", format!("{id}{when} {words}")));

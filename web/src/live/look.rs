@@ -227,11 +227,10 @@ impl Live {
         if self.is_recording() {
             return Menu { title: "A recording".to_owned(), items: vec![fork] };
         }
-        let follow = match self.follows() {
-            true => {
-                item("play", "Freeze", "Look at this moment; what happens goes on being kept", "")
-            }
-            false => item("play", "Go live", "Look at the present again", ""),
+        let follow = if self.follows() {
+            item("play", "Freeze", "Look at this moment; what happens goes on being kept", "")
+        } else {
+            item("play", "Go live", "Look at the present again", "")
         };
         Menu { title: "Read-only".to_owned(), items: vec![follow, fork] }
     }

@@ -60,9 +60,10 @@ pub(crate) fn after_role(standing: Standing) -> &'static str {
 
 /// The members, as a node knows them.
 pub(crate) fn members(known: &Configuration) -> Fact {
-    match known.members.is_empty() {
-        true => fact("members", "none known"),
-        false => fact("members", known.to_string()),
+    if known.members.is_empty() {
+        fact("members", "none known")
+    } else {
+        fact("members", known.to_string())
     }
 }
 
@@ -176,9 +177,8 @@ fn up(run: &Run, node: &Node, replica: &Replica) -> Vec<Fact> {
     match raft.role() {
         raft::Role::Leader(_) => facts.extend(followers(run, node, raft)),
         raft::Role::Candidate(candidate) => {
-            let votes = candidate.votes.iter().map(|(voter, granted)| match granted {
-                true => format!("node {voter} yes"),
-                false => format!("node {voter} no"),
+            let votes = candidate.votes.iter().map(|(voter, granted)| {
+                if *granted { format!("node {voter} yes") } else { format!("node {voter} no") }
             });
             facts.push(fact("votes", votes.collect::<Vec<String>>().join(", ")));
         }
@@ -274,9 +274,10 @@ fn group(run: &Run, group: Group) -> Inside {
         format!("{} of {}", voters.iter().filter(|id| group.has(**id)).count(), voters.len())
     };
     let votes = members.map_or_else(String::new, |members| {
-        let count = match members.is_joint() {
-            true => format!("{} old, {} new", share(&members.outgoing), share(&members.voters)),
-            false => share(&members.voters),
+        let count = if members.is_joint() {
+            format!("{} old, {} new", share(&members.outgoing), share(&members.voters))
+        } else {
+            share(&members.voters)
         };
         // Whether they run, store and hear each other is another matter.
         match members.has_quorum(|id| group.has(id)) {
@@ -312,9 +313,10 @@ fn link(run: &Run, a: NodeId, b: NodeId) -> Option<Inside> {
     }
     let way = |from: NodeId, to: NodeId| {
         let (by, loss_ppm) = sim.trouble(from, to);
-        let mut words = match sim.is_cut(from, to) {
-            true => "cut: nothing gets through".to_owned(),
-            false => "carries messages".to_owned(),
+        let mut words = if sim.is_cut(from, to) {
+            "cut: nothing gets through".to_owned()
+        } else {
+            "carries messages".to_owned()
         };
         if !by.is_zero() {
             words.push_str(&format!(", {} ms later than others", micros(by) / 1_000));

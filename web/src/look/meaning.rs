@@ -54,11 +54,10 @@ fn answer(response: &Response) -> String {
 }
 
 fn of_raft(from: NodeId, message: &Message) -> (String, &'static str) {
-    let of_vote = |pre_vote: bool| match pre_vote {
-        true => {
+    let of_vote = |pre_vote: bool| {
+        if pre_vote {
             "A node asks before it stands, so that who cannot win raises no term (thesis §9.6)."
-        }
-        false => {
+        } else {
             "A majority elects. A node has one vote in a term, and none for a log behind its own (§5.2, §5.4.1)."
         }
     };
@@ -88,15 +87,16 @@ fn of_raft(from: NodeId, message: &Message) -> (String, &'static str) {
             (says, of_vote(*pre_vote))
         }
         Body::AppendEntries { prev, commit, entries, .. } => {
-            let (asks, rule) = match entries.is_empty() {
-                true => (
+            let (asks, rule) = if entries.is_empty() {
+                (
                     with("I lead. Your log should have", *prev, "I lead"),
                     "While a leader is heard, nobody else stands (§5.2).",
-                ),
-                false => (
+                )
+            } else {
+                (
                     format!("Store {} {}", listed(entries), with("after", *prev, "first")),
                     "Entries are taken only after one that both logs have, so logs stay alike (§5.3).",
-                ),
+                )
             };
             match commit.0 {
                 0 => (format!("{asks}."), rule),

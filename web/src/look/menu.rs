@@ -184,11 +184,10 @@ fn of_node(run: &Run, scene: &Scene, node: &Node, flight: Duration) -> Menu {
         add_snapshot(&mut menu, run, id);
     }
     let may_wipe = run.sim().may_wipe(id);
-    let means = match may_wipe {
-        true => {
-            "Its disk is emptied: it comes back as a new life, without a vote until it has refilled"
-        }
-        false => "Not now: a majority must keep its data, and no change of members be under way",
+    let means = if may_wipe {
+        "Its disk is emptied: it comes back as a new life, without a vote until it has refilled"
+    } else {
+        "Not now: a majority must keep its data, and no change of members be under way"
     };
     menu.add("Wipe disk", means, vec![Command::Wipe(id)]).enabled = may_wipe;
     add_membership(&mut menu, scene, node);
@@ -228,9 +227,10 @@ fn add_cut_off(menu: &mut Menu, scene: &Scene, group: Group) {
     };
     let enabled = border().next().is_some();
     let on = enabled && border().all(|link| link.cut_there && link.cut_back);
-    let commands = match on {
-        true => vec![Command::Rejoin(group.nodes().collect())],
-        false => vec![Command::Split(group.nodes().collect())],
+    let commands = if on {
+        vec![Command::Rejoin(group.nodes().collect())]
+    } else {
+        vec![Command::Split(group.nodes().collect())]
     };
     let item = menu.add("Cut off", "All links to the others are cut, both ways", commands);
     (item.key, item.on, item.enabled) = ("X", on, enabled);
@@ -241,9 +241,10 @@ fn add_while_up(menu: &mut Menu, scene: &Scene, node: &Node, flight: Duration) {
     let could_lead = node.standing == Standing::Voter && node.role != Role::Leader;
     let unless = |means| if could_lead { means } else { "That is for a voter that does not lead" };
     let has_ring = node.timer_us.is_some();
-    let means = match has_ring {
-        true => unless("Its election timeout ends now (§5.2)"),
-        false => unless("It has no ring: it will not stand for election"),
+    let means = if has_ring {
+        unless("Its election timeout ends now (§5.2)")
+    } else {
+        unless("It has no ring: it will not stand for election")
     };
     let fire = menu.add("Fire timer", means, vec![Command::FireTimer(id)]);
     (fire.key, fire.enabled) = ("T", could_lead && has_ring);
@@ -275,9 +276,10 @@ fn add_while_up(menu: &mut Menu, scene: &Scene, node: &Node, flight: Duration) {
 fn add_snapshot(menu: &mut Menu, run: &Run, id: NodeId) {
     let replica = run.sim().nodes().find(|node| node.id() == id).and_then(raft_sim::Node::replica);
     let has_news = replica.is_some_and(|it| it.applied_index() > it.raft().snapshot_last().index);
-    let means = match has_news {
-        true => "Its state goes to disk, and takes the place of all but the newest entries (§7)",
-        false => "It has applied nothing that is not in a snapshot",
+    let means = if has_news {
+        "Its state goes to disk, and takes the place of all but the newest entries (§7)"
+    } else {
+        "It has applied nothing that is not in a snapshot"
     };
     menu.add("Snapshot", means, vec![Command::Snapshot(id)]).enabled = has_news;
 }
@@ -358,9 +360,10 @@ fn of_message(message: &Message, flight: Duration) -> Menu {
     let hold = [fate(Fate::Hold), fate(Fate::Release)];
     menu.switch(message.held, "Hold", "It stays where it is until you let it go", hold).key = "Z";
     menu.add("Delay", "It takes a round trip longer", vec![fate(Fate::Delay(flight * 2))]);
-    let means = match message.can_double {
-        true => "It arrives once more, a little later",
-        false => "That is for messages between nodes",
+    let means = if message.can_double {
+        "It arrives once more, a little later"
+    } else {
+        "That is for messages between nodes"
     };
     let double = menu.add("Duplicate", means, vec![fate(Fate::Duplicate)]);
     (double.key, double.enabled) = ("U", message.can_double);

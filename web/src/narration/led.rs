@@ -90,11 +90,10 @@ fn committing(scene: &Scene, leader: &Node, majority: usize) -> Option<String> {
     // At the same place others may have another entry.
     let has = |node: &Node| cell_of(scene, node, *last).and_then(Cell::term_on_disk) == Some(*term);
     let (have, all) = (scene.count_voters(&has), scene.voters().count());
-    Some(match have < majority {
-        true => format!("{does} It is on {have} of {all} disks; {majority} make it committed."),
-        false => {
-            format!("{does} It is on {have} of {all} disks, but the leader has to hear of it.")
-        }
+    Some(if have < majority {
+        format!("{does} It is on {have} of {all} disks; {majority} make it committed.")
+    } else {
+        format!("{does} It is on {have} of {all} disks, but the leader has to hear of it.")
     })
 }
 
@@ -143,13 +142,12 @@ fn behind(scene: &Scene, leader: &Node) -> Option<String> {
     }
     let late = followers().find(|node| node.last < *commit);
     if let Some((late, lacks @ 2..)) = late.map(|late| (late.id, commit.0 - late.last.0)) {
-        return Some(match is_sent(scene, |kind| kind == Kind::Snapshot) {
-            true => format!(
+        return Some(if is_sent(scene, |kind| kind == Kind::Snapshot) {
+            format!(
                 "Leader {id} has dropped entries that a node lacks, and sends its snapshot instead."
-            ),
-            false => {
-                format!("Node {late} lacks {lacks} entries. Leader {id} brings it up to date.")
-            }
+            )
+        } else {
+            format!("Node {late} lacks {lacks} entries. Leader {id} brings it up to date.")
         });
     }
     followers().any(|node| node.commit < *commit).then(|| {

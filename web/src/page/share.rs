@@ -17,9 +17,10 @@ impl Page {
             &copied,
             Box::new(move |is_copied| {
                 let mut state = page.state.borrow_mut();
-                match is_copied && state.complaint == said {
-                    true => state.complain(&format!("{said} It is copied.")),
-                    false => Ok(()),
+                if is_copied && state.complaint == said {
+                    state.complain(&format!("{said} It is copied."))
+                } else {
+                    Ok(())
                 }
             }),
         );

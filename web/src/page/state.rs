@@ -369,9 +369,10 @@ impl State {
         };
         let is_in_menu = self.root.query_selector("#dock :focus")?.is_some();
         self.draw_and_measure()?;
-        match is_in_menu {
-            true => find(&self.root, &next)?.unchecked_into::<HtmlElement>().focus(),
-            false => Ok(()),
+        if is_in_menu {
+            find(&self.root, &next)?.unchecked_into::<HtmlElement>().focus()
+        } else {
+            Ok(())
         }
     }
 

@@ -196,9 +196,10 @@ fn write_if(key: &str, value: &str, condition: Condition) -> Option<Command> {
 /// other byte is `!` and two hexadecimal digits.
 fn plain(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, byte| {
-        match byte.is_ascii_alphanumeric() {
-            true => text.push(char::from(*byte)),
-            false => text.push_str(&format!("!{byte:02x}")),
+        if byte.is_ascii_alphanumeric() {
+            text.push(char::from(*byte))
+        } else {
+            text.push_str(&format!("!{byte:02x}"))
         }
         text
     })

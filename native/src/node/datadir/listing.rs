@@ -44,9 +44,10 @@ impl Listing {
             } else if name.starts_with("snapshot-") {
                 listing.snapshots.push(file);
             } else if name.starts_with("spare-") {
-                match entry.metadata()?.len() >= SEGMENT_BYTES {
-                    true => listing.spares.push(file),
-                    false => listing.temporary.push(file),
+                if entry.metadata()?.len() >= SEGMENT_BYTES {
+                    listing.spares.push(file)
+                } else {
+                    listing.temporary.push(file)
                 }
             } else if name != "lost+found" {
                 // Every ext4 file system has a lost+found, so a whole one can be a data directory.

@@ -197,9 +197,10 @@ fn write_again(file: &File, tail: &Tail) -> io::Result<()> {
 }
 
 fn unfit(file: &Path, error: io::Error) -> Unfit {
-    match is_lost(&error) {
-        true => Unfit::Damaged(format!("{} cannot be read any more ({error})", file.display())),
-        false => Unfit::Unreadable(file.to_owned(), error),
+    if is_lost(&error) {
+        Unfit::Damaged(format!("{} cannot be read any more ({error})", file.display()))
+    } else {
+        Unfit::Unreadable(file.to_owned(), error)
     }
 }
 

@@ -58,10 +58,8 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let many = args.seeds.map(Until::Seeds).or(args.minutes.map(Until::Minutes));
-    let run_of = match args.beyond {
-        true => |seed| Replay::of(Options::beyond(seed)),
-        false => Replay::of_seed,
-    };
+    let run_of =
+        if args.beyond { |seed| Replay::of(Options::beyond(seed)) } else { Replay::of_seed };
     match (args.seed, &args.replay, many) {
         (Some(seed), None, None) => run_one(&run_of(seed), &args),
         (None, Some(replay), None) => run_one(replay, &args),

@@ -39,9 +39,10 @@ impl Frame {
         let (along, across) = if self.down { (at.y, at.x) } else { (at.x, at.y) };
         let share = within((along - GUTTER) / self.reach(), 0.0, 1.0);
         let us = |us: u64| (us as f64 * share) as u64;
-        let at = match across > self.across - OVERVIEW - GAP / 2.0 {
-            true => us(overview_end(timeline).0),
-            false => timeline.window.from.0 + us(micros(timeline.window.length)),
+        let at = if across > self.across - OVERVIEW - GAP / 2.0 {
+            us(overview_end(timeline).0)
+        } else {
+            timeline.window.from.0 + us(micros(timeline.window.length))
         };
         Instant(at).min(timeline.end)
     }

@@ -185,10 +185,7 @@ impl State {
     fn turn(&mut self, on: bool) -> Result<()> {
         let left = self.moment();
         let Some(course) = &mut self.learning.course else { return Ok(()) };
-        let prepared = match on {
-            true => course.next(&self.branches),
-            false => Some(course.back()),
-        };
+        let prepared = if on { course.next(&self.branches) } else { Some(course.back()) };
         let asks_of_this_moment = course.step().winners.is_some();
         self.learning.step_at = None;
         // A step made ready is there to be read first, unless the lesson goes on by itself.

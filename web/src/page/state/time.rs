@@ -35,9 +35,8 @@ impl State {
     pub(crate) fn page(&mut self, on: bool) -> Result<()> {
         self.complaint.clear();
         let part = self.view.window.length / 4;
-        let turned = |now: Instant, end: Instant| match on {
-            true => (now + part).min(end),
-            false => Instant(now.0.saturating_sub(micros(part))),
+        let turned = |now: Instant, end: Instant| {
+            if on { (now + part).min(end) } else { Instant(now.0.saturating_sub(micros(part))) }
         };
         if !self.look_back(turned) {
             let now = self.run().sim().now();
@@ -69,9 +68,10 @@ impl State {
         let scrub = find(&self.root, "#scrub")?;
         let (width, height) = (scrub.client_width(), scrub.client_height());
         let (width, height) = (f64::from(width.max(200)), f64::from(height.max(120)));
-        self.frame = match self.wants_narrow.matches() && !self.embed.is_embedded {
-            true => timeline::Frame { down: true, along: height, across: width },
-            false => timeline::Frame { down: false, along: width, across: height },
+        self.frame = if self.wants_narrow.matches() && !self.embed.is_embedded {
+            timeline::Frame { down: true, along: height, across: width }
+        } else {
+            timeline::Frame { down: false, along: width, across: height }
         };
         Ok(())
     }
