@@ -69,7 +69,7 @@ fn packages_depend_on_each_other_in_one_direction() {
 fn only_the_disk_modules_of_a_node_touch_files() {
     let touching =
         code_lines("native/src", |line| line.contains("std::fs") || line.contains("tokio::fs"));
-    let disk = ["node/disk.rs", "node/disk/", "node/datadir.rs", "node/datadir/"];
+    let disk = ["storage/"];
     let touching = outside(touching, &disk);
     none(&touching, "what a node has on disk goes through its disk thread or its data directory");
 }
@@ -79,16 +79,7 @@ fn only_the_network_modules_of_a_node_touch_sockets() {
     let sockets = ["TcpStream", "TcpListener", "UdpSocket", "UnixStream", "UnixListener"];
     let touching =
         code_lines("native/src", |line| sockets.iter().any(|socket| line.contains(socket)));
-    let network = [
-        "node/listener.rs",
-        "node/clients.rs",
-        "node/peers.rs",
-        "node/peers/",
-        "node/http.rs",
-        "socket.rs",
-        "socket/",
-        "client.rs",
-    ];
+    let network = ["net/", "transport/", "api/", "client.rs"];
     none(&outside(touching, &network), "bounds and deadlines of connections are kept in one place");
 }
 
@@ -96,7 +87,7 @@ fn only_the_network_modules_of_a_node_touch_sockets() {
 fn only_the_loop_of_a_node_owns_the_replica() {
     let naming = code_lines("native/src", |line| words(line).any(|word| word == "Replica"));
     none(
-        &outside(naming, &["node.rs", "node/server.rs"]),
+        &outside(naming, &["node.rs", "node/driver.rs"]),
         "send it an input: node makes it, server owns it",
     );
 }

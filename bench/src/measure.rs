@@ -4,7 +4,7 @@ use crate::cluster::{Cluster, System};
 use crate::etcd::ToEtcd;
 use raft_native::bench::wire::ToNode;
 use raft_native::bench::{CLIENTS_EACH, Load, Operation, Report};
-use raft_native::socket::Form;
+use raft_native::net::websocket::Form;
 use serde::Serialize;
 use std::io::Read as _;
 use std::process::{Child, Command, Stdio};

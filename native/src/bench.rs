@@ -6,7 +6,7 @@ mod lane;
 pub mod wire;
 
 use crate::client::{self, Failure};
-use crate::socket::Form;
+use crate::net::websocket::Form;
 use clap::ValueEnum;
 use hdrhistogram::Histogram;
 use lane::Lane;

@@ -9,7 +9,7 @@ mod status;
 mod watch;
 
 use crate::client::{Client, Failure};
-use crate::refusal::{EXIT_USAGE, Refusal};
+use crate::error::{EXIT_USAGE, Refusal};
 use args::{Asked, Cli, Command, ConditionArgs};
 use clap::CommandFactory as _;
 use output::Output;

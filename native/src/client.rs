@@ -2,7 +2,7 @@
 //! or its time is up. A write is retried under its own sequence number, so it never applies twice
 //! (thesis §6.3).
 
-use crate::socket::{self, Fault, Form, Socket, next_frame};
+use crate::net::websocket::{self, Fault, Form, Socket, next_frame};
 use futures_util::{FutureExt as _, SinkExt};
 use raft_core::error::Error;
 use raft_core::id::{ClientId, ClusterId, NodeId, Sequence};
@@ -348,17 +348,17 @@ impl Connection {
         let stream = TcpStream::connect(found).await.map_err(broken)?;
         // A request is one small write that must not wait for the acknowledgement of the one before.
         stream.set_nodelay(true).map_err(broken)?;
-        let config = socket::config(CLIENT_FRAME_BYTES_MAX, READ_BUFFER_BYTES);
+        let config = websocket::config(CLIENT_FRAME_BYTES_MAX, READ_BUFFER_BYTES);
         let url = format!("ws://{address}{CLIENT_PATH}");
-        let upgraded = client_async_with_config(url, socket::stream(stream), Some(config)).await;
+        let upgraded = client_async_with_config(url, websocket::stream(stream), Some(config)).await;
         let (mut socket, _) = upgraded.map_err(|error| match error {
             tungstenite::Error::Http(response) => refused(address, &response),
             error => unreachable(address, error.to_string()),
         })?;
         let hello = Frame::Hello(Hello { version: VERSION, cluster, peer: None });
-        let sent = socket.send(socket::encode(&hello, form)).await;
+        let sent = socket.send(websocket::encode(&hello, form)).await;
         sent.map_err(|error| unreachable(address, error.to_string()))?;
-        let first = socket::answer_to_hello(&mut socket).await;
+        let first = websocket::answer_to_hello(&mut socket).await;
         let first = first.map_err(|fault| unreachable(address, reason(fault)))?;
         Ok((socket, first))
     }
@@ -387,7 +387,7 @@ impl Connection {
     async fn ask(&mut self, request: &Request, by: Instant) -> Result<Response, String> {
         self.last_id += 1;
         let frame = Frame::Request { id: self.last_id, request: request.clone() };
-        let frame = socket::encode(&frame, Form::Binary);
+        let frame = websocket::encode(&frame, Form::Binary);
         if frame.len() > CLIENT_FRAME_BYTES_MAX {
             let (limit, actual) = (CLIENT_FRAME_BYTES_MAX as u64, frame.len() as u64);
             return Ok(Err(Error::TooLarge { limit, actual }));

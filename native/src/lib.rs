@@ -6,10 +6,14 @@ compile_error!(
     "a node cannot be built with `--cfg injected_bugs`: it would make the mistakes of others"
 );
 
-pub mod address;
+pub mod api;
+pub mod background;
 pub mod bench;
 pub mod cli;
 pub mod client;
+pub mod console;
+pub mod error;
+pub mod net;
 pub mod node;
-pub mod refusal;
-pub mod socket;
+pub mod storage;
+pub mod transport;

@@ -6,40 +6,27 @@
 //! [`loading`] brings it its state, [`console`] says what happened. [`args`], [`datadir`], [`identity`] and [`names`] are what
 //! it checks before.
 
-pub mod args;
-pub mod background;
-pub mod clients;
+pub mod bootstrap;
 pub mod clock;
-pub mod console;
-pub mod datadir;
-pub mod disk;
-pub mod handshake;
-pub mod http;
-pub mod identity;
-pub mod listener;
-pub mod loading;
-pub mod names;
-pub mod page;
-pub mod peers;
-pub mod server;
-pub mod start;
-pub mod watchers;
+pub mod driver;
+pub mod loader;
+pub mod options;
 
-use crate::address::{host_and_port, is_loopback};
-use crate::node::args::{Asked, Orders};
+use crate::api::hosts::Names;
+use crate::api::observers::Watchers;
+use crate::console::{Console, Transcript, last_word};
+use crate::error::Refusal;
+use crate::net::address::{host_and_port, is_loopback};
+use crate::net::listener::{Budget, Port};
+use crate::node::bootstrap::{Settled, random, settle};
 use crate::node::clock::Clock;
-use crate::node::console::{Console, Transcript, last_word};
-use crate::node::datadir::Opened;
-use crate::node::disk::{Disk, DiskState};
-use crate::node::identity::Identity;
-use crate::node::listener::{Budget, Port};
-use crate::node::loading::Loading;
-use crate::node::names::Names;
-use crate::node::peers::seats::Seats;
-use crate::node::server::{Inbox, Server};
-use crate::node::start::{Settled, random, settle};
-use crate::node::watchers::Watchers;
-use crate::refusal::Refusal;
+use crate::node::driver::{Inbox, Server};
+use crate::node::loader::Loading;
+use crate::node::options::{Asked, Orders};
+use crate::storage::datadir::Opened;
+use crate::storage::identity::Identity;
+use crate::storage::writer::{Disk, DiskState};
+use crate::transport::registry::Seats;
 use raft_core::config::{Config, Limits, Timing};
 use raft_core::id::{Incarnation, NodeId, Start};
 use raft_core::raft::membership::Member;
@@ -96,7 +83,7 @@ enum End {
 
 /// Runs `raft-kv` with the arguments of the process.
 pub fn main() -> ExitCode {
-    let result = match args::parse(std::env::args_os()) {
+    let result = match options::parse(std::env::args_os()) {
         Ok(Asked::Print(text)) => {
             // Whoever reads it may have closed the pipe.
             let _ = text.print();
@@ -272,7 +259,8 @@ fn restore(
     let wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &replayed);
     let current = replayed.tail.segments.last().map(|(number, _)| *number);
     let (disk, state, thread) =
-        disk::start(dir, wal, current, spares, limits.writes_max).map_err(cannot_start)?;
+        crate::storage::writer::start(dir, wal, current, spares, limits.writes_max)
+            .map_err(cannot_start)?;
     let founders = identity.founders().map(|(id, address)| Member {
         id,
         address: address.to_owned(),

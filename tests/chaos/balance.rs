@@ -14,7 +14,7 @@ use raft_core::kv::store::Store;
 use raft_core::raft::message::Payload;
 use raft_core::request::{Consistency, Reply, Request};
 use raft_native::client::Client;
-use raft_native::node::datadir::{self, Content};
+use raft_native::storage::datadir::{self, Content};
 use raft_sim::linearizability::{self, Call, Operation};
 use std::collections::BTreeMap;
 use std::time::Duration;

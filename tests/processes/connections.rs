@@ -11,7 +11,7 @@ use raft_core::replica::{Envelope, PeerBody};
 use raft_core::request::Request;
 use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Frame, Hello, PeerId, VERSION};
 use raft_native::client::CLIENT_PATH;
-use raft_native::node::peers::PEER_PATH;
+use raft_native::transport::PEER_PATH;
 use std::future::ready;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -3,8 +3,8 @@
 use crate::edit::edit;
 use crate::tape::Tape;
 use raft_native::cli;
-use raft_native::node::args::{self, Place};
-use raft_native::refusal::{EXIT_USAGE, Refusal};
+use raft_native::error::{EXIT_USAGE, Refusal};
+use raft_native::node::options::{self as args, Place};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 

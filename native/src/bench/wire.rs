@@ -3,7 +3,7 @@
 
 use super::Load;
 use crate::client::{Connection, Failure};
-use crate::socket::{self, Fault};
+use crate::net::websocket::{self, Fault};
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use raft_core::bytes::Bytes;
 use raft_core::error::Error;
@@ -70,7 +70,7 @@ pub struct Answer {
 /// A connection to a node.
 pub struct ToNode {
     connection: Connection,
-    form: socket::Form,
+    form: websocket::Form,
     /// Each client's session, with the number of its last write.
     sessions: Vec<Session>,
 }
@@ -97,7 +97,7 @@ impl Wire for ToNode {
             }
         };
         let frame = Frame::Request { id: client as u64, request };
-        let fed = self.connection.socket.feed(socket::encode(&frame, self.form)).await;
+        let fed = self.connection.socket.feed(websocket::encode(&frame, self.form)).await;
         fed.map_err(|error| error.to_string())
     }
 
@@ -105,7 +105,7 @@ impl Wire for ToNode {
         self.connection.socket.flush().await.map_err(|error| error.to_string())?;
         let mut received = self.connection.socket.next().await;
         loop {
-            match socket::decode(received) {
+            match websocket::decode(received) {
                 Ok(Some((Frame::Response { id, response }, _))) => {
                     let client = id as usize;
                     if response == Err(Error::SessionExpired) && client < self.sessions.len() {

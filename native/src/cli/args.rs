@@ -1,8 +1,8 @@
 //! The command line of `raft-cli`.
 
 use super::{bench, member, watch};
-use crate::address::Addresses;
-use crate::refusal::Refusal;
+use crate::error::Refusal;
+use crate::net::address::Addresses;
 use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;

@@ -6,7 +6,7 @@ use super::output::{Output, print};
 use crate::bench::wire::ToNode;
 use crate::bench::{self, CLIENTS_EACH, Load, Operation, Report};
 use crate::client::Failure;
-use crate::socket::Form;
+use crate::net::websocket::Form;
 use clap::Args;
 use raft_core::error::Error;
 use serde_json::json;

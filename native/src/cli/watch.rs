@@ -3,7 +3,7 @@
 use super::Stop;
 use super::output::{Output, print};
 use crate::client::{Connection, Failure};
-use crate::socket::{self, Fault, Form, next_frame};
+use crate::net::websocket::{self, Fault, Form, next_frame};
 use futures_util::SinkExt;
 use raft_core::id::NodeId;
 use raft_core::raft::disk::DiskHealth;
@@ -210,7 +210,7 @@ async fn watch(address: &str, news: &mpsc::Sender<(String, News)>) -> Failure {
         Ok(connection) => connection.socket,
         Err(failure) => return failure,
     };
-    if let Err(error) = socket.send(socket::encode(&Frame::Observe, Form::Binary)).await {
+    if let Err(error) = socket.send(websocket::encode(&Frame::Observe, Form::Binary)).await {
         return gone(error.to_string());
     }
     // Second by second: when we were held up ourselves, what the node said meanwhile has not been read yet.

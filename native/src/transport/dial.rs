@@ -1,9 +1,9 @@
 //! The connections to one other node: dialled, kept, and restored when they are lost.
 
+use crate::net::websocket::{self, Fault, Form, HANDSHAKE_TIMEOUT, Socket, in_time};
 use crate::node::Node;
-use crate::node::peers::links::is_long;
-use crate::node::peers::{PEER_PATH, PING_INTERVAL, SILENCE_MAX};
-use crate::socket::{self, Fault, Form, HANDSHAKE_TIMEOUT, Socket, in_time};
+use crate::transport::links::is_long;
+use crate::transport::{PEER_PATH, PING_INTERVAL, SILENCE_MAX};
 use futures_util::{SinkExt, StreamExt};
 use raft_core::config::Timing;
 use raft_core::error::Error;
@@ -257,13 +257,13 @@ pub(super) async fn introduce(
     // A batch is on its way as soon as it is flushed.
     stream.set_nodelay(true).map_err(|error| Fault::Gone(error.to_string()))?;
     let url = format!("ws://{address}{PEER_PATH}");
-    let config = socket::config(PEER_FRAME_BYTES_MAX, READ_BUFFER_BYTES);
+    let config = websocket::config(PEER_FRAME_BYTES_MAX, READ_BUFFER_BYTES);
     let upgraded =
-        tokio_tungstenite::client_async_with_config(url, socket::stream(stream), Some(config))
+        tokio_tungstenite::client_async_with_config(url, websocket::stream(stream), Some(config))
             .await;
     let (mut socket, _) = upgraded.map_err(gone)?;
-    socket.send(socket::encode(&Frame::Hello(hello), Form::Binary)).await.map_err(gone)?;
-    let frame = socket::answer_to_hello(&mut socket).await?;
+    socket.send(websocket::encode(&Frame::Hello(hello), Form::Binary)).await.map_err(gone)?;
+    let frame = websocket::answer_to_hello(&mut socket).await?;
     Ok((socket, frame))
 }
 
@@ -280,7 +280,7 @@ async fn send_batches(
         let mut messages = Vec::new();
         tokio::select! {
             biased;
-            received = socket.next() => match socket::decode(received) {
+            received = socket.next() => match websocket::decode(received) {
                 Ok(None) => {
                     heard = Instant::now();
                     continue;

@@ -2,7 +2,7 @@
 //! `Origin` must be one of the cluster's own, or this node as it was asked for. A page can make its own host name point here
 //! (DNS rebinding), so `Host` must be a name that this node is known by, or a number: nobody can make those point elsewhere.
 
-use crate::address::{host_and_port, is_loopback, is_number};
+use crate::net::address::{host_and_port, is_loopback, is_number};
 use hyper::HeaderMap;
 use hyper::header::{HOST, HeaderName, ORIGIN};
 use raft_core::error::Error;

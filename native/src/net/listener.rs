@@ -1,10 +1,10 @@
 //! The one port of a node: HTTP, and what upgrades from it. Binds what its address says, bounds how many
 //! connections there are, and lets none keep what it does not use.
 
+use crate::api::http;
+use crate::error::Refusal;
+use crate::net::websocket::HANDSHAKE_TIMEOUT;
 use crate::node::Node;
-use crate::node::http;
-use crate::refusal::Refusal;
-use crate::socket::HANDSHAKE_TIMEOUT;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};

@@ -1,7 +1,7 @@
 //! The flags of `raft-kv`.
 
-use crate::address::{Address, Addresses, to_listen_at};
-use crate::refusal::Refusal;
+use crate::error::Refusal;
+use crate::net::address::{Address, Addresses, to_listen_at};
 use clap::Parser;
 use clap::error::ErrorKind;
 use raft_core::id::NodeId;
@@ -140,7 +140,7 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Asked, 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::refusal::EXIT_USAGE;
+    use crate::error::EXIT_USAGE;
 
     const THREE: &str = "localhost:8001,localhost:8002,localhost:8003";
     const ONE: &str = "localhost:8001";

@@ -2,8 +2,8 @@
 //! written yet. Another process with its id may be alive, its directory may be an older copy, or who
 //! answers may be of another cluster.
 
-use crate::node::peers::dial::introduce;
-use crate::socket::Fault;
+use crate::net::websocket::Fault;
+use crate::transport::dial::introduce;
 use futures_util::future::join_all;
 use raft_core::error::Error;
 use raft_core::id::NodeId;

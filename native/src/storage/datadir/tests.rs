@@ -1,7 +1,7 @@
 use super::*;
-use crate::node::disk;
-use crate::node::identity::Origin;
-use crate::refusal::{EXIT_IDENTITY, EXIT_OTHER};
+use crate::error::{EXIT_IDENTITY, EXIT_OTHER};
+use crate::storage::identity::Origin;
+use crate::storage::writer;
 use raft_core::id::{Incarnation, Index, Term, WriteSeq};
 use raft_core::raft::HardState;
 use raft_core::raft::message::{Entry, Payload, SnapshotMeta};
@@ -90,7 +90,7 @@ fn used_directory(with_snapshot: bool) -> TempDir {
     let directory = tempfile::tempdir().unwrap();
     let opened = open(directory.path(), &identity(1));
     let wal = Wal::resume(identity(1).owner(), 7, SEGMENT_BYTES, &opened.replayed);
-    let (disk, mut state, thread) = disk::start(opened.dir, wal, None, opened.spares, 4).unwrap();
+    let (disk, mut state, thread) = writer::start(opened.dir, wal, None, opened.spares, 4).unwrap();
     let hard_state = Some(HardState { term: Term(3), vote: None });
     let entries = vec![noop(3), noop(3)];
     let (seq, first) = (WriteSeq(1), Index(1));

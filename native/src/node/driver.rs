@@ -1,19 +1,19 @@
 //! The loop: one task that owns the replica, so there is no lock. It steps everything that waits, takes
 //! the effects once, and hands the lanes out; batching comes from that.
 
-mod gathering;
+mod batching;
 
+use crate::api::observers::Shown;
+use crate::background;
+use crate::console::Transcript;
 use crate::node::Node;
-use crate::node::background;
 use crate::node::clock::Clock;
-use crate::node::console::Transcript;
-use crate::node::datadir::Unfit;
-use crate::node::disk::{Disk, DiskState, end_the_process};
-use crate::node::identity::Identity;
-use crate::node::loading::Loading;
-use crate::node::peers::links::Links;
-use crate::node::watchers::Shown;
-use gathering::Gathering;
+use crate::node::loader::Loading;
+use crate::storage::datadir::Unfit;
+use crate::storage::identity::Identity;
+use crate::storage::writer::{Disk, DiskState, end_the_process};
+use crate::transport::links::Links;
+use batching::Gathering;
 use hashbrown::HashMap;
 use raft_core::error::Error;
 use raft_core::id::{NodeId, Ticket};

@@ -1,8 +1,8 @@
 //! The first two frames of every connection: a node's own hello, and how it takes those of others.
 
+use crate::net::websocket::{self, Fault, Form, HANDSHAKE_TIMEOUT, Socket, invalid};
 use crate::node::Node;
-use crate::node::identity::Identity;
-use crate::socket::{self, Fault, Form, HANDSHAKE_TIMEOUT, Socket, invalid};
+use crate::storage::identity::Identity;
 use futures_util::SinkExt;
 use raft_core::error::Error;
 use raft_core::id::{Index, NodeId, Start};
@@ -29,9 +29,9 @@ impl Node {
 
     /// Waits for the hello of whoever dialled: of this version, and for this cluster if it names one.
     pub async fn receive_hello(&self, socket: &mut Socket) -> Result<(Hello, Form), Fault> {
-        socket::ration(socket, Some(HELLO_BYTES_MAX));
-        let first = timeout(HANDSHAKE_TIMEOUT, socket::next_frame(socket)).await;
-        socket::ration(socket, None);
+        websocket::ration(socket, Some(HELLO_BYTES_MAX));
+        let first = timeout(HANDSHAKE_TIMEOUT, websocket::next_frame(socket)).await;
+        websocket::ration(socket, None);
         let (hello, form) = match first {
             Ok(Ok((Frame::Hello(hello), form))) => (hello, form),
             Ok(Ok(_)) => {
@@ -70,7 +70,7 @@ impl Node {
             leader: status.leader,
             commit_index: Index(self.known_commit.load(Ordering::Relaxed)).max(status.commit_index),
         });
-        let sent = timeout(HANDSHAKE_TIMEOUT, socket.send(socket::encode(&welcome, form))).await;
+        let sent = timeout(HANDSHAKE_TIMEOUT, socket.send(websocket::encode(&welcome, form))).await;
         match sent {
             Ok(Ok(())) => Ok(()),
             Ok(Err(error)) => Err(Fault::Gone(error.to_string())),

@@ -1,10 +1,10 @@
 //! Reads the state that a node's snapshot holds. A large one takes seconds, in which the node votes, keeps what a leader
 //! sends and may lead itself; only clients must wait.
 
-use crate::node::background;
-use crate::node::console::Console;
-use crate::node::datadir::StoredSnapshot;
-use crate::node::server::{Arrival, Inbox};
+use crate::background;
+use crate::console::Console;
+use crate::node::driver::{Arrival, Inbox};
+use crate::storage::datadir::StoredSnapshot;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 
 use super::listing::Listing;
 use super::{DataDir, fill_with_zeros};
-use crate::node::identity::Identity;
+use crate::storage::identity::Identity;
 use raft_core::raft::disk::Durable;
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::{Payload, SnapshotMeta};

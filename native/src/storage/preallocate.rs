@@ -1,7 +1,7 @@
 //! Files that are ready to become segments. They are made ahead of need, or were segments before, so that
 //! opening one does not wait, and so that a full disk is known while there still is a reserve.
 
-use crate::node::datadir::{DataDir, fill_with_zeros, is_full};
+use crate::storage::datadir::{DataDir, fill_with_zeros, is_full};
 use raft_core::id::EntryId;
 use raft_core::wal::SEGMENT_BYTES;
 use rustix::fs::{FallocateFlags, fallocate};
@@ -336,8 +336,8 @@ fn thread_is_gone() -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::datadir;
-    use crate::node::identity::{Identity, Origin};
+    use crate::storage::datadir;
+    use crate::storage::identity::{Identity, Origin};
     use raft_core::id::{ClusterId, Incarnation, NodeId};
 
     /// If it went before, writes could use up the reserve of a disk that nobody knows to be full.

@@ -1,5 +1,5 @@
 //! A data directory: locked, looked at, and opened when a node starts. After that it belongs to the
-//! [disk thread](crate::node::disk). [`look`] changes nothing, so that a start can still be refused.
+//! [disk thread](crate::storage::writer). [`look`] changes nothing, so that a start can still be refused.
 //!
 //! | name | content |
 //! |---|---|
@@ -17,8 +17,8 @@ mod memory;
 
 pub use memory::{Memory, StoredSnapshot, Unfit};
 
-use crate::node::identity::{Identity, IdentityError};
-use crate::refusal::Refusal;
+use crate::error::Refusal;
+use crate::storage::identity::{Identity, IdentityError};
 use listing::Listing;
 use raft_core::id::{ClusterId, EntryId, NodeId};
 use raft_core::raft::disk::Durable;

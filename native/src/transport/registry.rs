@@ -2,7 +2,7 @@
 //! directory, and a process is one start of it. Two at a time must not pass for one node, and neither may
 //! a copy of the directory that is older than what was seen.
 
-use crate::node::peers::SILENCE_MAX;
+use crate::transport::SILENCE_MAX;
 use raft_core::error::Error;
 use raft_core::id::{NodeId, Process};
 use raft_core::wire::PeerId;

@@ -4,18 +4,19 @@
 //! A leader's heartbeats use those to overtake long entries.
 
 pub mod dial;
-pub mod greeting;
+pub mod handshake;
 pub mod links;
-pub mod seats;
+pub mod probe;
+pub mod registry;
 
+use crate::net::websocket::{self, Fault, Form, Socket, invalid};
 use crate::node::Node;
-use crate::node::server::Arrival;
-use crate::socket::{self, Fault, Form, Socket, invalid};
+use crate::node::driver::Arrival;
 use futures_util::StreamExt;
 use raft_core::error::Error;
 use raft_core::replica::Envelope;
 use raft_core::wire::{Frame, Hello, PeerId};
-use seats::Seat;
+use registry::Seat;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::yield_now;
@@ -52,7 +53,7 @@ pub async fn receive(node: Arc<Node>, mut socket: Socket, on_welcome: impl FnOnc
         Err(fault) => fault,
     };
     if let Fault::Foul(error) = fault {
-        socket::say_goodbye(socket, Form::Binary, error).await;
+        websocket::say_goodbye(socket, Form::Binary, error).await;
     }
 }
 
@@ -79,7 +80,7 @@ fn admit(node: &Node, hello: Hello) -> Result<(PeerId, Seat), Error> {
     if peer.node == own {
         return Err(denied(format!("node {own} is this node; give each node its own --id")));
     }
-    if peer.address.parse::<crate::address::Address>().is_err() {
+    if peer.address.parse::<crate::net::address::Address>().is_err() {
         return Err(denied("a node must name its address; give it".to_owned()));
     }
     let seat = node.seats.take(&peer)?;
@@ -106,7 +107,7 @@ async fn receive_batches(node: &Node, socket: &mut Socket, peer: PeerId, mut sea
         };
         heard = Instant::now();
         let is_long = matches!(&received, Some(Ok(message)) if message.len() >= LONG_FRAME_BYTES);
-        let envelopes = match socket::decode(received) {
+        let envelopes = match websocket::decode(received) {
             Ok(Some((Frame::Peer(envelopes), _))) => envelopes,
             Ok(Some((Frame::Goodbye(error), _))) => return Fault::Gone(error.to_string()),
             Ok(Some(_)) => {

@@ -1,12 +1,12 @@
 //! HTTP: keys at `/v1/kv/{key}`, how the node is, the page, and the upgrades to WebSocket. A write over
 //! HTTP has no session, so it is sent to the log once and never again.
 
+use crate::api::page;
+use crate::api::websocket as clients;
+use crate::net::listener::Place;
+use crate::net::websocket::{self, Socket, invalid};
 use crate::node::Node;
-use crate::node::clients;
-use crate::node::listener::Place;
-use crate::node::page;
-use crate::node::peers;
-use crate::socket::{self, Socket, invalid};
+use crate::transport;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::{self, Body as _, Incoming};
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
@@ -88,11 +88,11 @@ async fn route(
     request: &mut Request<Incoming>,
 ) -> Result<Answer, Error> {
     let path = request.uri().path().to_owned();
-    if path == peers::PEER_PATH {
-        let config = socket::config(PEER_FRAME_BYTES_MAX, peers::READ_BUFFER_BYTES);
+    if path == transport::PEER_PATH {
+        let config = websocket::config(PEER_FRAME_BYTES_MAX, transport::READ_BUFFER_BYTES);
         let node = node.clone();
         return upgrade(request, config, move |socket| {
-            peers::receive(node, socket, move || place.give_up())
+            transport::receive(node, socket, move || place.give_up())
         });
     }
     // A node with all the clients that it can have is well.
@@ -100,7 +100,7 @@ async fn route(
         return Err(Error::Overloaded { retry_after_ms: 1_000 });
     }
     if path == crate::client::CLIENT_PATH {
-        let config = socket::config(CLIENT_FRAME_BYTES_MAX, clients::READ_BUFFER_BYTES);
+        let config = websocket::config(CLIENT_FRAME_BYTES_MAX, clients::READ_BUFFER_BYTES);
         let node = node.clone();
         return upgrade(request, config, move |socket| async move {
             clients::serve(node, socket).await;
@@ -288,7 +288,7 @@ fn upgrade<F: Future<Output = ()> + Send>(
         // The client that asked for the switch may be gone before it happens.
         let Ok(upgraded) = upgraded.await else { return };
         let Ok(parts) = upgraded.downcast::<TokioIo<TcpStream>>() else { return };
-        let (stream, read) = (socket::stream(parts.io.into_inner()), parts.read_buf.into());
+        let (stream, read) = (websocket::stream(parts.io.into_inner()), parts.read_buf.into());
         serve(WebSocketStream::from_partially_read(stream, read, Role::Server, Some(config)).await)
             .await;
     });

@@ -2,13 +2,13 @@
 //! and that no other node has its id. Until all that is settled nothing is written.
 
 use crate::client;
-use crate::node::args::{Orders, Place};
-use crate::node::datadir::{self, Content, Found, Opened};
-use crate::node::handshake::hello;
-use crate::node::identity::{Identity, Origin};
-use crate::node::peers::SILENCE_MAX;
-use crate::node::peers::greeting::{GREETING_TIMEOUT, greet};
-use crate::refusal::Refusal;
+use crate::error::Refusal;
+use crate::node::options::{Orders, Place};
+use crate::storage::datadir::{self, Content, Found, Opened};
+use crate::storage::identity::{Identity, Origin};
+use crate::transport::SILENCE_MAX;
+use crate::transport::handshake::hello;
+use crate::transport::probe::{GREETING_TIMEOUT, greet};
 use futures_util::future::join_all;
 use raft_core::error::Error;
 use raft_core::id::{ClusterId, Incarnation, NodeId, Process, Start};

@@ -1,7 +1,7 @@
-use super::spares::SPARES_KEPT_MAX;
 use super::*;
-use crate::node::datadir;
-use crate::node::identity::{Identity, Origin};
+use crate::storage::datadir;
+use crate::storage::identity::{Identity, Origin};
+use crate::storage::preallocate::SPARES_KEPT_MAX;
 use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Term};
 use raft_core::kv::store::Store;
 use raft_core::raft::message::{Entry, Payload, SnapshotMeta};

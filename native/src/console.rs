@@ -1,7 +1,7 @@
 //! What a person sees: the node's transcript on standard output, diagnostics on standard error. A thread
 //! of its own prints, so that a terminal that is held (Ctrl-S) or a pipe that nobody reads stops no node.
 
-use crate::node::identity::Identity;
+use crate::storage::identity::Identity;
 use raft_core::id::{Incarnation, NodeId, Term};
 use raft_core::raft::event::Event;
 use raft_core::raft::membership::Configuration;
@@ -300,7 +300,7 @@ fn print(lines: &Receiver<Line>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::identity::Origin;
+    use crate::storage::identity::Origin;
     use raft_core::id::{ClusterId, Index};
     use raft_core::raft::event::WhyFollower;
     use raft_core::raft::membership::{Change, Goal, Member};

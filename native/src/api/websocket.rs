@@ -1,9 +1,9 @@
 //! Clients' connections: requests in, answers out, many at a time and in any order.
 
+use crate::api::observers::{Sightings, next};
+use crate::net::websocket::{self, Fault, Form, Pings, Socket, in_time, invalid};
 use crate::node::Node;
-use crate::node::server::Arrival;
-use crate::node::watchers::{Sightings, next};
-use crate::socket::{self, Fault, Form, Pings, Socket, in_time, invalid};
+use crate::node::driver::Arrival;
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use hashbrown::HashMap;
 use raft_core::config::Limits;
@@ -56,8 +56,8 @@ pub async fn serve(node: Arc<Node>, mut socket: Socket) {
         Err(fault) => (fault, Form::Binary),
     };
     match fault {
-        Fault::Foul(error) => socket::say_goodbye(socket, form, error).await,
-        Fault::Gone(_) => socket::answer_close(socket).await,
+        Fault::Foul(error) => websocket::say_goodbye(socket, form, error).await,
+        Fault::Gone(_) => websocket::answer_close(socket).await,
     }
 }
 
@@ -65,7 +65,7 @@ async fn greet(node: &Node, socket: &mut Socket) -> Result<Form, Fault> {
     let (hello, form) = node.receive_hello(socket).await?;
     if hello.peer.is_some() {
         let reason =
-            format!("this is for clients; nodes connect to {}", crate::node::peers::PEER_PATH);
+            format!("this is for clients; nodes connect to {}", crate::transport::PEER_PATH);
         return Err(Fault::Foul(Error::Denied { reason }));
     }
     node.send_welcome(socket, form).await.map(|()| form)
@@ -106,7 +106,7 @@ impl<'a> Session<'a> {
                     self.send_answers(socket, &mut answered).await
                 }
                 () = self.node.budget.ends(), if self.under_way.is_empty() => {
-                    socket::part(socket).await;
+                    websocket::part(socket).await;
                     return Fault::Gone("this node stops".to_owned());
                 }
                 received = socket.next(), if self.has_room() && !self.node.budget.has_ended() => {
@@ -117,7 +117,7 @@ impl<'a> Session<'a> {
                     continue;
                 }
                 sighting = next(&mut self.sightings) => {
-                    let frame = socket::encode(&Frame::StatusReport(Box::new(sighting)), self.form);
+                    let frame = websocket::encode(&Frame::StatusReport(Box::new(sighting)), self.form);
                     in_time(SEND_TIMEOUT, socket.send(frame)).await
                 }
                 _ = ping.tick() => {
@@ -169,13 +169,13 @@ impl<'a> Session<'a> {
     ) -> Result<Option<(u64, Request)>, Fault> {
         let bytes =
             received.as_ref().and_then(|message| message.as_ref().ok()).map_or(0, Message::len);
-        match socket::decode(received)? {
+        match websocket::decode(received)? {
             Some((Frame::Goodbye(error), _)) => Err(Fault::Gone(error.to_string())),
             Some(_) if self.sightings.is_some() => {
                 Err(Fault::Foul(invalid("who watches only listens; ask on another connection")))
             }
             Some((Frame::Request { id, request }, _)) => {
-                socket::refund(socket, bytes);
+                websocket::refund(socket, bytes);
                 let bytes = bytes + page_bytes_max(&request);
                 if self.under_way.insert(id, bytes).is_some() {
                     let reason = format!("request {id} is under way already; number each anew");
@@ -204,7 +204,7 @@ impl<'a> Session<'a> {
     ) -> Result<(), Fault> {
         for (id, response) in answered.drain(..) {
             self.under_way_bytes -= self.under_way.remove(&id).unwrap_or_default();
-            let frame = socket::encode(&Frame::Response { id, response }, self.form);
+            let frame = websocket::encode(&Frame::Response { id, response }, self.form);
             in_time(SEND_TIMEOUT, socket.feed(frame)).await?;
         }
         in_time(SEND_TIMEOUT, socket.flush()).await
@@ -213,7 +213,7 @@ impl<'a> Session<'a> {
     fn renew_ration(&self, socket: &mut Socket) {
         let watches = self.sightings.is_some();
         let bytes = if watches { WATCHER_BYTES_MAX } else { UNFINISHED_BYTES_MAX };
-        socket::ration(socket, Some(bytes));
+        websocket::ration(socket, Some(bytes));
     }
 
     fn has_room(&self) -> bool {

@@ -1,6 +1,6 @@
 //! Keys in paths, and what stands behind the question mark.
 
-use crate::socket::invalid;
+use crate::net::websocket::invalid;
 use hyper::Uri;
 use raft_core::bytes::Bytes;
 use raft_core::error::Error;

@@ -2,7 +2,7 @@
 //! whoever dialled us, who waits for an answer.
 
 use crate::node::Node;
-use crate::node::peers::dial::{self, Batch, Whereabouts};
+use crate::transport::dial::{self, Batch, Whereabouts};
 use raft_core::id::{Index, NodeId};
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::Body;

@@ -1,20 +1,18 @@
 //! The disk: one thread that carries out writes in order, syncs once for all that wait, and reports how
 //! far the log is durable and whether the disk is full. Once the node runs nothing else touches a file, but that the
-//! snapshot is [read](crate::node::loading).
+//! snapshot is [read](crate::node::loader).
 //!
 //! A full disk is waited out. Any other error ends the process: what a failed sync left behind is not
 //! known, and a second try can lie.
 
-mod spares;
-
-use crate::node::background;
-use crate::node::console::last_word;
-use crate::node::datadir::{DataDir, is_full};
+use crate::background;
+use crate::console::last_word;
+use crate::storage::datadir::{DataDir, is_full};
+use crate::storage::preallocate::Spares;
 use raft_core::id::{EntryId, Index, WriteSeq};
 use raft_core::raft::message::SnapshotMeta;
 use raft_core::wal::snapshot::Encoder;
 use raft_core::wal::{Op, Snapshot, Wal, Write};
-use spares::Spares;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
 use std::io::{self, Write as _};

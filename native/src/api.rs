@@ -1,0 +1,7 @@
+//! The client-facing API.
+
+pub mod hosts;
+pub mod http;
+pub mod observers;
+pub mod page;
+pub mod websocket;
