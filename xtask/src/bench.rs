@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: how fast it is, beside etcd. The program is `bench`.
+//! `cargo xtask bench`: compares raft-kv with etcd. The program itself is in bench/.
 
 use crate::run::{self, Result, cargo};
 use crate::tools;
@@ -6,20 +6,18 @@ use std::process::Command;
 
 pub(crate) const HELP: &str = "\
 usage: cargo xtask bench [--repetitions N] [--seconds N] [--keys N]
-                         [--value-bytes N] [--only WORDS] [--dir DIR]
+                         [--value-bytes N] [--only TEXT] [--dir DIR]
 
-Builds the node and the generator (release) and measures raft-kv and etcd in
-turn: three nodes each on this machine, fresh directories on a real disk, the
-same load from the same generator. Prints requests per second, latencies,
-processor time, syncs, and the ratios with their spread; then how long a killed
-leader is missed, how a node catches up, what many keys take, and what many
-writes leave behind; and last, which of the project's targets hold. Leaves the
-tables in DIR/bench.md, the figures in DIR/bench.json, and the curve of writes
-over clients in DIR/puts.svg. Uses the etcd that ETCD names, or the machine's,
-or Debian's package, unpacked into target/tools. Syncs are counted by perf, which
-is installed where that may be done. Leave the machine alone meanwhile.
+Measures raft-kv and etcd in alternation: three nodes each on localhost, fresh
+data directories on a real disk, and the same load generator. Reports
+throughput, latency, CPU time and fsyncs with their ratios, then failover time,
+catch-up time, and memory and disk use. Writes DIR/bench.md, DIR/bench.json and
+DIR/puts.svg. Keep the machine otherwise idle.
 
-  cargo xtask bench                          about a quarter of an hour
+Uses the etcd binary in ETCD, or the one on PATH, or unpacks Debian's package
+into target/tools. Counts fsyncs with perf if it is available.
+
+  cargo xtask bench                          about 15 minutes
   cargo xtask bench --only put --repetitions 1
   cargo xtask bench --only failover
   ETCD=/opt/etcd/etcd cargo xtask bench --dir /mnt/ssd
@@ -27,7 +25,7 @@ is installed where that may be done. Leave the machine alone meanwhile.
 
 pub(crate) fn run(arguments: &[&str]) -> Result {
     if let Err(error) = tools::perf() {
-        eprintln!("syncs are not counted: {error}");
+        eprintln!("fsyncs will not be counted: {error}");
     }
     let etcd = tools::etcd()?;
     let packages = ["--package", "raft-native", "--package", "raft-bench"];

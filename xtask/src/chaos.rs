@@ -1,36 +1,31 @@
-//! `cargo xtask chaos`: real nodes under real faults. The program is `tests/chaos`.
+//! `cargo xtask chaos`: real nodes under real faults. The program itself is in tests/chaos.
 
 use crate::run::{self, Result, cargo};
+use crate::tools;
 use std::process::Command;
 
 pub(crate) const HELP: &str = "\
-usage: cargo xtask chaos --minutes M [--seed S] [--nodes 3|5] [--only WORDS]
+usage: cargo xtask chaos --minutes M [--seed S] [--nodes 3|5] [--only TEXT]
 
-Builds the node (release), runs clusters of it, and does to them what the
-machine allows: kill -9, SIGSTOP, proxies that cut, delay and break every link,
-full and slow and failing disks, power cuts, lost and damaged data, clocks of
-their own, nodes that come and go. Clients keep them busy meanwhile; what they
-were told must be linearizable, and nothing that was acknowledged may be
-missing. As root in namespaces of its own, so that nothing is left behind; with
-fewer rights it does less, and says what. The last line has the figures; exits 1
-if anything is wrong, and then names the folder with the histories and what the
-nodes printed.
+Runs clusters of release-built nodes under client load and injects faults:
+kill -9, SIGSTOP, cut, delayed and broken links, full, slow and failing disks,
+power loss, lost and corrupted data, clock skew, and membership changes. The
+clients' history must be linearizable, and no acknowledged write may be lost.
+
+As root it runs in private namespaces and leaves nothing behind. With fewer
+privileges it skips some faults and lists them. On a failure it exits 1 and
+names the directory with the histories and the nodes' output.
 
   cargo xtask chaos --minutes 10
-  cargo xtask chaos --minutes 2 --seed 7       the same faults in the same order
-  cargo xtask chaos --minutes 0.5 --only 'power cut'    only faults called so
+  cargo xtask chaos --minutes 2 --seed 7                repeat a fault sequence
+  cargo xtask chaos --minutes 0.5 --only 'power cut'    only faults with this name
 ";
 
 pub(crate) fn run(arguments: &[&str]) -> Result {
+    tools::fault_injection()?;
     let packages = ["--package", "raft-native", "--package", "raft-tests"];
     run::run(
         cargo(["build", "--release"]).args(packages).args(["--bin", "raft-kv", "--bin", "chaos"]),
     )?;
     run::run(Command::new(run::target_dir()?.join("release/chaos")).args(arguments))
-}
-
-/// Half a minute of it with the binaries that the other tests use: what every test run contains.
-pub(crate) fn slice() -> Result {
-    let chaos = run::target_dir()?.join("debug/chaos");
-    run::run(Command::new(chaos).args(["--minutes", "0.5", "--seed", "1"]))
 }

@@ -1,4 +1,4 @@
-//! `cargo xtask demo`: three nodes on this machine, to play with and to kill.
+//! `cargo xtask demo`: builds everything and runs a three-node cluster on localhost.
 
 use crate::run::{self, Result, cargo};
 use crate::web;
@@ -18,43 +18,44 @@ use std::time::{Duration, Instant};
 pub(crate) const HELP: &str = "\
 usage: cargo xtask demo [--keep]
 
-Builds the page and the binaries (release), starts three nodes on
-localhost:8001, 8002 and 8003 and shows what they print as `Node 1: ...`. Every
-node serves the page at its address, and the first one's is opened in a browser
-where there is a display: BROWSER says which, and an empty BROWSER none. A node
-that dies is reported and the others go on. Ctrl-C stops them all.
+Builds the page and the release binaries, starts three nodes on localhost:8001,
+8002 and 8003, and prints their output as `Node 1: ...`. Every node serves the
+page. If there is a display, the page opens in the browser named by BROWSER or
+the desktop's default; set BROWSER to an empty string to prevent that. If a node
+exits, the others keep running. Ctrl-C stops them all.
 
-  cargo xtask demo           a fresh cluster: target/demo is emptied first
-  cargo xtask demo --keep    go on with the data of the demo before
+  cargo xtask demo           start a new cluster in target/demo
+  cargo xtask demo --keep    restart the previous cluster with its data
 ";
 
 const CLUSTER: &str = "localhost:8001,localhost:8002,localhost:8003";
 
-/// Where the first node shows the cluster.
 const PAGE: &str = "http://localhost:8001/";
 
-/// How often to look whether a node has died or Ctrl-C was pressed.
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
+/// How often to check for exited nodes and Ctrl-C.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The terminal sends Ctrl-C to the nodes too; after this long those that have not heeded it are killed.
+/// The terminal delivers Ctrl-C to the nodes too. Nodes still running after this long are killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) fn run(arguments: &[&str]) -> Result {
-    let keeps = match arguments {
+    let keep_data = match arguments {
         [] => false,
         ["--keep"] => true,
-        other => return Err(run::senseless(other)),
+        other => return Err(run::bad_arguments(other)),
     };
-    ports_are_free()?;
+    check_ports_are_free()?;
+    println!("[1/3] Building the page");
     web::build()?;
+    println!("[2/3] Building raft-kv and raft-cli");
     run::run(&mut cargo(["build", "--release", "--package", "raft-native", "--bins"]))?;
+    println!("[3/3] Starting three nodes");
 
     let target = run::target_dir()?;
-    let folder = target.join("demo");
-    // Each demo tells the same story.
-    if !keeps && folder.exists() {
-        fs::remove_dir_all(&folder)
-            .map_err(|error| format!("cannot empty {}: {error}", folder.display()))?;
+    let dir = target.join("demo");
+    if !keep_data && dir.exists() {
+        fs::remove_dir_all(&dir)
+            .map_err(|error| format!("cannot empty {}: {error}", dir.display()))?;
     }
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM, SIGHUP] {
@@ -64,63 +65,71 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
     let (sender, lines) = channel();
     let mut nodes = Vec::new();
     for id in 1..=CLUSTER.split(',').count() {
-        nodes.push(Node::start(id, &target, &folder, &sender)?);
+        nodes.push(Node::start(id, &target, &dir, &sender)?);
     }
     drop(sender);
-    watch(&mut nodes, &lines, &stop, &target)
+    supervise(&mut nodes, &lines, &stop, &target)
 }
 
-/// The address that somebody else listens on, if there is one, in a sentence.
-fn ports_are_free() -> Result {
+/// Fails before the long build if another process uses one of the demo's ports.
+fn check_ports_are_free() -> Result {
     for address in CLUSTER.split(',') {
-        // A name may lead to several, of which somebody else has one.
-        let resolved =
-            address.to_socket_addrs().map_err(|error| format!("no {address}: {error}"))?;
+        // `localhost` may resolve to both an IPv4 and an IPv6 address.
+        let resolved = address
+            .to_socket_addrs()
+            .map_err(|error| format!("cannot resolve {address}: {error}"))?;
         let binds = resolved.map(TcpListener::bind).filter_map(std::result::Result::err);
         let mut taken = binds.filter(|error| error.kind() == ErrorKind::AddrInUse);
         if let Some(error) = taken.next() {
             return Err(format!(
-                "cannot use {address} ({error}); the demo needs ports 8001 to 8003: stop what listens there, \
-                 perhaps another demo, and try again"
+                "cannot use {address} ({error}); the demo needs ports 8001 to 8003: stop the \
+                 process that listens there, perhaps another demo, and try again"
             ));
         }
     }
     Ok(())
 }
 
-/// Shows lines and deaths until told to stop.
-fn watch(nodes: &mut [Node], lines: &Receiver<String>, stop: &AtomicBool, target: &Path) -> Result {
-    let mut told = false;
+/// Prints the nodes' output and reports exits until `stop` is set.
+fn supervise(
+    nodes: &mut [Node],
+    lines: &Receiver<String>,
+    stop: &AtomicBool,
+    target: &Path,
+) -> Result {
+    let mut has_printed_instructions = false;
     while !stop.load(Ordering::Relaxed) {
-        if let Ok(line) = lines.recv_timeout(LOOK_INTERVAL) {
+        if let Ok(line) = lines.recv_timeout(POLL_INTERVAL) {
             println!("{line}");
-            if !told && line.contains("[LEADER] Elected!") {
-                told = true;
-                tell(nodes, target);
-                show();
+            if !has_printed_instructions && line.contains("[LEADER] Elected!") {
+                has_printed_instructions = true;
+                print_instructions(nodes, target);
+                open_browser();
             }
         }
         for node in nodes.iter_mut() {
-            // Ctrl-C has come to the nodes as well, and their end is then no news.
+            // After Ctrl-C the nodes are expected to exit.
             if !node.dead && node.has_exited() && !stop.load(Ordering::Relaxed) {
                 node.report_death(lines);
             }
         }
         if nodes.iter().all(|node| node.dead) {
-            return Err("no node is left; `cargo xtask demo --keep` starts them again".to_owned());
+            return Err(
+                "all nodes have exited; `cargo xtask demo --keep` starts them again".to_owned()
+            );
         }
     }
     println!("Stopping...");
-    let patience = Instant::now() + STOP_TIMEOUT;
-    while nodes.iter_mut().any(|node| !node.has_exited()) && Instant::now() < patience {
-        thread::sleep(LOOK_INTERVAL);
+    let deadline = Instant::now() + STOP_TIMEOUT;
+    while nodes.iter_mut().any(|node| !node.has_exited()) && Instant::now() < deadline {
+        thread::sleep(POLL_INTERVAL);
     }
-    // Dropping a node kills it, and it loses nothing by that.
+    // Dropping a `Node` kills it. That is safe: acknowledged writes are on disk.
     Ok(())
 }
 
-fn tell(nodes: &[Node], target: &Path) {
-    let folder = target.join("demo");
+fn print_instructions(nodes: &[Node], target: &Path) {
+    let dir = target.join("demo");
     let cli = target.join("release/raft-cli");
     let cli = cli.display();
     println!();
@@ -132,15 +141,15 @@ fn tell(nodes: &[Node], target: &Path) {
         println!("{label:<12}kill -9 {}    (node {})", node.child.id(), node.id);
     }
     println!(
-        "Data:       {} (a new demo starts empty; `cargo xtask demo --keep` goes on with it)",
-        folder.display()
+        "Data:       {} (a new demo starts empty; `cargo xtask demo --keep` reuses it)",
+        dir.display()
     );
     println!("Ctrl-C stops all three.");
     println!();
 }
 
-/// Opens the page in the browser of whoever sits here, if somebody does: the address is printed anyway.
-fn show() {
+/// Opens the page in a browser. Errors are ignored, because the address has been printed.
+fn open_browser() {
     let Some(browser) = browser(env::consts::OS, |name| env::var(name).ok()) else { return };
     let opened = Command::new(&browser)
         .arg(PAGE)
@@ -148,17 +157,18 @@ fn show() {
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn();
-    // One that ends is waited for, so that none is left as a zombie; the demo does not wait.
+    // Reap the process in the background, so that it does not become a zombie.
     if let Ok(mut opened) = opened {
         thread::spawn(move || opened.wait());
     }
 }
 
-/// What opens an address here: what `BROWSER` names, or what the desktop has; an empty `BROWSER` is nothing.
+/// Returns the program that opens a URL: `BROWSER` if set, else the desktop's default. An empty
+/// `BROWSER` means none.
 fn browser(os: &str, variable: impl Fn(&str) -> Option<String>) -> Option<String> {
     let is_set = |name| variable(name).is_some_and(|value| !value.is_empty());
     match (variable("BROWSER"), os) {
-        // Several may be named, the best first.
+        // `BROWSER` is a colon-separated list in order of preference.
         (Some(named), _) => {
             named.split(':').next().filter(|first| !first.is_empty()).map(str::to_owned)
         }
@@ -172,23 +182,23 @@ fn browser(os: &str, variable: impl Fn(&str) -> Option<String>) -> Option<String
 struct Node {
     id: usize,
     child: Child,
-    /// How to start it again.
+    /// The command line that restarts the node.
     line: String,
     dead: bool,
 }
 
 impl Node {
-    fn start(id: usize, target: &Path, folder: &Path, lines: &Sender<String>) -> Result<Self> {
-        let data: PathBuf = folder.join(format!("node-{id}"));
+    fn start(id: usize, target: &Path, dir: &Path, lines: &Sender<String>) -> Result<Self> {
+        let data: PathBuf = dir.join(format!("node-{id}"));
         let mut command = Command::new(target.join("release/raft-kv"));
         command.args(["--id", &id.to_string(), "--cluster", CLUSTER, "--data-dir"]).arg(data);
-        let line = run::line(&command);
+        let line = run::command_line(&command);
         let mut child = command
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .spawn()
-            .map_err(|error| run::not_started(&line, &error))?;
+            .map_err(|error| run::spawn_error(&line, &error))?;
         let outputs: [Option<Box<dyn Read + Send>>; 2] = [
             child.stdout.take().map(|output| Box::new(output) as _),
             child.stderr.take().map(|output| Box::new(output) as _),
@@ -210,11 +220,11 @@ impl Node {
         !matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Says that the node has died and how to start it again.
+    /// Reports that the node has exited and how to restart it.
     fn report_death(&mut self, lines: &Receiver<String>) {
         self.dead = true;
-        // Its last words first.
-        thread::sleep(LOOK_INTERVAL);
+        // Let the reader threads deliver the node's final output first.
+        thread::sleep(POLL_INTERVAL);
         for line in lines.try_iter() {
             println!("{line}");
         }
@@ -224,7 +234,7 @@ impl Node {
             .ok()
             .flatten()
             .map_or_else(String::new, |status| format!(" ({status})"));
-        println!("Node {} has ended{how}. To start it again, in another terminal:", self.id);
+        println!("Node {} exited{how}. To restart it, in another terminal:", self.id);
         println!("  {}", self.line);
     }
 }
@@ -241,12 +251,12 @@ mod tests {
     use super::browser;
 
     #[test]
-    fn browser_is_the_one_that_is_named_or_the_one_of_the_desktop() {
+    fn browser_comes_from_the_environment_or_the_desktop_default() {
         let with = |os, set: &[(&str, &str)]| {
             let value = |name: &str| Some(set.iter().find(|(set, _)| *set == name)?.1.to_owned());
             browser(os, value).unwrap_or_else(|| "none".to_owned())
         };
-        assert_eq!(with("linux", &[]), "none", "nobody looks at a machine without a display");
+        assert_eq!(with("linux", &[]), "none", "no display, no browser");
         assert_eq!(with("linux", &[("DISPLAY", ":0")]), "xdg-open");
         assert_eq!(with("linux", &[("WAYLAND_DISPLAY", "wayland-0")]), "xdg-open");
         assert_eq!(with("linux", &[("DISPLAY", ""), ("SHELL", "sh")]), "none");

@@ -1,4 +1,4 @@
-//! What the dependencies may be: licences, duplicates, sources and security advisories, as deny.toml says.
+//! `cargo xtask deny`: checks the dependencies against deny.toml.
 
 use crate::run::{self, Result};
 use crate::tools;
@@ -6,28 +6,23 @@ use crate::tools;
 pub(crate) const HELP: &str = "\
 usage: cargo xtask deny
 
-Runs cargo-deny with deny.toml: licences, duplicates, sources and security
-advisories. `test` checks all but the advisories, whose database is fetched here
-each time.
-
-  cargo xtask deny
+Runs cargo-deny: licences, duplicates, sources and security advisories.
+Downloads the advisory database. `cargo xtask verify` runs all but the advisories.
 ";
 
-/// `cargo xtask deny`: everything. The advisories come from their own database, which is fetched.
 pub(crate) fn run(arguments: &[&str]) -> Result {
     match arguments {
         [] => check(&[]),
-        other => Err(run::senseless(other)),
+        other => Err(run::bad_arguments(other)),
     }
 }
 
-/// What can be checked with nothing but the lock file, so that the tests of a change depend on the change
-/// alone, and not on what was published about a dependency this morning.
+/// Runs the checks whose result depends only on the lock file, and so needs no network.
 pub(crate) fn without_advisories() -> Result {
     check(&["licenses", "bans", "sources"])
 }
 
-fn check(what: &[&str]) -> Result {
+fn check(checks: &[&str]) -> Result {
     tools::cargo_deny()?;
-    run::run(tools::tool("cargo-deny", ["check", "--hide-inclusion-graph"])?.args(what))
+    run::run(tools::tool("cargo-deny", ["check", "--hide-inclusion-graph"])?.args(checks))
 }

@@ -1,38 +1,33 @@
-//! Everything that can happen to a small cluster: the large explorations of tests/explore.
+//! `cargo xtask explore`: runs the large explorations of the model checker in tests/explore.
 
 use crate::run::{self, cargo};
 
 pub(crate) const HELP: &str = "\
 usage: cargo xtask explore [--states N] [--minutes M]
 
-Takes one to four nodes with the real core through everything that can happen to
-them, within bounds: every order of messages, losses, deadlines, crashes,
-writes, reads, changes of the members. Checks every property after every step,
-and shows a violation as the shortest way to it. One line for each set of
-bounds; then one that sums up. Exits 1 on any violation. M is a whole number.
+Model-checks one to four nodes running the real core: every interleaving of
+messages, losses, timeouts, crashes, writes, reads and membership changes within
+a set of bounds. Checks every property after every step. On a violation it
+prints the shortest trace to it and exits 1. M is a whole number.
 
-  cargo xtask explore                     at most 10,000,000 states for each set
-  cargo xtask explore --states 100000000  more of the larger sets
-  cargo xtask explore --minutes 10        each set has its share of the time
+  cargo xtask explore                     up to 10,000,000 states per set of bounds
+  cargo xtask explore --states 100000000
+  cargo xtask explore --minutes 10        the time is shared among the sets
 ";
 
-/// Runs them on all cores. The arguments are pairs of a name and a number.
+/// The name of the ignored test that runs the large explorations.
+pub(crate) const TEST: &str = "large_bounds";
+
 pub(crate) fn run(arguments: &[&str]) -> run::Result {
-    let test = "nothing_that_can_happen_within_large_bounds_breaks_a_property";
-    // Without what only real nodes need.
+    // Without default features, cargo builds neither the node nor the simulator.
     let mut command =
         cargo(["test", "--release", "-q", "-p", "raft-tests", "--no-default-features"]);
-    command.args(["--test", "explore", "--", test, "--exact", "--ignored", "--nocapture"]);
+    command.args(["--test", "explore", "--", TEST, "--ignored", "--nocapture"]);
     for pair in arguments.chunks(2) {
         match pair {
             ["--states", number] => command.env("RAFT_EXPLORE_STATES", number),
             ["--minutes", number] => command.env("RAFT_EXPLORE_MINUTES", number),
-            _ => {
-                return Err(format!(
-                    "cannot make sense of `{}`; see `cargo xtask help explore`",
-                    pair.join(" ")
-                ));
-            }
+            _ => return Err(run::bad_arguments(pair)),
         };
     }
     run::run(&mut command)

@@ -1,4 +1,4 @@
-//! Fuzzing: the functions of tests/properties, on input that is chosen by what the code does with it.
+//! `cargo xtask fuzz`: coverage-guided fuzzing of the functions in tests/properties.
 
 use crate::run::{self, Result};
 use crate::tools;
@@ -9,47 +9,44 @@ use std::process::Command;
 pub(crate) const HELP: &str = "\
 usage: cargo xtask fuzz --minutes M [TARGET]...
 
-Runs the fuzz targets one after the other, M minutes each, a whole number:
-arguments, frames, http, logs, peers, snapshots. They are the functions of
-tests/properties. Needs a C++ compiler; fetches a nightly toolchain through
-rustup and cargo-fuzz into target/tools. What the targets learn stays in
-fuzz/corpus, and an input that fails is left in fuzz/artifacts. A line of
-figures for each; exits 1 if one fails.
+Runs each fuzz target for M minutes (a whole number): arguments, frames, http,
+logs, peers, snapshots. Needs a C++ compiler. Installs a nightly toolchain with
+rustup, and cargo-fuzz into target/tools. The corpus is kept in fuzz/corpus. If
+a target fails, its input is saved in fuzz/artifacts and the exit status is 1.
 
   cargo xtask fuzz --minutes 10
   cargo xtask fuzz --minutes 60 peers
 ";
 
-const USAGE: &str = "say for how long: `cargo xtask fuzz --minutes M [TARGET]...`";
+const USAGE: &str = "a duration is required: `cargo xtask fuzz --minutes M [TARGET]...`";
 
-/// Every target; each is a file of fuzz/fuzz_targets.
+/// The files in fuzz/fuzz_targets.
 const TARGETS: [&str; 6] = ["arguments", "frames", "http", "logs", "peers", "snapshots"];
 
-/// Bounds on each run: on an input in bytes, on the time for one in seconds, and on memory in MiB. What
-/// needs more is a finding.
+/// Limits on input size (bytes), time per input (seconds) and memory (MiB). Exceeding the time or
+/// memory limit counts as a failure.
 const BOUNDS: [&str; 3] = ["-max_len=2048", "-timeout=25", "-rss_limit_mb=2048"];
 
-/// Lines of a log that say what was found.
+/// How many lines of a failed target's log are printed.
 const LAST_LINES: usize = 40;
 
-/// Runs the targets one after the other, all of them or those that are named.
 pub(crate) fn run(arguments: &[&str]) -> Result {
     let ["--minutes", minutes, targets @ ..] = arguments else { return Err(USAGE.to_owned()) };
-    // Without an end is not for here.
+    // libFuzzer takes a time limit of 0 to mean no limit.
     let minutes = minutes.parse().ok().filter(|minutes: &u64| *minutes > 0).ok_or(USAGE)?;
     let targets = if targets.is_empty() { &TARGETS } else { targets };
     if let Some(unknown) = targets.iter().find(|target| !TARGETS.contains(target)) {
-        return Err(format!("no target `{unknown}`; there are {}", TARGETS.join(", ")));
+        return Err(format!("unknown target `{unknown}`; the targets are {}", TARGETS.join(", ")));
     }
     tools::nightly()?;
     tools::cargo_fuzz()?;
-    let folder = run::target_dir()?.join("fuzz");
-    run::run(&mut cargo_fuzz("build", &folder)?)?;
+    let dir = run::target_dir()?.join("fuzz");
+    run::run(&mut cargo_fuzz("build", &dir)?)?;
     let mut found = Vec::new();
     for target in targets {
-        println!("{target}: {minutes} min, log in {}", log_of(&folder, target));
-        match fuzz(target, minutes, &folder)? {
-            Ok(figures) => println!("{target}: {figures}"),
+        println!("{target}: {minutes} min, log in {}", log_path(&dir, target));
+        match fuzz(target, minutes, &dir)? {
+            Ok(statistics) => println!("{target}: {statistics}"),
             Err(last_lines) => {
                 println!("{last_lines}\n{target}: failed; the input is named above");
                 found.push(*target);
@@ -63,39 +60,39 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
     }
 }
 
-/// Runs one target: its figures, or the last words of one that failed.
-fn fuzz(target: &str, minutes: u64, folder: &Path) -> Result<std::result::Result<String, String>> {
-    let path = log_of(folder, target);
+/// Runs one target. The inner result is its statistics, or the end of its log if it failed.
+fn fuzz(target: &str, minutes: u64, dir: &Path) -> Result<std::result::Result<String, String>> {
+    let path = log_path(dir, target);
     let log = File::create(&path).map_err(|error| format!("cannot write {path}: {error}"))?;
-    let mut command = cargo_fuzz("run", folder)?;
+    let mut command = cargo_fuzz("run", dir)?;
     command.args([target, "--", "-print_final_stats=1"]).args(BOUNDS);
     command.arg(format!("-max_total_time={}", minutes * 60)).stderr(log);
     let status = command.status();
-    let status = status.map_err(|error| run::not_started(&run::line(&command), &error))?;
+    let status = status.map_err(|error| run::spawn_error(&run::command_line(&command), &error))?;
     let bytes = fs::read(&path).map_err(|error| format!("cannot read {path}: {error}"))?;
     let text = String::from_utf8_lossy(&bytes);
     let lines: Vec<&str> = text.lines().collect();
     if !status.success() {
         return Ok(Err(lines[lines.len().saturating_sub(LAST_LINES)..].join("\n")));
     }
-    let figure = |name: &str| {
+    let statistic = |name: &str| {
         let line = lines.iter().rev().find_map(|line| line.strip_prefix(name));
         line.unwrap_or("?").trim().to_owned()
     };
     let (runs, speed) =
-        (figure("stat::number_of_executed_units:"), figure("stat::average_exec_per_sec:"));
-    Ok(Ok(format!("{runs} executions, {speed} a second, no failure")))
+        (statistic("stat::number_of_executed_units:"), statistic("stat::average_exec_per_sec:"));
+    Ok(Ok(format!("{runs} executions, {speed} per second, no failure")))
 }
 
-/// Without a sanitizer: the code is safe Rust, and what is looked for are its own assertions.
-fn cargo_fuzz(command: &str, folder: &Path) -> Result<Command> {
+/// Runs without a sanitizer: the code is safe Rust, so failures are panics.
+fn cargo_fuzz(command: &str, dir: &Path) -> Result<Command> {
     let mut cargo = tools::tool("rustup", ["run", "nightly", "cargo", "fuzz", command])?;
-    cargo.args(["--sanitizer", "none", "--target-dir"]).arg(folder);
-    // The toolchain of the repository would come before the one that is asked for.
+    cargo.args(["--sanitizer", "none", "--target-dir"]).arg(dir);
+    // These variables would select the repository's toolchain instead of nightly.
     cargo.env_remove("RUSTUP_TOOLCHAIN").env_remove("CARGO").env_remove("RUSTC");
     Ok(cargo)
 }
 
-fn log_of(folder: &Path, target: &str) -> String {
-    folder.join(format!("{target}.log")).display().to_string()
+fn log_path(dir: &Path, target: &str) -> String {
+    dir.join(format!("{target}.log")).display().to_string()
 }

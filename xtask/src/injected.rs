@@ -1,48 +1,38 @@
-//! The table of mistakes that the simulator has to catch.
+//! `cargo xtask injected-bugs`: checks that the simulator catches bugs of other Raft libraries.
 
 use crate::run::{self, cargo};
 use std::process::Command;
 
 pub(crate) const HELP: &str = "\
-usage: cargo xtask injected-bugs [--slice]
-       cargo xtask injected-bugs [--seeds COUNT] [--only NUMBER]... [--at-least N]
+usage: cargo xtask injected-bugs [--seeds COUNT] [--only NUMBER]... [--at-least N]
 
-Builds the simulator with mistakes that other implementations of Raft have
-shipped (core/src/injected.rs), makes them one by one, and prints a table: what
-caught each, and how many seeds that took. Exits 1 if one is not caught, or
-fewer than --at-least says.
+Builds the simulator with bugs that other Raft implementations have shipped
+(core/src/injected.rs), enables them one at a time, and prints which check
+caught each bug and after how many seeds. Exits 1 if a bug is not caught, or
+with --at-least N if fewer than N are.
 
-  cargo xtask injected-bugs                    at most 100,000 seeds for each
-  cargo xtask injected-bugs --slice            60 seeds for each (`test` does it)
+  cargo xtask injected-bugs                    up to 100,000 seeds per bug
   cargo xtask injected-bugs --only B01 --seeds 5000
 ";
 
-/// What every test run does: so many seeds for each mistake take a quarter of a minute and catch most of
-/// them, always the same ones.
-const SLICE: &[&str] = &["--seeds", "60", "--at-least", "35"];
-
-/// Builds the simulator with the mistakes inside, in a place of its own, and runs the table. A slice ends with
-/// the mistakes that the page offers, in their scenarios and lessons.
 pub(crate) fn run(arguments: &[&str]) -> run::Result {
-    let is_slice = arguments == ["--slice"];
-    let arguments = if is_slice { SLICE } else { arguments };
-    let target = run::target_dir()?.join("injected");
-    let made = |command: &mut Command| {
-        run::run(
-            command
-                .env("RUSTFLAGS", "--cfg injected_bugs")
-                .env("CARGO_TARGET_DIR", &target)
-                // It runs for less time than that would take.
-                .env("CARGO_PROFILE_RELEASE_LTO", "off"),
-        )
-    };
-    // Without default features, as the page has the simulator, so that it is compiled once for both.
-    let table = ["run", "--release", "-q", "-p", "raft-sim", "--no-default-features"];
-    made(cargo(table).args(["--bin", "injected-bugs", "--"]).args(arguments))?;
-    if !is_slice {
-        return Ok(());
-    }
-    let page =
-        ["test", "--release", "-q", "-p", "raft-web", "--test", "whatif", "--test", "lessons"];
-    made(&mut cargo(page))
+    let binary = ["run", "--release", "-q", "-p", "raft-sim", "--bin", "injected-bugs", "--"];
+    run_with_bugs(cargo(binary).args(arguments))
+}
+
+/// Tests the page's what-if scenarios and lessons with their bugs enabled.
+pub(crate) fn in_page() -> run::Result {
+    let tests = ["--test", "whatif", "--test", "lessons"];
+    run_with_bugs(cargo(["test", "--release", "-q", "-p", "raft-web"]).args(tests))
+}
+
+/// Uses a separate target directory, because changing `RUSTFLAGS` rebuilds everything.
+fn run_with_bugs(command: &mut Command) -> run::Result {
+    run::run(
+        command
+            .env("RUSTFLAGS", "--cfg injected_bugs")
+            .env("CARGO_TARGET_DIR", run::target_dir()?.join("injected"))
+            // Link-time optimization would take longer than it saves.
+            .env("CARGO_PROFILE_RELEASE_LTO", "off"),
+    )
 }

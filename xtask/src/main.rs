@@ -1,7 +1,8 @@
-//! The project's automation. `cargo xtask help` says what there is; each command is a module.
+//! Project automation. `cargo xtask help` lists the commands.
 
 mod bench;
 mod chaos;
+mod checks;
 mod demo;
 mod deny;
 mod explore;
@@ -11,7 +12,6 @@ mod instructions;
 mod mutants;
 mod run;
 mod soak;
-mod test;
 mod tools;
 mod web;
 
@@ -22,27 +22,26 @@ use std::process::ExitCode;
 const HELP: &str = "\
 usage: cargo xtask COMMAND
 
-  demo         build everything, run three nodes on localhost:8001..8003
-  test         everything CI runs
-  web          build the page into web/dist
-  chaos        real nodes under kill -9, power cuts, full disks, broken links
-  explore      everything that can happen to a small cluster, within bounds
-  fuzz         any bytes into every reader, for as long as you say
-  soak         simulated seeds, for as long as you say
-  mutants      a thousand small mistakes in the core: do tests notice?
-  injected-bugs  the mistakes of other Rafts: does the simulator catch each?
-  bench        how fast it is, beside etcd
-  instructions what a request costs the core: has it become slower?
-  deny         licences, advisories and duplicates of the dependencies
-  help         this, or `cargo xtask help COMMAND`
+  demo           build everything and run three nodes on localhost:8001..8003
+  test           the quick checks; this is what CI runs
+  verify         the long checks: a bounded run of most commands below
+  web            build the page into web/dist
 
-Exit status: 0 done, 1 failed (the last line says why), 2 unknown command.
+  soak           simulate random seeds for a given time
+  explore        model-check small clusters exhaustively, within bounds
+  injected-bugs  check that the simulator catches known Raft bugs
+  chaos          run real nodes under crashes, power loss, full disks and partitions
+  mutants        mutation-test the core
+  fuzz           fuzz every decoder
+  deny           check the dependencies' licences and advisories
 
-  cargo xtask demo
-  cargo xtask help soak
+  bench          measure throughput and latency against etcd
+  instructions   count the CPU instructions that a request costs the core
+
+`cargo xtask help COMMAND` describes one command.
+Exit status: 0 success, 1 failure (the last line says why), 2 unknown command.
 ";
 
-/// A command.
 struct Command {
     name: &'static str,
     help: &'static str,
@@ -51,7 +50,8 @@ struct Command {
 
 const COMMANDS: &[Command] = &[
     Command { name: "demo", help: demo::HELP, run: demo::run },
-    Command { name: "test", help: test::HELP, run: test::run },
+    Command { name: "test", help: checks::TEST_HELP, run: checks::test },
+    Command { name: "verify", help: checks::VERIFY_HELP, run: checks::verify },
     Command { name: "web", help: web::HELP, run: web::run },
     Command { name: "chaos", help: chaos::HELP, run: chaos::run },
     Command { name: "explore", help: explore::HELP, run: explore::run },
@@ -65,7 +65,7 @@ const COMMANDS: &[Command] = &[
 ];
 
 fn main() -> ExitCode {
-    if let Err(error) = to_the_root() {
+    if let Err(error) = enter_repository_root() {
         return fail(&error);
     }
     let arguments: Vec<String> = env::args().skip(1).collect();
@@ -81,17 +81,17 @@ fn main() -> ExitCode {
             (command.run)(rest).map_or_else(|error| fail(&error), |()| ExitCode::SUCCESS)
         }
         None => {
-            eprintln!("error: there is no command `{name}`; `cargo xtask help` lists them");
+            eprintln!("error: unknown command `{name}`; `cargo xtask help` lists the commands");
             ExitCode::from(2)
         }
     }
 }
 
-/// All paths here are relative to the root of the repository, wherever the command was given.
-fn to_the_root() -> run::Result {
+/// Changes to the repository root, to which all paths in this crate are relative.
+fn enter_repository_root() -> run::Result {
     let manifest = env::var("CARGO_MANIFEST_DIR")
-        .map_err(|_| "started by hand; start it as `cargo xtask`".to_owned())?;
-    let root = Path::new(&manifest).parent().ok_or("no folder above xtask")?;
+        .map_err(|_| "CARGO_MANIFEST_DIR is not set; run this as `cargo xtask`".to_owned())?;
+    let root = Path::new(&manifest).parent().ok_or("xtask has no parent directory")?;
     env::set_current_dir(root).map_err(|error| format!("cannot enter {}: {error}", root.display()))
 }
 

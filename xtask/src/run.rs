@@ -1,50 +1,49 @@
-//! Running other programs.
+//! Helpers for running other programs.
 
 use std::env;
-use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// An error is a sentence for a person.
+/// Errors are messages for the user.
 pub(crate) type Result<T = ()> = std::result::Result<T, String>;
 
-/// A cargo command, with the same cargo that runs this.
+/// Returns a command for the same cargo that started this program.
 pub(crate) fn cargo<const N: usize>(arguments: [&str; N]) -> Command {
     let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.args(arguments);
-    // Cargo would take them instead of the flags that each part has in its configuration.
+    // These variables would override the per-target flags in .cargo/config.toml.
     command.env_remove("RUSTFLAGS").env_remove("CARGO_ENCODED_RUSTFLAGS");
     command
 }
 
-/// Runs a command to its end and shows what it prints.
+/// Runs a command to completion, with its output going to the terminal.
 pub(crate) fn run(command: &mut Command) -> Result {
-    let line = line(command);
-    eprintln!("$ {line}");
+    let line = command_line(command);
     match command.status() {
         Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(format!("`{line}` failed ({status}); what it printed above says why")),
-        Err(error) => Err(not_started(&line, &error)),
+        Ok(status) => Err(format!("`{line}` failed ({status}); see its output above")),
+        Err(error) => Err(spawn_error(&line, &error)),
     }
 }
 
-/// What a command prints on standard output, or `None` if it cannot be started or fails.
+/// Returns a command's standard output, or `None` if it cannot be started or fails.
 pub(crate) fn output(command: &mut Command) -> Option<String> {
     let output = command.output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Where cargo puts what it builds: this program is `TARGET/debug/xtask`.
+/// Returns cargo's target directory, relative to the repository root if it is inside it.
 pub(crate) fn target_dir() -> Result<PathBuf> {
-    let this = env::current_exe().map_err(|error| format!("cannot find myself: {error}"))?;
-    let dir = this.ancestors().nth(2).ok_or("not inside a target directory")?;
-    // Relative where it can be, as a person would type it.
+    // This program is TARGET/debug/xtask.
+    let exe = env::current_exe().map_err(|error| format!("cannot locate xtask: {error}"))?;
+    let dir = exe.ancestors().nth(2).ok_or("xtask is not inside a target directory")?;
     let root = env::current_dir().map_err(|error| format!("no current directory: {error}"))?;
     Ok(dir.strip_prefix(root).unwrap_or(dir).to_owned())
 }
 
-/// The sentence for a command that could not be started.
-pub(crate) fn not_started(line: &str, error: &std::io::Error) -> String {
+/// The error message for a command that could not be started.
+pub(crate) fn spawn_error(line: &str, error: &io::Error) -> String {
     let program = line.split(' ').next().unwrap_or(line);
     match error.kind() {
         ErrorKind::NotFound => format!("`{program}` is not installed; install it and try again"),
@@ -52,10 +51,16 @@ pub(crate) fn not_started(line: &str, error: &std::io::Error) -> String {
     }
 }
 
-/// A command as a person would type it.
-pub(crate) fn line(command: &Command) -> String {
-    let program = std::path::Path::new(command.get_program());
-    // Cargo knows itself by its whole path.
+/// Returns a function for `map_err` that names the file on which an I/O operation failed.
+pub(crate) fn file_error(path: &Path) -> impl Fn(io::Error) -> String + use<> {
+    let path = path.display().to_string();
+    move |error| format!("cannot access {path}: {error}")
+}
+
+/// Formats a command as a user would type it.
+pub(crate) fn command_line(command: &Command) -> String {
+    let program = Path::new(command.get_program());
+    // $CARGO is an absolute path.
     let name = match program.file_name() {
         Some(name) if name == "cargo" => name.to_string_lossy(),
         _ => program.to_string_lossy(),
@@ -68,7 +73,7 @@ pub(crate) fn line(command: &Command) -> String {
     line
 }
 
-/// What to say to arguments that a command does not know.
-pub(crate) fn senseless(arguments: &[&str]) -> String {
-    format!("cannot make sense of `{}`; see --help", arguments.join(" "))
+/// The error message for arguments that a command does not accept.
+pub(crate) fn bad_arguments(arguments: &[&str]) -> String {
+    format!("unexpected arguments `{}`; see --help", arguments.join(" "))
 }

@@ -1,26 +1,27 @@
-//! Simulated seeds for as long as there is time.
+//! `cargo xtask soak`: runs the simulator on consecutive seeds for a given time.
 
 use crate::run::{self, cargo};
 
 pub(crate) const HELP: &str = "\
 usage: cargo xtask soak --minutes M [--seed-from S] [--points] [--beyond]
 
-Runs simulated clusters under faults on all cores, each seed another one, with
-every check after every event. The first seed that fails ends it and is made
-small. The last line sums up: seeds, simulated time, events, faults, elections,
-commits, violations. Exits 1 on any violation, and if after 20,000 seeds some
-point that runs must come to was never reached; --points prints them all. With
---beyond data may be lost on a majority, and then the cluster must halt. M is a
-whole number.
+Simulates clusters under random faults on all cores and checks every property
+after every event. Stops at the first failing seed, shrinks it, and exits 1.
+Also exits 1 if a coverage point was never reached in 20,000 seeds or more.
+M is a whole number.
+
+  --points   print how often each coverage point was reached
+  --beyond   allow data loss on a majority; the cluster must then halt safely
 
   cargo xtask soak --minutes 5
   cargo xtask soak --minutes 480 --seed-from 1000000
 ";
 
-/// Runs seeds on all cores; the simulator itself says how far it is and what it has come to.
 pub(crate) fn run(arguments: &[&str]) -> run::Result {
     if !arguments.contains(&"--minutes") {
-        return Err("say for how long: `cargo xtask soak --minutes M [--seed-from S]`".to_owned());
+        return Err(
+            "a duration is required: `cargo xtask soak --minutes M [--seed-from S]`".to_owned()
+        );
     }
     let mut command =
         cargo(["run", "--release", "-q", "-p", "raft-sim", "--bin", "raft-sim", "--"]);

@@ -1,0 +1,176 @@
+//! The two test tiers: `cargo xtask test` for every change, `cargo xtask verify` for long checks.
+
+use crate::run::{self, Result, cargo};
+use crate::{chaos, deny, explore, injected, mutants, soak, tools, web};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+pub(crate) const TEST_HELP: &str = "\
+usage: cargo xtask test [STEP]...
+
+Runs what CI runs and stops at the first step that fails.
+
+  tools      install missing tools
+  format     rustfmt
+  page       build the page and check that it is at most 1 MB gzipped
+  lints      clippy, for the host and for wasm
+  tests      unit tests, golden scripts, simulated seeds, real processes
+  journeys   the main end-to-end journeys in headless Chromium
+  wasm       the page's own tests, with wasm-pack in headless Chromium
+
+Installs the wasm target with rustup, and wasm-bindgen and wasm-pack into
+target/tools. As root on Debian it also installs Chromium, strace and iproute2;
+elsewhere it names what is missing. A test that needs privileges it does not
+have prints SKIPPED.
+
+  cargo xtask test
+  cargo xtask test format lints
+";
+
+pub(crate) const VERIFY_HELP: &str = "\
+usage: cargo xtask verify [STEP]...
+
+Runs the long checks and stops at the first step that fails. Run it after a
+change to the core, and before a release.
+
+  licences        licences, duplicates and sources of the dependencies
+  docs            rustdoc without warnings
+  fuzz-targets    the fuzz targets compile
+  long-tests      tests marked as ignored: crash images, small explorations
+  seeds           2 minutes of simulated seeds
+  explore         1 minute of the large explorations
+  injected-bugs   the simulator and the page catch every injected bug
+  chaos           1 minute of real nodes under real faults
+  browser         the remaining end-to-end tests, accessibility included
+  mutants         mutation tests of the quorum arithmetic
+
+`cargo xtask help` lists the commands that run one of these checks for longer.
+
+  cargo xtask verify
+  cargo xtask verify chaos browser
+";
+
+struct Step {
+    name: &'static str,
+    run: fn() -> Result,
+}
+
+/// The page is built before the tests because the node binary embeds it.
+const TEST: &[Step] = &[
+    Step { name: "tools", run: install_tools },
+    Step { name: "format", run: || run::run(&mut cargo(["fmt", "--all", "--check"])) },
+    Step { name: "page", run: || web::build().and_then(|()| web::check_size()) },
+    Step { name: "lints", run: lints },
+    Step { name: "tests", run: || run::run(cargo_test().arg("--no-fail-fast")) },
+    Step { name: "journeys", run: || web::end_to_end(&[]) },
+    Step { name: "wasm", run: wasm_pack_test },
+];
+
+const VERIFY: &[Step] = &[
+    Step { name: "licences", run: deny::without_advisories },
+    Step { name: "docs", run: docs },
+    Step { name: "fuzz-targets", run: check_fuzz_targets },
+    Step { name: "long-tests", run: long_tests },
+    Step { name: "seeds", run: || soak::run(&["--minutes", "2"]) },
+    Step { name: "explore", run: || explore::run(&["--minutes", "1"]) },
+    Step { name: "injected-bugs", run: || injected::run(&[]).and_then(|()| injected::in_page()) },
+    Step { name: "chaos", run: || chaos::run(&["--minutes", "1", "--seed", "1"]) },
+    Step { name: "browser", run: remaining_end_to_end },
+    Step { name: "mutants", run: || mutants::run(&["--slice"]) },
+];
+
+pub(crate) fn test(arguments: &[&str]) -> Result {
+    run_steps(TEST, arguments)
+}
+
+pub(crate) fn verify(arguments: &[&str]) -> Result {
+    run_steps(VERIFY, arguments)
+}
+
+/// Runs the steps named in `selected`, or all if it is empty, and prints how long each took.
+fn run_steps(steps: &[Step], selected: &[&str]) -> Result {
+    if let Some(unknown) = selected.iter().find(|name| steps.iter().all(|step| step.name != **name))
+    {
+        return Err(run::bad_arguments(&[unknown]));
+    }
+    let is_selected = |step: &&Step| selected.is_empty() || selected.contains(&step.name);
+    let steps: Vec<&Step> = steps.iter().filter(is_selected).collect();
+    let mut times = Vec::new();
+    for (number, Step { name, run }) in (1..).zip(&steps) {
+        println!("\n=== {number}/{} {name}", steps.len());
+        let start = Instant::now();
+        let result = run();
+        times.push((*name, start.elapsed()));
+        if let Err(error) = result {
+            print_times(&times);
+            return Err(format!("step `{name}`: {error}"));
+        }
+    }
+    print_times(&times);
+    println!("All {} steps passed.", steps.len());
+    Ok(())
+}
+
+fn print_times(times: &[(&str, Duration)]) {
+    println!("\n=== summary");
+    for (name, time) in times {
+        println!("{:>7.1} s  {name}", time.as_secs_f64());
+    }
+    let total: Duration = times.iter().map(|(_, time)| time).sum();
+    println!("{:>7.1} s  total", total.as_secs_f64());
+}
+
+fn install_tools() -> Result {
+    tools::wasm_target()?;
+    tools::fault_injection()?;
+    tools::browser()?;
+    tools::wasm_bindgen()?;
+    tools::wasm_pack()
+}
+
+fn lints() -> Result {
+    run::run(cargo(["clippy", "--workspace", "--all-targets"]).args(["--", "-D", "warnings"]))?;
+    // Much of the page compiles only for wasm.
+    run::run(
+        cargo(["clippy", "--package", "raft-web", "--all-targets", "--target", tools::WASM])
+            .args(["--", "-D", "warnings"]),
+    )
+}
+
+/// Always selects the whole workspace, so that features unify the same way and nothing is rebuilt.
+fn cargo_test() -> Command {
+    cargo(["test", "--workspace"])
+}
+
+fn remaining_end_to_end() -> Result {
+    tools::axe()?;
+    web::build()?;
+    web::end_to_end(&["--ignored", "full::"])
+}
+
+fn wasm_pack_test() -> Result {
+    // `no-install` keeps wasm-pack from downloading other versions of the tools we installed.
+    let arguments = ["test", "--mode", "no-install", "--headless", "--chrome", "web"];
+    run::run(&mut tools::tool("wasm-pack", arguments)?)
+}
+
+fn docs() -> Result {
+    run::run(cargo(["doc", "--workspace", "--no-deps"]).env("RUSTDOCFLAGS", "-D warnings"))
+}
+
+/// The fuzz targets are a separate workspace. Type-checking them does not need libFuzzer, so its
+/// C++ build is skipped.
+fn check_fuzz_targets() -> Result {
+    run::run(
+        cargo(["check", "--quiet", "--locked", "--manifest-path", "fuzz/Cargo.toml"])
+            .arg("--target-dir")
+            .arg(run::target_dir()?)
+            .env("CUSTOM_LIBFUZZER_PATH", "none/none"),
+    )
+}
+
+fn long_tests() -> Result {
+    tools::fault_injection()?;
+    // The `explore` step runs the large explorations, with a time limit.
+    run::run(cargo_test().args(["--no-fail-fast", "--", "--ignored", "--skip", explore::TEST]))
+}
