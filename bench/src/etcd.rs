@@ -7,7 +7,7 @@ use futures_util::{FutureExt, StreamExt};
 use h2::client::{ResponseFuture, SendRequest};
 use http::Request;
 use raft_native::bench::Load;
-use raft_native::bench::wire::{Answer, Question, Wire};
+use raft_native::bench::connection::{Answer, Question, Wire};
 use raft_native::client::Failure;
 use std::future::Future;
 use std::pin::Pin;

@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, System};
 use crate::etcd::ToEtcd;
-use raft_native::bench::wire::ToNode;
+use raft_native::bench::connection::ToNode;
 use raft_native::bench::{CLIENTS_EACH, Load, Operation, Report};
 use raft_native::net::websocket::Form;
 use serde::Serialize;

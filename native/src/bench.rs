@@ -2,14 +2,14 @@
 //! is answered (a closed loop). Everything runs in the caller's thread, so that it costs what it must and
 //! measures what it says.
 
-mod lane;
-pub mod wire;
+mod worker;
+pub mod connection;
 
 use crate::client::{self, Failure};
 use crate::net::websocket::Form;
 use clap::ValueEnum;
 use hdrhistogram::Histogram;
-use lane::Lane;
+use worker::Lane;
 use raft_core::id::NodeId;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval_at};
-use wire::Wire;
+use connection::Wire;
 
 /// The longest latency told apart, in microseconds: what takes longer counts as this.
 const LATENCY_US_MAX: u64 = 60_000_000;

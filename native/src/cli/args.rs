@@ -1,8 +1,8 @@
 //! The command line of `raft-cli`.
 
-use super::{bench, member, watch};
-use crate::error::Refusal;
+use super::{bench, member, events};
 use crate::net::address::Addresses;
+use crate::error::Refusal;
 use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
@@ -173,7 +173,7 @@ pub(super) enum Command {
         id: Option<NodeId>,
     },
     /// Print what happens in the nodes while it happens, and why
-    #[command(after_help = watch::EXAMPLES)]
+    #[command(after_help = events::EXAMPLES)]
     Watch {
         /// Also every few entries that are committed
         #[arg(long)]

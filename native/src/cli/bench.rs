@@ -3,7 +3,7 @@
 use super::Stop;
 use super::args::seconds;
 use super::output::{Output, print};
-use crate::bench::wire::ToNode;
+use crate::bench::connection::ToNode;
 use crate::bench::{self, CLIENTS_EACH, Load, Operation, Report};
 use crate::client::Failure;
 use crate::net::websocket::Form;

@@ -1,6 +1,6 @@
 //! One connection of a load, and the clients that share it.
 
-use super::wire::{Answer, Question, Wire};
+use super::connection::{Answer, Question, Wire};
 use super::{Keys, Load, Operation, Tally, histogram};
 use crate::client::Failure;
 use raft_core::bytes::Bytes;
