@@ -7,7 +7,7 @@ use futures_util::{FutureExt, StreamExt};
 use h2::client::{ResponseFuture, SendRequest};
 use http::Request;
 use raft_native::bench::Load;
-use raft_native::bench::connection::{Answer, Question, Wire};
+use raft_native::bench::connection::{LoadConnection, LoadRequest, LoadResponse};
 use raft_native::client::Failure;
 use std::future::Future;
 use std::pin::Pin;
@@ -23,9 +23,9 @@ pub(crate) struct ToEtcd {
     calls: FuturesUnordered<Call>,
 }
 
-type Call = Pin<Box<dyn Future<Output = Answer> + Send>>;
+type Call = Pin<Box<dyn Future<Output = LoadResponse> + Send>>;
 
-impl Wire for ToEtcd {
+impl LoadConnection for ToEtcd {
     async fn connect(address: &str, _: &Load, _: usize) -> Result<Self, Failure> {
         let failed = |reason: String| Failure::Unreachable { address: address.to_owned(), reason };
         let stream = TcpStream::connect(address).await.map_err(|e| failed(e.to_string()))?;
@@ -39,29 +39,30 @@ impl Wire for ToEtcd {
         Ok(Self { send, authority: address.to_owned(), calls: FuturesUnordered::new() })
     }
 
-    async fn ask(&mut self, client: usize, question: Question) -> Result<(), String> {
-        let (path, message) = match question {
-            Question::Put { key, value } => {
+    async fn send(&mut self, client: usize, request: LoadRequest) -> Result<(), String> {
+        let (path, message) = match request {
+            LoadRequest::Put { key, value } => {
                 ("/etcdserverpb.KV/Put", [field(1, &key), field(2, &value)].concat())
             }
-            Question::Get(key) => ("/etcdserverpb.KV/Range", field(1, &key)),
-            Question::LocalGet(key) => {
+            LoadRequest::Get(key) => ("/etcdserverpb.KV/Range", field(1, &key)),
+            LoadRequest::LocalGet(key) => {
                 // `serializable`, field 7: whatever this node has applied.
                 ("/etcdserverpb.KV/Range", [field(1, &key), vec![7 << 3, 1]].concat())
             }
         };
         let response = call(&mut self.send, &self.authority, path, &message).await?;
-        self.calls.push(Box::pin(async move { Answer { client, result: finish(response).await } }));
+        self.calls
+            .push(Box::pin(async move { LoadResponse { client, result: finish(response).await } }));
         Ok(())
     }
 
-    async fn hear(&mut self, answers: &mut Vec<Answer>) -> Result<(), String> {
+    async fn receive(&mut self, responses: &mut Vec<LoadResponse>) -> Result<(), String> {
         let mut next = self.calls.next().await;
-        while let Some(answer) = next {
-            if answer.result == Err(LOST) {
+        while let Some(response) = next {
+            if response.result == Err(LOST) {
                 return Err("the connection is lost".to_owned());
             }
-            answers.push(answer);
+            responses.push(response);
             next = self.calls.next().now_or_never().flatten();
         }
         Ok(())

@@ -2,8 +2,8 @@
 
 use crate::cluster::{Cluster, System};
 use crate::etcd::ToEtcd;
-use raft_native::bench::connection::ToNode;
-use raft_native::bench::{CLIENTS_EACH, Load, Operation, Report};
+use raft_native::bench::connection::NodeConnection;
+use raft_native::bench::{CLIENTS_PER_CONNECTION, Load, Operation, Report};
 use raft_native::net::websocket::Form;
 use serde::Serialize;
 use std::io::Read as _;
@@ -62,7 +62,7 @@ impl Workload {
         Load {
             operation: self.operation,
             clients: self.clients,
-            connections: self.clients.div_ceil(CLIENTS_EACH),
+            connections: self.clients.div_ceil(CLIENTS_PER_CONNECTION),
             keys,
             value_bytes,
             warm_up: Duration::ZERO,
@@ -83,7 +83,7 @@ pub(crate) async fn fill(
     let load = put.load(keys, value_bytes, Duration::ZERO);
     let leader = leader_address(cluster)?;
     let filled = match system {
-        System::Ours => load.fill::<ToNode>(&leader, |_| {}).await,
+        System::Ours => load.fill::<NodeConnection>(&leader, |_| {}).await,
         System::Etcd => load.fill::<ToEtcd>(&leader, |_| {}).await,
     };
     let filled = filled.map_err(|failure| failure.to_string())?;
@@ -116,7 +116,7 @@ pub(crate) async fn measure(
     let ms = |quantile| report.latency_us.value_at_quantile(quantile) as f64 / 1_000.0;
     let resident = cluster.resident_bytes()?.into_iter().max().unwrap_or_default();
     Ok(Point {
-        ops_per_second: report.rate(),
+        ops_per_second: report.throughput(),
         p50_ms: ms(0.5),
         p99_ms: ms(0.99),
         longest_ms: ms(1.0),
@@ -153,7 +153,7 @@ pub(crate) fn under_load<T>(
 
 async fn run(system: System, load: &Load, leader: &[String]) -> Result<Report, String> {
     let report = match system {
-        System::Ours => load.run::<ToNode>(leader, |_| {}).await,
+        System::Ours => load.run::<NodeConnection>(leader, |_| {}).await,
         System::Etcd => load.run::<ToEtcd>(leader, |_| {}).await,
     };
     report.map_err(|failure| failure.to_string())

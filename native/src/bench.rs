@@ -1,15 +1,15 @@
-//! A load generator: many clients over few connections, each asking its next question as soon as its last
-//! is answered (a closed loop). Everything runs in the caller's thread, so that it costs what it must and
-//! measures what it says.
+//! A closed-loop load generator. Many clients share a few connections, and each client sends its
+//! next request as soon as the previous one completes. Everything runs on the caller's thread, to
+//! take as little CPU as possible from a cluster on the same machine.
 
-mod worker;
 pub mod connection;
+mod worker;
 
 use crate::client::{self, Failure};
 use crate::net::websocket::Form;
 use clap::ValueEnum;
+use connection::LoadConnection;
 use hdrhistogram::Histogram;
-use worker::Lane;
 use raft_core::id::NodeId;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -18,79 +18,79 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval_at};
-use connection::Wire;
+use worker::Worker;
 
-/// The longest latency told apart, in microseconds: what takes longer counts as this.
+/// Upper bound of the latency histogram, in microseconds. Larger values are clamped.
 const LATENCY_US_MAX: u64 = 60_000_000;
 
-/// Clients that share a connection, if nobody says otherwise.
-pub const CLIENTS_EACH: usize = 16;
+/// Default number of clients per connection.
+pub const CLIENTS_PER_CONNECTION: usize = 16;
 
-/// How many clients write the keys at least, before anything is measured.
-const FILLING_CLIENTS_MIN: usize = 256;
+/// Minimum number of clients for [`Load::fill`].
+const FILL_CLIENTS_MIN: usize = 256;
 
-/// What is asked.
+/// The type of request to send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Operation {
-    /// Writes of random keys
+    /// Writes to random keys
     Put,
     /// Linearizable reads
     Get,
-    /// Reads of what the node asked has applied
+    /// Reads of the node's local state, which may be stale
     LocalGet,
-    /// As many puts as gets
+    /// 50% puts, 50% linearizable gets
     Mixed,
 }
 
-/// A load.
+/// The parameters of a benchmark run.
 #[derive(Clone, Debug)]
 pub struct Load {
-    /// What is asked.
+    /// The type of request to send.
     pub operation: Operation,
-    /// Clients, each with one request under way.
+    /// Number of clients. Each has one request in flight.
     pub clients: usize,
-    /// Connections that they share, from 1.
+    /// Number of connections that the clients share; at least 1.
     pub connections: usize,
-    /// Different keys, from 1.
+    /// Number of distinct keys; at least 1.
     pub keys: u64,
-    /// The length of a value in bytes.
+    /// Value size in bytes.
     pub value_bytes: usize,
-    /// How long it lasts before anything counts.
+    /// Time before latencies are recorded.
     pub warm_up: Duration,
-    /// How long it lasts from there on.
+    /// Length of the measurement, after the warm-up.
     pub duration: Duration,
-    /// The form of all frames.
+    /// Frame encoding: binary or JSON.
     pub form: Form,
 }
 
-/// What came of it.
+/// The results of a benchmark run.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// How long what counts took.
+    /// Length of the measurement, excluding the warm-up.
     pub elapsed: Duration,
-    /// From asking to the answer, in microseconds, of every request that was carried out.
+    /// Latencies of the successful requests, in microseconds.
     pub latency_us: Histogram<u64>,
-    /// Requests that were not, by the code of the failure.
+    /// Number of failed requests by error code.
     pub failed: BTreeMap<&'static str, u64>,
 }
 
-/// Which keys are asked for.
+/// How workers choose keys, and when they stop.
 #[derive(Clone, Debug)]
-enum Keys {
-    /// Any, until the time is up.
+enum KeyOrder {
+    /// Uniformly random keys until the deadline.
     Random { until: Instant },
-    /// Each once: this one is next.
-    InTurn { next: Arc<AtomicU64> },
+    /// Every key exactly once, from a counter shared by all workers.
+    Sequential { next: Arc<AtomicU64> },
 }
 
-/// The member that leads, and where it answers: where the list has it, if it does.
+/// Returns the leader's ID and address. Prefers its address in `cluster` to the advertised one.
 ///
 /// # Errors
-/// If no node of the list answers, or none knows of a leader.
+/// If no node in `cluster` is reachable or none knows a leader.
 pub async fn leader(cluster: &[String], timeout: Duration) -> Result<(NodeId, String), Failure> {
     let mut failure = Failure::Refused(raft_core::error::Error::NotLeader { hint: None });
-    let mut elsewhere = None;
+    let mut advertised = None;
     for address in cluster {
         match client::status(address, timeout).await {
             Ok((_, status)) if status.leader == Some(status.node) => {
@@ -98,16 +98,17 @@ pub async fn leader(cluster: &[String], timeout: Duration) -> Result<(NodeId, St
             }
             Ok((_, status)) => {
                 let member = status.leader.and_then(|id| status.configuration.members.get(&id));
-                elsewhere = elsewhere.or(member.map(|member| (member.id, member.address.clone())));
+                advertised =
+                    advertised.or(member.map(|member| (member.id, member.address.clone())));
             }
             Err(error) => failure = error,
         }
     }
-    elsewhere.ok_or(failure)
+    advertised.ok_or(failure)
 }
 
 impl Operation {
-    /// Its name, as on the command line.
+    /// The name used on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Self::Put => "put",
@@ -119,9 +120,12 @@ impl Operation {
 }
 
 impl Load {
-    /// Writes every key once, with many clients, however few are to be measured. `progress` hears, every second,
-    /// how many are written.
-    pub async fn fill<W: Wire>(
+    /// Writes every key once. Uses at least 256 clients, so that this is quick even for a load with
+    /// few. Calls `progress` every second with the number of keys written in that second.
+    ///
+    /// # Errors
+    /// Same as [`Load::run`].
+    pub async fn fill<C: LoadConnection>(
         &self,
         addresses: &[String],
         progress: impl FnMut(u64),
@@ -129,54 +133,62 @@ impl Load {
         let load = Self {
             operation: Operation::Put,
             warm_up: Duration::ZERO,
-            clients: self.clients.max(FILLING_CLIENTS_MIN),
+            clients: self.clients.max(FILL_CLIENTS_MIN),
             ..self.clone()
         };
-        load.play::<W>(addresses, &Keys::InTurn { next: Arc::default() }, progress).await
+        load.drive::<C>(addresses, &KeyOrder::Sequential { next: Arc::default() }, progress).await
     }
 
-    /// Puts the load on the servers at `addresses`, connection by connection in turn. `progress` hears, every
-    /// second, how many requests were carried out in it.
+    /// Runs the load, assigning connections to `addresses` round-robin. Calls `progress` every
+    /// second with the number of requests that succeeded in that second.
     ///
     /// # Errors
-    /// If a connection cannot be made at the start. Later failures are counted.
-    pub async fn run<W: Wire>(
+    /// If an initial connection fails. Later failures are only counted in the report.
+    pub async fn run<C: LoadConnection>(
         &self,
         addresses: &[String],
         progress: impl FnMut(u64),
     ) -> Result<Report, Failure> {
         let until = Instant::now() + self.warm_up + self.duration;
-        self.play::<W>(addresses, &Keys::Random { until }, progress).await
+        self.drive::<C>(addresses, &KeyOrder::Random { until }, progress).await
     }
 
-    async fn play<W: Wire>(
+    async fn drive<C: LoadConnection>(
         &self,
         addresses: &[String],
-        keys: &Keys,
+        keys: &KeyOrder,
         mut progress: impl FnMut(u64),
     ) -> Result<Report, Failure> {
-        let count = Arc::new(AtomicU64::new(0));
+        let completed = Arc::new(AtomicU64::new(0));
         let mut connected = Vec::with_capacity(self.connections);
-        for place in 0..self.connections {
+        for index in 0..self.connections {
             let clients = self.clients / self.connections
-                + usize::from(place < self.clients % self.connections);
-            let lane =
-                Lane::<W>::connect(self, addresses, place, clients, keys.clone(), count.clone());
-            connected.push(lane.await?);
+                + usize::from(index < self.clients % self.connections);
+            let worker = Worker::<C>::connect(
+                self,
+                addresses,
+                index,
+                clients,
+                keys.clone(),
+                completed.clone(),
+            );
+            connected.push(worker.await?);
         }
         let start = Instant::now() + self.warm_up;
-        let mut lanes = JoinSet::new();
-        connected.into_iter().for_each(|lane| drop(lanes.spawn(lane.run(start))));
+        let mut workers = JoinSet::new();
+        for worker in connected {
+            workers.spawn(worker.run(start));
+        }
         let mut report =
             Report { elapsed: Duration::ZERO, latency_us: histogram(), failed: BTreeMap::new() };
         let mut second = interval_at(Instant::now() + SECOND, SECOND);
         loop {
             tokio::select! {
-                lane = lanes.join_next() => match lane {
-                    Some(lane) => report.add(&lane.expect("a lane does not panic")),
+                stats = workers.join_next() => match stats {
+                    Some(stats) => report.add(&stats.expect("worker panicked")),
                     None => break,
                 },
-                _ = second.tick() => progress(count.swap(0, Ordering::Relaxed)),
+                _ = second.tick() => progress(completed.swap(0, Ordering::Relaxed)),
             }
         }
         report.elapsed = start.elapsed();
@@ -187,26 +199,26 @@ impl Load {
 const SECOND: Duration = Duration::from_secs(1);
 
 fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(1, LATENCY_US_MAX, 3).expect("the bounds are in order")
+    Histogram::new_with_bounds(1, LATENCY_US_MAX, 3).expect("invalid histogram bounds")
 }
 
 impl Report {
-    /// Requests carried out per second.
-    pub fn rate(&self) -> f64 {
+    /// Throughput in successful requests per second.
+    pub fn throughput(&self) -> f64 {
         self.latency_us.len() as f64 / self.elapsed.as_secs_f64()
     }
 
-    fn add(&mut self, tally: &Tally) {
-        self.latency_us.add(&tally.latency_us).expect("all have the same bounds");
-        for (code, times) in &tally.failed {
-            *self.failed.entry(code).or_default() += times;
+    fn add(&mut self, stats: &WorkerStats) {
+        self.latency_us.add(&stats.latency_us).expect("histogram bounds differ");
+        for (code, count) in &stats.failed {
+            *self.failed.entry(code).or_default() += count;
         }
     }
 }
 
-/// What one connection has seen.
+/// The measurements of one worker.
 #[derive(Debug)]
-struct Tally {
+struct WorkerStats {
     latency_us: Histogram<u64>,
     failed: BTreeMap<&'static str, u64>,
 }

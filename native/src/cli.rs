@@ -1,21 +1,23 @@
-//! `raft-cli`: what a person types and a script relies on. Answers go to standard output, all else to
-//! standard error, and the exit code says which kind of failure it was.
+//! The `raft-cli` command. Results go to standard output and everything else to standard error. The
+//! exit code identifies the kind of failure.
 
 pub mod args;
 mod bench;
+mod error;
+mod events;
 mod member;
 mod output;
 mod status;
-mod events;
+mod values;
 
-use crate::client::{Client, Failure};
+use crate::client::Client;
 use crate::error::{EXIT_USAGE, Refusal};
 use args::{Asked, Cli, Command, ConditionArgs};
 use clap::CommandFactory as _;
+use error::CliError;
 use output::Output;
 use raft_core::bytes::Bytes;
 use raft_core::config::Limits;
-use raft_core::error::Error;
 use raft_core::id::Index;
 use raft_core::kv::command::{Condition, Read, Write};
 use raft_core::request::{Consistency, Reply, Request};
@@ -24,31 +26,22 @@ use std::io::{self, Read as _, Write as _};
 use std::os::unix::ffi::OsStringExt as _;
 use std::process::ExitCode;
 
-/// Keys asked for at once when listing; a node may send fewer.
-const PAGE_KEYS: u32 = 1_000;
+/// Keys requested per page by `list`. A node may return fewer.
+const PAGE_SIZE: u32 = 1_000;
 
-/// Why a command ended without its answer.
-enum Stop {
-    Failed(Failure),
-    /// Standard output takes no more.
-    Output(io::Error),
-    /// Something else: its code, what happened and what to do, and the exit code.
-    Other(&'static str, String, u8),
-}
-
-/// Runs `raft-cli` with the arguments of the process.
+/// Runs `raft-cli` with the process's arguments.
 pub fn main() -> ExitCode {
     let command_line: Vec<OsString> = std::env::args_os().collect();
-    // Where answers are JSON, so is a refusal.
+    // Usage errors must honour --json even though parsing failed.
     let json = command_line.iter().any(|argument| argument == "--json");
     let cli = match args::parse(command_line) {
         Ok(Asked::Command(cli)) => *cli,
         Ok(Asked::Print(text)) if json && text.use_stderr() => {
-            let sentence = "no command is given; see raft-cli --help";
-            return Output { json, raw: false }.error("invalid", sentence, EXIT_USAGE);
+            let message = "missing command; see raft-cli --help";
+            return Output { json, raw: false }.error("invalid", message, EXIT_USAGE);
         }
         Ok(Asked::Print(text)) => {
-            // Help that nobody reads to its end has done its duty.
+            // Ignore a closed pipe, as in `raft-cli --help | head`.
             let _ = text.print();
             return ExitCode::from(if text.use_stderr() { EXIT_USAGE } else { 0 });
         }
@@ -61,38 +54,45 @@ pub fn main() -> ExitCode {
     let runtime = match runtime {
         Ok(runtime) => runtime,
         Err(error) => {
-            return output.error("io", &format!("cannot start ({error}); free some resources"), 1);
+            let message = format!(
+                "cannot start the async runtime ({error}); check the process's resource limits"
+            );
+            return output.error("io", &message, 1);
         }
     };
     let result = runtime.block_on(run(cli, &output));
-    // A look-up of a host name that hangs must not outlast the timeout.
+    // Do not wait for a hung DNS lookup, which could outlast the timeout.
     runtime.shutdown_background();
     match result {
         Ok(()) => ExitCode::SUCCESS,
-        // Whoever reads has read enough, as in `raft-cli list | head`.
-        Err(Stop::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
-        Err(Stop::Output(error)) => output.error(
+        // The reader closed the pipe, as in `raft-cli list | head`.
+        Err(CliError::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => {
+            ExitCode::SUCCESS
+        }
+        Err(CliError::Output(error)) => output.error(
             "io",
-            &format!("cannot print the answer ({error}); look where it goes to"),
+            &format!("cannot write to standard output ({error}); check the file or pipe"),
             1,
         ),
-        Err(Stop::Failed(failure)) => output.failure(&failure),
-        Err(Stop::Other(code, message, exit)) => output.error(code, &message, exit),
+        Err(CliError::Request(failure)) => output.failure(&failure),
+        Err(CliError::Other { code, message, exit_code }) => {
+            output.error(code, &message, exit_code)
+        }
     }
 }
 
-async fn run(cli: Cli, output: &Output) -> Result<(), Stop> {
+async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
     let mut client = Client::new(cli.cluster.0.clone(), cli.timeout);
     match cli.command {
         Command::Set { key, value, stdin, condition } => {
-            let value = if stdin { standard_input()? } else { bytes(value.unwrap_or_default()) };
+            let value = if stdin { read_stdin()? } else { bytes(value.unwrap_or_default()) };
             let condition = condition.into_condition()?;
             write(&mut client, Write::Set { key: bytes(key), value, condition }, output).await
         }
         Command::Get { key, local } => {
             match client.request(read(Read::Get { key: bytes(key) }, local)).await? {
-                Reply::Item(item) => Ok(output.item(&item, client.answered_by())?),
-                reply => Err(unexpected(&reply)),
+                Reply::Item(item) => Ok(output.item(&item, client.served_by())?),
+                reply => Err(CliError::unexpected_reply(&reply)),
             }
         }
         Command::Delete { key } => {
@@ -108,7 +108,7 @@ async fn run(cli: Cli, output: &Output) -> Result<(), Stop> {
             member::run(command, &cli.cluster.0, &mut client, cli.timeout, output).await
         }
         Command::Transfer { id } => member::transfer(id, &mut client, output).await,
-        Command::Watch { all } => events::run(&cli.cluster.0, all, output).await,
+        Command::Events { all } => events::run(&cli.cluster.0, all, output).await,
         Command::Bench(load) => bench::run(load, &cli.cluster.0, cli.timeout, output).await,
         Command::Completions { shell } => {
             let mut script = Vec::new();
@@ -118,13 +118,13 @@ async fn run(cli: Cli, output: &Output) -> Result<(), Stop> {
     }
 }
 
-async fn write(client: &mut Client, write: Write, output: &Output) -> Result<(), Stop> {
+async fn write(client: &mut Client, write: Write, output: &Output) -> Result<(), CliError> {
     let is_delete = matches!(write, Write::Delete { .. });
     match client.request(Request::Write { session: None, write, count_copies: true }).await? {
-        Reply::Written { revision, existed, copies } => {
-            Ok(output.written(revision, existed, copies, is_delete)?)
+        Reply::Written { revision, existed, copies: replicas } => {
+            Ok(output.written(revision, existed, replicas, is_delete)?)
         }
-        reply => Err(unexpected(&reply)),
+        reply => Err(CliError::unexpected_reply(&reply)),
     }
 }
 
@@ -135,20 +135,20 @@ async fn list(
     keys_only: bool,
     local: bool,
     output: &Output,
-) -> Result<(), Stop> {
-    let (mut after, mut left) = (None, limit);
+) -> Result<(), CliError> {
+    let (mut after, mut remaining) = (None, limit);
     loop {
-        let limit = left.min(PAGE_KEYS.into()) as u32;
+        let limit = remaining.min(PAGE_SIZE.into()) as u32;
         let page = Read::List { prefix: prefix.clone(), after, limit, keys_only };
         match client.request(read(page, local)).await? {
             Reply::Page { items, next } => {
                 output.page(&items)?;
-                left = left.saturating_sub(items.len() as u64);
+                remaining = remaining.saturating_sub(items.len() as u64);
                 after = next;
             }
-            reply => return Err(unexpected(&reply)),
+            reply => return Err(CliError::unexpected_reply(&reply)),
         }
-        if after.is_none() || left == 0 {
+        if after.is_none() || remaining == 0 {
             return Ok(());
         }
     }
@@ -159,25 +159,21 @@ fn read(read: Read, local: bool) -> Request {
     Request::Read { read, consistency }
 }
 
-/// What comes from standard input; a little more than a value may be long, and no more.
-fn standard_input() -> Result<Bytes, Stop> {
-    let (most, mut bytes) = (Limits::default().value_bytes_max as u64 + 1, Vec::new());
-    match io::stdin().take(most).read_to_end(&mut bytes) {
+/// Reads a value from standard input. Stops one byte past the size limit, which is enough for the
+/// node to reject an oversized value.
+fn read_stdin() -> Result<Bytes, CliError> {
+    let (limit, mut bytes) = (Limits::default().value_bytes_max as u64 + 1, Vec::new());
+    match io::stdin().take(limit).read_to_end(&mut bytes) {
         Ok(_) => Ok(bytes.into()),
         Err(error) => {
-            let message = format!("cannot read standard input ({error}); look where it comes from");
-            Err(Stop::Other("io", message, 1))
+            let message = format!("cannot read standard input ({error}); check the file or pipe");
+            Err(CliError::Other { code: "io", message, exit_code: 1 })
         }
     }
 }
 
-fn unexpected(reply: &Reply) -> Stop {
-    let reason = format!("the node answered another question ({reply:?}); upgrade the older side");
-    Stop::Failed(Failure::Refused(Error::Invalid { reason }))
-}
-
 impl ConditionArgs {
-    fn into_condition(self) -> Result<Condition, Stop> {
+    fn into_condition(self) -> Result<Condition, CliError> {
         Ok(match (self.if_value, self.if_revision) {
             _ if self.if_absent => Condition::Absent,
             (Some(value), _) => Condition::Value(bytes(value)),
@@ -187,38 +183,7 @@ impl ConditionArgs {
     }
 }
 
-impl From<Failure> for Stop {
-    fn from(failure: Failure) -> Self {
-        Self::Failed(failure)
-    }
-}
-
-impl From<io::Error> for Stop {
-    fn from(error: io::Error) -> Self {
-        Self::Output(error)
-    }
-}
-
-/// The exit code of each failure, as `--help` lists them.
-fn exit_code(failure: &Failure) -> u8 {
-    let Failure::Refused(error) = failure else { return 5 };
-    match error {
-        Error::Invalid { .. } => 2,
-        Error::NotFound => 3,
-        Error::ConditionFailed { .. } => 4,
-        Error::NoQuorum | Error::NotLeader { .. } => 5,
-        Error::OutcomeUnknown | Error::SessionExpired | Error::SequencePassed => 6,
-        Error::Denied { .. } => 7,
-        Error::TooLarge { .. } | Error::Overloaded { .. } | Error::DiskFull => 8,
-        Error::ClusterMismatch { .. }
-        | Error::VersionMismatch { .. }
-        | Error::NodeTaken { .. }
-        | Error::OlderCopy { .. } => 9,
-        Error::Refused { .. } => 1,
-    }
-}
-
-/// An argument as bytes: keys and values need not be UTF-8.
+/// Converts an argument to bytes. Keys and values need not be UTF-8.
 fn bytes(argument: OsString) -> Bytes {
     argument.into_vec().into()
 }

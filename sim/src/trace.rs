@@ -113,7 +113,7 @@ impl Trace {
     }
 }
 
-/// What a node showed, as a line of JSON without its end: the form in which `raft-cli --json watch` prints it.
+/// What a node showed, as a line of JSON without its end: the form in which `raft-cli --json events` prints it.
 pub fn print_sighting(sighting: &StatusReport) -> String {
     serde_json::to_string(sighting).expect("sightings are plain data")
 }

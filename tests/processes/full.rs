@@ -51,7 +51,7 @@ fn a_node_alone_whose_disk_is_full_refuses_writes_serves_reads_and_goes_on_when_
     let keys = cluster.cli(["list", "--keys-only"]).stdout;
     assert_eq!(keys.lines().count(), written);
     // Who begins to watch only now is told, and once.
-    let watch = Node::spawn(cli_command().env("RAFT_CLUSTER", cluster.list()).arg("watch"));
+    let watch = Node::spawn(cli_command().env("RAFT_CLUSTER", cluster.list()).arg("events"));
     let is_told = |line: &str| line.ends_with("has a full disk and takes no writes");
     watch.lines.wait_for("that the disk is full", is_told);
 

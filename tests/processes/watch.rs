@@ -1,4 +1,4 @@
-//! `raft-cli watch`: who watches sees a failover, with reasons and without values.
+//! `raft-cli events`: who watches sees a failover, with reasons and without values.
 
 use crate::harness::{Cluster, Node, cli_command};
 use crate::membership::start_waiting;
@@ -8,7 +8,7 @@ fn who_watches_sees_a_leader_fail_and_the_next_and_never_a_value() {
     let mut cluster = Cluster::start();
     let leader = cluster.leader();
     let watch =
-        Node::spawn(cli_command().env("RAFT_CLUSTER", cluster.list()).args(["watch", "--all"]));
+        Node::spawn(cli_command().env("RAFT_CLUSTER", cluster.list()).args(["events", "--all"]));
     let leads = format!("node {leader}  leads term ");
     let is_that = |line: &str| line.contains(&leads) && line.contains("; its log goes to entry");
     watch.lines.wait_for("who leads", is_that);
@@ -33,7 +33,7 @@ fn who_watches_sees_a_leader_fail_and_the_next_and_never_a_value() {
 fn member_that_is_added_is_watched_too() {
     let mut cluster = Cluster::start_of(3, 1);
     let leader = cluster.address(cluster.leader()).to_owned();
-    let watch = Node::spawn(cli_command().env("RAFT_CLUSTER", leader).arg("watch"));
+    let watch = Node::spawn(cli_command().env("RAFT_CLUSTER", leader).arg("events"));
     watch.lines.wait_for("who leads", |line| line.contains("leads term "));
     start_waiting(&mut cluster, 4);
     assert_eq!(cluster.cli(["member", "add", cluster.address(4)]).code, 0);
@@ -48,7 +48,7 @@ fn in_json_all_lines_have_one_clock_also_after_a_node_has_started_again() {
     let mut cluster = Cluster::start();
     let leader = cluster.leader();
     let watch =
-        Node::spawn(cli_command().env("RAFT_CLUSTER", cluster.list()).args(["--json", "watch"]));
+        Node::spawn(cli_command().env("RAFT_CLUSTER", cluster.list()).args(["--json", "events"]));
     let parse = |line: &str| serde_json::from_str::<serde_json::Value>(line).unwrap_or_default();
     let first = watch.lines.wait_for("the leader", |line| parse(line)["status"]["node"] == leader);
     cluster.kill(leader);
@@ -67,7 +67,7 @@ fn in_json_all_lines_have_one_clock_also_after_a_node_has_started_again() {
 fn in_json_time_goes_on_while_no_node_is_heard_from() {
     let mut cluster = Cluster::start();
     let watch =
-        Node::spawn(cli_command().env("RAFT_CLUSTER", cluster.list()).args(["--json", "watch"]));
+        Node::spawn(cli_command().env("RAFT_CLUSTER", cluster.list()).args(["--json", "events"]));
     watch.lines.wait_for("a sighting", |line| line.contains("\"leader\""));
     (1..=3).for_each(|id| cluster.kill(id));
     let is_time = |at: &str| at.strip_suffix('}').is_some_and(|at| at.parse::<u64>().is_ok());
@@ -78,7 +78,7 @@ fn in_json_time_goes_on_while_no_node_is_heard_from() {
 fn in_json_a_sighting_is_a_line() {
     let cluster = Cluster::start();
     let watch =
-        Node::spawn(cli_command().env("RAFT_CLUSTER", cluster.list()).args(["--json", "watch"]));
+        Node::spawn(cli_command().env("RAFT_CLUSTER", cluster.list()).args(["--json", "events"]));
     let line = watch.lines.wait_for("a sighting", |line| line.contains("\"leader\""));
     let sighting: serde_json::Value = serde_json::from_str(&line).unwrap();
     assert!(sighting["status"]["term"].as_u64() >= Some(1), "{line}");

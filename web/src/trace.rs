@@ -1,5 +1,5 @@
 //! Traces: what nodes showed of themselves, as a file with a line of JSON for each time. The simulator writes
-//! them, and so does `raft-cli --json watch`. A trace may come from anywhere, so that nothing in it is believed.
+//! them, and so does `raft-cli --json events`. A trace may come from anywhere, so that nothing in it is believed.
 
 use crate::layout::NODES_MAX;
 use crate::link::{Link, Seen};

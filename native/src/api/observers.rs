@@ -84,7 +84,7 @@ impl Watchers {
     pub fn subscribe(&self) -> Result<Sightings, Error> {
         if self.0.receiver_count() >= WATCHERS_MAX {
             let reason = format!(
-                "{WATCHERS_MAX} watch this node already; close a page or end a raft-cli watch"
+                "{WATCHERS_MAX} watch this node already; close a page or end a raft-cli events"
             );
             return Err(Error::Denied { reason });
         }

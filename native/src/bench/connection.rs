@@ -1,5 +1,5 @@
-//! What a load is put on. `raft-cli bench` has one implementation, and whoever compares has more: the
-//! generator is the same for all.
+//! The interface between the load generator and the system under test. raft-kv implements it here
+//! and the `raft-bench` package implements it for etcd, so both are measured by the same generator.
 
 use super::Load;
 use crate::client::{Connection, Failure};
@@ -14,82 +14,88 @@ use raft_core::wire::Frame;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a connection may take to be made.
+/// Timeout for connecting and completing the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A connection that some clients share, numbered from 0, each with one question under way.
-pub trait Wire: Sized + Send + 'static {
-    /// Connects so many clients to the server at `address`, a `host:port`.
+/// A connection shared by several clients, numbered from 0, each with one request in flight.
+pub trait LoadConnection: Sized + Send + 'static {
+    /// Opens a connection for `clients` clients to the node at `address` (`host:port`).
     fn connect(
         address: &str,
         load: &Load,
         clients: usize,
     ) -> impl Future<Output = Result<Self, Failure>> + Send;
 
-    /// Asks on behalf of a client. It may lie here until the next [`Wire::hear`]. `Err` says why the
-    /// connection is lost.
-    fn ask(
+    /// Sends a request for a client. It may stay buffered until [`LoadConnection::receive`].
+    ///
+    /// # Errors
+    /// If the connection is lost.
+    fn send(
         &mut self,
         client: usize,
-        question: Question,
+        request: LoadRequest,
     ) -> impl Future<Output = Result<(), String>> + Send;
 
-    /// Sends what was asked, waits for an answer, and takes in all that have come. No answer is lost if
-    /// the wait is given up. `Err` says why the connection is lost.
-    fn hear(
+    /// Flushes buffered requests, waits for a response, and appends all available responses.
+    /// Cancel safe: no response is lost if the future is dropped.
+    ///
+    /// # Errors
+    /// If the connection is lost.
+    fn receive(
         &mut self,
-        answers: &mut Vec<Answer>,
+        responses: &mut Vec<LoadResponse>,
     ) -> impl Future<Output = Result<(), String>> + Send;
 }
 
-/// What a client asks.
+/// A request of the load generator.
 #[derive(Clone, Debug)]
-pub enum Question {
-    /// To give a key a value; ours in a session, as the client library does.
+pub enum LoadRequest {
+    /// Writes a key. On raft-kv this uses a session, as the client library does.
     Put {
         /// The key.
         key: Bytes,
-        /// Its new value.
+        /// The new value.
         value: Bytes,
     },
-    /// For the newest value of a key.
+    /// A linearizable read.
     Get(Bytes),
-    /// For the value that the server asked has.
+    /// A read of the node's local state, which may be stale.
     LocalGet(Bytes),
 }
 
-/// What a client is told: whether it was done, or else the code of the failure.
+/// The outcome of a [`LoadRequest`].
 #[derive(Clone, Debug)]
-pub struct Answer {
-    /// The client.
+pub struct LoadResponse {
+    /// The client that sent the request.
     pub client: usize,
-    /// What it is told.
+    /// Success, or the error code.
     pub result: Result<(), &'static str>,
 }
 
-/// A connection to a node.
-pub struct ToNode {
+/// A connection to a raft-kv node.
+pub struct NodeConnection {
     connection: Connection,
     form: websocket::Form,
-    /// Each client's session, with the number of its last write.
+    /// Each client's session, with the sequence number of its latest write.
     sessions: Vec<Session>,
 }
 
-impl Wire for ToNode {
+impl LoadConnection for NodeConnection {
     async fn connect(address: &str, load: &Load, clients: usize) -> Result<Self, Failure> {
-        let by = Instant::now() + CONNECT_TIMEOUT;
-        let connection = Connection::open(address, None, load.form, by, CONNECT_TIMEOUT).await?;
-        let mut wire = Self { connection, form: load.form, sessions: Vec::new() };
-        wire.sessions = (0..clients).map(|_| wire.new_session()).collect();
-        Ok(wire)
+        let deadline = Instant::now() + CONNECT_TIMEOUT;
+        let connection =
+            Connection::open(address, None, load.form, deadline, CONNECT_TIMEOUT).await?;
+        let mut this = Self { connection, form: load.form, sessions: Vec::new() };
+        this.sessions = (0..clients).map(|_| this.new_session()).collect();
+        Ok(this)
     }
 
-    async fn ask(&mut self, client: usize, question: Question) -> Result<(), String> {
+    async fn send(&mut self, client: usize, request: LoadRequest) -> Result<(), String> {
         let read = |key, consistency| Request::Read { read: Read::Get { key }, consistency };
-        let request = match question {
-            Question::Get(key) => read(key, Consistency::Linearizable),
-            Question::LocalGet(key) => read(key, Consistency::Local),
-            Question::Put { key, value } => {
+        let request = match request {
+            LoadRequest::Get(key) => read(key, Consistency::Linearizable),
+            LoadRequest::LocalGet(key) => read(key, Consistency::Local),
+            LoadRequest::Put { key, value } => {
                 let session = &mut self.sessions[client];
                 session.sequence = session.sequence.next();
                 let write = Write::Set { key, value, condition: Condition::Any };
@@ -97,11 +103,11 @@ impl Wire for ToNode {
             }
         };
         let frame = Frame::Request { id: client as u64, request };
-        let fed = self.connection.socket.feed(websocket::encode(&frame, self.form)).await;
-        fed.map_err(|error| error.to_string())
+        let buffered = self.connection.socket.feed(websocket::encode(&frame, self.form)).await;
+        buffered.map_err(|error| error.to_string())
     }
 
-    async fn hear(&mut self, answers: &mut Vec<Answer>) -> Result<(), String> {
+    async fn receive(&mut self, responses: &mut Vec<LoadResponse>) -> Result<(), String> {
         self.connection.socket.flush().await.map_err(|error| error.to_string())?;
         let mut received = self.connection.socket.next().await;
         loop {
@@ -115,7 +121,7 @@ impl Wire for ToNode {
                         Ok(_) | Err(Error::NotFound) => Ok(()),
                         Err(error) => Err(error.code()),
                     };
-                    answers.push(Answer { client, result });
+                    responses.push(LoadResponse { client, result });
                 }
                 Ok(Some((Frame::Goodbye(error), _))) => return Err(error.to_string()),
                 Ok(_) => {}
@@ -130,9 +136,9 @@ impl Wire for ToNode {
     }
 }
 
-impl ToNode {
+impl NodeConnection {
     fn new_session(&self) -> Session {
-        let client = ClientId(getrandom::u64().expect("the system gives random numbers"));
+        let client = ClientId(getrandom::u64().expect("OS random number generator failed"));
         let opened = self.connection.welcome.commit_index;
         Session { client, opened, sequence: Sequence(0) }
     }

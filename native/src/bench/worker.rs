@@ -1,7 +1,7 @@
-//! One connection of a load, and the clients that share it.
+//! A worker drives one connection and the closed-loop clients that share it.
 
-use super::connection::{Answer, Question, Wire};
-use super::{Keys, Load, Operation, Tally, histogram};
+use super::connection::{LoadConnection, LoadRequest, LoadResponse};
+use super::{KeyOrder, Load, Operation, WorkerStats, histogram};
 use crate::client::Failure;
 use raft_core::bytes::Bytes;
 use rand_core::{Rng, SeedableRng};
@@ -12,143 +12,146 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// A connection that answers nothing for this long is given up. Servers answer every request in less.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// A connection that delivers no response for this long is considered lost. Nodes time requests out
+/// sooner than this.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a client rests that was refused, and how long all of them before a lost connection is made
-/// again: a cluster without a leader is not to be flooded.
-const REST: Duration = Duration::from_millis(10);
+/// Delay after a failed request or connection attempt, to avoid flooding a leaderless cluster.
+const BACKOFF: Duration = Duration::from_millis(10);
 
-pub(super) struct Lane<W> {
+pub(super) struct Worker<C> {
     load: Load,
     addresses: Vec<String>,
-    /// The place in `addresses` of the server at the other end.
-    at: usize,
-    wire: W,
-    /// When each client asked what is under way.
-    asked_at: Vec<Option<Instant>>,
-    /// Clients that were refused, and when they ask again.
-    resting: VecDeque<(Instant, usize)>,
-    keys: Keys,
-    random: Pcg32,
+    /// Index into `addresses` of the connected node.
+    current: usize,
+    connection: C,
+    /// Per client: when its in-flight request was sent.
+    sent_at: Vec<Option<Instant>>,
+    /// Clients that are backing off after a failure, with the time of their next request.
+    backing_off: VecDeque<(Instant, usize)>,
+    keys: KeyOrder,
+    rng: Pcg32,
     value: Bytes,
-    /// Requests carried out, for whoever watches.
-    count: Arc<AtomicU64>,
-    tally: Tally,
+    /// Successful requests of all workers since the last progress report.
+    completed: Arc<AtomicU64>,
+    stats: WorkerStats,
 }
 
-impl<W: Wire> Lane<W> {
+impl<C: LoadConnection> Worker<C> {
     pub(super) async fn connect(
         load: &Load,
         addresses: &[String],
-        place: usize,
+        index: usize,
         clients: usize,
-        keys: Keys,
-        count: Arc<AtomicU64>,
+        keys: KeyOrder,
+        completed: Arc<AtomicU64>,
     ) -> Result<Self, Failure> {
-        let at = place % addresses.len();
-        let seed = getrandom::u64().expect("the system gives random numbers");
-        let mut random = Pcg32::seed_from_u64(seed);
+        let current = index % addresses.len();
+        let seed = getrandom::u64().expect("OS random number generator failed");
+        let mut rng = Pcg32::seed_from_u64(seed);
         let mut value = vec![0; load.value_bytes];
-        random.fill_bytes(&mut value);
+        rng.fill_bytes(&mut value);
         Ok(Self {
-            wire: W::connect(&addresses[at], load, clients).await?,
+            connection: C::connect(&addresses[current], load, clients).await?,
             load: load.clone(),
             addresses: addresses.to_vec(),
-            at,
-            asked_at: vec![None; clients],
-            resting: VecDeque::new(),
+            current,
+            sent_at: vec![None; clients],
+            backing_off: VecDeque::new(),
             keys,
-            random,
+            rng,
             value: value.into(),
-            count,
-            tally: Tally { latency_us: histogram(), failed: BTreeMap::new() },
+            completed,
+            stats: WorkerStats { latency_us: histogram(), failed: BTreeMap::new() },
         })
     }
 
-    /// Asks until the keys or the time are used up. What is answered from `start` on counts.
-    pub(super) async fn run(mut self, start: Instant) -> Tally {
-        while self.converse(start).await.is_err() {
-            let lost = self.asked_at.iter_mut().filter_map(Option::take).count();
-            *self.tally.failed.entry("connection_lost").or_default() += lost as u64;
-            self.resting.clear();
+    /// Sends requests until the keys or the time run out, reconnecting to the next node when the
+    /// connection is lost. Records latencies only from `start` on.
+    pub(super) async fn run(mut self, start: Instant) -> WorkerStats {
+        while self.exchange(start).await.is_err() {
+            let lost = self.sent_at.iter_mut().filter_map(Option::take).count();
+            *self.stats.failed.entry("connection_lost").or_default() += lost as u64;
+            self.backing_off.clear();
             let lost_at = Instant::now();
             loop {
-                self.at = (self.at + 1) % self.addresses.len();
-                let address = &self.addresses[self.at];
-                match W::connect(address, &self.load, self.asked_at.len()).await {
-                    Ok(wire) => break self.wire = wire,
-                    Err(_) if self.is_over(lost_at) => return self.tally,
-                    Err(_) => sleep(REST).await,
+                self.current = (self.current + 1) % self.addresses.len();
+                let address = &self.addresses[self.current];
+                match C::connect(address, &self.load, self.sent_at.len()).await {
+                    Ok(connection) => break self.connection = connection,
+                    Err(_) if self.should_give_up(lost_at) => return self.stats,
+                    Err(_) => sleep(BACKOFF).await,
                 }
             }
         }
-        self.tally
+        self.stats
     }
 
-    /// Asks and hears until nobody asks any more. `Err` if the connection is lost.
-    async fn converse(&mut self, start: Instant) -> Result<(), String> {
-        for client in 0..self.asked_at.len() {
-            self.ask(client, Instant::now()).await?;
+    /// Runs the closed loop until all clients have finished. Fails if the connection is lost.
+    async fn exchange(&mut self, start: Instant) -> Result<(), String> {
+        for client in 0..self.sent_at.len() {
+            self.send_next(client, Instant::now()).await?;
         }
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         loop {
-            let rested = self.resting.front().map(|(at, _)| *at);
-            if rested.is_none() && self.asked_at.iter().all(Option::is_none) {
+            let next_retry = self.backing_off.front().map(|(at, _)| *at);
+            if next_retry.is_none() && self.sent_at.iter().all(Option::is_none) {
                 return Ok(());
             }
             tokio::select! {
                 biased;
-                heard = timeout(SILENCE_MAX, self.wire.hear(&mut answers)) => {
-                    heard.map_err(|_| "silence".to_owned())??;
+                received = timeout(RESPONSE_TIMEOUT, self.connection.receive(&mut responses)) => {
+                    received.map_err(|_| "timed out".to_owned())??;
                     let now = Instant::now();
-                    for answer in answers.drain(..) {
-                        self.answered(answer, now, start).await?;
+                    for response in responses.drain(..) {
+                        self.handle_response(response, now, start).await?;
                     }
                 }
-                () = sleep_until(rested.unwrap_or_else(Instant::now)), if rested.is_some() => {
+                () = sleep_until(next_retry.unwrap_or(start)), if next_retry.is_some() => {
                     let now = Instant::now();
-                    while let Some((_, client)) = self.resting.pop_front_if(|(at, _)| *at <= now) {
-                        self.ask(client, now).await?;
+                    while let Some((_, client)) =
+                        self.backing_off.pop_front_if(|(at, _)| *at <= now)
+                    {
+                        self.send_next(client, now).await?;
                     }
                 }
             }
         }
     }
 
-    /// Takes an answer in; who was answered asks again.
-    async fn answered(
+    /// Records a response. The client then sends its next request, or backs off after a failure.
+    async fn handle_response(
         &mut self,
-        answer: Answer,
+        response: LoadResponse,
         now: Instant,
         start: Instant,
     ) -> Result<(), String> {
-        let Answer { client, result } = answer;
-        let Some(asked_at) = self.asked_at.get_mut(client).and_then(Option::take) else {
+        let LoadResponse { client, result } = response;
+        let Some(sent_at) = self.sent_at.get_mut(client).and_then(Option::take) else {
             return Ok(());
         };
         match result {
             Ok(()) => {
-                self.count.fetch_add(1, Ordering::Relaxed);
+                self.completed.fetch_add(1, Ordering::Relaxed);
                 if now >= start {
-                    self.tally.latency_us.saturating_record((now - asked_at).as_micros() as u64);
+                    self.stats.latency_us.saturating_record((now - sent_at).as_micros() as u64);
                 }
-                self.ask(client, now).await
+                self.send_next(client, now).await
             }
             Err(code) => {
-                *self.tally.failed.entry(code).or_default() += 1;
-                self.resting.push_back((now + REST, client));
+                *self.stats.failed.entry(code).or_default() += 1;
+                self.backing_off.push_back((now + BACKOFF, client));
                 Ok(())
             }
         }
     }
 
-    /// Sends the client's next question, if there is to be one.
-    async fn ask(&mut self, client: usize, now: Instant) -> Result<(), String> {
+    /// Sends the client's next request, unless the run is over.
+    async fn send_next(&mut self, client: usize, now: Instant) -> Result<(), String> {
         let number = match &self.keys {
-            Keys::Random { until } if now >= *until => return Ok(()),
-            Keys::Random { .. } => self.random.next_u64() % self.load.keys,
-            Keys::InTurn { next } => match next.fetch_add(1, Ordering::Relaxed) {
+            KeyOrder::Random { until } if now >= *until => return Ok(()),
+            KeyOrder::Random { .. } => self.rng.next_u64() % self.load.keys,
+            KeyOrder::Sequential { next } => match next.fetch_add(1, Ordering::Relaxed) {
                 number if number < self.load.keys => number,
                 _ => return Ok(()),
             },
@@ -157,29 +160,31 @@ impl<W: Wire> Lane<W> {
         let is_put = match self.load.operation {
             Operation::Put => true,
             Operation::Get | Operation::LocalGet => false,
-            Operation::Mixed => self.random.next_u32().is_multiple_of(2),
+            Operation::Mixed => self.rng.next_u32().is_multiple_of(2),
         };
-        let question = match self.load.operation {
-            _ if is_put => Question::Put { key, value: self.value.clone() },
-            Operation::LocalGet => Question::LocalGet(key),
-            _ => Question::Get(key),
+        let request = match self.load.operation {
+            _ if is_put => LoadRequest::Put { key, value: self.value.clone() },
+            Operation::LocalGet => LoadRequest::LocalGet(key),
+            _ => LoadRequest::Get(key),
         };
-        self.asked_at[client] = Some(now);
-        self.wire.ask(client, question).await
+        self.sent_at[client] = Some(now);
+        self.connection.send(client, request).await
     }
 
-    /// Whether there is nothing left to connect for; a connection was lost at `lost_at`.
-    fn is_over(&self, lost_at: Instant) -> bool {
+    /// Whether to stop trying to replace a connection that was lost at `lost_at`.
+    fn should_give_up(&self, lost_at: Instant) -> bool {
         match &self.keys {
-            Keys::Random { until } => Instant::now() >= *until,
-            Keys::InTurn { next } => {
-                next.load(Ordering::Relaxed) >= self.load.keys || lost_at.elapsed() > SILENCE_MAX
+            KeyOrder::Random { until } => Instant::now() >= *until,
+            KeyOrder::Sequential { next } => {
+                next.load(Ordering::Relaxed) >= self.load.keys
+                    || lost_at.elapsed() > RESPONSE_TIMEOUT
             }
         }
     }
 }
 
-/// `bench/` and ten digits or more. By hand, since the load shares its processors with what it measures.
+/// Equivalent to `format!("bench/{number:010}")` but cheaper, since the load generator may share
+/// CPUs with the cluster.
 fn key(mut number: u64) -> Bytes {
     const PREFIX: &[u8] = b"bench/";
     let digits = 10.max(number.max(1).ilog10() as usize + 1);
@@ -194,7 +199,7 @@ fn key(mut number: u64) -> Bytes {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_key_is_its_number_in_ten_digits_or_more() {
+    fn key_is_zero_padded_to_ten_digits() {
         for number in [0, 42, 9_999_999_999, 10_000_000_000, u64::MAX] {
             assert_eq!(super::key(number), format!("bench/{number:010}").into());
         }

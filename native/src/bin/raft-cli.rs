@@ -1,4 +1,4 @@
-//! The client: see `raft-cli --help`.
+//! The command-line client. See `raft-cli --help`.
 
 use std::process::ExitCode;
 

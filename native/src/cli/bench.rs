@@ -1,10 +1,10 @@
-//! `raft-cli bench`: how fast a cluster is.
+//! `raft-cli bench`: measures a cluster's throughput and latency.
 
-use super::Stop;
-use super::args::seconds;
+use super::error::CliError;
 use super::output::{Output, print};
-use crate::bench::connection::ToNode;
-use crate::bench::{self, CLIENTS_EACH, Load, Operation, Report};
+use super::values::seconds;
+use crate::bench::connection::NodeConnection;
+use crate::bench::{self, CLIENTS_PER_CONNECTION, Load, Operation, Report};
 use crate::client::Failure;
 use crate::net::websocket::Form;
 use clap::Args;
@@ -19,42 +19,43 @@ Examples:
   raft-cli bench get --clients 256          linearizable reads
   raft-cli bench mixed --value-bytes 4096 --seconds 30
   raft-cli --json bench put | jq .ops_per_second
-It writes keys named bench/0000000000 and on, and leaves them there.
-Each client asks its next question when the last is answered; 16 of them share a connection.";
+Writes keys named bench/0000000000, bench/0000000001, ... and does not delete them.
+Each client sends its next request when the previous one completes (a closed loop).";
 
 #[derive(Args, Debug)]
 pub(super) struct Bench {
-    /// What is asked
+    /// The type of request to send
     #[arg(value_enum, value_name = "WORKLOAD", default_value_t = Operation::Put)]
     operation: Operation,
-    /// How many clients
+    /// Number of concurrent clients
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = one_to(4_096))]
     clients: u64,
-    /// How many connections they share [default: one for 16 clients]
+    /// Number of connections that the clients share [default: one per 16 clients]
     #[arg(long, value_name = "N", value_parser = one_to(4_096))]
     connections: Option<u64>,
-    /// How many different keys
+    /// Number of distinct keys
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = one_to(1_000_000_000))]
     keys: u64,
-    /// The length of a value
-    #[arg(long, value_name = "N", default_value_t = 256, value_parser = clap::value_parser!(u64).range(..=1 << 20))]
+    /// Value size in bytes
+    #[arg(long, value_name = "N", default_value_t = 256)]
+    #[arg(value_parser = clap::value_parser!(u64).range(..=1 << 20))]
     value_bytes: u64,
-    /// How long, after one second that does not count
+    /// Length of the measurement, after a one-second warm-up
     #[arg(long, value_name = "SECS", default_value = "10", value_parser = seconds)]
     seconds: Duration,
-    /// Ask all nodes of --cluster and not the leader alone
+    /// Send requests to all nodes in --cluster, not only to the leader
     #[arg(long)]
     all_nodes: bool,
-    /// Send JSON instead of the binary form
+    /// Use JSON frames instead of the binary encoding
     #[arg(long)]
     json_frames: bool,
-    /// Do not write every key once before reads: they are there
+    /// Skip writing every key before a workload with reads
     #[arg(long)]
     no_fill: bool,
 }
 
-fn one_to(most: u64) -> clap::builder::RangedU64ValueParser<u64> {
-    clap::value_parser!(u64).range(1..=most)
+fn one_to(max: u64) -> clap::builder::RangedU64ValueParser<u64> {
+    clap::value_parser!(u64).range(1..=max)
 }
 
 pub(super) async fn run(
@@ -62,9 +63,10 @@ pub(super) async fn run(
     cluster: &[String],
     timeout: Duration,
     output: &Output,
-) -> Result<(), Stop> {
+) -> Result<(), CliError> {
     let clients = bench.clients as usize;
-    let connections = bench.connections.map_or(clients.div_ceil(CLIENTS_EACH), |n| n as usize);
+    let connections =
+        bench.connections.map_or(clients.div_ceil(CLIENTS_PER_CONNECTION), |n| n as usize);
     let load = Load {
         operation: bench.operation,
         clients,
@@ -79,33 +81,34 @@ pub(super) async fn run(
     let addresses = if bench.all_nodes { cluster.to_vec() } else { vec![address] };
     let to = if bench.all_nodes { "all nodes".to_owned() } else { format!("leader {leader}") };
     let Load { connections, keys, value_bytes, .. } = load;
-    let word = load.operation.name();
-    output.remark(&format!(
-        "{word}: {clients} clients, {connections} connections, to {to}; {keys} keys, {value_bytes} B values"
+    let workload = load.operation.name();
+    output.info(&format!(
+        "{workload}: {clients} clients, {connections} connections, to {to}; \
+         {keys} keys, {value_bytes} B values"
     ));
     if load.operation != Operation::Put && !bench.no_fill {
         let mut filled = 0;
-        let fill = load.fill::<ToNode>(&addresses, |more| {
+        let fill = load.fill::<NodeConnection>(&addresses, |more| {
             filled += more;
-            say_passing(&format!("filling: {filled} of {keys} keys"));
+            show_progress(&format!("filling: {filled} of {keys} keys"));
         });
-        all_went_well(&fill.await?)?;
+        require_success(&fill.await?)?;
     }
     let mut second = 0;
-    let report = load.run::<ToNode>(&addresses, |operations| {
+    let report = load.run::<NodeConnection>(&addresses, |operations| {
         second += 1;
-        say_passing(&format!("{second} s: {operations} ops/s"));
+        show_progress(&format!("{second} s: {operations} ops/s"));
     });
     let report = report.await?;
-    say_passing("");
+    show_progress("");
     print_report(&report, &load, output)?;
-    all_went_well(&report)
+    require_success(&report)
 }
 
 fn print_report(report: &Report, load: &Load, output: &Output) -> io::Result<()> {
     let latency = &report.latency_us;
     let at = |quantile: f64| latency.value_at_quantile(quantile);
-    let (rate, seconds) = (report.rate(), report.elapsed.as_secs_f64());
+    let (rate, seconds) = (report.throughput(), report.elapsed.as_secs_f64());
     let failed: u64 = report.failed.values().sum();
     if output.json {
         return output.json(&json!({
@@ -139,23 +142,27 @@ fn print_report(report: &Report, load: &Load, output: &Output) -> io::Result<()>
             ms(latency.max())
         )?;
         writeln!(out, "failed: {failed}")?;
-        report.failed.iter().try_for_each(|(code, times)| writeln!(out, "  {code}: {times}"))
+        report.failed.iter().try_for_each(|(code, count)| writeln!(out, "  {code}: {count}"))
     })
 }
 
-/// A load in which nothing was carried out measured nothing: why, most requests say.
-fn all_went_well(report: &Report) -> Result<(), Stop> {
+/// Fails if no request succeeded, since nothing was measured. Reports the most frequent error if it
+/// is a full disk or overload, and no quorum otherwise.
+fn require_success(report: &Report) -> Result<(), CliError> {
     if !report.latency_us.is_empty() {
         return Ok(());
     }
-    let most = report.failed.iter().max_by_key(|(_, times)| **times).map(|(code, _)| *code);
-    let why = [Error::DiskFull, Error::Overloaded { retry_after_ms: 1_000 }];
-    let why = why.into_iter().find(|error| Some(error.code()) == most);
-    Err(Stop::Failed(Failure::Refused(why.unwrap_or(Error::NoQuorum))))
+    let most_frequent =
+        report.failed.iter().max_by_key(|(_, count)| **count).map(|(code, _)| *code);
+    let error = [Error::DiskFull, Error::Overloaded { retry_after_ms: 1_000 }]
+        .into_iter()
+        .find(|error| Some(error.code()) == most_frequent)
+        .unwrap_or(Error::NoQuorum);
+    Err(Failure::Refused(error).into())
 }
 
-/// A line that the next takes the place of; only for people.
-fn say_passing(line: &str) {
+/// Overwrites the progress line on standard error, if that is a terminal.
+fn show_progress(line: &str) {
     if io::stderr().is_terminal() {
         let _ = write!(io::stderr(), "\r\x1b[K{line}");
     }

@@ -1,6 +1,6 @@
-//! `raft-cli watch`: what happens in the nodes, while it happens, and why.
+//! `raft-cli events`: observes nodes and prints their Raft events as they happen.
 
-use super::Stop;
+use super::error::CliError;
 use super::output::{Output, print};
 use crate::client::{Connection, Failure};
 use crate::net::websocket::{self, Fault, Form, next_frame};
@@ -21,101 +21,107 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  raft-cli watch
-  raft-cli watch --all                commits, too
-  raft-cli --json watch | jq '.status.term // empty'
-It goes on until Ctrl-C, and watches members that are added meanwhile, too. A line is the time
-since the start, the node, and what happened there, with the section of the Raft paper or thesis
-that has the rule. With --json, \"at\" is that time in microseconds; while no node is heard from,
-lines have nothing else. Keys and values are never shown. The page opens such a file of up
-to 16 MiB, some minutes of a busy cluster; of a longer one, take the end with tail.";
+  raft-cli events
+  raft-cli events --all               include commits
+  raft-cli --json events | jq '.status.term // empty'
+Runs until Ctrl-C and also follows members that are added later. Each line shows the seconds since
+the start, the node, the event, and the relevant section of the Raft paper or thesis. Keys and
+values are never shown.
+With --json, \"at\" is the time since the start in microseconds. While no node reports, lines
+contain only \"at\". The web page can open this output as a trace of up to 16 MiB (a few minutes
+of a busy cluster); shorten longer files with tail.";
 
-/// How long a node may take to accept a watcher.
+/// Timeout for connecting and completing the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// For how many seconds a node may say nothing: it shows something four times a second at least, or is paused, or cut off.
+/// Seconds without a report until a node counts as unreachable. Nodes report at least 4 times per
+/// second, so a silent node is paused or partitioned.
 const SILENT_SECONDS_MAX: u32 = 3;
 
-/// The longest time between two lines of JSON. Who reads them takes half a second without one for a stop of ours.
+/// Maximum interval between JSON lines. The web page treats a gap of 500 ms in a trace as a pause
+/// of the recorder rather than an outage of the cluster.
 const LINE_INTERVAL_MAX: Duration = Duration::from_millis(350);
 
-/// How long to wait before a node is dialled again.
-const DIAL_INTERVAL: Duration = Duration::from_millis(200);
+/// Delay before reconnecting to a node.
+const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 
-/// The most addresses that are learnt from nodes: those of four full clusters.
+/// Maximum number of addresses to learn from nodes: four times the largest cluster.
 const ADDRESSES_MAX: usize = 64;
 
-/// Something about the node at an address.
-enum News {
-    Seen(Box<StatusReport>),
-    /// It does not answer any more, or not yet.
-    Gone(Failure),
+/// A message from the task that observes one address.
+enum Update {
+    Report(Box<StatusReport>),
+    /// The connection was lost or could not be established.
+    Disconnected(Failure),
 }
 
-pub(super) async fn run(addresses: &[String], all: bool, output: &Output) -> Result<(), Stop> {
+pub(super) async fn run(addresses: &[String], all: bool, output: &Output) -> Result<(), CliError> {
     let start = Instant::now();
-    let (tell, mut news) = mpsc::channel(64);
+    let (sender, mut updates) = mpsc::channel(64);
     for address in addresses {
-        tokio::spawn(keep_watching(address.clone(), tell.clone()));
+        tokio::spawn(observe_forever(address.clone(), sender.clone()));
     }
-    let mut members = Members::default();
-    let mut known: BTreeMap<String, Known> = BTreeMap::new();
-    let mut written = start;
+    let mut members = KnownMembers::default();
+    let mut views: BTreeMap<String, NodeView> = BTreeMap::new();
+    let mut last_line_at = start;
     loop {
-        let (address, news) = tokio::select! {
+        let (address, update) = tokio::select! {
             biased;
-            () = sleep_until(written + LINE_INTERVAL_MAX), if output.json => {
-                written = Instant::now();
-                output.json(&json!({ "at": time::micros(written - start) }))?;
+            () = sleep_until(last_line_at + LINE_INTERVAL_MAX), if output.json => {
+                last_line_at = Instant::now();
+                output.json(&json!({ "at": time::micros(last_line_at - start) }))?;
                 continue;
             }
-            Some(news) = news.recv() => news,
+            Some(update) = updates.recv() => update,
         };
-        if let News::Seen(sighting) = &news {
-            for new in members.added(&sighting.status).filter(|new| !addresses.contains(new)) {
-                tokio::spawn(keep_watching(new, tell.clone()));
+        if let Update::Report(report) = &update {
+            for new in members.added(&report.status).filter(|new| !addresses.contains(new)) {
+                tokio::spawn(observe_forever(new, sender.clone()));
             }
         }
-        let known = known.entry(address.clone()).or_default();
-        match news {
-            News::Seen(sighting) if output.json => {
-                known.state.set(State::Answers);
-                // Of a node that starts again nobody could tell later how long it was gone.
-                written = Instant::now();
-                let at = time::Instant(time::micros(written - start));
-                output.json(&StatusReport { at, ..*sighting })?;
+        let view = views.entry(address.clone()).or_default();
+        match update {
+            Update::Report(report) if output.json => {
+                view.state.set(ConnectionState::Connected);
+                // Use our clock: a node's clock restarts with the node, which would hide downtime.
+                last_line_at = Instant::now();
+                let at = time::Instant(time::micros(last_line_at - start));
+                output.json(&StatusReport { at, ..*report })?;
             }
-            News::Seen(sighting) => {
-                let node = sighting.status.node;
-                let lines = known.lines(&sighting, all);
-                say(start, &format!("node {node}"), &lines)?;
-                known.node = Some(node);
+            Update::Report(report) => {
+                let node = report.status.node;
+                let lines = view.lines(&report, all);
+                print_lines(start, &format!("node {node}"), &lines)?;
+                view.node = Some(node);
             }
-            News::Gone(failure) if known.state.set(State::Gone) => {
-                let (code, words) = match failure {
+            Update::Disconnected(failure) if view.state.set(ConnectionState::Disconnected) => {
+                let (code, message) = match failure {
                     Failure::Unreachable { reason, .. } => {
-                        ("unreachable", format!("does not answer: {reason}"))
+                        ("unreachable", format!("unreachable: {reason}"))
                     }
-                    Failure::Refused(error) => (error.code(), format!("answers: {error}")),
+                    Failure::Refused(error) => {
+                        (error.code(), format!("rejected the connection: {error}"))
+                    }
                 };
                 if output.json {
-                    output.error(code, &format!("{address} {words}"), 0);
+                    output.error(code, &format!("{address} {message}"), 0);
                 } else {
-                    let name = known.node.map_or(address, |node| format!("node {node}"));
-                    say(start, &name, &[words])?;
+                    let name = view.node.map_or(address, |node| format!("node {node}"));
+                    print_lines(start, &name, &[message])?;
                 }
             }
-            News::Gone(_) => {}
+            Update::Disconnected(_) => {}
         }
     }
 }
 
-/// The addresses of the members that were seen so far.
+/// The member addresses seen so far.
 #[derive(Default)]
-struct Members(BTreeSet<String>);
+struct KnownMembers(BTreeSet<String>);
 
-impl Members {
-    /// Those that were added since watching began. Of those that were there the user has chosen.
+impl KnownMembers {
+    /// Returns the addresses of newly added members. Members in the first status are skipped,
+    /// because the user chose among those with `--cluster`.
     fn added(&mut self, status: &Status) -> impl Iterator<Item = String> {
         let is_first = self.0.is_empty();
         let all = status.configuration.members.values().map(|member| member.address.clone());
@@ -125,44 +131,44 @@ impl Members {
     }
 }
 
-/// What was said of a node.
+/// The last printed state of a node, kept so that only changes are printed.
 #[derive(Default)]
-struct Known {
+struct NodeView {
     node: Option<NodeId>,
-    state: State,
+    state: ConnectionState,
     disk: DiskHealth,
 }
 
 #[derive(Default, PartialEq, Eq)]
-enum State {
-    /// Nothing was said of it yet.
+enum ConnectionState {
+    /// Nothing has been printed for this node yet.
     #[default]
-    New,
-    Answers,
-    Gone,
+    Unknown,
+    Connected,
+    Disconnected,
 }
 
-impl State {
-    /// Whether that is new.
+impl ConnectionState {
+    /// Sets the state and returns whether it changed.
     fn set(&mut self, state: Self) -> bool {
-        let is_new = *self != state;
+        let changed = *self != state;
         *self = state;
-        is_new
+        changed
     }
 }
 
-impl Known {
-    /// What to say of a sighting.
-    fn lines(&mut self, sighting: &StatusReport, all: bool) -> Vec<String> {
+impl NodeView {
+    /// Returns the lines to print for a report, and updates the view.
+    fn lines(&mut self, report: &StatusReport, all: bool) -> Vec<String> {
         let mut lines = Vec::new();
-        if self.state.set(State::Answers) {
-            lines.push(describe(&sighting.status));
+        if self.state.set(ConnectionState::Connected) {
+            lines.push(describe(&report.status));
         }
-        if sighting.missed > 0 {
-            lines.push(format!("({} moments were missed here)", sighting.missed));
+        if report.missed > 0 {
+            lines.push(format!("({} reports were dropped)", report.missed));
         }
-        // By the status and not by events, for who comes later.
-        if std::mem::replace(&mut self.disk, sighting.status.disk) != self.disk {
+        // Disk health comes from the status, since its event may predate our connection.
+        if std::mem::replace(&mut self.disk, report.status.disk) != self.disk {
             lines.push(self.disk.news().to_owned());
         }
         let is_shown = |event: &&Event| match event {
@@ -170,40 +176,40 @@ impl Known {
             Event::DiskFull { .. } => false,
             _ => true,
         };
-        lines.extend(sighting.events.iter().filter(is_shown).map(ToString::to_string));
+        lines.extend(report.events.iter().filter(is_shown).map(ToString::to_string));
         lines
     }
 }
 
 fn describe(status: &Status) -> String {
     let Status { role, term, leader, last_index, commit_index, .. } = status;
-    let who = match (role, leader) {
-        (RoleName::Leader, _) => format!("leads term {term}"),
-        (_, Some(leader)) => format!("follows leader {leader} of term {term}"),
-        (_, None) => format!("knows no leader in term {term}"),
+    let label = match (role, leader) {
+        (RoleName::Leader, _) => format!("leader in term {term}"),
+        (_, Some(leader)) => format!("follower of node {leader} in term {term}"),
+        (_, None) => format!("no known leader in term {term}"),
     };
-    format!("{who}; its log goes to entry {last_index}, {commit_index} of them committed")
+    format!("{label}; last index {last_index}, commit index {commit_index}")
 }
 
-fn say(start: Instant, who: &str, lines: &[String]) -> io::Result<()> {
+fn print_lines(start: Instant, label: &str, lines: &[String]) -> io::Result<()> {
     let seconds = start.elapsed().as_secs_f64();
-    print(|out| lines.iter().try_for_each(|line| writeln!(out, "{seconds:9.3}  {who}  {line}")))
+    print(|out| lines.iter().try_for_each(|line| writeln!(out, "{seconds:9.3}  {label}  {line}")))
 }
 
-/// Watches the node at `address` for ever: it may come back.
-async fn keep_watching(address: String, news: mpsc::Sender<(String, News)>) {
+/// Observes the node at `address`, reconnecting until the receiver is dropped.
+async fn observe_forever(address: String, updates: mpsc::Sender<(String, Update)>) {
     loop {
-        let failure = watch(&address, &news).await;
-        if news.send((address.clone(), News::Gone(failure))).await.is_err() {
+        let failure = observe(&address, &updates).await;
+        if updates.send((address.clone(), Update::Disconnected(failure))).await.is_err() {
             return;
         }
-        sleep(DIAL_INTERVAL).await;
+        sleep(RECONNECT_DELAY).await;
     }
 }
 
-/// Watches until the connection ends, and says why it did.
-async fn watch(address: &str, news: &mpsc::Sender<(String, News)>) -> Failure {
-    let gone = |reason: String| Failure::Unreachable { address: address.to_owned(), reason };
+/// Forwards a node's reports until the connection fails, and returns the failure.
+async fn observe(address: &str, updates: &mpsc::Sender<(String, Update)>) -> Failure {
+    let unreachable = |reason: String| Failure::Unreachable { address: address.to_owned(), reason };
     let deadline = Instant::now() + CONNECT_TIMEOUT;
     let opened = Connection::open(address, None, Form::Binary, deadline, CONNECT_TIMEOUT).await;
     let mut socket = match opened {
@@ -211,23 +217,24 @@ async fn watch(address: &str, news: &mpsc::Sender<(String, News)>) -> Failure {
         Err(failure) => return failure,
     };
     if let Err(error) = socket.send(websocket::encode(&Frame::Observe, Form::Binary)).await {
-        return gone(error.to_string());
+        return unreachable(error.to_string());
     }
-    // Second by second: when we were held up ourselves, what the node said meanwhile has not been read yet.
+    // Count one-second timeouts instead of using one long one. If this process was suspended, a
+    // long timeout could expire while reports are waiting in the socket.
     let mut silent_seconds = 0;
     while silent_seconds < SILENT_SECONDS_MAX {
         match timeout(Duration::from_secs(1), next_frame(&mut socket)).await {
-            Ok(Ok((Frame::StatusReport(sighting), _))) => {
+            Ok(Ok((Frame::StatusReport(report), _))) => {
                 silent_seconds = 0;
-                // Who takes them ends with the process.
-                let _ = news.send((address.to_owned(), News::Seen(sighting))).await;
+                // The receiver is dropped only when the process exits.
+                let _ = updates.send((address.to_owned(), Update::Report(report))).await;
             }
             Ok(Ok((Frame::Goodbye(error), _))) => return Failure::Refused(error),
             Ok(Ok(_)) => {}
-            Ok(Err(Fault::Foul(error))) => return gone(error.to_string()),
-            Ok(Err(Fault::Gone(reason))) => return gone(reason),
+            Ok(Err(Fault::Foul(error))) => return unreachable(error.to_string()),
+            Ok(Err(Fault::Gone(reason))) => return unreachable(reason),
             Err(_) => silent_seconds += 1,
         }
     }
-    gone("it is silent".to_owned())
+    unreachable("timed out".to_owned())
 }

@@ -1,9 +1,9 @@
-//! `raft-cli member` and `raft-cli transfer`: who belongs to the cluster, and who leads it.
+//! `raft-cli member` and `raft-cli transfer`: membership changes and leadership transfer.
 
-use super::args::node_id;
+use super::error::CliError;
 use super::output::{Output, print};
-use super::status::Report;
-use super::{Stop, unexpected};
+use super::status::ClusterStatus;
+use super::values::node_id;
 use crate::client::{self, Client, Failure};
 use crate::net::address::Address;
 use clap::Subcommand;
@@ -19,19 +19,19 @@ use std::time::Duration;
 pub(super) const EXAMPLES: &str = "\
 Examples:
   raft-cli member list
-  raft-kv --id 4 --join localhost:8001 --listen localhost:8004      the new node, elsewhere
+  raft-kv --id 4 --join localhost:8001 --listen localhost:8004      start the new node first
   raft-cli member add localhost:8004 --dry-run
   raft-cli member add localhost:8004
   raft-cli member replace 3 localhost:8004
   raft-cli member remove 1
-One change at a time. Each is done when a majority has it on disk; a new node gets its vote by
-itself once it has caught up.";
+Only one change runs at a time. A change completes when a majority has it on disk. A new node
+becomes a voter automatically once it has caught up.";
 
 const ADD_EXAMPLES: &str = "\
 Examples:
-  raft-kv --id 4 --join localhost:8001 --listen localhost:8004      first, on its own machine
+  raft-kv --id 4 --join localhost:8001 --listen localhost:8004      start the new node first
   raft-cli member add localhost:8004
-  raft-cli member add localhost:8004 --learner       gets every write, never votes";
+  raft-cli member add localhost:8004 --learner       replicates the log, never votes";
 
 const PROMOTE_EXAMPLES: &str = "\
 Examples:
@@ -44,7 +44,7 @@ Examples:
 
 const REPLACE_EXAMPLES: &str = "\
 Examples:
-  raft-kv --id 4 --join localhost:8001 --listen localhost:8004      first, on its own machine
+  raft-kv --id 4 --join localhost:8001 --listen localhost:8004      start the new node first
   raft-cli member replace 3 localhost:8004";
 
 const LIST_EXAMPLES: &str = "\
@@ -54,56 +54,56 @@ Examples:
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Print who votes, who learns, and what the cluster can lose
+    /// List voters and learners, the quorum size and the fault tolerance
     #[command(after_help = LIST_EXAMPLES)]
     List,
-    /// Add a node that waits for it: a learner at first, a voter once it has caught up
+    /// Add a node started with --join; it is a learner until it has caught up, then a voter
     #[command(after_help = ADD_EXAMPLES)]
     Add {
-        /// Where it listens
+        /// The new node's address
         #[arg(value_name = "HOST:PORT")]
         address: Address,
-        /// It stays a learner
+        /// Keep the node as a learner
         #[arg(long)]
         learner: bool,
         #[command(flatten)]
-        only: Only,
+        options: ChangeOptions,
     },
-    /// Give a learner a vote now; refused if it lags behind
+    /// Promote a learner to voter; rejected if it has not caught up
     #[command(after_help = PROMOTE_EXAMPLES)]
     Promote {
-        /// The learner
+        /// The learner's ID
         #[arg(value_parser = node_id)]
         id: NodeId,
         #[command(flatten)]
-        only: Only,
+        options: ChangeOptions,
     },
-    /// Remove a node, even the leader; refused if too few would be left up
+    /// Remove a node, even the leader; rejected if the rest would have no quorum
     #[command(after_help = REMOVE_EXAMPLES)]
     Remove {
-        /// The node
+        /// The node's ID
         #[arg(value_parser = node_id)]
         id: NodeId,
         #[command(flatten)]
-        only: Only,
+        options: ChangeOptions,
     },
-    /// Put a new node in the place of a voter, in one step once it has caught up
+    /// Replace a voter with a new node, in one step once the new node has caught up
     #[command(after_help = REPLACE_EXAMPLES)]
     Replace {
-        /// The voter that goes
+        /// The ID of the voter to remove
         #[arg(value_parser = node_id)]
         id: NodeId,
-        /// Where the new node listens
+        /// The new node's address
         #[arg(value_name = "HOST:PORT")]
         address: Address,
         #[command(flatten)]
-        only: Only,
+        options: ChangeOptions,
     },
 }
 
 #[derive(clap::Args, Debug)]
-pub(super) struct Only {
-    /// Only say what the quorum would be and what it could lose
+pub(super) struct ChangeOptions {
+    /// Show the resulting quorum and fault tolerance without changing anything
     #[arg(long)]
     dry_run: bool,
 }
@@ -114,26 +114,30 @@ pub(super) async fn run(
     client: &mut Client,
     timeout: Duration,
     output: &Output,
-) -> Result<(), Stop> {
-    let (change, only) = match command {
+) -> Result<(), CliError> {
+    let (change, options) = match command {
         Command::List => return list(addresses, timeout, output).await,
-        Command::Add { address, learner, only } => {
+        Command::Add { address, learner, options } => {
             let goal = if learner { Goal::Stay } else { Goal::Vote };
-            (Change::Add { member: newcomer(client, address, timeout).await?, goal }, only)
+            (
+                Change::Add { member: identify_new_node(client, address, timeout).await?, goal },
+                options,
+            )
         }
-        Command::Promote { id, only } => (Change::Promote(id), only),
-        Command::Remove { id, only } => (Change::Remove(id), only),
-        Command::Replace { id, address, only } => {
-            (Change::Replace { node: id, by: newcomer(client, address, timeout).await? }, only)
-        }
+        Command::Promote { id, options } => (Change::Promote(id), options),
+        Command::Remove { id, options } => (Change::Remove(id), options),
+        Command::Replace { id, address, options } => (
+            Change::Replace { node: id, by: identify_new_node(client, address, timeout).await? },
+            options,
+        ),
     };
-    let Only { dry_run } = only;
+    let ChangeOptions { dry_run } = options;
     let request = Request::Change { change: change.clone(), dry_run };
     match client.request(request).await {
-        Ok(Reply::Changed(changed)) => tell(&change, &changed, output),
-        Ok(reply) => Err(unexpected(&reply)),
-        Err(Failure::Refused(Error::OutcomeUnknown)) => Err(in_doubt(
-            "outcome unknown, the change may or may not take effect; see raft-cli member list",
+        Ok(Reply::Changed(changed)) => print_change(&change, &changed, output),
+        Ok(reply) => Err(CliError::unexpected_reply(&reply)),
+        Err(Failure::Refused(Error::OutcomeUnknown)) => Err(outcome_unknown(
+            "outcome unknown: the change may or may not take effect; check raft-cli member list",
         )),
         Err(failure) => Err(failure.into()),
     }
@@ -143,40 +147,45 @@ pub(super) async fn transfer(
     to: Option<NodeId>,
     client: &mut Client,
     output: &Output,
-) -> Result<(), Stop> {
+) -> Result<(), CliError> {
     match client.request(Request::Transfer { to }).await {
         Ok(Reply::Transferred { leader }) if output.json => {
             Ok(output.json(&json!({ "leader": leader }))?)
         }
         Ok(Reply::Transferred { leader }) => {
-            Ok(print(|out| writeln!(out, "OK (node {leader} leads)"))?)
+            Ok(print(|out| writeln!(out, "OK (node {leader} is the leader)"))?)
         }
-        Ok(reply) => Err(unexpected(&reply)),
-        Err(Failure::Refused(Error::OutcomeUnknown)) => {
-            Err(in_doubt("outcome unknown, another node may lead by now; see raft-cli status"))
-        }
+        Ok(reply) => Err(CliError::unexpected_reply(&reply)),
+        Err(Failure::Refused(Error::OutcomeUnknown)) => Err(outcome_unknown(
+            "outcome unknown: leadership may have changed; check raft-cli status",
+        )),
         Err(failure) => Err(failure.into()),
     }
 }
 
-fn in_doubt(message: &str) -> Stop {
-    Stop::Other(Error::OutcomeUnknown.code(), message.to_owned(), 6)
+fn outcome_unknown(message: &str) -> CliError {
+    CliError::Other {
+        code: Error::OutcomeUnknown.code(),
+        message: message.to_owned(),
+        exit_code: 6,
+    }
 }
 
-/// Asks a new node who it is: it must be of the same cluster.
-async fn newcomer(
+/// Fetches a new node's ID and incarnation, and checks that it belongs to this cluster.
+async fn identify_new_node(
     client: &mut Client,
     Address(address): Address,
     timeout: Duration,
-) -> Result<Member, Stop> {
+) -> Result<Member, CliError> {
+    // Any request makes the client learn the cluster ID.
     client.request(Request::Status).await?;
     let welcome = match client::welcome(&address, timeout).await {
         Err(Failure::Unreachable { reason, .. }) => {
             let message = format!(
-                "no node answers at {address} ({reason}), nothing was done; start it first, \
-                 with raft-kv --id N --join ... --listen {address}"
+                "no node is reachable at {address} ({reason}): nothing was changed; \
+                 start it first with raft-kv --id N --join ... --listen {address}"
             );
-            return Err(Stop::Other("unreachable", message, 5));
+            return Err(CliError::Other { code: "unreachable", message, exit_code: 5 });
         }
         welcome => welcome?,
     };
@@ -189,11 +198,11 @@ async fn newcomer(
     }
 }
 
-/// What was done or would be, and what the cluster can lose then.
-fn tell(change: &Change, changed: &Changed, output: &Output) -> Result<(), Stop> {
+/// Prints a change, or its dry run, and the fault tolerance once it has completed.
+fn print_change(change: &Change, changed: &Changed, output: &Output) -> Result<(), CliError> {
     let Changed { before, after, up, index } = changed;
-    let later = in_the_end(after);
-    let loss = Loss::of(&later);
+    let completed = final_configuration(after);
+    let tolerance = FaultTolerance::of(&completed);
     if output.json {
         return Ok(output.json(&json!({
             "change": change,
@@ -201,63 +210,63 @@ fn tell(change: &Change, changed: &Changed, output: &Output) -> Result<(), Stop>
             "index": index,
             "before": before,
             "after": after,
-            "in_the_end": later,
-            "quorum": loss.quorum,
-            "can_lose": loss.can_lose,
+            "final": completed,
+            "quorum": tolerance.quorum,
+            "can_lose": tolerance.can_lose,
             "up": up,
         }))?);
     }
-    let what = match change {
+    let summary = match change {
         Change::Add { member, goal: Goal::Stay } => {
             format!("node {} at {}: learner", member.id, member.address)
         }
         Change::Add { member, .. } => {
             format!(
-                "node {} at {}: learner, votes when it has caught up",
+                "node {} at {}: learner, becomes a voter once caught up",
                 member.id, member.address
             )
         }
         Change::Promote(id) => format!("node {id}: voter"),
         Change::Remove(id) => format!("node {id}: removed"),
         Change::Replace { node, by } => format!(
-            "node {} at {}: learner, takes the place of node {node} when it has caught up",
+            "node {} at {}: learner, replaces node {node} once caught up",
             by.id, by.address
         ),
     };
-    // A new node has just answered us; the leader has yet to hear from it.
+    // A new node is not down: it just responded to us, although the leader has not heard from it.
     let is_down = |id: &&NodeId| !up.contains(id) && before.members.contains_key(id);
-    let down = later.members.keys().filter(is_down);
+    let down = completed.members.keys().filter(is_down);
     let down: Vec<String> = down.map(ToString::to_string).collect();
     Ok(print(|out| {
         match index {
-            Some(_) => writeln!(out, "OK ({what})")?,
-            None => writeln!(out, "Would be done ({what})")?,
+            Some(_) => writeln!(out, "OK ({summary})")?,
+            None => writeln!(out, "Dry run ({summary})")?,
         }
-        writeln!(out, "  {} -> {loss}", voters(before))?;
+        writeln!(out, "  {} -> {tolerance}", member_counts(before))?;
         if down.is_empty() {
-            writeln!(out, "  All are up")
+            writeln!(out, "  All nodes are up")
         } else {
             writeln!(out, "  Down: {}", down.join(", "))
         }
     })?)
 }
 
-async fn list(addresses: &[String], timeout: Duration, output: &Output) -> Result<(), Stop> {
-    let report = Report::gather(addresses, timeout).await?;
-    let Some(newest) = report.newest() else { return report.failed() };
-    let configuration = &newest.configuration;
-    let loss = Loss::of(configuration);
+async fn list(addresses: &[String], timeout: Duration, output: &Output) -> Result<(), CliError> {
+    let cluster = ClusterStatus::fetch(addresses, timeout).await?;
+    let Some(most_recent) = cluster.most_recent() else { return cluster.fail() };
+    let configuration = &most_recent.configuration;
+    let tolerance = FaultTolerance::of(configuration);
     if output.json {
         return Ok(output.json(&json!({
             "configuration": configuration,
-            "leader": report.leader().map(|status| status.node),
-            "quorum": loss.quorum,
-            "can_lose": loss.can_lose,
-            "down": report.down(),
+            "leader": cluster.leader().map(|status| status.node),
+            "quorum": tolerance.quorum,
+            "can_lose": tolerance.can_lose,
+            "down": cluster.down(),
         }))?);
     }
-    let leader = report.leader().map(|status| status.node);
-    let down = report.down();
+    let leader = cluster.leader().map(|status| status.node);
+    let down = cluster.down();
     Ok(print(|out| {
         writeln!(out, "Members:")?;
         for Member { id, address, .. } in configuration.members.values() {
@@ -265,19 +274,20 @@ async fn list(addresses: &[String], timeout: Duration, output: &Output) -> Resul
             let mut notes = Vec::new();
             if down.contains(id) {
                 notes.push("down".to_owned());
-            } else if let Some(behind) = report.behind(*id).filter(|behind| *behind > 0) {
-                notes.push(format!("{behind} behind"));
+            } else if let Some(lag) = cluster.lag(*id).filter(|lag| *lag > 0) {
+                notes.push(format!("{lag} behind"));
             }
             match configuration.learners.get(id) {
-                Some(Goal::Vote) => notes.push("votes when it has caught up".to_owned()),
+                Some(Goal::Vote) => notes.push("becomes a voter once caught up".to_owned()),
                 Some(Goal::Replace(old)) => {
-                    notes.push(format!("takes the place of node {old} when it has caught up"));
+                    notes.push(format!("replaces node {old} once caught up"));
                 }
                 Some(Goal::Stay) | None => {}
             }
-            let leaves = configuration.outgoing.contains(id) && !configuration.voters.contains(id);
-            if leaves {
-                notes.push("leaves".to_owned());
+            let is_leaving =
+                configuration.outgoing.contains(id) && !configuration.voters.contains(id);
+            if is_leaving {
+                notes.push("leaving".to_owned());
             }
             let notes =
                 if notes.is_empty() { String::new() } else { format!("  ({})", notes.join(", ")) };
@@ -285,37 +295,38 @@ async fn list(addresses: &[String], timeout: Duration, output: &Output) -> Resul
             writeln!(out, "  Node {id}: {kind:<9} {address}{notes}{mark}")?;
         }
         match down.iter().filter(|id| configuration.is_voter(**id)).count() {
-            0 => writeln!(out, "  {loss}"),
-            down => writeln!(out, "  {loss}; {down} down"),
+            0 => writeln!(out, "  {tolerance}"),
+            down => writeln!(out, "  {tolerance}; {down} down"),
         }
     })?)
 }
 
-/// What a configuration needs, and what it can do without.
-struct Loss {
+/// A configuration's quorum size and the number of voters that may fail.
+struct FaultTolerance {
     text: String,
     quorum: usize,
     can_lose: usize,
 }
 
-impl Loss {
+impl FaultTolerance {
     fn of(configuration: &Configuration) -> Self {
         let count = configuration.voters.len();
         let quorum = count / 2 + 1;
         let can_lose = count.saturating_sub(quorum);
-        let text = format!("{}: quorum {quorum}, can lose {can_lose}", voters(configuration));
+        let text =
+            format!("{}: quorum {quorum}, can lose {can_lose}", member_counts(configuration));
         Self { text, quorum, can_lose }
     }
 }
 
-impl std::fmt::Display for Loss {
+impl std::fmt::Display for FaultTolerance {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.text)
     }
 }
 
-/// How many vote and learn.
-fn voters(configuration: &Configuration) -> String {
+/// Formats the member counts, for example "3 voters and 1 learner".
+fn member_counts(configuration: &Configuration) -> String {
     let count = |number: usize, noun: &str| match number {
         1 => format!("1 {noun}"),
         _ => format!("{number} {noun}s"),
@@ -327,8 +338,8 @@ fn voters(configuration: &Configuration) -> String {
     }
 }
 
-/// The configuration when every learner is what it is to be.
-fn in_the_end(configuration: &Configuration) -> Configuration {
+/// The configuration after all pending promotions and replacements have completed.
+fn final_configuration(configuration: &Configuration) -> Configuration {
     let mut end = configuration.clone();
     let learners = std::mem::take(&mut end.learners);
     for (id, goal) in learners {
@@ -357,16 +368,18 @@ mod tests {
     }
 
     #[test]
-    fn what_a_cluster_can_lose_is_told_of_the_end_of_a_change() {
+    fn fault_tolerance_describes_the_completed_change() {
         let three = Configuration::founding(&[member(1), member(2), member(3)]);
-        let after = |change: Change| Loss::of(&in_the_end(&three.after(&change, 9).unwrap())).text;
+        let after = |change: Change| {
+            FaultTolerance::of(&final_configuration(&three.after(&change, 9).unwrap())).text
+        };
         let add = |goal| Change::Add { member: member(4), goal };
         assert_eq!(after(add(Goal::Vote)), "4 voters: quorum 3, can lose 1");
         assert_eq!(after(add(Goal::Stay)), "3 voters and 1 learner: quorum 2, can lose 1");
         assert_eq!(after(Change::Remove(NodeId(1))), "2 voters: quorum 2, can lose 0");
         let replace = Change::Replace { node: NodeId(3), by: member(4) };
         assert_eq!(after(replace.clone()), "3 voters: quorum 2, can lose 1");
-        let end = in_the_end(&three.after(&replace, 9).unwrap());
+        let end = final_configuration(&three.after(&replace, 9).unwrap());
         assert_eq!(end.members.keys().map(|id| id.0).collect::<Vec<u64>>(), [1, 2, 4]);
     }
 }

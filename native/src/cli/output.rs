@@ -1,6 +1,6 @@
-//! What `raft-cli` prints, as text and as JSON.
+//! Text and JSON output of `raft-cli`.
 
-use super::exit_code;
+use super::error::exit_code;
 use crate::client::Failure;
 use raft_core::id::{Index, NodeId};
 use raft_core::kv::command::Item;
@@ -11,13 +11,13 @@ use std::fmt::Write as _;
 use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
 use std::process::ExitCode;
 
-/// How to print.
+/// The output format, from `--json` and `--raw`.
 pub(super) struct Output {
     pub(super) json: bool,
     pub(super) raw: bool,
 }
 
-/// Writes to standard output, which a closed pipe must not turn into a panic.
+/// Writes to standard output. Unlike `println!`, does not panic if the pipe is closed.
 pub(super) fn print(
     write: impl FnOnce(&mut BufWriter<StdoutLock<'_>>) -> io::Result<()>,
 ) -> io::Result<()> {
@@ -27,7 +27,7 @@ pub(super) fn print(
 }
 
 impl Output {
-    /// One object on one line.
+    /// Prints `value` as one line of JSON.
     pub(super) fn json(&self, value: &impl Serialize) -> io::Result<()> {
         print(|out| {
             serde_json::to_writer(&mut *out, value)?;
@@ -35,37 +35,38 @@ impl Output {
         })
     }
 
+    /// Prints the result of a set or delete.
     pub(super) fn written(
         &self,
         revision: Index,
         existed: bool,
-        copies: Option<Copies>,
+        replicas: Option<Copies>,
         is_delete: bool,
     ) -> io::Result<()> {
         if self.json {
             return self
-                .json(&json!({ "revision": revision, "existed": existed, "copies": copies }));
+                .json(&json!({ "revision": revision, "existed": existed, "replicas": replicas }));
         }
-        print(|out| match copies {
+        print(|out| match replicas {
             _ if is_delete && !existed => writeln!(out, "OK (key did not exist)"),
             Some(Copies { have, of }) => writeln!(out, "OK (committed to {have}/{of} nodes)"),
             None => writeln!(out, "OK (committed)"),
         })
     }
 
-    /// A value, and who answered if it was not the first node of the list. The value alone goes to
-    /// standard output; on a terminal both still share a line.
-    pub(super) fn item(&self, item: &Item, answered_by: Option<(usize, NodeId)>) -> io::Result<()> {
+    /// Prints a value, and the responding node unless it is the first in `--cluster`. The node goes
+    /// to standard error, so scripts capture only the value while a terminal shows one line.
+    pub(super) fn item(&self, item: &Item, served_by: Option<(usize, NodeId)>) -> io::Result<()> {
         if self.json {
-            let node = answered_by.map(|(_, node)| node);
-            return self.json(&ItemFrom { item, node });
+            let node = served_by.map(|(_, node)| node);
+            return self.json(&ItemWithNode { item, node });
         }
         let value = item.value.as_deref().unwrap_or_default();
         if self.raw {
             return print(|out| out.write_all(value));
         }
-        let from = match answered_by {
-            Some((place, node)) if place > 0 => format!(" (from node {node})"),
+        let from = match served_by {
+            Some((index, node)) if index > 0 => format!(" (from node {node})"),
             _ => String::new(),
         };
         let one_line = io::stdout().is_terminal() && io::stderr().is_terminal();
@@ -84,7 +85,7 @@ impl Output {
         Ok(())
     }
 
-    /// One line for each item.
+    /// Prints one line per item.
     pub(super) fn page(&self, items: &[Item]) -> io::Result<()> {
         print(|out| {
             for item in items {
@@ -102,20 +103,20 @@ impl Output {
         })
     }
 
-    /// Something for a person beside the answer.
-    pub(super) fn remark(&self, line: &str) {
+    /// Prints an informational line to standard error, except with `--json`.
+    pub(super) fn info(&self, line: &str) {
         if !self.json {
             let _ = writeln!(io::stderr(), "{line}");
         }
     }
 
-    /// Says what failed and what to do, and returns the exit code.
+    /// Prints the error of a failed request and returns its exit code.
     pub(super) fn failure(&self, failure: &Failure) -> ExitCode {
         let code = exit_code(failure);
         if !self.json {
             return self.error(failure.code(), &failure.to_string(), code);
         }
-        // The fields of the error, such as the revision that a failed condition met.
+        // Include the error's own fields, such as the current revision of a failed condition.
         let mut object = match failure {
             Failure::Refused(error) => match serde_json::to_value(error) {
                 Ok(Value::Object(tagged)) => tagged.into_iter().next().map(|(_, fields)| fields),
@@ -131,7 +132,7 @@ impl Output {
         ExitCode::from(code)
     }
 
-    /// The same for what is not a failed request.
+    /// Prints an error and returns `exit_code`.
     pub(super) fn error(&self, code: &str, message: &str, exit_code: u8) -> ExitCode {
         let _ = if self.json {
             writeln!(io::stderr(), "{}", json!({ "code": code, "message": message }))
@@ -143,13 +144,13 @@ impl Output {
 }
 
 #[derive(Serialize)]
-struct ItemFrom<'a> {
+struct ItemWithNode<'a> {
     #[serde(flatten)]
     item: &'a Item,
     node: Option<NodeId>,
 }
 
-/// Bytes on one line, without a tab, and so that they can be told from each other.
+/// Escapes bytes unambiguously, so that the result contains no tabs or line breaks.
 fn escape(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
@@ -177,7 +178,7 @@ mod tests {
     use super::escape;
 
     #[test]
-    fn escaped_bytes_stay_on_one_line_and_can_be_told_apart() {
+    fn escape_is_single_line_and_unambiguous() {
         assert_eq!(escape("Zoë".as_bytes()), "Zoë");
         assert_eq!(escape(b"a\tb\nc\rd\\t"), "a\\tb\\nc\\rd\\\\t");
         assert_eq!(escape(b"\x00\x1b[31m\xff\xfeok"), "\\x00\\x1B[31m\\xFF\\xFEok");

@@ -1,0 +1,56 @@
+//! Errors and exit codes of `raft-cli`.
+
+use crate::client::Failure;
+use raft_core::error::Error;
+use raft_core::request::Reply;
+use std::io;
+
+/// Why a command failed.
+pub(super) enum CliError {
+    /// A request to the cluster failed.
+    Request(Failure),
+    /// Writing to standard output failed.
+    Output(io::Error),
+    /// Any other error. `code` is the stable code for `--json`.
+    Other { code: &'static str, message: String, exit_code: u8 },
+}
+
+impl CliError {
+    /// The error for a reply whose type does not match the request.
+    pub(super) fn unexpected_reply(reply: &Reply) -> Self {
+        let reason =
+            format!("unexpected reply ({reply:?}); use the same version of raft-cli and raft-kv");
+        Self::Request(Failure::Refused(Error::Invalid { reason }))
+    }
+}
+
+impl From<Failure> for CliError {
+    fn from(failure: Failure) -> Self {
+        Self::Request(failure)
+    }
+}
+
+impl From<io::Error> for CliError {
+    fn from(error: io::Error) -> Self {
+        Self::Output(error)
+    }
+}
+
+/// Maps an error to its exit code. Keep in sync with the list in `raft-cli --help`.
+pub(super) fn exit_code(failure: &Failure) -> u8 {
+    let Failure::Refused(error) = failure else { return 5 };
+    match error {
+        Error::Invalid { .. } => 2,
+        Error::NotFound => 3,
+        Error::ConditionFailed { .. } => 4,
+        Error::NoQuorum | Error::NotLeader { .. } => 5,
+        Error::OutcomeUnknown | Error::SessionExpired | Error::SequencePassed => 6,
+        Error::Denied { .. } => 7,
+        Error::TooLarge { .. } | Error::Overloaded { .. } | Error::DiskFull => 8,
+        Error::ClusterMismatch { .. }
+        | Error::VersionMismatch { .. }
+        | Error::NodeTaken { .. }
+        | Error::OlderCopy { .. } => 9,
+        Error::Refused { .. } => 1,
+    }
+}
