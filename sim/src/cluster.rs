@@ -31,7 +31,7 @@ use crate::options::Options;
 use crate::queue::{Event, Key, Queue};
 use crate::random::{Purpose, Random};
 use crate::sometimes::{Point, Sometimes};
-use crate::trace::Trace;
+use crate::trace::{Trace, TraceEvent};
 use crate::watch::Watch;
 use crate::workload::{Act, Answered, Asking, Workload};
 use raft_core::collections::chunked_vec::ChunkedVec;
@@ -366,7 +366,7 @@ impl Sim {
             let one_way = cut && !self.network.is_cut(to, from);
             self.watch.missed(&flight, is_down, cut, one_way);
             let Flight { cargo, .. } = flight;
-            self.trace.line(self.now, Some(to), format_args!("misses from {from}: {cargo}"));
+            self.trace.record(self.now, Some(to), TraceEvent::Lost { from, cargo });
             self.counters.lost += 1;
             return Ok(());
         }
@@ -382,8 +382,8 @@ impl Sim {
         {
             self.checker.asked(*ticket);
         }
+        self.trace.delivered(self.now, &flight);
         let Flight { cargo, .. } = flight;
-        self.trace.line(self.now, Some(to), format_args!("hears from {from}: {cargo}"));
         match (to, cargo) {
             (Place::Node(node), Cargo::Peer(envelope)) => {
                 self.note_late_answer(&envelope);
@@ -418,8 +418,7 @@ impl Sim {
 
     fn send(&mut self, from: Place, to: Place, cargo: Cargo) -> Check {
         let cargo = match cargo {
-            // A visitor of the page has nothing of that, and it is a fiftieth of the page.
-            Cargo::Peer(envelope) if cfg!(feature = "coverage") && self.options.network.frames => {
+            Cargo::Peer(envelope) if self.options.network.frames => {
                 Cargo::Peer(frames::decode_sent(&envelope, &frames::encode(&envelope))?)
             }
             cargo => cargo,
@@ -471,7 +470,7 @@ impl Sim {
         let Err(Broken { property, facts }) = check else { return };
         let (at, event, seed) = (self.now, self.counters.events, self.options.seed);
         let violation = Violation { property, at, event, seed, facts };
-        self.trace.line(at, None, format_args!("{violation}"));
+        self.trace.record(at, None, TraceEvent::Violation(violation.clone()));
         self.violation = Some(violation);
         self.over = true;
     }

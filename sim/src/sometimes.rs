@@ -223,25 +223,6 @@ points! {
     TookPart: "a node took in only part of what waited",
 }
 
-impl Point {
-    /// Whether the page looks for runs that come to it. The others are counted with the feature `coverage` only.
-    pub const fn is_sought(self) -> bool {
-        matches!(
-            self,
-            Self::ElectedAsTold
-                | Self::ElectedBesideOldLeader
-                | Self::ElectedWithShorterLog
-                | Self::SplitVote
-                | Self::VoteRefusedForLog
-                | Self::LeaderLostQuorum
-                | Self::CommittedIndirectly
-                | Self::TruncatedOwn
-                | Self::SnapshotInstalled
-                | Self::MemberBack
-        )
-    }
-}
-
 /// How often each point was reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sometimes {
@@ -278,9 +259,7 @@ impl Sometimes {
 
     #[inline]
     pub(crate) fn hit_if(&mut self, condition: bool, point: Point) {
-        if cfg!(feature = "coverage") || point.is_sought() {
-            self.hits[point as usize] += u64::from(condition);
-        }
+        self.hits[point as usize] += u64::from(condition);
     }
 }
 

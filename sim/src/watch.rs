@@ -170,10 +170,8 @@ impl Watch {
             past.snapshots.extend(snapshot.as_ref().map(|_| *seq));
             past.votes.extend(hard_state.map(|_| *seq));
         }
-        if cfg!(feature = "coverage") {
-            self.look(replica);
-            self.leave(raft, effects);
-        }
+        self.look(replica);
+        self.leave(raft, effects);
         let past = &mut self.nodes[place(stepped)];
         (past.term, past.vote, past.commit) = (raft.term(), raft.vote(), raft.commit_index());
         (past.last, past.durable) = (raft.log().last(), raft.log().durable());

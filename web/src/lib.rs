@@ -8,6 +8,7 @@
 //! look      run + view -> scene                        scene      what there is to see, as data
 //! narration, draw   scene -> words, marks              mark       a picture as a value
 //! controls  clicks and keys -> actions                 page, dom  the only parts that know a browser
+//! wording   typed events and commands -> words
 //! ```
 //!
 //! All but `page` and `dom` is plain Rust that runs, and is tested, anywhere.
@@ -32,6 +33,7 @@ pub mod session;
 mod story;
 pub mod trace;
 pub mod whatif;
+pub mod wording;
 
 #[cfg(target_arch = "wasm32")]
 pub mod dom;

@@ -25,7 +25,7 @@ pub use quorum::Quorum;
 
 use crate::record::{Spell, bound};
 use crate::scene::{Happening, Role, Turn};
-use crate::story::{Told, in_words};
+use crate::story::Told;
 use crate::trace::Moments;
 use node::Node;
 use raft_core::id::{Incarnation, NodeId, Term};
@@ -302,7 +302,7 @@ impl Live {
         let others = others.map(|(other, node)| (*other, *node.spell()));
         // Whether another still leads shows when it is heard from next.
         let others = others.filter(|_| !matches!(event, Event::BecameLeader { .. }));
-        let told = Told::of_event(&event.to_string(), event, Some(before), others);
+        let told = Told::of_event(event, Some(before), others);
         let (role, term) = match event {
             Event::PreVoteStarted { .. } => (Role::PreCandidate, before.term),
             Event::ElectionStarted { term } => (Role::Candidate, *term),
@@ -338,8 +338,9 @@ impl Live {
             node: Some(id),
             by: told.by,
             term,
-            says: in_words(&told.says),
-            why: in_words(&told.why),
+            says: told.says,
+            why: told.why,
+            event: None,
             turn: told.turn,
             reaches: told.reaches,
             discards: told.discards,

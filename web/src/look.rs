@@ -19,7 +19,7 @@ use crate::scene::timeline::Window;
 use crate::scene::{
     Awaited, Ballot, BallotState, Link, Machine, Node, Role, Scene, Side, Standing, Trouble,
 };
-use crate::story;
+use crate::wording::{self, Worded};
 pub(crate) use client::asks;
 use raft_core::id::{EntryId, Index, NodeId, Term};
 use raft_core::raft::disk::Durable;
@@ -123,8 +123,8 @@ pub fn scene(run: &Run, view: &View) -> Scene {
         violation: sim.violation().map(|violation| {
             format!(
                 "{} does not hold any more: {}",
-                violation.property,
-                story::in_words(story::gist(violation))
+                Worded(&violation.property),
+                wording::summary(violation)
             )
         }),
         over: run.next_at().is_none() && sim.options().faults.is_some(),

@@ -2,13 +2,16 @@
 //! clients' operations, and happenings in sentences. Going back does not shorten it.
 
 mod arrows;
+mod suspects;
 
 pub use arrows::Arrow;
 
 use crate::look;
 use crate::record::arrows::Arrows;
+use crate::scene::inside::Picked;
 use crate::scene::{Happening, Role, Turn};
 use crate::story;
+use crate::wording::Worded;
 use raft_core::id::{NodeId, Term};
 use raft_core::time::Instant;
 use raft_sim::{Sim, Violation};
@@ -33,6 +36,8 @@ pub struct Record {
     invoked: usize,
     happenings: Vec<Rc<Happening>>,
     broken: Option<(u64, Violation)>,
+    /// The nodes and the entry to inspect, if `broken` is set.
+    suspects: Vec<Picked>,
 }
 
 /// The roles of a node over time.
@@ -106,6 +111,7 @@ impl Record {
             invoked: 0,
             happenings: Vec::new(),
             broken: None,
+            suspects: Vec::new(),
         };
         for line in sim.trace().lines() {
             record.tell(sim, line);
@@ -147,8 +153,9 @@ impl Record {
         let committed = told.filter_map(|told| told.reaches).max().unwrap_or_default();
         let mut state = format!("{led}, {committed} committed");
         let broken = self.broken.as_ref().filter(|(_, broken)| broken.at <= at);
-        state
-            .extend(broken.map(|(_, broken)| format!(", and the check {} fails", broken.property)));
+        state.extend(
+            broken.map(|(_, broken)| format!(", and the check {} fails", Worded(&broken.property))),
+        );
         state
     }
 
@@ -210,6 +217,11 @@ impl Record {
         earlier.find(|happening| happening.turn.is_of_interest()).map(|happening| happening.step)
     }
 
+    /// The nodes and the entry to inspect after a check failed. See [`Record::broken`].
+    pub fn suspects(&self) -> &[Picked] {
+        &self.suspects
+    }
+
     /// Nothing happened up to this moment after the last step.
     pub fn lasts_until(&mut self, at: Instant) {
         self.end = self.end.max(at);
@@ -218,8 +230,15 @@ impl Record {
     /// Takes in a step that has just been made for the first time.
     pub fn take_in(&mut self, step: u64, sim: &mut Sim, arrow: Option<Arrow>) {
         (self.steps, self.end, self.hash) = (step, sim.now(), sim.trace_hash());
-        for line in sim.trace_mut().take() {
-            self.tell(sim, &line);
+        let lines = sim.trace_mut().take();
+        for line in &lines {
+            self.tell(sim, line);
+        }
+        if sim.violation().is_some() {
+            let in_this_step = lines.iter().rev().find_map(|line| line.node);
+            let last_active =
+                in_this_step.or_else(|| self.happenings.iter().rev().find_map(|told| told.node));
+            self.suspects = suspects::find(sim, last_active);
         }
         let is_down = |node: NodeId| sim.nodes().any(|other| other.id() == node && !other.is_up());
         if let Some(arrow) = arrow {

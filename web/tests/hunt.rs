@@ -53,14 +53,14 @@ impl Scene {
     }
 
     fn events(&self) -> impl DoubleEndedIterator<Item = (NodeId, &Event)> {
-        self.lines.iter().filter_map(|line| Some((line.node?, line.event.as_ref()?)))
+        self.lines.iter().filter_map(|line| Some((line.node?, line.raft_event()?)))
     }
 
     /// What was said in the last step, among it what is wanted.
     fn ends_with(&self, is_wanted: impl Fn(&Event) -> bool) -> bool {
         let last = self.then.now();
         let lines = self.lines.iter().rev().take_while(|line| line.at == last);
-        lines.filter_map(|line| line.event.as_ref()).any(is_wanted)
+        lines.filter_map(|line| line.raft_event()).any(is_wanted)
     }
 
     /// The terms in which nodes stood since somebody was elected, each with the node.
@@ -153,7 +153,7 @@ fn shows(name: &str, scene: &Scene) -> bool {
                     .filter(|node| leads(node))
                     .all(|node| node.raft().configuration().is_voter(id))
             };
-            let lost = scene.lines.iter().filter_map(|line| match line.event {
+            let lost = scene.lines.iter().filter_map(|line| match line.raft_event().cloned() {
                 Some(Event::MemberLost { node }) => Some(node),
                 _ => None,
             });

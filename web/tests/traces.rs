@@ -85,7 +85,11 @@ fn trace_of_a_run_tells_what_happened_in_it() {
         session("v1.seed=2.nodes=3.do=5000000-set-x-1~7000000-crashleader~14000000-restartall");
     while play.steps < 700 && play.step(&session) {
         let lines = play.sim.trace_mut().take();
-        said.extend(lines.into_iter().filter_map(|line| Some((line.at, line.node?, line.event?))));
+        said.extend(
+            lines
+                .into_iter()
+                .filter_map(|line| Some((line.at, line.node?, line.raft_event()?.clone()))),
+        );
     }
     let told = moments.iter().flat_map(|(at, sighting)| {
         sighting.events.iter().map(|event| (*at, sighting.status.node, event.clone()))

@@ -9,6 +9,7 @@ use raft_web::run::Run;
 use raft_web::scene::Turn;
 use raft_web::session::Session;
 use raft_web::whatif::{self, WhatIf};
+use raft_web::wording::Worded;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The longest scenario, in steps.
@@ -60,7 +61,7 @@ fn every_mistake_is_caught_in_its_scenario() {
         let bad = checks.groups.iter().flat_map(|group| &group.lines);
         let bad: Vec<&str> =
             bad.filter(|line| line.state == State::Broken).map(|line| &*line.name).collect();
-        assert_eq!(bad, [violation.property.to_string()], "{}", what_if.name);
+        assert_eq!(bad, [Worded(&violation.property).to_string()], "{}", what_if.name);
         let compared = |at| run.record().state_at(at).ends_with(&format!("{} fails", broken.name));
         assert!(compared(broken.at) && !compared(Default::default()), "{}", what_if.name);
         let told = run.record().happenings().iter().filter(|it| it.turn == Turn::CheckFailed);

@@ -6,6 +6,7 @@ use crate::faults::Command;
 use crate::linearizability::Call;
 use crate::network::Place;
 use crate::queue::Event;
+use crate::trace::TraceEvent;
 use raft_core::bytes::Bytes;
 use raft_core::id::NodeId;
 use raft_core::kv::command::Condition;
@@ -16,7 +17,7 @@ use std::time::Duration;
 
 impl Sim {
     pub(super) fn carry_out(&mut self, command: Command) -> Check {
-        self.trace.line(self.now, None, format_args!("{command}"));
+        self.trace.record(self.now, None, TraceEvent::Command(command.clone()));
         self.counters.faults += u64::from(command.is_fault());
         match command {
             Command::Crash(node) => self.with(node, Self::crash),
@@ -200,7 +201,7 @@ impl Sim {
         let keys = [node.run.take(), wake, node.synced.take(), node.loaded.take()];
         keys.into_iter().for_each(|key| self.queue.cancel(key));
         self.counters.crashes += 1;
-        self.trace.line(self.now, Some(Place::Node(id)), format_args!("crashes"));
+        self.trace.record(self.now, Some(Place::Node(id)), TraceEvent::Crashed);
         for client in self.workload.hung_up(id) {
             self.client_at(client, self.now);
         }

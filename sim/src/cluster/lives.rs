@@ -7,6 +7,7 @@ use crate::faults::Damage;
 use crate::network::{Cargo, Place};
 use crate::node::Node;
 use crate::sometimes::Point;
+use crate::trace::TraceEvent;
 use raft_core::id::{EntryId, Incarnation, Index, NodeId, Process};
 use raft_core::raft::disk::Durable;
 use raft_core::raft::membership::Configuration;
@@ -98,11 +99,11 @@ impl Sim {
     pub(super) fn start_anew(&mut self, place: usize, why: &str) -> Check {
         let node = Some(Place::Node(self.nodes[place].id));
         if self.is_irreparable(place) {
-            self.trace.line(self.now, node, format_args!("refuses to start: {why}"));
+            self.trace.record(self.now, node, TraceEvent::StartRefused { reason: why.to_owned() });
             self.is_loss_told = true;
             return Ok(());
         }
-        self.trace.line(self.now, node, format_args!("begins a new life: {why}"));
+        self.trace.record(self.now, node, TraceEvent::NewIncarnation { reason: why.to_owned() });
         self.lose_life(place, false);
         self.start(place)
     }

@@ -6,6 +6,7 @@ use crate::network::{Cargo, Place};
 use crate::queue::Event;
 use crate::random::mix;
 use crate::sometimes::Point;
+use crate::trace::TraceEvent;
 use raft_core::config::Config;
 use raft_core::id::{NodeId, Process};
 use raft_core::raft::event::Event as Happening;
@@ -61,11 +62,7 @@ impl Sim {
         };
         let replica = Replica::restore(config, recovered.durable, silent_since);
         let (term, last) = (replica.raft().term(), replica.raft().log().last());
-        self.trace.line(
-            self.now,
-            Some(Place::Node(node.id)),
-            format_args!("starts in term {term} with a log up to {last}"),
-        );
+        self.trace.record(self.now, Some(Place::Node(node.id)), TraceEvent::Started { term, last });
         if self.checker.knows_founder(node.id) {
             check_foreign_leader(&replica, silent_since)?;
         }
@@ -235,11 +232,7 @@ impl Sim {
         let seq = node.disk.finish_sync(self.now, &mut self.watch.sometimes);
         let id = node.id;
         self.counters.syncs += 1;
-        self.trace.line(
-            self.now,
-            Some(Place::Node(id)),
-            format_args!("has write {seq} on its disk"),
-        );
+        self.trace.record(self.now, Some(Place::Node(id)), TraceEvent::Synced(seq));
         self.checker.synced(id, seq)?;
         self.watch.synced(id, seq);
         self.begin_sync(place);

@@ -1,6 +1,7 @@
 //! What a person's commands do, one by one.
 
 use crate::faults::{Fate, RATE_PPM_MAX};
+use crate::trace::TraceEvent;
 use crate::{Cargo, Command, Flight, Options, Place, Sim};
 use raft_core::id::NodeId;
 use raft_core::kv::command::Condition;
@@ -64,7 +65,7 @@ fn is_heard(sim: &mut Sim, message: &Flight) -> bool {
     sim.trace_mut().take();
     sim.step();
     let lines = sim.trace_mut().take();
-    lines.front().is_some_and(|line| line.text.starts_with("hears"))
+    lines.front().is_some_and(|line| matches!(line.event, TraceEvent::Delivered { .. }))
 }
 
 #[test]

@@ -7,6 +7,7 @@ use crate::linearizability::certificate::{Effect, certify};
 use crate::linearizability::{self, Operation};
 use crate::queue::Event;
 use crate::sometimes::Point;
+use crate::trace::TraceEvent;
 use raft_core::raft::log::Log;
 use raft_core::raft::membership::{Goal, Member};
 use raft_core::replica::Replica;
@@ -94,7 +95,7 @@ impl Sim {
             self.checker.check_whole(&View::of(replica), &found.durable, &state)?;
         }
         self.check_history()?;
-        self.trace.line(self.now, None, format_args!("all is well"));
+        self.trace.record(self.now, None, TraceEvent::Passed);
         Ok(())
     }
 

@@ -49,9 +49,6 @@ impl Watch {
 
     /// A message arrives at a node that is up.
     pub(crate) fn arrives(&mut self, nodes: &[Node], flight: &Flight) {
-        if !cfg!(feature = "coverage") {
-            return;
-        }
         let Place::Node(to) = flight.to else { return };
         let Some(replica) = nodes[place(to)].replica() else { return };
         if let Place::Node(from) = flight.from {

@@ -24,12 +24,6 @@ enum Sign {
     CheckFails,
 }
 
-/// Checked when this is compiled: the page would look for ever for a point that its simulator does not count.
-const fn at(point: Point) -> Sign {
-    assert!(point.is_sought(), "Point::is_sought has to name this point");
-    Sign::At(point)
-}
-
 macro_rules! wanted {
     ($($name:literal $says:literal $sign:expr,)*) => {
         &[$(Wanted { name: $name, says: $says, sign: $sign }),*]
@@ -38,17 +32,17 @@ macro_rules! wanted {
 
 /// Everything to look for, in the order in which one learns of it.
 pub const ALL: &[Wanted] = wanted! {
-    "split-vote" "two candidates stand in one term" at(Point::SplitVote),
+    "split-vote" "two candidates stand in one term" Sign::At(Point::SplitVote),
     "three-rounds" "an election takes three rounds" Sign::Rounds(3),
-    "two-leaders" "two nodes believe that they lead" at(Point::ElectedBesideOldLeader),
-    "deposed" "a leader that reaches no majority steps down" at(Point::LeaderLostQuorum),
-    "refused" "a candidate is refused, since its log is behind" at(Point::VoteRefusedForLog),
-    "overwritten" "a former leader loses entries that it made" at(Point::TruncatedOwn),
-    "shorter-log" "the shorter log wins, since its last term is later" at(Point::ElectedWithShorterLog),
-    "figure-8" "an entry of an older term is committed by a later one" at(Point::CommittedIndirectly),
-    "snapshot" "a snapshot is installed" at(Point::SnapshotInstalled),
-    "handed-over" "leadership is handed over" at(Point::ElectedAsTold),
-    "back" "a node that lost its disk gets its vote back" at(Point::MemberBack),
+    "two-leaders" "two nodes believe that they lead" Sign::At(Point::ElectedBesideOldLeader),
+    "deposed" "a leader that reaches no majority steps down" Sign::At(Point::LeaderLostQuorum),
+    "refused" "a candidate is refused, since its log is behind" Sign::At(Point::VoteRefusedForLog),
+    "overwritten" "a former leader loses entries that it made" Sign::At(Point::TruncatedOwn),
+    "shorter-log" "the shorter log wins, since its last term is later" Sign::At(Point::ElectedWithShorterLog),
+    "figure-8" "an entry of an older term is committed by a later one" Sign::At(Point::CommittedIndirectly),
+    "snapshot" "a snapshot is installed" Sign::At(Point::SnapshotInstalled),
+    "handed-over" "leadership is handed over" Sign::At(Point::ElectedAsTold),
+    "back" "a node that lost its disk gets its vote back" Sign::At(Point::MemberBack),
     "check-fails" "a check fails" Sign::CheckFails,
 };
 

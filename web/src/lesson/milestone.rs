@@ -3,6 +3,7 @@
 use crate::look;
 use crate::run::Run;
 use crate::scene::{Kind, Role, Turn};
+use crate::wording::Worded;
 use raft_core::id::{Index, Term};
 use raft_core::raft::Raft;
 use raft_core::raft::message::{AppendResult, Body};
@@ -298,7 +299,7 @@ impl Milestone {
             Self::Tells(words) => happened(run, since)
                 .any(|happening| happening.says.contains(words) || happening.why.contains(words)),
             Self::Fails(name) => sim.violation().is_some_and(|violation| {
-                name.is_empty() || violation.property.to_string() == *name
+                name.is_empty() || Worded(&violation.property).to_string() == *name
             }),
             Self::Time(ms) => sim.now().0 >= since.at.0 + ms * 1_000,
             Self::Not(other) => !other.is_met(run, since),

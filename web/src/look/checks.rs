@@ -3,8 +3,7 @@
 
 use crate::run::Run;
 use crate::scene::inside::Picked;
-use crate::story;
-use raft_core::id::{Index, NodeId};
+use crate::wording::Worded;
 use raft_core::time::Instant;
 use raft_sim::Property;
 
@@ -61,7 +60,7 @@ pub struct Broken {
     pub at: Instant,
     /// The step.
     pub step: u64,
-    /// The nodes and the entry that the facts speak of.
+    /// The nodes and the entry that are worth inspecting.
     pub about: Vec<Picked>,
     /// Whether the moment in view is before it.
     pub is_ahead: bool,
@@ -160,7 +159,7 @@ pub fn checks(run: &Run) -> Checks {
     let broken = run.record().broken();
     let at_hand = run.sim().violation().map(|violation| violation.property);
     let line = |property: &Property| Line {
-        name: property.to_string(),
+        name: Worded(property).to_string(),
         claims: claims(*property),
         state: match property {
             property if at_hand == Some(*property) => State::Broken,
@@ -175,73 +174,26 @@ pub fn checks(run: &Run) -> Checks {
     Checks {
         groups: GROUPS.iter().map(group).collect(),
         broken: broken.map(|(step, violation)| Broken {
-            name: violation.property.to_string(),
-            facts: story::in_words(&violation.facts),
+            name: Worded(&violation.property).to_string(),
+            facts: violation.facts.clone(),
             at: violation.at,
             step: *step,
-            about: about(&violation.facts, run),
+            about: run.record().suspects().to_vec(),
             is_ahead: run.steps() < *step,
         }),
         events: run.sim().counters().events,
     }
 }
 
-/// The nodes that facts name, and the first entry: `nodes 1 and 3`, `leader 2`, `entry 5@t2`.
-fn about(facts: &str, run: &Run) -> Vec<Picked> {
-    let words = || facts.split(|c: char| c.is_whitespace() || ",;:(".contains(c));
-    let number = |word: &str| word.parse::<u64>().ok();
-    let is_node =
-        |id: &NodeId| run.sim().nodes().any(|node| node.id() == *id && node.has_started());
-    let mut nodes = Vec::new();
-    let mut names_nodes = false;
-    for word in words() {
-        match number(word) {
-            Some(id) if names_nodes => nodes.push(NodeId(id)),
-            _ => {
-                let is_list = names_nodes && word == "and";
-                names_nodes = is_list || ["node", "nodes", "leader"].contains(&word);
-            }
-        }
-    }
-    nodes.sort_unstable();
-    nodes.dedup();
-    let named = words().zip(words().skip(1)).find_map(|(word, next)| match word.split_once("@t") {
-        Some((index, _)) => number(index),
-        None if word == "entry" || word == "configuration" => number(next),
-        None => None,
-    });
-    let nodes = nodes.into_iter().filter(is_node).map(Picked::Node);
-    nodes.chain(named.map(|index| Picked::Entry(Index(index)))).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::session::Session;
 
     #[test]
     fn every_property_has_its_place() {
         for property in Property::ALL {
             let places = GROUPS.iter().flat_map(|(_, all)| *all).filter(|p| **p == property);
             assert_eq!(places.count(), 1, "{property}");
-        }
-    }
-
-    #[test]
-    fn facts_name_whom_to_look_at() {
-        let run = Run::new(Session::default());
-        let node = |id| Picked::Node(NodeId(id));
-        for (facts, found) in [
-            ("nodes 1 and 3 both lead term 4 (§5.2)", vec![node(1), node(3)]),
-            (
-                "leader 2 of term 3 lacks entry 5@t2, which term 2 committed",
-                vec![node(2), Picked::Entry(Index(5))],
-            ),
-            ("node 9 is gone", vec![]),
-            ("entry 3 repeats a write", vec![Picked::Entry(Index(3))]),
-            ("nothing to see", vec![]),
-        ] {
-            assert_eq!(about(facts, &run), found, "{facts}");
         }
     }
 }

@@ -2,11 +2,12 @@
 
 use crate::run::Run;
 use crate::scene::Request;
+use crate::wording::Worded;
 use raft_core::kv::command::Command;
 use raft_core::raft::message::Payload;
 use raft_sim::Asking;
 use raft_sim::linearizability::{Call, Operation, Outcome};
-use raft_sim::words::{OnlyIf, Short};
+use raft_sim::words::Short;
 
 /// The most client requests shown.
 const REQUESTS_MAX: usize = 12;
@@ -37,9 +38,9 @@ pub(crate) fn asks(operation: &Operation) -> String {
     let key = Short(&operation.key);
     match &operation.call {
         Call::Set { value, condition } => {
-            format!("{key} = {}{}", Short(value), OnlyIf(condition))
+            format!("{key} = {}{}", Short(value), Worded(condition))
         }
-        Call::Delete { condition } => format!("delete {key}{}", OnlyIf(condition)),
+        Call::Delete { condition } => format!("delete {key}{}", Worded(condition)),
         Call::Get => format!("get {key}"),
     }
 }

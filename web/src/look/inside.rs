@@ -10,15 +10,19 @@ use crate::scene::group::Group;
 use crate::scene::inside::{Fact, Inside, Near, Picked};
 use crate::scene::logs::Cell;
 use crate::scene::{Happening, Turn};
+use crate::wording::Worded;
 use raft_core::id::{Index, NodeId};
 use raft_core::raft::disk::Durable;
+use raft_core::raft::event::Event;
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::progress::Mode;
 use raft_core::raft::{self, Raft};
 use raft_core::replica::Replica;
+use raft_core::request::Reply;
 use raft_core::time::{Instant, micros};
+use raft_sim::trace::TraceEvent;
 use raft_sim::words::Short;
-use raft_sim::{Flight, Node, Place};
+use raft_sim::{Command, Flight, Node, Place};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -63,7 +67,7 @@ pub(crate) fn members(known: &Configuration) -> Fact {
     if known.members.is_empty() {
         fact("members", "none known")
     } else {
-        fact("members", known.to_string())
+        fact("members", Worded(known).to_string())
     }
 }
 
@@ -75,7 +79,10 @@ fn node(run: &Run, node: &Node) -> Option<Inside> {
     let id = node.id();
     let told = run.record().happenings_before(run.steps());
     let mine = |told: &Happening| told.node == Some(id);
-    let last = |says: &str| told.iter().rfind(|told| mine(told) && told.says.starts_with(says));
+    let last = |is_wanted: &dyn Fn(&Event) -> bool| {
+        told.iter().rfind(|told| mine(told) && told.raft_event().is_some_and(is_wanted))
+    };
+    let vote = node.replica().and_then(|replica| replica.raft().vote());
     let role = spell(run, id).map(|spell| (spell.step, spell.from));
     let commit = node.replica().map(|replica| replica.raft().commit_index());
     let mut facts = match (node.replica(), run.on_disk(id)) {
@@ -86,10 +93,25 @@ fn node(run: &Run, node: &Node) -> Option<Inside> {
     for fact in &mut facts {
         // Not every change is told: what was told last counts only if it is what is so now.
         let cause = match fact.name {
-            "voted for" if fact.value == format!("node {id}") => last("stands for election"),
-            "voted for" => last(&format!("grants {} its vote", fact.value)),
-            "committed" => last("commits").filter(|told| told.reaches == commit),
-            "members" => last("acts by").filter(|told| told.why.starts_with(&fact.value)),
+            "voted for" if vote == Some(id) => {
+                last(&|event| matches!(event, Event::ElectionStarted { .. }))
+            }
+            "voted for" => last(&|event| match event {
+                Event::VoteGranted { candidate, pre_vote: false, .. } => Some(*candidate) == vote,
+                _ => false,
+            }),
+            "committed" => last(&|event| matches!(event, Event::Committed { .. }))
+                .filter(|told| told.reaches == commit),
+            "members" => {
+                last(&|event| matches!(event, Event::ConfigurationAdopted { .. })).filter(|told| {
+                    match told.raft_event() {
+                        Some(Event::ConfigurationAdopted { configuration, .. }) => {
+                            members(configuration).value == fact.value
+                        }
+                        _ => false,
+                    }
+                })
+            }
             _ => None,
         };
         fact.since =
@@ -115,8 +137,13 @@ fn near(run: &Run, id: NodeId) -> Vec<Near> {
     let message = |flight: &Flight| {
         let (kind, answer, _) = message::kind(sim, flight);
         let answer = if answer.is_some() { ", answered" } else { "" };
-        let words = format!("{}{answer}, {} to {}", kind.word(), flight.from, flight.to);
-        Near { act: format!("message:{}", flight.id), words: words.replace("node ", "") }
+        let name = |place: Place| match place {
+            Place::Node(node) => node.to_string(),
+            Place::Client(client) => format!("client {client}"),
+        };
+        let words =
+            format!("{}{answer}, {} to {}", kind.word(), name(flight.from), name(flight.to));
+        Near { act: format!("message:{}", flight.id), words }
     };
     let messages = sim.flights().filter(mine).take(NEAR_MAX).map(message);
     others.map(link).chain(messages).collect()
@@ -329,7 +356,7 @@ fn link(run: &Run, a: NodeId, b: NodeId) -> Option<Inside> {
         format!("{from} to {to}: {words}; {on_it} under way")
     };
     let told = run.record().happenings_before(run.steps());
-    let why = newest(told, WHY_MAX, &|told| told.turn == Turn::Fault && touches(&told.says, a, b));
+    let why = newest(told, WHY_MAX, &|told| told.command().is_some_and(|it| touches(it, a, b)));
     let mut facts = vec![fact("there", way(a, b)), fact("back", way(b, a))];
     let (later, loss_ppm) = sim.trouble_of_all();
     if !later.is_zero() || loss_ppm > 0 {
@@ -339,15 +366,39 @@ fn link(run: &Run, a: NodeId, b: NodeId) -> Option<Inside> {
     Some(Inside { title: format!("Link {a}–{b}"), facts, why, near: Vec::new() })
 }
 
-/// Whether a fault, as the story says it, may have changed the link between two nodes.
-fn touches(says: &str, a: NodeId, b: NodeId) -> bool {
-    let names = |id: NodeId| says.split(' ').any(|word| word.parse() == Ok(id.0));
-    if says.starts_with("split") || says.starts_with("reconnect") {
-        return names(a) != names(b);
+/// Whether a command may have changed the link between two nodes.
+fn touches(command: &Command, a: NodeId, b: NodeId) -> bool {
+    let is_link = |one: NodeId, other: NodeId| (one, other) == (a, b) || (one, other) == (b, a);
+    match command {
+        Command::Split(side) | Command::Rejoin(side) => side.contains(&a) != side.contains(&b),
+        Command::HealAll | Command::IsolateLeader | Command::DeafenLeader => true,
+        Command::Cut { from, to }
+        | Command::Heal { from, to }
+        | Command::SlowLink { from, to, .. }
+        | Command::LossyLink { from, to, .. } => is_link(*from, *to),
+        Command::CutLinks(links) => links.iter().any(|(one, other)| is_link(*one, *other)),
+        _ => false,
     }
-    let of_all = ["heal all", "isolate the leader", "links to the leader"];
-    let own = [format!("{a}->{b}"), format!("{b}->{a}"), format!("between {a} and {b}")];
-    of_all.iter().any(|words| says.contains(words)) || own.iter().any(|words| says.contains(words))
+}
+
+/// The single log entry that a happening is about, if there is one.
+fn named_entry(happening: &Happening) -> Option<Index> {
+    match happening.response() {
+        Some(Ok(Reply::Written { revision, .. })) => return Some(*revision),
+        Some(Ok(Reply::Item(item))) => return Some(item.modified),
+        _ => {}
+    }
+    match happening.event.as_ref()? {
+        TraceEvent::Started { last, .. }
+        | TraceEvent::Raft(
+            Event::Committed { to: last }
+            | Event::SnapshotTaken { last }
+            | Event::SnapshotInstalled { last }
+            | Event::SnapshotRejected { last },
+        ) => Some(last.index),
+        TraceEvent::Raft(Event::Truncated { from, last }) if from == last => Some(*from),
+        _ => None,
+    }
 }
 
 /// An index of the log: what the nodes have there. They may have different entries.
@@ -401,9 +452,7 @@ fn entry(run: &Run, index: Index) -> Inside {
         facts.push(fact("took effect", if took_effect { "yes" } else { "no: it changed no key" }));
     }
     let names = |happening: &Happening| {
-        first.is_some_and(|first| first.id == happening.id)
-            || happening.says.contains(&format!("entry {index} "))
-            || happening.says.ends_with(&format!("entry {index}"))
+        first.is_some_and(|first| first.id == happening.id) || named_entry(happening) == Some(index)
     };
     let why = newest(told, WHY_MAX, &names);
     Inside { title: format!("Entry {index}"), facts, why, near: Vec::new() }

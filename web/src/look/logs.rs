@@ -5,13 +5,14 @@ use crate::run::Run;
 use crate::scene::Node;
 use crate::scene::inside::Picked;
 use crate::scene::logs::{Believed, Cell, Logs, Row};
+use crate::wording::Worded;
 use raft_core::id::{EntryId, Index, NodeId};
 use raft_core::kv::command::{Command, Condition};
 use raft_core::raft::Role;
 use raft_core::raft::disk::Durable;
 use raft_core::raft::message::{Entry, Payload};
 use raft_core::replica::Replica;
-use raft_sim::words::{OnlyIf, Short};
+use raft_sim::words::Short;
 
 /// The logs of these nodes.
 pub(super) fn of(run: &Run, view: &View, nodes: &[Node]) -> Logs {
@@ -93,7 +94,7 @@ impl<'a> Log<'a> {
         match (first, command.write.condition()) {
             (Some(first), _) => Some(format!(", which repeats the write in entry {first}")),
             (None, Condition::Any) => None,
-            (None, condition) => Some(format!(", to take effect only{}", OnlyIf(condition))),
+            (None, condition) => Some(format!(", to take effect only{}", Worded(condition))),
         }
     }
 

@@ -2,13 +2,14 @@
 
 use super::logs;
 use crate::story::I_LEAD;
+use crate::wording::Worded;
 use raft_core::error::Error;
 use raft_core::id::{EntryId, NodeId};
 use raft_core::raft::message::{AppendResult, Body, Entry, Message, VoteRefusal};
 use raft_core::replica::{Envelope, PeerBody};
 use raft_core::request::{Reply, Response};
 use raft_sim::Cargo;
-use raft_sim::words::{Answered, Asked, Short};
+use raft_sim::words::Short;
 
 /// The most entries of a message that are named.
 const ENTRIES_MAX: usize = 4;
@@ -24,12 +25,12 @@ pub(super) fn of(cargo: &Cargo) -> (String, &'static str) {
             of_raft(*from, message)
         }
         Cargo::Peer(Envelope { body: PeerBody::Forward { request, .. }, .. }) => {
-            (Asked(request).to_string(), passed_on)
+            (Worded(&**request).to_string(), passed_on)
         }
         Cargo::Peer(Envelope { body: PeerBody::Forwarded { response, .. }, .. }) => {
             (answer(response), passed_on)
         }
-        Cargo::Request { request, .. } => (Asked(request).to_string(), of_client),
+        Cargo::Request { request, .. } => (Worded(request).to_string(), of_client),
         Cargo::Response { response, .. } => (
             answer(response),
             "A client is shown only what is committed; else it is told what went wrong (§8).",
@@ -44,7 +45,7 @@ fn answer(response: &Response) -> String {
             let value = Short(item.value.as_deref().unwrap_or_default());
             format!("{} is {value}, since entry {}.", Short(&item.key), item.modified)
         }
-        Ok(_) => Answered(response).to_string(),
+        Ok(_) => Worded(response).to_string(),
         Err(Error::NotFound) => "There is no such key.".to_owned(),
         Err(Error::ConditionFailed { .. }) => "Its condition fails: nothing is done.".to_owned(),
         Err(Error::NotLeader { .. }) => "I do not lead: nothing is done.".to_owned(),
@@ -82,7 +83,7 @@ fn of_raft(from: NodeId, message: &Message) -> (String, &'static str) {
                 Some(VoteRefusal::LeaderAlive { leader }) if *leader == from => {
                     format!("No, {I_LEAD}.")
                 }
-                Some(why) => format!("No, {why}."),
+                Some(why) => format!("No, {}.", Worded(why)),
             };
             (says, of_vote(*pre_vote))
         }

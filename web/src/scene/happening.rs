@@ -1,7 +1,11 @@
 //! What happened, as the story tells it, and what one may stop at.
 
 use raft_core::id::{Index, NodeId, Term};
+use raft_core::raft::event::Event;
+use raft_core::request::Response;
 use raft_core::time::Instant;
+use raft_sim::trace::TraceEvent;
+use raft_sim::{Cargo, Command};
 
 /// Something that happened.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,12 +26,41 @@ pub struct Happening {
     pub says: String,
     /// Why, if there is a reason to give.
     pub why: String,
+    /// The trace event that the sentence describes. `None` for a real cluster, which has no trace.
+    pub event: Option<TraceEvent>,
     /// What it changes.
     pub turn: Turn,
     /// The entry up to which it commits, if it does.
     pub reaches: Option<Index>,
     /// The first and the last entry that it removes from the node's log, if it does.
     pub discards: Option<[Index; 2]>,
+}
+
+impl Happening {
+    /// The Raft event that this describes, if any.
+    pub fn raft_event(&self) -> Option<&Event> {
+        match &self.event {
+            Some(TraceEvent::Raft(event)) => Some(event),
+            _ => None,
+        }
+    }
+
+    /// The command that this describes, if any.
+    pub fn command(&self) -> Option<&Command> {
+        match &self.event {
+            Some(TraceEvent::Command(command)) => Some(command),
+            _ => None,
+        }
+    }
+
+    /// The response to a client that this describes, if any, whether it was delivered or lost.
+    pub fn response(&self) -> Option<&Response> {
+        match self.event.as_ref()? {
+            TraceEvent::Delivered { cargo: Cargo::Response { response, .. }, .. }
+            | TraceEvent::Lost { cargo: Cargo::Response { response, .. }, .. } => Some(response),
+            _ => None,
+        }
+    }
 }
 
 /// What a happening changes, as far as one may look for it.
