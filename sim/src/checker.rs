@@ -8,14 +8,14 @@
 
 mod bounds;
 mod chain;
-mod disks;
+mod queries;
 mod fingerprint;
-mod founders;
+mod foreign_leader;
 pub(crate) mod frames;
-mod members;
-mod memory;
+mod membership;
+mod disk_model;
 mod promises;
-mod truth;
+mod model;
 mod view;
 mod violation;
 
@@ -23,11 +23,11 @@ pub use view::View;
 pub use violation::{Broken, Check, Property, Violation};
 
 use crate::checker::chain::{Chain, Chains, SeenLog};
-pub(crate) use crate::checker::founders::check_foreign_leader;
-pub(crate) use crate::checker::members::check_answered;
-use crate::checker::memory::Memory;
-pub(crate) use crate::checker::memory::Restart;
-use crate::checker::truth::Truth;
+pub(crate) use crate::checker::foreign_leader::check_foreign_leader;
+pub(crate) use crate::checker::membership::check_answered;
+use crate::checker::disk_model::Memory;
+pub(crate) use crate::checker::disk_model::Restart;
+use crate::checker::model::Truth;
 pub(crate) use crate::checker::violation::ensure;
 use crate::linearizability::Operation;
 use crate::linearizability::certificate::Effect;
@@ -260,14 +260,14 @@ impl Checker {
         }
         self.check_commits(seen, view, sometimes)?;
         if changed <= view.log.last_index() || changed <= last {
-            members::check_in_force(view, &self.chains, &self.founding)?;
+            membership::check_in_force(view, &self.chains, &self.founding)?;
         }
         if view.leads.is_some() {
             if changed <= view.log.last_index() {
                 bounds::check_uncommitted(view, &self.limits)?;
             }
             for index in changed.0..=view.log.last_index().0 {
-                members::check_proposed(view, Index(index), &self.chains, &self.founding)?;
+                membership::check_proposed(view, Index(index), &self.chains, &self.founding)?;
                 self.check_promoted(view, Index(index))?;
             }
         }
@@ -298,7 +298,7 @@ impl Checker {
                 })
             }
         };
-        ensure(members::has_quorum(view.configuration, voted), Property::VoteRule, || {
+        ensure(membership::has_quorum(view.configuration, voted), Property::VoteRule, || {
             format!("node {node} leads term {term} without the votes of a quorum (§5.2)")
         })?;
         // Leaders of late terms commit late entries, so the last one from an earlier term decides.
@@ -369,8 +369,8 @@ impl Checker {
             is_own || self.memories(voter, life).any(|memory| memory.holds(id))
         };
         // The leader may have put another configuration into its log right after, in the same step.
-        let before = members::in_force(seen.last, &self.chains, &self.founding);
-        let is_on = |c: &&Configuration| members::has_quorum(c, |voter| has(c, voter));
+        let before = membership::in_force(seen.last, &self.chains, &self.founding);
+        let is_on = |c: &&Configuration| membership::has_quorum(c, |voter| has(c, voter));
         let enough = [before, view.configuration].iter().any(is_on);
         ensure(enough, Property::DurableQuorum, || {
             format!("leader {node} commits {id}, which is not on the disks of a quorum")
@@ -380,9 +380,9 @@ impl Checker {
     /// Who gets a vote has what made it a learner, at the least: a voter that has nothing can only be in the
     /// way (thesis §4.2.1).
     fn check_promoted(&self, view: &View<'_>, index: Index) -> Check {
-        let Some((next, before)) = members::proposed(view, index) else { return Ok(()) };
+        let Some((next, before)) = membership::proposed(view, index) else { return Ok(()) };
         let admitted = self.chains.configured_by(before);
-        let now = members::in_force(before, &self.chains, &self.founding);
+        let now = membership::in_force(before, &self.chains, &self.founding);
         // A leader that gave its own vote away may take it back: what counts is in its log.
         let is_new = |voter: &&NodeId| !now.is_voter(**voter) && **voter != view.node;
         for voter in next.voters.iter().filter(is_new) {

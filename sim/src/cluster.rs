@@ -32,7 +32,7 @@ use crate::queue::{Event, Key, Queue};
 use crate::random::{Purpose, Random};
 use crate::sometimes::{Point, Sometimes};
 use crate::trace::{Trace, TraceEvent};
-use crate::watch::Watch;
+use crate::coverage::Watch;
 use crate::workload::{Act, Answered, Asking, Workload};
 use raft_core::collections::chunked_vec::ChunkedVec;
 use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Term};

@@ -5,7 +5,7 @@
 //! disk, in any order, since a page cache writes back as it likes; only a snapshot, which is synced
 //! before the record that names it, is there as a whole or not at all.
 
-mod damage;
+mod corruption;
 mod files;
 mod pages;
 

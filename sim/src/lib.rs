@@ -11,6 +11,7 @@
 pub mod checker;
 mod clock;
 pub mod cluster;
+mod coverage;
 pub mod disk;
 pub mod faults;
 pub mod linearizability;
@@ -23,7 +24,6 @@ pub mod replay;
 pub mod shrink;
 pub mod sometimes;
 pub mod trace;
-mod watch;
 pub mod words;
 pub mod workload;
 

@@ -1,7 +1,7 @@
 //! What may leave a node: no message before what it promises is on its sender's disk, and no answer before
 //! what it speaks of is committed and applied.
 
-use crate::checker::memory::Memory;
+use crate::checker::disk_model::Memory;
 use crate::checker::view::View;
 use crate::checker::violation::{Check, Property, ensure};
 use raft_core::error::Error;

@@ -1,7 +1,7 @@
 //! What shows in the questions of clients and in their answers.
 
 use crate::sometimes::Point;
-use crate::watch::{Watch, place};
+use crate::coverage::{Watch, place};
 use raft_core::error::Error;
 use raft_core::id::{NodeId, Ticket};
 use raft_core::raft::Raft;

@@ -1,6 +1,6 @@
 //! What is on which disk, for whoever wants to destroy some of it.
 
-use crate::checker::{Checker, Seen, members};
+use crate::checker::{Checker, Seen, membership};
 use raft_core::id::{EntryId, Incarnation, Index, NodeId};
 use raft_core::raft::HardState;
 use raft_core::raft::membership::Configuration;
@@ -71,6 +71,6 @@ impl Checker {
 
     /// The configuration of this entry; the founding one before the first.
     pub fn configuration(&self, id: EntryId) -> &Configuration {
-        members::in_force(id, &self.chains, &self.founding)
+        membership::in_force(id, &self.chains, &self.founding)
     }
 }

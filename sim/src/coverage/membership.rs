@@ -2,7 +2,7 @@
 
 use crate::node::Node;
 use crate::sometimes::Point;
-use crate::watch::{Watch, place};
+use crate::coverage::{Watch, place};
 use raft_core::id::{Incarnation, Index, NodeId, Term};
 use raft_core::raft::Raft;
 use raft_core::raft::event::{Event, RoleName};

@@ -2,14 +2,14 @@
 //! It changes nothing, and the nodes know nothing of it.
 
 mod clients;
-mod members;
+mod membership;
 mod messages;
 
 use crate::checker::Restart;
 use crate::node::Node;
 use crate::sometimes::{Point, Sometimes};
-use crate::watch::clients::Questions;
-use crate::watch::members::Members;
+use crate::coverage::clients::Questions;
+use crate::coverage::membership::Members;
 use raft_core::config::{Limits, Timing};
 use raft_core::id::{EntryId, Index, NodeId, Term, WriteSeq};
 use raft_core::raft::disk::Durable;

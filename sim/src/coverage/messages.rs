@@ -3,7 +3,7 @@
 use crate::network::{Cargo, Flight, Place};
 use crate::node::Node;
 use crate::sometimes::{Point, Sometimes};
-use crate::watch::{Watch, place};
+use crate::coverage::{Watch, place};
 use raft_core::id::{EntryId, Index, NodeId};
 use raft_core::raft::message::{AppendResult, Body, Entry, Message};
 use raft_core::raft::progress::Mode;
