@@ -1,33 +1,37 @@
-//! What must hold after every event, checked by one who sees all nodes at once.
+//! The invariant checker, which inspects the whole cluster after every event.
 //!
-//! The checker trusts no node. It is shown a node after each of its steps, and all that leaves it, and
-//! compares them with what it remembers: who led each term and by whose votes; every log entry there ever
-//! was, with a hash over it and all before it, so that equal hashes mean equal logs; what was committed, in
-//! which term, and what that means; and what each disk holds. Looking at a step costs as much as the step
-//! changed.
+//! The checker trusts no node. After each step it compares the node's state and output with its own
+//! records:
+//!
+//! - the leader of each term, and the votes that elected it;
+//! - every entry that was ever in any log, with a hash of the log up to that entry;
+//! - the committed log, and a reference model of the store that results from it;
+//! - a model of each node's disk.
+//!
+//! The checks are incremental: their cost is proportional to what the step changed.
 
 mod bounds;
 mod chain;
-mod queries;
+mod disk_model;
 mod fingerprint;
 mod foreign_leader;
 pub(crate) mod frames;
 mod membership;
-mod disk_model;
-mod promises;
 mod model;
+mod promises;
+mod queries;
 mod view;
 mod violation;
 
 pub use view::View;
 pub use violation::{Broken, Check, Property, Violation};
 
-use crate::checker::chain::{Chain, Chains, SeenLog};
+use crate::checker::chain::{Chain, Chains, TrackedLog};
+use crate::checker::disk_model::DiskModel;
+pub(crate) use crate::checker::disk_model::Restart;
 pub(crate) use crate::checker::foreign_leader::check_foreign_leader;
 pub(crate) use crate::checker::membership::check_answered;
-use crate::checker::disk_model::Memory;
-pub(crate) use crate::checker::disk_model::Restart;
-use crate::checker::model::Truth;
+use crate::checker::model::ReferenceModel;
 pub(crate) use crate::checker::violation::ensure;
 use crate::linearizability::Operation;
 use crate::linearizability::certificate::Effect;
@@ -42,22 +46,23 @@ use raft_core::raft::message::{Body, Message};
 use raft_core::replica::{Effects, Envelope, PeerBody};
 use std::collections::BTreeMap;
 
-/// The one who sees all nodes at once.
+/// Checks the safety properties across all nodes of a simulated cluster.
 #[derive(Clone, Debug)]
 pub struct Checker {
     limits: Limits,
-    founding: Configuration,
+    initial_config: Configuration,
     leaders: BTreeMap<Term, NodeId>,
-    /// Whom each voter gave its vote in each term, asked by which life, and in which life of its own.
+    /// Granted votes: `(term, voter, candidate's incarnation)` to `(candidate, voter's
+    /// incarnation)`.
     votes: BTreeMap<(Term, NodeId, Incarnation), (NodeId, Incarnation)>,
     chains: Chains,
     committed: ChunkedVec<Committed>,
-    truth: Truth,
-    nodes: BTreeMap<NodeId, Box<Seen>>,
-    /// For each read that a node has been asked, how many entries were committed then.
+    model: ReferenceModel,
+    nodes: BTreeMap<NodeId, Box<TrackedNode>>,
+    /// The number of committed entries at the time each pending read arrived.
     reads: BTreeMap<Ticket, Index>,
-    /// What disks held when they were wiped, or set back.
-    graves: BTreeMap<(NodeId, Incarnation), Vec<Memory>>,
+    /// The last contents of disks that were wiped or restored from a backup.
+    lost_disks: BTreeMap<(NodeId, Incarnation), Vec<DiskModel>>,
 }
 
 /// A committed entry.
@@ -66,13 +71,13 @@ struct Committed {
     term: Term,
     chain: Chain,
     /// The term of the leader that committed it.
-    by: Term,
+    in_term: Term,
 }
 
-/// A node as it was last seen.
+/// A node's state after its previous step.
 #[derive(Clone, Debug, Default)]
-struct Seen {
-    life: Incarnation,
+struct TrackedNode {
+    incarnation: Incarnation,
     term: Term,
     vote: Option<NodeId>,
     leads: bool,
@@ -81,71 +86,76 @@ struct Seen {
     snapshot: EntryId,
     last: EntryId,
     disk_is_full: bool,
-    log: SeenLog,
-    memory: Memory,
+    log: TrackedLog,
+    disk: DiskModel,
 }
 
 impl Checker {
-    /// Nothing has happened yet.
-    pub fn new(founding: Configuration, limits: Limits) -> Self {
+    /// Creates a checker for a cluster that is bootstrapped with `initial_config`.
+    pub fn new(initial_config: Configuration, limits: Limits) -> Self {
         Self {
-            founding,
+            initial_config,
             leaders: BTreeMap::new(),
             votes: BTreeMap::new(),
             chains: Chains::default(),
             committed: ChunkedVec::default(),
-            truth: Truth::new(limits.clone()),
+            model: ReferenceModel::new(limits.clone()),
             nodes: BTreeMap::new(),
             reads: BTreeMap::new(),
-            graves: BTreeMap::new(),
+            lost_disks: BTreeMap::new(),
             limits,
         }
     }
 
-    /// How many entries are committed.
+    /// The number of committed entries.
     pub fn committed(&self) -> Index {
         Index(self.committed.len() as u64)
     }
 
-    /// The term of the entry that is committed at `index`, if one is.
+    /// The term of the committed entry at `index`, or `None` if that index is not committed.
     pub fn committed_term(&self, index: Index) -> Option<Term> {
         Some(self.committed.get(usize::try_from(index.0.checked_sub(1)?).ok()?)?.term)
     }
 
     /// Every write that took effect, in order.
     pub fn effects(&self) -> &ChunkedVec<Effect> {
-        self.truth.effects()
+        self.model.effects()
     }
 
-    /// The configurations that may be in force anywhere: the one committed last, and all after it.
+    /// The configurations that any node may be using: the last committed one and all later ones.
     pub fn configurations(&self) -> impl Iterator<Item = &Configuration> {
-        let by = self.chains.configured_by(self.last_committed());
-        self.chains.configurations_from(by, &self.founding)
+        let id = self.chains.configured_by(self.last_committed());
+        self.chains.configurations_from(id, &self.initial_config)
     }
 
-    /// A node's disk was wiped: a new life begins, and remembers nothing.
-    pub fn wiped(&mut self, node: NodeId, life: Incarnation) {
-        let before = self.nodes.insert(node, Box::new(Seen { life, ..Seen::default() }));
-        if let Some(seen) = before {
-            self.graves.entry((node, seen.life)).or_default().push(seen.memory);
+    /// Records that a node starts a new incarnation with an empty disk.
+    pub fn wiped(&mut self, node: NodeId, incarnation: Incarnation) {
+        let before = self
+            .nodes
+            .insert(node, Box::new(TrackedNode { incarnation, ..TrackedNode::default() }));
+        if let Some(tracked) = before {
+            self.lost_disks.entry((node, tracked.incarnation)).or_default().push(tracked.disk);
         }
     }
 
-    /// A node's disk is what it was at an earlier time of the same life.
+    /// Records that a node's disk was restored from an older backup of the same incarnation.
     pub fn set_back(&mut self, node: NodeId, found: &Durable) {
-        let seen = self.nodes.entry(node).or_default();
-        let before = std::mem::replace(&mut seen.memory, Memory::of(found));
-        self.graves.entry((node, seen.life)).or_default().push(before);
+        let tracked = self.nodes.entry(node).or_default();
+        let before = std::mem::replace(&mut tracked.disk, DiskModel::of(found));
+        self.lost_disks.entry((node, tracked.incarnation)).or_default().push(before);
     }
 
-    /// A node has started with what it found on its disk. Returns what became of the writes that were on
-    /// their way there.
+    /// Checks the state that a node recovered at startup, and reports how many of its unsynced
+    /// writes survived.
+    ///
+    /// # Errors
+    /// Fails unless the state equals the synced writes plus some prefix of the unsynced ones.
     pub fn started(&mut self, node: NodeId, found: &Durable) -> Result<Restart, Broken> {
-        let seen = self.nodes.entry(node).or_default();
-        let restart = seen.memory.restarted(node, found)?;
+        let tracked = self.nodes.entry(node).or_default();
+        let restart = tracked.disk.restarted(node, found)?;
         let base = found.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
-        **seen = Seen {
-            life: seen.life,
+        **tracked = TrackedNode {
+            incarnation: tracked.incarnation,
             term: found.hard_state.term,
             vote: found.hard_state.vote,
             leads: false,
@@ -154,20 +164,23 @@ impl Checker {
             snapshot: base,
             last: base,
             disk_is_full: false,
-            log: SeenLog::beginning_at(base, &self.chains)?,
-            memory: std::mem::take(&mut seen.memory),
+            log: TrackedLog::starting_at(base, &self.chains)?,
+            disk: std::mem::take(&mut tracked.disk),
         };
         Ok(restart)
     }
 
-    /// A node has taken a step, and this leaves it.
+    /// Checks a node's state and output after a step.
+    ///
+    /// # Errors
+    /// Returns the first violated property.
     pub fn stepped(
         &mut self,
         view: &View<'_>,
         effects: &Effects,
         sometimes: &mut Sometimes,
     ) -> Check {
-        self.look(view, sometimes)?;
+        self.check_node(view, sometimes)?;
         for Envelope { to, body, .. } in &effects.send {
             match body {
                 PeerBody::Raft(message) => self.check_message(view, *to, message)?,
@@ -180,175 +193,206 @@ impl Checker {
         for (ticket, response) in &effects.reply {
             promises::check_response(view, response, self.committed())?;
             let has = |voter, index| {
-                self.memories(voter, Incarnation::UNKNOWN).any(|memory| memory.last() >= index)
+                self.disks(voter, Incarnation::UNKNOWN).any(|disk| disk.last() >= index)
             };
-            promises::check_copies(view, response, has)?;
+            promises::check_replica_count(view, response, has)?;
             if let Some(committed) = self.reads.remove(ticket) {
                 promises::check_read(view, response, committed)?;
             }
         }
         if let Some(write) = &effects.write {
-            let known = view.commit.min(view.log.durable());
-            ensure(write.commit <= known, Property::DurablePromises, || {
-                let (node, noted) = (view.node, write.commit);
+            let durable_commit = view.commit.min(view.log.durable());
+            ensure(write.commit <= durable_commit, Property::DurablePromises, || {
+                let (node, commit) = (view.node, write.commit);
                 format!(
-                    "node {node} notes that {noted} entries are committed, and knows it of {known}"
+                    "node {node} persists commit index {commit}, but its log is committed and \
+                     durable only up to {durable_commit}"
                 )
             })?;
-            let memory = &mut self.nodes.entry(view.node).or_default().memory;
-            memory.given(write);
-            bounds::check_writes(view.node, memory.writes_under_way(), &self.limits)?;
+            let disk = &mut self.nodes.entry(view.node).or_default().disk;
+            disk.submit(write);
+            bounds::check_writes(view.node, disk.writes_in_flight(), &self.limits)?;
             bounds::check_reserve(view, write)?;
         }
         Ok(())
     }
 
-    /// A node's disk has synced everything up to this write.
+    /// Records that a node's disk has synced all writes up to `seq`.
+    ///
+    /// # Errors
+    /// Fails if one of the writes leaves a gap in the log.
     pub fn synced(&mut self, node: NodeId, seq: WriteSeq) -> Check {
-        self.nodes.entry(node).or_default().memory.synced(node, seq)
+        self.nodes.entry(node).or_default().disk.synced(node, seq)
     }
 
-    /// A linearizable read has come to a node.
+    /// Records that a linearizable read arrived at a node.
     pub fn asked(&mut self, read: Ticket) {
         self.reads.insert(read, self.committed());
     }
 
-    /// A client has its answer, and `newest` was the newest write of the key that anyone had been told of
-    /// when it asked.
+    /// Checks the response that a client received. `newest` is the highest revision of the key that
+    /// had been acknowledged to any client when the operation was invoked.
+    ///
+    /// # Errors
+    /// Fails on a stale read, or on an acknowledged write that is not in the committed log.
     pub fn answered(&self, operation: &Operation, newest: Index) -> Check {
-        self.truth.check_answer(operation, newest)
+        self.model.check_response(operation, newest)
     }
 
-    /// Looks at a node of a healed cluster once more, at all of its log, and at what it would find on its
-    /// disk if the power failed now: that, and the state that its snapshot holds.
+    /// The final check of a node in a healed cluster. Rehashes its whole log, and checks what it
+    /// would recover after a power failure: `found`, whose snapshot contains `state`.
+    ///
+    /// # Errors
+    /// Fails if a committed entry is missing or has changed, in memory or on disk.
     pub fn check_whole(&mut self, view: &View<'_>, found: &Durable, state: &Store) -> Check {
-        self.look(view, &mut Sometimes::default())?;
+        self.check_node(view, &mut Sometimes::default())?;
         let (node, committed) = (view.node, self.committed());
         ensure(view.commit == committed, Property::NoLoss, || {
-            format!("{committed} entries were committed, and node {node} knows of {}", view.commit)
+            format!(
+                "node {node} has commit index {}, but {committed} entries are committed",
+                view.commit
+            )
         })?;
-        let seen = self.nodes.entry(node).or_default();
-        seen.log.check_whole(node, view.log)?;
-        seen.memory.clone().restarted(node, found)?;
-        self.truth.check_image(node, found, state)
+        let tracked = self.nodes.entry(node).or_default();
+        tracked.log.verify(node, view.log)?;
+        tracked.disk.clone().restarted(node, found)?;
+        self.model.check_recovery(node, found, state)
     }
 
-    fn look(&mut self, view: &View<'_>, sometimes: &mut Sometimes) -> Check {
-        let mut seen = self.nodes.remove(&view.node).unwrap_or_default();
-        let check = self.compare(&mut seen, view, sometimes);
-        self.nodes.insert(view.node, seen);
+    fn check_node(&mut self, view: &View<'_>, sometimes: &mut Sometimes) -> Check {
+        let mut tracked = self.nodes.remove(&view.node).unwrap_or_default();
+        let check = self.compare(&mut tracked, view, sometimes);
+        self.nodes.insert(view.node, tracked);
         check?;
         if view.leads.is_some() { self.check_followers(view) } else { Ok(()) }
     }
 
-    fn compare(&mut self, seen: &mut Seen, view: &View<'_>, sometimes: &mut Sometimes) -> Check {
-        check_order(seen, view)?;
-        // Of what was full until now no snapshot was taken yet.
-        bounds::check_node(view, seen.disk_is_full || view.disk_is_full, &self.limits)?;
-        let led_on = seen.leads && view.leads.is_some() && seen.term == view.term;
-        let last = seen.log.last();
-        let changed = seen.log.follow(view.node, view.log, &mut self.chains)?;
-        ensure(!led_on || changed > last, Property::LeaderAppendOnly, || {
+    /// Checks the transition from `tracked` to `view`, then updates `tracked`.
+    fn compare(
+        &mut self,
+        tracked: &mut TrackedNode,
+        view: &View<'_>,
+        sometimes: &mut Sometimes,
+    ) -> Check {
+        check_order(tracked, view)?;
+        // A disk that was full until this step has had no chance to store a snapshot yet.
+        bounds::check_node(view, tracked.disk_is_full || view.disk_is_full, &self.limits)?;
+        let still_leader = tracked.leads && view.leads.is_some() && tracked.term == view.term;
+        let last = tracked.log.last();
+        let changed = tracked.log.update(view.node, view.log, &mut self.chains)?;
+        ensure(!still_leader || changed > last, Property::LeaderAppendOnly, || {
             let View { node, term, .. } = view;
-            format!("leader {node} of term {term} changed its log from entry {changed} on (§5.3)")
+            format!(
+                "leader {node} of term {term} changes its log starting at entry {changed} (§5.3)"
+            )
         })?;
-        ensure(changed > seen.commit, Property::StateMachineSafety, || {
+        ensure(changed > tracked.commit, Property::StateMachineSafety, || {
             format!("node {} removes entry {changed}, which it had committed", view.node)
         })?;
-        if view.leads.is_some() && !led_on {
-            self.check_new_leader(seen, view)?;
+        if view.leads.is_some() && !still_leader {
+            self.check_new_leader(tracked, view)?;
         }
-        self.check_commits(seen, view, sometimes)?;
+        self.check_commits(tracked, view, sometimes)?;
         if changed <= view.log.last_index() || changed <= last {
-            membership::check_in_force(view, &self.chains, &self.founding)?;
+            membership::check_active_configuration(view, &self.chains, &self.initial_config)?;
         }
         if view.leads.is_some() {
             if changed <= view.log.last_index() {
                 bounds::check_uncommitted(view, &self.limits)?;
             }
             for index in changed.0..=view.log.last_index().0 {
-                membership::check_proposed(view, Index(index), &self.chains, &self.founding)?;
+                membership::check_proposed(view, Index(index), &self.chains, &self.initial_config)?;
                 self.check_promoted(view, Index(index))?;
             }
         }
-        seen.log.forget(view.log);
-        self.check_disk(seen, view)?;
-        if view.applied != seen.applied {
-            self.truth.check_state(view.node, view.applied, view.store)?;
+        tracked.log.compact(view.log);
+        self.check_disk(tracked, view)?;
+        if view.applied != tracked.applied {
+            self.model.check_state(view.node, view.applied, view.store)?;
         }
-        (seen.term, seen.vote, seen.leads) = (view.term, view.vote, view.leads.is_some());
-        (seen.commit, seen.applied, seen.snapshot) = (view.commit, view.applied, view.snapshot);
-        (seen.last, seen.disk_is_full) = (view.log.last(), view.disk_is_full);
+        (tracked.term, tracked.vote, tracked.leads) = (view.term, view.vote, view.leads.is_some());
+        (tracked.commit, tracked.applied, tracked.snapshot) =
+            (view.commit, view.applied, view.snapshot);
+        (tracked.last, tracked.disk_is_full) = (view.log.last(), view.disk_is_full);
         Ok(())
     }
 
-    fn check_new_leader(&mut self, seen: &Seen, view: &View<'_>) -> Check {
+    /// Checks Election Safety, the vote rule and Leader Completeness for a newly elected leader.
+    fn check_new_leader(&mut self, tracked: &TrackedNode, view: &View<'_>) -> Check {
         let View { node, term, .. } = *view;
         let leader = *self.leaders.entry(term).or_insert(node);
         ensure(leader == node, Property::ElectionSafety, || {
             format!("nodes {leader} and {node} both lead term {term} (§5.2)")
         })?;
-        let own = seen.memory.hard_state;
+        let own = tracked.disk.hard_state;
         let voted = |voter| {
             if voter == node {
                 own.term > term || own.vote == Some(node)
             } else {
-                self.votes.get(&(term, voter, seen.life)).is_some_and(|(candidate, life)| {
-                    *candidate == node && !view.configuration.is_stranger(voter, *life)
-                })
+                self.votes.get(&(term, voter, tracked.incarnation)).is_some_and(
+                    |(candidate, incarnation)| {
+                        *candidate == node && !view.configuration.is_stranger(voter, *incarnation)
+                    },
+                )
             }
         };
         ensure(membership::has_quorum(view.configuration, voted), Property::VoteRule, || {
             format!("node {node} leads term {term} without the votes of a quorum (§5.2)")
         })?;
-        // Leaders of late terms commit late entries, so the last one from an earlier term decides.
-        let from_earlier = self.committed.iter().rposition(|committed| committed.by < term);
-        let Some(place) = from_earlier else { return Ok(()) };
-        let index = Index(place as u64 + 1);
-        let committed = self.committed[place];
-        let has = if seen.log.base().index > index {
-            true
-        } else {
-            seen.log.at(index).is_some_and(|(_, chain)| chain == committed.chain)
-        };
-        ensure(has, Property::LeaderCompleteness, || {
+        // By Log Matching, it is enough to check the last entry committed in an earlier term.
+        let from_earlier = self.committed.iter().rposition(|committed| committed.in_term < term);
+        let Some(position) = from_earlier else { return Ok(()) };
+        let index = Index(position as u64 + 1);
+        let committed = self.committed[position];
+        let has_entry = tracked.log.base().index > index
+            || tracked.log.at(index).is_some_and(|(_, chain)| chain == committed.chain);
+        ensure(has_entry, Property::LeaderCompleteness, || {
             format!(
-                "leader {node} of term {term} lacks entry {index}@t{}, which term {} committed (§5.4)",
-                committed.term, committed.by
+                "leader {node} of term {term} lacks entry {index}@t{}, which was committed in \
+                 term {} (§5.4)",
+                committed.term, committed.in_term
             )
         })
     }
 
-    fn check_commits(&mut self, seen: &Seen, view: &View<'_>, sometimes: &mut Sometimes) -> Check {
+    /// Compares the entries that a node has just committed with the committed log, and extends the
+    /// committed log if the node is the first to commit them.
+    fn check_commits(
+        &mut self,
+        tracked: &TrackedNode,
+        view: &View<'_>,
+        sometimes: &mut Sometimes,
+    ) -> Check {
         let View { node, .. } = *view;
-        // What a snapshot brought in is compared where it ends: a chain stands for all before it.
-        let first = seen.commit.next().max(seen.log.base().index);
+        // After a snapshot is installed, the hash at its last entry covers all earlier entries.
+        let first = tracked.commit.next().max(tracked.log.base().index);
         for index in first.0.max(1)..=view.commit.0 {
             let index = Index(index);
-            let Some((term, chain)) = seen.log.at(index) else { continue };
+            let Some((term, chain)) = tracked.log.at(index) else { continue };
             match self.committed.get(index.0 as usize - 1) {
                 Some(committed) => {
                     ensure(committed.chain == chain, Property::StateMachineSafety, || {
                         let known = committed.term;
                         format!(
-                            "node {node} commits {index}@t{term}, but {index}@t{known} was committed"
+                            "node {node} commits {index}@t{term}, but {index}@t{known} was \
+                             committed (§5.4.3)"
                         )
                     })?;
                 }
                 None => {
-                    // A leader may have given up its role right after, in the same step.
-                    let leads = view.leads.is_some() || seen.leads;
+                    // The leader may have committed and then stepped down within the same step.
+                    let leads = view.leads.is_some() || tracked.leads;
                     let is_next = self.committed().next() == index;
                     ensure(leads && is_next, Property::StateMachineSafety, || {
                         format!("node {node} commits {index}@t{term} before any leader has")
                     })?;
-                    let by = if view.leads.is_some() { view.term } else { seen.term };
-                    self.committed.push(Committed { term, chain, by });
+                    let in_term = if view.leads.is_some() { view.term } else { tracked.term };
+                    self.committed.push(Committed { term, chain, in_term });
                     let id = EntryId { term, index };
-                    let link = self.chains.get(id).expect("it is in this node's log");
-                    self.truth.commit(&link.entry, sometimes)?;
+                    let link = self.chains.get(id).expect("every log entry is recorded");
+                    self.model.commit(&link.entry, sometimes)?;
                     if index == view.commit {
-                        self.check_quorum(seen, view, by, id)?;
+                        self.check_commit_rule(tracked, view, in_term, id)?;
                     }
                 }
             }
@@ -356,43 +400,52 @@ impl Checker {
         Ok(())
     }
 
-    /// What a leader may commit: an entry of its own term that is on the disks of a quorum (§5.4.2).
-    fn check_quorum(&self, seen: &Seen, view: &View<'_>, term: Term, id: EntryId) -> Check {
+    /// A leader may commit only an entry of its own term that is durable on a quorum (§5.4.2).
+    fn check_commit_rule(
+        &self,
+        tracked: &TrackedNode,
+        view: &View<'_>,
+        term: Term,
+        id: EntryId,
+    ) -> Check {
         let node = view.node;
         ensure(id.term == term, Property::CommitRule, || {
-            format!("leader {node} of term {term} commits {id} by counting copies (§5.4.2)")
+            format!(
+                "leader {node} of term {term} commits {id}, an entry of an earlier term, by \
+                 counting replicas (§5.4.2)"
+            )
         })?;
         let has = |configuration: &Configuration, voter| {
             let member = configuration.members.get(&voter);
-            let life = member.map(|member| member.incarnation).unwrap_or_default();
-            let is_own = voter == node && seen.memory.holds(id);
-            is_own || self.memories(voter, life).any(|memory| memory.holds(id))
+            let incarnation = member.map(|member| member.incarnation).unwrap_or_default();
+            let is_own = voter == node && tracked.disk.holds(id);
+            is_own || self.disks(voter, incarnation).any(|disk| disk.holds(id))
         };
-        // The leader may have put another configuration into its log right after, in the same step.
-        let before = membership::in_force(seen.last, &self.chains, &self.founding);
-        let is_on = |c: &&Configuration| membership::has_quorum(c, |voter| has(c, voter));
-        let enough = [before, view.configuration].iter().any(is_on);
-        ensure(enough, Property::DurableQuorum, || {
-            format!("leader {node} commits {id}, which is not on the disks of a quorum")
+        // The leader may have committed and then appended a configuration within the same step.
+        let before = membership::configuration_at(tracked.last, &self.chains, &self.initial_config);
+        let has_quorum = |c: &&Configuration| membership::has_quorum(c, |voter| has(c, voter));
+        let is_durable = [before, view.configuration].iter().any(has_quorum);
+        ensure(is_durable, Property::DurableQuorum, || {
+            format!("leader {node} commits {id}, which is not durable on a quorum")
         })
     }
 
-    /// Who gets a vote has what made it a learner, at the least: a voter that has nothing can only be in the
-    /// way (thesis §4.2.1).
+    /// A learner may be promoted only once its disk holds the preceding configuration entry. A
+    /// voter that has not caught up reduces availability (thesis §4.2.1).
     fn check_promoted(&self, view: &View<'_>, index: Index) -> Check {
         let Some((next, before)) = membership::proposed(view, index) else { return Ok(()) };
         let admitted = self.chains.configured_by(before);
-        let now = membership::in_force(before, &self.chains, &self.founding);
-        // A leader that gave its own vote away may take it back: what counts is in its log.
-        let is_new = |voter: &&NodeId| !now.is_voter(**voter) && **voter != view.node;
+        let current = membership::configuration_at(before, &self.chains, &self.initial_config);
+        // A leader that demoted itself may promote itself again: its log is up to date.
+        let is_new = |voter: &&NodeId| !current.is_voter(**voter) && **voter != view.node;
         for voter in next.voters.iter().filter(is_new) {
-            let life = next.members.get(voter).map(|member| member.incarnation).unwrap_or_default();
-            let mut memories = self.memories(*voter, life);
-            let has =
-                |memory: &Memory| memory.hard_state.term > view.term || memory.holds(admitted);
-            ensure(memories.any(has), Property::Membership, || {
+            let incarnation =
+                next.members.get(voter).map(|member| member.incarnation).unwrap_or_default();
+            let mut disks = self.disks(*voter, incarnation);
+            let has = |disk: &DiskModel| disk.hard_state.term > view.term || disk.holds(admitted);
+            ensure(disks.any(has), Property::Membership, || {
                 format!(
-                    "leader {} gives node {voter} a vote, which has not caught up to {admitted}",
+                    "leader {} promotes node {voter}, which has not caught up to {admitted}",
                     view.node
                 )
             })?;
@@ -400,82 +453,97 @@ impl Checker {
         Ok(())
     }
 
-    /// What a life's disk holds, or held to its end; that of any life, if none was admitted yet.
-    fn memories(&self, node: NodeId, life: Incarnation) -> impl Iterator<Item = &Memory> {
-        let is_it = move |own: Incarnation| life == Incarnation::UNKNOWN || life == own;
-        let seen = self.nodes.get(&node).filter(|seen| is_it(seen.life)).map(|seen| &seen.memory);
-        let graves =
-            self.graves.iter().filter(move |((whose, own), _)| *whose == node && is_it(*own));
-        let graves = graves.flat_map(|(_, memory)| memory);
-        seen.into_iter().chain(graves)
+    /// The current and lost disks of one incarnation of a node, or of all its incarnations if
+    /// `incarnation` is [`Incarnation::UNKNOWN`].
+    fn disks(&self, node: NodeId, incarnation: Incarnation) -> impl Iterator<Item = &DiskModel> {
+        let is_match =
+            move |other: Incarnation| incarnation == Incarnation::UNKNOWN || incarnation == other;
+        let current = self.nodes.get(&node).filter(|tracked| is_match(tracked.incarnation));
+        let lost =
+            self.lost_disks.iter().filter(move |((id, other), _)| *id == node && is_match(*other));
+        current.map(|tracked| &tracked.disk).into_iter().chain(lost.flat_map(|(_, disks)| disks))
     }
 
-    /// What a node takes to be durable is.
-    fn check_disk(&self, seen: &Seen, view: &View<'_>) -> Check {
+    /// The entries that a node considers durable must be on its disk.
+    fn check_disk(&self, tracked: &TrackedNode, view: &View<'_>) -> Check {
         let View { node, log, .. } = *view;
         let index = log.durable();
         let Some(term) = log.term_at(index) else { return Ok(()) };
         let id = EntryId { term, index };
-        ensure(seen.memory.holds(id), Property::DurablePromises, || {
-            format!("node {node} takes {id} to be durable, but its disk holds {}", seen.memory)
+        ensure(tracked.disk.holds(id), Property::DurablePromises, || {
+            format!("node {node} considers {id} durable, but its disk holds {}", tracked.disk)
         })
     }
 
-    /// What a leader believes of a follower's log is on the follower's disk, as long as the follower is
-    /// in the leader's term.
+    /// The entry at each follower's match index must be on that follower's disk, unless the
+    /// follower has moved on to a later term.
     fn check_followers(&self, view: &View<'_>) -> Check {
         for (follower, progress) in view.leads.into_iter().flatten() {
             let index = progress.match_index;
             ensure(progress.next_index > index, Property::HonestProgress, || {
-                format!("leader {} would send node {follower} what it has", view.node)
+                format!(
+                    "leader {} has next index {} for node {follower}, not above match index \
+                     {index}",
+                    view.node, progress.next_index
+                )
             })?;
             let Some(term) = view.log.term_at(index) else { continue };
             let id = EntryId { term, index };
-            let mut memories = self.memories(*follower, progress.life);
-            let has = memories.any(|memory| memory.hard_state.term > view.term || memory.holds(id));
+            let mut disks = self.disks(*follower, progress.life);
+            let has = disks.any(|disk| disk.hard_state.term > view.term || disk.holds(id));
             ensure(has || index == Index(0), Property::HonestProgress, || {
                 let View { node, term, .. } = view;
                 format!(
-                    "leader {node} of term {term} takes {id} to be on the disk of node {follower}"
+                    "leader {node} of term {term} counts {id} as replicated on node \
+                     {follower}, whose disk lacks it"
                 )
             })?;
         }
         Ok(())
     }
 
+    /// Checks an outgoing message, and records it if it grants a vote.
     fn check_message(&mut self, view: &View<'_>, to: NodeId, message: &Message) -> Check {
-        let Some(Seen { memory, life, .. }) = self.nodes.get(&view.node).map(|seen| &**seen) else {
+        let Some(TrackedNode { disk, incarnation, .. }) =
+            self.nodes.get(&view.node).map(|tracked| &**tracked)
+        else {
             return Ok(());
         };
-        promises::check_message(view, memory, to, message)?;
+        promises::check_message(view, disk, to, message)?;
         bounds::check_message(view, to, message, &self.limits)?;
-        if let Body::RequestVoteReply { campaign, pre_vote: false, life: asked_by, refused: None } =
-            message.body
+        if let Body::RequestVoteReply {
+            campaign: term,
+            pre_vote: false,
+            life: candidate_incarnation,
+            refused: None,
+        } = message.body
         {
-            self.votes.insert((campaign, view.node, asked_by), (to, *life));
+            self.votes.insert((term, view.node, candidate_incarnation), (to, *incarnation));
         }
         Ok(())
     }
 }
 
-/// What never goes back, and what never overtakes what.
-fn check_order(seen: &Seen, view: &View<'_>) -> Check {
+/// Checks that the term and the indexes never decrease, that a vote never changes within a term,
+/// and that log base <= snapshot <= applied <= commit <= last index.
+fn check_order(tracked: &TrackedNode, view: &View<'_>) -> Check {
     let View { node, term, vote, commit, applied, snapshot, log, .. } = *view;
-    let one_vote = term > seen.term || seen.vote.is_none() || vote == seen.vote;
-    ensure(term >= seen.term && one_vote, Property::Monotonicity, || {
+    let one_vote = term > tracked.term || tracked.vote.is_none() || vote == tracked.vote;
+    ensure(term >= tracked.term && one_vote, Property::Monotonicity, || {
         format!(
             "node {node} was in term {} with {}, and is in term {term} with {}",
-            seen.term,
-            vote_words(seen.vote),
-            vote_words(vote)
+            tracked.term,
+            describe_vote(tracked.vote),
+            describe_vote(vote)
         )
     })?;
-    let forward = commit >= seen.commit && applied >= seen.applied && snapshot >= seen.snapshot;
+    let forward =
+        commit >= tracked.commit && applied >= tracked.applied && snapshot >= tracked.snapshot;
     ensure(forward, Property::Monotonicity, || {
         format!(
-            "node {node} goes back: commit {} to {commit}, applied {} to {applied}, snapshot {} to \
-             {snapshot}",
-            seen.commit, seen.applied, seen.snapshot
+            "indexes of node {node} decrease: commit {} to {commit}, applied {} to {applied}, \
+             snapshot {} to {snapshot}",
+            tracked.commit, tracked.applied, tracked.snapshot
         )
     })?;
     let last = log.last_index();
@@ -485,13 +553,13 @@ fn check_order(seen: &Seen, view: &View<'_>) -> Check {
         && commit <= last;
     ensure(in_order, Property::Order, || {
         format!(
-            "node {node} is out of order: log from {}, snapshot to {snapshot}, applied {applied}, \
-             commit {commit}, last {last}",
+            "indexes of node {node} are out of order: log base {}, snapshot {snapshot}, \
+             applied {applied}, commit {commit}, last {last}",
             log.base()
         )
     })
 }
 
-fn vote_words(vote: Option<NodeId>) -> String {
+fn describe_vote(vote: Option<NodeId>) -> String {
     vote.map_or_else(|| "no vote".to_owned(), |node| format!("a vote for node {node}"))
 }

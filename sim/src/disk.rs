@@ -1,9 +1,9 @@
-//! A disk: the real bytes of the write-ahead log, some of them synced and some not.
+//! A simulated disk that holds the real bytes of the write-ahead log (WAL).
 //!
-//! Writes wait in memory while a sync is under way, and the next sync takes all of them (group commit).
-//! A crash keeps what was synced. Of what was written and not synced, any part may have reached the
-//! disk, in any order, since a page cache writes back as it likes; only a snapshot, which is synced
-//! before the record that names it, is there as a whole or not at all.
+//! Writes queue in memory while an fsync is in flight, and the next fsync covers all of them (group
+//! commit). A crash keeps synced data. Any part of the unsynced data may survive, because a page
+//! cache writes back in any order. Snapshots are the exception: each is synced before the record
+//! that refers to it, so it survives completely or not at all.
 
 mod corruption;
 mod files;
@@ -18,64 +18,64 @@ use raft_core::time::Instant;
 use raft_core::wal::{Op, Owner, Replayed, Snapshot, Tail, Wal, Write, snapshot};
 use std::time::Duration;
 
-/// Bytes that reach a disk as a whole or not at all.
+/// The unit of atomic writes.
 const SECTOR_BYTES: usize = 512;
 
-/// After how long without a write the newest record is marked, as the native node does it.
-const MARK_AFTER: Duration = Duration::from_millis(100);
+/// The idle time after which a sync marker is appended to the log, as in the native node.
+const SYNC_MARKER_DELAY: Duration = Duration::from_millis(100);
 
-/// A data directory and what is on its way there.
+/// A node's data directory and its writes in flight.
 #[derive(Clone, Debug)]
 pub(crate) struct Disk {
     owner: Owner,
     segment_bytes: u64,
-    /// What is there after a crash, whatever else is.
+    /// The files that are guaranteed to survive a crash.
     synced: Files,
-    /// Carried out since the last sync, in order.
+    /// The operations issued since the last sync, in order.
     unsynced: Vec<Op>,
-    /// The newest write among those, if a sync is under way.
+    /// The latest write that the sync in flight covers, if there is such a sync.
     syncing: Option<WriteSeq>,
-    /// Writes that wait for the sync under way to end.
+    /// Writes queued for the next sync.
     waiting: Vec<Write>,
-    /// What was on its way when the power failed.
+    /// The operations that were unsynced at the last crash.
     interrupted: Vec<Op>,
-    /// Files that are needed no more, and go after the sync.
+    /// A pending [`Op::Retire`], executed with the next sync or sync marker.
     retiring: Option<(u64, Option<EntryId>)>,
-    /// Only while the node is up.
+    /// The WAL writer; `None` while the node is down.
     wal: Option<Wal>,
-    /// Since when nothing was written, and the node did not stand still.
-    at_rest_since: Instant,
-    /// What the next mark will say of commits.
+    /// The time of the last sync, start or resumption from a pause.
+    idle_since: Instant,
+    /// The commit index that the next sync marker will record.
     commit: Index,
-    /// What it held at an earlier time of this life.
-    copy: Option<Box<Files>>,
-    /// Some of its bytes are not what was written, and no start has noticed so far.
-    is_damaged: bool,
+    /// An earlier copy of this incarnation's files.
+    backup: Option<Box<Files>>,
+    /// Whether corruption was injected since the node last started.
+    is_corrupt: bool,
 }
 
-/// What is in a directory.
+/// The result of reading a data directory without modifying it.
 pub(crate) struct Found {
     pub(crate) durable: Durable,
-    /// The snapshot, with the state that it holds.
+    /// The latest snapshot, including its store.
     pub(crate) snapshot: Option<Snapshot>,
     replayed: Replayed,
 }
 
-/// What a starting node finds.
+/// The state that a node starts with.
 pub(crate) struct Recovered {
     pub(crate) durable: Durable,
-    /// To be loaded.
+    /// The snapshot to load.
     pub(crate) snapshot: Option<Snapshot>,
-    /// Whether there were traces of a write that was never confirmed.
+    /// Whether the log ended in a torn write.
     pub(crate) torn: bool,
-    /// Whether such traces were left that would be read as soon as the write before them is repeated.
+    /// Whether recovery left a stale record behind; see [`Disk::has_stale_record`].
     pub(crate) is_haunted: bool,
 }
 
 impl Disk {
-    /// An empty directory, in which a life begins.
-    pub(crate) fn new(owner: Owner, segment_bytes: u64, is_founder: bool) -> Self {
-        let identity = Identity { is_founder, ..Identity::default() };
+    /// An empty data directory for a new incarnation.
+    pub(crate) fn new(owner: Owner, segment_bytes: u64, is_initial_member: bool) -> Self {
+        let identity = Identity { is_initial_member, ..Identity::default() };
         Self {
             owner,
             segment_bytes,
@@ -86,62 +86,62 @@ impl Disk {
             interrupted: Vec::new(),
             retiring: None,
             wal: None,
-            at_rest_since: Instant(0),
+            idle_since: Instant(0),
             commit: Index(0),
-            copy: None,
-            is_damaged: false,
+            backup: None,
+            is_corrupt: false,
         }
     }
 
-    /// The salt of the log's checksums, another for each life.
+    /// The salt of the log's checksums, which differs between incarnations.
     fn salt(&self) -> u32 {
         self.owner.incarnation.0 as u32
     }
 
-    /// The life that is led here.
+    /// The incarnation that owns the directory.
     pub(crate) fn life(&self) -> Incarnation {
         self.owner.incarnation
     }
 
-    /// How often a node was started in this life.
+    /// The number of times that this incarnation has started.
     pub(crate) fn starts(&self) -> u64 {
         self.synced.identity.starts
     }
 
-    /// Whether this life was begun with the addresses that the cluster was founded with.
+    /// Whether this incarnation was created with the list of initial members.
     pub(crate) fn is_founder(&self) -> bool {
-        self.synced.identity.is_founder
+        self.synced.identity.is_initial_member
     }
 
-    /// Whether bytes were damaged since the last start.
+    /// Whether corruption was injected since the node last started.
     pub(crate) fn is_damaged(&self) -> bool {
-        self.is_damaged
+        self.is_corrupt
     }
 
-    /// The same disk with nothing on it: another life begins there.
-    pub(crate) fn wiped(&self, life: Incarnation, is_founder: bool) -> Self {
-        let owner = Owner { incarnation: life, ..self.owner };
-        Self::new(owner, self.segment_bytes, is_founder)
+    /// An empty disk for a new incarnation of the same node.
+    pub(crate) fn wiped(&self, incarnation: Incarnation, is_initial_member: bool) -> Self {
+        let owner = Owner { incarnation: incarnation, ..self.owner };
+        Self::new(owner, self.segment_bytes, is_initial_member)
     }
 
-    /// Keeps a copy of what is synced now.
+    /// Takes a backup of the synced files.
     pub(crate) fn keep_copy(&mut self) {
-        self.copy = Some(Box::new(self.synced.clone()));
+        self.backup = Some(Box::new(self.synced.clone()));
     }
 
-    /// The disk as it was when the copy was made; `None` if there is none.
+    /// A disk restored from the backup, or `None` if no backup was taken.
     pub(crate) fn put_back(&self) -> Option<Self> {
-        let copy = self.copy.as_deref()?;
-        let synced = copy.clone();
-        Some(Self { synced, copy: self.copy.clone(), ..self.wiped(self.life(), false) })
+        let backup = self.backup.as_deref()?;
+        let synced = backup.clone();
+        Some(Self { synced, backup: self.backup.clone(), ..self.wiped(self.life(), false) })
     }
 
-    /// Reads the disk and changes nothing. Fails, in words, if something that was written is not there.
+    /// Reads the directory without modifying it. The error describes what is corrupt or missing.
     pub(crate) fn look(&self) -> Result<Found, String> {
-        if self.synced.identity.is_damaged {
-            return Err("its identity file is not what was written".to_owned());
+        if self.synced.identity.is_corrupt {
+            return Err("its identity file is corrupt".to_owned());
         }
-        let mut replayed = self.synced.replay(self.salt()).map_err(|damage| damage.to_string())?;
+        let mut replayed = self.synced.replay(self.salt()).map_err(|error| error.to_string())?;
         let snapshot = match &replayed.snapshot {
             None => None,
             Some(meta) => {
@@ -151,7 +151,7 @@ impl Disk {
                 let snapshot = snapshot::decode(bytes);
                 let snapshot = snapshot.map_err(|error| format!("snapshot {last} is {error}"))?;
                 if snapshot.meta != *meta {
-                    return Err(format!("snapshot {last} is that of another entry"));
+                    return Err(format!("snapshot {last} does not match its log record"));
                 }
                 Some(snapshot)
             }
@@ -162,7 +162,7 @@ impl Disk {
         Ok(Found { durable, snapshot, replayed })
     }
 
-    /// Goes on with what was found, and clears the traces of writes that were never confirmed.
+    /// Opens the WAL for writing. Erases a torn tail and deletes unreferenced snapshots.
     pub(crate) fn open(
         &mut self,
         now: Instant,
@@ -172,107 +172,115 @@ impl Disk {
         let Found { durable, snapshot, replayed } = found;
         self.wal = Some(Wal::resume(self.owner, self.salt(), self.segment_bytes, &replayed));
         self.synced.identity.starts += 1;
-        (self.at_rest_since, self.is_damaged) = (now, false);
+        (self.idle_since, self.is_corrupt) = (now, false);
         let tail = &replayed.tail;
         sometimes.hit_if(tail.torn, Point::TornTail);
         if tail.torn {
             self.synced.repair(tail);
         }
         let last = replayed.snapshot.as_ref().map(|meta| meta.last);
-        let is_named = |name: &EntryId| Some(*name) == last;
-        sometimes.hit_if(!self.synced.snapshots.keys().all(is_named), Point::SnapshotNotNamed);
-        self.synced.snapshots.retain(|name, _| is_named(name));
-        let is_haunted = self.is_haunted(tail);
+        let is_referenced = |name: &EntryId| Some(*name) == last;
+        sometimes
+            .hit_if(!self.synced.snapshots.keys().all(is_referenced), Point::SnapshotUnreferenced);
+        self.synced.snapshots.retain(|name, _| is_referenced(name));
+        let is_haunted = self.has_stale_record(tail);
         self.interrupted.clear();
         Recovered { durable, snapshot, torn: tail.torn, is_haunted }
     }
 
-    /// Whether a write that was not confirmed comes back once the one before it, which was not either, is made
-    /// again just as it was.
-    fn is_haunted(&self, tail: &Tail) -> bool {
+    /// Whether an unsynced record survives beyond the end of the log, where it would become valid
+    /// again if the lost write before it were repeated byte for byte.
+    fn has_stale_record(&self, tail: &Tail) -> bool {
         let end = tail.segments.last().map(|(number, _)| (*number, tail.offset));
-        let is_next = |op: &&Op| matches!(op, Op::Write { number, offset, .. } if Some((*number, *offset)) == end);
+        let is_next = |op: &&Op| match op {
+            Op::Write { number, offset, .. } => Some((*number, *offset)) == end,
+            _ => false,
+        };
         let Some(next) = self.interrupted.iter().find(is_next) else { return false };
         let mut again = self.synced.clone();
-        again.carry_out(next.clone());
+        again.execute(next.clone());
         let length = written(next).len() as u64;
         again.replay(self.salt()).is_ok_and(|replayed| replayed.tail.offset > tail.offset + length)
     }
 
-    /// Takes a write in. It becomes durable with the next sync that begins.
+    /// Queues a write for the next sync.
     pub(crate) fn write(&mut self, write: Write) {
         self.waiting.push(write);
     }
 
-    /// Begins a sync of all that waits, if none is under way and something does. Returns whether.
+    /// Starts a sync of all queued writes. Returns false if there are none or a sync is in flight.
     pub(crate) fn begin_sync(&mut self, sometimes: &mut Sometimes) -> bool {
         let (None, Some(last)) = (self.syncing, self.waiting.last()) else { return false };
         self.syncing = Some(last.seq);
         sometimes.hit_if(self.waiting.len() > 1, Point::GroupCommit);
         self.retire();
-        let wal = self.wal.as_mut().expect("a node that writes is up");
+        let wal = self.wal.as_mut().expect("only a running node writes");
         for write in self.waiting.drain(..) {
             self.unsynced.extend(wal.append(&write));
         }
         true
     }
 
-    /// Ends the sync under way: returns the newest write that is durable now.
+    /// Completes the sync in flight and returns the latest write that is now durable.
     pub(crate) fn finish_sync(&mut self, now: Instant, sometimes: &mut Sometimes) -> WriteSeq {
-        self.carry_out(sometimes);
-        self.at_rest_since = now;
-        self.syncing.take().expect("a sync is under way")
+        self.persist(sometimes);
+        self.idle_since = now;
+        self.syncing.take().expect("a sync is in flight")
     }
 
-    fn carry_out(&mut self, sometimes: &mut Sometimes) {
+    fn persist(&mut self, sometimes: &mut Sometimes) {
         for op in self.unsynced.drain(..) {
-            self.synced.notice(&op, self.segment_bytes, sometimes);
+            self.synced.record_coverage(&op, self.segment_bytes, sometimes);
             match op {
                 Op::Retire { segment, snapshot } => self.retiring = Some((segment, snapshot)),
-                op => self.synced.carry_out(op),
+                op => self.synced.execute(op),
             }
         }
-        self.wal.as_mut().expect("a node that syncs is up").synced();
+        self.wal.as_mut().expect("only a running node syncs").synced();
     }
 
     fn retire(&mut self) {
         if let Some((segment, snapshot)) = self.retiring.take() {
-            self.synced.carry_out(Op::Retire { segment, snapshot });
+            self.synced.execute(Op::Retire { segment, snapshot });
         }
     }
 
-    /// Entries up to `commit` are committed and durable, which the mark will say unless it was made before.
+    /// Sets the commit index for the next sync marker. Ignored once the disk has been idle for
+    /// [`SYNC_MARKER_DELAY`], because a real node would have written the sync marker already.
     pub(crate) fn note_commit(&mut self, now: Instant, commit: Index) {
-        if now - self.at_rest_since < MARK_AFTER {
+        if now - self.idle_since < SYNC_MARKER_DELAY {
             self.commit = commit;
         }
     }
 
-    /// Does what a disk does that has nothing to write: old files go, and after a while the newest record
-    /// is marked, so that damage to it can be told from a torn tail. Nobody waits for a mark, so it is made
-    /// when somebody is about to see it: before a write, and before anything happens to the disk.
+    /// Catches up on an idle disk's background work. After [`SYNC_MARKER_DELAY`] it retires old
+    /// files and appends a sync marker, which lets recovery tell corruption of the last record from
+    /// a torn tail.
+    ///
+    /// Nothing waits for a sync marker, so it needs no timer: the simulator calls this lazily,
+    /// before a write or a disk fault.
     pub(crate) fn rest(&mut self, now: Instant, sometimes: &mut Sometimes) {
-        let is_at_rest = self.syncing.is_none() && now - self.at_rest_since >= MARK_AFTER;
-        let Some(wal) = self.wal.as_mut().filter(|_| is_at_rest) else { return };
+        let is_idle = self.syncing.is_none() && now - self.idle_since >= SYNC_MARKER_DELAY;
+        let Some(wal) = self.wal.as_mut().filter(|_| is_idle) else { return };
         self.unsynced = wal.mark(self.commit).unwrap_or_default();
         if !self.unsynced.is_empty() {
-            sometimes.hit(Point::Marked);
+            sometimes.hit(Point::SyncMarkerWritten);
             self.retire();
-            self.carry_out(sometimes);
+            self.persist(sometimes);
         }
     }
 
-    /// The disk was not looked after up to now: no mark was made.
+    /// Restarts the idle timer after a pause, during which the node could not write a sync marker.
     pub(crate) fn did_not_rest(&mut self, now: Instant) {
-        self.at_rest_since = now;
+        self.idle_since = now;
     }
 
-    /// Whether anything is on its way to the disk.
+    /// Whether any write is queued or being synced.
     pub(crate) fn has_writes_under_way(&self) -> bool {
         self.syncing.is_some() || !self.waiting.is_empty()
     }
 
-    /// The power fails. What was written and not synced is lost, kept, or something between.
+    /// Simulates a power failure. Unsynced data is lost, kept or partly kept, at random.
     pub(crate) fn crash(&mut self, random: &mut Random) {
         self.wal = None;
         self.syncing = None;
@@ -282,46 +290,52 @@ impl Disk {
         }
         let ops = std::mem::take(&mut self.unsynced);
         self.interrupted.clone_from(&ops);
-        let carried_out = random.between(0, ops.len() as u64) as usize;
-        let fate =
-            random.pick(&[Fate::Lost, Fate::Kept, Fate::Torn, Fate::Scattered, Fate::Unnamed]);
-        let torn = random.below(carried_out as u64) as usize;
-        for (number, op) in ops.into_iter().take(carried_out).enumerate() {
-            match (fate, &op) {
-                // What a sync must come before has not happened; what brings its own has.
+        let issued = random.between(0, ops.len() as u64) as usize;
+        let mode = random.pick(&[
+            CrashMode::Lost,
+            CrashMode::Kept,
+            CrashMode::Torn,
+            CrashMode::Scattered,
+            CrashMode::NewFilesLost,
+        ]);
+        let torn = random.below(issued as u64) as usize;
+        for (number, op) in ops.into_iter().take(issued).enumerate() {
+            match (mode, &op) {
+                // Files are retired only after the sync, which never finished. A snapshot has its
+                // own sync.
                 (_, Op::Retire { .. }) => {}
-                (_, Op::StoreSnapshot(_)) | (Fate::Kept, _) => self.synced.carry_out(op),
-                (Fate::Lost, _) | (Fate::Unnamed, Op::OpenSegment { .. }) => {}
-                (Fate::Unnamed, _) => self.synced.carry_out(op),
-                (Fate::Torn, _) if number > torn => {}
-                (Fate::Torn, _) if number < torn => self.synced.carry_out(op),
-                (Fate::Torn, _) => {
+                (_, Op::StoreSnapshot(_)) | (CrashMode::Kept, _) => self.synced.execute(op),
+                (CrashMode::Lost, _) | (CrashMode::NewFilesLost, Op::OpenSegment { .. }) => {}
+                (CrashMode::NewFilesLost, _) => self.synced.execute(op),
+                (CrashMode::Torn, _) if number > torn => {}
+                (CrashMode::Torn, _) if number < torn => self.synced.execute(op),
+                (CrashMode::Torn, _) => {
                     let kept = random.below(1 << 16) as usize % (written(&op).len() + 1);
-                    self.synced.carry_out_some(op, |at| at < kept);
+                    self.synced.execute_partially(op, |at| at < kept);
                 }
-                (Fate::Scattered, Op::OpenSegment { .. }) if random.chance(300_000) => {}
-                (Fate::Scattered, _) => {
+                (CrashMode::Scattered, Op::OpenSegment { .. }) if random.chance(300_000) => {}
+                (CrashMode::Scattered, _) => {
                     let sectors = written(&op).end / SECTOR_BYTES + 1;
                     let start = written(&op).start;
                     let kept: Vec<bool> = (0..sectors).map(|_| random.chance(500_000)).collect();
-                    self.synced.carry_out_some(op, |at| kept[(start + at) / SECTOR_BYTES]);
+                    self.synced.execute_partially(op, |at| kept[(start + at) / SECTOR_BYTES]);
                 }
             }
         }
     }
 }
 
-/// What becomes of what was written and not synced.
+/// What a crash does to the unsynced writes.
 #[derive(Clone, Copy, Debug)]
-enum Fate {
+enum CrashMode {
     Lost,
     Kept,
-    /// What came first is there, the last of it cut off at any byte.
+    /// A prefix survives, cut at an arbitrary byte.
     Torn,
-    /// Any sectors are there.
+    /// A random subset of the sectors survives.
     Scattered,
-    /// All bytes are there, but not the names of new files.
-    Unnamed,
+    /// All data survives, but the directory entries of new files do not.
+    NewFilesLost,
 }
 
 #[cfg(test)]
@@ -334,7 +348,7 @@ mod tests {
     fn disk_with_a_hole() -> Disk {
         let owner = Owner { cluster: ClusterId(1), node: NodeId(1), incarnation: Incarnation(1) };
         let mut disk = Disk::new(owner, 4 << 10, true);
-        let found = disk.look().expect("nothing is there");
+        let found = disk.look().expect("an empty disk is readable");
         disk.open(Instant(0), found, &mut Sometimes::default());
         for term in [1, 2] {
             let hard_state = Some(HardState { term: Term(term), vote: None });
@@ -343,24 +357,24 @@ mod tests {
         disk.begin_sync(&mut Sometimes::default());
         disk.interrupted = std::mem::take(&mut disk.unsynced);
         let lost = disk.interrupted.iter().position(|op| matches!(op, Op::Write { .. }));
-        for (place, op) in disk.interrupted.clone().into_iter().enumerate() {
-            if Some(place) != lost {
-                disk.synced.carry_out(op);
+        for (position, op) in disk.interrupted.clone().into_iter().enumerate() {
+            if Some(position) != lost {
+                disk.synced.execute(op);
             }
         }
         disk
     }
 
     #[test]
-    fn a_torn_tail_that_is_left_is_reported() {
-        let is_haunted = |mend: fn(&mut Tail)| {
+    fn an_unrepaired_torn_tail_is_reported() {
+        let has_stale_record = |adjust: fn(&mut Tail)| {
             let mut disk = disk_with_a_hole();
-            let mut found = disk.look().expect("a torn tail is no damage");
+            let mut found = disk.look().expect("a torn tail is not corruption");
             assert!(found.replayed.tail.torn);
-            mend(&mut found.replayed.tail);
+            adjust(&mut found.replayed.tail);
             disk.open(Instant(1), found, &mut Sometimes::default()).is_haunted
         };
-        assert!(!is_haunted(|_| ()));
-        assert!(is_haunted(|tail| tail.torn = false));
+        assert!(!has_stale_record(|_| ()));
+        assert!(has_stale_record(|tail| tail.torn = false));
     }
 }

@@ -1,5 +1,8 @@
-//! Whether a history could have been the work of one store that does one thing at a time. For histories
-//! of the simulator and of real processes alike.
+//! Linearizability checking for histories of key-value operations, recorded from the simulator or
+//! from real processes.
+//!
+//! [`check`] needs only the history and searches for a linearization. [`certificate`] is much
+//! faster, but needs the committed log.
 
 pub mod certificate;
 mod search;
@@ -16,42 +19,42 @@ use std::fmt;
 /// One operation of a client on one key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operation {
-    /// Who.
+    /// The client that issued the operation.
     pub client: u64,
-    /// On which key.
+    /// The key that it reads or writes.
     pub key: Bytes,
-    /// What.
+    /// The request.
     pub call: Call,
-    /// When it began. All times of a history are of one clock, in any unit.
+    /// The invocation time. All times in a history come from one clock, in any unit.
     pub invoked: u64,
-    /// When its outcome became known. `None`: it is not known, and a write may take effect at any time
-    /// after `invoked`, or never.
+    /// The completion time. `None` means that the outcome is unknown: a write may take effect at
+    /// any time after `invoked`, or never.
     pub returned: Option<u64>,
-    /// The outcome; `None` if it is not known, or if `returned` is set and certainly nothing was done.
+    /// The outcome. `None` means unknown, or, if `returned` is set, definitely not executed.
     pub result: Option<Outcome>,
 }
 
-/// What is asked.
+/// A client's request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Call {
-    /// Give the key a value.
+    /// Sets the key.
     Set {
-        /// The value.
+        /// The new value.
         value: Bytes,
-        /// Only if this holds.
+        /// The write's precondition.
         condition: Condition,
     },
-    /// Remove the key.
+    /// Deletes the key.
     Delete {
-        /// Only if this holds.
+        /// The write's precondition.
         condition: Condition,
     },
-    /// Read the key.
+    /// Reads the key.
     Get,
 }
 
 impl Call {
-    /// The call that asks for `write`.
+    /// The call that corresponds to `write`.
     pub fn of(write: &Write) -> Self {
         match write.clone() {
             Write::Set { value, condition, .. } => Self::Set { value, condition },
@@ -60,12 +63,12 @@ impl Call {
     }
 }
 
-/// What is answered.
+/// The response to a [`Call`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// The write took effect.
     Written {
-        /// Its revision.
+        /// The revision of the write.
         revision: Index,
         /// Whether the key existed before.
         existed: bool,
@@ -75,40 +78,43 @@ pub enum Outcome {
         /// The key's revision, if it existed.
         revision: Option<Index>,
     },
-    /// The key's value.
+    /// The read found the key.
     Value {
         /// The value.
         value: Bytes,
         /// The revision that set it.
         revision: Index,
     },
-    /// The key does not exist.
+    /// The read did not find the key.
     NotFound,
 }
 
-/// Why a history is not known to be linearizable.
+/// The reason why a history could not be shown to be linearizable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Violation {
-    /// No order of the operations on a key explains their outcomes.
+    /// The operations on one key have no linearization.
     Impossible {
         /// The key.
         key: Bytes,
-        /// As many operations as some order explains, in that order.
+        /// The longest prefix of a linearization that the search found.
         explained: Vec<Operation>,
-        /// An operation that returned before any of those left out began, and that cannot come next.
+        /// The earliest-returning operation outside that prefix. It cannot be linearized next.
         stuck: Box<Operation>,
     },
-    /// The search took too long, and nothing is known.
+    /// The search exceeded its step limit, so the history may or may not be linearizable.
     Undecided {
         /// The key.
         key: Bytes,
-        /// How many operations there are on it.
+        /// The number of operations on the key.
         operations: usize,
     },
 }
 
-/// Whether the operations on each key can be put in an order that respects real time and explains every
-/// outcome (Wing and Gong's search, with Lowe's memory of states it has been in).
+/// Checks that the operations on each key have an order that respects real time and explains every
+/// outcome. Uses Wing and Gong's search with Lowe's memoization of visited states.
+///
+/// # Errors
+/// Returns the first key that is not linearizable, or for which the search gave up.
 pub fn check<'a>(history: impl IntoIterator<Item = &'a Operation>) -> Result<(), Violation> {
     let mut keys: BTreeMap<&Bytes, Vec<&Operation>> = BTreeMap::new();
     for operation in history.into_iter().filter(|operation| may_have_effect(operation)) {
@@ -117,7 +123,8 @@ pub fn check<'a>(history: impl IntoIterator<Item = &'a Operation>) -> Result<(),
     keys.into_iter().try_for_each(|(key, operations)| Search::new(operations).run(key))
 }
 
-/// Reads without an outcome, and writes that certainly failed, explain nothing and need no explanation.
+/// False for failed reads and for writes that were definitely not executed: neither constrains the
+/// order.
 fn may_have_effect(operation: &Operation) -> bool {
     let unknown_write = operation.returned.is_none() && operation.call != Call::Get;
     operation.result.is_some() || unknown_write
@@ -128,18 +135,18 @@ impl fmt::Display for Violation {
         match self {
             Self::Impossible { key, explained, stuck } => {
                 let key = Short(key);
-                write!(f, "no order of the operations on {key} explains them; after")?;
-                // The end of the order shows what the next one ran into.
+                write!(f, "the operations on {key} are not linearizable; after")?;
+                // The last few operations are enough to show the conflict.
                 let shown = explained.len().saturating_sub(6);
                 for operation in &explained[shown..] {
                     write!(f, " [{operation}]")?;
                 }
-                write!(f, " there is no room for [{stuck}]")
+                write!(f, ", [{stuck}] cannot come next")
             }
             Self::Undecided { key, operations } => write!(
                 f,
-                "too many orders of {operations} operations on {}; use more keys, or fewer operations \
-                 of unknown outcome",
+                "too many possible orders of {operations} operations on {}; use more keys, or \
+                 fewer operations of unknown outcome",
                 Short(key)
             ),
         }
@@ -153,7 +160,7 @@ impl fmt::Display for Operation {
         write!(f, "client {} from {}", self.client, self.invoked)?;
         match self.returned {
             Some(returned) => write!(f, " to {returned}: ")?,
-            None => write!(f, " on: ")?,
+            None => write!(f, " onwards: ")?,
         }
         match &self.call {
             Call::Set { value, condition } => {
@@ -164,15 +171,17 @@ impl fmt::Display for Operation {
         }
         match &self.result {
             Some(Outcome::Written { revision, existed }) => {
-                let name = if *existed { "over" } else { "anew" };
-                write!(f, " -> written {name} at {revision}")
+                let key = if *existed { "existed" } else { "was absent" };
+                write!(f, " -> written at revision {revision}, key {key}")
             }
             Some(Outcome::ConditionFailed { revision: Some(revision) }) => {
-                write!(f, " -> failed, at {revision}")
+                write!(f, " -> condition failed, key at revision {revision}")
             }
-            Some(Outcome::ConditionFailed { revision: None }) => write!(f, " -> failed, absent"),
+            Some(Outcome::ConditionFailed { revision: None }) => {
+                write!(f, " -> condition failed, key absent")
+            }
             Some(Outcome::Value { value, revision }) => {
-                write!(f, " -> {} of {revision}", Short(value))
+                write!(f, " -> {} at revision {revision}", Short(value))
             }
             Some(Outcome::NotFound) => write!(f, " -> not found"),
             None => write!(f, " -> unknown"),
@@ -184,7 +193,7 @@ impl fmt::Display for Operation {
 mod tests {
     use super::*;
 
-    /// Client `client` sets the key from `invoked` to `returned`, and it becomes revision `revision`.
+    /// A successful set that runs from `times.0` to `times.1` and creates `revision`.
     fn set(client: u64, value: &'static str, times: (u64, u64), revision: u64) -> Operation {
         let existed = revision > 1;
         Operation {
@@ -238,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_history_in_turn_is_accepted() {
+    fn a_sequential_history_is_accepted() {
         accepts(&[
             get(1, (0, 1), None),
             set(1, "a", (2, 3), 1),
@@ -264,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_that_go_back_are_rejected() {
+    fn non_monotonic_reads_are_rejected() {
         rejects(&[
             set(1, "a", (0, 1), 1),
             set(1, "b", (2, 20), 2),
@@ -279,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_from_nowhere_is_rejected() {
+    fn a_read_of_an_unwritten_value_is_rejected() {
         rejects(&[get(2, (2, 3), Some(("a", 1)))]);
     }
 
@@ -289,13 +298,13 @@ mod tests {
         let mut delete = set(2, "", (2, 3), 2);
         delete.call = Call::Delete { condition: Condition::Any };
         rejects(&[set(1, "a", (0, 1), 1), delete, get(3, (4, 5), Some(("a", 3)))]);
-        // The second of two conditional writes was refused because of its own first time.
+        // A retried conditional write failed because its first attempt had taken effect.
         let own = only_if(set(1, "a", (0, 1), 1), Condition::Absent, failed(Some(1)));
         rejects(&[own]);
     }
 
     #[test]
-    fn conditions_are_judged_by_the_state_they_met() {
+    fn conditions_are_checked_against_the_current_state() {
         let first = set(1, "a", (0, 1), 1);
         let swapped = Outcome::Written { revision: Index(2), existed: true };
         let current = Condition::Revision(Index(1));
@@ -316,31 +325,31 @@ mod tests {
         let write = unknown(set(1, "a", (0, 0), 1));
         accepts(&[write.clone(), get(2, (5, 6), None)]);
         accepts(&[write.clone(), get(2, (5, 6), None), get(2, (7, 8), Some(("a", 4)))]);
-        // But only once, and not before it was asked for.
+        // It takes effect at most once, and not before it was invoked.
         let back = [get(2, (5, 6), Some(("a", 4))), get(2, (7, 8), None)];
         rejects(&[&[write][..], &back].concat());
         rejects(&[unknown(set(1, "a", (9, 9), 1)), get(2, (5, 6), Some(("a", 4)))]);
     }
 
     #[test]
-    fn an_operation_that_certainly_failed_needs_no_explanation() {
-        let mut refused = set(1, "a", (0, 1), 1);
-        refused.result = None;
-        accepts(&[refused.clone(), get(2, (2, 3), None)]);
-        rejects(&[refused, get(2, (2, 3), Some(("a", 1)))]);
+    fn an_operation_that_was_not_executed_has_no_effect() {
+        let mut not_executed = set(1, "a", (0, 1), 1);
+        not_executed.result = None;
+        accepts(&[not_executed.clone(), get(2, (2, 3), None)]);
+        rejects(&[not_executed, get(2, (2, 3), Some(("a", 1)))]);
     }
 
     #[test]
-    fn keys_do_not_explain_each_other() {
+    fn keys_are_independent() {
         let mut other = get(2, (2, 3), Some(("a", 1)));
         other.key = "other".into();
         rejects(&[set(1, "a", (0, 1), 1), other]);
     }
 
     #[test]
-    fn a_search_without_end_is_no_pass() {
-        // Swaps of unknown outcome, each of which could come after any other, and at the end a read of
-        // what none of them wrote.
+    fn a_search_that_exceeds_its_limit_is_undecided() {
+        // Compare-and-swaps of unknown outcome that can chain in many orders, then a read of a
+        // value that none of them wrote.
         let swap = |n: u64| {
             let condition = Condition::Value(format!("{}", n % 16).into());
             let call = Call::Set { value: format!("{}", n / 16).into(), condition };

@@ -1,4 +1,4 @@
-//! Whatever can fill up has a bound, and keeps it.
+//! Checks that sessions, logs, messages and in-flight data stay within their [`Limits`].
 
 use crate::checker::view::View;
 use crate::checker::violation::{Check, Property, ensure};
@@ -9,60 +9,61 @@ use raft_core::raft::progress::{Mode, Progress};
 use raft_core::wal::Write;
 use std::collections::BTreeMap;
 
-/// What a node keeps: sessions, and the log since its snapshot.
+/// Checks the number of sessions, and the log's growth since the last snapshot.
 pub(super) fn check_node(view: &View<'_>, disk_is_full: bool, limits: &Limits) -> Check {
     let node = view.node;
     let sessions = view.store.sessions().len();
     ensure(sessions <= limits.sessions_max.max(1), Property::Bounds, || {
-        format!("node {node} remembers {sessions} sessions")
+        format!("node {node} has {sessions} sessions, more than the limit")
     })?;
     let entries = view.applied.0.saturating_sub(view.snapshot.index.0);
-    let most = limits.snapshot_log_entries.saturating_mul(4);
-    // A node that joined takes its first snapshot when it knows who belonged to the cluster then.
+    let limit = limits.snapshot_log_entries.saturating_mul(4);
+    // A node that joined cannot take its first snapshot until it has applied a configuration.
     let is_first = view.snapshot.index == Index(0);
-    // A full disk takes no snapshot either.
-    if is_first || disk_is_full || entries < most {
+    // A node with a full disk takes no snapshots.
+    if is_first || disk_is_full || entries < limit {
         return Ok(());
     }
-    // A follower that has got much of a snapshot would get it once more.
+    // A leader may postpone compaction while the log is smaller than the part of a snapshot that a
+    // follower has already received: a newer snapshot would restart that transfer.
     let since =
         (view.snapshot.index.next().0..=view.applied.0).filter_map(|i| view.log.entry(Index(i)));
     let bytes = since.map(Entry::size).sum::<usize>() as u64;
-    let got =
+    let transferred =
         view.leads.into_iter().flat_map(BTreeMap::values).filter_map(|p| p.snapshot_bytes).max();
-    ensure(bytes < got.unwrap_or_default(), Property::Bounds, || {
+    ensure(bytes < transferred.unwrap_or_default(), Property::Bounds, || {
         format!("the log of node {node} has grown by {entries} entries since its snapshot")
     })
 }
 
-/// What a node has handed to its disk.
-pub(super) fn check_writes(node: NodeId, under_way: usize, limits: &Limits) -> Check {
-    ensure(under_way <= limits.writes_max, Property::Bounds, || {
-        format!("node {node} has {under_way} writes under way")
+/// Checks the number of disk writes in flight.
+pub(super) fn check_writes(node: NodeId, in_flight: usize, limits: &Limits) -> Check {
+    ensure(in_flight <= limits.writes_max, Property::Bounds, || {
+        format!("node {node} has {in_flight} disk writes in flight, more than the limit")
     })
 }
 
-/// What a full disk is given. Its reserve is for what is small: terms, votes, and configurations.
+/// A full disk must get no commands: its reserve is for terms, votes and configurations.
 pub(super) fn check_reserve(view: &View<'_>, write: &Write) -> Check {
     let commands = write.entries.iter().filter(|e| matches!(e.payload, Payload::Command(_)));
     let count = commands.count();
     ensure(!view.disk_is_full || count == 0, Property::Bounds, || {
-        format!("node {} gives its full disk {count} commands", view.node)
+        format!("node {} writes {count} commands to its full disk", view.node)
     })
 }
 
-/// What a leader has accepted ahead of what is committed. The last command may go beyond the limit.
+/// Checks backpressure on a leader's uncommitted commands. The last one may exceed the limit.
 pub(super) fn check_uncommitted(view: &View<'_>, limits: &Limits) -> Check {
     let own = (view.commit.next().0..=view.log.last_index().0)
         .filter_map(|index| view.log.entry(Index(index)))
         .filter(|e| e.term == view.term && matches!(e.payload, Payload::Command(_)));
     let (bytes, last) = own.fold((0, 0), |(sum, _), entry| (sum + entry.size(), entry.size()));
     ensure(bytes - last <= limits.uncommitted_bytes_max, Property::Bounds, || {
-        format!("leader {} has accepted {bytes} bytes that are not committed", view.node)
+        format!("leader {} has accepted {bytes} uncommitted bytes, more than the limit", view.node)
     })
 }
 
-/// What goes into a message, and what is under way to one follower.
+/// Checks the size of a message, and the bytes in flight to its recipient.
 pub(super) fn check_message(
     view: &View<'_>,
     to: NodeId,
@@ -79,28 +80,32 @@ pub(super) fn check_message(
                 format!("leader {node} sends {} entries of {bytes} bytes at once", entries.len())
             })?;
             let progress = view.leads.and_then(|followers| followers.get(&to));
-            // One that turned out to have lost its data is counted anew, in the same step or soon. Small
-            // entries for a full disk go with a question, and where the logs agree is not known then.
+            // Skip a follower that lost its data, whose progress is reset in this step or soon
+            // after. Also skip probes: they may carry small entries to a full disk while the match
+            // index is unknown.
             let is_counted =
                 |p: &&Progress| p.stream == *stream && !p.lost && p.mode == Mode::Replicate;
             let Some(progress) = progress.filter(is_counted) else { return Ok(()) };
             let before = (progress.match_index.next().0..=prev.index.0)
                 .filter_map(|index| view.log.entry(Index(index)));
-            let under_way: usize = before.map(Entry::size).sum();
-            ensure(under_way <= limits.append_window_bytes_max, Property::Bounds, || {
-                format!("leader {node} sends more while {under_way} bytes are under way to {to}")
+            let in_flight: usize = before.map(Entry::size).sum();
+            ensure(in_flight <= limits.append_window_bytes_max, Property::Bounds, || {
+                format!(
+                    "leader {node} exceeds its window with {in_flight} bytes in flight to node {to}"
+                )
             })
         }
         Body::InstallSnapshot { data, offset, .. } => {
             let mode = view.leads.and_then(|followers| followers.get(&to)).map(|p| p.mode);
             if let Some(Mode::Snapshot { chunks, .. }) = mode {
-                let under_way = offset.saturating_sub(chunks.arrived);
+                let in_flight = offset.saturating_sub(chunks.arrived);
                 ensure(
-                    under_way <= limits.append_window_bytes_max as u64,
+                    in_flight <= limits.append_window_bytes_max as u64,
                     Property::Bounds,
                     || {
                         format!(
-                            "leader {node} sends more while {under_way} bytes are under way to {to}"
+                            "leader {node} exceeds its window with {in_flight} snapshot bytes in \
+                             flight to node {to}"
                         )
                     },
                 )?;

@@ -1,4 +1,4 @@
-//! A hash for every log entry there ever was, and what the entry says.
+//! Hash chains over log entries, which let the checker compare whole logs in constant time.
 
 use crate::checker::fingerprint::fingerprint;
 use crate::checker::violation::{Broken, Check, Property, ensure};
@@ -8,45 +8,46 @@ use raft_core::raft::log::Log;
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::{Entry, Payload};
 
-/// The hash of an entry and of all before it. Equal chains mean equal logs.
+/// The hash of an entry and all its predecessors. Equal hashes imply equal logs up to that entry.
 pub(super) type Chain = u64;
 
-/// An entry that was in some log.
+/// An entry that has appeared in some node's log.
 #[derive(Clone, Debug)]
 pub(super) struct Link {
     pub(super) chain: Chain,
-    /// The entry with the configuration in force here; the default before the first.
+    /// The latest configuration entry at or before this entry; the default id if there is none.
     pub(super) configured_by: EntryId,
     pub(super) entry: Entry,
 }
 
-/// By index, then by term: each entry that was in any log.
+/// Every entry that has appeared in any log, by index. Entries at one index differ in their term.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Chains(ChunkedVec<Vec<Link>>);
 
-/// The log of one node as it was last seen.
+/// The checker's copy of one node's log, as terms and hashes.
 #[derive(Clone, Debug, Default)]
-pub(super) struct SeenLog {
+pub(super) struct TrackedLog {
     base: (EntryId, Chain),
     entries: ChunkedVec<(Term, Chain)>,
 }
 
 impl Chains {
-    /// The entry of this name; `None` if it was in no log.
+    /// The entry with this id, or `None` if it never appeared in a log.
     pub(super) fn get(&self, id: EntryId) -> Option<&Link> {
         let known = self.0.get(usize::try_from(id.index.0.checked_sub(1)?).ok()?)?;
         known.iter().find(|link| link.entry.term == id.term)
     }
 
-    /// The configuration of this entry, which is the founding one before the first, and all behind it.
+    /// The configurations of all entries at or after `id`'s index, in any log. The default id
+    /// includes the initial configuration.
     pub(super) fn configurations_from<'a>(
         &'a self,
         id: EntryId,
-        founding: &'a Configuration,
+        initial_config: &'a Configuration,
     ) -> impl Iterator<Item = &'a Configuration> {
-        let founding = (id == EntryId::default()).then_some(founding);
+        let initial_config = (id == EntryId::default()).then_some(initial_config);
         let links = self.0.since((id.index.0 as usize).saturating_sub(1)).flatten();
-        founding.into_iter().chain(links.filter_map(|link| match &link.entry.payload {
+        initial_config.into_iter().chain(links.filter_map(|link| match &link.entry.payload {
             Payload::Configuration(configuration) => Some(&**configuration),
             Payload::Noop | Payload::Command(_) => None,
         }))
@@ -56,12 +57,12 @@ impl Chains {
         if id == EntryId::default() { Some(0) } else { self.get(id).map(|link| link.chain) }
     }
 
-    /// The entry with the configuration in force at this one.
+    /// The id of the latest configuration entry at or before `id`.
     pub(super) fn configured_by(&self, id: EntryId) -> EntryId {
         self.get(id).map(|link| link.configured_by).unwrap_or_default()
     }
 
-    /// Log Matching: an index and a term name one entry, and one log before it.
+    /// Records an entry and checks Log Matching: index and term identify the log up to the entry.
     fn record(
         &mut self,
         node: NodeId,
@@ -72,28 +73,31 @@ impl Chains {
     ) -> Check {
         if let Some(known) = self.chain(id) {
             return ensure(known == chain, Property::LogMatching, || {
-                format!("entry {id} of node {node}, or one before it, is not what it was elsewhere")
+                format!(
+                    "the log of node {node} up to {id} differs from another log with that entry \
+                     (§5.3)"
+                )
             });
         }
         let configured_by = match entry.payload {
             Payload::Configuration(_) => id,
             Payload::Noop | Payload::Command(_) => self.configured_by(before),
         };
-        let place = id.index.0 as usize - 1;
-        while self.0.len() <= place {
+        let position = id.index.0 as usize - 1;
+        while self.0.len() <= position {
             self.0.push(Vec::with_capacity(1));
         }
         let link = Link { chain, configured_by, entry: entry.clone() };
-        self.0.get_mut(place).expect("it is there now").push(link);
+        self.0.get_mut(position).expect("the list was just extended").push(link);
         Ok(())
     }
 }
 
-impl SeenLog {
-    /// A log that begins anew: after a restart.
-    pub(super) fn beginning_at(base: EntryId, chains: &Chains) -> Result<Self, Broken> {
+impl TrackedLog {
+    /// An empty log that starts after `base`, as after a restart or an installed snapshot.
+    pub(super) fn starting_at(base: EntryId, chains: &Chains) -> Result<Self, Broken> {
         let Some(chain) = chains.chain(base) else {
-            let facts = format!("a log begins after entry {base}, which was in no log");
+            let facts = format!("a log starts after {base}, which never appeared in any log");
             return Err(Broken { property: Property::LogMatching, facts });
         };
         Ok(Self { base: (base, chain), entries: ChunkedVec::default() })
@@ -107,25 +111,25 @@ impl SeenLog {
         Index(self.base.0.index.0 + self.entries.len() as u64)
     }
 
-    /// The term and chain at `index`, if it is held or the base.
+    /// The term and hash at `index`, or `None` if `index` is before the base or after the end.
     pub(super) fn at(&self, index: Index) -> Option<(Term, Chain)> {
         match index.0.checked_sub(self.base.0.index.0)? {
             0 => Some((self.base.0.term, self.base.1)),
-            place => self.entries.get(place as usize - 1).copied(),
+            position => self.entries.get(position as usize - 1).copied(),
         }
     }
 
-    /// Looks at the log again. Returns the first index that changed or went. What was compacted away is
-    /// remembered until [`SeenLog::forget`].
-    pub(super) fn follow(
+    /// Updates this copy from `log`, and returns the first index that was added, replaced or
+    /// removed. Compacted entries stay in the copy until [`TrackedLog::compact`].
+    pub(super) fn update(
         &mut self,
         node: NodeId,
         log: &Log,
         chains: &mut Chains,
     ) -> Result<Index, Broken> {
-        self.follow_base(log.base(), chains)?;
+        self.update_base(log.base(), chains)?;
         let mut same = self.last().min(log.last_index());
-        // An entry of the same index and term is the same entry: what is before it did not change.
+        // Find the common prefix. By Log Matching, equal index and term imply an equal prefix.
         while same > log.base().index && self.at(same).map(|(term, _)| term) != log.term_at(same) {
             same = same.prev();
         }
@@ -133,7 +137,7 @@ impl SeenLog {
         let (mut term, mut chain) = self.at(same).unwrap_or_default();
         for index in same.next().0..=log.last_index().0 {
             let index = Index(index);
-            let entry = log.entry(index).expect("the log holds what it says it holds");
+            let entry = log.entry(index).expect("a log has no gaps");
             let before = EntryId { term, index: index.prev() };
             (term, chain) = (entry.term, link(chain, entry));
             chains.record(node, before, EntryId { term, index }, chain, entry)?;
@@ -142,22 +146,22 @@ impl SeenLog {
         Ok(same.next())
     }
 
-    fn follow_base(&mut self, base: EntryId, chains: &Chains) -> Check {
+    fn update_base(&mut self, base: EntryId, chains: &Chains) -> Check {
         if base == self.base.0 {
             return Ok(());
         }
         ensure(base.index > self.base.0.index, Property::Monotonicity, || {
-            format!("the beginning of a log goes back from {} to {base}", self.base.0)
+            format!("the base of a log moves back from {} to {base}", self.base.0)
         })?;
         match self.at(base.index) {
             Some((term, _)) if term == base.term => {}
-            _ => *self = Self::beginning_at(base, chains)?,
+            _ => *self = Self::starting_at(base, chains)?,
         }
         Ok(())
     }
 
-    /// Forgets what the log has compacted away.
-    pub(super) fn forget(&mut self, log: &Log) {
+    /// Drops the entries that `log` has compacted.
+    pub(super) fn compact(&mut self, log: &Log) {
         let base = log.base();
         if base != self.base()
             && let Some((_, chain)) = self.at(base.index)
@@ -167,13 +171,13 @@ impl SeenLog {
         }
     }
 
-    /// Looks at every entry again, also at those that cannot have changed.
-    pub(super) fn check_whole(&self, node: NodeId, log: &Log) -> Check {
+    /// Rehashes every entry, to detect in-place changes that [`TrackedLog::update`] assumes away.
+    pub(super) fn verify(&self, node: NodeId, log: &Log) -> Check {
         let mut chain = self.base.1;
-        for (place, (term, seen)) in self.entries.iter().enumerate() {
-            let index = Index(self.base.0.index.0 + 1 + place as u64);
-            chain = log.entry(index).map_or(!*seen, |entry| link(chain, entry));
-            ensure(chain == *seen, Property::LogMatching, || {
+        for (position, (term, tracked)) in self.entries.iter().enumerate() {
+            let index = Index(self.base.0.index.0 + 1 + position as u64);
+            chain = log.entry(index).map_or(!*tracked, |entry| link(chain, entry));
+            ensure(chain == *tracked, Property::LogMatching, || {
                 format!("entry {index} of term {term} in the log of node {node} changed in place")
             })?;
         }

@@ -1,18 +1,19 @@
-//! A number that stands for a value which is too large to be kept.
+//! 64-bit fingerprints, stored in place of values that are too large to keep.
 
 use std::hash::{Hash, Hasher};
 
-/// The same for equal values, and but for chance another for others. Only to be compared within one process.
+/// Hashes `value`. Fingerprints are comparable only within one process.
 pub(super) fn fingerprint(value: &impl Hash) -> u64 {
-    let mut hasher = Words(1);
+    let mut hasher = WordHasher(1);
     value.hash(&mut hasher);
     hasher.finish()
 }
 
-/// One multiplication for each word: every node's whole state is hashed after every entry.
-struct Words(u64);
+/// A hasher that costs one multiplication per word. Speed matters because each node's whole store
+/// is hashed after every entry.
+struct WordHasher(u64);
 
-impl Hasher for Words {
+impl Hasher for WordHasher {
     fn write_u64(&mut self, word: u64) {
         self.0 = (self.0 ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29);
     }
@@ -42,9 +43,9 @@ mod tests {
 
     #[test]
     fn stores_have_the_same_fingerprint_only_if_they_are_equal() {
-        // Each bit of the number changes one thing; the last changes only how the store is laid out.
+        // Each bit of `number` varies one input. Bit 7 changes only the store's internal layout.
         let store = |number: usize| {
-            let bit = |place: usize| number >> place & 1;
+            let bit = |position: usize| number >> position & 1;
             let (client, sequence) = (ClientId(bit(0) as u64), Sequence(bit(1) as u64));
             let session = [None, Some(Session { client, sequence, opened: Index(0) })][bit(2)];
             let key = ["k", "k\0"][bit(3)].into();

@@ -1,4 +1,4 @@
-//! Two clusters of one name: a node follows nobody who leads another than the one that it remembers.
+//! Checks that a node ignores the leader of another cluster that has the same cluster id.
 
 use crate::checker::violation::{Check, Property, ensure};
 use raft_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId};
@@ -9,13 +9,14 @@ use raft_core::replica::{Envelope, Input, PeerBody, Replica};
 use raft_core::time::{ClusterTime, Instant};
 use raft_core::wal::snapshot;
 
-/// Has the leader of another cluster, in a later term, speak to a copy of a node that has just started.
+/// Sends leader messages with a later term and a different cluster incarnation to clones of a
+/// node that has just started. Neither the term nor the log may change.
 pub(crate) fn check_foreign_leader(node: &Replica, now: Instant) -> Check {
     let raft = node.raft();
-    let (to, founder, term) = (raft.id(), Incarnation(u64::MAX), raft.term().next());
+    let (to, foreign, term) = (raft.id(), Incarnation(u64::MAX), raft.term().next());
     let (stream, round, time) = (StreamId(1), Round(1), ClusterTime(0));
     let last = EntryId { term, index: raft.log().last_index().next() };
-    let configuration = Configuration { founder, ..raft.configuration().clone() };
+    let configuration = Configuration { founder: foreign, ..raft.configuration().clone() };
     let meta = SnapshotMeta { last, time, configuration };
     let data = snapshot::encode(&meta, &Store::default()).into();
     let entries = vec![Entry { term, time, payload: Payload::Noop }];
@@ -26,12 +27,12 @@ pub(crate) fn check_foreign_leader(node: &Replica, now: Instant) -> Check {
         Body::TimeoutNow,
     ];
     bodies.into_iter().try_for_each(|body| {
-        let (mut told, from) = (node.clone(), NodeId(to.0 + 1));
-        let body = PeerBody::Raft(Message { term, founder, body });
-        told.step(now, Input::Peer(Envelope { from, incarnation: founder, to, body }));
-        let is_deaf = told.raft().term() == raft.term() && told.raft().log() == raft.log();
-        ensure(is_deaf, Property::Membership, || {
-            format!("node {to} heeds the leader of another cluster")
+        let (mut clone, from) = (node.clone(), NodeId(to.0 + 1));
+        let body = PeerBody::Raft(Message { term, founder: foreign, body });
+        clone.step(now, Input::Peer(Envelope { from, incarnation: foreign, to, body }));
+        let is_ignored = clone.raft().term() == raft.term() && clone.raft().log() == raft.log();
+        ensure(is_ignored, Property::Membership, || {
+            format!("node {to} follows the leader of another cluster")
         })
     })
 }

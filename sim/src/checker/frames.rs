@@ -1,19 +1,19 @@
-//! Messages on their way through bytes.
+//! Checks that peer messages survive an encoding round trip.
 
 use crate::checker::{Broken, Property};
 use raft_core::replica::Envelope;
 
-/// The bytes that a message goes through.
+/// Encodes a message for the simulated network.
 pub(crate) fn encode(envelope: &Envelope) -> Vec<u8> {
     postcard::to_extend(envelope, Vec::new()).expect("messages always encode")
 }
 
-/// The message that has come through as these bytes, which must be the one that was sent.
+/// Decodes `bytes` and checks that the result equals `sent`.
 pub(crate) fn decode_sent(sent: &Envelope, bytes: &[u8]) -> Result<Envelope, Broken> {
     match postcard::from_bytes(bytes) {
         Ok(decoded) if decoded == *sent => Ok(decoded),
         other => {
-            let facts = format!("{sent:?} comes back as {other:?}");
+            let facts = format!("{sent:?} decodes as {other:?}");
             Err(Broken { property: Property::Frames, facts })
         }
     }
@@ -27,7 +27,7 @@ mod tests {
     use raft_core::replica::PeerBody;
 
     #[test]
-    fn a_message_that_does_not_come_back_as_it_was_is_reported() {
+    fn a_message_that_changes_in_transit_is_reported() {
         let body = Body::ReadIndex { number: 7 };
         let sent = Envelope {
             from: NodeId(1),
@@ -37,10 +37,10 @@ mod tests {
         };
         let bytes = encode(&sent);
         assert_eq!(decode_sent(&sent, &bytes), Ok(sent.clone()));
-        for place in 0..8 * bytes.len() {
+        for position in 0..8 * bytes.len() {
             let mut flipped = bytes.clone();
-            flipped[place / 8] ^= 1 << (place % 8);
-            let broken = decode_sent(&sent, &flipped).expect_err("a bit is another one");
+            flipped[position / 8] ^= 1 << (position % 8);
+            let broken = decode_sent(&sent, &flipped).expect_err("a bit is flipped");
             assert_eq!(broken.property, Property::Frames);
         }
         let shorter = decode_sent(&sent, &bytes[..bytes.len() - 1]);

@@ -1,5 +1,6 @@
-//! Who belongs to the cluster: one change at a time, from one configuration to another whose quorums
-//! overlap with its own, and everyone acts by the latest in its log (§6, thesis chapter 4).
+//! Checks of membership changes: one change at a time, overlapping quorums in consecutive
+//! configurations, and each node uses the latest configuration in its log (§6, thesis chapter 4).
+//! Also checks CheckQuorum (thesis §6.2).
 
 use crate::checker::chain::Chains;
 use crate::checker::view::View;
@@ -11,36 +12,42 @@ use raft_core::raft::message::Payload;
 use raft_core::time::Instant;
 use std::collections::BTreeSet;
 
-/// The configuration in force at an entry.
-pub(super) fn in_force<'a>(
+/// The latest configuration at or before entry `id`.
+pub(super) fn configuration_at<'a>(
     id: EntryId,
     chains: &'a Chains,
-    founding: &'a Configuration,
+    initial_config: &'a Configuration,
 ) -> &'a Configuration {
     match chains.get(chains.configured_by(id)).map(|link| &link.entry.payload) {
         Some(Payload::Configuration(configuration)) => configuration,
-        _ => founding,
+        _ => initial_config,
     }
 }
 
-/// A node acts by the latest configuration in its log, after every truncation and every snapshot. Before
-/// the first it acts by the founding one, or by none if it was not there.
-pub(super) fn check_in_force(view: &View<'_>, chains: &Chains, founding: &Configuration) -> Check {
+/// A node must use the latest configuration in its log, also after a truncation or a snapshot. If
+/// the log has none, it uses the initial configuration, or an empty one if it is joining.
+pub(super) fn check_active_configuration(
+    view: &View<'_>,
+    chains: &Chains,
+    initial_config: &Configuration,
+) -> Check {
     let last = view.log.last();
-    let expected = in_force(last, chains, founding);
-    let was_not_there = chains.configured_by(last) == EntryId::default()
+    let expected = configuration_at(last, chains, initial_config);
+    let is_joining = chains.configured_by(last) == EntryId::default()
         && *view.configuration == Configuration::default();
-    ensure(view.configuration == expected || was_not_there, Property::Membership, || {
-        let (node, acts_by) = (view.node, view.configuration.to_string());
-        let unprinted =
-            if acts_by == expected.to_string() { ", with other lives or goals" } else { "" };
+    ensure(view.configuration == expected || is_joining, Property::Membership, || {
+        let (node, actual) = (view.node, view.configuration.to_string());
+        // `Display` omits some fields, so two different configurations may print alike.
+        let hint =
+            if actual == expected.to_string() { ", with other incarnations or goals" } else { "" };
         format!(
-            "node {node} acts by {acts_by}, but the latest configuration in its log is {expected}{unprinted}"
+            "node {node} uses {actual}, but the latest configuration in its log is {expected}{hint}"
         )
     })
 }
 
-/// The configuration that a leader has put into its log as this entry, if it is one, and the entry before it.
+/// If the entry at `index` is a configuration that this leader proposed, returns it and the id of
+/// the preceding entry.
 pub(super) fn proposed<'a>(view: &View<'a>, index: Index) -> Option<(&'a Configuration, EntryId)> {
     let entry = view.log.entry(index).filter(|entry| entry.term == view.term)?;
     let Payload::Configuration(next) = &entry.payload else { return None };
@@ -48,12 +55,12 @@ pub(super) fn proposed<'a>(view: &View<'a>, index: Index) -> Option<(&'a Configu
     Some((next, EntryId { term, index: index.prev() }))
 }
 
-/// A leader has put an entry into its log. If that is a configuration, it must have been allowed.
+/// Checks that the leader was allowed to propose the entry at `index`, if it is a configuration.
 pub(super) fn check_proposed(
     view: &View<'_>,
     index: Index,
     chains: &Chains,
-    founding: &Configuration,
+    initial_config: &Configuration,
 ) -> Check {
     let Some((next, before)) = proposed(view, index) else { return Ok(()) };
     let View { node, commit, .. } = *view;
@@ -62,34 +69,38 @@ pub(super) fn check_proposed(
         format!("leader {node} proposes configuration {index} before {pending} is committed (§6)")
     })?;
     ensure(view.log.term_at(commit) == Some(view.term), Property::Membership, || {
-        format!("leader {node} proposes configuration {index} before it has committed in its term")
+        format!(
+            "leader {node} proposes configuration {index} before committing an entry of its term"
+        )
     })?;
-    let now = in_force(before, chains, founding);
-    ensure(overlap(now, next), Property::Membership, || {
-        format!("a quorum of configuration {index}, {next}, need not overlap one of {now}")
+    let current = configuration_at(before, chains, initial_config);
+    ensure(overlap(current, next), Property::Membership, || {
+        format!("configuration {index}, {next}, has a quorum disjoint from a quorum of {current}")
     })
 }
 
-/// A node has looked at its clock. If it leads still, a quorum has answered it lately: while others hear it they elect nobody, whether it can commit or not (thesis §6.2).
+/// Checks a node whose timer has just fired: if it is still leader, a quorum must have responded
+/// recently. A leader that cannot commit would otherwise keep its followers from electing another
+/// (thesis §6.2).
 pub(crate) fn check_answered(view: &View<'_>, now: Instant, timing: &Timing) -> Check {
+    let Some(followers) = view.leads else { return Ok(()) };
     let mut uncommitted = view.commit.next().0..=view.log.last_index().0;
-    let (Some(followers), false) =
-        (view.leads, uncommitted.any(|index| view.log.configuration_at(Index(index)).is_some()))
-    else {
-        // A change may ask for others than those who have answered until now.
+    if uncommitted.any(|index| view.log.configuration_at(Index(index)).is_some()) {
+        // A pending change may need voters that have had no time to respond yet.
         return Ok(());
-    };
-    let patience = timing.election_timeout_max * 2;
-    let answers = |voter: NodeId| {
+    }
+    let timeout = timing.election_timeout_max * 2;
+    let has_responded = |voter: NodeId| {
         let heard_at = followers.get(&voter).and_then(|progress| progress.heard_at);
-        voter == view.node || heard_at.max(view.leads_since).is_some_and(|at| now - at <= patience)
+        voter == view.node || heard_at.max(view.leads_since).is_some_and(|at| now - at <= timeout)
     };
-    ensure(has_quorum(view.configuration, answers), Property::CheckQuorum, || {
-        format!("leader {} leads on, though no quorum answers it", view.node)
+    ensure(has_quorum(view.configuration, has_responded), Property::CheckQuorum, || {
+        format!("leader {} does not step down although no quorum responds", view.node)
     })
 }
 
-/// Whether the nodes for which `yes` holds decide. Counted here, since the core may count wrongly.
+/// Whether the voters that satisfy `yes` form a quorum. Reimplemented here because the core's own
+/// quorum code is under test.
 pub(super) fn has_quorum(configuration: &Configuration, yes: impl Fn(NodeId) -> bool) -> bool {
     [&configuration.voters, &configuration.outgoing].into_iter().all(|voters| {
         let count = voters.iter().filter(|voter| yes(**voter)).count();

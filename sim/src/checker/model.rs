@@ -1,5 +1,5 @@
-//! What the committed log means, worked out by one who carries out every entry once and remembers
-//! everything: which writes took effect, what each was answered, and the state after each entry.
+//! The reference model of the store. It applies each committed entry once and records which writes
+//! took effect, their results, and a fingerprint of the state after each entry.
 
 use crate::checker::fingerprint::fingerprint;
 use crate::checker::violation::{Check, Property, ensure};
@@ -17,23 +17,23 @@ use raft_core::raft::disk::Durable;
 use raft_core::raft::message::{Entry, Payload};
 use std::collections::BTreeMap;
 
-/// The meaning of the committed log so far.
+/// The state that results from the committed log.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Truth {
+pub(super) struct ReferenceModel {
     limits: Limits,
     applied: Index,
     store: Store,
-    /// The fingerprint of the state after each entry, by its index.
+    /// The fingerprint of the store after each entry, by log index.
     states: ChunkedVec<u64>,
-    /// The keys once more, kept in the plainest way: values with their revisions.
-    plain: BTreeMap<Bytes, (Bytes, Index)>,
-    /// What the newest write of each session was answered when it first stood in the log.
-    answers: BTreeMap<ClientId, (Sequence, Result<Written, Error>)>,
+    /// An independent model of `store`: each key's value and revision.
+    map: BTreeMap<Bytes, (Bytes, Index)>,
+    /// The sequence number and original result of each session's latest write.
+    results: BTreeMap<ClientId, (Sequence, Result<Written, Error>)>,
     /// Every write that took effect, in order.
     effects: ChunkedVec<Effect>,
 }
 
-impl Truth {
+impl ReferenceModel {
     pub(super) fn new(limits: Limits) -> Self {
         Self {
             limits,
@@ -42,85 +42,83 @@ impl Truth {
         }
     }
 
-    /// The next entry is committed.
+    /// Applies the next committed entry.
     pub(super) fn commit(&mut self, entry: &Entry, sometimes: &mut Sometimes) -> Check {
         self.applied = self.applied.next();
         if let Payload::Command(bytes) = &entry.payload {
-            let command: Command =
-                postcard::from_bytes(bytes).expect("a leader's command is readable");
-            self.carry_out(&command, sometimes)?;
+            let command: Command = postcard::from_bytes(bytes).expect("committed commands decode");
+            self.apply(&command, sometimes)?;
         }
         self.states.push(fingerprint(&self.store));
         Ok(())
     }
 
-    /// Exactly once: the first time a write of a session does what it says, and any other time nothing.
-    fn carry_out(&mut self, command: &Command, sometimes: &mut Sometimes) -> Check {
+    /// Applies a command and checks Exactly Once: a new write must have the same result in the
+    /// store and in the model, and a retry must change nothing.
+    fn apply(&mut self, command: &Command, sometimes: &mut Sometimes) -> Check {
         let Command { session, write } = command;
         let index = self.applied;
         let result = self.store.apply(index, command, &self.limits);
-        let newest = session.and_then(|session| self.answers.get(&session.client));
-        let before = newest.filter(|(newest, _)| session.is_some_and(|s| s.sequence <= *newest));
-        let forgotten = matches!(result, Err(Error::SessionExpired | Error::SequencePassed));
-        sometimes.hit_if(before.is_some() && !forgotten, Point::RetryRemembered);
+        let newest = session.and_then(|session| self.results.get(&session.client));
+        let previous = newest.filter(|(newest, _)| session.is_some_and(|s| s.sequence <= *newest));
+        let is_stale = matches!(result, Err(Error::SessionExpired | Error::SequencePassed));
+        sometimes.hit_if(previous.is_some() && !is_stale, Point::RetryDeduplicated);
         sometimes.hit_if(result == Err(Error::SequencePassed), Point::SequencePassed);
         sometimes.hit_if(result == Err(Error::SessionExpired), Point::SessionExpired);
-        if let Some((newest, before)) = before {
-            // Of one before the newest nothing is known but that it cannot take effect any more.
+        if let Some((newest, previous)) = previous {
+            // Only the latest write has a cached result. An older duplicate must be rejected.
             let is_newest = session.is_some_and(|session| session.sequence == *newest);
-            let is_same = forgotten || (is_newest && *before == result);
+            let is_same = is_stale || (is_newest && *previous == result);
             ensure(is_same, Property::ExactlyOnce, || {
-                let was = |result: &Result<Written, Error>| match result {
+                let describe = |result: &Result<Written, Error>| match result {
                     Ok(written) => format!("written as entry {}", written.revision),
-                    Err(error) => format!("refused: {error}"),
+                    Err(error) => format!("rejected ({error})"),
                 };
-                let (before, again) = (was(before), was(&result));
-                format!("entry {index} repeats a write that was {before}, and is now {again}")
+                let (first, retry) = (describe(previous), describe(&result));
+                format!("entry {index} retries a write that was {first}, and is now {retry}")
             })?;
-        } else if !forgotten {
+        } else if !is_stale {
             let call = Call::of(write);
-            let plain = self.carry_out_plainly(index, write.key(), &call);
-            ensure(plain == result, Property::ExactlyOnce, || {
-                format!("entry {index} is a new write and leads to {result:?}, not {plain:?}")
+            let expected = self.apply_to_map(index, write.key(), &call);
+            ensure(expected == result, Property::ExactlyOnce, || {
+                format!(
+                    "entry {index} is a new write with result {result:?}, expected {expected:?}"
+                )
             })?;
             if let Ok(Written { existed, .. }) = result {
                 self.effects.push(Effect { index, key: write.key().clone(), call, existed });
             }
             if let Some(Session { client, sequence, .. }) = *session {
-                self.answers.insert(client, (sequence, result));
+                self.results.insert(client, (sequence, result));
             }
         }
-        let plainly = self.store.iter().zip(&self.plain).all(|(item, (key, (value, revision)))| {
-            item.key == *key && item.value.as_ref() == Some(value) && item.modified == *revision
-        });
-        ensure(plainly && self.store.len() == self.plain.len(), Property::ExactlyOnce, || {
-            format!("after entry {index}, the store is not what the writes so far make of it")
+        let items_match =
+            self.store.iter().zip(&self.map).all(|(item, (key, (value, revision)))| {
+                item.key == *key && item.value.as_ref() == Some(value) && item.modified == *revision
+            });
+        ensure(items_match && self.store.len() == self.map.len(), Property::ExactlyOnce, || {
+            format!("after entry {index}, the store differs from the reference model")
         })
     }
 
-    fn carry_out_plainly(
-        &mut self,
-        index: Index,
-        key: &Bytes,
-        call: &Call,
-    ) -> Result<Written, Error> {
-        let before = self.plain.get(key);
-        let revision = before.map(|(_, revision)| *revision);
+    fn apply_to_map(&mut self, index: Index, key: &Bytes, call: &Call) -> Result<Written, Error> {
+        let previous = self.map.get(key);
+        let revision = previous.map(|(_, revision)| *revision);
         let (Call::Set { condition, .. } | Call::Delete { condition }) = call else {
-            unreachable!("no read is in the log")
+            unreachable!("reads are not logged")
         };
         let holds = match condition {
             Condition::Any => true,
-            Condition::Absent => before.is_none(),
-            Condition::Value(wanted) => before.is_some_and(|(value, _)| value == wanted),
+            Condition::Absent => previous.is_none(),
+            Condition::Value(wanted) => previous.is_some_and(|(value, _)| value == wanted),
             Condition::Revision(wanted) => revision == Some(*wanted),
         };
         if !holds {
             return Err(Error::ConditionFailed { revision });
         }
         match call {
-            Call::Set { value, .. } => self.plain.insert(key.clone(), (value.clone(), index)),
-            Call::Delete { .. } | Call::Get => self.plain.remove(key),
+            Call::Set { value, .. } => self.map.insert(key.clone(), (value.clone(), index)),
+            Call::Delete { .. } | Call::Get => self.map.remove(key),
         };
         Ok(Written { revision: index, existed: revision.is_some() })
     }
@@ -130,7 +128,7 @@ impl Truth {
         &self.effects
     }
 
-    /// State Machine Safety: after the same entries, the same state.
+    /// Checks State Machine Safety: a node's store must equal the model's at the same index.
     pub(super) fn check_state(&self, node: NodeId, applied: Index, store: &Store) -> Check {
         let known = self.states.get(applied.0 as usize);
         ensure(
@@ -138,14 +136,15 @@ impl Truth {
             Property::StateMachineSafety,
             || {
                 format!(
-                    "node {node} has another state after entry {applied} than the log makes of it"
+                    "the store of node {node} differs from the reference model at entry {applied}"
                 )
             },
         )
     }
 
-    /// No Loss: a snapshot and the entries after it lead to the state that the log leads to.
-    pub(super) fn check_image(&self, node: NodeId, found: &Durable, state: &Store) -> Check {
+    /// Checks No Loss: replaying the entries in `found` on top of `state`, its snapshot, must
+    /// produce the model's state.
+    pub(super) fn check_recovery(&self, node: NodeId, found: &Durable, state: &Store) -> Check {
         let base = found.snapshot.as_ref().map(|meta| meta.last.index);
         let mut store = state.clone();
         let mut index = base.unwrap_or_default();
@@ -155,7 +154,8 @@ impl Truth {
             }
             index = index.next();
             if let Payload::Command(bytes) = &entry.payload {
-                let command: Command = postcard::from_bytes(bytes).expect("it was read before");
+                let command: Command =
+                    postcard::from_bytes(bytes).expect("committed commands decode");
                 let _ = store.apply(index, &command, &self.limits);
             }
         }
@@ -165,15 +165,16 @@ impl Truth {
             || {
                 let applied = self.applied;
                 format!(
-                    "of {applied} committed entries, the disk of node {node} leads to another state"
+                    "the disk of node {node} does not recover the state after entry {applied}, the \
+                     last committed one"
                 )
             },
         )
     }
 
-    /// An answer to a client, `newest` being the newest write of the key that was acknowledged before it
-    /// asked.
-    pub(super) fn check_answer(&self, operation: &Operation, newest: Index) -> Check {
+    /// Checks a client's response against the committed log. `newest` is the highest revision of
+    /// the key that had been acknowledged when the operation was invoked.
+    pub(super) fn check_response(&self, operation: &Operation, newest: Index) -> Check {
         let Operation { key, call, result, .. } = operation;
         let since = |index: Index| {
             self.effects.since(self.effects.partition_point(|effect| effect.index < index))
@@ -184,23 +185,21 @@ impl Truth {
             Some(Outcome::Written { revision, existed }) => {
                 let done = at(*revision).is_some_and(|e| e.call == *call && e.existed == *existed);
                 return ensure(done, Property::ExactlyOnce, || {
-                    format!("the log says nothing of this write: {operation}")
+                    format!("an acknowledged write is not in the committed log: {operation}")
                 });
             }
             Some(Outcome::Value { value, revision }) => *revision >= newest
                 && at(*revision).is_some_and(
                     |effect| matches!(&effect.call, Call::Set { value: set, .. } if set == value),
                 ),
-            // Nothing was ever acknowledged, or something was removed since.
+            // Valid if no write to the key was acknowledged, or if the key was deleted since.
             Some(Outcome::NotFound) => {
                 newest == Index(0)
                     || since(newest).any(|e| e.key == *key && matches!(e.call, Call::Delete { .. }))
             }
         };
         ensure(holds, Property::FreshReads, || {
-            format!(
-                "a read misses what was acknowledged before it, at revision {newest}: {operation}"
-            )
+            format!("a read misses revision {newest}, acknowledged before it began: {operation}")
         })
     }
 }

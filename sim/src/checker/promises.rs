@@ -1,7 +1,7 @@
-//! What may leave a node: no message before what it promises is on its sender's disk, and no answer before
-//! what it speaks of is committed and applied.
+//! Checks of a node's output. A message may be sent only once the state it reports is durable, and
+//! a client response only once its entry is committed and applied.
 
-use crate::checker::disk_model::Memory;
+use crate::checker::disk_model::DiskModel;
 use crate::checker::view::View;
 use crate::checker::violation::{Check, Property, ensure};
 use raft_core::error::Error;
@@ -10,46 +10,53 @@ use raft_core::kv::command::Item;
 use raft_core::raft::message::{AppendResult, Body, Message};
 use raft_core::request::{Reply, Response};
 
-/// A message of consensus leaves for `to`.
+/// Checks that the term, vote or entries that a message to `to` reports are on the sender's disk.
 pub(super) fn check_message(
     view: &View<'_>,
-    memory: &Memory,
+    disk: &DiskModel,
     to: NodeId,
     message: &Message,
 ) -> Check {
     let Message { term, body, .. } = message;
-    let (node, durable) = (view.node, memory.hard_state);
+    let (node, durable) = (view.node, disk.hard_state);
     ensure(*term <= durable.term, Property::DurablePromises, || {
-        format!("node {node} speaks in term {term}, but its disk holds {memory}")
+        format!("node {node} sends a message in term {term}, but its disk holds {disk}")
     })?;
     match body {
-        Body::RequestVote { campaign, pre_vote: false, .. } => {
-            let has_voted = durable.term > *campaign || durable.vote == Some(node);
+        Body::RequestVote { campaign: election_term, pre_vote: false, .. } => {
+            let has_voted = durable.term > *election_term || durable.vote == Some(node);
             ensure(has_voted, Property::DurablePromises, || {
-                format!("node {node} asks for votes before its own is durable: {memory}")
+                format!("node {node} requests votes, but its disk holds {disk}")
             })
         }
-        Body::RequestVoteReply { campaign, pre_vote: false, refused: None, .. } => {
-            let has_voted = durable.term > *campaign || durable.vote == Some(to);
+        Body::RequestVoteReply {
+            campaign: election_term, pre_vote: false, refused: None, ..
+        } => {
+            let has_voted = durable.term > *election_term || durable.vote == Some(to);
             ensure(has_voted, Property::DurablePromises, || {
-                format!("node {node} votes for node {to} in term {campaign}, but holds {memory}")
+                format!(
+                    "node {node} votes for node {to} in term {election_term}, but its disk \
+                     holds {disk}"
+                )
             })
         }
         Body::AppendEntriesReply {
             result: AppendResult::Matched { match_index } | AppendResult::Full { match_index },
             ..
-        } => ensure(*match_index <= memory.reached_in(*term), Property::DurablePromises, || {
-            format!(
-                "node {node} acknowledges entries up to {match_index} in term {term}, but its disk \
-                     holds {memory}"
-            )
-        }),
+        } => {
+            ensure(*match_index <= disk.highest_index_in(*term), Property::DurablePromises, || {
+                format!(
+                    "node {node} acknowledges entries up to {match_index} in term {term}, but its \
+                 disk holds {disk}"
+                )
+            })
+        }
         _ => Ok(()),
     }
 }
 
-/// An answer leaves for a client, or for the node that passed its request on. Whoever leads answers from
-/// what it has applied; who passes an answer on may be behind.
+/// Checks the revision in a response to a client or to a forwarding node. A leader must have
+/// applied it. A follower that relays the response may lag, so there it need only be committed.
 pub(super) fn check_response(view: &View<'_>, response: &Response, committed: Index) -> Check {
     let (Ok(Reply::Written { revision, .. }) | Ok(Reply::Item(Item { modified: revision, .. }))) =
         response
@@ -58,34 +65,44 @@ pub(super) fn check_response(view: &View<'_>, response: &Response, committed: In
     };
     let known = if view.leads.is_some() { view.applied } else { committed };
     ensure(*revision <= known, Property::DurablePromises, || {
-        format!("node {} answers with revision {revision}, which is not committed", view.node)
-    })
-}
-
-/// A linearizable read is answered, and so many entries were committed before it came: whoever answers must
-/// have applied them, whatever keys they are about (thesis §6.4).
-pub(super) fn check_read(view: &View<'_>, response: &Response, committed: Index) -> Check {
-    let is_answer = matches!(response, Ok(Reply::Item(_)) | Err(Error::NotFound));
-    ensure(!is_answer || view.applied >= committed, Property::FreshReads, || {
-        let View { node, applied, .. } = view;
         format!(
-            "node {node} answers a read as of entry {applied}, but {committed} were committed when it came"
+            "node {} responds with revision {revision}, which is not yet committed and applied",
+            view.node
         )
     })
 }
 
-/// Who leads tells a client how many voters have a write on disk: no more than have it, or had it until they lost it.
-pub(super) fn check_copies(
+/// A node that serves a linearizable read must have applied all `committed` entries that were
+/// committed when the read arrived, whichever keys they touch (thesis §6.4).
+pub(super) fn check_read(view: &View<'_>, response: &Response, committed: Index) -> Check {
+    let is_served = matches!(response, Ok(Reply::Item(_)) | Err(Error::NotFound));
+    ensure(!is_served || view.applied >= committed, Property::FreshReads, || {
+        let View { node, applied, .. } = view;
+        format!(
+            "node {node} serves a read at entry {applied}, but {committed} entries were committed \
+             when the read arrived"
+        )
+    })
+}
+
+/// The replica count that a leader reports for a write must not exceed the number of voters whose
+/// disks hold it, or held it before they were lost.
+pub(super) fn check_replica_count(
     view: &View<'_>,
     response: &Response,
     has: impl Fn(NodeId, Index) -> bool,
 ) -> Check {
-    let Ok(Reply::Written { revision, copies: Some(copies), .. }) = response else { return Ok(()) };
+    let Ok(Reply::Written { revision, copies: Some(reported), .. }) = response else {
+        return Ok(());
+    };
     let voters = || view.configuration.all_voters();
-    let (have, of) = (voters().filter(|voter| has(*voter, *revision)).count(), voters().count());
-    let holds = copies.have as usize <= have && copies.of as usize == of;
+    let (actual, total) =
+        (voters().filter(|voter| has(*voter, *revision)).count(), voters().count());
+    let holds = reported.have as usize <= actual && reported.of as usize == total;
     ensure(holds || view.leads.is_none(), Property::DurablePromises, || {
-        let View { node, .. } = view;
-        format!("node {node} says of entry {revision}: {copies:?}; {have} of {of} voters have it")
+        format!(
+            "leader {} reports entry {revision} on {} of {} voters, actually {actual} of {total}",
+            view.node, reported.have, reported.of
+        )
     })
 }

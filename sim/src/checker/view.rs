@@ -1,4 +1,4 @@
-//! What the checker sees of a node.
+//! The part of a node's state that the checker inspects.
 
 use raft_core::id::{EntryId, Index, NodeId, Term};
 use raft_core::kv::store::Store;
@@ -10,37 +10,37 @@ use raft_core::replica::Replica;
 use raft_core::time::Instant;
 use std::collections::BTreeMap;
 
-/// What the checker sees of a node.
+/// A borrowed view of a node's state. Tests build one by hand to show the checker invalid states.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'a> {
-    /// Which node.
+    /// The node's id.
     pub node: NodeId,
-    /// Its term.
+    /// The current term.
     pub term: Term,
-    /// Its vote in that term.
+    /// The candidate it voted for in the current term.
     pub vote: Option<NodeId>,
-    /// If it leads, the others as it sees them.
+    /// The replication progress of each follower, if the node is leader.
     pub leads: Option<&'a BTreeMap<NodeId, Progress>>,
-    /// Since when it leads, if it does.
+    /// When it became leader, if it is leader.
     pub leads_since: Option<Instant>,
-    /// Its commit index.
+    /// The commit index.
     pub commit: Index,
-    /// The last entry it has applied.
+    /// The index of the last applied entry.
     pub applied: Index,
-    /// The last entry of its newest snapshot.
+    /// The last entry included in its latest snapshot.
     pub snapshot: EntryId,
-    /// Whether its disk has no room for more.
+    /// Whether its disk is out of free space.
     pub disk_is_full: bool,
-    /// The configuration it acts by.
+    /// The configuration it currently uses.
     pub configuration: &'a Configuration,
-    /// Its log.
+    /// The in-memory log.
     pub log: &'a Log,
-    /// Its store.
+    /// The state machine.
     pub store: &'a Store,
 }
 
 impl<'a> View<'a> {
-    /// The view of a replica.
+    /// Borrows the state of `replica`.
     pub fn of(replica: &'a Replica) -> Self {
         let raft = replica.raft();
         Self {

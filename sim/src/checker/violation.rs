@@ -1,10 +1,10 @@
-//! The names of what must hold, and what a run says when something does not.
+//! The checked properties, and the report of a violation.
 
 use raft_core::time::Instant;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// What must hold: the properties of the paper's Figure 3 by their names, and what else is promised.
+/// A checked property: the five of the Raft paper's Figure 3, then this implementation's own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Property {
@@ -14,52 +14,54 @@ pub enum Property {
     LeaderAppendOnly,
     /// Logs with an entry of the same index and term are identical up to it (§5.3).
     LogMatching,
-    /// What is committed in a term is in the logs of the leaders of all later terms (§5.4).
+    /// An entry committed in a term is in the logs of the leaders of all later terms (§5.4).
     LeaderCompleteness,
-    /// No two servers apply different commands at the same index (§5.4.3).
+    /// No two nodes apply different commands at the same index (§5.4.3).
     StateMachineSafety,
-    /// What a leader commits is on the disks of a quorum (§5.3).
+    /// A leader commits an entry only once it is durable on a quorum (§5.3).
     DurableQuorum,
-    /// No message and no answer leaves before what it promises is on disk, or committed and applied.
+    /// A message is sent only once the state it reports is durable, and a client response only once
+    /// its entry is committed and applied.
     DurablePromises,
-    /// Terms, votes, commit and applied indexes never go back.
+    /// Terms, commit indexes and applied indexes never decrease; a vote never changes in a term.
     Monotonicity,
-    /// A log begins no later than the snapshot ends, and what is applied is committed.
+    /// On every node, log base <= snapshot index <= applied index <= commit index <= last index.
     Order,
-    /// What a leader believes of a follower's disk is there.
+    /// A follower's disk holds every entry up to the leader's match index for it.
     HonestProgress,
-    /// Nobody leads without the votes of a quorum (§5.2).
+    /// A node becomes leader only with the votes of a quorum (§5.2).
     VoteRule,
-    /// Only entries of a leader's own term are committed by counting (§5.4.2).
+    /// A leader commits by counting replicas only for entries of its own term (§5.4.2).
     CommitRule,
-    /// One change at a time, overlapping quorums, and everyone acts by the configuration of its log (§6).
+    /// Membership changes happen one at a time, consecutive quorums overlap, and each node uses the
+    /// latest configuration in its log (§6).
     Membership,
-    /// A read sees every write acknowledged before it was asked (thesis §6.4).
+    /// A read sees every write that was acknowledged before the read began (thesis §6.4).
     FreshReads,
-    /// A write that is sent again takes effect once (thesis §6.3).
+    /// Retries are idempotent: a retried write takes effect once (thesis §6.3).
     ExactlyOnce,
     /// No committed entry is lost.
     NoLoss,
-    /// Clients see one store, in the order of real time (thesis §6.4).
+    /// The history of client operations is linearizable (thesis §6.4).
     Linearizability,
-    /// What was synced comes back, from every disk and at any moment.
+    /// Synced data is recovered after a crash at any moment.
     Recovery,
-    /// A cluster that is healed elects a leader, converges and answers.
+    /// Once faults stop, the cluster elects a leader, converges and serves requests.
     Liveness,
-    /// A leader that a quorum hears leads on (thesis §4.2.3).
+    /// A leader that can reach a quorum is not deposed (thesis §4.2.3).
     Stability,
-    /// A leader that no quorum answers steps down (thesis §6.2).
+    /// A leader that gets no responses from a quorum steps down (thesis §6.2).
     CheckQuorum,
-    /// Everything that can fill up has a bound, and keeps it.
+    /// Queues, messages, logs and sessions stay within their configured limits.
     Bounds,
-    /// The same seed is the same run.
+    /// The same seed produces the same run.
     Determinism,
-    /// Messages survive their way through bytes.
+    /// A message is unchanged by encoding and decoding.
     Frames,
 }
 
 impl Property {
-    /// Every one, those of Figure 3 first.
+    /// All properties, starting with those of Figure 3.
     pub const ALL: [Self; 24] = [
         Self::ElectionSafety,
         Self::LeaderAppendOnly,
@@ -119,34 +121,35 @@ impl fmt::Display for Property {
     }
 }
 
-/// A property that does not hold. It ends the run.
+/// A violated property, with its position in the run. A violation ends the run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Violation {
-    /// Which.
+    /// The violated property.
     pub property: Property,
-    /// When.
+    /// The simulated time of the violation.
     pub at: Instant,
-    /// The number of the event after which it was seen.
+    /// The number of the event after which it was detected.
     pub event: u64,
     /// The seed of the run.
     pub seed: u64,
-    /// What was seen.
+    /// The evidence, as a sentence. The page links the words `node N`, `leader N` and `entry N`,
+    /// and its summary omits everything from the first `: node ` on.
     pub facts: String,
 }
 
-/// What was found broken, before anyone says when.
+/// A failed check. The simulator turns it into a [`Violation`] by adding time, event and seed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broken {
-    /// Which property.
+    /// The violated property.
     pub property: Property,
-    /// What was seen.
+    /// The evidence; see [`Violation::facts`].
     pub facts: String,
 }
 
-/// Whether all is well.
+/// The result of a check.
 pub type Check = Result<(), Broken>;
 
-/// Checks that `holds`; if not, says what was seen.
+/// Fails with `property` unless `holds`. Builds the evidence only on failure.
 pub(crate) fn ensure(holds: bool, property: Property, facts: impl FnOnce() -> String) -> Check {
     if holds { Ok(()) } else { Err(Broken { property, facts: facts() }) }
 }

@@ -1,7 +1,7 @@
-//! What shows in the questions of clients and in their answers.
+//! Coverage points for client requests and responses.
 
+use crate::coverage::{Watch, node_index};
 use crate::sometimes::Point;
-use crate::coverage::{Watch, place};
 use raft_core::error::Error;
 use raft_core::id::{NodeId, Ticket};
 use raft_core::raft::Raft;
@@ -10,38 +10,44 @@ use raft_core::replica::{Effects, PeerBody};
 use raft_core::request::{Consistency, Copies, Reply, Request, Response};
 use std::collections::BTreeMap;
 
-/// Reads and writes that a node has taken in and not answered.
+/// The reads and writes that nodes have received and not yet responded to.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Questions(BTreeMap<Ticket, Question>);
+pub(super) struct PendingRequests(BTreeMap<Ticket, PendingRequest>);
 
 #[derive(Clone, Copy, Debug)]
-struct Question {
+struct PendingRequest {
     node: NodeId,
     is_read: bool,
-    /// The node led when it was asked.
+    /// Whether the node was leader when the request arrived.
     led: bool,
-    /// But had committed nothing in its term.
+    /// Whether it was a leader that had not yet committed an entry of its term.
     was_new: bool,
-    /// The node has stood still since.
+    /// Whether the node has been paused since.
     paused: bool,
-    /// How many AppendEntries the node had sent.
+    /// The number of AppendEntries messages that the node had sent by then.
     appends: u64,
 }
 
-impl Questions {
+impl PendingRequests {
     pub(super) fn crashed(&mut self, node: NodeId) {
-        self.0.retain(|_, question| question.node != node);
+        self.0.retain(|_, pending| pending.node != node);
     }
 
     pub(super) fn paused(&mut self, node: NodeId) {
-        let asked = self.0.values_mut().filter(|question| question.node == node);
-        asked.for_each(|question| question.paused = true);
+        let pending = self.0.values_mut().filter(|pending| pending.node == node);
+        pending.for_each(|pending| pending.paused = true);
     }
 }
 
 impl Watch {
-    /// A client asks a node.
-    pub(super) fn asked(&mut self, node: NodeId, raft: &Raft, ticket: Ticket, request: &Request) {
+    /// Observes a client request arriving at a node.
+    pub(super) fn on_request(
+        &mut self,
+        node: NodeId,
+        raft: &Raft,
+        ticket: Ticket,
+        request: &Request,
+    ) {
         let is_read = match request {
             Request::Read { consistency: Consistency::Linearizable, .. } => true,
             Request::Write { .. } => false,
@@ -49,67 +55,67 @@ impl Watch {
         };
         let led = raft.leader() == Some(node);
         let was_new = led && raft.log().term_at(raft.commit_index()) != Some(raft.term());
-        let appends = self.nodes[place(node)].appends;
-        let question = Question { node, is_read, led, was_new, paused: false, appends };
-        self.questions.0.insert(ticket, question);
+        let appends = self.nodes[node_index(node)].appends;
+        let pending = PendingRequest { node, is_read, led, was_new, paused: false, appends };
+        self.requests.0.insert(ticket, pending);
     }
 
-    /// A node passes a client's request on to its leader.
-    pub(super) fn passed_on(&mut self, request: &Request) {
-        self.sometimes.hit_if(matches!(request, Request::Write { .. }), Point::WritePassedOn);
+    /// Observes a forwarded request arriving at the leader.
+    pub(super) fn on_forward(&mut self, request: &Request) {
+        self.sometimes.hit_if(matches!(request, Request::Write { .. }), Point::WriteForwarded);
     }
 
-    /// A node's answers leave.
-    pub(super) fn answered(&mut self, raft: &Raft, effects: &Effects) {
+    /// Observes the responses that a node sends.
+    pub(super) fn on_responses(&mut self, raft: &Raft, effects: &Effects) {
         let s = &mut self.sometimes;
         let leads = raft.role_name() == RoleName::Leader;
         let mut reads = 0;
         for (ticket, response) in &effects.reply {
             match response {
                 Ok(Reply::Written { copies: Some(Copies { have, of }), .. }) => {
-                    s.hit_if(have == of, Point::CopiesOnAll);
-                    s.hit_if(have < of, Point::CopiesOnSome);
+                    s.hit_if(have == of, Point::ReplicatedOnAll);
+                    s.hit_if(have < of, Point::ReplicatedOnSome);
                 }
                 Err(Error::ConditionFailed { .. }) => s.hit(Point::ConditionFailed),
                 Err(Error::Overloaded { .. }) => {
                     s.hit(Point::Overloaded);
-                    s.hit_if(raft.transfer_target().is_some(), Point::WriteWhileHandingOver);
+                    s.hit_if(raft.transfer_target().is_some(), Point::WriteDuringTransfer);
                 }
                 Err(Error::NotLeader { hint: None }) => s.hit(Point::NoLeaderKnown),
-                Err(Error::DiskFull) => s.hit(Point::WriteRefusedAsFull),
+                Err(Error::DiskFull) => s.hit(Point::WriteRejectedDiskFull),
                 _ => {}
             }
-            let Some(question) = self.questions.0.remove(ticket) else { continue };
-            let Question { is_read, led, was_new, paused, appends, .. } = question;
-            let is_found = is_answer(response);
+            let Some(pending) = self.requests.0.remove(ticket) else { continue };
+            let PendingRequest { is_read, led, was_new, paused, appends, .. } = pending;
+            let served = is_served(response);
             if is_read && led {
-                reads += usize::from(is_found && leads);
-                s.hit_if(is_found, Point::ReadAnswered);
-                s.hit_if(is_found && was_new, Point::ReadBeforeFirstCommit);
-                s.hit_if(is_found && paused, Point::ReadConfirmedAfterPause);
-                let asked_nobody = self.nodes[place(raft.id())].appends == appends;
+                reads += usize::from(served && leads);
+                s.hit_if(served, Point::ReadByLeader);
+                s.hit_if(served && was_new, Point::ReadBeforeFirstCommit);
+                s.hit_if(served && paused, Point::ReadConfirmedAfterPause);
+                let skipped_heartbeat = self.nodes[node_index(raft.id())].appends == appends;
                 let is_alone = raft.configuration().all_voters().count() == 1;
-                s.hit_if(is_found && asked_nobody && !is_alone, Point::ReadByLease);
-                s.hit_if(is_found && !asked_nobody && self.has_leases, Point::ReadDespiteLease);
+                s.hit_if(served && skipped_heartbeat && !is_alone, Point::ReadByLease);
+                s.hit_if(served && !skipped_heartbeat && self.has_leases, Point::ReadDespiteLease);
                 s.hit_if(matches!(response, Err(Error::NotLeader { .. })), Point::ReadLostLeader);
             } else if is_read {
-                s.hit_if(is_found && !leads, Point::ReadByFollower);
-                let learns = raft.configuration().learners.contains_key(&raft.id());
-                s.hit_if(is_found && learns, Point::ReadByLearner);
+                s.hit_if(served && !leads, Point::ReadByFollower);
+                let is_learner = raft.configuration().learners.contains_key(&raft.id());
+                s.hit_if(served && is_learner, Point::ReadByLearner);
                 let lost = matches!(response, Err(Error::NotLeader { .. }));
-                s.hit_if(lost, Point::ReadLostFollowing);
+                s.hit_if(lost, Point::FollowerReadLostLeader);
             } else if led {
                 s.hit_if(*response == Err(Error::OutcomeUnknown), Point::WriteLostLeader);
             }
         }
-        let passed_back = effects.send.iter().filter(|envelope| {
-            matches!(&envelope.body, PeerBody::Forwarded { response, .. } if is_answer(response))
+        let forwarded = effects.send.iter().filter(|envelope| {
+            matches!(&envelope.body, PeerBody::Forwarded { response, .. } if is_served(response))
         });
-        s.hit_if(reads > 0 && reads + passed_back.count() > 1, Point::ReadsShareRound);
+        s.hit_if(reads > 0 && reads + forwarded.count() > 1, Point::ReadsShareRound);
     }
 }
 
-/// Whether a read was answered, be it with nothing.
-fn is_answer(response: &Response) -> bool {
+/// Whether a read was served, whether or not the key exists.
+fn is_served(response: &Response) -> bool {
     matches!(response, Ok(Reply::Item(_)) | Err(Error::NotFound))
 }

@@ -1,53 +1,57 @@
-//! What shows in who belongs to the cluster, and in how leadership is handed over.
+//! Coverage points for membership changes, leadership transfers and full disks.
 
+use crate::coverage::{Watch, node_index};
 use crate::node::Node;
 use crate::sometimes::Point;
-use crate::coverage::{Watch, place};
 use raft_core::id::{Incarnation, Index, NodeId, Term};
 use raft_core::raft::Raft;
 use raft_core::raft::event::{Event, RoleName};
 use raft_core::raft::membership::{Configuration, Refusal};
 use std::collections::BTreeSet;
 
-/// What must be remembered of the members.
+/// The membership history needed to detect points.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Members {
+pub(super) struct MembershipHistory {
     removed: BTreeSet<NodeId>,
-    /// Members that were found to have forgotten everything, and have no vote since.
+    /// Members that lost their data and have not been promoted since.
     lost: BTreeSet<NodeId>,
-    /// In which term two sets of voters began to decide together.
+    /// The term in which the current joint configuration was entered.
     joint_since: Option<Term>,
 }
 
 impl Watch {
-    /// Something happened that is about belonging to the cluster.
-    pub(super) fn belongs(
+    /// Observes an event about membership, leadership transfer or disk space.
+    pub(super) fn on_membership_event(
         &mut self,
         nodes: &[Node],
         node: &Node,
         raft: &Raft,
         event: &Event,
-        cut: bool,
+        has_cuts: bool,
     ) {
         let s = &mut self.sometimes;
-        let past = &mut self.nodes[place(node.id())];
+        let tracked = &mut self.nodes[node_index(node.id())];
         match event {
             Event::ConfigurationAdopted { index, configuration } => {
-                let before = std::mem::replace(&mut past.configured_at, *index);
+                let before = std::mem::replace(&mut tracked.configured_at, *index);
                 let removed = *index < before;
                 s.hit_if(removed, Point::MembersRolledBack);
                 let log = raft.log();
-                s.hit_if(!removed && log.base().index >= *index, Point::SnapshotBroughtMembers);
+                s.hit_if(!removed && log.base().index >= *index, Point::SnapshotChangedMembers);
                 if raft.role_name() == RoleName::Leader && log.last_index() == *index {
-                    let before = std::mem::take(&mut past.configuration);
-                    self.changed(&before, configuration, raft.term());
+                    let before = std::mem::take(&mut tracked.configuration);
+                    self.on_configuration_change(&before, configuration, raft.term());
                     let s = &mut self.sometimes;
-                    s.hit_if(cut, Point::ChangeWhileCut);
+                    s.hit_if(has_cuts, Point::ChangeWhileCut);
                 }
             }
             Event::NotAdmitted { .. } => {
-                let newborn = raft.log().last_index() == Index(0);
-                s.hit(if newborn { Point::NewbornTurnedAway } else { Point::RemovedIsTold });
+                let is_uninitialized = raft.log().last_index() == Index(0);
+                s.hit(if is_uninitialized {
+                    Point::UninitializedNotAdmitted
+                } else {
+                    Point::RemovedNotAdmitted
+                });
             }
             Event::MemberLost { node } => {
                 self.members.lost.insert(*node);
@@ -55,20 +59,26 @@ impl Watch {
             }
             Event::TransferStarted { to } => {
                 s.hit(Point::TransferStarted);
-                s.hit_if(raft.disk_is_full(), Point::FullLeaderHandedOver);
-                let target = nodes[place(*to)].replica().map(|target| target.raft().log().last());
+                s.hit_if(raft.disk_is_full(), Point::FullLeaderTransferred);
+                let target =
+                    nodes[node_index(*to)].replica().map(|target| target.raft().log().last());
                 s.hit_if(target != Some(raft.log().last()), Point::TransferWaited);
             }
             Event::TransferTimedOut { .. } => s.hit(Point::TransferTimedOut),
-            Event::ToldToStand { .. } => past.told_to_stand = true,
+            Event::ToldToStand { .. } => tracked.is_transferee = true,
             Event::DiskFull { is_full: true } => s.hit(Point::DiskFilled),
-            Event::DiskFull { is_full: false } => s.hit(Point::DiskHadRoomAgain),
+            Event::DiskFull { is_full: false } => s.hit(Point::DiskSpaceFreed),
             _ => {}
         }
     }
 
-    /// A leader has made one configuration into another.
-    fn changed(&mut self, before: &Configuration, after: &Configuration, term: Term) {
+    /// Observes a leader changing the configuration from `before` to `after`.
+    fn on_configuration_change(
+        &mut self,
+        before: &Configuration,
+        after: &Configuration,
+        term: Term,
+    ) {
         let (s, members) = (&mut self.sometimes, &mut self.members);
         for added in after.members.keys().filter(|node| !before.members.contains_key(node)) {
             s.hit(Point::LearnerAdded);
@@ -86,7 +96,7 @@ impl Watch {
         let unknown = |configuration: &Configuration| {
             configuration.members.values().any(|m| m.incarnation == Incarnation::UNKNOWN)
         };
-        s.hit_if(unknown(before) && !unknown(after), Point::FoundersKnown);
+        s.hit_if(unknown(before) && !unknown(after), Point::InitialIncarnationsRecorded);
         let (had, have) = (before.voters.len(), after.voters.len());
         s.hit_if(had == 2 && have == 1, Point::ShrankToOne);
         s.hit_if(had == 1 && have == 2, Point::GrewFromOne);
@@ -105,7 +115,7 @@ impl Watch {
         }
     }
 
-    /// Whoever asked for a change or for another leader was told why not.
+    /// Observes the rejection of a membership change or a leadership transfer.
     pub(crate) fn refused(&mut self, why: &Refusal) {
         let s = &mut self.sometimes;
         match why {
@@ -113,7 +123,7 @@ impl Watch {
             Refusal::TermNotCommitted => s.hit(Point::ChangeTooEarly),
             Refusal::LosesQuorum { .. } => s.hit(Point::ChangeLosesQuorum),
             Refusal::Lagging { .. } => s.hit(Point::ChangeLagging),
-            Refusal::LastVoter => s.hit(Point::ChangeOfLast),
+            Refusal::LastVoter => s.hit(Point::ChangeOfLastVoter),
             _ => {}
         }
     }

@@ -1,8 +1,9 @@
-//! What else than a crash happens to the bytes of a disk.
+//! Injects corruption into a simulated disk: flipped bits, zeroed or stale sectors, and truncated
+//! or missing files.
 //!
-//! Damage to the newest record of a log looks like a write that was never confirmed, until a later record
-//! says that it was durable (docs/guarantees.md, "The last write before a crash"). So no damage is done
-//! that takes along all the records that could witness it.
+//! Corruption of the last log record looks like a torn write, unless a later record proves that it
+//! had been synced (docs/guarantees.md, "The last write before a crash"). Corruption that would
+//! destroy all such witnesses is undetectable, and so is never injected.
 
 use crate::disk::files::Files;
 use crate::disk::pages::Pages;
@@ -14,16 +15,17 @@ use raft_core::id::EntryId;
 use raft_core::wal::{SEGMENT_HEADER_BYTES, SegmentHeader, Tail};
 use std::ops::Range;
 
-/// A record of the log, as it lies in its segment.
+/// The location of a log record.
 struct Record {
     segment: u64,
     bytes: Range<usize>,
-    /// Where it stands in the whole log, and how much of the log was durable when it was written.
+    /// The record's byte position in the whole log.
     position: u64,
+    /// The position up to which the log was durable when the record was written.
     synced: u64,
 }
 
-/// A file that is hit.
+/// The file to corrupt.
 #[derive(Clone, Copy)]
 enum Target {
     Identity,
@@ -32,26 +34,27 @@ enum Target {
 }
 
 impl Disk {
-    /// Damages a disk whose node is down; `place` draws where. Returns whether anything changed: damage
-    /// that nothing could show is not done, nor is more damage where there is some already.
-    pub(crate) fn damage(&mut self, damage: Damage, place: u32) -> bool {
+    /// Corrupts the disk of a stopped node, at a location drawn from `seed`. Returns whether
+    /// anything changed. Does nothing if the corruption would be undetectable or the disk is
+    /// already unreadable.
+    pub(crate) fn damage(&mut self, kind: Damage, seed: u32) -> bool {
         let Ok(found) = self.look() else { return false };
-        // What a damaged log reads like after another write says nothing of the one who reads it.
+        // The check for stale records is meaningless on a corrupt log, so disable it.
         self.interrupted.clear();
-        let random = &mut Random::new(place.into(), Purpose::Disk);
+        let random = &mut Random::new(seed.into(), Purpose::Disk);
         let changed = match self.target(random) {
             None => false,
             Some(Target::Identity) => {
-                self.synced.identity.is_damaged = self.tells_its_owner();
-                self.synced.identity.is_damaged
+                self.synced.identity.is_corrupt = self.has_valid_segment_header();
+                self.synced.identity.is_corrupt
             }
-            Some(Target::Snapshot(name)) => self.damage_snapshot(name, damage, random),
+            Some(Target::Snapshot(name)) => self.corrupt_snapshot(name, kind, random),
             Some(Target::Segment(number)) => {
                 let records = self.synced.records(&found.replayed.tail);
-                self.damage_segment(number, &records, damage, random)
+                self.corrupt_segment(number, &records, kind, random)
             }
         };
-        self.is_damaged |= changed;
+        self.is_corrupt |= changed;
         changed
     }
 
@@ -65,29 +68,32 @@ impl Disk {
         (self.starts() > 0).then(|| random.pick(&files))
     }
 
-    /// Without an identity file, only a segment can tell whose directory it is. If none does, a node
-    /// refuses to start, and asks a person.
-    fn tells_its_owner(&self) -> bool {
+    /// Whether a segment header still identifies the directory's owner. Without one, a node whose
+    /// identity file is corrupt refuses to start and needs an operator.
+    fn has_valid_segment_header(&self) -> bool {
         self.synced.segments.values().any(|file| SegmentHeader::decode(&file.read()).is_some())
     }
 
-    fn damage_snapshot(&mut self, name: EntryId, damage: Damage, random: &mut Random) -> bool {
-        let whole = self.synced.snapshots[&name].to_vec();
-        let bytes = match damage {
+    fn corrupt_snapshot(&mut self, name: EntryId, kind: Damage, random: &mut Random) -> bool {
+        let original = self.synced.snapshots[&name].to_vec();
+        let bytes = match kind {
             Damage::Vanish => None,
-            Damage::FlipBit => Some(with_flipped_bit(&whole, 0..whole.len(), random)),
+            Damage::FlipBit => Some(with_flipped_bit(&original, 0..original.len(), random)),
             Damage::ZeroSector => {
-                let sector = sector(&whole, 0..whole.len(), random);
-                Some(with(&whole, sector.clone(), &vec![0; sector.len()]))
+                let sector = sector(&original, 0..original.len(), random);
+                Some(with_replaced(&original, sector.clone(), &vec![0; sector.len()]))
             }
-            Damage::Truncate => Some(whole[..random.below(whole.len() as u64) as usize].to_vec()),
+            Damage::Truncate => {
+                Some(original[..random.below(original.len() as u64) as usize].to_vec())
+            }
             Damage::StaleSector => {
-                // The whole file is one that was there before.
-                let copy = self.copy.as_ref().into_iter().flat_map(|copy| copy.snapshots.values());
-                copy.last().map(|stale| stale.to_vec())
+                // Replace the whole file with an older snapshot.
+                let backup =
+                    self.backup.as_ref().into_iter().flat_map(|backup| backup.snapshots.values());
+                backup.last().map(|stale| stale.to_vec())
             }
         };
-        if bytes.as_ref() == Some(&whole) {
+        if bytes.as_ref() == Some(&original) {
             return false;
         }
         match bytes {
@@ -97,44 +103,48 @@ impl Disk {
         true
     }
 
-    fn damage_segment(
+    fn corrupt_segment(
         &mut self,
         number: u64,
         records: &[Record],
-        damage: Damage,
+        kind: Damage,
         random: &mut Random,
     ) -> bool {
-        let whole = self.synced.segments[&number].read();
-        if whole.is_empty() {
+        let original = self.synced.segments[&number].read();
+        if original.is_empty() {
             return false;
         }
-        // Mostly where something stands. A file that was never more than opened may have been cut short.
+        // Prefer the used part of the segment. An unused one may be shorter than its header.
         let end = records.iter().rfind(|record| record.segment == number);
         let end = end.map_or(SEGMENT_HEADER_BYTES as usize, |record| record.bytes.end);
-        let used = 0..end.min(whole.len());
-        let within = if random.chance(100_000) { 0..whole.len() } else { used };
-        let (hit, bytes) = match damage {
-            Damage::Vanish => (0..whole.len(), None),
+        let used = 0..end.min(original.len());
+        let within = if random.chance(100_000) { 0..original.len() } else { used };
+        let (hit, bytes) = match kind {
+            Damage::Vanish => (0..original.len(), None),
             Damage::FlipBit => {
-                let bytes = with_flipped_bit(&whole, within, random);
-                let at = (0..whole.len()).find(|at| bytes[*at] != whole[*at]).unwrap_or_default();
+                let bytes = with_flipped_bit(&original, within, random);
+                let at =
+                    (0..original.len()).find(|at| bytes[*at] != original[*at]).unwrap_or_default();
                 (at..at + 1, Some(bytes))
             }
             Damage::Truncate => {
                 let length = within.start + random.below(within.len() as u64) as usize;
-                (length..whole.len(), Some(whole[..length].to_vec()))
+                (length..original.len(), Some(original[..length].to_vec()))
             }
             Damage::ZeroSector => {
-                let sector = sector(&whole, within, random);
-                (sector.clone(), Some(with(&whole, sector.clone(), &vec![0; sector.len()])))
+                let sector = sector(&original, within, random);
+                (
+                    sector.clone(),
+                    Some(with_replaced(&original, sector.clone(), &vec![0; sector.len()])),
+                )
             }
             Damage::StaleSector => {
-                let sector = sector(&whole, within, random);
-                let stale = self.stale(number, sector.clone(), random);
-                (sector.clone(), Some(with(&whole, sector, &stale)))
+                let sector = sector(&original, within, random);
+                let stale_bytes = self.stale_bytes(number, sector.clone(), random);
+                (sector.clone(), Some(with_replaced(&original, sector, &stale_bytes)))
             }
         };
-        if bytes.as_ref() == Some(&whole) || !is_witnessed(number, &hit, records) {
+        if bytes.as_ref() == Some(&original) || !is_witnessed(number, &hit, records) {
             return false;
         }
         match bytes {
@@ -144,17 +154,17 @@ impl Disk {
         true
     }
 
-    /// What stood in a sector before (its last write was lost), or stands in another (a write went there
-    /// by mistake).
-    fn stale(&self, number: u64, sector: Range<usize>, random: &mut Random) -> Vec<u8> {
-        let before = self.copy.as_ref().and_then(|copy| copy.segments.get(&number));
+    /// Wrong contents for a sector: either its earlier contents (a lost write) or those of another
+    /// sector (a misdirected write).
+    fn stale_bytes(&self, number: u64, sector: Range<usize>, random: &mut Random) -> Vec<u8> {
+        let before = self.backup.as_ref().and_then(|backup| backup.segments.get(&number));
         let (file, start) = match before.filter(|_| random.chance(500_000)) {
             Some(before) => (before, sector.start),
             None => {
                 let others: Vec<_> = self.synced.segments.values().collect();
                 let other = random.pick(&others);
-                let place = random.below((other.len() / SECTOR_BYTES) as u64) as usize;
-                (other, place * SECTOR_BYTES)
+                let position = random.below((other.len() / SECTOR_BYTES) as u64) as usize;
+                (other, position * SECTOR_BYTES)
             }
         };
         let bytes = file.read();
@@ -162,7 +172,7 @@ impl Disk {
     }
 }
 
-/// Whether records that are not hit show that the first one that is was durable once.
+/// Whether an intact record proves that the first corrupted record had been synced.
 fn is_witnessed(number: u64, hit: &Range<usize>, records: &[Record]) -> bool {
     let header = SEGMENT_HEADER_BYTES as usize;
     let is_hit = |record: &Record| {
@@ -172,10 +182,10 @@ fn is_witnessed(number: u64, hit: &Range<usize>, records: &[Record]) -> bool {
     };
     let Some(first) = records.iter().find(|record| is_hit(record)) else { return true };
     let is_witness = |other: &&Record| {
-        // In a segment without its header nothing can be found but by what stands before it.
+        // A record whose own bytes are intact counts, even if its segment's header is corrupt.
         let bytes = &other.bytes;
-        let is_whole = other.segment != number || bytes.start >= hit.end || bytes.end <= hit.start;
-        is_whole && other.synced > first.position
+        let is_intact = other.segment != number || bytes.start >= hit.end || bytes.end <= hit.start;
+        is_intact && other.synced > first.position
     };
     records.iter().any(|other| is_witness(&other))
 }
@@ -184,9 +194,9 @@ impl Files {
     /// The records of the log, in order.
     fn records(&self, tail: &Tail) -> Vec<Record> {
         let mut records = Vec::new();
-        for (place, (number, _)) in tail.segments.iter().enumerate() {
+        for (i, (number, _)) in tail.segments.iter().enumerate() {
             let bytes = self.segments[number].read();
-            let end = match tail.segments.get(place + 1) {
+            let end = match tail.segments.get(i + 1) {
                 None => tail.offset as usize,
                 Some((next, _)) => {
                     let position = |number| SegmentHeader::decode(&self.segments[number].read());
@@ -199,8 +209,8 @@ impl Files {
                 let u64_at = |at: usize| {
                     u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
                 };
-                // docs/formats.md: a length, a checksum, the position, what was synced, and the body from
-                // byte 32 on; then up to a multiple of eight.
+                // The layout (docs/formats.md): length, checksum, position and synced position,
+                // then the body from byte 32, padded to a multiple of 8.
                 let length = (u64_at(at) as u32 as usize + 32).next_multiple_of(8);
                 let (position, synced) = (u64_at(at + 8), u64_at(at + 16));
                 records.push(Record { segment: *number, bytes: at..at + length, position, synced });
@@ -211,22 +221,22 @@ impl Files {
     }
 }
 
-/// A sector that overlaps `within`.
+/// A random sector that overlaps `within`.
 fn sector(bytes: &[u8], within: Range<usize>, random: &mut Random) -> Range<usize> {
-    let place = within.start + random.below(within.len() as u64) as usize;
-    let start = place / SECTOR_BYTES * SECTOR_BYTES;
+    let position = within.start + random.below(within.len() as u64) as usize;
+    let start = position / SECTOR_BYTES * SECTOR_BYTES;
     start..(start + SECTOR_BYTES).min(bytes.len())
 }
 
 fn with_flipped_bit(bytes: &[u8], within: Range<usize>, random: &mut Random) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
-    let place = within.start + random.below(within.len() as u64) as usize;
-    bytes[place] ^= 1 << random.below(8);
+    let position = within.start + random.below(within.len() as u64) as usize;
+    bytes[position] ^= 1 << random.below(8);
     bytes
 }
 
-fn with(bytes: &[u8], place: Range<usize>, by: &[u8]) -> Vec<u8> {
+fn with_replaced(bytes: &[u8], range: Range<usize>, replacement: &[u8]) -> Vec<u8> {
     let mut bytes = bytes.to_vec();
-    bytes[place].copy_from_slice(by);
+    bytes[range].copy_from_slice(replacement);
     bytes
 }

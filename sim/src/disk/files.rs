@@ -1,4 +1,4 @@
-//! The files of a data directory, and what operations and crashes make of them.
+//! The files of a simulated data directory, and the effect of WAL operations on them.
 
 use crate::disk::pages::Pages;
 use crate::random::Random;
@@ -9,10 +9,10 @@ use raft_core::wal::{self, Damage, Op, Replayed, SEGMENT_HEADER_BYTES, Snapshot,
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// Used segments kept for recycling, as the native node keeps them.
+/// The number of retired segments kept for recycling, as in the native node.
 const SPARES_MAX: usize = 2;
 
-/// The files of a directory. Clones share their bytes.
+/// The files of a data directory. Clones share their contents, copy-on-write.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Files {
     pub(super) identity: Identity,
@@ -21,17 +21,17 @@ pub(super) struct Files {
     pub(super) spares: Vec<Pages>,
 }
 
-/// What the identity file says, besides whose it is.
+/// The contents of the identity file, apart from the owner.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Identity {
-    /// How often a node was started in this life.
+    /// The number of times that this incarnation has started.
     pub(super) starts: u64,
-    /// This life was begun with the addresses that the cluster was founded with.
-    pub(super) is_founder: bool,
-    pub(super) is_damaged: bool,
+    /// Whether this incarnation was created with the list of initial members.
+    pub(super) is_initial_member: bool,
+    pub(super) is_corrupt: bool,
 }
 
-/// Which bytes of its file an operation writes.
+/// The byte range that an operation writes in its segment.
 pub(super) fn written(op: &Op) -> Range<usize> {
     match op {
         Op::OpenSegment { header, .. } => 0..header.len(),
@@ -41,8 +41,8 @@ pub(super) fn written(op: &Op) -> Range<usize> {
 }
 
 impl Files {
-    /// Which points an operation comes to, just before it is carried out.
-    pub(super) fn notice(&self, op: &Op, usual_bytes: u64, sometimes: &mut Sometimes) {
+    /// Records the coverage points that `op` reaches. Call before executing it.
+    pub(super) fn record_coverage(&self, op: &Op, usual_bytes: u64, sometimes: &mut Sometimes) {
         match op {
             Op::OpenSegment { number, bytes, .. } => {
                 sometimes.hit_if(*number > 1, Point::SegmentOpened);
@@ -58,7 +58,7 @@ impl Files {
         }
     }
 
-    /// What a node that starts reads in the log.
+    /// Replays the log as a starting node would.
     pub(super) fn replay(&self, salt: u32) -> Result<Replayed, Damage> {
         let mut replay = wal::Replay::new(salt);
         for (number, segment) in &self.segments {
@@ -67,14 +67,14 @@ impl Files {
         replay.finish()
     }
 
-    pub(super) fn carry_out(&mut self, op: Op) {
+    pub(super) fn execute(&mut self, op: Op) {
         match op {
             Op::StoreSnapshot(snapshot) => {
                 let Snapshot { meta, store } = *snapshot;
                 self.snapshots.insert(meta.last, snapshot::encode(&meta, &store).into());
             }
             Op::OpenSegment { .. } | Op::Write { .. } => {
-                if let Some((segment, offset, bytes)) = self.place_of(op) {
+                if let Some((segment, offset, bytes)) = self.write_target(op) {
                     segment.write(offset, &bytes);
                 }
             }
@@ -85,8 +85,8 @@ impl Files {
         }
     }
 
-    /// A crash while old files were being removed: the folder was not synced, so some names are there still.
-    /// Segments go in rising order, so that no gap is left.
+    /// Simulates a crash during the removal of old files: the directory was not synced, so a random
+    /// subset survives. Segments are removed in ascending order, which leaves no gap.
     pub(super) fn retire_some(
         &mut self,
         segment: u64,
@@ -98,32 +98,33 @@ impl Files {
         self.retire(segment, random.between(0, old as u64) as usize);
     }
 
-    /// At most `most` of the segments below `segment` become spares.
-    fn retire(&mut self, segment: u64, most: usize) {
-        for _ in 0..most {
+    /// Turns the oldest segments below `segment` into spares, at most `max` of them.
+    fn retire(&mut self, segment: u64, max: usize) {
+        for _ in 0..max {
             if self.segments.first_key_value().is_none_or(|(number, _)| *number >= segment) {
                 break;
             }
             self.spares.extend(self.segments.pop_first().map(|(_, bytes)| bytes));
         }
-        let needless = self.spares.len().saturating_sub(SPARES_MAX);
-        self.spares.drain(..needless);
+        let excess = self.spares.len().saturating_sub(SPARES_MAX);
+        self.spares.drain(..excess);
     }
 
-    /// The same, but only the bytes that `reach` the disk do.
-    pub(super) fn carry_out_some(&mut self, op: Op, reaches: impl Fn(usize) -> bool) {
-        let Some((segment, offset, bytes)) = self.place_of(op) else { return };
-        for (at, byte) in bytes.into_iter().enumerate().filter(|(at, _)| reaches(*at)) {
+    /// Executes a write partially: only the bytes whose offsets in the write satisfy `survives`.
+    pub(super) fn execute_partially(&mut self, op: Op, survives: impl Fn(usize) -> bool) {
+        let Some((segment, offset, bytes)) = self.write_target(op) else { return };
+        for (at, byte) in bytes.into_iter().enumerate().filter(|(at, _)| survives(*at)) {
             segment.write(offset + at, &[byte]);
         }
     }
 
-    /// Where in a segment bytes go, and which. A write into a segment whose opening was lost is lost.
-    fn place_of(&mut self, op: Op) -> Option<(&mut Pages, usize, Vec<u8>)> {
+    /// Returns the segment, offset and bytes that `op` writes, creating the segment if `op` opens
+    /// one. A write to a segment whose creation was lost returns `None`.
+    fn write_target(&mut self, op: Op) -> Option<(&mut Pages, usize, Vec<u8>)> {
         let (number, offset, bytes) = match op {
             Op::OpenSegment { number, bytes: length, header } => {
                 let spare = self.spares.iter().position(|spare| spare.len() as u64 >= length);
-                let spare = spare.map(|place| self.spares.remove(place));
+                let spare = spare.map(|position| self.spares.remove(position));
                 let segment = spare.unwrap_or_else(|| Pages::zeros(length as usize));
                 self.segments.insert(number, segment);
                 (number, 0, header)
@@ -134,7 +135,7 @@ impl Files {
         Some((self.segments.get_mut(&number)?, offset, bytes))
     }
 
-    /// Removes the traces of a write that was never confirmed.
+    /// Erases a torn tail: everything after the last valid record.
     pub(super) fn repair(&mut self, tail: &wal::Tail) {
         let last = tail.segments.last().map_or(0, |(number, _)| *number);
         self.segments.retain(|number, _| *number <= last);

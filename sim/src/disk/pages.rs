@@ -1,10 +1,10 @@
-//! The bytes of a file, in pages which clones share: a disk is kept at many moments, and changes little between them.
+//! File contents as copy-on-write pages. Disks are cloned often and change little between clones.
 
 use std::sync::Arc;
 
 const PAGE_BYTES: usize = 2 << 10;
 
-/// A file's bytes.
+/// The contents of a fixed-length file.
 #[derive(Clone, Debug)]
 pub(super) struct Pages {
     pages: Vec<Arc<[u8; PAGE_BYTES]>>,
@@ -35,12 +35,12 @@ impl Pages {
     }
 
     pub(super) fn write(&mut self, mut offset: usize, mut bytes: &[u8]) {
-        assert!(offset + bytes.len() <= self.len, "a segment does not grow");
+        assert!(offset + bytes.len() <= self.len, "write past the end of a segment");
         while !bytes.is_empty() {
             let page = Arc::make_mut(&mut self.pages[offset / PAGE_BYTES]);
-            let room = &mut page[offset % PAGE_BYTES..];
-            let (here, rest) = bytes.split_at(room.len().min(bytes.len()));
-            room[..here.len()].copy_from_slice(here);
+            let target = &mut page[offset % PAGE_BYTES..];
+            let (here, rest) = bytes.split_at(target.len().min(bytes.len()));
+            target[..here.len()].copy_from_slice(here);
             (offset, bytes) = (offset + here.len(), rest);
         }
     }
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_write_across_pages_changes_its_bytes_alone_and_no_clone() {
+    fn a_write_across_pages_changes_only_its_range_and_no_clone() {
         let mut plain: Vec<u8> = (0..251).cycle().take(3 * PAGE_BYTES + 5).collect();
         let before = Pages::of(&plain);
         let mut pages = before.clone();

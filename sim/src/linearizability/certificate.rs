@@ -1,9 +1,11 @@
-//! The quick way to judge a history, where the log that was agreed on is known: it is itself the order
-//! that [`check`](super::check) has to search for. Takes one look at every operation, so every run is judged.
+//! A fast linearizability check for histories whose committed log is known. The log is a
+//! certificate: it gives the order that [`check`](super::check) has to search for. This check needs
+//! no search, so the simulator runs it on every history.
 //!
-//! Each operation gets a place in the log: a write that of its effect, a read the earliest state that has
-//! what it saw. An operation that began after another had returned must not have the earlier place, of
-//! whatever keys they are. And what the log says was done, somebody must have asked for.
+//! Each operation gets a linearization point in the log. For a write it is the write's entry; for a
+//! read it is the earliest state that matches the response. An operation invoked after another
+//! returned must not have an earlier point, even on a different key. Finally, every write in the
+//! log must have been requested by a client.
 
 use crate::linearizability::{Call, Operation, Outcome};
 use raft_core::bytes::Bytes;
@@ -11,94 +13,98 @@ use raft_core::id::Index;
 use raft_core::kv::command::Condition;
 use std::collections::BTreeMap;
 
-/// A write that took effect, as the log says.
+/// A write that took effect according to the committed log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Effect {
-    /// Its entry, and so its revision.
+    /// The write's log index, which is also its revision.
     pub index: Index,
     /// The key.
     pub key: Bytes,
-    /// What was done.
+    /// The write.
     pub call: Call,
     /// Whether the key existed before.
     pub existed: bool,
 }
 
-/// What became of the writes whose outcome nobody was told.
+/// Counts of the writes whose outcome was unknown to their clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Unknown {
-    /// They took effect.
+    /// The number that took effect.
     pub happened: u64,
-    /// They never did.
+    /// The number that never took effect.
     pub never: u64,
 }
 
-/// Whether the operations saw what the log says was done, each once and in the order of real time.
+/// Checks that `effects`, the committed writes in log order, linearize `history`.
 ///
 /// # Errors
-/// A sentence about the first operation, in the order of returning, that did not.
+/// Describes the earliest-returning operation that contradicts the log, or else a write in the log
+/// that no client requested.
 pub fn certify(history: &[Operation], effects: &[Effect]) -> Result<Unknown, String> {
     let mut by_key: BTreeMap<&Bytes, Vec<&Effect>> = BTreeMap::new();
     for effect in effects {
         by_key.entry(&effect.key).or_default().push(effect);
     }
     let of_key = |key: &Bytes| by_key.get(key).map(Vec::as_slice).unwrap_or_default();
-    // At one moment calls come before returns: operations that touch are taken to overlap.
-    let mut moments: Vec<(u64, bool, usize)> = Vec::with_capacity(history.len() * 2);
+    // At equal times calls sort before returns, so operations that touch count as concurrent.
+    let mut events: Vec<(u64, bool, usize)> = Vec::with_capacity(history.len() * 2);
     for (number, operation) in history.iter().enumerate() {
-        moments.push((operation.invoked, false, number));
+        events.push((operation.invoked, false, number));
         let returned = operation.returned.filter(|_| operation.result.is_some());
-        moments.extend(returned.map(|at| (at.max(operation.invoked), true, number)));
+        events.extend(returned.map(|at| (at.max(operation.invoked), true, number)));
     }
-    moments.sort_unstable();
-    // The latest place of those that have returned, and what it was when each operation began.
+    events.sort_unstable();
+    // `latest` is the highest linearization point among the operations that have returned. An
+    // operation's floor is the value of `latest` when it was invoked.
     let mut latest = Index(0);
     let mut floors = vec![Index(0); history.len()];
     let mut claimed: BTreeMap<Index, usize> = BTreeMap::new();
-    for (_, is_return, number) in moments {
+    for (_, is_return, number) in events {
         if !is_return {
             floors[number] = latest;
             continue;
         }
         let operation = &history[number];
-        let place = place(operation, of_key(&operation.key), floors[number]).ok_or_else(|| {
-            format!("after entry {}, the log has no place for {operation}", floors[number])
-        })?;
+        let point = linearization_point(operation, of_key(&operation.key), floors[number])
+            .ok_or_else(|| {
+                format!("no state at or after entry {} explains {operation}", floors[number])
+            })?;
         if let Some(Outcome::Written { .. }) = operation.result
-            && let Some(other) = claimed.insert(place, number)
+            && let Some(other) = claimed.insert(point, number)
         {
-            return Err(format!("one entry cannot be both {operation} and {}", history[other]));
+            return Err(format!("two writes claim one entry: {operation} and {}", history[other]));
         }
-        latest = latest.max(place);
+        latest = latest.max(point);
     }
-    explain_the_rest(history, &floors, effects, &claimed)
+    match_unknown_writes(history, &floors, effects, &claimed)
 }
 
-/// The earliest place of an operation not before `floor`.
-fn place(operation: &Operation, effects: &[&Effect], floor: Index) -> Option<Index> {
+/// The earliest log index, not below `floor`, at which `operation` can have taken effect.
+/// `effects` are the writes to its key.
+fn linearization_point(operation: &Operation, effects: &[&Effect], floor: Index) -> Option<Index> {
     let outcome = operation.result.as_ref()?;
     if let Outcome::Written { revision, existed } = outcome {
         let at = effects.binary_search_by_key(revision, |effect| effect.index).ok()?;
-        let Effect { call, existed: did, .. } = effects[at];
-        return (*call == operation.call && did == existed && *revision > floor)
+        let effect = effects[at];
+        return (effect.call == operation.call && effect.existed == *existed && *revision > floor)
             .then_some(*revision);
     }
-    // The states of the key, each from one effect to the next, beginning with that at `floor`. Before the
-    // first effect it does not exist.
+    // Try the key's successive states, starting with the one at `floor`. Each state is given by the
+    // write that produced it; `None` is the state before the first write.
     let passed = effects.partition_point(|effect| effect.index <= floor);
-    let last = passed.checked_sub(1).map(|place| effects[place]);
+    let last = passed.checked_sub(1).map(|position| effects[position]);
     let mut states =
         std::iter::once(last).chain(effects[passed..].iter().map(|effect| Some(*effect)));
     states.find_map(|state| {
-        let held = state.and_then(|effect| match &effect.call {
+        let current = state.and_then(|effect| match &effect.call {
             Call::Set { value, .. } => Some((value, effect.index)),
             Call::Delete { .. } | Call::Get => None,
         });
         let seen = match outcome {
-            Outcome::Value { value, revision } => held == Some((value, *revision)),
-            Outcome::NotFound => held.is_none(),
+            Outcome::Value { value, revision } => current == Some((value, *revision)),
+            Outcome::NotFound => current.is_none(),
             Outcome::ConditionFailed { revision } => {
-                held.map(|(_, at)| at) == *revision && !holds(&operation.call, held)
+                current.map(|(_, at)| at) == *revision && !holds(&operation.call, current)
             }
             Outcome::Written { .. } => false,
         };
@@ -107,22 +113,22 @@ fn place(operation: &Operation, effects: &[&Effect], floor: Index) -> Option<Ind
     })
 }
 
-/// Whether the condition of a write holds where the key has this value, of this revision.
-fn holds(call: &Call, held: Option<(&Bytes, Index)>) -> bool {
+/// Whether a write's condition holds for a key with this value and revision.
+fn holds(call: &Call, current: Option<(&Bytes, Index)>) -> bool {
     match call {
         Call::Set { condition, .. } | Call::Delete { condition } => match condition {
             Condition::Any => true,
-            Condition::Absent => held.is_none(),
-            Condition::Value(wanted) => held.is_some_and(|(value, _)| value == wanted),
-            Condition::Revision(wanted) => held.is_some_and(|(_, revision)| revision == *wanted),
+            Condition::Absent => current.is_none(),
+            Condition::Value(wanted) => current.is_some_and(|(value, _)| value == wanted),
+            Condition::Revision(wanted) => current.is_some_and(|(_, revision)| revision == *wanted),
         },
         Call::Get => true,
     }
 }
 
-/// What was done and is no known operation's doing must be that of one whose outcome is unknown, each
-/// the doing of another one, and none done before it was asked for.
-fn explain_the_rest(
+/// Matches each write in the log that no acknowledged operation claimed with a distinct operation
+/// of unknown outcome that was invoked before it.
+fn match_unknown_writes(
     history: &[Operation],
     floors: &[Index],
     effects: &[Effect],
@@ -133,17 +139,17 @@ fn explain_the_rest(
         .zip(floors.iter().copied())
         .filter(|(operation, _)| operation.returned.is_none() && operation.call != Call::Get)
         .collect();
-    // Of two that ask for the same, the one that began earlier has more to choose from.
+    // Among identical requests, use the earliest invoked first.
     unknown.sort_by_key(|(_, floor)| *floor);
     let all = unknown.len() as u64;
     for effect in effects.iter().filter(|effect| !claimed.contains_key(&effect.index)) {
-        let asked = unknown.iter().position(|(operation, floor)| {
+        let position = unknown.iter().position(|(operation, floor)| {
             operation.key == effect.key && operation.call == effect.call && *floor < effect.index
         });
-        let asked = asked.ok_or_else(|| {
-            format!("entry {} took effect, and nobody asked for it: {effect:?}", effect.index)
+        let position = position.ok_or_else(|| {
+            format!("entry {} took effect, but no client requested it: {effect:?}", effect.index)
         })?;
-        unknown.remove(asked);
+        unknown.remove(position);
     }
     let never = unknown.len() as u64;
     Ok(Unknown { happened: all - never, never })

@@ -1,4 +1,4 @@
-//! The search for an order of the operations on one key.
+//! A backtracking search for a linearization of the operations on one key.
 
 use crate::linearizability::{Call, Operation, Outcome, Violation};
 use raft_core::bytes::Bytes;
@@ -6,36 +6,36 @@ use raft_core::id::Index;
 use raft_core::kv::command::Condition;
 use std::collections::BTreeSet;
 
-/// Most tries of an operation for one key: some seconds, and some hundred megabytes of memory of where the
-/// search has been. A search that needs more has found out nothing.
-const TRIES_MAX: u64 = 2_000_000;
+/// The step limit for one key. Reaching it takes a few seconds and a few hundred megabytes of
+/// visited states; the result is then [`Violation::Undecided`].
+const STEPS_MAX: u64 = 2_000_000;
 
-/// What a key holds while the search goes on.
+/// The state of the key after a prefix of a linearization.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct State {
-    /// The value, if the key exists, and the revision that set it, if that is known.
-    held: Option<(Bytes, Option<Index>)>,
-    /// The highest revision seen so far. Revisions rise.
+    /// The value, if the key exists, and its revision, if known.
+    current: Option<(Bytes, Option<Index>)>,
+    /// The highest revision seen so far. Later writes must have higher revisions.
     floor: Index,
 }
 
-/// An operation to be put into the order.
+/// An operation to be linearized.
 struct Candidate<'a> {
     operation: &'a Operation,
-    /// When it had taken effect at the latest; `None` if it may never have.
-    by: Option<u64>,
-    /// The revision it made, if that is known.
+    /// The latest time at which it took effect; `None` if it may never have taken effect.
+    latest: Option<u64>,
+    /// The revision that it created, if known.
     revision: Option<Index>,
-    /// It sets a value that nobody speaks of.
-    unseen: bool,
+    /// Whether it sets a value that no read returns and no condition mentions.
+    is_unobserved: bool,
 }
 
 impl Candidate<'_> {
-    /// Whether nobody could tell one from the other.
-    fn is_like(&self, other: &Self) -> bool {
+    /// Whether the two operations are interchangeable in any linearization.
+    fn is_equivalent(&self, other: &Self) -> bool {
         match (&self.operation.call, &other.operation.call) {
             (Call::Set { condition, .. }, Call::Set { condition: others, .. })
-                if self.unseen && other.unseen =>
+                if self.is_unobserved && other.is_unobserved =>
             {
                 condition == others
             }
@@ -44,24 +44,26 @@ impl Candidate<'_> {
     }
 }
 
-/// Operations that took effect are a list in the order of time: one element where an operation
-/// begins, another where it returns. What is put into the order is taken out of the list; what may come
-/// next is what begins before the first return. Writes that may never have taken effect have no return, and are
-/// tried last: most of them need not be in the order at all.
+/// The state of the search.
+///
+/// The calls and returns of the operations known to have taken effect form a doubly linked list in
+/// time order. Linearizing an operation unlinks its call and its return. Any operation whose call
+/// precedes the first return in the list may be linearized next. Writes of unknown outcome are not
+/// in the list and are tried last, because most of them need not be linearized at all.
 pub(super) struct Search<'a> {
     candidates: Vec<Candidate<'a>>,
     elements: Vec<Element>,
-    /// The list: elements by their neighbours, with the head as the last element.
+    /// The links of the circular list, as indexes into `elements`. The last element is the head.
     next: Vec<usize>,
-    before: Vec<usize>,
-    /// Writes of unknown outcome, by when they began.
+    prev: Vec<usize>,
+    /// The writes of unknown outcome, sorted by invocation time.
     unknown: Vec<usize>,
-    /// Which operations are in the order, a bit for each.
+    /// A bit set of the linearized operations.
     done: Vec<u64>,
     state: State,
-    /// Where the search has been: with these operations done, in this state.
-    been: BTreeSet<(Vec<u64>, State)>,
-    /// The order so far, each with the state before it.
+    /// The visited combinations of `done` and `state`.
+    visited: BTreeSet<(Vec<u64>, State)>,
+    /// The linearization so far. Each choice comes with the state before it, for backtracking.
     order: Vec<(Choice, State)>,
 }
 
@@ -72,7 +74,7 @@ enum Element {
     Head,
 }
 
-/// What may come next: the operation that begins at an element, or the n-th of unknown outcome.
+/// The next operation to try: an index into `elements`, or an index into `unknown`.
 #[derive(Clone, Copy)]
 enum Choice {
     Known(usize),
@@ -82,22 +84,23 @@ enum Choice {
 impl<'a> Search<'a> {
     pub(super) fn new(operations: Vec<&'a Operation>) -> Self {
         let candidates = candidates(&operations);
-        let (mut moments, mut unknown) = (Vec::new(), Vec::new());
-        for (number, Candidate { operation, by, .. }) in candidates.iter().enumerate() {
-            let Some(by) = by else {
+        let (mut events, mut unknown) = (Vec::new(), Vec::new());
+        for (number, Candidate { operation, latest, .. }) in candidates.iter().enumerate() {
+            let Some(latest) = latest else {
                 unknown.push(number);
                 continue;
             };
-            // At one moment calls come before returns: operations that touch are taken to overlap.
-            moments.push((operation.invoked, false, number));
-            moments.push(((*by).max(operation.invoked), true, number));
+            // At equal times calls sort before returns, so operations that touch count as
+            // concurrent.
+            events.push((operation.invoked, false, number));
+            events.push(((*latest).max(operation.invoked), true, number));
         }
-        moments.sort_unstable();
+        events.sort_unstable();
         unknown.sort_by_key(|number| candidates[*number].operation.invoked);
         let mut returns = vec![0; candidates.len()];
-        for (place, (_, is_return, operation)) in moments.iter().enumerate() {
+        for (position, (_, is_return, operation)) in events.iter().enumerate() {
             if *is_return {
-                returns[*operation] = place;
+                returns[*operation] = position;
             }
         }
         let element = |(_, is_return, operation): &(u64, bool, usize)| {
@@ -107,28 +110,29 @@ impl<'a> Search<'a> {
                 Element::Call { operation: *operation, returns: returns[*operation] }
             }
         };
-        let head = moments.len();
+        let head = events.len();
         Self {
-            elements: moments.iter().map(element).chain([Element::Head]).collect(),
+            elements: events.iter().map(element).chain([Element::Head]).collect(),
             next: (1..=head).chain([0]).collect(),
-            before: std::iter::once(head).chain(0..head).collect(),
+            prev: std::iter::once(head).chain(0..head).collect(),
             unknown,
             done: vec![0; candidates.len().div_ceil(64)],
             state: State::default(),
-            been: BTreeSet::new(),
+            visited: BTreeSet::new(),
             order: Vec::new(),
             candidates,
         }
     }
 
-    /// Finds an order, or says why not.
+    /// Searches until a linearization is found, all orders are exhausted, or [`STEPS_MAX`] is hit.
     pub(super) fn run(mut self, key: &Bytes) -> Result<(), Violation> {
         let mut choice = Choice::Known(self.first());
-        // As many operations as any order explained, and the one that then had no place.
+        // For the error: the longest prefix found, and the operation that could not follow it.
         let (mut explained, mut stuck) = (Vec::new(), 0);
-        for _ in 0..TRIES_MAX {
+        for _ in 0..STEPS_MAX {
             choice = match (choice, self.element(choice)) {
-                // What is left are writes that need not have happened.
+                // The list is empty. The remaining writes of unknown outcome need not have
+                // happened.
                 (_, Some(Element::Head)) => return Ok(()),
                 (_, Some(Element::Return { operation })) => {
                     if self.order.len() >= explained.len() {
@@ -137,7 +141,7 @@ impl<'a> Search<'a> {
                     }
                     Choice::Unknown(0)
                 }
-                (Choice::Unknown(n), None) if !self.may_begin(n) => match self.take_back() {
+                (Choice::Unknown(n), None) if !self.is_eligible(n) => match self.backtrack() {
                     Some(last) => self.after(last),
                     None => {
                         let copy = |number: usize| self.candidates[number].operation.clone();
@@ -148,7 +152,7 @@ impl<'a> Search<'a> {
                         });
                     }
                 },
-                _ if self.take(choice) => Choice::Known(self.first()),
+                _ if self.try_linearize(choice) => Choice::Known(self.first()),
                 _ => self.after(choice),
             };
         }
@@ -162,7 +166,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// What to try after a choice that did not do.
+    /// The choice to try after `choice` has failed.
     fn after(&self, choice: Choice) -> Choice {
         match choice {
             Choice::Known(at) => Choice::Known(self.next[at]),
@@ -180,13 +184,13 @@ impl<'a> Search<'a> {
             Choice::Unknown(n) => self.unknown[n],
             Choice::Known(at) => match self.elements[at] {
                 Element::Call { operation, .. } | Element::Return { operation } => operation,
-                Element::Head => unreachable!("the head is no choice"),
+                Element::Head => unreachable!("the list head is not an operation"),
             },
         }
     }
 
-    /// Whether there is an n-th write of unknown outcome, begun before the first return.
-    fn may_begin(&self, n: usize) -> bool {
+    /// Whether `unknown[n]` exists and was invoked no later than the first return in the list.
+    fn is_eligible(&self, n: usize) -> bool {
         let Some(number) = self.unknown.get(n) else { return false };
         let mut at = self.first();
         while let Element::Call { .. } = self.elements[at] {
@@ -194,30 +198,30 @@ impl<'a> Search<'a> {
         }
         match self.elements[at] {
             Element::Return { operation } => {
-                let by = self.candidates[operation].by.unwrap_or(u64::MAX);
-                self.candidates[*number].operation.invoked <= by
+                let latest = self.candidates[operation].latest.unwrap_or(u64::MAX);
+                self.candidates[*number].operation.invoked <= latest
             }
             Element::Call { .. } | Element::Head => true,
         }
     }
 
-    /// Whether the choice is a write of unknown outcome just like an older one that is not in the order:
-    /// either could come next, so only the older is tried.
-    fn is_second_of_two(&self, choice: Choice) -> bool {
+    /// Whether `choice` is a write of unknown outcome that is equivalent to an older one not yet
+    /// linearized. Trying only the older one prunes symmetric branches.
+    fn has_older_equivalent(&self, choice: Choice) -> bool {
         let Choice::Unknown(n) = choice else { return false };
         let candidate = &self.candidates[self.unknown[n]];
         let mut older = self.unknown[..n].iter();
-        older.any(|m| !self.is_done(*m) && self.candidates[*m].is_like(candidate))
+        older.any(|m| !self.is_done(*m) && self.candidates[*m].is_equivalent(candidate))
     }
 
     fn is_done(&self, number: usize) -> bool {
         self.done[number / 64] & (1 << (number % 64)) != 0
     }
 
-    /// Puts a choice into the order, if it fits and leads to where the search has not been.
-    fn take(&mut self, choice: Choice) -> bool {
+    /// Linearizes `choice` next, if its outcome fits the state and the result has not been visited.
+    fn try_linearize(&mut self, choice: Choice) -> bool {
         let number = self.operation(choice);
-        if self.is_done(number) || self.is_second_of_two(choice) {
+        if self.is_done(number) || self.has_older_equivalent(choice) {
             return false;
         }
         let candidate = &self.candidates[number];
@@ -225,12 +229,13 @@ impl<'a> Search<'a> {
         if let Some((Choice::Unknown(_), before)) = self.order.last()
             && step(before, candidate).as_ref() == Some(&after)
         {
-            // The write of unknown outcome just before made no difference: it is better kept for later.
+            // The preceding write of unknown outcome made no difference, so this branch is
+            // redundant.
             return false;
         }
         let (word, bit) = (number / 64, 1 << (number % 64));
         self.done[word] |= bit;
-        if !self.been.insert((self.done.clone(), after.clone())) {
+        if !self.visited.insert((self.done.clone(), after.clone())) {
             self.done[word] &= !bit;
             return false;
         }
@@ -239,15 +244,15 @@ impl<'a> Search<'a> {
             && let Element::Call { returns, .. } = self.elements[call]
         {
             for element in [call, returns] {
-                let (before, next) = (self.before[element], self.next[element]);
-                (self.next[before], self.before[next]) = (next, before);
+                let (prev, next) = (self.prev[element], self.next[element]);
+                (self.next[prev], self.prev[next]) = (next, prev);
             }
         }
         true
     }
 
-    /// Takes the last choice back, and returns it.
-    fn take_back(&mut self) -> Option<Choice> {
+    /// Undoes the last choice and returns it.
+    fn backtrack(&mut self) -> Option<Choice> {
         let (choice, before) = self.order.pop()?;
         self.state = before;
         let number = self.operation(choice);
@@ -256,25 +261,25 @@ impl<'a> Search<'a> {
             && let Element::Call { returns, .. } = self.elements[call]
         {
             for element in [returns, call] {
-                let (before, next) = (self.before[element], self.next[element]);
-                (self.next[before], self.before[next]) = (element, element);
+                let (prev, next) = (self.prev[element], self.next[element]);
+                (self.next[prev], self.prev[next]) = (element, element);
             }
         }
         Some(choice)
     }
 }
 
-/// What a history says of a value.
+/// How a history uses one value.
 #[derive(Clone, Default)]
-struct Spoken {
+struct ValueUsage {
     writers: u32,
-    /// When it was first read, and its revision.
+    /// The return time and revision of the earliest read of the value.
     first_read: Option<(u64, Index)>,
     is_condition: bool,
 }
 
-/// What is to be put into the order. If nobody else wrote a value, whoever read it tells when its write of
-/// unknown outcome had taken effect, and as which revision.
+/// Builds the candidates. If a write of unknown outcome is the only writer of a value that was
+/// read, then the first such read gives the write's revision and the latest time it took effect.
 fn candidates<'a>(operations: &[&'a Operation]) -> Vec<Candidate<'a>> {
     let mut written: Vec<&Bytes> = Vec::new();
     for operation in operations {
@@ -284,70 +289,71 @@ fn candidates<'a>(operations: &[&'a Operation]) -> Vec<Candidate<'a>> {
     }
     written.sort_unstable();
     written.dedup();
-    // The last is for all values that nobody wrote.
-    let mut spoken = vec![Spoken::default(); written.len() + 1];
-    let place = |value: &Bytes| written.binary_search(&value).unwrap_or(written.len());
+    // The extra slot is shared by all values that were never written.
+    let mut usage = vec![ValueUsage::default(); written.len() + 1];
+    let position = |value: &Bytes| written.binary_search(&value).unwrap_or(written.len());
     for operation in operations {
         if let Call::Set { value, .. } = &operation.call {
-            spoken[place(value)].writers += 1;
+            usage[position(value)].writers += 1;
         }
         if let Call::Set { condition: Condition::Value(value), .. }
         | Call::Delete { condition: Condition::Value(value) } = &operation.call
         {
-            spoken[place(value)].is_condition = true;
+            usage[position(value)].is_condition = true;
         }
         if let (Some(Outcome::Value { value, revision }), Some(at)) =
             (&operation.result, operation.returned)
         {
-            let first = &mut spoken[place(value)].first_read;
+            let first = &mut usage[position(value)].first_read;
             *first = Some(first.unwrap_or((at, *revision)).min((at, *revision)));
         }
     }
     let candidate = |operation: &&'a Operation| {
         let of_value = match &operation.call {
-            Call::Set { value, .. } => Some(&spoken[place(value)]),
+            Call::Set { value, .. } => Some(&usage[position(value)]),
             Call::Delete { .. } | Call::Get => None,
         };
-        let unseen = of_value.is_some_and(|of| of.first_read.is_none() && !of.is_condition);
-        let (by, revision) = match (of_value, &operation.result) {
+        let is_unobserved = of_value.is_some_and(|of| of.first_read.is_none() && !of.is_condition);
+        let (latest, revision) = match (of_value, &operation.result) {
             (Some(of), None) if of.writers == 1 => of.first_read.unzip(),
             (_, Some(Outcome::Written { revision, .. })) => (operation.returned, Some(*revision)),
             _ => (operation.returned, None),
         };
-        Candidate { operation, by, revision, unseen }
+        Candidate { operation, latest, revision, is_unobserved }
     };
     operations.iter().map(candidate).collect()
 }
 
-/// The state after a candidate, if it could take effect with its outcome in `state`. A write of unknown
-/// outcome whose condition does not hold did nothing, which is the same as not happening.
+/// The state after applying `candidate` to `state`, or `None` if that contradicts its outcome. A
+/// write of unknown outcome whose condition fails also yields `None`: it is as if it never
+/// happened.
 fn step(state: &State, candidate: &Candidate<'_>) -> Option<State> {
     let operation = candidate.operation;
-    let held = state.held.as_ref();
-    let known = held.and_then(|(_, revision)| *revision);
+    let current = state.current.as_ref();
+    let known = current.and_then(|(_, revision)| *revision);
     let may_be = |revision: Index| match known {
         Some(known) => known == revision,
-        // Set by a write of unknown outcome, after everything that was seen before.
+        // A write of unknown outcome set the value, so any revision above the floor is possible.
         None => revision > state.floor,
     };
-    // An answer that names the revision tells it of a write that could not.
+    // A response that includes a revision reveals it, if it was unknown.
     let seen = |value: &Bytes, revision: Index| State {
-        held: Some((value.clone(), Some(revision))),
+        current: Some((value.clone(), Some(revision))),
         floor: state.floor.max(revision),
     };
     let written = || State {
-        held: match &operation.call {
+        current: match &operation.call {
             Call::Set { value, .. } => Some((value.clone(), candidate.revision)),
             Call::Delete { .. } | Call::Get => None,
         },
         floor: state.floor.max(candidate.revision.unwrap_or_default()),
     };
-    let rises = candidate.revision.is_none_or(|revision| revision > state.floor);
+    let revision_increases = candidate.revision.is_none_or(|revision| revision > state.floor);
     let (Call::Set { condition, .. } | Call::Delete { condition }) = &operation.call else {
         return match &operation.result {
-            Some(Outcome::NotFound) => held.is_none().then(|| state.clone()),
+            Some(Outcome::NotFound) => current.is_none().then(|| state.clone()),
             Some(Outcome::Value { value, revision }) => {
-                let fits = held.is_some_and(|(have, _)| have == value) && may_be(*revision);
+                let fits = current.is_some_and(|(have, _)| have == value) && may_be(*revision);
                 fits.then(|| seen(value, *revision))
             }
             _ => None,
@@ -355,16 +361,16 @@ fn step(state: &State, candidate: &Candidate<'_>) -> Option<State> {
     };
     let holds = match condition {
         Condition::Any => true,
-        Condition::Absent => held.is_none(),
-        Condition::Value(value) => held.is_some_and(|(have, _)| have == value),
-        Condition::Revision(revision) => held.is_some() && may_be(*revision),
+        Condition::Absent => current.is_none(),
+        Condition::Value(value) => current.is_some_and(|(have, _)| have == value),
+        Condition::Revision(revision) => current.is_some() && may_be(*revision),
     };
     match &operation.result {
         Some(Outcome::Written { existed, .. }) => {
-            (holds && rises && *existed == held.is_some()).then(written)
+            (holds && revision_increases && *existed == current.is_some()).then(written)
         }
         Some(Outcome::ConditionFailed { revision: Some(revision) }) => {
-            let (value, _) = held.filter(|_| may_be(*revision))?;
+            let (value, _) = current.filter(|_| may_be(*revision))?;
             let fails = match condition {
                 Condition::Revision(wanted) => wanted != revision,
                 _ => !holds,
@@ -372,9 +378,9 @@ fn step(state: &State, candidate: &Candidate<'_>) -> Option<State> {
             fails.then(|| seen(value, *revision))
         }
         Some(Outcome::ConditionFailed { revision: None }) => {
-            (held.is_none() && !holds).then(|| state.clone())
+            (current.is_none() && !holds).then(|| state.clone())
         }
-        None => (holds && rises).then(written),
+        None => (holds && revision_increases).then(written),
         Some(Outcome::Value { .. } | Outcome::NotFound) => None,
     }
 }

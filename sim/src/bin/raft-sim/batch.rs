@@ -1,4 +1,4 @@
-//! Many seeds on all cores.
+//! Runs a batch of seeds in parallel on all cores.
 
 #![expect(clippy::disallowed_types, reason = "measures how fast this machine runs seeds")]
 
@@ -9,28 +9,28 @@ use std::fmt;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-/// How often a batch says how far it is.
+/// The interval between progress reports.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// When a batch ends, if no seed fails before.
+/// When a batch ends, unless a seed fails first.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Until {
-    /// After so many seeds.
+    /// After this many seeds.
     Seeds(u64),
-    /// After so many minutes.
+    /// After this many minutes.
     Minutes(u64),
 }
 
-/// What came of some seeds.
+/// The accumulated results of a batch.
 #[derive(Debug)]
 pub(crate) struct Batch {
     pub(crate) seeds: u64,
     pub(crate) counters: Counters,
     pub(crate) sometimes: Sometimes,
-    /// Seeds that failed. More than one only if they ran at the same time.
+    /// The failed seeds. The first failure ends the batch, so only concurrent runs can add more.
     pub(crate) failed: BTreeMap<u64, Failure>,
     next: u64,
-    began: Instant,
+    started: Instant,
     progress_at: Instant,
 }
 
@@ -42,20 +42,20 @@ impl Batch {
             sometimes: Sometimes::default(),
             failed: BTreeMap::new(),
             next: seed_from,
-            began: Instant::now(),
+            started: Instant::now(),
             progress_at: Instant::now() + PROGRESS_INTERVAL,
         }
     }
 
-    /// A single run.
+    /// Runs a batch that consists of one replay.
     pub(crate) fn of(replay: &Replay) -> Self {
         let mut batch = Self::new(0);
         batch.add(replay.options.seed, replay.play());
         batch
     }
 
-    /// Seeds from `seed_from` on, each the run that `run_of` makes of it.
-    pub(crate) fn run(seed_from: u64, until: Until, run_of: fn(u64) -> Replay) -> Self {
+    /// Runs consecutive seeds starting at `seed_from`. `replay_for` builds the run for a seed.
+    pub(crate) fn run(seed_from: u64, until: Until, replay_for: fn(u64) -> Replay) -> Self {
         let batch = Mutex::new(Self::new(seed_from));
         let lock = || batch.lock().expect("no worker panics while it holds the lock");
         let workers = std::thread::available_parallelism().map_or(1, usize::from);
@@ -64,7 +64,7 @@ impl Batch {
                 for _ in 0..workers {
                     scope.spawn(|| {
                         while let Some(seed) = { lock().take_seed(seed_from, until) } {
-                            let outcome = judge(&run_of(seed));
+                            let outcome = judge(&replay_for(seed));
                             lock().add(seed, outcome);
                         }
                     });
@@ -77,7 +77,7 @@ impl Batch {
     fn take_seed(&mut self, seed_from: u64, until: Until) -> Option<u64> {
         let is_over = match until {
             Until::Seeds(seeds) => self.next - seed_from >= seeds,
-            Until::Minutes(minutes) => self.began.elapsed() >= Duration::from_secs(60 * minutes),
+            Until::Minutes(minutes) => self.started.elapsed() >= Duration::from_secs(60 * minutes),
         };
         if is_over || !self.failed.is_empty() {
             return None;
@@ -98,7 +98,7 @@ impl Batch {
     }
 }
 
-/// A node that stops is reported with its seed; its cry in between would only confuse.
+/// Runs `work` without printing panics. A node's panic is reported later, with its seed.
 pub(crate) fn quietly<T>(work: impl FnOnce() -> T) -> T {
     let hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(|_| {}));
@@ -113,15 +113,15 @@ impl fmt::Display for Batch {
         let Counters { elections, commits, .. } = &self.counters;
         let (seeds, violations) = (self.seeds, self.failed.len());
         let hours = *simulated_us as f64 / 3_600e6;
-        let took = self.began.elapsed().as_secs_f64();
+        let elapsed = self.started.elapsed().as_secs_f64();
         write!(
             f,
-            "{seeds} seeds, {hours:.1} simulated hours, {events} events, {faults} faults, {lives_lost} disks lost, \
-             {halts} halts, {elections} elections, {commits} commits, {violations} violations; {:.0} s, \
-             {:.0} seeds/s, {:.0} events/s",
-            took,
-            seeds as f64 / took,
-            *events as f64 / took
+            "{seeds} seeds, {hours:.1} simulated hours, {events} events, {faults} faults, \
+             {lives_lost} disks lost, {halts} halts, {elections} elections, {commits} commits, \
+             {violations} violations; {:.0} s, {:.0} seeds/s, {:.0} events/s",
+            elapsed,
+            seeds as f64 / elapsed,
+            *events as f64 / elapsed
         )?;
         let Counters { certified, searched, .. } = &self.counters;
         write!(f, "; {certified} histories certified, {searched} searched as well")

@@ -1,4 +1,5 @@
-//! Runs seeds: one with its trace, or many on all cores. What fails is made small.
+//! The simulator's command line. Runs one seed with its trace, or many seeds on all cores, and
+//! shrinks a failing run.
 
 mod batch;
 
@@ -10,28 +11,30 @@ use std::io::{BufWriter, Write as _};
 use std::process::ExitCode;
 
 const HELP: &str = "\
-Runs a simulated cluster under faults and checks what must hold after every event.
+Runs a simulated cluster under faults and checks its invariants after every event.
 
-  --seed N        run this seed
-  --replay CODE   run what a failing seed was made into
-  --trace         and print what happens, line by line
-  --json          and print what the nodes show of themselves, as lines of JSON: a file for the page to show
+  --seed N        run one seed
+  --replay CODE   run a replay code, as printed for a failing seed
+  --trace         with --seed or --replay: print every event
+  --json          with --seed or --replay: print status reports as JSON lines, for the web page
   --seeds COUNT   run this many seeds on all cores
   --minutes M     run seeds on all cores for this long
-  --seed-from N   the first of them, 0 if not given
-  --beyond        with any of these: data may be lost on a majority, and then the cluster must halt
-  --points        and print how often they came to each point that long batches must come to
-  --help          this text
+  --seed-from N   the first seed of a batch (default: 0)
+  --beyond        allow data loss on a majority, after which the cluster must halt
+  --points        print how often a batch reached each coverage point
+  --help          print this help
 
-The first seed that fails ends the batch and is made small: fewer commands, nodes, clients and kinds of
-trouble. A batch of 20000 seeds or more must come to every point. The last line sums up. The exit code
-is 0 if nothing was violated, 1 if something was, 2 for a mistake in the arguments.
+The first failing seed ends the batch and is shrunk to fewer commands, nodes, clients and kinds of
+fault. A batch of 20000 seeds or more must reach every coverage point. The last line is a summary.
+
+Exit code: 0 if all checks passed, 1 if one failed, 2 for a usage error.
 ";
 
-/// A batch of so many seeds must come to every point. The rarest come up a few times in a thousand seeds.
+/// A batch of this size must reach every coverage point. The rarest occur a few times in 1,000
+/// seeds.
 const SEEDS_FOR_ALL_POINTS: u64 = 20_000;
 
-/// How many events are spent on making a failing run small: some tens of seconds.
+/// The budget for shrinking a failing run, in simulated events: some tens of seconds.
 const SHRINK_EVENTS_MAX: u64 = 40_000_000;
 
 #[derive(Default)]
@@ -51,40 +54,42 @@ struct Args {
 fn main() -> ExitCode {
     let args = match parse(std::env::args().skip(1)) {
         Ok(args) => args,
-        Err(mistake) => return usage(&mistake),
+        Err(message) => return usage(&message),
     };
     if args.help {
         print!("{HELP}");
         return ExitCode::SUCCESS;
     }
     let many = args.seeds.map(Until::Seeds).or(args.minutes.map(Until::Minutes));
-    let run_of =
+    let replay_for =
         if args.beyond { |seed| Replay::of(Options::beyond(seed)) } else { Replay::of_seed };
     match (args.seed, &args.replay, many) {
-        (Some(seed), None, None) => run_one(&run_of(seed), &args),
+        (Some(seed), None, None) => run_one(&replay_for(seed), &args),
         (None, Some(replay), None) => run_one(replay, &args),
         (None, None, Some(until)) if !args.trace && !args.json => {
-            let batch = Batch::run(args.seed_from, until, run_of);
-            sum_up(&batch, run_of, &args)
+            let batch = Batch::run(args.seed_from, until, replay_for);
+            summarize(&batch, replay_for, &args)
         }
         _ => usage(
-            "say one of --seed, --replay (both with or without --trace or --json), --seeds and --minutes",
+            "expected one of --seed, --replay, --seeds or --minutes; \
+             --trace and --json require --seed or --replay",
         ),
     }
 }
 
-fn usage(mistake: &str) -> ExitCode {
-    eprintln!("error: {mistake}; see --help");
+fn usage(message: &str) -> ExitCode {
+    eprintln!("error: {message}; see --help");
     ExitCode::from(2)
 }
 
-fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
+fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Args, String> {
     let mut args = Args::default();
-    while let Some(word) = words.next() {
-        let mut value = || words.next().ok_or_else(|| format!("{word} wants a value"));
-        let number =
-            |text: String| text.parse().map_err(|_| format!("{word} wants a number, not '{text}'"));
-        match word.as_str() {
+    while let Some(argument) = arguments.next() {
+        let mut value = || arguments.next().ok_or_else(|| format!("{argument} requires a value"));
+        let number = |text: String| {
+            text.parse().map_err(|_| format!("{argument} requires a number, not '{text}'"))
+        };
+        match argument.as_str() {
             "--seed" => args.seed = Some(number(value()?)?),
             "--replay" => args.replay = Some(value()?.parse()?),
             "--seeds" => args.seeds = Some(number(value()?)?),
@@ -108,16 +113,18 @@ fn run_one(replay: &Replay, args: &Args) -> ExitCode {
         (false, false) => Ok(()),
     };
     if printed.is_err() {
-        // The reader has seen enough.
+        // Standard output was closed, for example by `head`.
         return ExitCode::SUCCESS;
     }
     let batch = Batch::of(replay);
-    let small = !args.trace && !args.json;
-    let failed = batch.failed.values().map(|failure| report(replay, failure, small)).count();
-    match args.json {
-        // What is printed is a file of one kind.
-        true => eprintln!("{batch}"),
-        false => println!("{batch}"),
+    let should_shrink = !args.trace && !args.json;
+    let failed =
+        batch.failed.values().map(|failure| report(replay, failure, should_shrink)).count();
+    if args.json {
+        // Standard output must contain only JSON.
+        eprintln!("{batch}");
+    } else {
+        println!("{batch}");
     }
     ExitCode::from(u8::from(failed > 0))
 }
@@ -131,7 +138,7 @@ fn print_trace(replay: &Replay) -> std::io::Result<()> {
         for line in sim.trace().lines().iter().filter(|line| line.number > printed) {
             writeln!(out, "{line}")?;
         }
-        // A node that stops must not take the lines before it along.
+        // Flush before the step, so that a panicking node does not lose the preceding lines.
         out.flush()?;
         printed = sim.trace().lines().back().map_or(printed, |line| line.number);
         if !sim.step() {
@@ -141,24 +148,24 @@ fn print_trace(replay: &Replay) -> std::io::Result<()> {
     }
 }
 
-fn sum_up(batch: &Batch, run_of: fn(u64) -> Replay, args: &Args) -> ExitCode {
+fn summarize(batch: &Batch, replay_for: fn(u64) -> Replay, args: &Args) -> ExitCode {
     let Args { points, beyond, .. } = *args;
-    let mut well = true;
+    let mut passed = true;
     if let Some((seed, failure)) = batch.failed.first_key_value() {
-        report(&run_of(*seed), failure, true);
-        well = false;
+        report(&replay_for(*seed), failure, true);
+        passed = false;
     }
     if points {
         print_points(&batch.sometimes);
     }
-    if well && !beyond && batch.seeds >= SEEDS_FOR_ALL_POINTS {
+    if passed && !beyond && batch.seeds >= SEEDS_FOR_ALL_POINTS {
         for point in batch.sometimes.never() {
-            eprintln!("error: in {} seeds it never happened that {point} ({point:?})", batch.seeds);
-            well = false;
+            eprintln!("error: {} seeds never reached {point:?} ({point})", batch.seeds);
+            passed = false;
         }
     }
     println!("{batch}");
-    if well { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 fn print_points(sometimes: &Sometimes) {
@@ -167,21 +174,21 @@ fn print_points(sometimes: &Sometimes) {
     }
 }
 
-/// Says how a run failed, and what the smallest run is that fails so.
-fn report(replay: &Replay, failure: &Failure, with_small: bool) {
+/// Prints a failure and, if `should_shrink`, the smallest run found that fails the same way.
+fn report(replay: &Replay, failure: &Failure, should_shrink: bool) {
     let seed = replay.options.seed;
     eprintln!("error: seed {seed}: {failure}");
-    if !with_small {
+    if !should_shrink {
         return;
     }
     let shrunk = quietly(|| shrink(replay, SHRINK_EVENTS_MAX));
     let Some(Shrunk { replay, failure, runs }) = shrunk else {
-        eprintln!("It does not fail when it is played again, which is a failure of its own.");
+        eprintln!("The failure does not reproduce, so the simulator is not deterministic.");
         return;
     };
     let clients = replay.options.workload.as_ref().map_or(0, |workload| workload.clients);
     eprintln!(
-        "\nMade small in {runs} runs: {} nodes, {clients} clients, {} commands",
+        "\nShrunk in {runs} runs to {} nodes, {clients} clients, {} commands",
         replay.options.nodes,
         replay.commands.len()
     );
@@ -191,9 +198,9 @@ fn report(replay: &Replay, failure: &Failure, with_small: bool) {
     eprintln!("{failure}");
     eprintln!("\nReplay it:    cargo run --release -p raft-sim -- --trace --replay {replay}");
     eprintln!("On the page:  http://localhost:8001/#{}", quietly(|| replay.link()));
-    eprintln!("The page must be built of this code: cargo xtask web --serve 8001");
+    eprintln!("Build the page from the same code: cargo xtask web --serve 8001");
     if matches!(failure, Failure::Stopped(_)) {
-        eprintln!("It opens one event before the node stops, which stops the page as well.");
+        eprintln!("The link opens one event before the node's panic, which also stops the page.");
     }
     eprintln!();
 }
