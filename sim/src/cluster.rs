@@ -1,26 +1,26 @@
 //! The machine that plays a run: nodes, the queue of what will happen, and the clock.
 
-mod atlas;
-mod calm;
+mod fault_atlas;
+mod stability;
 mod commands;
 mod counters;
-mod lives;
+mod data_loss;
 mod machines;
 mod messages;
 mod operator;
-mod sightings;
-mod steps;
+mod telemetry;
+mod driver;
 #[cfg(test)]
 mod tests;
-mod verdict;
+mod liveness;
 
 pub use counters::Counters;
 
 use crate::checker::{Broken, Check, Checker, Property, Violation, frames};
 use crate::clock::Clocks;
-use crate::cluster::calm::Calm;
+use crate::cluster::stability::Calm;
 use crate::cluster::operator::Operator;
-use crate::cluster::sightings::Sightings;
+use crate::cluster::telemetry::Sightings;
 use crate::coverage::Watch;
 use crate::disk::Disk;
 use crate::faults::{self, Command};

@@ -1,7 +1,7 @@
 //! What is done to a cluster, as data: by a seeded plan, by a script, or by a person.
 
 mod plan;
-mod words;
+mod display;
 
 pub(crate) use plan::plan;
 

@@ -24,7 +24,7 @@ pub mod replay;
 pub mod shrink;
 pub mod sometimes;
 pub mod trace;
-pub mod words;
+pub mod display;
 pub mod workload;
 
 pub use checker::{Property, Violation};

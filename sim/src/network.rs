@@ -3,7 +3,7 @@
 use crate::faults::DELAY_MAX;
 use crate::options::NetworkOptions;
 use crate::random::{Purpose, Random, mix};
-use crate::words::{Answered, Asked};
+use crate::display::{Answered, Asked};
 use raft_core::id::{NodeId, Ticket};
 use raft_core::raft::message::{Body, Entry, Message};
 use raft_core::replica::{Envelope, PeerBody};

@@ -12,7 +12,7 @@ use raft_core::raft::message::VoteRefusal;
 use raft_core::request::{Reply, Request, Response};
 use raft_core::time::micros;
 use raft_sim::faults::Damage;
-use raft_sim::words::Short;
+use raft_sim::display::Short;
 use raft_sim::{Command, Fate, Property, Violation};
 use std::fmt;
 use std::time::Duration;

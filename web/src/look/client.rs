@@ -7,7 +7,7 @@ use raft_core::kv::command::Command;
 use raft_core::raft::message::Payload;
 use raft_sim::Asking;
 use raft_sim::linearizability::{Call, Operation, Outcome};
-use raft_sim::words::Short;
+use raft_sim::display::Short;
 
 /// The most client requests shown.
 const REQUESTS_MAX: usize = 12;

@@ -21,7 +21,7 @@ use raft_core::replica::Replica;
 use raft_core::request::Reply;
 use raft_core::time::{Instant, micros};
 use raft_sim::trace::TraceEvent;
-use raft_sim::words::Short;
+use raft_sim::display::Short;
 use raft_sim::{Command, Flight, Node, Place};
 use std::collections::BTreeSet;
 use std::rc::Rc;

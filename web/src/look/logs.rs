@@ -12,7 +12,7 @@ use raft_core::raft::Role;
 use raft_core::raft::disk::Durable;
 use raft_core::raft::message::{Entry, Payload};
 use raft_core::replica::Replica;
-use raft_sim::words::Short;
+use raft_sim::display::Short;
 
 /// The logs of these nodes.
 pub(super) fn of(run: &Run, view: &View, nodes: &[Node]) -> Logs {

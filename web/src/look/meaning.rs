@@ -9,7 +9,7 @@ use raft_core::raft::message::{AppendResult, Body, Entry, Message, VoteRefusal};
 use raft_core::replica::{Envelope, PeerBody};
 use raft_core::request::{Reply, Response};
 use raft_sim::Cargo;
-use raft_sim::words::Short;
+use raft_sim::display::Short;
 
 /// The most entries of a message that are named.
 const ENTRIES_MAX: usize = 4;

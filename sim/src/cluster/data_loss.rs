@@ -2,7 +2,7 @@
 
 use crate::checker::Check;
 use crate::cluster::Sim;
-use crate::cluster::atlas::Loss;
+use crate::cluster::fault_atlas::Loss;
 use crate::faults::Damage;
 use crate::network::{Cargo, Place};
 use crate::node::Node;

@@ -1,7 +1,7 @@
 //! Commands as words.
 
 use crate::faults::{Command, Damage, Fate};
-use crate::words::{OnlyIf, Short};
+use crate::display::{OnlyIf, Short};
 use raft_core::raft::membership::Goal;
 use raft_core::time::micros;
 use std::fmt;
