@@ -1,26 +1,24 @@
-//! The machine that plays a run: nodes, the queue of what will happen, and the clock.
+//! The simulator's event loop: the nodes, the event queue and simulated time.
 
-mod fault_atlas;
-mod stability;
 mod commands;
 mod counters;
 mod data_loss;
-mod machines;
-mod messages;
-mod operator;
-mod telemetry;
 mod driver;
+mod fault_atlas;
+mod liveness;
+mod operator;
+mod stability;
+mod telemetry;
 #[cfg(test)]
 mod tests;
-mod liveness;
 
 pub use counters::Counters;
 
 use crate::checker::{Broken, Check, Checker, Property, Violation, frames};
 use crate::clock::Clocks;
-use crate::cluster::stability::Calm;
 use crate::cluster::operator::Operator;
-use crate::cluster::telemetry::Sightings;
+use crate::cluster::stability::StabilityPhase;
+use crate::cluster::telemetry::ReportRecorder;
 use crate::coverage::Watch;
 use crate::disk::Disk;
 use crate::faults::{self, Command};
@@ -33,7 +31,7 @@ use crate::queue::{Event, Key, Queue};
 use crate::random::{Purpose, Random};
 use crate::sometimes::{Point, Sometimes};
 use crate::trace::{Trace, TraceEvent};
-use crate::workload::{Act, Answered, Asking, Workload};
+use crate::workload::{Asking, ClientAction, ResponseOutcome, Workload};
 use raft_core::collections::chunked_vec::ChunkedVec;
 use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Term};
 use raft_core::raft::membership::{Configuration, Member, Refusal};
@@ -43,17 +41,17 @@ use raft_core::time::Instant;
 use raft_core::wal::Owner;
 use std::time::Duration;
 
-/// Most events at one moment: beyond it, nodes keep each other or themselves busy without end.
-const EVENTS_AT_ONCE_MAX: u64 = 100_000;
+/// Maximum number of events at one instant. Exceeding it is reported as a livelock.
+const EVENTS_PER_INSTANT_MAX: u64 = 100_000;
 
-/// A cluster at one moment of a run. A clone goes on as the original would.
+/// A simulated cluster. A clone continues exactly as the original would.
 #[derive(Clone, Debug)]
 pub struct Sim {
     options: Options,
     members: Vec<Member>,
     now: Instant,
     queue: Queue,
-    /// Decides when nodes turn to their inputs, and how many they take.
+    /// Randomness for scheduling: when nodes process their inputs, and how many at a time.
     random: Random,
     nodes: Vec<Node>,
     disk_random: Random,
@@ -62,36 +60,36 @@ pub struct Sim {
     operator: Operator,
     client_timers: Vec<Option<Key>>,
     clocks: Clocks,
-    watch: Watch,
+    coverage: Watch,
     checker: Checker,
     trace: Trace,
-    /// What the nodes show, if anybody wants to see it.
-    sightings: Option<Sightings>,
+    /// The nodes' status reports, if recording is enabled.
+    recorder: Option<ReportRecorder>,
     counters: Counters,
-    /// A node has said that too few remember.
-    is_loss_told: bool,
-    /// Events at the present moment.
+    /// A node has reported quorum loss, or has refused to start because its data is lost.
+    is_loss_reported: bool,
+    /// Number of events at the current instant.
     events_now: u64,
-    /// Everything is healed; the run ends when the cluster is well.
-    ending: bool,
-    /// By when the cluster has to be well then.
-    well_by: Instant,
-    /// How far the last member was behind, each time that there was time for healing.
+    /// The fault phase is over. The run ends once the cluster has converged and stayed stable.
+    is_recovering: bool,
+    /// The cluster must converge by this time.
+    recovery_deadline: Instant,
+    /// The slowest member's lag, in entries, at the start of each recovery period.
     lags: Vec<u64>,
-    /// It is well.
-    calm: Option<Calm>,
-    over: bool,
+    /// Set once the cluster has converged.
+    stability: Option<StabilityPhase>,
+    is_over: bool,
     violation: Option<Violation>,
 }
 
 impl Sim {
-    /// A cluster whose nodes start for the first time, and everything that its options have planned.
+    /// Bootstraps a cluster and schedules the faults planned by `options`.
     pub fn new(options: Options) -> Self {
         let plan = faults::plan(&options);
         Self::with_commands(options, plan)
     }
 
-    /// The same, but what happens to the cluster is these commands, in the order of time.
+    /// Bootstraps a cluster and schedules `commands`, sorted by time, instead of a fault plan.
     pub fn with_commands(
         options: Options,
         commands: impl IntoIterator<Item = (Instant, Command)>,
@@ -118,7 +116,7 @@ impl Sim {
         let mut checker = Checker::new(Configuration::founding(&members), options.limits.clone());
         nodes.iter().for_each(|node| checker.wiped(node.id, node.life()));
         let mut sim = Self {
-            watch: Watch::new(nodes.len(), options.limits.clone(), &options.timing),
+            coverage: Watch::new(nodes.len(), options.limits.clone(), &options.timing),
             checker,
             nodes,
             clocks,
@@ -133,260 +131,265 @@ impl Sim {
             now: Instant(0),
             queue: Queue::default(),
             trace: Trace::new(),
-            sightings: None,
+            recorder: None,
             counters: Counters::default(),
-            is_loss_told: false,
+            is_loss_reported: false,
             events_now: 0,
-            ending: false,
-            well_by: Instant(0),
+            is_recovering: false,
+            recovery_deadline: Instant(0),
             lags: Vec::new(),
-            calm: None,
-            over: false,
+            stability: None,
+            is_over: false,
             violation: None,
         };
-        sim.begin(commands);
+        sim.bootstrap(commands);
         sim
     }
 
-    fn begin(&mut self, commands: impl IntoIterator<Item = (Instant, Command)>) {
-        let runs = if self.options.spares_run { self.nodes.len() } else { self.members.len() };
-        for place in 0..runs {
-            let check = self.start(place);
-            self.settle(check);
+    fn bootstrap(&mut self, commands: impl IntoIterator<Item = (Instant, Command)>) {
+        let running = if self.options.spares_run { self.nodes.len() } else { self.members.len() };
+        for index in 0..running {
+            let check = self.start(index);
+            self.finish_event(check);
         }
         for client in 1..self.workload.len() {
-            self.client_at(client, self.now);
+            self.schedule_client(client, self.now);
         }
-        let mut ends = false;
+        let mut has_end = false;
         for (time, command) in commands {
-            ends |= matches!(command, Command::EndFaults);
+            has_end |= matches!(command, Command::EndFaults);
             self.queue.at(time, Event::Command(Box::new(command)));
         }
-        // A run with faults has an end, whatever was left out of its plan.
-        if let Some(faults) = self.options.faults.as_ref().filter(|_| !ends) {
+        // A run with faults must terminate, even if shrinking removed `EndFaults` from its plan.
+        if let Some(faults) = self.options.faults.as_ref().filter(|_| !has_end) {
             let end = Instant(0) + faults.lasting;
             self.queue.at(end, Event::Command(Box::new(Command::EndFaults)));
         }
     }
 
-    /// What the run is.
+    /// Returns the run's options.
     pub fn options(&self) -> &Options {
         &self.options
     }
 
-    /// The time.
+    /// Returns the current simulated time.
     pub fn now(&self) -> Instant {
         self.now
     }
 
-    /// When the next event happens; `None` if the run is over.
+    /// Returns the time of the next event, or `None` if the run is over.
     pub fn next_event_at(&self) -> Option<Instant> {
-        if self.over { None } else { self.queue.next_at() }
+        if self.is_over { None } else { self.queue.next_at() }
     }
 
-    /// Lets one event happen. Returns false, and does nothing, if the run is over: a property was
-    /// violated, or the cluster came well out of all its faults.
+    /// Processes the next event. Returns `false`, and does nothing, if the run is over: a property
+    /// was violated, or the cluster recovered from all faults.
     pub fn step(&mut self) -> bool {
-        if self.over {
+        if self.is_over {
             return false;
         }
         let Some((time, event)) = self.queue.pop() else { return false };
-        self.show_quiet(time);
+        self.report_idle(time);
         self.events_now = if time == self.now { self.events_now + 1 } else { 0 };
         self.now = time;
         self.counters.events += 1;
         self.counters.simulated_us = time.0;
-        let check = self.happen(event).and_then(|()| self.look_for_the_end());
-        self.settle(check);
+        let check = self.handle_event(event).and_then(|()| self.check_for_recovery());
+        self.finish_event(check);
         true
     }
 
-    /// Lets everything happen up to `time`, and moves the clock there.
+    /// Processes all events up to and including `time`, then advances the clock to `time`.
     pub fn run_until(&mut self, time: Instant) {
         while self.next_event_at().is_some_and(|at| at <= time) {
             self.step();
         }
-        self.show_quiet(time);
+        self.report_idle(time);
         self.now = self.now.max(time);
     }
 
-    /// Does something to the cluster, now.
+    /// Executes a command immediately. Does nothing if the run is over.
     pub fn command(&mut self, command: Command) {
-        if !self.over {
-            let check = self.carry_out(command);
-            self.settle(check);
+        if !self.is_over {
+            let check = self.execute(command);
+            self.finish_event(check);
         }
     }
 
-    /// Every node, in order.
+    /// Returns all nodes, including spares, ordered by ID.
     pub fn nodes(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter()
     }
 
-    /// The message that the next event brings, if it brings one.
+    /// Returns the message that the next event delivers, if any.
     pub fn next_flight(&self) -> Option<&Flight> {
-        if self.over { None } else { self.queue.next_flight() }
+        if self.is_over { None } else { self.queue.next_flight() }
     }
 
-    /// Every message under way, in the order of arrival, and then those that are held.
+    /// Returns the in-flight messages in arrival order, followed by the held messages.
     pub fn flights(&self) -> impl Iterator<Item = &Flight> {
         self.queue.flights().chain(self.network.held())
     }
 
-    /// Whether the link carries nothing in this direction.
+    /// Returns whether the link is cut in this direction.
     pub fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
         self.network.is_cut(Place::Node(from), Place::Node(to))
     }
 
-    /// How much longer than others the link takes in this direction, and how many messages in a million it
-    /// loses, as far as commands say.
+    /// Returns the extra delay and the loss rate (per million) that commands have set for the link
+    /// in this direction.
     pub fn trouble(&self, from: NodeId, to: NodeId) -> (Duration, u32) {
-        self.network.trouble(Place::Node(from), Place::Node(to))
+        self.network.link_degradation(Place::Node(from), Place::Node(to))
     }
 
-    /// How much longer than usual every message takes, and how many in a million are lost, as far as commands
-    /// say of all links alike.
+    /// Returns the extra delay and the loss rate (per million) that commands have set for all
+    /// links.
     pub fn trouble_of_all(&self) -> (Duration, u32) {
-        self.network.trouble_of_all()
+        self.network.degradation()
     }
 
-    /// Whether lines of trace are kept for [`Sim::trace`]. They are not at first.
+    /// Sets whether events are retained for [`Sim::trace`]. Off by default.
     pub fn keep_trace(&mut self, keep: bool) {
         self.trace.keep(keep);
     }
 
-    /// What happened.
+    /// Returns the run's trace.
     pub fn trace(&self) -> &Trace {
         &self.trace
     }
 
-    /// What happened, for a reader who takes lines away.
+    /// Returns the trace mutably, so that the caller can drain it.
     pub fn trace_mut(&mut self) -> &mut Trace {
         &mut self.trace
     }
 
-    /// The fingerprint of everything that happened so far.
+    /// Returns a hash of the whole trace so far.
     pub fn trace_hash(&self) -> u64 {
         self.trace.hash()
     }
 
-    /// What it has come to.
+    /// Returns the run's statistics.
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
 
-    /// How often it has come to each of the points that a long batch must come to.
+    /// Returns how often the run has reached each coverage point.
     pub fn sometimes(&self) -> &Sometimes {
-        &self.watch.sometimes
+        &self.coverage.sometimes
     }
 
-    /// The property that does not hold, if one does not. The run is over then.
+    /// Returns the property violation that ended the run, if any.
     pub fn violation(&self) -> Option<&Violation> {
         self.violation.as_ref()
     }
 
-    /// What clients did, in the order of asking.
+    /// Returns all client operations in invocation order.
     pub fn history(&self) -> &ChunkedVec<Operation> {
         self.workload.history()
     }
 
-    /// The places in the history of what commands asked, through client 0.
+    /// Returns the positions in [`Sim::history`] of the operations of the scripted client (client
+    /// 0).
     pub fn commanded(&self) -> &[usize] {
-        &self.workload.commanded
+        &self.workload.scripted_operations
     }
 
-    /// What the client that does what commands say is about, if it is about anything.
+    /// Returns the scripted client's current operation, if any.
     pub fn asking(&self) -> Option<Asking> {
-        self.workload.asking()
+        self.workload.pending_operation()
     }
 
-    /// The node that this client asks first, if it was told to.
+    /// Returns the node that the scripted client tries first, if one was set.
     pub fn asks_first(&self) -> Option<NodeId> {
-        self.workload.asks_first()
+        self.workload.preferred_node()
     }
 
-    /// Why the leader refused the change or the transfer that it was asked for last, if it did.
+    /// Returns why the last membership change or leadership transfer was rejected, if it was.
     pub fn refusal(&self) -> Option<&Refusal> {
-        self.operator.refusal.as_ref()
+        self.operator.last_rejection.as_ref()
     }
 
-    /// The term of the entry that some leader has committed at `index`, whether or not any node knows of it now.
+    /// Returns the term of the entry committed at `index`, even if no node currently knows of it.
     pub fn committed_term(&self, index: Index) -> Option<Term> {
         self.checker.committed_term(index)
     }
 
-    /// Every write that took effect, in the order of the log.
+    /// Returns every write that took effect, in log order.
     pub fn effects(&self) -> &ChunkedVec<Effect> {
         self.checker.effects()
     }
 
-    fn happen(&mut self, event: Event) -> Check {
+    fn handle_event(&mut self, event: Event) -> Check {
         match event {
             Event::Arrive(flight) => self.arrive(*flight),
             Event::Run(node) => {
-                let place = self.place(node);
-                self.nodes[place].run = None;
-                self.run(place, false)
+                let index = self.index_of(node);
+                self.nodes[index].run = None;
+                self.run(index, false)
             }
             Event::Wake(node) => {
-                let place = self.place(node);
-                self.nodes[place].wake = None;
-                self.run(place, true)
+                let index = self.index_of(node);
+                self.nodes[index].wake = None;
+                self.run(index, true)
             }
-            Event::Synced(node) => self.finish_sync(self.place(node)),
+            Event::Synced(node) => self.finish_sync(self.index_of(node)),
             Event::Loaded(node) => {
-                let place = self.place(node);
-                self.nodes[place].loaded = None;
-                let is_awaited = self.nodes[place].replica().is_some_and(|r| r.raft().is_loading());
-                self.watch.sometimes.hit_if(!is_awaited, Point::LoadedForNothing);
-                self.nodes[place].load();
-                self.run(place, false)
+                let index = self.index_of(node);
+                self.nodes[index].loaded = None;
+                let is_needed = self.nodes[index].replica().is_some_and(|r| r.raft().is_loading());
+                self.coverage.sometimes.hit_if(!is_needed, Point::LoadedForNothing);
+                self.nodes[index].load();
+                self.run(index, false)
             }
             Event::Client(client) => {
                 self.client_timers[client] = None;
-                let act =
-                    self.workload.act(client, self.now, &self.nodes, &mut self.watch.sometimes);
-                self.act(client, act)
+                let action = self.workload.on_timer(
+                    client,
+                    self.now,
+                    &self.nodes,
+                    &mut self.coverage.sometimes,
+                );
+                self.perform(client, action)
             }
-            Event::Command(command) => self.carry_out(*command),
-            Event::Verdict => self.verdict(),
+            Event::Command(command) => self.execute(*command),
+            Event::LivenessCheck => self.check_liveness(),
         }
     }
 
     fn arrive(&mut self, flight: Flight) -> Check {
         let Flight { from, to, lost, .. } = flight;
         let is_down = match to {
-            Place::Node(node) => !self.nodes[self.place(node)].is_up(),
+            Place::Node(node) => !self.nodes[self.index_of(node)].is_up(),
             Place::Client(_) => false,
         };
         let cut = self.network.is_cut(from, to);
-        // Whoever asked for changes asks no more when everything is healed.
-        let unwanted = self.is_operator(from) && !self.is_wanted_still(&flight.cargo);
+        // Drop operator requests that are no longer safe, or that arrive after the fault phase.
+        let unwanted = self.is_operator(from) && !self.allows_operator_request(&flight.cargo);
         if lost || is_down || cut || unwanted {
             let one_way = cut && !self.network.is_cut(to, from);
-            self.watch.missed(&flight, is_down, cut, one_way);
-            let Flight { cargo, .. } = flight;
-            self.trace.record(self.now, Some(to), TraceEvent::Lost { from, cargo });
+            self.coverage.missed(&flight, is_down, cut, one_way);
+            let Flight { cargo: packet, .. } = flight;
+            self.trace.record(self.now, Some(to), TraceEvent::Lost { from, cargo: packet });
             self.counters.lost += 1;
             return Ok(());
         }
         if let (Place::Node(from), Place::Node(to)) = (from, to)
-            && self.is_older_copy(from, to, flight.start)
+            && self.is_stale_sender(from, to, flight.start)
         {
-            return self.begin_anew(from);
+            return self.restart_stale_node(from);
         }
-        self.note_age(self.now - flight.sent_at);
-        self.watch.arrives(&self.nodes, &flight);
+        self.record_message_age(self.now - flight.sent_at);
+        self.coverage.arrives(&self.nodes, &flight);
         if let Cargo::Request { ticket, request: Request::Read { consistency, .. } } = &flight.cargo
             && *consistency == Consistency::Linearizable
         {
             self.checker.asked(*ticket);
         }
         self.trace.delivered(self.now, &flight);
-        let Flight { cargo, .. } = flight;
-        match (to, cargo) {
+        let Flight { cargo: packet, .. } = flight;
+        match (to, packet) {
             (Place::Node(node), Cargo::Peer(envelope)) => {
-                self.note_late_answer(&envelope);
+                self.record_stale_vote_response(&envelope);
                 self.deliver(node, Input::Peer(envelope))
             }
             (Place::Node(node), Cargo::Request { ticket, request }) => {
@@ -395,40 +398,40 @@ impl Sim {
             (Place::Client(client), Cargo::Response { response, .. })
                 if client == self.workload.operator() =>
             {
-                self.operator_hears(&response);
+                self.handle_operator_response(&response);
                 Ok(())
             }
             (Place::Client(client), Cargo::Response { ticket, response }) => {
                 let client = client as usize;
-                let answer = self.workload.answer(client, self.now, ticket, &response);
-                let answer =
-                    answer.map_err(|facts| Broken { property: Property::ExactlyOnce, facts })?;
-                let Some(Answered { act, ended }) = answer else { return Ok(()) };
+                let outcome = self.workload.handle_response(client, self.now, ticket, &response);
+                let outcome =
+                    outcome.map_err(|facts| Broken { property: Property::ExactlyOnce, facts })?;
+                let Some(ResponseOutcome { action, ended }) = outcome else { return Ok(()) };
                 if let Some((operation, newest)) = ended {
                     self.checker.answered(&self.workload.history()[operation], newest)?;
                     self.check_history_so_far()?;
                 }
-                self.act(client, act)
+                self.perform(client, action)
             }
             (Place::Node(_), Cargo::Response { .. }) | (Place::Client(_), _) => {
-                unreachable!("clients ask and nodes answer")
+                unreachable!("clients send only requests and receive only responses")
             }
         }
     }
 
-    fn send(&mut self, from: Place, to: Place, cargo: Cargo) -> Check {
-        let cargo = match cargo {
+    fn send(&mut self, from: Place, to: Place, packet: Cargo) -> Check {
+        let packet = match packet {
             Cargo::Peer(envelope) if self.options.network.frames => {
                 Cargo::Peer(frames::decode_sent(&envelope, &frames::encode(&envelope))?)
             }
-            cargo => cargo,
+            packet => packet,
         };
         let start = match from {
-            Place::Node(node) => self.nodes[self.place(node)].starts,
+            Place::Node(node) => self.nodes[self.index_of(node)].starts,
             Place::Client(_) => 0,
         };
-        let (flight, copy) = self.network.send(self.now, (from, start), to, cargo);
-        self.watch.sometimes.hit_if(copy.is_some() && !flight.lost, Point::Duplicate);
+        let (flight, copy) = self.network.send(self.now, (from, start), to, packet);
+        self.coverage.sometimes.hit_if(copy.is_some() && !flight.lost, Point::Duplicate);
         for flight in std::iter::once(flight).chain(copy) {
             self.counters.messages += 1;
             self.queue.at(flight.arrives_at, Event::Arrive(flight));
@@ -436,12 +439,12 @@ impl Sim {
         Ok(())
     }
 
-    fn act(&mut self, client: usize, act: Act) -> Check {
+    fn perform(&mut self, client: usize, action: ClientAction) -> Check {
         self.counters.operations = self.workload.history().len() as u64;
-        if let Some(at) = act.again_at {
-            self.client_at(client, at);
+        if let Some(at) = action.wake_at {
+            self.schedule_client(client, at);
         }
-        match act.send {
+        match action.send {
             Some((node, ticket, request)) => {
                 let from = Place::Client(client as u64);
                 self.send(from, Place::Node(node), Cargo::Request { ticket, request })
@@ -450,20 +453,22 @@ impl Sim {
         }
     }
 
-    fn client_at(&mut self, client: usize, time: Instant) {
+    fn schedule_client(&mut self, client: usize, time: Instant) {
         self.queue.cancel(self.client_timers[client].take());
         self.client_timers[client] = Some(self.queue.at(time, Event::Client(client)));
     }
 
-    /// A violation ends the run.
-    fn settle(&mut self, check: Check) {
+    /// Ends the run if `check` failed or the cluster is livelocked.
+    fn finish_event(&mut self, check: Check) {
         let check = check.and_then(|()| {
-            if self.events_now < EVENTS_AT_ONCE_MAX {
+            if self.events_now < EVENTS_PER_INSTANT_MAX {
                 Ok(())
             } else {
                 Err(Broken {
                     property: Property::Liveness,
-                    facts: format!("{EVENTS_AT_ONCE_MAX} events at one moment, and no end"),
+                    facts: format!(
+                        "livelock: {EVENTS_PER_INSTANT_MAX} events without time advancing"
+                    ),
                 })
             }
         });
@@ -472,10 +477,11 @@ impl Sim {
         let violation = Violation { property, at, event, seed, facts };
         self.trace.record(at, None, TraceEvent::Violation(violation.clone()));
         self.violation = Some(violation);
-        self.over = true;
+        self.is_over = true;
     }
 
-    fn place(&self, node: NodeId) -> usize {
+    /// Returns the node's position in `self.nodes`.
+    fn index_of(&self, node: NodeId) -> usize {
         node.0 as usize - 1
     }
 }

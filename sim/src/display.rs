@@ -1,20 +1,21 @@
-//! Requests and answers in a few words, for lines that people read.
+//! Short, human-readable formatting of keys, values, requests and responses.
 
 use raft_core::kv::command::{Condition, Item, Read};
 use raft_core::request::{Reply, Request, Response};
 use raft_core::text;
 use std::fmt;
 
-/// Letters of a value that are shown; long values would hide everything else.
-const SHOWN_LETTERS_MAX: usize = 24;
+/// Longer keys and values are truncated to this many characters.
+const DISPLAY_CHARS_MAX: usize = 24;
 
-/// A key or a value, shortened, and then without the dots that the workload fills long values with.
+/// Displays a key or value. A long one is truncated and loses the dots that the workload pads it
+/// with.
 pub struct Short<'a>(pub &'a [u8]);
 
 impl fmt::Display for Short<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let all = text::display(self.0);
-        match all.char_indices().nth(SHOWN_LETTERS_MAX) {
+        match all.char_indices().nth(DISPLAY_CHARS_MAX) {
             Some((end, _)) => {
                 write!(f, "{}... ({} bytes)", all[..end].trim_end_matches('.'), self.0.len())
             }
@@ -23,7 +24,7 @@ impl fmt::Display for Short<'_> {
     }
 }
 
-/// What must hold for a write, as the end of a sentence.
+/// Displays a write's condition as a suffix, such as " if absent".
 pub struct OnlyIf<'a>(pub &'a Condition);
 
 impl fmt::Display for OnlyIf<'_> {
@@ -37,7 +38,7 @@ impl fmt::Display for OnlyIf<'_> {
     }
 }
 
-/// A request.
+/// Displays a summary of a request.
 pub struct Asked<'a>(pub &'a Request);
 
 impl fmt::Display for Asked<'_> {
@@ -59,13 +60,13 @@ impl fmt::Display for Asked<'_> {
                 write!(f, "list {}", Short(prefix))
             }
             Request::Status => write!(f, "status"),
-            Request::Change { .. } => write!(f, "change of the members"),
-            Request::Transfer { .. } => write!(f, "transfer of leadership"),
+            Request::Change { .. } => write!(f, "membership change"),
+            Request::Transfer { .. } => write!(f, "leadership transfer"),
         }
     }
 }
 
-/// A response.
+/// Displays a summary of a response.
 pub struct Answered<'a>(pub &'a Response);
 
 impl fmt::Display for Answered<'_> {
@@ -89,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_shortened_between_letters_and_without_their_filling() {
+    fn long_values_are_truncated_at_a_character_boundary_without_padding() {
         let short = |value: &str| Short(value.as_bytes()).to_string();
         assert_eq!(short("1あいうえおかきくけこ"), "1あいうえおかきくけこ");
         assert_eq!(short(&"é".repeat(25)), "é".repeat(24) + "... (50 bytes)");

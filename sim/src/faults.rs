@@ -1,7 +1,7 @@
-//! What is done to a cluster, as data: by a seeded plan, by a script, or by a person.
+//! Faults and other commands, as data. They come from a seeded plan, a script or a person.
 
-mod plan;
 mod display;
+mod plan;
 
 pub(crate) use plan::plan;
 
@@ -15,117 +15,119 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Something that is done to a cluster. What makes no sense at the moment (crashing a node that is
-/// down) does nothing, so that a list of commands can be shortened at any place.
+/// An action on the simulated cluster. A command that does not apply (such as crashing a node that
+/// is down) is ignored, so the shrinker can remove any command from a list.
+///
+/// Replay strings encode variants by position: add new ones at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Command {
-    /// A node loses its power: all it has not synced may be gone, in part or in whole.
+    /// Cuts a node's power. Unsynced writes may be lost, partly or entirely.
     Crash(NodeId),
-    /// The leader, if there is one, crashes.
+    /// Crashes the leader, if there is one.
     CrashLeader,
-    /// Every node crashes.
+    /// Crashes every node.
     CrashAll,
-    /// A node that is down starts from its disk.
+    /// Starts a node that is down, from its disk.
     Restart(NodeId),
-    /// Every node that is down starts.
+    /// Starts every node that is down, except spares that have never run.
     RestartAll,
-    /// A node stands still: time passes, messages pile up.
+    /// Freezes a node. Its clock keeps running and incoming messages queue up.
     Pause(NodeId),
-    /// The leader, if there is one, stands still.
+    /// Pauses the leader, if there is one.
     PauseLeader,
-    /// A node goes on.
+    /// Resumes a paused node.
     Resume(NodeId),
-    /// Every node goes on.
+    /// Resumes every paused node.
     ResumeAll,
-    /// A link carries nothing in this direction.
+    /// Cuts a link in one direction.
     Cut {
-        /// From this node.
+        /// The sender.
         from: NodeId,
-        /// To this node.
+        /// The receiver.
         to: NodeId,
     },
-    /// A link is whole again in this direction.
+    /// Restores a link in one direction.
     Heal {
-        /// From this node.
+        /// The sender.
         from: NodeId,
-        /// To this node.
+        /// The receiver.
         to: NodeId,
     },
-    /// All links between these nodes and the others are cut, both ways.
+    /// Partitions these nodes from the others.
     Split(BTreeSet<NodeId>),
-    /// Each of these links is cut, both ways.
+    /// Cuts each of these links in both directions.
     CutLinks(BTreeSet<(NodeId, NodeId)>),
-    /// All links of the leader, if there is one, are cut, both ways.
+    /// Partitions the leader, if there is one, from all other nodes.
     IsolateLeader,
-    /// All links to the leader, if there is one, are cut; those from it are not.
+    /// Cuts all links to the leader, if there is one. It can still send.
     DeafenLeader,
-    /// Every link is whole again.
+    /// Restores all cut links, and removes added delays and per-link loss.
     HealAll,
-    /// Messages are lost this many times in a million, or as the options say if `None`.
+    /// Sets the message loss rate, per million. `None` restores the configured rate.
     Lose(Option<u32>),
-    /// Every message takes this much longer, up to [`DELAY_MAX`]; zero for none.
+    /// Adds this delay, at most [`DELAY_MAX`], to every message. Zero removes the delay.
     Slow(Duration),
-    /// A node's syncs take this long, or as long as the options say if `None`. A sync under way is
-    /// measured anew.
+    /// Sets a node's fsync latency. An fsync in progress restarts with the new latency.
     SlowDisk {
         /// The node.
         node: NodeId,
-        /// How long a sync takes.
+        /// The latency. `None` restores the configured range.
         sync: Option<Duration>,
     },
-    /// A node's disk has no room for more commands, or has room again.
+    /// Fills a node's disk, or frees space on it.
     FullDisk {
         /// The node.
         node: NodeId,
-        /// Whether it is full.
+        /// Whether the disk is full.
         is_full: bool,
     },
-    /// Some of the messages between nodes that were under way up to now arrive once more, however old.
+    /// Redelivers a sample of the peer messages sent so far, however old they are.
     ReplayMessages,
-    /// The next sync of a node's disk fails: the process ends.
+    /// Makes a node's next fsync fail, which crashes the node.
     FailSync(NodeId),
-    /// A node loses its power and its data, and will begin a new life. Does nothing if too few of those
-    /// that remember would be left.
+    /// Crashes a node and erases its disk; it restarts as a new incarnation. Ignored if too few
+    /// nodes would still have the data.
     Wipe(NodeId),
-    /// A node loses its power, and bytes of its disk are not any more what was written. Does nothing if too
-    /// few of those that remember would be left.
+    /// Crashes a node and corrupts its disk. Ignored if too few nodes would still have the data.
     Damage {
         /// The node.
         node: NodeId,
-        /// What happens to them.
+        /// The kind of corruption.
         damage: Damage,
-        /// Draws which.
-        place: u32,
+        /// A random number that selects the affected file and bytes.
+        selector: u32,
     },
-    /// A copy of a node's data directory is made.
+    /// Backs up a node's data directory.
     Copy(NodeId),
-    /// A node loses its power, and starts with the copy of its data directory. Does nothing if nobody could
-    /// notice whom it matters to.
+    /// Crashes a node and restarts it from its backup. Ignored if the rollback could break safety
+    /// without being detected.
     PutBack(NodeId),
-    /// The leader, if there is one, is asked to add a node.
+    /// Asks the leader, if there is one, to add a node.
     Add {
         /// The node.
         node: NodeId,
-        /// What is to become of it.
+        /// Whether the node becomes a voter or stays a learner.
         goal: Goal,
     },
-    /// The leader, if there is one, is asked to give a learner a vote.
+    /// Asks the leader, if there is one, to promote a learner to voter.
     Promote(NodeId),
-    /// The leader, if there is one, is asked to remove a node.
+    /// Asks the leader, if there is one, to remove a node.
     Remove(NodeId),
-    /// The leader, if there is one, is asked to put one node in another's place.
+    /// Asks the leader, if there is one, to replace one node with another.
     Replace {
-        /// This node's place.
+        /// The node to remove.
         node: NodeId,
         /// The new node.
         by: NodeId,
     },
-    /// The leader, if there is one, is asked to hand over, to this node or to the fittest.
+    /// Asks the leader, if there is one, to transfer leadership. With `None`, it picks the
+    /// transferee.
     Transfer(Option<NodeId>),
-    /// When all faults end, these nodes stay down for ever. Does nothing if too few would be left.
+    /// Makes these nodes fail permanently when the fault phase ends. Ignored if the others would
+    /// not be a quorum.
     Abandon(BTreeSet<NodeId>),
-    /// Client 0 sets a key.
+    /// Makes the scripted client (client 0) set a key.
     Write {
         /// The key.
         #[serde(with = "text")]
@@ -134,16 +136,16 @@ pub enum Command {
         #[serde(with = "text")]
         value: Bytes,
     },
-    /// Client 0 reads a key.
+    /// Makes the scripted client read a key.
     Read {
         /// The key.
         #[serde(with = "text")]
         key: Bytes,
     },
-    /// Everything is healed and every node starts; from now on nothing goes wrong. A run with faults
-    /// then ends when the cluster has proved itself well.
+    /// Ends the fault phase: heals all faults and starts all nodes. A run with a fault plan then
+    /// ends once the cluster has recovered.
     EndFaults,
-    /// Client 0 sets a key on a condition.
+    /// Makes the scripted client set a key conditionally.
     WriteIf {
         /// The key.
         #[serde(with = "text")]
@@ -151,104 +153,105 @@ pub enum Command {
         /// Its new value.
         #[serde(with = "text")]
         value: Bytes,
-        /// What must hold of the key.
+        /// The condition that the key must satisfy.
         condition: Condition,
     },
-    /// Client 0 deletes a key.
+    /// Makes the scripted client delete a key.
     Delete {
         /// The key.
         #[serde(with = "text")]
         key: Bytes,
     },
-    /// A node's clock goes at this rate until it is set again, also after a restart.
+    /// Sets the rate of a node's clock. The rate persists across restarts.
     SetClock {
         /// The node.
         node: NodeId,
-        /// What it shows of a true second, in millionths: from [`RATE_PPM_MIN`] to [`RATE_PPM_MAX`].
+        /// The rate in parts per million of true time, clamped to
+        /// [`RATE_PPM_MIN`]..=[`RATE_PPM_MAX`].
         rate_ppm: u32,
     },
-    /// A node's clock jumps to the moment at which it stands for election, if it waits for one (§5.2).
+    /// Advances a node's clock to its election deadline, if it has one (§5.2).
     FireTimer(NodeId),
-    /// A node takes a snapshot, however little it has applied since the last (§7).
+    /// Makes a node take a snapshot without waiting for the log size threshold (§7).
     Snapshot(NodeId),
-    /// A link takes this much longer in this direction; zero makes it as fast as the others.
+    /// Adds delay to a link in one direction.
     SlowLink {
-        /// From this node.
+        /// The sender.
         from: NodeId,
-        /// To this node.
+        /// The receiver.
         to: NodeId,
-        /// How much longer, up to [`DELAY_MAX`].
+        /// The added delay, at most [`DELAY_MAX`]. Zero removes it.
         by: Duration,
     },
-    /// A link loses messages in this direction, beyond what all links lose.
+    /// Makes a link drop messages in one direction, in addition to the network's loss rate.
     LossyLink {
-        /// From this node.
+        /// The sender.
         from: NodeId,
-        /// To this node.
+        /// The receiver.
         to: NodeId,
-        /// How many in a million; zero for none.
+        /// The loss rate, per million.
         ppm: u32,
     },
-    /// Something is done to a message that is under way.
+    /// Acts on a single in-flight message.
     Message {
-        /// Its number: [`Flight::id`](crate::Flight::id).
+        /// The message's [`Flight::id`](crate::Flight::id).
         id: u64,
-        /// What is done to it.
+        /// The action to apply.
         fate: Fate,
     },
-    /// From now on client 0 asks this node first, as long as it is up; or any, as it likes.
+    /// Makes the scripted client try this node first while it is up. With `None`, it picks at
+    /// random.
     AskFirst(Option<NodeId>),
-    /// All links between these nodes and the others are whole again, both ways.
+    /// Restores all links between these nodes and the others, in both directions.
     Rejoin(BTreeSet<NodeId>),
 }
 
-/// The slowest that a clock can be set, in millionths of true time.
+/// The slowest clock rate that a command can set, in parts per million of true time.
 pub const RATE_PPM_MIN: u32 = 100_000;
 
-/// The fastest.
+/// The fastest clock rate that a command can set, in parts per million of true time.
 pub const RATE_PPM_MAX: u32 = 10_000_000;
 
-/// The longest that a command delays a message: longer than any run lasts that a person watches.
+/// The longest delay that a command can add to a message; longer than any interactive run.
 pub const DELAY_MAX: Duration = Duration::from_secs(3_600);
 
-/// What can be done to a message.
+/// An action on a single in-flight message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fate {
-    /// It does not arrive.
+    /// Drops the message.
     Drop,
-    /// It stays where it is.
+    /// Suspends the message until it is released.
     Hold,
-    /// It goes on, if it was held.
+    /// Resumes a held message.
     Release,
-    /// It arrives this much later, up to [`DELAY_MAX`].
+    /// Delays the message by this much, at most [`DELAY_MAX`].
     Delay(Duration),
-    /// It arrives once more, a usual way later. Between a client and a node it does not: their connection
-    /// doubles nothing.
+    /// Sends a second copy, which takes the normal maximum delay. Ignored for client messages,
+    /// because a client's connection never duplicates.
     Duplicate,
-    /// It arrives now.
+    /// Delivers the message immediately.
     Deliver,
 }
 
-/// What happens to bytes on a disk, other than through a write.
+/// A kind of disk corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Damage {
-    /// A bit is another.
+    /// A bit is flipped.
     FlipBit,
-    /// A sector is zeros.
+    /// A sector is zeroed.
     ZeroSector,
-    /// A sector is what it was before, or what another one is: its last write was lost, or another went
-    /// there by mistake.
+    /// A sector has its previous contents or those of another sector: a lost or misdirected write.
     StaleSector,
-    /// A file ends early.
+    /// A file is truncated.
     Truncate,
-    /// A file is gone.
+    /// A file is deleted.
     Vanish,
 }
 
 impl Command {
-    /// Whether it breaks something.
+    /// Returns whether the command injects a fault, as opposed to healing one or making a request.
     pub fn is_fault(&self) -> bool {
         match self {
             Self::Crash(_)

@@ -1,18 +1,19 @@
-//! A deterministic cluster: the core under a simulated clock, network and disk.
+//! Deterministic simulation testing: the Raft core under a simulated clock, network and disk.
 //!
-//! A run is its [`Options`] and the [`Command`]s it was given: the same ones lead to the same run, event
-//! by event, natively and in a browser. Nothing here reads a clock, a file or a thread's luck; time is
-//! whole microseconds, and every draw comes from generators seeded by the options.
+//! A run is defined by its [`Options`] and [`Command`]s. The same inputs produce the same events,
+//! natively and in a browser: time is simulated in whole microseconds, all randomness comes from
+//! the seed, and the library uses no real clock, file or thread.
 //!
-//! In reading order: [`options`] says what a run is, [`cluster`] is the machine that plays it,
-//! [`network`] and [`disk`] are what nodes stand on, [`faults`] and [`workload`] are what happens to
-//! them, [`checker`] and [`linearizability`] are what must hold, [`trace`] is what a reader sees.
+//! In reading order: [`options`] configures a run and [`cluster`] is the event loop. [`network`]
+//! and [`disk`] simulate I/O. [`faults`] and [`workload`] inject faults and client requests.
+//! [`checker`] and [`linearizability`] verify safety, and [`trace`] records what happened.
 
 pub mod checker;
 mod clock;
 pub mod cluster;
 mod coverage;
 pub mod disk;
+pub mod display;
 pub mod faults;
 pub mod linearizability;
 pub mod network;
@@ -24,7 +25,6 @@ pub mod replay;
 pub mod shrink;
 pub mod sometimes;
 pub mod trace;
-pub mod display;
 pub mod workload;
 
 pub use checker::{Property, Violation};

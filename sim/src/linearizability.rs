@@ -7,8 +7,8 @@
 pub mod certificate;
 mod search;
 
-use crate::linearizability::search::Search;
 use crate::display::{OnlyIf, Short};
+use crate::linearizability::search::Search;
 use raft_core::bytes::Bytes;
 use raft_core::id::Index;
 use raft_core::kv::command::{Condition, Write};

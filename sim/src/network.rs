@@ -1,9 +1,9 @@
-//! What is under way between nodes, and between clients and nodes.
+//! The simulated network: delay, loss, duplication, reordering and partitions.
 
+use crate::display::{Answered, Asked};
 use crate::faults::DELAY_MAX;
 use crate::options::NetworkOptions;
 use crate::random::{Purpose, Random, mix};
-use crate::display::{Answered, Asked};
 use raft_core::id::{NodeId, Ticket};
 use raft_core::raft::message::{Body, Entry, Message};
 use raft_core::replica::{Envelope, PeerBody};
@@ -15,73 +15,74 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Every so many-th message is kept, and so many of them at most: a sample of the whole run.
-const OLD_EVERY: u64 = 29;
-const OLD_MAX: u64 = 64;
+/// One message in `SAMPLE_EVERY` is kept for later redelivery, up to `SAMPLE_MAX` messages.
+const SAMPLE_EVERY: u64 = 29;
+const SAMPLE_MAX: u64 = 64;
 
-/// Where messages come from and go to.
+/// The sender or receiver of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Place {
     /// A node.
     Node(NodeId),
-    /// A client, by its number. Client 0 is the one that commands speak through.
+    /// A client, by number. Client 0 is the scripted client, which executes commands.
     Client(u64),
 }
 
-/// A message on its way.
+/// A message in flight.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Flight {
-    /// Its number, from 1 in the order of sending. The copy of a doubled message has its own.
+    /// Sequence number in sending order, starting at 1. A duplicate gets its own number.
     pub id: u64,
-    /// From here.
+    /// The sender.
     pub from: Place,
-    /// Which start of that node sends it; 0 for clients.
+    /// The sending node's start count, which identifies its process; 0 for clients.
     pub start: u64,
-    /// To there.
+    /// The receiver.
     pub to: Place,
-    /// What it carries.
+    /// The message's contents.
     pub cargo: Cargo,
-    /// When it was sent.
+    /// When the message was sent.
     pub sent_at: Instant,
-    /// When it arrives, or would. Of one that is held only how long after [`Flight::since`] matters.
+    /// The scheduled arrival. For a held message, only the offset from [`Flight::since`] matters.
     pub arrives_at: Instant,
-    /// It will not arrive. One that is not lost can still find its link cut or its node down.
+    /// The message will be dropped. Otherwise it may still meet a cut link or a node that is down.
     pub lost: bool,
-    /// It stays where it is.
+    /// The message is suspended until a command releases it.
     pub held: bool,
-    /// How much of its way it had behind it at [`Flight::since`], in millionths; 0 if no command has changed
-    /// how it travels.
+    /// Fraction of the path covered at [`Flight::since`], in parts per million. It is 0 if no
+    /// command has acted on the message.
     pub share_ppm: u32,
-    /// When a command last changed how it travels; when it was sent, if none did.
+    /// When a command last acted on the message, or else when it was sent.
     pub since: Instant,
 }
 
-/// All of a message's way, in millionths.
-const WAY_PPM: u64 = 1_000_000;
+/// A message's whole path, in parts per million.
+const PATH_PPM: u64 = 1_000_000;
 
 impl Flight {
-    /// How much of its way it has behind it at a moment, in millionths.
+    /// Returns the fraction of the path covered at `now`, in parts per million.
     pub fn share_ppm_at(&self, now: Instant) -> u32 {
         if self.held {
             return self.share_ppm;
         }
         let whole_us = (self.arrives_at - self.since).as_micros().max(1) as u64;
-        let gone_us = ((now - self.since).as_micros() as u64).min(whole_us);
+        let elapsed_us = ((now - self.since).as_micros() as u64).min(whole_us);
         let before = u64::from(self.share_ppm);
-        (before + (WAY_PPM - before) * gone_us / whole_us) as u32
+        (before + (PATH_PPM - before) * elapsed_us / whole_us) as u32
     }
 
-    /// From this moment on it travels the rest of its way anew, in the time that it has left.
-    pub(crate) fn turn(&mut self, now: Instant) {
+    /// Records the progress at `now`, so that a change of arrival time affects only the remaining
+    /// path.
+    pub(crate) fn checkpoint(&mut self, now: Instant) {
         let left = if self.held { self.arrives_at - self.since } else { self.arrives_at - now };
-        // More than nothing, so that it shows that the way was changed.
+        // At least 1, because 0 means that no command has acted on the message.
         (self.share_ppm, self.since) = (self.share_ppm_at(now).max(1), now);
         self.arrives_at = now + left;
     }
 }
 
-/// What a message carries.
+/// The contents of a simulated message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cargo {
@@ -89,16 +90,16 @@ pub enum Cargo {
     Peer(Envelope),
     /// From a client to a node.
     Request {
-        /// The client's name for it.
+        /// The client's ID for the request.
         ticket: Ticket,
-        /// What is asked.
+        /// The request.
         request: Request,
     },
     /// From a node to a client.
     Response {
-        /// The client's name for the request.
+        /// The ticket of the request.
         ticket: Ticket,
-        /// The answer.
+        /// The response.
         response: Response,
     },
 }
@@ -107,20 +108,20 @@ pub enum Cargo {
 pub(crate) struct Network {
     options: NetworkOptions,
     random: Random,
-    /// What a command said about loss.
+    /// The loss rate set by a command, which overrides the configured one.
     loss_ppm: Option<u32>,
-    /// What a command said that all messages take longer.
-    later: Duration,
+    /// The delay that a command has added to all messages.
+    extra_delay: Duration,
     cuts: BTreeSet<(NodeId, NodeId)>,
-    /// What commands said of single links: how much longer they take, and what they lose in a million.
-    troubles: BTreeMap<(NodeId, NodeId), (Duration, u32)>,
-    /// Messages that stay where they are.
+    /// Per-link extra delay and loss rate (per million), set by commands.
+    degraded_links: BTreeMap<(NodeId, NodeId), (Duration, u32)>,
+    /// Messages suspended by a command.
     held: Vec<Flight>,
     sent: u64,
-    /// When the newest message of each [`link`] arrives, if links keep the order.
+    /// The latest arrival time on each [`link`], if links deliver in order.
     last_arrival: BTreeMap<u64, Instant>,
-    /// Some of the messages of the whole run, to arrive once more.
-    old: BTreeMap<u64, Arc<Flight>>,
+    /// A sample of the run's peer messages, for redelivery.
+    samples: BTreeMap<u64, Arc<Flight>>,
 }
 
 impl Network {
@@ -129,51 +130,51 @@ impl Network {
             options,
             random: Random::new(seed, Purpose::Network),
             loss_ppm: None,
-            later: Duration::ZERO,
+            extra_delay: Duration::ZERO,
             cuts: BTreeSet::new(),
-            troubles: BTreeMap::new(),
+            degraded_links: BTreeMap::new(),
             held: Vec::new(),
             sent: 0,
             last_arrival: BTreeMap::new(),
-            old: BTreeMap::new(),
+            samples: BTreeMap::new(),
         }
     }
 
-    /// Sends a message: usually one flight, now and then two.
+    /// Sends a message. Returns its flight, and a second one if the network duplicates it.
     pub(crate) fn send(
         &mut self,
         now: Instant,
         (from, start): (Place, u64),
         to: Place,
-        cargo: Cargo,
+        packet: Cargo,
     ) -> (Box<Flight>, Option<Box<Flight>>) {
         let loss_ppm = self.loss_ppm.unwrap_or(self.options.loss_ppm);
-        let (_, link_loss_ppm) = self.trouble(from, to);
-        // A link without trouble draws nothing, so that runs without it stay what they were.
+        let (_, link_loss_ppm) = self.link_degradation(from, to);
+        // A healthy link draws no extra random number, so it does not perturb seeded runs.
         let lost = self.is_cut(from, to)
             || self.random.chance(loss_ppm)
             || (link_loss_ppm > 0 && self.random.chance(link_loss_ppm));
-        // A client's connection loses everything at once or nothing, and doubles nothing.
-        let doubled =
-            matches!(cargo, Cargo::Peer(_)) && self.random.chance(self.options.duplicate_ppm);
-        let copy = doubled.then(|| cargo.clone());
-        let flight = self.flight(now, (from, start), to, cargo, lost);
-        if flight.id.is_multiple_of(OLD_EVERY) && matches!(flight.cargo, Cargo::Peer(_)) {
-            // Drawn by its number, so that some of the oldest stay.
-            self.old.insert(mix(flight.id) % OLD_MAX, Arc::new(Flight::clone(&flight)));
+        // A client's connection never duplicates messages.
+        let is_duplicated =
+            matches!(packet, Cargo::Peer(_)) && self.random.chance(self.options.duplicate_ppm);
+        let copy = is_duplicated.then(|| packet.clone());
+        let flight = self.flight(now, (from, start), to, packet, lost);
+        if flight.id.is_multiple_of(SAMPLE_EVERY) && matches!(flight.cargo, Cargo::Peer(_)) {
+            // Hashing the ID picks a pseudo-random slot, so some very old messages survive.
+            self.samples.insert(mix(flight.id) % SAMPLE_MAX, Arc::new(Flight::clone(&flight)));
         }
-        (flight, copy.map(|cargo| self.flight(now, (from, start), to, cargo, lost)))
+        (flight, copy.map(|packet| self.flight(now, (from, start), to, packet, lost)))
     }
 
-    /// Messages that were sent long ago, or not so long, on their way once more.
+    /// Returns new flights for all sampled messages, however old they are.
     pub(crate) fn replay(&mut self, now: Instant) -> Vec<Flight> {
-        let Self { old, random, sent, options, .. } = self;
-        let again = old.values().map(|old| {
+        let Self { samples, random, sent, options, .. } = self;
+        let flights = samples.values().map(|sample| {
             let arrives_at = now + random.duration(Duration::ZERO, options.delay_max);
             *sent += 1;
-            Flight { id: *sent, arrives_at, lost: false, since: now, ..Flight::clone(old) }
+            Flight { id: *sent, arrives_at, lost: false, since: now, ..Flight::clone(sample) }
         });
-        again.collect()
+        flights.collect()
     }
 
     fn flight(
@@ -181,19 +182,19 @@ impl Network {
         now: Instant,
         (from, start): (Place, u64),
         to: Place,
-        cargo: Cargo,
+        packet: Cargo,
         lost: bool,
     ) -> Box<Flight> {
         let NetworkOptions { delay_min, delay_max, straggler_delay_max, .. } = self.options;
         let straggles = self.random.chance(self.options.straggler_ppm);
         let longest = if straggles { straggler_delay_max } else { delay_max };
-        let (by, _) = self.trouble(from, to);
+        let (by, _) = self.link_degradation(from, to);
         let mut arrives_at =
-            now + self.random.duration(delay_min, longest.max(delay_min)) + self.later + by;
+            now + self.random.duration(delay_min, longest.max(delay_min)) + self.extra_delay + by;
         if self.options.in_order {
             let last = self.last_arrival.entry(link(from, to)).or_default();
-            // As over one connection: it comes when what was sent before it has come, and is all there.
-            arrives_at = arrives_at.max(*last) + self.options.kib_time * kib(&cargo);
+            // As on a TCP connection: wait for earlier messages, then add the transmission time.
+            arrives_at = arrives_at.max(*last) + self.options.kib_time * kib(&packet);
             *last = arrives_at;
         }
         self.sent += 1;
@@ -202,7 +203,7 @@ impl Network {
             from,
             start,
             to,
-            cargo,
+            cargo: packet,
             sent_at: now,
             arrives_at,
             lost,
@@ -212,8 +213,8 @@ impl Network {
         })
     }
 
-    /// The same message once more, from the beginning of its way, in the longest usual time.
-    pub(crate) fn again(&mut self, now: Instant, flight: &Flight) -> Box<Flight> {
+    /// Returns a copy of `flight` that leaves the sender now and takes the normal maximum delay.
+    pub(crate) fn duplicate(&mut self, now: Instant, flight: &Flight) -> Box<Flight> {
         self.sent += 1;
         let arrives_at = now + self.options.delay_max;
         let copy = flight.clone();
@@ -221,23 +222,21 @@ impl Network {
         Box::new(Flight { share_ppm: 0, since: now, ..copy })
     }
 
-    /// Messages that are held.
     pub(crate) fn held(&self) -> impl Iterator<Item = &Flight> {
         self.held.iter()
     }
 
-    /// Keeps a message where it is.
+    /// Suspends a message until it is taken with [`Self::take_held`].
     pub(crate) fn hold(&mut self, flight: Flight) {
         self.held.push(Flight { held: true, ..flight });
     }
 
-    /// Takes a message that is held, if it is.
     pub(crate) fn take_held(&mut self, id: u64) -> Option<Box<Flight>> {
-        let place = self.held.iter().position(|flight| flight.id == id)?;
-        Some(Box::new(self.held.remove(place)))
+        let index = self.held.iter().position(|flight| flight.id == id)?;
+        Some(Box::new(self.held.remove(index)))
     }
 
-    /// Whether the link carries nothing in this direction. Those of clients are never cut.
+    /// Returns whether the link is cut in this direction. Client links are never cut.
     pub(crate) fn is_cut(&self, from: Place, to: Place) -> bool {
         match (from, to) {
             (Place::Node(from), Place::Node(to)) => self.cuts.contains(&(from, to)),
@@ -245,39 +244,38 @@ impl Network {
         }
     }
 
-    /// How much longer a link takes than others, and how many messages in a million it loses.
-    pub(crate) fn trouble(&self, from: Place, to: Place) -> (Duration, u32) {
+    /// Returns the link's extra delay and loss rate (per million).
+    pub(crate) fn link_degradation(&self, from: Place, to: Place) -> (Duration, u32) {
         match (from, to) {
             (Place::Node(from), Place::Node(to)) => {
-                self.troubles.get(&(from, to)).copied().unwrap_or_default()
+                self.degraded_links.get(&(from, to)).copied().unwrap_or_default()
             }
             _ => (Duration::ZERO, 0),
         }
     }
 
-    /// How much longer every message takes, and how many in a million are lost, as far as commands say.
-    pub(crate) fn trouble_of_all(&self) -> (Duration, u32) {
-        (self.later, self.loss_ppm.unwrap_or_default())
+    /// Returns the extra delay and loss rate (per million) that commands have set for all links.
+    pub(crate) fn degradation(&self) -> (Duration, u32) {
+        (self.extra_delay, self.loss_ppm.unwrap_or_default())
     }
 
     pub(crate) fn slow_all(&mut self, by: Duration) {
-        self.later = by.min(DELAY_MAX);
+        self.extra_delay = by.min(DELAY_MAX);
     }
 
     pub(crate) fn slow(&mut self, from: NodeId, to: NodeId, by: Duration) {
-        self.troubles.entry((from, to)).or_default().0 = by.min(DELAY_MAX);
+        self.degraded_links.entry((from, to)).or_default().0 = by.min(DELAY_MAX);
     }
 
     pub(crate) fn lose_on(&mut self, from: NodeId, to: NodeId, ppm: u32) {
-        self.troubles.entry((from, to)).or_default().1 = ppm;
+        self.degraded_links.entry((from, to)).or_default().1 = ppm;
     }
 
-    /// Whether nothing is cut between two nodes, either way.
-    pub(crate) fn is_whole(&self, one: NodeId, other: NodeId) -> bool {
+    /// Returns whether the link between two nodes works in both directions.
+    pub(crate) fn is_connected(&self, one: NodeId, other: NodeId) -> bool {
         !self.cuts.contains(&(one, other)) && !self.cuts.contains(&(other, one))
     }
 
-    /// Whether any link carries nothing.
     pub(crate) fn has_cuts(&self) -> bool {
         !self.cuts.is_empty()
     }
@@ -292,16 +290,16 @@ impl Network {
 
     pub(crate) fn heal_all(&mut self) {
         self.cuts.clear();
-        self.troubles.clear();
-        self.later = Duration::ZERO;
+        self.degraded_links.clear();
+        self.extra_delay = Duration::ZERO;
     }
 
     pub(crate) fn lose(&mut self, ppm: Option<u32>) {
         self.loss_ppm = ppm;
     }
 
-    /// From now on nothing goes wrong, and no message takes longer than usual, unless it has to wait for one before it.
-    pub(crate) fn calm(&mut self) {
+    /// Heals all links and disables message loss and stragglers for the rest of the run.
+    pub(crate) fn end_faults(&mut self) {
         self.heal_all();
         self.loss_ppm = None;
         self.options.loss_ppm = 0;
@@ -309,18 +307,18 @@ impl Network {
     }
 }
 
-/// A link as one number: it is looked up for every message, among a thousand where there are many clients.
+/// Packs a link into one integer. The key is looked up for every message, among up to 1,000 links.
 fn link(from: Place, to: Place) -> u64 {
-    let number = |place| match place {
+    let number = |endpoint| match endpoint {
         Place::Node(node) => 2 * node.0,
         Place::Client(client) => 2 * client + 1,
     };
     number(from) << 32 | number(to)
 }
 
-/// How much of a message is content, in KiB: entries, or a piece of a snapshot.
-fn kib(cargo: &Cargo) -> u32 {
-    let Cargo::Peer(Envelope { body: PeerBody::Raft(Message { body, .. }), .. }) = cargo else {
+/// Returns the size of the message's entries or snapshot chunk in KiB, rounded up.
+fn kib(packet: &Cargo) -> u32 {
+    let Cargo::Peer(Envelope { body: PeerBody::Raft(Message { body, .. }), .. }) = packet else {
         return 0;
     };
     let bytes = match body {

@@ -1,4 +1,4 @@
-//! A node and its machine.
+//! A simulated node: a replica with its disk, clock and inbox.
 
 use crate::clock::Clock;
 use crate::disk::Disk;
@@ -11,42 +11,43 @@ use raft_core::wal::Snapshot;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Inputs that wait for a node, at most: what comes then is lost, as from a full socket. A node that
-/// stands still for long gets there.
+/// Inbox capacity. Further inputs are dropped, as by a full socket buffer. A node reaches this
+/// limit during a long pause.
 const INBOX_MAX: usize = 10_000;
 
-/// A node, up or down.
+/// A simulated node, which may be up or down.
 #[derive(Clone, Debug)]
 pub struct Node {
     pub(crate) id: NodeId,
     pub(crate) replica: Option<Replica>,
     pub(crate) disk: Disk,
     pub(crate) clock: Clock,
-    /// It is started with the addresses that the cluster was founded with.
-    pub(crate) is_told_founders: bool,
-    /// The next sync of its disk fails.
+    /// The node is configured with the cluster's initial members, as opposed to joining later.
+    pub(crate) has_initial_members: bool,
+    /// The next fsync will fail.
     pub(crate) sync_fails: bool,
-    /// How far its log went before an older copy took its place.
-    pub(crate) set_back_from: EntryId,
-    /// The last campaign for which it got an answer from a life that was over by then.
-    pub(crate) misled_about: Term,
-    /// The process of each other node that it heard last.
-    pub(crate) seats: BTreeMap<NodeId, Process>,
-    /// Its disk has no room for more commands.
+    /// The last entry that the node had on disk before a backup was restored.
+    pub(crate) last_before_rollback: EntryId,
+    /// The highest election term in which it got a vote response from an incarnation that had
+    /// ended.
+    pub(crate) stale_response_term: Term,
+    /// The most recently seen process of each peer.
+    pub(crate) peer_processes: BTreeMap<NodeId, Process>,
+    /// The disk has no free space for new commands.
     pub(crate) disk_is_full: bool,
-    /// It stays down for ever when everything else is healed.
+    /// The node fails permanently when the fault phase ends.
     pub(crate) abandoned: bool,
-    /// Since when it has stood still, if it does.
+    /// When the current pause began.
     pub(crate) paused: Option<Instant>,
-    /// How long a sync takes, if a command has said so.
+    /// The fsync latency set by a command.
     pub(crate) slow_sync: Option<Duration>,
-    /// How often it has started.
+    /// Number of times the node has started.
     pub(crate) starts: u64,
-    /// What has arrived and was not taken in.
+    /// Inputs not yet processed.
     inbox: Vec<Input>,
-    /// What its replica is still to load.
+    /// The snapshot that the replica has yet to load.
     pub(crate) loading: Option<Snapshot>,
-    /// Its events in the queue.
+    /// The keys of the node's scheduled events, for cancelling them.
     pub(crate) run: Option<Key>,
     pub(crate) wake: Option<(Instant, Key)>,
     pub(crate) synced: Option<Key>,
@@ -59,11 +60,11 @@ impl Node {
             id,
             replica: None,
             clock,
-            is_told_founders: disk.is_founder(),
+            has_initial_members: disk.is_founder(),
             sync_fails: false,
-            set_back_from: EntryId::default(),
-            misled_about: Term::default(),
-            seats: BTreeMap::new(),
+            last_before_rollback: EntryId::default(),
+            stale_response_term: Term::default(),
+            peer_processes: BTreeMap::new(),
             disk_is_full: false,
             abandoned: false,
             disk,
@@ -79,113 +80,113 @@ impl Node {
         }
     }
 
-    /// Its id, from 1.
+    /// Returns the node's ID. IDs start at 1.
     pub fn id(&self) -> NodeId {
         self.id
     }
 
-    /// Whether it runs. A paused node is up.
+    /// Returns whether the node is running. A paused node counts as up.
     pub fn is_up(&self) -> bool {
         self.replica.is_some()
     }
 
-    /// Whether it was ever started.
+    /// Returns whether the node has ever started.
     pub fn has_started(&self) -> bool {
         self.starts > 0
     }
 
-    /// Whether it was started more than once.
+    /// Returns whether the node has started more than once.
     pub fn has_restarted(&self) -> bool {
         self.starts > 1
     }
 
-    /// Whether its disk has no room for more commands.
+    /// Returns whether the disk has no free space for new commands.
     pub fn disk_is_full(&self) -> bool {
         self.disk_is_full
     }
 
-    /// What its clock shows of a true second, in millionths.
+    /// Returns the clock's rate in parts per million of true time.
     pub fn clock_rate_ppm(&self) -> u64 {
         self.clock.rate_ppm()
     }
 
-    /// Whether it stands still.
+    /// Returns whether the node is paused.
     pub fn is_paused(&self) -> bool {
         self.paused.is_some()
     }
 
-    /// Its state; `None` while it is down.
+    /// Returns the replica, or `None` while the node is down.
     pub fn replica(&self) -> Option<&Replica> {
         self.replica.as_ref()
     }
 
-    /// What it would find on its disk if it started now; `None` if the disk is damaged.
+    /// Returns the state that a restart would recover now, or `None` if the disk is corrupt.
     pub fn on_disk(&self) -> Option<Durable> {
         self.disk.look().ok().map(|found| found.durable)
     }
 
-    /// What its own clock shows at a moment of the run.
+    /// Converts true simulated time to the node's own clock.
     pub fn time(&self, now: Instant) -> Instant {
-        self.clock.shows(now)
+        self.clock.read(now)
     }
 
-    /// How long a sync of its disk takes, if a command has said so.
+    /// Returns the fsync latency set by a command, if any.
     pub fn slow_sync(&self) -> Option<Duration> {
         self.slow_sync
     }
 
-    /// The life of its disk: another one after the disk was wiped.
+    /// Returns the incarnation of the data directory. It changes when the data is lost.
     pub fn life(&self) -> Incarnation {
         self.disk.life()
     }
 
-    /// Whether its disk is still that of its first life.
-    pub(crate) fn is_in_first_life(&self) -> bool {
+    pub(crate) fn is_first_incarnation(&self) -> bool {
         self.life() == Incarnation(self.id.0)
     }
 
-    /// Its present start.
+    /// Returns the identity of the node's current process.
     pub(crate) fn process(&self) -> Process {
-        // The number of the start tells processes apart that count the same.
+        // The directory's start count rolls back with a restored backup. The simulator's count does
+        // not, so it serves as the process's unique ID.
         let start = Start::new(self.disk.starts() as u32, self.starts as u32);
         Process { incarnation: self.life(), start }
     }
 
-    /// Whether it would refuse to talk to this process: it knows a later one of the same directory.
-    pub(crate) fn refuses(&self, node: NodeId, process: Process) -> bool {
-        let last = self.seats.get(&node).filter(|_| self.is_up());
+    /// Returns whether this node rejects `process` as stale, having seen a later start of its
+    /// directory.
+    pub(crate) fn rejects(&self, node: NodeId, process: Process) -> bool {
+        let last = self.peer_processes.get(&node).filter(|_| self.is_up());
         last.is_some_and(|last| process.is_copy_from_before(*last))
     }
 
-    /// Whether it leads, as far as it knows.
+    /// Returns whether the node believes that it is the leader.
     pub fn leads(&self) -> bool {
         self.replica().is_some_and(|replica| replica.raft().leader() == Some(self.id))
     }
 
-    /// Puts an input where the node will find it. `false` if there is no room.
+    /// Queues an input. Returns `false` if the inbox is full. Disk notifications are never dropped.
     pub(crate) fn receive(&mut self, input: Input) -> bool {
-        let has_room = self.inbox.len() < INBOX_MAX
+        let has_capacity = self.inbox.len() < INBOX_MAX
             || matches!(input, Input::Persisted(_) | Input::DiskFull(_));
-        if has_room {
+        if has_capacity {
             self.inbox.push(input);
         }
-        has_room
+        has_capacity
     }
 
-    /// What waits.
     pub(crate) fn inbox(&self) -> impl Iterator<Item = &Input> {
         self.inbox.iter()
     }
 
-    /// How many inputs wait.
+    /// Returns the number of queued inputs.
     pub(crate) fn waiting(&self) -> usize {
         self.inbox.len()
     }
 
-    /// Takes in the first `count` inputs, then the deadline if it has come.
+    /// Steps the replica with the first `count` inputs, then with a timer input if `wake` is set.
     pub(crate) fn work(&mut self, now: Instant, count: usize, wake: bool) {
         let Some(replica) = &mut self.replica else { return };
-        let now = self.clock.shows(now);
+        let now = self.clock.read(now);
         for input in self.inbox.drain(..count) {
             replica.step(now, input);
         }
@@ -194,19 +195,19 @@ impl Node {
         }
     }
 
-    /// Has read the state that its snapshot holds.
+    /// Finishes loading the snapshot into the replica.
     pub(crate) fn load(&mut self) {
         if let (Some(replica), Some(snapshot)) = (&mut self.replica, self.loading.take()) {
             replica.load(snapshot);
         }
     }
 
-    /// Loses all that is only in memory.
-    pub(crate) fn forget(&mut self) {
+    /// Drops all in-memory state, as in a crash.
+    pub(crate) fn clear_memory(&mut self) {
         self.replica = None;
         self.loading = None;
         self.paused = None;
         self.inbox.clear();
-        self.seats.clear();
+        self.peer_processes.clear();
     }
 }

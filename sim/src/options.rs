@@ -1,112 +1,114 @@
-//! What a run is: everything but the commands given to it on the way.
+//! The configuration of a run. Fields ending in `_ppm` are rates in parts per million.
 
 use crate::random::{Purpose, Random};
 use raft_core::config::{Limits, Timing};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The most nodes that a playground comes to have.
+/// Maximum number of nodes in the playground, including spares.
 pub const PLAYGROUND_NODES_MAX: u64 = 9;
 
-/// A run, as data.
+/// Everything that defines a run, apart from the commands issued during it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Options {
-    /// Decides every draw.
+    /// The seed of all random number generators.
     pub seed: u64,
-    /// How many nodes, from 1.
+    /// Number of initial members, at least 1.
     pub nodes: u64,
-    /// How many more there are, which wait to be added.
+    /// Number of additional nodes that can be added to the cluster.
     pub spares: u64,
-    /// Those run from the start. If not, each does once a command has started it.
+    /// Whether spares run from the beginning. Otherwise each waits for a restart command.
     pub spares_run: bool,
-    /// The founding members know each other's lives from the start. If not, the first leader learns them.
+    /// Whether the initial members know each other's incarnations at bootstrap. Otherwise the first
+    /// leader learns them.
     pub known_lives: bool,
-    /// The nodes' own timing.
+    /// The replicas' timeouts and intervals.
     pub timing: Timing,
-    /// The nodes' own limits.
+    /// The replicas' size limits.
     pub limits: Limits,
-    /// The longest a node lets inputs gather before it takes them in; zero takes each in as it comes.
+    /// Maximum delay before a node processes its queued inputs as a batch. Zero disables batching.
     pub work_max: Duration,
-    /// How often a node takes in only some of what waits for it, times in a million.
+    /// Probability that a node processes only some of its queued inputs.
     pub part_ppm: u32,
-    /// Nodes hand out what disks and others have to do before they apply what is committed, and wait less for a leader when
-    /// they start again, as native ones do.
+    /// Enables two optimizations of the native driver: issuing writes and messages before applying
+    /// committed entries, and a shorter first election timeout after a restart.
     pub early: bool,
-    /// The longest that a node which starts reads the state its snapshot holds, and takes part without it. Zero: it has it at
-    /// once.
+    /// Maximum time that a starting node takes to load its snapshot. It takes part in Raft
+    /// meanwhile.
     pub load_max: Duration,
-    /// How far each node's clock may run from true time, either way, in millionths: below a million.
+    /// Maximum deviation of a clock's rate from true time, in either direction. Must be below
+    /// 1,000,000.
     pub clock_skew_ppm: u32,
-    /// What messages go through.
+    /// Network behaviour.
     pub network: NetworkOptions,
-    /// What writes go through.
+    /// Disk behaviour.
     pub disk: DiskOptions,
-    /// What goes wrong; `None` leaves that to commands, and the run never ends by itself.
+    /// Random fault injection. With `None`, only commands inject faults and the run never ends.
     pub faults: Option<FaultOptions>,
-    /// What clients do; `None` leaves that to commands.
+    /// Random client load. With `None`, only commands issue requests.
     pub workload: Option<WorkloadOptions>,
 }
 
-/// The network.
+/// The behaviour of the simulated network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkOptions {
-    /// The shortest way of a message.
+    /// Minimum one-way delay.
     pub delay_min: Duration,
-    /// The longest usual way.
+    /// Maximum one-way delay, except for stragglers.
     pub delay_max: Duration,
-    /// Messages that take longer, times in a million.
+    /// Probability that a message is a straggler, which may take longer than `delay_max`.
     pub straggler_ppm: u32,
-    /// How long those take at most.
+    /// Maximum one-way delay of a straggler.
     pub straggler_delay_max: Duration,
-    /// Messages that are lost, times in a million.
+    /// Probability that a message is dropped.
     pub loss_ppm: u32,
-    /// Messages that arrive twice, times in a million.
+    /// Probability that a peer message is duplicated.
     pub duplicate_ppm: u32,
-    /// None does, whatever happens, and the nodes count on it.
+    /// Not even commands duplicate messages, and the nodes are configured to rely on that.
     pub carries_once: bool,
-    /// Messages from one node to another arrive in the order of their sending, as over one connection.
+    /// Each link delivers messages in sending order, like a TCP connection.
     pub in_order: bool,
-    /// What 1 KiB of entries or of a snapshot takes until it is on a link that keeps the order; what follows waits.
+    /// Transmission time per KiB of entries or snapshot data on in-order links. Later messages
+    /// wait.
     pub kib_time: Duration,
-    /// Messages between nodes are encoded to the bytes that a frame has of them, and decoded from those, if the feature
-    /// `coverage` is there.
+    /// Encodes and decodes every peer message, to exercise the wire format.
     pub frames: bool,
 }
 
-/// The disks.
+/// The behaviour of the simulated disks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskOptions {
-    /// The shortest sync.
+    /// Minimum fsync latency.
     pub sync_min: Duration,
-    /// The longest sync of a disk that is well.
+    /// Maximum fsync latency of a healthy disk.
     pub sync_max: Duration,
-    /// The length of a log segment. Short ones make a short run open and retire many.
+    /// Size of a log segment. Small segments make even a short run create and delete many.
     pub segment_bytes: u64,
 }
 
-/// What goes wrong, until the cluster is healed and must prove itself well.
+/// Controls random fault injection and the recovery that follows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FaultOptions {
-    /// Faults begin up to here; then everything is healed.
+    /// Length of the fault phase. All faults are healed at its end.
     pub lasting: Duration,
-    /// How long the healed cluster may take to be well.
+    /// How long the cluster may take to converge after the fault phase.
     pub healing_max: Duration,
-    /// The longest pause between the beginnings of two faults.
+    /// Maximum interval between the starts of two faults.
     pub interval_max: Duration,
-    /// How often a fault begins within a heartbeat of the one before it, times in a million: troubles
-    /// that come together meet a cluster in the middle of what it does about the first.
+    /// Probability that a fault starts within one heartbeat interval of the previous one. Bursts
+    /// hit the cluster while it is still reacting to the first fault.
     pub burst_ppm: u32,
-    /// The longest a fault lasts.
+    /// Maximum duration of a fault.
     pub duration_max: Duration,
-    /// How often each fault happens, beside the others; one of weight zero does not.
+    /// Relative frequency of each fault, in the order of [`Fault::ALL`]. Zero disables a fault.
     pub weights: [u32; Fault::ALL.len()],
-    /// How often some nodes stay down for ever when everything else is healed, times in a million.
+    /// Probability that some nodes fail permanently at the end of the fault phase.
     pub abandon_ppm: u32,
-    /// Data may be lost on a majority of the nodes, and then the cluster must halt.
+    /// Allows a majority of the nodes to lose their data, in which case the cluster must halt.
     pub beyond: bool,
 }
 
-/// What goes wrong.
+/// A kind of fault that a plan can inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// A node crashes.
@@ -115,46 +117,46 @@ pub enum Fault {
     CrashLeader,
     /// Every node crashes.
     CrashAll,
-    /// Nodes crash and start, again and again.
+    /// Nodes crash and restart repeatedly.
     Storm,
-    /// The nodes part into two sides that cannot reach each other.
+    /// The network is partitioned into two sides.
     Split,
-    /// The leader is cut off.
+    /// The leader is partitioned from all other nodes.
     IsolateLeader,
-    /// The leader hears nobody, and can still be heard.
+    /// The leader can send but not receive.
     DeafenLeader,
-    /// One link carries nothing in one direction.
+    /// One link is cut in one direction.
     Cut,
-    /// Links are cut so that nodes see different parts of the cluster: a bridge, a star, a ring.
+    /// A partial partition: a bridge, a star, a ring or a random graph.
     Mesh,
-    /// Many messages are lost everywhere.
+    /// Heavy message loss on all links.
     Loss,
-    /// Old messages arrive once more.
+    /// Old messages are redelivered.
     OldMessages,
-    /// A node stands still, its clock does not, and then it goes on.
+    /// A node is paused while its clock keeps running.
     Pause,
-    /// The leader stands still.
+    /// The leader is paused.
     PauseLeader,
-    /// A node's disk is slow, or stuck.
+    /// A node's disk is slow or stalled.
     SlowDisk,
     /// A node's disk is full.
     FullDisk,
-    /// A sync fails, and ends the process.
+    /// An fsync fails, which crashes the node.
     FailSync,
     /// A node loses its data.
     Wipe,
-    /// Bytes of a node's disk change.
+    /// A node's disk is corrupted.
     Damage,
-    /// A node starts with an older copy of its data directory.
+    /// A node restarts from an old backup of its data directory.
     PutBack,
-    /// The members change.
+    /// The membership changes.
     Members,
-    /// Leadership is handed over.
+    /// Leadership is transferred.
     Transfer,
 }
 
 impl Fault {
-    /// All of them, each in the place of its weight.
+    /// All faults, in the order of [`FaultOptions::weights`].
     pub const ALL: [Self; 21] = [
         Self::Crash,
         Self::CrashLeader,
@@ -180,36 +182,36 @@ impl Fault {
     ];
 }
 
-/// What clients do.
+/// Controls the random client load.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkloadOptions {
-    /// How many clients, each with one operation under way at a time.
+    /// Number of clients. Each has one operation in flight at a time.
     pub clients: u64,
-    /// How many keys they share.
+    /// Number of keys that the clients share.
     pub keys: u64,
-    /// The longest value in bytes.
+    /// Maximum value size in bytes.
     pub value_bytes_max: u64,
-    /// The longest pause between two operations of a client.
+    /// Maximum think time between two operations of a client.
     pub think_max: Duration,
-    /// How long a client waits for an answer before it asks another node.
+    /// How long a client waits for a response before it retries on another node.
     pub patience: Duration,
-    /// How often it gives up then instead, times in a million.
+    /// Probability that a client gives up instead of retrying.
     pub give_up_ppm: u32,
-    /// Reads, times in a million.
+    /// Fraction of operations that are reads.
     pub read_ppm: u32,
-    /// Deletes among the writes, times in a million.
+    /// Fraction of writes that are deletes.
     pub delete_ppm: u32,
-    /// Writes with a condition, times in a million.
+    /// Fraction of writes that are conditional.
     pub condition_ppm: u32,
-    /// Writes without a session, times in a million. They are sent once.
+    /// Fraction of writes without a session. They are not idempotent, so they are never retried.
     pub sessionless_ppm: u32,
-    /// Writes that ask how many nodes have them on disk, times in a million.
+    /// Fraction of writes that ask how many replicas have them on disk.
     pub copies_ppm: u32,
 }
 
 impl Options {
-    /// A calm cluster to play with: no faults and no clients but those of commands, and slow enough
-    /// for the eye at the speed of life.
+    /// Returns options for interactive use: no random faults or clients, and timing slow enough to
+    /// follow in real time.
     pub fn playground(seed: u64, nodes: u64) -> Self {
         let ms = Duration::from_millis;
         Self {
@@ -222,7 +224,7 @@ impl Options {
                 heartbeat_interval: ms(500),
                 election_timeout_min: ms(2_000),
                 election_timeout_max: ms(4_000),
-                // Whoever watches sees each entry go to all.
+                // No batching, so that the viewer sees each entry go to every follower.
                 gathering_max: Duration::ZERO,
                 request_timeout: ms(10_000),
                 copies_wait: ms(1_000),
@@ -231,7 +233,7 @@ impl Options {
             limits: Limits {
                 requests_max: 256,
                 snapshot_log_entries: 64,
-                // So few that a snapshot is seen to shorten a short log.
+                // Keep few entries, so that compaction visibly shortens even a short log.
                 log_keep_entries: 3,
                 ..Limits::default()
             },
@@ -258,8 +260,8 @@ impl Options {
         }
     }
 
-    /// A run in which everything is drawn from the seed: size, timing, limits, every rate of every
-    /// fault including none, and what clients do.
+    /// Returns options for swarm testing. The seed determines the cluster size, timing, limits,
+    /// workload and the rate of each fault, which may be zero.
     pub fn swarm(seed: u64) -> Self {
         let random = &mut Random::new(seed, Purpose::Options);
         let clock_skew_ppm = random.pick(&[0, 1_000, 50_000, 200_000]);
@@ -285,7 +287,8 @@ impl Options {
         }
     }
 
-    /// The same, but data may be lost on any number of nodes. The cluster comes well out of it, or halts.
+    /// Like [`Options::swarm`], but any number of nodes may lose their data. The cluster must
+    /// either recover or halt.
     pub fn beyond(seed: u64) -> Self {
         let mut options = Self::swarm(seed);
         if let Some(faults) = &mut options.faults {
@@ -308,7 +311,7 @@ fn timing(random: &mut Random, clock_skew_ppm: u32) -> Timing {
         gathering_max: heartbeat_interval / random.pick(&[1, 6, 100]),
         request_timeout: election_timeout_min * random.pick(&[1, 4, 15]),
         copies_wait: heartbeat_interval * 4,
-        // Leases are promised only while no clock is further off than they say.
+        // Read leases are safe only if the configured drift bound covers the actual skew.
         lease_drift_percent: random.pick(&[None, Some(clock_skew_ppm.div_ceil(10_000))]),
     }
 }

@@ -1,55 +1,56 @@
-//! What will happen, in the order of time; what falls on the same microsecond, in the order of asking.
+//! The event queue, ordered by time. Events in the same microsecond keep their scheduling order.
 
 use crate::faults::Command;
 use crate::network::Flight;
 use raft_core::id::NodeId;
 use raft_core::time::Instant;
 
-/// Something that is going to happen.
+/// A scheduled event.
 #[derive(Clone, Debug)]
 pub(crate) enum Event {
-    /// A message arrives, or is seen to be lost.
+    /// A message reaches its destination, or is dropped there.
     Arrive(Box<Flight>),
-    /// A node turns to what has arrived.
+    /// A node processes its queued inputs.
     Run(NodeId),
-    /// A node's deadline comes.
+    /// A node's timer fires.
     Wake(NodeId),
-    /// A node's disk finishes a sync.
+    /// A node's fsync completes.
     Synced(NodeId),
-    /// A node has read the state that its snapshot holds.
+    /// A node finishes loading its snapshot.
     Loaded(NodeId),
-    /// A client's pause or patience ends.
+    /// A client's think time, backoff or request timeout ends.
     Client(usize),
-    /// Something is done to the cluster.
+    /// A command is executed.
     Command(Box<Command>),
-    /// The healed cluster must be well by now.
-    Verdict,
+    /// A recovery period or the stability phase ends.
+    LivenessCheck,
 }
 
-/// The name of an event in the queue.
+/// Identifies a scheduled event by its time and a sequence number.
 pub(crate) type Key = (Instant, u64);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Queue {
-    /// The next one last: what is asked for is mostly soon, and moves few of the others.
+    /// Sorted with the next event last. Most events are scheduled for the near future, so insertion
+    /// shifts few elements.
     events: Vec<(Key, Event)>,
-    asked: u64,
+    sequence: u64,
 }
 
 impl Queue {
     pub(crate) fn at(&mut self, time: Instant, event: Event) -> Key {
-        self.asked += 1;
-        let key = (time, self.asked);
-        let later = self.events.partition_point(|(other, _)| *other > key);
-        self.events.insert(later, (key, event));
+        self.sequence += 1;
+        let key = (time, self.sequence);
+        let index = self.events.partition_point(|(other, _)| *other > key);
+        self.events.insert(index, (key, event));
         key
     }
 
-    /// Takes an event back. Does nothing if it has happened.
+    /// Cancels an event. Does nothing if it has already been processed.
     pub(crate) fn cancel(&mut self, key: Option<Key>) {
-        let place = key.map(|key| self.events.binary_search_by(|(own, _)| key.cmp(own)));
-        if let Some(Ok(place)) = place {
-            self.events.remove(place);
+        let index = key.map(|key| self.events.binary_search_by(|(own, _)| key.cmp(own)));
+        if let Some(Ok(index)) = index {
+            self.events.remove(index);
         }
     }
 
@@ -68,11 +69,11 @@ impl Queue {
         }
     }
 
-    /// Takes a message off its way, if it is on it.
+    /// Removes and returns the in-flight message with this ID.
     pub(crate) fn take_flight(&mut self, id: u64) -> Option<Box<Flight>> {
-        let is_it = |event: &Event| matches!(event, Event::Arrive(flight) if flight.id == id);
-        let place = self.events.iter().position(|(_, event)| is_it(event))?;
-        match self.events.remove(place).1 {
+        let has_id = |event: &Event| matches!(event, Event::Arrive(flight) if flight.id == id);
+        let index = self.events.iter().position(|(_, event)| has_id(event))?;
+        match self.events.remove(index).1 {
             Event::Arrive(flight) => Some(flight),
             _ => None,
         }

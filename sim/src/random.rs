@@ -1,12 +1,12 @@
-//! Seeded draws. Each purpose has a generator of its own, so that one draw more in the network does not
-//! change what the disks do.
+//! Seeded random numbers. Each subsystem has its own generator, so that an extra draw in the
+//! network, for example, does not change the behaviour of the disks.
 
 use raft_core::time::micros;
 use rand_core::Rng as _;
 use rand_pcg::Pcg32;
 use std::time::Duration;
 
-/// What a generator is for.
+/// The subsystem that a generator serves.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Purpose {
     Options = 1,
@@ -23,37 +23,37 @@ pub(crate) struct Random(Pcg32);
 
 impl Random {
     pub(crate) fn new(seed: u64, purpose: Purpose) -> Self {
-        // Streams of one PCG state are related, so the state differs by purpose too.
+        // PCG streams with the same state are correlated, so the state also depends on the purpose.
         Self(Pcg32::new(mix(seed ^ mix(purpose as u64)), purpose as u64))
     }
 
-    /// A number from 0 to `bound` - 1; 0 if the bound is 0.
+    /// Returns a number in `0..bound`, or 0 if `bound` is 0.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         ((u128::from(self.0.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// A number from `min` to `max`, both included.
+    /// Returns a number in `min..=max`.
     pub(crate) fn between(&mut self, min: u64, max: u64) -> u64 {
         min + self.below(max.saturating_sub(min) + 1)
     }
 
-    /// A duration from `min` to `max`, in whole microseconds.
+    /// Returns a duration in `min..=max`, in whole microseconds.
     pub(crate) fn duration(&mut self, min: Duration, max: Duration) -> Duration {
         Duration::from_micros(self.between(micros(min), micros(max)))
     }
 
-    /// True `ppm` times in a million.
+    /// Returns `true` with a probability of `ppm` per million. Draws nothing if `ppm` is 0.
     pub(crate) fn chance(&mut self, ppm: u32) -> bool {
         ppm > 0 && self.below(1_000_000) < u64::from(ppm)
     }
 
-    /// One of `choices`, which must not be empty.
+    /// Returns a random element of `choices`, which must not be empty.
     pub(crate) fn pick<T: Clone>(&mut self, choices: &[T]) -> T {
         choices[self.below(choices.len() as u64) as usize].clone()
     }
 }
 
-/// Spreads a number over all 64 bits (the finisher of SplitMix64).
+/// Hashes a number with the SplitMix64 finalizer.
 pub(crate) fn mix(number: u64) -> u64 {
     let number = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,5 +1,5 @@
-//! A run as data: what it is and what is done to it. Short enough to be a word on a command line or in a
-//! link, so that whoever finds something can hand it on.
+//! A run as data: its options and commands. It encodes to a string that fits on a command line or
+//! in a link, so that a failure can be shared and reproduced.
 
 use crate::checker::{Property, Violation};
 use crate::clock::TRUE_RATE_PPM;
@@ -17,81 +17,81 @@ use std::io::{self, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::str::FromStr;
 
-/// The largest cluster that is played from outside data: larger ones only take long.
+/// Maximum cluster size in a parsed replay. Larger clusters would only be slow to simulate.
 const NODES_MAX: u64 = 16;
 
-/// The most clients, keys, bytes of a value and commands, for the same reason.
+/// Further limits on parsed replays, for the same reason.
 const CLIENTS_MAX: u64 = 64;
 const KEYS_MAX: u64 = 1_000;
 const VALUE_BYTES_MAX: u64 = 64 << 10;
 const COMMANDS_MAX: usize = 10_000;
 
-/// Every so many-th seed is played twice.
-const TWICE_EVERY: u64 = 100;
+/// One seed in this many is played twice, to check determinism.
+const DETERMINISM_CHECK_EVERY: u64 = 100;
 
-/// A run from beginning to end.
+/// Everything needed to reproduce a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replay {
-    /// What it is.
+    /// The run's options.
     pub options: Options,
-    /// What is done to it, in the order of time.
+    /// The commands to execute, sorted by time.
     pub commands: Vec<(Instant, Command)>,
 }
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Clone, Debug)]
 pub struct Outcome {
-    /// In numbers.
+    /// The run's statistics.
     pub counters: Counters,
-    /// The points it came to.
+    /// The coverage points reached.
     pub sometimes: Sometimes,
-    /// Its fingerprint.
+    /// The hash of the run's trace.
     pub trace_hash: u64,
-    /// When it ended.
+    /// The simulated time at which the run ended.
     pub ended_at: Instant,
-    /// Why it failed, if it did.
+    /// Why the run failed, if it did.
     pub failure: Option<Failure>,
 }
 
 /// Why a run failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// The checker found a property broken.
+    /// A checker found a property violation.
     Violation(Violation),
-    /// A node stopped because its own checks failed, with this message.
+    /// A node panicked with this message, usually from a failed internal assertion.
     Stopped(String),
 }
 
 impl Replay {
-    /// The run that a seed stands for.
+    /// Returns the swarm run for `seed`.
     pub fn of_seed(seed: u64) -> Self {
         Self::of(Options::swarm(seed))
     }
 
-    /// The run that options stand for, with the commands that they plan.
+    /// Returns the run with these options and the fault plan generated from them.
     pub fn of(options: Options) -> Self {
         let mut replay = Self { commands: faults::plan(&options), options };
         replay.sort();
         replay
     }
 
-    /// Puts the commands in the order of time. Those of one moment stay in theirs.
+    /// Sorts the commands by time. The sort is stable.
     pub fn sort(&mut self) {
         self.commands.sort_by_key(|(at, _)| *at);
     }
 
-    /// The run at its beginning.
+    /// Returns a simulation at the start of this run.
     pub fn begin(&self) -> Sim {
         Sim::with_commands(self.options.clone(), self.commands.iter().cloned())
     }
 
-    /// The run as the fragment of a link to the page, which opens it where a check fails; one event before a node stops,
-    /// since that takes the page along; and else at its beginning.
+    /// Plays the run and returns a URL fragment that opens it in the playground: at the violation,
+    /// or one event before a panic (which would also crash the page), or else at the start.
     pub fn link(&self) -> String {
         let Outcome { failure, counters, trace_hash, .. } = self.play();
         let at = match failure {
             Some(Failure::Violation(Violation { property, event, .. })) => {
-                // What does not happen is seen over seconds, however fast the messages are.
+                // A liveness failure shows only over seconds, however fast the messages are.
                 let span = if property == Property::Liveness { ".span=5000000" } else { "" };
                 format!(".at={event}-{trace_hash:016x}{span}")
             }
@@ -105,17 +105,17 @@ impl Replay {
         format!("v1.replay={self}{at}")
     }
 
-    /// Plays it to its end, and writes what the nodes show of themselves as a line of JSON each, and last
-    /// the [link](print_run) to the run.
+    /// Plays the run and writes each status report as a line of JSON, followed by a line with the
+    /// [link](print_run) to the run.
     ///
     /// # Errors
-    /// Those of `out`.
+    /// Returns any error from writing to `out`.
     pub fn write_sightings(&self, mut out: impl Write) -> io::Result<()> {
         let mut sim = self.begin();
         sim.keep_sightings();
         while sim.step() {
-            for sighting in sim.take_sightings() {
-                writeln!(out, "{}", print_sighting(&sighting))?;
+            for report in sim.take_sightings() {
+                writeln!(out, "{}", print_sighting(&report))?;
             }
         }
         let (steps, hash) = (sim.counters().events, sim.trace_hash());
@@ -123,21 +123,21 @@ impl Replay {
         out.flush()
     }
 
-    /// Plays it to its end.
+    /// Plays the run to its end. A panic is caught and reported as a failure.
     pub fn play(&self) -> Outcome {
         let mut sim = None;
-        let stopped = catch_unwind(AssertUnwindSafe(|| {
+        let panicked = catch_unwind(AssertUnwindSafe(|| {
             let sim = sim.insert(self.begin());
             while sim.step() {}
         }));
-        let stopped = stopped.err().map(|panic| {
+        let panicked = panicked.err().map(|panic| {
             let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
             let text = text.or_else(|| panic.downcast_ref::<String>().cloned());
-            Failure::Stopped(text.unwrap_or_else(|| "a panic without words".to_owned()))
+            Failure::Stopped(text.unwrap_or_else(|| "panic without a message".to_owned()))
         });
         let violation = || sim.as_ref().and_then(Sim::violation).cloned().map(Failure::Violation);
         Outcome {
-            failure: stopped.or_else(violation),
+            failure: panicked.or_else(violation),
             counters: sim.as_ref().map(|sim| sim.counters().clone()).unwrap_or_default(),
             sometimes: sim.as_ref().map(|sim| sim.sometimes().clone()).unwrap_or_default(),
             trace_hash: sim.as_ref().map_or(0, Sim::trace_hash),
@@ -146,18 +146,18 @@ impl Replay {
     }
 }
 
-/// Plays a run. That of every so many-th seed is played twice, and must come out the same.
+/// Plays a run. For a sample of seeds, plays it again and reports a failure if the results differ.
 pub fn judge(replay: &Replay) -> Outcome {
     let seed = replay.options.seed;
     let mut outcome = replay.play();
-    if outcome.failure.is_none() && seed % TWICE_EVERY == TWICE_EVERY / 2 {
+    if outcome.failure.is_none() && seed % DETERMINISM_CHECK_EVERY == DETERMINISM_CHECK_EVERY / 2 {
         outcome.failure = outcome.differs(&replay.play(), seed);
     }
     outcome
 }
 
 impl Outcome {
-    /// How the run failed to be the same when it was played `again`.
+    /// Returns a determinism violation if the second play, `again`, had a different result.
     fn differs(&self, again: &Self, seed: u64) -> Option<Failure> {
         let is_same = (self.trace_hash, &self.counters) == (again.trace_hash, &again.counters);
         let violation = || Violation {
@@ -165,14 +165,15 @@ impl Outcome {
             at: self.ended_at,
             event: self.counters.events,
             seed,
-            facts: "the run was another one when it was played again".to_owned(),
+            facts: "replaying the run gave a different result".to_owned(),
         };
         (!is_same).then(|| Failure::Violation(violation()))
     }
 }
 
 impl Failure {
-    /// Whether two runs failed in the same way, whatever the numbers are.
+    /// Returns whether two failures are of the same kind: the same property, or panic messages that
+    /// agree up to the first colon.
     pub fn is_like(&self, other: &Self) -> bool {
         let kind = |text: &str| text.split(':').next().map(str::to_owned);
         match (self, other) {
@@ -189,13 +190,13 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Violation(violation) => write!(f, "{violation}"),
-            Self::Stopped(text) => write!(f, "a node stopped: {text}"),
+            Self::Stopped(text) => write!(f, "a node panicked: {text}"),
         }
     }
 }
 
 impl fmt::Display for Replay {
-    /// Hexadecimal digits, the first eight of which check the others.
+    /// Writes the run as hexadecimal. The first 8 digits are a checksum of the rest.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let bytes = postcard::to_allocvec(self).expect("runs always encode");
         write!(f, "{:08x}", checksum(&bytes))?;
@@ -207,17 +208,17 @@ impl FromStr for Replay {
     type Err = String;
 
     /// # Errors
-    /// A sentence, if this is not what the same version of the program has printed.
+    /// Returns a message if `code` is corrupt, comes from another version, or exceeds the limits.
     fn from_str(code: &str) -> Result<Self, String> {
-        let damaged = || "this replay is damaged, or of another version; copy it again".to_owned();
+        let corrupt = || "this replay is corrupt or from another version; copy it again".to_owned();
         let digits = |digits: &[u8]| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
         let bytes: Option<Vec<u8>> = code.as_bytes().chunks(2).map(digits).collect();
-        let bytes = bytes.filter(|_| code.len().is_multiple_of(2)).ok_or_else(damaged)?;
-        let (check, bytes) = bytes.split_first_chunk::<4>().ok_or_else(damaged)?;
+        let bytes = bytes.filter(|_| code.len().is_multiple_of(2)).ok_or_else(corrupt)?;
+        let (check, bytes) = bytes.split_first_chunk::<4>().ok_or_else(corrupt)?;
         if u32::from_be_bytes(*check) != checksum(bytes) {
-            return Err(damaged());
+            return Err(corrupt());
         }
-        let replay: Self = postcard::from_bytes(bytes).map_err(|_| damaged())?;
+        let replay: Self = postcard::from_bytes(bytes).map_err(|_| corrupt())?;
         let Options { nodes, spares, workload, disk, timing, network, .. } = &replay.options;
         let fits_clients = |w: &WorkloadOptions| {
             w.clients <= CLIENTS_MAX
@@ -225,7 +226,7 @@ impl FromStr for Replay {
                 && w.value_bytes_max <= VALUE_BYTES_MAX
                 && w.think_max.max(w.patience) <= DELAY_MAX
         };
-        // Times that are drawn from or multiplied.
+        // Bound the durations that are multiplied or used as ranges, so that they cannot overflow.
         let times = [
             timing.heartbeat_interval,
             timing.election_timeout_max,
@@ -254,7 +255,7 @@ mod tests {
     use std::time::Duration;
 
     #[test]
-    fn a_replay_survives_being_printed() {
+    fn replay_round_trips_through_its_string() {
         for seed in 0..100 {
             let replay = Replay::of_seed(seed);
             assert_eq!(replay.to_string().parse(), Ok(replay));
@@ -262,30 +263,30 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_replay_is_refused_in_a_sentence() {
+    fn corrupt_replay_is_rejected_with_advice() {
         let code = Replay::of_seed(1).to_string();
         let changed = code.replacen(|digit| digit != '0', "0", 1);
-        for damaged in
+        for corrupt in
             ["", "0", "zz", "00000000", &code[..100], &format!("{code}00"), &changed, "é"]
         {
-            assert!(damaged.parse::<Replay>().is_err_and(|why| why.contains(';')), "{damaged}");
+            assert!(corrupt.parse::<Replay>().is_err_and(|why| why.contains(';')), "{corrupt}");
         }
     }
 
     #[test]
-    fn a_replay_with_clocks_or_times_that_cannot_be_is_refused() {
-        let refused = |change: fn(&mut Options)| {
+    fn replay_with_out_of_range_skew_or_durations_is_rejected() {
+        let is_rejected = |change: fn(&mut Options)| {
             let mut replay = Replay::of_seed(1);
             change(&mut replay.options);
             replay.to_string().parse::<Replay>().is_err()
         };
-        assert!(refused(|options| options.clock_skew_ppm = 1_000_000));
-        assert!(refused(|options| options.timing.election_timeout_max = Duration::MAX));
-        assert!(!refused(|options| options.clock_skew_ppm = 999_999));
+        assert!(is_rejected(|options| options.clock_skew_ppm = 1_000_000));
+        assert!(is_rejected(|options| options.timing.election_timeout_max = Duration::MAX));
+        assert!(!is_rejected(|options| options.clock_skew_ppm = 999_999));
     }
 
     #[test]
-    fn a_run_that_is_another_one_when_it_is_played_again_is_reported() {
+    fn nondeterministic_run_is_reported() {
         let outcome = Replay::of_seed(5).play();
         let reports = |again: &Outcome| match outcome.differs(again, 5) {
             Some(Failure::Violation(violation)) => violation.property == Property::Determinism,
@@ -300,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replay_is_the_run_of_its_seed() {
+    fn replay_of_a_seed_matches_the_direct_run() {
         let mut sim = Sim::new(Options::swarm(5));
         while sim.step() {}
         let outcome = Replay::of_seed(5).play();

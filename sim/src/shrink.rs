@@ -1,5 +1,5 @@
-//! Makes a failing run smaller for as long as it fails in the same way: fewer commands, then fewer nodes,
-//! clients and kinds of trouble, until nothing more can go.
+//! Shrinks a failing run to a small one that fails in the same way. It removes commands, then
+//! nodes, clients and sources of randomness, and repeats until nothing more can be removed.
 
 use crate::faults::Command;
 use crate::options::{DiskOptions, NetworkOptions, Options, WorkloadOptions};
@@ -8,29 +8,29 @@ use crate::replay::{Failure, Replay};
 use raft_core::config::Limits;
 use std::time::Duration;
 
-/// How many seeds are tried where options become simpler: the draws are others then anyway.
+/// Seeds tried for each simplification of the options, which changes the random draws anyway.
 const SEEDS_TRIED: u64 = 4;
 
-/// A failing run made small.
+/// The result of shrinking.
 #[derive(Clone, Debug)]
 pub struct Shrunk {
-    /// The run.
+    /// The smallest failing run found.
     pub replay: Replay,
-    /// How it fails.
+    /// The failure of that run.
     pub failure: Failure,
-    /// How many runs it took to find it.
+    /// Number of runs tried.
     pub runs: u64,
 }
 
-/// The smallest run that fails as `replay` does and that is found before `events_max` events have been
-/// played; `None` if it does not fail at all.
+/// Returns the smallest run found that fails like `replay`, or `None` if `replay` does not fail.
+/// The search stops after simulating about `events_max` events in total.
 pub fn shrink(replay: &Replay, events_max: u64) -> Option<Shrunk> {
     let mut search = Search { best: None, runs: 0, events: 0, events_max };
     search.best = Some(search.failing(replay.clone())?);
     loop {
         let before = search.best.clone();
         search.drop_commands();
-        search.end_sooner();
+        search.shorten_fault_phase();
         search.simplify();
         if search.best == before || search.events >= events_max {
             let (replay, failure) = search.best?;
@@ -39,11 +39,11 @@ pub fn shrink(replay: &Replay, events_max: u64) -> Option<Shrunk> {
     }
 }
 
-/// As few of these as will do: leaves out half of them, a quarter, and so on to single ones (delta
-/// debugging). `try_out` returns what there is to go on with if those it is given will do.
+/// Minimizes a list by delta debugging: removes chunks of half its length, then a quarter, down to
+/// single elements. `try_candidate` returns the list to continue with if the candidate still fails.
 pub fn fewer<T: Clone>(
     mut all: Vec<T>,
-    mut try_out: impl FnMut(Vec<T>) -> Option<Vec<T>>,
+    mut try_candidate: impl FnMut(Vec<T>) -> Option<Vec<T>>,
 ) -> Vec<T> {
     let mut size = all.len().div_ceil(2);
     while size > 0 {
@@ -51,8 +51,8 @@ pub fn fewer<T: Clone>(
         while start < all.len() {
             let mut candidate = all.clone();
             candidate.drain(start..(start + size).min(all.len()));
-            match try_out(candidate) {
-                Some(fewer) => all = fewer,
+            match try_candidate(candidate) {
+                Some(smaller) => all = smaller,
                 None => start += size,
             }
         }
@@ -69,7 +69,8 @@ struct Search {
 }
 
 impl Search {
-    /// Plays a run. If it fails as it should, returns it without the commands that it no longer came to.
+    /// Plays a run. If it fails in the expected way, returns it without the commands after the
+    /// failure.
     fn failing(&mut self, mut replay: Replay) -> Option<(Replay, Failure)> {
         let outcome = replay.play();
         self.runs += 1;
@@ -82,8 +83,8 @@ impl Search {
         Some((replay, failure))
     }
 
-    /// Whether a smaller run fails, too: then it is the best from now on.
-    fn try_out(&mut self, candidate: Replay) -> bool {
+    /// Makes `candidate` the best run if it also fails, and returns whether it did.
+    fn try_candidate(&mut self, candidate: Replay) -> bool {
         if self.events >= self.events_max {
             return false;
         }
@@ -94,51 +95,51 @@ impl Search {
     }
 
     fn replay(&self) -> Replay {
-        self.best.as_ref().expect("set before anything is tried").0.clone()
+        self.best.as_ref().expect("set before the search starts").0.clone()
     }
 
     fn drop_commands(&mut self) {
         let commands = self.replay().commands;
         fewer(commands, |commands| {
             let candidate = Replay { commands, ..self.replay() };
-            self.try_out(candidate).then(|| self.replay().commands)
+            self.try_candidate(candidate).then(|| self.replay().commands)
         });
     }
 
-    /// Lets the faults end right after the last of them.
-    fn end_sooner(&mut self) {
+    /// Tries to end the fault phase one election timeout after the last command.
+    fn shorten_fault_phase(&mut self) {
         let mut candidate = self.replay();
         let Some((end, Command::EndFaults)) = candidate.commands.pop() else { return };
         let last = candidate.commands.last().map(|(at, _)| *at).unwrap_or_default();
         let sooner = last + candidate.options.timing.election_timeout_max;
         if sooner < end {
             candidate.commands.push((sooner, Command::EndFaults));
-            self.try_out(candidate);
+            self.try_candidate(candidate);
         }
     }
 
     fn simplify(&mut self) {
         let nodes = self.replay().options.nodes;
-        for fewer in 1..nodes {
-            if self.try_simpler(|options| options.nodes = fewer) {
+        for count in 1..nodes {
+            if self.try_simpler(|options| options.nodes = count) {
                 break;
             }
         }
-        for simpler in SIMPLER {
-            self.try_simpler(simpler);
+        for simplify in OPTION_SIMPLIFICATIONS {
+            self.try_simpler(simplify);
         }
-        for simpler in WORKLOADS {
+        for simplify in WORKLOAD_SIMPLIFICATIONS {
             self.try_simpler(|options| {
                 if let Some(workload) = &mut options.workload {
-                    simpler(workload);
+                    simplify(workload);
                 }
             });
         }
     }
 
-    fn try_simpler(&mut self, simpler: impl Fn(&mut Options)) -> bool {
+    fn try_simpler(&mut self, simplify: impl Fn(&mut Options)) -> bool {
         let mut candidate = self.replay();
-        simpler(&mut candidate.options);
+        simplify(&mut candidate.options);
         if candidate == self.replay() {
             return false;
         }
@@ -146,13 +147,13 @@ impl Search {
         (0..SEEDS_TRIED).any(|number| {
             let mut candidate = candidate.clone();
             candidate.options.seed = if number == 0 { seed } else { mix(seed ^ number) };
-            self.try_out(candidate)
+            self.try_candidate(candidate)
         })
     }
 }
 
-/// What may be left out of a run's options.
-const SIMPLER: &[fn(&mut Options)] = &[
+/// Simplifications of the options, tried in order.
+const OPTION_SIMPLIFICATIONS: &[fn(&mut Options)] = &[
     |options| options.limits = Limits::default(),
     |options| {
         let Limits { snapshot_log_entries, snapshot_log_bytes, log_keep_entries, .. } =
@@ -183,8 +184,8 @@ const SIMPLER: &[fn(&mut Options)] = &[
     },
 ];
 
-/// What may be left out of a run's workload.
-const WORKLOADS: &[fn(&mut WorkloadOptions)] = &[
+/// Simplifications of the workload, tried in order.
+const WORKLOAD_SIMPLIFICATIONS: &[fn(&mut WorkloadOptions)] = &[
     |workload| workload.clients = 0,
     |workload| workload.clients = 1,
     |workload| workload.clients = workload.clients.div_ceil(2),

@@ -1,10 +1,9 @@
-//! Clients, and the history of what they did.
+//! Simulated clients, and the history of their operations.
 //!
-//! A client has one operation under way at a time. When no answer comes in time, or one that says that
-//! nothing was done or nobody knows, it asks another node: a write of a session with the same number, so
-//! that it takes effect once. Client 0 does what commands say; the others do as they like.
-
-mod invent;
+//! Each client has one operation in flight at a time. After a timeout, a retriable error or an
+//! unknown outcome, it retries on a random node. A retried write keeps its session and sequence
+//! number, which makes it idempotent. Client 0, the scripted client, executes commands; the others
+//! generate random operations.
 
 use crate::linearizability::{Call, Operation, Outcome};
 use crate::node::Node;
@@ -15,17 +14,17 @@ use raft_core::bytes::Bytes;
 use raft_core::collections::chunked_vec::ChunkedVec;
 use raft_core::error::Error;
 use raft_core::id::{ClientId, Index, NodeId, Sequence, Ticket};
-use raft_core::kv::command::{Item, Read, Session, Write};
+use raft_core::kv::command::{Condition, Item, Read, Session, Write};
 use raft_core::request::{Consistency, Reply, Request, Response};
 use raft_core::time::Instant;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Most operations that wait for client 0; more are dropped.
+/// Capacity of the scripted client's queue. Further operations are dropped.
 const SCRIPT_MAX: usize = 64;
 
-/// How many times longer than at first a client waits at most.
-const PATIENCE_GROWTH_MAX: u32 = 8;
+/// A client's timeout grows with each attempt, up to this multiple of its initial value.
+const TIMEOUT_FACTOR_MAX: u32 = 8;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Workload {
@@ -33,81 +32,81 @@ pub(crate) struct Workload {
     random: Random,
     clients: Vec<Client>,
     history: ChunkedVec<Operation>,
-    /// The places in it of what client 0 asked.
-    pub(crate) commanded: Vec<usize>,
-    /// The newest write of each key that any client knows of.
+    /// The positions in `history` of the scripted client's operations.
+    pub(crate) scripted_operations: Vec<usize>,
+    /// The latest revision of each key that any client has observed.
     newest: BTreeMap<Bytes, Index>,
     tickets: u64,
     sessions: u64,
-    /// The network may double what nodes pass on for a client.
-    doubles: bool,
-    /// No new operations are begun but those of client 0.
-    ending: bool,
-    /// The node that client 0 asks first.
-    first: Option<NodeId>,
+    /// The network may duplicate forwarded requests.
+    may_duplicate: bool,
+    /// Only the scripted client may still start operations.
+    is_stopped: bool,
+    /// The node that the scripted client tries first.
+    preferred_node: Option<NodeId>,
 }
 
 #[derive(Clone, Debug)]
 struct Client {
     session: Option<Session>,
     sequence: Sequence,
-    /// Operations that are to be done next, before any others.
+    /// Queued operations, which run before any random ones.
     script: Vec<(Bytes, Call)>,
-    under_way: Option<UnderWay>,
-    /// The key's revision that the client saw last, for conditions.
+    in_flight: Option<InFlight>,
+    /// The last item that the client read, used to generate conditions.
     seen: Option<Item>,
 }
 
 #[derive(Clone, Debug)]
-struct UnderWay {
-    /// Its place in the history.
+struct InFlight {
+    /// The operation's position in the history.
     operation: usize,
     request: Request,
-    /// The newest write of the key that any client knew of when it began.
+    /// The key's latest revision that any client had observed when the operation started.
     newest: Index,
-    /// Times it was sent.
+    /// Number of attempts sent.
     sent: u32,
-    /// Times it was refused: if that is as often, nothing was done.
-    refused: u32,
-    /// The name of the question under way, if one is.
+    /// Number of attempts rejected. If it equals `sent`, the operation was not executed.
+    rejections: u32,
+    /// The ticket and target of the attempt that awaits a response.
     waiting: Option<(Ticket, NodeId)>,
-    /// Times it got no answer, and from whom the last time.
-    unanswered: u32,
-    silent: Option<NodeId>,
-    /// The code of the error that it was answered with, until it is sent again.
+    /// Number of attempts that timed out, and the target of the last one.
+    timeouts: u32,
+    last_timed_out: Option<NodeId>,
+    /// The error code of the last attempt, until the next is sent.
     error: Option<&'static str>,
 }
 
-/// What client 0, which does what commands say, is about.
+/// The state of the scripted client's current operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Asking {
-    /// The operation's place in the history.
+    /// The operation's position in the history.
     pub operation: usize,
-    /// How often it was asked so far.
+    /// Number of attempts sent.
     pub sent: u32,
-    /// The node that it waits for; none while it looks for one.
+    /// The node whose response the client awaits, or `None` between attempts.
     pub node: Option<NodeId>,
-    /// The code of the error that it was answered with, until it asks again.
+    /// The error code of the last attempt, until the next is sent.
     pub error: Option<&'static str>,
-    /// Which write of which session it is, if it is one.
+    /// The session and sequence number, if the operation is a write.
     pub session: Option<Session>,
-    /// How many operations are to follow.
+    /// Number of operations queued behind this one.
     pub queued: usize,
 }
 
-/// What a client does when it acts.
-pub(crate) struct Act {
-    /// It sends this.
+/// What the simulator must do on a client's behalf.
+pub(crate) struct ClientAction {
+    /// A request to send.
     pub(crate) send: Option<(NodeId, Ticket, Request)>,
-    /// It acts again then, unless it gets an answer before.
-    pub(crate) again_at: Option<Instant>,
+    /// When to wake the client, unless a response arrives first.
+    pub(crate) wake_at: Option<Instant>,
 }
 
-/// What an answer leads to.
-pub(crate) struct Answered {
-    pub(crate) act: Act,
-    /// The operation that is over, if it is, with the newest write of its key that any client knew of when
-    /// it began.
+/// The result of delivering a response to a client.
+pub(crate) struct ResponseOutcome {
+    pub(crate) action: ClientAction,
+    /// If the operation completed: its position in the history, and the key's latest revision that
+    /// any client had observed when it started.
     pub(crate) ended: Option<(usize, Index)>,
 }
 
@@ -118,20 +117,20 @@ impl Workload {
             session: None,
             sequence: Sequence(0),
             script: Vec::new(),
-            under_way: None,
+            in_flight: None,
             seen: None,
         };
         Self {
             random: Random::new(options.seed, Purpose::Workload),
             clients: vec![client; clients as usize + 1],
             history: ChunkedVec::default(),
-            commanded: Vec::new(),
+            scripted_operations: Vec::new(),
             newest: BTreeMap::new(),
             tickets: 0,
             sessions: 0,
-            doubles: options.network.duplicate_ppm > 0,
-            ending: false,
-            first: None,
+            may_duplicate: options.network.duplicate_ppm > 0,
+            is_stopped: false,
+            preferred_node: None,
             options: options.workload.clone().unwrap_or(WorkloadOptions {
                 clients: 0,
                 keys: 0,
@@ -148,7 +147,7 @@ impl Workload {
         }
     }
 
-    /// How many clients there are, client 0 among them.
+    /// Returns the number of clients, including the scripted one.
     pub(crate) fn len(&self) -> usize {
         self.clients.len()
     }
@@ -157,16 +156,16 @@ impl Workload {
         &self.history
     }
 
-    /// What client 0 is about, if it is about anything.
-    pub(crate) fn asking(&self) -> Option<Asking> {
+    /// Returns the scripted client's current operation, if any.
+    pub(crate) fn pending_operation(&self) -> Option<Asking> {
         let client = &self.clients[0];
-        let under_way = client.under_way.as_ref()?;
+        let in_flight = client.in_flight.as_ref()?;
         Some(Asking {
-            operation: under_way.operation,
-            sent: under_way.sent,
-            node: under_way.waiting.map(|(_, node)| node),
-            error: under_way.error,
-            session: match &under_way.request {
+            operation: in_flight.operation,
+            sent: in_flight.sent,
+            node: in_flight.waiting.map(|(_, node)| node),
+            error: in_flight.error,
+            session: match &in_flight.request {
                 Request::Write { session, .. } => *session,
                 _ => None,
             },
@@ -174,110 +173,111 @@ impl Workload {
         })
     }
 
-    /// Every key that clients write, and one that only client 0 does.
+    /// Returns the keys of the random workload, plus `key-0`, which only the scripted client
+    /// writes.
     pub(crate) fn keys(&self) -> impl Iterator<Item = Bytes> + use<> {
         (0..=self.options.keys).map(key)
     }
 
-    /// Gives client 0 something to do.
+    /// Queues an operation for the scripted client.
     pub(crate) fn script(&mut self, key: Bytes, call: Call) {
         if self.clients[0].script.len() < SCRIPT_MAX {
             self.clients[0].script.push((key, call));
         }
     }
 
-    /// Whether client 0 has nothing under way, so that it must be told to act.
+    /// Returns whether the scripted client has no operation in flight, and so needs to be woken.
     pub(crate) fn is_idle(&self) -> bool {
-        self.clients[0].under_way.is_none()
+        self.clients[0].in_flight.is_none()
     }
 
-    /// Says whom client 0 asks first.
-    pub(crate) fn ask_first(&mut self, node: Option<NodeId>) {
-        self.first = node;
+    pub(crate) fn prefer_node(&mut self, node: Option<NodeId>) {
+        self.preferred_node = node;
     }
 
-    /// Whom client 0 asks first, if it was told to.
-    pub(crate) fn asks_first(&self) -> Option<NodeId> {
-        self.first
+    pub(crate) fn preferred_node(&self) -> Option<NodeId> {
+        self.preferred_node
     }
 
-    /// No new operations, but for client 0. Every operation under way is seen through to its end.
-    pub(crate) fn end(&mut self) {
-        self.ending = true;
+    /// Stops generating random operations. Operations in flight are retried until they complete.
+    pub(crate) fn stop(&mut self) {
+        self.is_stopped = true;
     }
 
-    /// From now on a question may arrive twice.
-    pub(crate) fn may_be_doubled(&mut self) {
-        self.doubles = true;
+    /// Records that requests may be duplicated from now on.
+    pub(crate) fn expect_duplicates(&mut self) {
+        self.may_duplicate = true;
     }
 
-    /// Whether nothing is under way and nothing will be.
+    /// Returns whether the workload was stopped and all operations have completed.
     pub(crate) fn has_ended(&self) -> bool {
-        let done = |client: &Client| client.under_way.is_none() && client.script.is_empty();
-        self.ending && self.clients.iter().all(done)
+        let done = |client: &Client| client.in_flight.is_none() && client.script.is_empty();
+        self.is_stopped && self.clients.iter().all(done)
     }
 
-    /// The number of the one who changes the members: the next after all clients.
+    /// Returns the operator's client number, which follows those of all clients.
     pub(crate) fn operator(&self) -> u64 {
         self.clients.len() as u64
     }
 
-    /// The client that a question is from.
-    pub(crate) fn asker(&self, ticket: Ticket) -> u64 {
+    /// Returns the client that a ticket was issued to.
+    pub(crate) fn client_of(&self, ticket: Ticket) -> u64 {
         ticket.0 % (self.operator() + 1)
     }
 
-    /// A new name for a question of a client.
+    /// Returns a unique ticket that encodes the client's number.
     pub(crate) fn ticket(&mut self, client: u64) -> Ticket {
         self.tickets += 1;
         Ticket(self.tickets * (self.operator() + 1) + client)
     }
 
-    /// A client's pause or patience has ended.
-    pub(crate) fn act(
+    /// Handles a client's timer: starts the next operation, retries the current one, or gives up.
+    pub(crate) fn on_timer(
         &mut self,
         client: usize,
         now: Instant,
         nodes: &[Node],
         sometimes: &mut Sometimes,
-    ) -> Act {
-        if self.clients[client].under_way.is_none() && !self.begin(client, now) {
-            return Act { send: None, again_at: None };
+    ) -> ClientAction {
+        if self.clients[client].in_flight.is_none() && !self.start_operation(client, now) {
+            return ClientAction { send: None, wake_at: None };
         }
-        let under_way = self.clients[client].under_way.as_mut().expect("begun");
-        under_way.silent = under_way.waiting.map(|(_, node)| node).or(under_way.silent);
-        let unanswered = under_way.waiting.take().is_some();
-        under_way.unanswered += u32::from(unanswered);
-        let gives_up = unanswered && !self.ending && self.random.chance(self.options.give_up_ppm);
+        let in_flight = self.clients[client].in_flight.as_mut().expect("an operation is in flight");
+        in_flight.last_timed_out =
+            in_flight.waiting.map(|(_, node)| node).or(in_flight.last_timed_out);
+        let timed_out = in_flight.waiting.take().is_some();
+        in_flight.timeouts += u32::from(timed_out);
+        let gives_up =
+            timed_out && !self.is_stopped && self.random.chance(self.options.give_up_ppm);
         sometimes.hit_if(gives_up, Point::GaveUp);
-        if gives_up || (unanswered && is_sent_once(&under_way.request)) {
+        if gives_up || (timed_out && is_non_idempotent(&in_flight.request)) {
             return self.finish(client, now, None, None);
         }
-        let is_write = matches!(under_way.request, Request::Write { .. });
-        sometimes.hit_if(is_write && under_way.sent > 0, Point::AskedElsewhere);
-        self.ask(client, now, nodes)
+        let is_write = matches!(in_flight.request, Request::Write { .. });
+        sometimes.hit_if(is_write && in_flight.sent > 0, Point::AskedElsewhere);
+        self.send_attempt(client, now, nodes)
     }
 
-    /// An answer has come. `None` if it is not to a question that still waits. Fails, in words, if the
-    /// answer is one that cannot be.
-    pub(crate) fn answer(
+    /// Handles a response. Returns `None` if the client no longer waits for it, and an error
+    /// message if a correct cluster could not have sent it.
+    pub(crate) fn handle_response(
         &mut self,
         client: usize,
         now: Instant,
         ticket: Ticket,
         response: &Response,
-    ) -> Result<Option<Answered>, String> {
-        let Some(under_way) = &mut self.clients[client].under_way else { return Ok(None) };
-        if under_way.waiting.take_if(|(waiting, _)| *waiting == ticket).is_none() {
+    ) -> Result<Option<ResponseOutcome>, String> {
+        let Some(in_flight) = &mut self.clients[client].in_flight else { return Ok(None) };
+        if in_flight.waiting.take_if(|(waiting, _)| *waiting == ticket).is_none() {
             return Ok(None);
         }
-        let ended = Some((under_way.operation, under_way.newest));
-        let once = is_sent_once(&under_way.request);
-        let certainly_once = under_way.sent == 1 && !self.doubles;
-        let is_read = matches!(under_way.request, Request::Read { .. });
+        let ended = Some((in_flight.operation, in_flight.newest));
+        let no_retry = is_non_idempotent(&in_flight.request);
+        let certainly_once = in_flight.sent == 1 && !self.may_duplicate;
+        let is_read = matches!(in_flight.request, Request::Read { .. });
         let known = |outcome: Outcome| (Some(now), Some(outcome));
-        let is_refused = matches!(response, Err(error) if is_refusal(error));
-        under_way.refused += u32::from(is_refused);
+        let is_rejected = matches!(response, Err(error) if is_rejection(error));
+        in_flight.rejections += u32::from(is_rejected);
         let (returned, result) = match response {
             Ok(Reply::Written { revision, existed, .. }) => {
                 known(Outcome::Written { revision: *revision, existed: *existed })
@@ -290,48 +290,51 @@ impl Workload {
             Err(Error::ConditionFailed { revision }) => {
                 known(Outcome::ConditionFailed { revision: *revision })
             }
-            Err(Error::OutcomeUnknown) if once => (None, None),
+            Err(Error::OutcomeUnknown) if no_retry => (None, None),
             Err(Error::SessionExpired) => {
                 self.clients[client].session = None;
-                // Only a second copy can be refused after the first took effect.
+                // The write certainly had no effect only if there was no earlier copy of it.
                 (certainly_once.then_some(now), None)
             }
-            // Some clients take a refusal at its word, also of a write that they could send again.
+            // Stop after a rejection if the write has no session. Sometimes also stop when every
+            // attempt was rejected, to check that a rejected write never takes effect.
             Err(_)
-                if is_refused
+                if is_rejected
                     && !is_read
-                    && (once
-                        || (under_way.refused == under_way.sent
-                            && !self.ending
+                    && (no_retry
+                        || (in_flight.rejections == in_flight.sent
+                            && !self.is_stopped
                             && self.random.chance(self.options.give_up_ppm))) =>
             {
                 (Some(now), None)
             }
-            Err(error) if is_refused || *error == Error::OutcomeUnknown => {
-                under_way.error = Some(error.code());
+            Err(error) if is_rejected || *error == Error::OutcomeUnknown => {
+                in_flight.error = Some(error.code());
                 let pause = self.random.duration(Duration::ZERO, self.options.patience / 4);
-                let act = Act { send: None, again_at: Some(now + pause) };
-                return Ok(Some(Answered { act, ended: None }));
+                let action = ClientAction { send: None, wake_at: Some(now + pause) };
+                return Ok(Some(ResponseOutcome { action, ended: None }));
             }
-            other => return Err(format!("client {client} was answered {other:?}")),
+            other => return Err(format!("client {client} got an unexpected response: {other:?}")),
         };
-        Ok(Some(Answered { act: self.finish(client, now, returned, result), ended }))
+        Ok(Some(ResponseOutcome { action: self.finish(client, now, returned, result), ended }))
     }
 
-    /// A node went down: clients that wait for it notice that their connection is gone.
-    pub(crate) fn hung_up(&self, node: NodeId) -> Vec<usize> {
+    /// Returns the clients that await a response from `node`. They notice at once when it crashes.
+    pub(crate) fn clients_waiting_for(&self, node: NodeId) -> Vec<usize> {
         let waits = |client: &Client| {
-            let waiting = client.under_way.as_ref().and_then(|under_way| under_way.waiting);
-            waiting.is_some_and(|(_, asked)| asked == node)
+            let waiting = client.in_flight.as_ref().and_then(|in_flight| in_flight.waiting);
+            waiting.is_some_and(|(_, target)| target == node)
         };
         (0..self.clients.len()).filter(|client| waits(&self.clients[*client])).collect()
     }
 
-    /// Begins the next operation. `false` if there is none.
-    fn begin(&mut self, client: usize, now: Instant) -> bool {
+    /// Starts the client's next operation. Returns `false` if there is none.
+    fn start_operation(&mut self, client: usize, now: Instant) -> bool {
         let script = &mut self.clients[client].script;
         let scripted = (!script.is_empty()).then(|| script.remove(0));
-        let Some((key, call)) = scripted.or_else(|| self.invent(client)) else { return false };
+        let Some((key, call)) = scripted.or_else(|| self.random_operation(client)) else {
+            return false;
+        };
         let read = Request::Read {
             read: Read::Get { key: key.clone() },
             consistency: Consistency::Linearizable,
@@ -350,24 +353,24 @@ impl Workload {
         {
             let client = &mut self.clients[client];
             client.sequence = client.sequence.next();
-            // Which session it is of is settled when a node is asked.
+            // The session's identity is filled in when the first attempt is sent.
             *session =
                 Some(Session { client: ClientId(0), opened: Index(0), sequence: client.sequence });
         }
         let newest = self.newest.get(&key).copied().unwrap_or_default();
-        self.clients[client].under_way = Some(UnderWay {
+        self.clients[client].in_flight = Some(InFlight {
             operation: self.history.len(),
             request,
             newest,
             sent: 0,
-            refused: 0,
+            rejections: 0,
             waiting: None,
-            unanswered: 0,
-            silent: None,
+            timeouts: 0,
+            last_timed_out: None,
             error: None,
         });
         if client == 0 {
-            self.commanded.push(self.history.len());
+            self.scripted_operations.push(self.history.len());
         }
         self.history.push(Operation {
             client: client as u64,
@@ -380,39 +383,70 @@ impl Workload {
         true
     }
 
-    /// Sends the question, again or for the first time, to some node that is up. In the end clients are
-    /// told where the cluster has gone: of six nodes it may be one by then.
-    fn ask(&mut self, client: usize, now: Instant, nodes: &[Node]) -> Act {
+    /// Generates a client's next random operation.
+    fn random_operation(&mut self, client: usize) -> Option<(Bytes, Call)> {
+        if client == 0 || self.is_stopped {
+            return None;
+        }
+        let random = &mut self.random;
+        let key = key(random.between(1, self.options.keys));
+        if random.chance(self.options.read_ppm) {
+            return Some((key, Call::Get));
+        }
+        let condition = if random.chance(self.options.condition_ppm) {
+            let seen = self.clients[client].seen.as_ref().filter(|seen| seen.key == key);
+            match (random.below(3), seen) {
+                (0, _) | (_, None) => Condition::Absent,
+                (1, Some(seen)) => Condition::Revision(seen.modified),
+                (_, Some(seen)) => Condition::Value(seen.value.clone().unwrap_or_default()),
+            }
+        } else {
+            Condition::Any
+        };
+        if random.chance(self.options.delete_ppm) {
+            return Some((key, Call::Delete { condition }));
+        }
+        // Values are unique, so that a read identifies the write that it saw.
+        let mut value = self.history.len().to_string().into_bytes();
+        let size = random.between(0, self.options.value_bytes_max) as usize;
+        value.resize(value.len().max(size), b'.');
+        Some((key, Call::Set { value: Bytes::from(value), condition }))
+    }
+
+    /// Sends an attempt of the current operation to a random node. After the fault phase, clients
+    /// use only nodes that know a leader, because most other nodes may have been removed by then.
+    fn send_attempt(&mut self, client: usize, now: Instant, nodes: &[Node]) -> ClientAction {
         let knows_a_leader =
             |node: &&Node| node.replica().is_some_and(|replica| replica.raft().leader().is_some());
-        let is_well = |node: &&Node| self.ending && !node.abandoned;
-        let told: Vec<&Node> = nodes.iter().filter(is_well).filter(knows_a_leader).collect();
-        // One that was never started is nobody that a client knows.
-        let known: Vec<&Node> = if told.is_empty() {
+        let is_recovered = |node: &&Node| self.is_stopped && !node.abandoned;
+        let serving: Vec<&Node> =
+            nodes.iter().filter(is_recovered).filter(knows_a_leader).collect();
+        // Clients do not know about spares that have never started.
+        let known: Vec<&Node> = if serving.is_empty() {
             nodes.iter().filter(|node| node.has_started()).collect()
         } else {
-            told
+            serving
         };
-        // A playground's one client is watched by a person: it goes round a silent node, and only silence
-        // makes it more patient. Those of tests try anything.
-        let is_watched = self.options.clients == 0;
-        let asks = self.clients[client].under_way.as_ref().expect("something is under way");
-        let place = self.random.below(known.len() as u64) as usize;
-        let goes_round = is_watched && asks.silent == Some(known[place].id());
-        let any = known[(place + usize::from(goes_round)) % known.len()];
-        let first = self.first.filter(|_| client == 0 && asks.sent == 0);
+        // The playground's only client should look sensible to a viewer: it avoids the node that
+        // just timed out, and only timeouts increase its timeout. Test clients pick any node.
+        let is_interactive = self.options.clients == 0;
+        let current = self.clients[client].in_flight.as_ref().expect("an operation is in flight");
+        let index = self.random.below(known.len() as u64) as usize;
+        let skips = is_interactive && current.last_timed_out == Some(known[index].id());
+        let any = known[(index + usize::from(skips)) % known.len()];
+        let first = self.preferred_node.filter(|_| client == 0 && current.sent == 0);
         let node = first.and_then(|id| nodes.iter().find(|node| node.id() == id && node.is_up()));
         let node = node.unwrap_or(any);
         let Some(replica) = node.replica() else {
-            // Refused at once: nothing is sent.
+            // The connection is refused: back off without sending.
             let pause = self.random.duration(Duration::ZERO, self.options.patience / 4);
-            return Act { send: None, again_at: Some(now + pause) };
+            return ClientAction { send: None, wake_at: Some(now + pause) };
         };
         let ticket = self.ticket(client as u64);
-        let Client { session, sequence, under_way, .. } = &mut self.clients[client];
-        let under_way = under_way.as_mut().expect("something is under way");
-        if let Request::Write { session: Some(asked), .. } = &mut under_way.request
-            && under_way.sent == 0
+        let Client { session, sequence, in_flight, .. } = &mut self.clients[client];
+        let in_flight = in_flight.as_mut().expect("an operation is in flight");
+        if let Request::Write { session: Some(request_session), .. } = &mut in_flight.request
+            && in_flight.sent == 0
         {
             let sessions = &mut self.sessions;
             let opened = replica.raft().commit_index();
@@ -420,14 +454,14 @@ impl Workload {
                 *sessions += 1;
                 Session { client: ClientId(*sessions), opened, sequence: *sequence }
             });
-            *asked = Session { sequence: *sequence, ..*session };
+            *request_session = Session { sequence: *sequence, ..*session };
         }
-        under_way.sent += 1;
-        (under_way.waiting, under_way.error) = (Some((ticket, node.id())), None);
-        // Patience grows, or a slow cluster would drown in questions asked again.
-        let times = if is_watched { under_way.unanswered + 1 } else { under_way.sent };
-        let again_at = Some(now + self.options.patience * times.min(PATIENCE_GROWTH_MAX));
-        Act { send: Some((node.id(), ticket, under_way.request.clone())), again_at }
+        in_flight.sent += 1;
+        (in_flight.waiting, in_flight.error) = (Some((ticket, node.id())), None);
+        // Increase the timeout, so that retries do not overload a slow cluster.
+        let factor = if is_interactive { in_flight.timeouts + 1 } else { in_flight.sent };
+        let wake_at = Some(now + self.options.patience * factor.min(TIMEOUT_FACTOR_MAX));
+        ClientAction { send: Some((node.id(), ticket, in_flight.request.clone())), wake_at }
     }
 
     fn finish(
@@ -436,9 +470,10 @@ impl Workload {
         now: Instant,
         returned: Option<Instant>,
         result: Option<Outcome>,
-    ) -> Act {
-        let under_way = self.clients[client].under_way.take().expect("something is under way");
-        let operation = self.history.get_mut(under_way.operation).expect("it was begun");
+    ) -> ClientAction {
+        let in_flight = self.clients[client].in_flight.take().expect("an operation is in flight");
+        let operation =
+            self.history.get_mut(in_flight.operation).expect("recorded when it started");
         operation.returned = returned.map(|at| at.0);
         operation.result = result;
         if let Some(Outcome::Written { revision, .. } | Outcome::Value { revision, .. }) =
@@ -448,14 +483,14 @@ impl Workload {
             *newest = revision.max(*newest);
         }
         if client == 0 && operation.result.is_none() {
-            // Commands are seen through: once more, as a new operation.
+            // A scripted operation must complete, so retry it as a new operation.
             let again = (operation.key.clone(), operation.call.clone());
             self.clients[0].script.insert(0, again);
         }
-        // Who does what commands say does not pause to think.
+        // The scripted client has no think time.
         let think_max = if client == 0 { Duration::ZERO } else { self.options.think_max };
         let pause = self.random.duration(Duration::ZERO, think_max);
-        Act { send: None, again_at: Some(now + pause) }
+        ClientAction { send: None, wake_at: Some(now + pause) }
     }
 }
 
@@ -463,12 +498,12 @@ fn key(number: u64) -> Bytes {
     Bytes::from(format!("key-{number}"))
 }
 
-/// Whether nothing was done, and may be later or elsewhere.
-fn is_refusal(error: &Error) -> bool {
+/// Returns whether the request was not executed and may be retried later or on another node.
+fn is_rejection(error: &Error) -> bool {
     error.is_retriable() || *error == Error::DiskFull
 }
 
-/// Whether a second sending could take effect a second time.
-fn is_sent_once(request: &Request) -> bool {
+/// Returns whether a retry could take effect twice, because the write has no session.
+fn is_non_idempotent(request: &Request) -> bool {
     matches!(request, Request::Write { session: None, .. })
 }

@@ -1,10 +1,11 @@
-//! What commands do.
+//! Executes [`Command`]s: crashes, partitions, disk and clock faults, and scripted client requests.
 
 use crate::checker::Check;
+use crate::clock::{Clock, TRUE_RATE_PPM};
 use crate::cluster::Sim;
-use crate::faults::Command;
+use crate::faults::{Command, DELAY_MAX, Fate, RATE_PPM_MAX, RATE_PPM_MIN};
 use crate::linearizability::Call;
-use crate::network::Place;
+use crate::network::{Cargo, Flight, Place};
 use crate::queue::Event;
 use crate::trace::TraceEvent;
 use raft_core::bytes::Bytes;
@@ -16,22 +17,22 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 impl Sim {
-    pub(super) fn carry_out(&mut self, command: Command) -> Check {
+    pub(super) fn execute(&mut self, command: Command) -> Check {
         self.trace.record(self.now, None, TraceEvent::Command(command.clone()));
         self.counters.faults += u64::from(command.is_fault());
         match command {
-            Command::Crash(node) => self.with(node, Self::crash),
-            Command::CrashLeader => self.each(Self::is_leader, Self::crash),
-            Command::CrashAll => self.each(|_, _| true, Self::crash),
-            Command::Restart(node) => self.with(node, Self::restart),
-            // One that has never been started waits for a command of its own.
+            Command::Crash(node) => self.with_node(node, Self::crash),
+            Command::CrashLeader => self.for_each_node(Self::is_leader, Self::crash),
+            Command::CrashAll => self.for_each_node(|_, _| true, Self::crash),
+            Command::Restart(node) => self.with_node(node, Self::restart),
+            // Spares that have never run need an explicit `Restart`.
             Command::RestartAll => {
-                self.each(|sim, place| sim.nodes[place].starts > 0, Self::restart)
+                self.for_each_node(|sim, index| sim.nodes[index].starts > 0, Self::restart)
             }
-            Command::Pause(node) => self.with(node, Self::pause),
-            Command::PauseLeader => self.each(Self::is_leader, Self::pause),
-            Command::Resume(node) => self.with(node, Self::resume),
-            Command::ResumeAll => self.each(|_, _| true, Self::resume),
+            Command::Pause(node) => self.with_node(node, Self::pause),
+            Command::PauseLeader => self.for_each_node(Self::is_leader, Self::pause),
+            Command::Resume(node) => self.with_node(node, Self::resume),
+            Command::ResumeAll => self.for_each_node(|_, _| true, Self::resume),
             Command::Cut { from, to } => {
                 self.network.cut(from, to);
                 Ok(())
@@ -55,17 +56,17 @@ impl Sim {
                 }
                 Ok(())
             }
-            Command::IsolateLeader => self.each(Self::is_leader, |sim, place| {
-                sim.split(&BTreeSet::from([sim.nodes[place].id]), Self::cut);
+            Command::IsolateLeader => self.for_each_node(Self::is_leader, |sim, index| {
+                sim.split(&BTreeSet::from([sim.nodes[index].id]), Self::cut);
                 Ok(())
             }),
-            Command::DeafenLeader => self.each(Self::is_leader, |sim, place| {
-                let leader = sim.nodes[place].id;
+            Command::DeafenLeader => self.for_each_node(Self::is_leader, |sim, index| {
+                let leader = sim.nodes[index].id;
                 let others = sim.nodes.iter().map(|node| node.id).filter(|node| *node != leader);
                 others.for_each(|other| sim.network.cut(other, leader));
                 Ok(())
             }),
-            Command::HealAll if self.ending => {
+            Command::HealAll if self.is_recovering => {
                 let nodes: Vec<NodeId> = self.nodes.iter().map(|node| node.id).collect();
                 let links = nodes.iter().flat_map(|from| nodes.iter().map(move |to| (*from, *to)));
                 links.for_each(|(from, to)| self.heal(from, to));
@@ -84,36 +85,38 @@ impl Sim {
                 Ok(())
             }
             Command::SlowDisk { node, sync } => {
-                self.with(node, |sim, place| sim.set_disk(place, sync))
+                self.with_node(node, |sim, index| sim.set_sync_latency(index, sync))
             }
             Command::FullDisk { node, is_full } => {
-                self.with(node, |sim, place| sim.fill_disk(place, is_full))
+                self.with_node(node, |sim, index| sim.fill_disk(index, is_full))
             }
-            // From the end of all faults on nothing goes wrong any more.
-            Command::ReplayMessages if self.ending || self.options.network.carries_once => Ok(()),
+            // No new faults are injected after the fault phase.
+            Command::ReplayMessages if self.is_recovering || self.options.network.carries_once => {
+                Ok(())
+            }
             Command::ReplayMessages => {
-                self.workload.may_be_doubled();
+                self.workload.expect_duplicates();
                 for flight in self.network.replay(self.now) {
                     self.counters.messages += 1;
                     self.queue.at(flight.arrives_at, Event::Arrive(Box::new(flight)));
                 }
                 Ok(())
             }
-            Command::FailSync(node) => self.with(node, |sim, place| {
-                sim.nodes[place].sync_fails = true;
+            Command::FailSync(node) => self.with_node(node, |sim, index| {
+                sim.nodes[index].sync_fails = true;
                 Ok(())
             }),
-            Command::Wipe(node) => self.with(node, Self::wipe),
-            Command::Damage { node, damage, place: at } => {
-                self.with(node, |sim, place| sim.damage(place, damage, at))
+            Command::Wipe(node) => self.with_node(node, Self::wipe),
+            Command::Damage { node, damage, selector } => {
+                self.with_node(node, |sim, index| sim.corrupt_disk(index, damage, selector))
             }
-            Command::Copy(node) => self.with(node, Self::copy),
-            Command::PutBack(node) => self.with(node, Self::put_back),
+            Command::Copy(node) => self.with_node(node, Self::back_up),
+            Command::PutBack(node) => self.with_node(node, Self::restore_backup),
             Command::Add { .. }
             | Command::Promote(_)
             | Command::Remove(_)
             | Command::Replace { .. }
-            | Command::Transfer(_) => self.ask_leader(command),
+            | Command::Transfer(_) => self.send_operator_request(command),
             Command::Abandon(nodes) => {
                 self.nodes.iter_mut().for_each(|node| node.abandoned |= nodes.contains(&node.id));
                 Ok(())
@@ -127,7 +130,7 @@ impl Sim {
                 Ok(())
             }
             Command::AskFirst(node) => {
-                self.workload.ask_first(node);
+                self.workload.prefer_node(node);
                 Ok(())
             }
             Command::WriteIf { key, value, condition } => {
@@ -139,10 +142,10 @@ impl Sim {
                 Ok(())
             }
             Command::SetClock { node, rate_ppm } => {
-                self.with(node, |sim, place| sim.set_rate(place, rate_ppm))
+                self.with_node(node, |sim, index| sim.set_clock_rate(index, rate_ppm))
             }
-            Command::FireTimer(node) => self.with(node, Self::fire_timer),
-            Command::Snapshot(node) => self.with(node, Self::ask_for_snapshot),
+            Command::FireTimer(node) => self.with_node(node, Self::fire_timer),
+            Command::Snapshot(node) => self.with_node(node, Self::request_snapshot),
             Command::SlowLink { from, to, by } => {
                 self.network.slow(from, to, by);
                 Ok(())
@@ -152,114 +155,114 @@ impl Sim {
                 Ok(())
             }
             Command::Message { id, fate } => {
-                self.decide(id, fate);
+                self.intercept(id, fate);
                 Ok(())
             }
             Command::EndFaults => self.end_faults(),
         }
     }
 
-    /// Does `what` to the node of this name, if there is one.
-    fn with(&mut self, node: NodeId, what: impl FnOnce(&mut Self, usize) -> Check) -> Check {
-        let place = self.nodes.iter().position(|other| other.id == node);
-        place.map_or(Ok(()), |place| what(self, place))
+    /// Applies `action` to the node with this ID, if it exists.
+    fn with_node(&mut self, node: NodeId, action: impl FnOnce(&mut Self, usize) -> Check) -> Check {
+        let index = self.nodes.iter().position(|other| other.id == node);
+        index.map_or(Ok(()), |index| action(self, index))
     }
 
-    /// Does `what` to every node for which `which` holds now.
-    fn each(
+    /// Applies `action` to every node that matches `filter` before the first action runs.
+    fn for_each_node(
         &mut self,
-        which: fn(&Self, usize) -> bool,
-        what: fn(&mut Self, usize) -> Check,
+        filter: fn(&Self, usize) -> bool,
+        action: fn(&mut Self, usize) -> Check,
     ) -> Check {
-        let places: Vec<usize> =
-            (0..self.nodes.len()).filter(|place| which(self, *place)).collect();
-        places.into_iter().try_for_each(|place| what(self, place))
+        let indexes: Vec<usize> =
+            (0..self.nodes.len()).filter(|index| filter(self, *index)).collect();
+        indexes.into_iter().try_for_each(|index| action(self, index))
     }
 
-    /// The leader: of several that think so, the one of the latest term.
-    pub(super) fn is_leader(&self, place: usize) -> bool {
-        let term = |place: usize| {
-            let node = &self.nodes[place];
+    /// Returns whether the node is the leader with the highest term. Stale leaders do not count.
+    pub(super) fn is_leader(&self, index: usize) -> bool {
+        let term = |index: usize| {
+            let node = &self.nodes[index];
             node.replica().filter(|_| node.leads()).map(|replica| replica.raft().term())
         };
-        term(place).is_some() && term(place) == (0..self.nodes.len()).filter_map(term).max()
+        term(index).is_some() && term(index) == (0..self.nodes.len()).filter_map(term).max()
     }
 
-    pub(super) fn crash(&mut self, place: usize) -> Check {
-        let node = &self.nodes[place];
+    pub(super) fn crash(&mut self, index: usize) -> Check {
+        let node = &self.nodes[index];
         if !node.is_up() {
             return Ok(());
         }
         let id = node.id;
         let writes = node.disk.has_writes_under_way();
-        self.rest(place);
-        self.watch.crashes(self.now, &self.nodes, id, writes);
-        let node = &mut self.nodes[place];
-        node.forget();
+        self.idle_disk(index);
+        self.coverage.crashes(self.now, &self.nodes, id, writes);
+        let node = &mut self.nodes[index];
+        node.clear_memory();
         node.disk.crash(&mut self.disk_random);
         let wake = node.wake.take().map(|(_, key)| key);
         let keys = [node.run.take(), wake, node.synced.take(), node.loaded.take()];
         keys.into_iter().for_each(|key| self.queue.cancel(key));
         self.counters.crashes += 1;
         self.trace.record(self.now, Some(Place::Node(id)), TraceEvent::Crashed);
-        for client in self.workload.hung_up(id) {
-            self.client_at(client, self.now);
+        for client in self.workload.clients_waiting_for(id) {
+            self.schedule_client(client, self.now);
         }
         Ok(())
     }
 
-    fn restart(&mut self, place: usize) -> Check {
-        let node = &self.nodes[place];
-        let stays = node.is_up() || (node.abandoned && self.ending);
-        if stays { Ok(()) } else { self.start(place) }
+    fn restart(&mut self, index: usize) -> Check {
+        let node = &self.nodes[index];
+        let is_noop = node.is_up() || (node.abandoned && self.is_recovering);
+        if is_noop { Ok(()) } else { self.start(index) }
     }
 
-    fn pause(&mut self, place: usize) -> Check {
-        self.rest(place);
-        let node = &mut self.nodes[place];
+    fn pause(&mut self, index: usize) -> Check {
+        self.idle_disk(index);
+        let node = &mut self.nodes[index];
         if node.is_up() && !node.is_paused() {
             node.paused = Some(self.now);
         }
         Ok(())
     }
 
-    fn resume(&mut self, place: usize) -> Check {
-        let node = &mut self.nodes[place];
+    fn resume(&mut self, index: usize) -> Check {
+        let node = &mut self.nodes[index];
         let Some(since) = node.paused.take() else { return Ok(()) };
         node.disk.did_not_rest(self.now);
-        self.watch.resumes(self.now, node, since, self.options.timing.election_timeout_min);
-        // What arrived meanwhile comes before the deadline that passed meanwhile.
+        self.coverage.resumes(self.now, node, since, self.options.timing.election_timeout_min);
+        // Process the inputs that arrived during the pause before the timer that expired in it.
         self.queue.cancel(node.run.take());
         self.queue.cancel(node.wake.take().map(|(_, key)| key));
-        self.run(place, false)
+        self.run(index, false)
     }
 
     fn cut(&mut self, from: NodeId, to: NodeId) {
         self.network.cut(from, to);
     }
 
-    /// From the end of all faults on some links are cut that nobody mends any more.
+    /// Heals a link. After the fault phase, the links of abandoned nodes stay as they are.
     fn heal(&mut self, from: NodeId, to: NodeId) {
-        let mut left_alone = self.nodes.iter().filter(|node| node.abandoned).map(|node| node.id);
-        if !self.ending || !left_alone.any(|node| node == from || node == to) {
+        let mut abandoned = self.nodes.iter().filter(|node| node.abandoned).map(|node| node.id);
+        if !self.is_recovering || !abandoned.any(|node| node == from || node == to) {
             self.network.heal(from, to);
         }
     }
 
-    /// Does this to every link between these nodes and the others, in each direction.
-    fn split(&mut self, side: &BTreeSet<NodeId>, act: fn(&mut Self, NodeId, NodeId)) {
+    /// Applies `action` to every link between `side` and the other nodes, in both directions.
+    fn split(&mut self, side: &BTreeSet<NodeId>, action: fn(&mut Self, NodeId, NodeId)) {
         let nodes = 1..=self.nodes.len() as u64;
         for from in nodes.clone().map(NodeId) {
             for to in nodes.clone().map(NodeId) {
                 if side.contains(&from) != side.contains(&to) {
-                    act(self, from, to);
+                    action(self, from, to);
                 }
             }
         }
     }
 
-    fn set_disk(&mut self, place: usize, sync: Option<Duration>) -> Check {
-        let node = &mut self.nodes[place];
+    fn set_sync_latency(&mut self, index: usize, sync: Option<Duration>) -> Check {
+        let node = &mut self.nodes[index];
         node.slow_sync = sync;
         if let Some(key) = node.synced.take() {
             self.queue.cancel(Some(key));
@@ -269,72 +272,158 @@ impl Sim {
         Ok(())
     }
 
-    fn fill_disk(&mut self, place: usize, is_full: bool) -> Check {
-        self.rest(place);
-        let node = &mut self.nodes[place];
+    fn fill_disk(&mut self, index: usize, is_full: bool) -> Check {
+        self.idle_disk(index);
+        let node = &mut self.nodes[index];
         node.disk_is_full = is_full;
         let id = node.id;
         if node.is_up() { self.deliver(id, Input::DiskFull(is_full)) } else { Ok(()) }
     }
 
-    /// Nodes are left as they are for ever, if enough others are well, and no change is asked that may need them.
-    fn abandon(&mut self) -> Check {
-        let abandoned = |node: NodeId| self.nodes[node.0 as usize - 1].abandoned;
-        let enough = !self.is_change_asked() && self.has_well_quorum(&abandoned);
-        self.nodes.iter_mut().for_each(|node| node.abandoned &= enough);
-        self.each(|sim, place| sim.nodes[place].abandoned, Self::leave_alone)
+    fn set_clock_rate(&mut self, index: usize, rate_ppm: u32) -> Check {
+        let rate_ppm = u64::from(rate_ppm.clamp(RATE_PPM_MIN, RATE_PPM_MAX));
+        self.set_clock(index, self.nodes[index].clock.at_rate(self.now, rate_ppm))
     }
 
-    /// Nobody looks after this node any more: it is down, or hears nobody, or is heard by nobody, or has one neighbour left.
-    /// The others must do without it all the same.
-    fn leave_alone(&mut self, place: usize) -> Check {
-        let ways = [(false, false), (false, true), (true, false), (true, true)];
-        let (hears, is_heard) = self.random.pick(&ways);
+    /// Resets the node's clock to the true rate if it drifts more than the options allow.
+    fn reset_clock_rate(&mut self, index: usize) -> Check {
+        let clock = self.nodes[index].clock;
+        if clock.rate_ppm().abs_diff(TRUE_RATE_PPM) > u64::from(self.options.clock_skew_ppm) {
+            self.set_clock(index, clock.at_rate(self.now, TRUE_RATE_PPM))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Advances the node's clock to its election deadline. The replica is not modified, so it
+    /// reacts exactly as it would to a real timeout.
+    fn fire_timer(&mut self, index: usize) -> Check {
+        let node = &self.nodes[index];
+        let deadline = node.replica().and_then(|replica| replica.raft().election_due());
+        match deadline.filter(|deadline| *deadline > node.time(self.now)) {
+            Some(deadline) => self.set_clock(index, node.clock.restarted(self.now, deadline)),
+            None => Ok(()),
+        }
+    }
+
+    fn set_clock(&mut self, index: usize, clock: Clock) -> Check {
+        let node = &mut self.nodes[index];
+        node.clock = clock;
+        // The pending timer was computed from the old clock.
+        self.queue.cancel(node.wake.take().map(|(_, key)| key));
+        self.schedule_timer(index);
+        Ok(())
+    }
+
+    fn request_snapshot(&mut self, index: usize) -> Check {
+        let node = &self.nodes[index];
+        if node.is_up() { self.deliver(node.id, Input::Snapshot) } else { Ok(()) }
+    }
+
+    /// Applies `action` to the message with this ID, if it is in flight or held.
+    fn intercept(&mut self, id: u64, action: Fate) {
+        let flight = self.queue.take_flight(id).or_else(|| self.network.take_held(id));
+        let Some(mut flight) = flight else { return };
+        flight.checkpoint(self.now);
+        match action {
+            // No new faults are injected after the fault phase.
+            Fate::Drop | Fate::Hold | Fate::Delay(_) | Fate::Duplicate if self.is_recovering => {}
+            Fate::Duplicate if self.options.network.carries_once => {}
+            Fate::Drop => flight.lost = true,
+            Fate::Hold => return self.network.hold(*flight),
+            Fate::Delay(by) => flight.arrives_at = flight.arrives_at + by.min(DELAY_MAX),
+            Fate::Duplicate => self.duplicate(&flight),
+            Fate::Release => flight.held = false,
+            Fate::Deliver => (flight.arrives_at, flight.lost) = (self.now, false),
+        }
+        if flight.held && matches!(action, Fate::Delay(_) | Fate::Duplicate) {
+            self.network.hold(*flight)
+        } else {
+            self.schedule_arrival(flight)
+        }
+    }
+
+    fn release_held_messages(&mut self) {
+        let held: Vec<u64> = self.network.held().map(|flight| flight.id).collect();
+        held.into_iter().for_each(|id| self.intercept(id, Fate::Release));
+    }
+
+    fn duplicate(&mut self, flight: &Flight) {
+        if matches!(flight.cargo, Cargo::Peer(_)) {
+            let copy = self.network.duplicate(self.now, flight);
+            self.counters.messages += 1;
+            self.workload.expect_duplicates();
+            self.schedule_arrival(copy);
+        }
+    }
+
+    fn schedule_arrival(&mut self, mut flight: Box<Flight>) {
+        flight.held = false;
+        self.queue.at(flight.arrives_at, Event::Arrive(flight));
+    }
+
+    /// Makes the nodes marked as abandoned fail permanently. The marks are cleared instead if the
+    /// other nodes are not a healthy quorum, or if a pending membership change might need them.
+    fn abandon(&mut self) -> Check {
+        let abandoned = |node: NodeId| self.nodes[node.0 as usize - 1].abandoned;
+        let enough =
+            !self.atlas().is_change_pending() && self.atlas().has_intact_quorum(&abandoned);
+        self.nodes.iter_mut().for_each(|node| node.abandoned &= enough);
+        self.for_each_node(|sim, index| sim.nodes[index].abandoned, Self::fail_permanently)
+    }
+
+    /// Fails a node permanently in a random way: it is down, cannot receive, cannot send, or is
+    /// connected to only one neighbour. The rest of the cluster must recover without it.
+    fn fail_permanently(&mut self, index: usize) -> Check {
+        let modes = [(false, false), (false, true), (true, false), (true, true)];
+        let (can_receive, can_send) = self.random.pick(&modes);
         let others = self.nodes.iter().filter(|node| !node.abandoned).map(|node| node.id);
         let others: Vec<NodeId> = others.collect();
-        let (id, neighbour) = (self.nodes[place].id, self.random.pick(&others));
-        // Where these two are enough they may go on without the others, who cannot hear their leader then.
+        let (id, neighbour) = (self.nodes[index].id, self.random.pick(&others));
+        // If these two nodes are a quorum, they could elect a leader that the others cannot reach.
         let are_enough =
             |now: &Configuration| now.has_quorum(|voter| [id, neighbour].contains(&voter));
-        let may_lead = hears && is_heard && self.checker.configurations().any(are_enough);
-        if !self.nodes[place].is_up() || (!hears && !is_heard) || may_lead {
-            return self.crash(place);
+        let may_lead = can_receive && can_send && self.checker.configurations().any(are_enough);
+        if !self.nodes[index].is_up() || (!can_receive && !can_send) || may_lead {
+            return self.crash(index);
         }
         for other in self.nodes.iter().map(|node| node.id).filter(|other| *other != id) {
-            let is_far = hears && is_heard && other != neighbour;
-            if !hears || is_far {
+            let is_unreachable = can_receive && can_send && other != neighbour;
+            if !can_receive || is_unreachable {
                 self.network.cut(other, id);
             }
-            if !is_heard || is_far {
+            if !can_send || is_unreachable {
                 self.network.cut(id, other);
             }
         }
         Ok(())
     }
 
+    /// Queues an operation for the scripted client.
     pub(super) fn script(&mut self, key: Bytes, call: Call) {
         let idle = self.workload.is_idle();
         self.workload.script(key, call);
         if idle {
-            self.client_at(0, self.now);
+            self.schedule_client(0, self.now);
         }
     }
 
-    /// Heals everything. A run with faults then has to prove itself well.
+    /// Heals all faults. In a run with a fault plan, the cluster must then converge and serve a
+    /// final write and read of every key.
     fn end_faults(&mut self) -> Check {
-        self.network.calm();
+        self.network.end_faults();
         self.abandon()?;
-        self.each(|_, _| true, |sim, place| sim.set_disk(place, None))?;
-        self.each(|_, _| true, |sim, place| sim.fill_disk(place, false))?;
+        self.for_each_node(|_, _| true, |sim, index| sim.set_sync_latency(index, None))?;
+        self.for_each_node(|_, _| true, |sim, index| sim.fill_disk(index, false))?;
         self.nodes.iter_mut().for_each(|node| node.sync_fails = false);
-        self.each(|_, _| true, Self::mend_clock)?;
-        self.release_all();
-        self.each(|sim, place| !sim.nodes[place].abandoned, Self::restart)?;
-        self.each(|_, _| true, Self::resume)?;
-        if self.options.faults.is_some() && !self.ending {
-            self.ending = true;
-            self.await_verdict();
-            self.workload.end();
+        self.for_each_node(|_, _| true, Self::reset_clock_rate)?;
+        self.release_held_messages();
+        self.for_each_node(|sim, index| !sim.nodes[index].abandoned, Self::restart)?;
+        self.for_each_node(|_, _| true, Self::resume)?;
+        if self.options.faults.is_some() && !self.is_recovering {
+            self.is_recovering = true;
+            self.begin_recovery_period();
+            self.workload.stop();
             for key in self.workload.keys().collect::<Vec<_>>() {
                 let value = Bytes::from("after all");
                 self.script(key.clone(), Call::Set { value, condition: Condition::Any });

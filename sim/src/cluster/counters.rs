@@ -1,43 +1,43 @@
-//! What a run has come to, in numbers.
+//! Run statistics.
 
 use serde::{Deserialize, Serialize};
 
-/// What a run has come to.
+/// Statistics of one run, or the sum over several runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counters {
-    /// How much time has passed, in microseconds of the run.
+    /// Simulated time elapsed, in microseconds.
     pub simulated_us: u64,
-    /// Events that happened.
+    /// Events processed.
     pub events: u64,
-    /// Messages sent, between nodes and with clients.
+    /// Messages sent, including client requests and responses.
     pub messages: u64,
-    /// Messages lost on their way, or at the door of a node that is down.
+    /// Messages dropped by the network, sent to a node that is down, or lost to a full inbox.
     pub lost: u64,
-    /// Commands that break something; those that mend it do not count.
+    /// Faults injected. Commands that heal a fault do not count.
     pub faults: u64,
     /// Elections won.
     pub elections: u64,
     /// Entries committed.
     pub commits: u64,
-    /// Operations of clients.
+    /// Client operations started.
     pub operations: u64,
-    /// Histories of clients judged by their certificate: one for each run that came to its end.
+    /// Histories checked for linearizability against the log: one per completed run.
     pub certified: u64,
-    /// Those of them that a search judged as well, and found the same.
+    /// Histories also checked by the independent linearizability search.
     pub searched: u64,
-    /// Syncs of disks.
+    /// Completed fsyncs.
     pub syncs: u64,
-    /// Crashes of nodes.
+    /// Node crashes.
     pub crashes: u64,
-    /// Restarts that found and repaired the traces of an unfinished write.
+    /// Restarts that found and truncated a torn write at the end of the log.
     pub torn_tails: u64,
-    /// Lives that ended because their data was lost.
+    /// Incarnations that ended because their data was lost.
     pub lives_lost: u64,
-    /// Runs in which too few remembered, so that nobody led any more, and somebody said why.
+    /// Runs that ended with the cluster correctly halted after a majority lost its data.
     pub halts: u64,
-    /// Snapshots that nodes took.
+    /// Snapshots taken.
     pub snapshots_taken: u64,
-    /// Snapshots that nodes installed.
+    /// Snapshots installed from a leader.
     pub snapshots_installed: u64,
 }
 

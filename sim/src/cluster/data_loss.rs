@@ -1,10 +1,11 @@
-//! Disks that lose what they held, and the lives that begin after.
+//! Faults that destroy data (wipes, corruption, restored backups), and the new incarnations that
+//! follow. The [`FaultAtlas`](super::fault_atlas::FaultAtlas) decides when they are allowed.
 
 use crate::checker::Check;
 use crate::cluster::Sim;
 use crate::cluster::fault_atlas::Loss;
 use crate::faults::Damage;
-use crate::network::{Cargo, Place};
+use crate::network::Place;
 use crate::node::Node;
 use crate::sometimes::Point;
 use crate::trace::TraceEvent;
@@ -13,198 +14,204 @@ use raft_core::raft::disk::Durable;
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::{Body, Message};
 use raft_core::replica::{Envelope, PeerBody};
-use raft_core::request::Request;
 
-/// Lives of the founding are the numbers of their nodes; later ones come after this.
-const FIRST_LATER_LIFE: u64 = 1_000;
+/// A node's first incarnation equals its ID. Later incarnations are numbered upwards from here.
+const LATER_INCARNATIONS_BASE: u64 = 1_000;
 
 impl Sim {
-    /// Whether a node may lose all its data: [`Command::Wipe`](crate::Command::Wipe) does nothing where too few others remember it.
+    /// Returns whether [`Command::Wipe`](crate::Command::Wipe) would take effect on this node. It
+    /// is ignored if too few other nodes still have the data.
     pub fn may_wipe(&self, node: NodeId) -> bool {
-        let place = self.place(node);
-        self.may_begin_again(place) || self.may_lose(place, Loss::Noticed)
+        let index = self.index_of(node);
+        self.may_bootstrap_again(index) || self.atlas().may_lose(index, Loss::Detected)
     }
 
-    /// Whether it may be started as it always was, and not know that it had data. Where it might take the cluster for new
-    /// and find others that do, it is told to join.
-    fn may_begin_again(&self, place: usize) -> bool {
-        self.nodes[place].is_told_founders && self.may_lose(place, Loss::Wiped)
+    /// Returns whether a wiped node may restart with its original initial-member list. If it could
+    /// form a second cluster that way, it is restarted as a joining node instead.
+    fn may_bootstrap_again(&self, index: usize) -> bool {
+        self.nodes[index].has_initial_members && self.atlas().may_lose(index, Loss::Wiped)
     }
 
-    /// A node loses its power and all its data, if it may.
-    pub(super) fn wipe(&mut self, place: usize) -> Check {
-        let as_before = self.may_begin_again(place);
-        if !as_before && !self.may_lose(place, Loss::Noticed) {
-            self.watch.sometimes.hit(Point::LossForbidden);
+    /// Crashes a node and erases its disk, if the atlas allows it.
+    pub(super) fn wipe(&mut self, index: usize) -> Check {
+        let bootstraps = self.may_bootstrap_again(index);
+        if !bootstraps && !self.atlas().may_lose(index, Loss::Detected) {
+            self.coverage.sometimes.hit(Point::LossForbidden);
             return Ok(());
         }
-        self.crash(place)?;
-        self.watch.sometimes.hit_if(as_before, Point::FoundedAgain);
-        self.lose_life(place, as_before);
+        self.crash(index)?;
+        self.coverage.sometimes.hit_if(bootstraps, Point::FoundedAgain);
+        self.reset_incarnation(index, bootstraps);
         Ok(())
     }
 
-    /// A node loses its power, and bytes of its disk change, if it may lose its data.
-    pub(super) fn damage(&mut self, place: usize, damage: Damage, at: u32) -> Check {
-        // Who was founded alone and is not alone any more refuses to start, and a person must remove it.
-        let waits_for_ever = self.is_irreparable(place) && self.nodes.len() > 1;
-        if waits_for_ever || !self.may_lose(place, Loss::Noticed) {
-            self.watch.sometimes.hit(Point::LossForbidden);
+    /// Crashes a node and corrupts its disk, if the atlas allows it.
+    pub(super) fn corrupt_disk(
+        &mut self,
+        index: usize,
+        corruption: Damage,
+        selector: u32,
+    ) -> Check {
+        // A node that bootstrapped alone refuses to start after corruption, even if the cluster has
+        // grown since. Only a human could remove it.
+        let needs_human = self.is_irreparable(index) && self.nodes.len() > 1;
+        if needs_human || !self.atlas().may_lose(index, Loss::Detected) {
+            self.coverage.sometimes.hit(Point::LossForbidden);
             return Ok(());
         }
-        self.crash(place)?;
-        self.nodes[place].disk.damage(damage, at);
+        self.crash(index)?;
+        self.nodes[index].disk.damage(corruption, selector);
         Ok(())
     }
 
-    pub(super) fn copy(&mut self, place: usize) -> Check {
-        self.nodes[place].disk.keep_copy();
+    pub(super) fn back_up(&mut self, index: usize) -> Check {
+        self.nodes[index].disk.keep_copy();
         Ok(())
     }
 
-    /// A node loses its power and starts at once with an older copy of its directory, if somebody notices
-    /// whom that matters to: one who knows a later start, or the leader that it had acknowledged more to.
-    pub(super) fn put_back(&mut self, place: usize) -> Check {
-        let node = &self.nodes[place];
-        // Where nobody could fill it again, it would be up to a person to heed what the node says.
-        let is_fit = !node.disk.is_damaged() && !self.is_irreparable(place);
-        let Some(disk) = node.disk.put_back().filter(|_| is_fit) else { return Ok(()) };
+    /// Crashes a node and restarts it from its backup. This is allowed only if the rollback will be
+    /// detected where it matters: by a peer that has seen a later start of the node, or by the
+    /// leader to which the node had acknowledged more entries.
+    pub(super) fn restore_backup(&mut self, index: usize) -> Check {
+        let node = &self.nodes[index];
+        // If no other node could supply the data again, recovery would need a human.
+        let is_eligible = !node.disk.is_damaged() && !self.is_irreparable(index);
+        let Some(disk) = node.disk.put_back().filter(|_| is_eligible) else { return Ok(()) };
         let Ok(found) = disk.look() else { return Ok(()) };
         let found = found.durable;
         let id = node.id;
-        let is_told = self.is_told_that_it_is_a_copy(place, disk.starts() + 1);
-        let allowed = if is_told {
-            self.may_lose(place, Loss::Noticed)
+        let is_detected = self.atlas().is_stale_start_detected(index, disk.starts() + 1);
+        let allowed = if is_detected {
+            self.atlas().may_lose(index, Loss::Detected)
         } else {
-            // Votes are not taken back, and of what is taken back nothing is needed.
+            // An undetected rollback must not undo a vote or remove uncommitted entries, whose
+            // acknowledgements a leader might still count.
             self.checker.has_voted_as(id, found.hard_state)
                 && self.checker.last_on_disk(id).index <= self.checker.committed()
-                && self.may_lose(place, Loss::Entries(last(&found)))
+                && self.atlas().may_lose(index, Loss::RolledBack(last_entry(&found)))
         };
         if !allowed {
-            self.watch.sometimes.hit(Point::LossForbidden);
+            self.coverage.sometimes.hit(Point::LossForbidden);
             return Ok(());
         }
-        self.crash(place)?;
-        self.watch.sometimes.hit_if(is_told, Point::CopyFoundAtStart);
-        self.watch.sometimes.hit_if(!is_told, Point::CopyNotFound);
-        let from = &mut self.nodes[place].set_back_from;
+        self.crash(index)?;
+        self.coverage.sometimes.hit_if(is_detected, Point::CopyFoundAtStart);
+        self.coverage.sometimes.hit_if(!is_detected, Point::CopyNotFound);
+        let from = &mut self.nodes[index].last_before_rollback;
         *from = self.checker.last_on_disk(id).max(*from);
         self.checker.set_back(id, &found);
-        self.nodes[place].disk = disk;
-        self.start(place)
+        self.nodes[index].disk = disk;
+        self.start(index)
     }
 
-    /// Nothing can be relied on: the files are set aside, and another life begins that waits to be admitted.
-    pub(super) fn start_anew(&mut self, place: usize, why: &str) -> Check {
-        let node = Some(Place::Node(self.nodes[place].id));
-        if self.is_irreparable(place) {
-            self.trace.record(self.now, node, TraceEvent::StartRefused { reason: why.to_owned() });
-            self.is_loss_told = true;
+    /// Discards the node's untrustworthy data and restarts it as an unadmitted incarnation.
+    pub(super) fn start_new_incarnation(&mut self, index: usize, reason: &str) -> Check {
+        let node = Some(Place::Node(self.nodes[index].id));
+        if self.is_irreparable(index) {
+            self.trace.record(
+                self.now,
+                node,
+                TraceEvent::StartRefused { reason: reason.to_owned() },
+            );
+            self.is_loss_reported = true;
             return Ok(());
         }
-        self.trace.record(self.now, node, TraceEvent::NewIncarnation { reason: why.to_owned() });
-        self.lose_life(place, false);
-        self.start(place)
+        self.trace.record(self.now, node, TraceEvent::NewIncarnation { reason: reason.to_owned() });
+        self.reset_incarnation(index, false);
+        self.start(index)
     }
 
-    /// Whether a node was founded alone, so that nobody could fill it again: native refuses to start then,
-    /// and leaves everything as it is.
-    fn is_irreparable(&self, place: usize) -> bool {
-        self.nodes[place].is_told_founders && self.members.len() == 1
+    /// Returns whether the node bootstrapped a single-node cluster, so that no peer can restore its
+    /// data. A native node then refuses to start and leaves its files untouched.
+    fn is_irreparable(&self, index: usize) -> bool {
+        self.nodes[index].has_initial_members && self.members.len() == 1
     }
 
-    /// Whether too few nodes remember, so that nothing can be decided, nobody leads, and somebody has said why if
-    /// anybody can: one who remembers, or one who refuses to start.
+    /// Returns whether the cluster has halted correctly after a majority lost its data: there is no
+    /// leader, and the loss was reported if any node was able to detect it.
     pub(super) fn has_halted(&self) -> bool {
-        let nobody_leads = !self.nodes.iter().any(Node::leads);
-        let too_few = !self.has_well_quorum(&|node| self.nodes[self.place(node)].abandoned);
-        // Who has no vote, as far as it knows, asks nobody and learns nothing. And it knows of a loss only by another life than
-        // its log names: not of an older copy, nor of a founder whose life it was never told.
-        let sees_it = |own: &Configuration, voter: NodeId| {
-            let passes = |other| !own.is_stranger(other, self.nodes[self.place(other)].life());
-            own.is_voter(voter) && !own.has_quorum(passes)
+        let atlas = self.atlas();
+        let no_leader = !self.nodes.iter().any(Node::leads);
+        let no_quorum = !atlas.has_intact_quorum(&|node| self.nodes[self.index_of(node)].abandoned);
+        // Only a node that believes it is a voter campaigns, and so learns of the loss. It detects
+        // a loss only as an incarnation that differs from its configuration, so it misses restored
+        // backups and initial members whose incarnation it never learned.
+        let sees_loss = |own: &Configuration, voter: NodeId| {
+            let looks_intact =
+                |other| !own.is_stranger(other, self.nodes[self.index_of(other)].life());
+            own.is_voter(voter) && !own.has_quorum(looks_intact)
         };
-        let could_tell = |now: &Configuration, voter: NodeId| {
-            let replica = self.nodes[self.place(voter)].replica();
-            replica.is_some_and(|replica| sees_it(replica.raft().configuration(), voter))
-                && self.remembers(now, voter)
+        let can_report = |configuration: &Configuration, voter: NodeId| {
+            let replica = self.nodes[self.index_of(voter)].replica();
+            replica.is_some_and(|replica| sees_loss(replica.raft().configuration(), voter))
+                && atlas.is_intact(configuration, voter)
         };
-        let nobody_can = !self
-            .checker
-            .configurations()
-            .any(|now| now.all_voters().any(|voter| could_tell(now, voter)));
-        nobody_leads && too_few && (self.is_loss_told || nobody_can)
+        let is_undetectable = !self.checker.configurations().any(|configuration| {
+            configuration.all_voters().any(|voter| can_report(configuration, voter))
+        });
+        no_leader && no_quorum && (self.is_loss_reported || is_undetectable)
     }
 
-    /// Pre-votes for one term are asked for again and again, and an answer does not say when: one from a life that is over
-    /// cannot be told from that of a life that has just begun.
-    pub(super) fn note_late_answer(&mut self, envelope: &Envelope) {
+    /// Records a vote response from an incarnation that has since ended. Pre-votes for one term are
+    /// retried and responses carry no timestamp, so the recipient may take the old incarnation for
+    /// the current one and report a quorum loss that is not real.
+    pub(super) fn record_stale_vote_response(&mut self, envelope: &Envelope) {
         let Envelope { from, incarnation, to, body } = envelope;
         if let PeerBody::Raft(Message { body: Body::RequestVoteReply { campaign, .. }, .. }) = body
-            && *incarnation != self.nodes[self.place(*from)].life()
+            && *incarnation != self.nodes[self.index_of(*from)].life()
         {
-            let place = self.place(*to);
-            let known = &mut self.nodes[place].misled_about;
+            let index = self.index_of(*to);
+            let known = &mut self.nodes[index].stale_response_term;
             *known = (*known).max(*campaign);
         }
     }
 
-    fn lose_life(&mut self, place: usize, is_founder: bool) {
+    /// Erases the node's disk and assigns it a new incarnation.
+    fn reset_incarnation(&mut self, index: usize, is_initial_member: bool) {
         self.counters.lives_lost += 1;
-        let life = Incarnation(FIRST_LATER_LIFE + self.counters.lives_lost);
-        let node = &mut self.nodes[place];
-        node.disk = node.disk.wiped(life, is_founder);
-        node.set_back_from = EntryId::default();
-        self.checker.wiped(node.id, life);
+        let incarnation = Incarnation(LATER_INCARNATIONS_BASE + self.counters.lives_lost);
+        let node = &mut self.nodes[index];
+        node.disk = node.disk.wiped(incarnation, is_initial_member);
+        node.last_before_rollback = EntryId::default();
+        self.checker.wiped(node.id, incarnation);
     }
 
-    /// A message has come from one node to another: whether the one is told that its directory is an older
-    /// copy. Nodes tell when they connect, so this is about processes that run now.
-    pub(super) fn is_older_copy(&mut self, from: NodeId, to: NodeId, start: u64) -> bool {
-        let sender = &self.nodes[self.place(from)];
+    /// Models the connection handshake when a message arrives. Returns whether `to` rejects `from`
+    /// for running on a stale data directory. Only processes that are still running can connect.
+    pub(super) fn is_stale_sender(&mut self, from: NodeId, to: NodeId, start: u64) -> bool {
+        let sender = &self.nodes[self.index_of(from)];
         if !sender.is_up() || sender.starts != start {
             return false;
         }
         let process = sender.process();
-        let place = self.place(to);
-        let is_copy = self.nodes[place].refuses(from, process);
-        if !is_copy {
-            self.nodes[place].seats.insert(from, process);
+        let index = self.index_of(to);
+        let is_stale = self.nodes[index].rejects(from, process);
+        if !is_stale {
+            self.nodes[index].peer_processes.insert(from, process);
         }
-        is_copy
+        is_stale
     }
 
-    /// A node that runs has been told that its directory is an older copy.
-    pub(super) fn begin_anew(&mut self, node: NodeId) -> Check {
-        let place = self.place(node);
-        self.watch.sometimes.hit(Point::CopyFoundLater);
-        self.crash(place)?;
-        self.start_anew(place, Process::OLDER_COPY)
+    /// Restarts a running node as a new incarnation after a peer reported its directory as stale.
+    pub(super) fn restart_stale_node(&mut self, node: NodeId) -> Check {
+        let index = self.index_of(node);
+        self.coverage.sometimes.hit(Point::CopyFoundLater);
+        self.crash(index)?;
+        self.start_new_incarnation(index, Process::OLDER_COPY)
     }
 
-    /// The disk of a node does what it does when there is nothing to write.
-    pub(super) fn rest(&mut self, place: usize) {
-        let node = &mut self.nodes[place];
-        // The reserve is not for marks, and who stands still makes none.
+    /// Lets the node's disk catch up on its idle-time work: deleting old files and marking the log.
+    pub(super) fn idle_disk(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
+        // Marks may not use the reserve of a full disk, and a paused node writes none.
         if !node.disk_is_full && !node.is_paused() {
-            node.disk.rest(self.now, &mut self.watch.sometimes);
-        }
-    }
-
-    /// Whether the operator wants this still: not when all is healed, and not when too few remember.
-    pub(super) fn is_wanted_still(&self, cargo: &Cargo) -> bool {
-        match cargo {
-            Cargo::Request { request: Request::Change { change, .. }, .. } => {
-                !self.ending && self.may_change(change)
-            }
-            _ => !self.ending,
+            node.disk.rest(self.now, &mut self.coverage.sometimes);
         }
     }
 }
 
-/// The last entry of a log.
-fn last(found: &Durable) -> EntryId {
+/// Returns the ID of the last entry in the recovered log, or that of the snapshot if it is empty.
+fn last_entry(found: &Durable) -> EntryId {
     let base = found.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
     let entry = found.entries.last().map(|entry| EntryId {
         term: entry.term,

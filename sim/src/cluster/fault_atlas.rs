@@ -1,16 +1,18 @@
-//! What may be destroyed: of everything that was acknowledged, and of every configuration in any log, the
-//! atlas knows on whose disks it is, and in which lives. A fault that destroys data is allowed only while
+//! Decides which faults may destroy data. The name comes from TigerBeetle's simulator.
 //!
-//! 1. in each configuration that may yet count, those voters are a quorum that remember: they are in the
-//!    life that it admits, and none of their data is lost, or about to be found lost;
-//! 2. the lives of its voters are known, so that who forgets is told from who remembers;
-//! 3. no node that lacks something committed could be elected by those who lack it, too, and those who
-//!    forgot it and pass for who they were: by a configuration that is old, and that only its log holds.
+//! Raft cannot survive arbitrary data loss, so an unrestricted fault would fail the checkers
+//! without there being a bug. A node may lose data only if:
 //!
-//! In a run that goes beyond, the first is not asked: then the cluster has to halt.
+//! 1. Every configuration that may still take effect keeps a quorum of intact voters. A voter is
+//!    intact if it has the admitted incarnation and has lost no data.
+//! 2. Those configurations know the node's incarnation, so that its successor cannot pass for it.
+//! 3. No node that lacks a committed entry could win an election under an old configuration in its
+//!    log, with the votes of nodes that also lack the entry or have lost it undetected.
+//!
+//! Runs that allow quorum loss skip the first condition, and check that the cluster halts instead.
 
 use crate::cluster::Sim;
-use crate::network::{Cargo, Place};
+use crate::network::Cargo;
 use crate::node::Node;
 use raft_core::id::{EntryId, Incarnation, NodeId, Process, Start};
 use raft_core::raft::Role;
@@ -18,171 +20,188 @@ use raft_core::raft::membership::{Change, Configuration, Goal};
 use raft_core::replica::Input;
 use raft_core::request::Request;
 
-/// What becomes of the data of a node.
+/// How a node loses data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Loss {
-    /// Its directory is empty. A new life begins, which may take the cluster for new.
+    /// The directory is empty, and the new incarnation may try to bootstrap the cluster again.
     Wiped,
-    /// It is noticed when the node starts. A new life begins, which waits to be admitted.
-    Noticed,
-    /// The same life goes on from this entry, and nobody else may notice.
-    Entries(EntryId),
+    /// The loss is detected at startup, and the new incarnation waits to be admitted.
+    Detected,
+    /// The log is rolled back to this entry within the same incarnation, possibly undetected.
+    RolledBack(EntryId),
+}
+
+/// A view of the simulation that knows which disks hold each entry and configuration.
+#[derive(Clone, Copy)]
+pub(super) struct FaultAtlas<'a> {
+    sim: &'a Sim,
 }
 
 impl Sim {
-    /// Whether a node may lose its data now.
-    pub(super) fn may_lose(&self, place: usize, loss: Loss) -> bool {
-        let id = self.nodes[place].id;
-        let is_known = self.checker.configurations().all(|configuration| {
+    pub(super) fn atlas(&self) -> FaultAtlas<'_> {
+        FaultAtlas { sim: self }
+    }
+}
+
+impl FaultAtlas<'_> {
+    /// Returns whether the node at `index` may lose data now.
+    pub(super) fn may_lose(self, index: usize, loss: Loss) -> bool {
+        let id = self.sim.nodes[index].id;
+        let is_incarnation_known = self.sim.checker.configurations().all(|configuration| {
             let member = configuration.members.get(&id);
             member.is_none_or(|member| member.incarnation != Incarnation::UNKNOWN)
         });
-        is_known
-            && !self.ending
-            && !self.is_change_asked()
-            && (self.goes_beyond() || self.has_well_quorum(&|node| node == id))
-            && self.nobody_usurps(place, loss)
+        is_incarnation_known
+            && !self.sim.is_recovering
+            && !self.is_change_pending()
+            && (self.allows_quorum_loss() || self.has_intact_quorum(&|node| node == id))
+            && self.no_stale_node_is_electable(index, loss)
     }
 
-    /// Whether data may be lost on any number of nodes.
-    pub(super) fn goes_beyond(&self) -> bool {
-        self.options.faults.as_ref().is_some_and(|faults| faults.beyond)
+    /// Returns whether this run lets any number of nodes lose their data.
+    pub(super) fn allows_quorum_loss(self) -> bool {
+        self.sim.options.faults.as_ref().is_some_and(|faults| faults.beyond)
     }
 
-    /// Whether every configuration that may come into force has a quorum of voters that are well, and not
-    /// `without` these.
-    pub(super) fn has_well_quorum(&self, without: &dyn Fn(NodeId) -> bool) -> bool {
-        self.checker.configurations().all(|now| self.is_well(now, without))
+    /// Returns whether every configuration that may take effect has a quorum of intact voters,
+    /// not counting the `excluded` nodes.
+    pub(super) fn has_intact_quorum(self, excluded: &dyn Fn(NodeId) -> bool) -> bool {
+        let mut configurations = self.sim.checker.configurations();
+        configurations.all(|configuration| self.keeps_quorum(configuration, excluded))
     }
 
-    /// Whether a change of the members can be survived, as far as anyone can know. The leader may not know
-    /// yet who has lost its data, and would refuse it if it did (docs/guarantees.md, "A change
-    /// under way counts").
-    pub(super) fn may_change(&self, change: &Change) -> bool {
-        let most = self.options.limits.members_max;
-        let next = |now: &Configuration| now.after(change, most).ok();
-        let nobody = |_| false;
-        let all = || self.checker.configurations();
-        all()
-            .filter_map(next)
-            .all(|next| self.is_well(&next, &nobody) || !self.has_well_quorum(&nobody))
+    /// Returns whether the cluster can survive a membership change. The leader would reject an
+    /// unsafe change, but may not know yet which nodes have lost data (see docs/guarantees.md).
+    pub(super) fn may_change(self, change: &Change) -> bool {
+        let members_max = self.sim.options.limits.members_max;
+        let none = |_| false;
+        let configurations = self.sim.checker.configurations();
+        configurations
+            .filter_map(|configuration| configuration.after(change, members_max).ok())
+            .all(|next| self.keeps_quorum(&next, &none) || !self.has_intact_quorum(&none))
     }
 
-    /// The configuration, and each that it leads to by itself.
-    fn is_well(&self, now: &Configuration, without: &dyn Fn(NodeId) -> bool) -> bool {
+    /// Returns whether `current`, and every configuration that automatic promotions can lead to,
+    /// has a quorum of intact voters.
+    fn keeps_quorum(self, current: &Configuration, excluded: &dyn Fn(NodeId) -> bool) -> bool {
         let has_quorum = |configuration: &Configuration| {
             configuration
-                .has_quorum(|voter| !without(voter) && self.remembers(configuration, voter))
+                .has_quorum(|voter| !excluded(voter) && self.is_intact(configuration, voter))
         };
-        let most = self.options.limits.members_max;
-        let mut possible = vec![now.clone()];
-        for (learner, goal) in &now.learners {
+        let members_max = self.sim.options.limits.members_max;
+        let mut reachable = vec![current.clone()];
+        for (learner, goal) in &current.learners {
             if *goal == Goal::Stay {
                 continue;
             }
-            for place in 0..possible.len() {
-                let promoted = possible[place].after(&Change::Promote(*learner), most);
+            for index in 0..reachable.len() {
+                let promoted = reachable[index].after(&Change::Promote(*learner), members_max);
                 if let Ok(promoted) = promoted {
-                    possible.push(promoted.after_joint());
-                    possible.push(promoted);
+                    reachable.push(promoted.after_joint());
+                    reachable.push(promoted);
                 }
             }
         }
-        possible.iter().all(has_quorum)
+        reachable.iter().all(has_quorum)
     }
 
-    /// Whether a voter of this configuration has all that it had when it was admitted.
-    pub(super) fn remembers(&self, configuration: &Configuration, voter: NodeId) -> bool {
-        let Some(node) = self.nodes.get(voter.0 as usize - 1) else { return false };
+    /// Returns whether a voter has the incarnation that `configuration` admitted, and all its data.
+    pub(super) fn is_intact(self, configuration: &Configuration, voter: NodeId) -> bool {
+        let Some(node) = self.sim.nodes.get(voter.0 as usize - 1) else { return false };
         let admitted = configuration.members.get(&voter).map(|member| member.incarnation);
         let is_admitted = match admitted {
-            Some(Incarnation::UNKNOWN) => node.is_in_first_life(),
+            Some(Incarnation::UNKNOWN) => node.is_first_incarnation(),
             admitted => admitted == Some(node.life()),
         };
-        is_admitted && !node.disk.is_damaged() && !self.will_be_noticed(node)
+        is_admitted && !node.disk.is_damaged() && !self.is_rolled_back(node)
     }
 
-    /// Whether a node goes on with an older copy of its directory, and somebody will notice.
-    fn will_be_noticed(&self, node: &Node) -> bool {
-        let notices = |other: &Node| {
+    /// Returns whether a node runs from a restored backup that a peer has detected or may detect.
+    fn is_rolled_back(self, node: &Node) -> bool {
+        let detects = |other: &Node| {
             let role = other.replica().map(|replica| replica.raft().role());
-            let is_missed = match role {
+            let saw_log_revert = match role {
                 Some(Role::Leader(leader)) => {
                     leader.followers.get(&node.id).is_some_and(|f| f.lost)
                 }
                 _ => false,
             };
-            is_missed || other.refuses(node.id, node.process())
+            saw_log_revert || other.rejects(node.id, node.process())
         };
-        let is_set_back = self.checker.last_on_disk(node.id) < node.set_back_from;
-        is_set_back || self.nodes.iter().any(notices)
+        let lacks_entries = self.sim.checker.last_on_disk(node.id) < node.last_before_rollback;
+        lacks_entries || self.sim.nodes.iter().any(detects)
     }
 
-    /// A question to change the members is on its way, or waits to be read: what it leads to is not known.
-    pub(super) fn is_change_asked(&self) -> bool {
+    /// Returns whether a membership change request is in flight or queued at a node. The
+    /// configuration that it leads to is not known yet.
+    pub(super) fn is_change_pending(self) -> bool {
         let is_change = |request: &Request| matches!(request, Request::Change { .. });
-        let mut waiting = self.nodes.iter().flat_map(|node| node.inbox());
-        let mut flying = self.flights();
-        waiting.any(|input| matches!(input, Input::Client { request, .. } if is_change(request)))
-            || flying.any(|flight| match &flight.cargo {
+        let mut queued = self.sim.nodes.iter().flat_map(|node| node.inbox());
+        let mut in_flight = self.sim.flights();
+        queued.any(|input| matches!(input, Input::Client { request, .. } if is_change(request)))
+            || in_flight.any(|flight| match &flight.cargo {
                 Cargo::Request { request, .. } => is_change(request),
                 Cargo::Peer(_) | Cargo::Response { .. } => false,
             })
     }
 
-    fn nobody_usurps(&self, place: usize, loss: Loss) -> bool {
-        let lost = &self.nodes[place];
-        let committed = self.checker.last_committed();
-        let last = |node: &Node| match (node.id == lost.id, loss) {
-            (false, _) => self.checker.last_on_disk(node.id),
-            (true, Loss::Entries(last)) => last,
-            (true, Loss::Wiped | Loss::Noticed) => EntryId::default(),
+    /// Checks condition 3 of the module documentation, assuming that the node at `index` has
+    /// suffered `loss`.
+    fn no_stale_node_is_electable(self, index: usize, loss: Loss) -> bool {
+        let Sim { nodes, checker, .. } = self.sim;
+        let victim = &nodes[index];
+        let committed = checker.last_committed();
+        let last_entry = |node: &Node| match (node.id == victim.id, loss) {
+            (false, _) => checker.last_on_disk(node.id),
+            (true, Loss::RolledBack(last)) => last,
+            (true, Loss::Wiped | Loss::Detected) => EntryId::default(),
         };
-        let votes_for = |configuration: &Configuration, ends: EntryId, voter: NodeId| {
-            let Some(node) = self.nodes.get(voter.0 as usize - 1) else { return false };
+        let would_vote = |configuration: &Configuration, candidate_last: EntryId, voter: NodeId| {
+            let Some(node) = nodes.get(voter.0 as usize - 1) else { return false };
             let admitted = configuration.members.get(&voter).map(|member| member.incarnation);
-            let passes = match admitted {
+            let vote_counts = match admitted {
                 Some(Incarnation::UNKNOWN) => true,
                 admitted => {
-                    let goes_on = node.id != lost.id || matches!(loss, Loss::Entries(_));
-                    goes_on && admitted == Some(node.life())
+                    let keeps_incarnation =
+                        node.id != victim.id || matches!(loss, Loss::RolledBack(_));
+                    keeps_incarnation && admitted == Some(node.life())
                 }
             };
-            passes && last(node) <= ends
+            vote_counts && last_entry(node) <= candidate_last
         };
-        self.nodes.iter().all(|candidate| {
-            let (ends, known) = match (candidate.id == lost.id, loss) {
-                (false, _) if self.checker.holds(candidate.id, committed) => return true,
-                (false, _) => self.checker.may_act_by(candidate.id),
-                (true, Loss::Noticed) => return true,
+        nodes.iter().all(|candidate| {
+            // The candidate's last entry, and the configuration entries it might campaign under.
+            let (last, configuration_ids) = match (candidate.id == victim.id, loss) {
+                (false, _) if checker.holds(candidate.id, committed) => return true,
+                (false, _) => checker.may_act_by(candidate.id),
+                (true, Loss::Detected) => return true,
                 (true, Loss::Wiped) => (EntryId::default(), vec![EntryId::default()]),
-                (true, Loss::Entries(last)) => (last, vec![self.checker.configured_by(last)]),
+                (true, Loss::RolledBack(last)) => (last, vec![checker.configured_by(last)]),
             };
-            known.into_iter().all(|id| {
-                let is_founder = candidate.disk.is_founder() || candidate.id == lost.id;
-                let knows_none =
-                    id == EntryId::default() && !(candidate.is_told_founders && is_founder);
-                let configuration = self.checker.configuration(id);
-                let elects = |voter| voter == candidate.id || votes_for(configuration, ends, voter);
-                knows_none || !configuration.has_quorum(elects)
+            configuration_ids.into_iter().all(|id| {
+                let may_bootstrap = candidate.has_initial_members
+                    && (candidate.disk.is_founder() || candidate.id == victim.id);
+                let has_no_configuration = id == EntryId::default() && !may_bootstrap;
+                let configuration = checker.configuration(id);
+                let elects =
+                    |voter| voter == candidate.id || would_vote(configuration, last, voter);
+                has_no_configuration || !configuration.has_quorum(elects)
             })
         })
     }
 
-    /// Whether a node that would be up again at once is told by one it can reach that its directory is an
-    /// older copy.
-    pub(super) fn is_told_that_it_is_a_copy(&self, place: usize, count: u64) -> bool {
-        let node = &self.nodes[place];
-        let start = Start::new(count as u32, u32::MAX);
+    /// Returns whether a reachable peer would reject the node's data directory as stale if the
+    /// node started now with this start count.
+    pub(super) fn is_stale_start_detected(self, index: usize, start_count: u64) -> bool {
+        let Sim { nodes, network, .. } = self.sim;
+        let node = &nodes[index];
+        let start = Start::new(start_count as u32, u32::MAX);
         let process = Process { incarnation: node.life(), start };
-        self.nodes.iter().any(|other| {
-            let is_awake = other.is_up() && !other.is_paused();
-            is_awake && self.network.is_whole(node.id, other.id) && other.refuses(node.id, process)
+        nodes.iter().any(|other| {
+            let is_responsive = other.is_up() && !other.is_paused();
+            is_responsive
+                && network.is_connected(node.id, other.id)
+                && other.rejects(node.id, process)
         })
-    }
-
-    /// Whether this is the one who changes the members.
-    pub(super) fn is_operator(&self, place: Place) -> bool {
-        place == Place::Client(self.workload.operator())
     }
 }

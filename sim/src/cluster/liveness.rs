@@ -1,5 +1,5 @@
-//! How a run with faults ends: the healed cluster elects, converges and answers, and what clients saw
-//! all along was one store.
+//! The end-of-run checks. After the fault phase, the cluster must elect a leader, converge and
+//! answer all pending requests in time, and the client history must be linearizable.
 
 use crate::checker::{Broken, Check, Property, View};
 use crate::cluster::Sim;
@@ -13,61 +13,62 @@ use raft_core::raft::membership::{Goal, Member};
 use raft_core::replica::Replica;
 use std::fmt::Write as _;
 
-/// How often there is time for healing at most. It is given again while who is furthest behind comes on: a log that goes out an
-/// entry at a time takes long.
-const HEALINGS_MAX: usize = 5;
+/// Maximum number of recovery periods. Another period is granted while the slowest member is
+/// catching up, because replicating one entry per message can take long.
+const RECOVERY_PERIODS_MAX: usize = 5;
 
-/// Every so many-th seed, the history is judged by a search as well.
+/// One seed in this many also has its history checked by the linearizability search.
 const SEARCH_EVERY: u64 = 100;
 
 impl Sim {
-    /// Whether the healed cluster is well, of which more is asked then.
-    pub(super) fn look_for_the_end(&mut self) -> Check {
-        let is_healing = self.ending && self.calm.is_none();
-        if is_healing && self.workload.has_ended() && self.has_converged() {
-            self.begin_calm()
+    /// Starts the stability phase once the cluster has recovered.
+    pub(super) fn check_for_recovery(&mut self) -> Check {
+        let awaits_recovery = self.is_recovering && self.stability.is_none();
+        if awaits_recovery && self.workload.has_ended() && self.has_converged() {
+            self.begin_stability_phase()
         } else {
             Ok(())
         }
     }
 
-    /// From now on there is so much time for healing.
-    pub(super) fn await_verdict(&mut self) {
-        if let Some(healing_max) = self.options.faults.as_ref().map(|faults| faults.healing_max) {
-            self.well_by = self.now + healing_max;
+    /// Starts a recovery period and schedules the liveness check at its end.
+    pub(super) fn begin_recovery_period(&mut self) {
+        if let Some(timeout) = self.options.faults.as_ref().map(|faults| faults.healing_max) {
+            self.recovery_deadline = self.now + timeout;
             self.lags.push(self.lag());
-            self.queue.at(self.well_by, Event::Verdict);
+            self.queue.at(self.recovery_deadline, Event::LivenessCheck);
         }
     }
 
-    /// The time for healing is over, or that for staying well.
-    pub(super) fn verdict(&mut self) -> Check {
-        if self.goes_beyond() && self.has_halted() {
+    /// Runs at the end of a recovery period or of the stability phase.
+    pub(super) fn check_liveness(&mut self) -> Check {
+        if self.atlas().allows_quorum_loss() && self.has_halted() {
             self.counters.halts += 1;
-            self.over = true;
+            self.is_over = true;
             return self.check_history();
         }
-        if let Some(calm) = self.calm.clone() {
-            return self.judge_calm(calm);
+        if let Some(stability) = self.stability.clone() {
+            return self.check_stability(stability);
         }
-        if self.now < self.well_by {
-            // The calm was disturbed, and there is time for healing once more.
+        if self.now < self.recovery_deadline {
+            // This check belongs to an earlier period; a new recovery period has started since.
             return Ok(());
         }
-        let comes_on = self.lags.last().is_some_and(|before| self.lag() < *before);
-        if comes_on && self.lags.len() < HEALINGS_MAX {
-            self.await_verdict();
+        let is_catching_up = self.lags.last().is_some_and(|before| self.lag() < *before);
+        if is_catching_up && self.lags.len() < RECOVERY_PERIODS_MAX {
+            self.begin_recovery_period();
             return Ok(());
         }
-        let open = self.history().iter().filter(|operation| operation.returned.is_none()).count();
+        let pending =
+            self.history().iter().filter(|operation| operation.returned.is_none()).count();
         let facts = format!(
-            "the healed cluster is not well in time, and {open} operations have no outcome:{}",
-            self.states()
+            "the cluster did not recover in time; {pending} operations have no outcome:{}",
+            self.describe_nodes()
         );
         Err(Broken { property: Property::Liveness, facts })
     }
 
-    /// How many entries the member lacks that is furthest behind.
+    /// Returns how far the lowest commit index among members trails the most up-to-date log.
     fn lag(&self) -> u64 {
         let up = || self.nodes.iter().filter(|node| !node.abandoned);
         let newest = up().filter_map(|node| node.replica()).max_by_key(|r| r.raft().log().last());
@@ -78,18 +79,18 @@ impl Sim {
         newest.log().last_index().0 - commits.min().unwrap_or_default().0
     }
 
-    /// Ends a run that went well, after a last look at everything.
+    /// Ends the run with a full check of every member's log and disk, and of the client history.
     pub(super) fn end(&mut self) -> Check {
-        self.over = true;
+        self.is_over = true;
         let members = self.leader().map(|leader| leader.raft().configuration().members.clone());
         for node in &self.nodes {
             let is_member = members.as_ref().is_some_and(|members| members.contains_key(&node.id));
-            let is_judged = is_member && !node.abandoned;
-            let Some(replica) = node.replica().filter(|_| is_judged) else { continue };
+            let is_checked = is_member && !node.abandoned;
+            let Some(replica) = node.replica().filter(|_| is_checked) else { continue };
             let found = node.disk.look();
-            let found = found.map_err(|damage| Broken {
+            let found = found.map_err(|error| Broken {
                 property: Property::Recovery,
-                facts: format!("the disk of node {} cannot be read: {damage}", node.id),
+                facts: format!("the disk of node {} cannot be read: {error}", node.id),
             })?;
             let state = found.snapshot.map(|snapshot| snapshot.store).unwrap_or_default();
             self.checker.check_whole(&View::of(replica), &found.durable, &state)?;
@@ -99,8 +100,8 @@ impl Sim {
         Ok(())
     }
 
-    /// Linearizability of a run that has no end to be judged at: after every answer. There are few, since a
-    /// person asks.
+    /// Checks linearizability after each response in an interactive run, which has no end. The
+    /// history stays short because a person issues the requests.
     pub(super) fn check_history_so_far(&self) -> Check {
         if self.options.faults.is_some() {
             return Ok(());
@@ -113,8 +114,8 @@ impl Sim {
         }
     }
 
-    /// Linearizability, by the certificate that the log is. Now and then by a search, too, which knows
-    /// nothing of the log and must agree.
+    /// Checks linearizability, using the log's order as a certificate. On failure, and for a sample
+    /// of seeds, also runs a search that does not use the log and must agree.
     fn check_history(&mut self) -> Check {
         let history: Vec<Operation> = self.workload.history().iter().cloned().collect();
         let effects: Vec<Effect> = self.checker.effects().iter().cloned().collect();
@@ -127,20 +128,21 @@ impl Sim {
         }
         let facts = match (certified, searched) {
             (Ok(unknown), Ok(())) => {
-                let sometimes = &mut self.watch.sometimes;
+                let sometimes = &mut self.coverage.sometimes;
                 sometimes.hit_if(unknown.happened > 0, Point::UnknownHappened);
                 sometimes.hit_if(unknown.never > 0, Point::UnknownNeverHappened);
                 return Ok(());
             }
             (Ok(_), Err(found)) => format!("{found}; but the log explains every operation"),
-            (Err(facts), Ok(())) => format!("{facts}; but each key alone could be in order"),
+            (Err(facts), Ok(())) => format!("{facts}; but each key on its own is linearizable"),
             (Err(facts), Err(found)) => format!("{facts}; {found}"),
         };
         Err(Broken { property: Property::Linearizability, facts })
     }
 
-    /// One leader, followed by every member that is left; every log the same, committed, applied and
-    /// durable; no change of the members under way, and nobody left who waits to vote.
+    /// Returns whether the cluster has converged: all members that are not abandoned follow one
+    /// leader and have the same log, fully durable, committed and applied; no membership change is
+    /// in progress; and no learner awaits promotion.
     pub(super) fn has_converged(&self) -> bool {
         let Some(leader) = self.leader() else { return false };
         let configuration = leader.raft().configuration();
@@ -148,38 +150,40 @@ impl Sim {
             let (raft, log): (_, &Log) = (replica.raft(), replica.raft().log());
             (raft.term(), raft.leader(), log.last(), raft.commit_index(), replica.applied_index())
         };
-        let is_quiet = |replica: &Replica| {
+        let is_idle = |replica: &Replica| {
             let (raft, last) = (replica.raft(), replica.raft().log().last_index());
             !raft.is_loading() && raft.log().durable() == last && replica.applied_index() == last
         };
         let is_settled = |member: &Member| {
             let node = &self.nodes[member.id.0 as usize - 1];
-            let waits = configuration.learners.get(&member.id).is_some_and(|g| *g != Goal::Stay);
+            let awaits_promotion =
+                configuration.learners.get(&member.id).is_some_and(|g| *g != Goal::Stay);
             node.abandoned
                 || (member.incarnation == node.life()
-                    && !waits
-                    && node.replica().is_some_and(|o| is_quiet(o) && state(o) == state(leader)))
+                    && !awaits_promotion
+                    && node.replica().is_some_and(|o| is_idle(o) && state(o) == state(leader)))
         };
         !configuration.is_joint() && configuration.members.values().all(is_settled)
     }
 
-    /// The leader, if there is one.
+    /// Returns the current leader, if any.
     pub(super) fn leader(&self) -> Option<&Replica> {
-        // One that nobody looks after may believe that it leads for a while.
-        let is_well = |place: &usize| !self.nodes[*place].abandoned && self.is_leader(*place);
-        let leader = (0..self.nodes.len()).find(is_well);
-        leader.and_then(|place| self.nodes[place].replica())
+        // An abandoned node may still believe for a while that it is the leader.
+        let is_leader = |index: &usize| !self.nodes[*index].abandoned && self.is_leader(*index);
+        let leader = (0..self.nodes.len()).find(is_leader);
+        leader.and_then(|index| self.nodes[index].replica())
     }
 
-    /// How each node that is up is, in words.
-    pub(super) fn states(&self) -> String {
-        let mut states = String::new();
+    /// Describes the state of every running node, for failure messages.
+    pub(super) fn describe_nodes(&self) -> String {
+        let mut describe_nodes = String::new();
         for node in &self.nodes {
             let Some(replica) = node.replica() else { continue };
             let (raft, last) = (replica.raft(), replica.raft().log().last());
             let _ = write!(
-                states,
-                " node {} of life {} is {} of term {}, log to {last}, durable {}, commit {}, applied {}, {};",
+                describe_nodes,
+                " node {} (incarnation {}) is {} in term {}, last entry {last}, durable {}, \
+                 commit {}, applied {}, {};",
                 node.id,
                 node.life(),
                 raft.role_name(),
@@ -190,7 +194,7 @@ impl Sim {
                 raft.configuration()
             );
         }
-        states
+        describe_nodes
     }
 }
 
@@ -202,8 +206,9 @@ mod tests {
     use raft_core::kv::command::Item;
     use raft_core::request::{Reply, Response};
 
-    /// A cluster whose client 0 waits for an answer to what a command has made it ask, by this ticket.
-    fn asked(command: Command) -> (Sim, Ticket) {
+    /// Returns a cluster in which the scripted client has sent the request for `command`, and its
+    /// ticket.
+    fn with_request_in_flight(command: Command) -> (Sim, Ticket) {
         let mut sim = Sim::new(Options::playground(1, 1));
         sim.command(command);
         loop {
@@ -223,43 +228,43 @@ mod tests {
     }
 
     #[test]
-    fn a_history_of_two_stores_is_reported() {
+    fn read_of_an_unwritten_value_violates_linearizability() {
         let item = |value: &'static str| Item {
             key: "k".into(),
             value: Some(value.into()),
             created: Index(1),
             modified: Index(1),
         };
-        let told = |response: Response| {
-            let (mut sim, ticket) = asked(Command::Read { key: "k".into() });
-            sim.workload.answer(0, sim.now, ticket, &response).expect("it is an answer");
+        let check = |response: Response| {
+            let (mut sim, ticket) = with_request_in_flight(Command::Read { key: "k".into() });
+            sim.workload.handle_response(0, sim.now, ticket, &response).expect("valid response");
             sim.check_history().map_err(|broken| broken.property)
         };
-        assert_eq!(told(Err(Error::NotFound)), Ok(()));
-        // Nobody has ever set it.
-        assert_eq!(told(Ok(Reply::Item(item("v")))), Err(Property::Linearizability));
+        assert_eq!(check(Err(Error::NotFound)), Ok(()));
+        // The key was never written.
+        assert_eq!(check(Ok(Reply::Item(item("v")))), Err(Property::Linearizability));
     }
 
     #[test]
-    fn an_answer_that_speaks_of_a_newer_write_is_reported() {
-        let answer = |response: Response| {
-            let (mut sim, ticket) = asked(write());
-            sim.workload.answer(0, sim.now, ticket, &response)
+    fn sequence_passed_for_the_latest_write_is_reported() {
+        let outcome = |response: Response| {
+            let (mut sim, ticket) = with_request_in_flight(write());
+            sim.workload.handle_response(0, sim.now, ticket, &response)
         };
-        assert!(answer(Err(Error::SequencePassed)).is_err());
-        assert!(answer(Err(Error::OutcomeUnknown)).is_ok());
+        assert!(outcome(Err(Error::SequencePassed)).is_err());
+        assert!(outcome(Err(Error::OutcomeUnknown)).is_ok());
     }
 
     #[test]
-    fn playground_judges_its_history_after_every_answer() {
-        let judged = |existed: bool| {
-            let (mut sim, ticket) = asked(write());
+    fn playground_checks_its_history_after_every_response() {
+        let check = |existed: bool| {
+            let (mut sim, ticket) = with_request_in_flight(write());
             let reply = Reply::Written { revision: Index(2), existed, copies: None };
-            sim.workload.answer(0, sim.now, ticket, &Ok(reply)).expect("a good answer");
+            sim.workload.handle_response(0, sim.now, ticket, &Ok(reply)).expect("valid response");
             sim.check_history_so_far()
         };
-        assert!(judged(false).is_ok());
-        let broken = judged(true).expect_err("nobody wrote the key before");
+        assert!(check(false).is_ok());
+        let broken = check(true).expect_err("the key did not exist before");
         assert_eq!(broken.property, Property::Linearizability);
     }
 }

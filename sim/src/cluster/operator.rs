@@ -1,5 +1,5 @@
-//! The one who changes the members and hands leadership over. It asks whoever leads, once: a plan asks
-//! often enough.
+//! The simulated operator, who requests membership changes and leadership transfers. Each request
+//! goes to the current leader once and is never retried, since fault plans contain many of them.
 
 use crate::checker::Check;
 use crate::cluster::{Sim, address};
@@ -10,22 +10,22 @@ use raft_core::id::NodeId;
 use raft_core::raft::membership::{Change, Member, Refusal};
 use raft_core::request::{Reply, Request, Response};
 
-/// What came of the operator's questions.
+/// Results of the operator's requests.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Operator {
     pub(super) changes: u64,
     pub(super) transfers: u64,
-    /// Nodes that were told to stand for election.
-    pub(super) told: u64,
-    /// Why the leader refused what it was asked last, if it did.
-    pub(super) refusal: Option<Refusal>,
+    /// Campaigns started because a leader transferred its leadership.
+    pub(super) transfer_campaigns: u64,
+    /// Why the last request was rejected, if it was.
+    pub(super) last_rejection: Option<Refusal>,
 }
 
 impl Sim {
-    /// Asks the leader, if there is one, for what a command says. There are only so many nodes that it could
-    /// be asked to add.
-    pub(super) fn ask_leader(&mut self, command: Command) -> Check {
-        let Some(place) = (0..self.nodes.len()).find(|place| self.is_leader(*place)) else {
+    /// Sends the command's request to the leader. Does nothing if there is no leader, or if the
+    /// node to add is not part of the simulation.
+    pub(super) fn send_operator_request(&mut self, command: Command) -> Check {
+        let Some(index) = (0..self.nodes.len()).find(|index| self.is_leader(*index)) else {
             return Ok(());
         };
         let member = |id: NodeId| {
@@ -48,20 +48,35 @@ impl Sim {
         let Some(request) = request else { return Ok(()) };
         let operator = self.workload.operator();
         let ticket = self.workload.ticket(operator);
-        let to = Place::Node(self.nodes[place].id);
+        let to = Place::Node(self.nodes[index].id);
         self.send(Place::Client(operator), to, Cargo::Request { ticket, request })
     }
 
-    pub(super) fn operator_hears(&mut self, response: &Response) {
+    pub(super) fn handle_operator_response(&mut self, response: &Response) {
         match response {
             Ok(Reply::Changed(_)) => self.operator.changes += 1,
             Ok(Reply::Transferred { .. }) => self.operator.transfers += 1,
-            Err(Error::Refused { why }) => self.watch.refused(why),
+            Err(Error::Refused { why }) => self.coverage.refused(why),
             _ => {}
         }
-        self.operator.refusal = match response {
+        self.operator.last_rejection = match response {
             Err(Error::Refused { why }) => Some(*why),
             _ => None,
         };
+    }
+
+    pub(super) fn is_operator(&self, endpoint: Place) -> bool {
+        endpoint == Place::Client(self.workload.operator())
+    }
+
+    /// Returns whether an operator request may be delivered: only during the fault phase, and only
+    /// if the cluster can survive the change.
+    pub(super) fn allows_operator_request(&self, packet: &Cargo) -> bool {
+        match packet {
+            Cargo::Request { request: Request::Change { change, .. }, .. } => {
+                !self.is_recovering && self.atlas().may_change(change)
+            }
+            _ => !self.is_recovering,
+        }
     }
 }

@@ -1,6 +1,6 @@
-//! The last part of a run: the healed cluster is well, and must stay so. Nothing goes wrong any more but that
-//! one node does not hear the leader for a while, which must not cost the leader its office; nor may those
-//! who belong to the cluster no more (thesis §4.2.3).
+//! The stability phase, the last part of a run. The cluster has converged, and the only remaining
+//! fault is that one voter stops receiving from the leader for a while. Neither that voter nor
+//! removed nodes may depose the leader (thesis §4.2.3).
 
 use crate::checker::{Broken, Check, Property};
 use crate::cluster::Sim;
@@ -12,54 +12,55 @@ use raft_core::id::NodeId;
 use raft_core::time::Instant;
 use std::time::Duration;
 
-/// The calm, from when the cluster was well.
+/// Counters at the start of the stability phase, for comparison at its end.
 #[derive(Clone, Debug)]
-pub(super) struct Calm {
-    /// Elections before it.
+pub(super) struct StabilityPhase {
     elections: u64,
-    /// Nodes that had been told to stand.
-    told: u64,
-    /// Lives that had been lost.
-    lives_lost: u64,
-    /// A message has come that was longer on its way than any is now: it was sent before the healing.
-    has_heard_old_news: bool,
+    transfer_campaigns: u64,
+    incarnations_lost: u64,
+    /// A message arrived that took longer than the normal maximum delay, so it was sent during the
+    /// fault phase.
+    saw_stale_message: bool,
     until: Instant,
 }
 
 impl Sim {
-    /// The cluster is well. Where messages may take too long for anyone to tell a leader that is slow from
-    /// one that is gone, the run ends here.
-    pub(super) fn begin_calm(&mut self) -> Check {
+    /// Starts the stability phase. If the network is too slow for nodes to tell a slow leader from
+    /// a dead one, stability cannot be expected and the run ends here.
+    pub(super) fn begin_stability_phase(&mut self) -> Check {
         let is_half_connected = self.nodes.iter().any(|node| node.abandoned && node.is_up());
-        self.watch.sometimes.hit_if(is_half_connected, Point::HalfConnected);
-        if !is_prompt(&self.options) {
+        self.coverage.sometimes.hit_if(is_half_connected, Point::HalfConnected);
+        if !is_network_timely(&self.options) {
             return self.end();
         }
         let timeout = self.options.timing.election_timeout_max;
-        // Long enough for the slowest clock, and then for the leader to be heard again.
-        let (heard_again_at, until) = (self.now + timeout * 2, self.now + timeout * 3);
-        let (elections, told) = (self.counters.elections, self.operator.told);
-        let lives_lost = self.counters.lives_lost;
-        let has_heard_old_news = false;
-        self.calm = Some(Calm { elections, told, lives_lost, has_heard_old_news, until });
-        self.queue.at(until, Event::Verdict);
-        let Some((leader, deaf)) = self.who_goes_deaf() else { return Ok(()) };
-        self.watch.sometimes.hit(Point::DeafNode);
+        // Cut the link long enough for the slowest clock to time out, then allow time to reconnect.
+        let (heal_at, until) = (self.now + timeout * 2, self.now + timeout * 3);
+        self.stability = Some(StabilityPhase {
+            elections: self.counters.elections,
+            transfer_campaigns: self.operator.transfer_campaigns,
+            incarnations_lost: self.counters.lives_lost,
+            saw_stale_message: false,
+            until,
+        });
+        self.queue.at(until, Event::LivenessCheck);
+        let Some((leader, deaf)) = self.pick_link_to_cut() else { return Ok(()) };
+        self.coverage.sometimes.hit(Point::DeafNode);
         let heal = Command::Heal { from: leader, to: deaf };
-        self.queue.at(heard_again_at, Event::Command(Box::new(heal)));
-        self.carry_out(Command::Cut { from: leader, to: deaf })
+        self.queue.at(heal_at, Event::Command(Box::new(heal)));
+        self.execute(Command::Cut { from: leader, to: deaf })
     }
 
-    /// A message has arrived that was so long on its way.
-    pub(super) fn note_age(&mut self, age: Duration) {
+    /// Records that a message arrived after `age` in flight.
+    pub(super) fn record_message_age(&mut self, age: Duration) {
         let NetworkOptions { delay_min, delay_max, .. } = self.options.network;
-        if let Some(calm) = &mut self.calm {
-            calm.has_heard_old_news |= age > delay_max.max(delay_min);
+        if let Some(stability) = &mut self.stability {
+            stability.saw_stale_message |= age > delay_max.max(delay_min);
         }
     }
 
-    /// The leader, and a voter that it can do without.
-    fn who_goes_deaf(&mut self) -> Option<(NodeId, NodeId)> {
+    /// Returns the leader and a random voter that it does not need for a quorum.
+    fn pick_link_to_cut(&mut self) -> Option<(NodeId, NodeId)> {
         let leader = self.leader()?;
         let configuration = leader.raft().configuration();
         let id = leader.raft().id();
@@ -67,52 +68,59 @@ impl Sim {
             let node = &self.nodes[node.0 as usize - 1];
             node.is_up() && !node.abandoned
         };
-        let can_miss =
+        let is_dispensable =
             |deaf: NodeId| configuration.has_quorum(|voter| voter != deaf && is_up(voter));
         let voters = configuration.voters.iter().copied();
-        let deaf: Vec<NodeId> =
-            voters.filter(|voter| *voter != id && is_up(*voter) && can_miss(*voter)).collect();
+        let deaf: Vec<NodeId> = voters
+            .filter(|voter| *voter != id && is_up(*voter) && is_dispensable(*voter))
+            .collect();
         if deaf.is_empty() { None } else { Some((id, self.random.pick(&deaf))) }
     }
 
-    /// Whether the calm was one, if it is over.
-    pub(super) fn judge_calm(&mut self, calm: Calm) -> Check {
-        let Calm { elections, told, lives_lost, has_heard_old_news, until } = calm;
+    /// Checks, once the phase is over, that no election took place during it.
+    pub(super) fn check_stability(&mut self, stability: StabilityPhase) -> Check {
+        let StabilityPhase {
+            elections,
+            transfer_campaigns,
+            incarnations_lost,
+            saw_stale_message,
+            until,
+        } = stability;
         if self.now < until {
             return Ok(());
         }
-        let is_led_on = self.counters.elections == elections;
-        if is_led_on && self.has_converged() {
+        let kept_leader = self.counters.elections == elections;
+        if kept_leader && self.has_converged() {
             return self.end();
         }
-        let is_disturbed = has_heard_old_news
-            || self.operator.told > told
-            || self.counters.lives_lost > lives_lost;
-        if is_led_on || is_disturbed {
-            // A word from before the healing came late: a write is under way still, leadership was handed over,
-            // or an older copy was found to be one. Once more, and there is time enough for it again.
-            self.calm = None;
-            self.await_verdict();
-            return self.look_for_the_end();
+        let is_disturbed = saw_stale_message
+            || self.operator.transfer_campaigns > transfer_campaigns
+            || self.counters.lives_lost > incarnations_lost;
+        if kept_leader || is_disturbed {
+            // An effect of the fault phase arrived late: a write is still in flight, leadership was
+            // transferred, or a stale data directory was detected. Start a new recovery period.
+            self.stability = None;
+            self.begin_recovery_period();
+            return self.check_for_recovery();
         }
         let facts = format!(
-            "the cluster was well and nothing went wrong but that one node did not hear its leader, yet \
-             elections were held, {} in all:{}",
+            "unexpected elections ({}) in a converged cluster, although the only fault was one \
+             node not receiving from its leader:{}",
             self.counters.elections - elections,
-            self.states()
+            self.describe_nodes()
         );
         Err(Broken { property: Property::Stability, facts })
     }
 }
 
-/// Whether heartbeats reach every node, and the answers their leader, well before an election timeout has
-/// passed on the fastest clock, the leader's own being the slowest.
-fn is_prompt(options: &Options) -> bool {
+/// Returns whether a heartbeat round trip always fits in the minimum election timeout, even if the
+/// leader has the slowest clock and the follower the fastest.
+fn is_network_timely(options: &Options) -> bool {
     let Options { timing, network, .. } = options;
-    let turns = if options.part_ppm > 0 { 8 } else { 4 };
-    let ways = network.delay_max.max(network.delay_min) * 2 + options.work_max * turns;
+    let steps = if options.part_ppm > 0 { 8 } else { 4 };
+    let round_trip = network.delay_max.max(network.delay_min) * 2 + options.work_max * steps;
     let (slowest, fastest) =
         (1_000_000 - options.clock_skew_ppm, 1_000_000 + options.clock_skew_ppm);
     let heartbeat = timing.heartbeat_interval * 1_000_000 / slowest;
-    heartbeat + ways < timing.election_timeout_min * 1_000_000 / fastest
+    heartbeat + round_trip < timing.election_timeout_min * 1_000_000 / fastest
 }

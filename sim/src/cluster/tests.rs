@@ -1,4 +1,4 @@
-//! What a person's commands do, one by one.
+//! Tests of the interactive commands.
 
 use crate::faults::{Fate, RATE_PPM_MAX};
 use crate::trace::TraceEvent;
@@ -13,10 +13,10 @@ fn id(node: u64) -> NodeId {
     NodeId(node)
 }
 
-/// A cluster of three that has a leader and nothing under way but heartbeats.
-fn led() -> Sim {
+/// Returns an idle three-node cluster with a leader.
+fn with_leader() -> Sim {
     let mut sim = Sim::new(Options::playground(2, 3));
-    until(&mut sim, |sim| leader(sim).is_some());
+    run_until(&mut sim, |sim| leader(sim).is_some());
     sim.run_until(sim.now() + Duration::from_secs(3));
     sim
 }
@@ -32,21 +32,21 @@ fn follower(sim: &Sim) -> NodeId {
         .expect("three nodes")
 }
 
-fn until(sim: &mut Sim, is_so: impl Fn(&Sim) -> bool) {
+fn run_until(sim: &mut Sim, condition: impl Fn(&Sim) -> bool) {
     for _ in 0..100_000 {
-        if is_so(sim) {
+        if condition(sim) {
             return;
         }
         assert!(sim.step(), "{:?}", sim.violation());
     }
-    panic!("it has not come to that");
+    panic!("condition not reached within 100,000 events");
 }
 
-/// The next message between nodes that is sent from now on.
-fn sent(sim: &mut Sim) -> Flight {
+/// Runs until a new peer message is sent, and returns it.
+fn next_peer_message(sim: &mut Sim) -> Flight {
     let last = sim.flights().map(|flight| flight.id).max().unwrap_or_default();
     let is_new = |flight: &&Flight| flight.id > last && matches!(flight.cargo, Cargo::Peer(_));
-    until(sim, |sim| sim.flights().any(|flight| is_new(&flight)));
+    run_until(sim, |sim| sim.flights().any(|flight| is_new(&flight)));
     sim.flights().find(is_new).cloned().expect("just seen")
 }
 
@@ -58,10 +58,10 @@ fn flight(sim: &Sim, id: u64) -> Option<&Flight> {
     sim.flights().find(|flight| flight.id == id)
 }
 
-/// Whether a message is heard when its time has come.
-fn is_heard(sim: &mut Sim, message: &Flight) -> bool {
+/// Runs until the message's arrival time, and returns whether it was delivered.
+fn is_delivered(sim: &mut Sim, message: &Flight) -> bool {
     sim.keep_trace(true);
-    until(sim, |sim| sim.next_flight().is_some_and(|next| next.id == message.id));
+    run_until(sim, |sim| sim.next_flight().is_some_and(|next| next.id == message.id));
     sim.trace_mut().take();
     sim.step();
     let lines = sim.trace_mut().take();
@@ -70,69 +70,72 @@ fn is_heard(sim: &mut Sim, message: &Flight) -> bool {
 
 #[test]
 fn dropped_message_does_not_arrive() {
-    let mut sim = led();
-    let message = sent(&mut sim);
-    assert!(is_heard(&mut sim.clone(), &message));
+    let mut sim = with_leader();
+    let message = next_peer_message(&mut sim);
+    assert!(is_delivered(&mut sim.clone(), &message));
     fate(&mut sim, message.id, Fate::Drop);
-    assert!(!is_heard(&mut sim, &message));
+    assert!(!is_delivered(&mut sim, &message));
 }
 
 #[test]
-fn held_message_stays_where_it_is_until_it_is_released() {
-    let mut sim = led();
-    let message = sent(&mut sim);
+fn held_message_makes_no_progress_until_released() {
+    let mut sim = with_leader();
+    let message = next_peer_message(&mut sim);
     sim.run_until(message.sent_at + (message.arrives_at - message.sent_at) / 2);
-    let share = flight(&sim, message.id).expect("on its way").share_ppm_at(sim.now());
-    assert!((400_000..600_000).contains(&share), "{share}");
+    let progress = flight(&sim, message.id).expect("in flight").share_ppm_at(sim.now());
+    assert!((400_000..600_000).contains(&progress), "{progress}");
     fate(&mut sim, message.id, Fate::Hold);
     sim.run_until(sim.now() + Duration::from_secs(10));
     let held = flight(&sim, message.id).expect("held");
-    assert_eq!((held.held, held.share_ppm_at(sim.now())), (true, share));
+    assert_eq!((held.held, held.share_ppm_at(sim.now())), (true, progress));
     fate(&mut sim, message.id, Fate::Release);
-    let released = flight(&sim, message.id).expect("on its way again");
+    let released = flight(&sim, message.id).expect("in flight again");
     let left = message.arrives_at - message.sent_at - (message.arrives_at - message.sent_at) / 2;
-    assert_eq!((released.share_ppm_at(sim.now()), released.arrives_at), (share, sim.now() + left));
-    assert!(is_heard(&mut sim, &message));
+    assert_eq!(
+        (released.share_ppm_at(sim.now()), released.arrives_at),
+        (progress, sim.now() + left)
+    );
+    assert!(is_delivered(&mut sim, &message));
 }
 
 #[test]
-fn delayed_message_arrives_so_much_later() {
-    let mut sim = led();
-    let message = sent(&mut sim);
+fn delayed_message_arrives_later_by_the_delay() {
+    let mut sim = with_leader();
+    let message = next_peer_message(&mut sim);
     fate(&mut sim, message.id, Fate::Delay(Duration::from_secs(2)));
-    until(&mut sim, |sim| flight(sim, message.id).is_none());
+    run_until(&mut sim, |sim| flight(sim, message.id).is_none());
     assert_eq!(sim.now(), message.arrives_at + Duration::from_secs(2));
 }
 
 #[test]
-fn doubled_message_arrives_twice_and_that_of_a_client_once() {
-    let mut sim = led();
-    let message = sent(&mut sim);
+fn only_peer_messages_are_duplicated() {
+    let mut sim = with_leader();
+    let message = next_peer_message(&mut sim);
     let copies = |sim: &Sim, of: &Cargo| sim.flights().filter(|flight| flight.cargo == *of).count();
     fate(&mut sim, message.id, Fate::Duplicate);
     assert_eq!(copies(&sim, &message.cargo), 2);
     sim.command(Command::Read { key: "k".into() });
-    let asks =
+    let client_message =
         |sim: &Sim| sim.flights().find(|flight| matches!(flight.from, Place::Client(_))).cloned();
-    until(&mut sim, |sim| asks(sim).is_some());
-    let question = asks(&sim).expect("just seen");
-    fate(&mut sim, question.id, Fate::Duplicate);
-    assert_eq!(copies(&sim, &question.cargo), 1);
+    run_until(&mut sim, |sim| client_message(sim).is_some());
+    let request = client_message(&sim).expect("just seen");
+    fate(&mut sim, request.id, Fate::Duplicate);
+    assert_eq!(copies(&sim, &request.cargo), 1);
 }
 
 #[test]
 fn delivered_message_is_the_next_event() {
-    let mut sim = led();
-    let message = sent(&mut sim);
+    let mut sim = with_leader();
+    let message = next_peer_message(&mut sim);
     fate(&mut sim, message.id, Fate::Deliver);
     let now = sim.now();
-    until(&mut sim, |sim| flight(sim, message.id).is_none());
+    run_until(&mut sim, |sim| flight(sim, message.id).is_none());
     assert_eq!(sim.now(), now);
 }
 
 #[test]
-fn fate_of_a_message_that_is_gone_is_no_matter() {
-    let mut sim = led();
+fn action_on_an_unknown_message_is_ignored() {
+    let mut sim = with_leader();
     let mut same = sim.clone();
     let fates = [Fate::Drop, Fate::Hold, Fate::Release, Fate::Duplicate, Fate::Deliver];
     fates.into_iter().for_each(|what| fate(&mut sim, u64::MAX, what));
@@ -140,9 +143,9 @@ fn fate_of_a_message_that_is_gone_is_no_matter() {
 }
 
 #[test]
-fn slow_link_and_lossy_link_are_so_in_their_direction_only() {
-    let mut sim = led();
-    let (leader, other) = (leader(&sim).expect("led"), follower(&sim));
+fn slow_and_lossy_links_affect_one_direction_only() {
+    let mut sim = with_leader();
+    let (leader, other) = (leader(&sim).expect("a leader"), follower(&sim));
     let by = Duration::from_secs(1);
     sim.command(Command::SlowLink { from: leader, to: other, by });
     sim.command(Command::LossyLink { from: other, to: leader, ppm: 1_000_000 });
@@ -153,15 +156,15 @@ fn slow_link_and_lossy_link_are_so_in_their_direction_only() {
     for _ in 0..2_000 {
         sim.step();
         for flight in sim.flights().filter(|flight| flight.id > last) {
-            let takes = flight.arrives_at - flight.sent_at;
+            let latency = flight.arrives_at - flight.sent_at;
             if (flight.from, flight.to) == there {
-                assert!(takes > by && !flight.lost);
+                assert!(latency > by && !flight.lost);
                 seen[0] += 1;
             } else if (flight.from, flight.to) == back {
-                assert!(takes < by && flight.lost);
+                assert!(latency < by && flight.lost);
                 seen[1] += 1;
             } else {
-                assert!(takes < by && !flight.lost);
+                assert!(latency < by && !flight.lost);
             }
         }
     }
@@ -173,12 +176,12 @@ fn slow_link_and_lossy_link_are_so_in_their_direction_only() {
 
 #[test]
 fn all_messages_take_longer_until_all_links_are_healed() {
-    let mut sim = led();
+    let mut sim = with_leader();
     let by = Duration::from_secs(1);
     sim.command(Command::Slow(by));
     assert_eq!(sim.trouble_of_all(), (by, 0));
     let last = sim.flights().map(|flight| flight.id).max().unwrap_or_default();
-    until(&mut sim, |sim| sim.flights().filter(|flight| flight.id > last).count() > 1);
+    run_until(&mut sim, |sim| sim.flights().filter(|flight| flight.id > last).count() > 1);
     let sent = sim.flights().filter(|flight| flight.id > last);
     assert!(sent.into_iter().all(|flight| flight.arrives_at - flight.sent_at > by));
     sim.command(Command::HealAll);
@@ -186,44 +189,46 @@ fn all_messages_take_longer_until_all_links_are_healed() {
 }
 
 #[test]
-fn fired_timer_is_a_candidacy_at_once() {
-    let mut sim = led();
+fn fired_timer_starts_a_campaign_immediately() {
+    let mut sim = with_leader();
     let other = follower(&sim);
     sim.command(Command::FireTimer(other));
-    let (now, stands) = (sim.now(), |sim: &Sim| {
+    let (now, campaigns) = (sim.now(), |sim: &Sim| {
         let node = sim.nodes().find(|node| node.id() == other);
         node.and_then(|node| node.replica())
             .is_some_and(|replica| replica.raft().role_name() != RoleName::Follower)
     });
-    until(&mut sim, stands);
+    run_until(&mut sim, campaigns);
     assert_eq!(sim.now(), now);
-    // The leader has no such timer.
-    let mut sim = led();
-    let leads = leader(&sim).expect("led");
-    sim.command(Command::FireTimer(leads));
+    // A leader has no election timer.
+    let mut sim = with_leader();
+    let old_leader = leader(&sim).expect("a leader");
+    sim.command(Command::FireTimer(old_leader));
     sim.run_until(sim.now() + Duration::from_secs(5));
-    assert_eq!(leader(&sim), Some(leads));
+    assert_eq!(leader(&sim), Some(old_leader));
 }
 
 #[test]
-fn clock_that_is_set_fast_runs_out_early() {
-    let due = |rate_ppm: u32| {
-        let mut sim = led();
-        let (leads, other) = (leader(&sim).expect("led"), follower(&sim));
+fn fast_clock_times_out_early() {
+    let time_to_campaign = |rate_ppm: u32| {
+        let mut sim = with_leader();
+        let (old_leader, other) = (leader(&sim).expect("a leader"), follower(&sim));
         sim.command(Command::SetClock { node: other, rate_ppm });
-        sim.command(Command::Crash(leads));
-        let (begin, third) =
-            (sim.now(), sim.nodes().map(|node| node.id()).find(|id| *id != leads && *id != other));
+        sim.command(Command::Crash(old_leader));
+        let (begin, third) = (
+            sim.now(),
+            sim.nodes().map(|node| node.id()).find(|id| *id != old_leader && *id != other),
+        );
         sim.command(Command::Pause(third.expect("three nodes")));
-        until(&mut sim, |sim| {
+        run_until(&mut sim, |sim| {
             let node = sim.nodes().find(|node| node.id() == other).and_then(|node| node.replica());
             node.is_some_and(|replica| replica.raft().role_name() != RoleName::Follower)
         });
         sim.now() - begin
     };
-    let (usual, fast) = (due(1_000_000), due(4_000_000));
+    let (usual, fast) = (time_to_campaign(1_000_000), time_to_campaign(4_000_000));
     assert!(fast < usual / 3 && fast > usual / 5, "{fast:?} instead of {usual:?}");
-    let mut sim = led();
+    let mut sim = with_leader();
     sim.command(Command::SetClock { node: id(1), rate_ppm: u32::MAX });
     assert_eq!(sim.nodes().next().map(|node| node.clock_rate_ppm()), Some(u64::from(RATE_PPM_MAX)));
     sim.command(Command::EndFaults);
@@ -231,20 +236,20 @@ fn clock_that_is_set_fast_runs_out_early() {
 }
 
 #[test]
-fn snapshot_is_taken_when_it_is_asked_for() {
-    let mut sim = led();
+fn snapshot_is_taken_on_request() {
+    let mut sim = with_leader();
     let node = follower(&sim);
     assert_eq!(sim.counters().snapshots_taken, 0);
     sim.command(Command::Snapshot(node));
     assert_eq!(sim.counters().snapshots_taken, 1);
-    // There is nothing new to keep.
+    // Nothing was applied since the last snapshot.
     sim.command(Command::Snapshot(node));
     assert_eq!(sim.counters().snapshots_taken, 1);
 }
 
 #[test]
-fn client_writes_on_a_condition_and_deletes() {
-    let mut sim = led();
+fn scripted_client_writes_conditionally_and_deletes() {
+    let mut sim = with_leader();
     let (key, value) = (|| "k".into(), |value: &'static str| value.into());
     let write = |text, condition| Command::WriteIf { key: key(), value: value(text), condition };
     sim.command(write("1", Condition::Absent));
@@ -254,7 +259,7 @@ fn client_writes_on_a_condition_and_deletes() {
     sim.command(Command::Read { key: key() });
     let done =
         |sim: &Sim| sim.history().iter().filter(|operation| operation.returned.is_some()).count();
-    until(&mut sim, |sim| done(sim) == 5);
+    run_until(&mut sim, |sim| done(sim) == 5);
     let results: Vec<String> =
         sim.history().iter().map(|operation| format!("{:?}", operation.result)).collect();
     for (result, begins) in
@@ -265,18 +270,18 @@ fn client_writes_on_a_condition_and_deletes() {
 }
 
 #[test]
-fn client_asks_whom_it_was_told_first_and_another_where_that_one_is_down() {
+fn scripted_client_uses_the_preferred_node_unless_it_is_down() {
     let read = |sim: &mut Sim| {
         sim.command(Command::Read { key: "k".into() });
-        let asked = |sim: &Sim| sim.asking().and_then(|asking| asking.node);
-        until(sim, |sim| asked(sim).is_some());
-        let first = asked(sim);
-        until(sim, |sim| sim.asking().is_none());
+        let target = |sim: &Sim| sim.asking().and_then(|asking| asking.node);
+        run_until(sim, |sim| target(sim).is_some());
+        let first = target(sim);
+        run_until(sim, |sim| sim.asking().is_none());
         first
     };
-    let led = led();
-    for node in led.nodes().filter(|node| node.is_up()).map(|node| node.id()) {
-        let mut sim = led.clone();
+    let cluster = with_leader();
+    for node in cluster.nodes().filter(|node| node.is_up()).map(|node| node.id()) {
+        let mut sim = cluster.clone();
         sim.command(Command::AskFirst(Some(node)));
         assert_eq!(read(&mut sim), Some(node));
         sim.command(Command::Crash(node));
@@ -285,8 +290,8 @@ fn client_asks_whom_it_was_told_first_and_another_where_that_one_is_down() {
 }
 
 #[test]
-fn node_that_waits_to_be_added_runs_once_it_is_started_and_becomes_a_voter() {
-    let mut sim = led();
+fn started_spare_can_be_added_as_a_voter() {
+    let mut sim = with_leader();
     let spare = id(4);
     let node = |sim: &Sim| {
         sim.nodes().find(|node| node.id() == spare).map(|node| (node.has_started(), node.is_up()))
@@ -296,11 +301,11 @@ fn node_that_waits_to_be_added_runs_once_it_is_started_and_becomes_a_voter() {
     assert_eq!(node(&sim), Some((false, false)));
     sim.command(Command::Restart(spare));
     sim.command(Command::Add { node: spare, goal: Goal::Vote });
-    until(&mut sim, |sim| {
-        let leads = sim.nodes().find(|node| node.leads()).and_then(|node| node.replica());
-        leads.is_some_and(|replica| replica.raft().configuration().is_voter(spare))
+    run_until(&mut sim, |sim| {
+        let leader = sim.nodes().find(|node| node.leads()).and_then(|node| node.replica());
+        leader.is_some_and(|replica| replica.raft().configuration().is_voter(spare))
     });
-    // Nobody knows this one.
+    // Adding a node that does not exist is ignored.
     sim.command(Command::Add { node: id(77), goal: Goal::Vote });
     sim.run_until(sim.now() + Duration::from_secs(5));
     assert_eq!(sim.violation(), None);

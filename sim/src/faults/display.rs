@@ -1,7 +1,7 @@
-//! Commands as words.
+//! Human-readable descriptions of commands.
 
-use crate::faults::{Command, Damage, Fate};
 use crate::display::{OnlyIf, Short};
+use crate::faults::{Command, Damage, Fate};
 use raft_core::raft::membership::Goal;
 use raft_core::time::micros;
 use std::fmt;
@@ -35,32 +35,32 @@ impl fmt::Display for Command {
             Self::IsolateLeader => write!(f, "isolate the leader"),
             Self::DeafenLeader => write!(f, "cut all links to the leader"),
             Self::HealAll => write!(f, "heal all links"),
-            Self::Lose(Some(ppm)) => write!(f, "lose {ppm} messages in a million"),
-            Self::Lose(None) => write!(f, "lose messages as usual"),
+            Self::Lose(Some(ppm)) => write!(f, "drop {ppm} messages per million"),
+            Self::Lose(None) => write!(f, "reset the message loss rate"),
             Self::Slow(by) => write!(f, "delay all messages by {} us", micros(*by)),
             Self::SlowDisk { node, sync: Some(sync) } => {
-                write!(f, "slow the disk of node {node} to {} us a sync", micros(*sync))
+                write!(f, "slow the disk of node {node} to {} us per fsync", micros(*sync))
             }
-            Self::SlowDisk { node, sync: None } => write!(f, "mend the disk of node {node}"),
+            Self::SlowDisk { node, sync: None } => write!(f, "reset the disk speed of node {node}"),
             Self::FullDisk { node, is_full: true } => write!(f, "fill the disk of node {node}"),
             Self::FullDisk { node, is_full: false } => {
-                write!(f, "make room on the disk of node {node}")
+                write!(f, "free space on the disk of node {node}")
             }
-            Self::ReplayMessages => write!(f, "let old messages arrive once more"),
-            Self::FailSync(node) => write!(f, "let the next sync of node {node} fail"),
+            Self::ReplayMessages => write!(f, "redeliver old messages"),
+            Self::FailSync(node) => write!(f, "fail the next fsync of node {node}"),
             Self::Wipe(node) => write!(f, "wipe node {node}"),
-            Self::Damage { node, damage, place } => {
+            Self::Damage { node, damage, selector } => {
                 let what = match damage {
                     Damage::FlipBit => "flip a bit",
                     Damage::ZeroSector => "zero a sector",
-                    Damage::StaleSector => "put an old sector",
+                    Damage::StaleSector => "revert a sector",
                     Damage::Truncate => "truncate a file",
-                    Damage::Vanish => "lose a file",
+                    Damage::Vanish => "delete a file",
                 };
-                write!(f, "{what} on the disk of node {node} (place {place})")
+                write!(f, "{what} on the disk of node {node} (selector {selector})")
             }
-            Self::Copy(node) => write!(f, "copy the disk of node {node}"),
-            Self::PutBack(node) => write!(f, "put back the copy of the disk of node {node}"),
+            Self::Copy(node) => write!(f, "back up the disk of node {node}"),
+            Self::PutBack(node) => write!(f, "restore the backup of node {node}"),
             Self::Add { node, goal: Goal::Stay } => write!(f, "add node {node} as a learner"),
             Self::Add { node, .. } => write!(f, "add node {node}"),
             Self::Promote(node) => write!(f, "promote node {node}"),
@@ -85,7 +85,7 @@ impl fmt::Display for Command {
             Self::SetClock { node, rate_ppm } => {
                 write!(
                     f,
-                    "let the clock of node {node} run at {}.{:02} times the speed",
+                    "run the clock of node {node} at {}.{:02} times normal speed",
                     rate_ppm / 1_000_000,
                     rate_ppm % 1_000_000 / 10_000
                 )
@@ -96,7 +96,7 @@ impl fmt::Display for Command {
                 write!(f, "delay {from}->{to} by {} us", micros(*by))
             }
             Self::LossyLink { from, to, ppm } => {
-                write!(f, "lose {ppm} in a million of {from}->{to}")
+                write!(f, "drop {ppm} messages per million on {from}->{to}")
             }
             Self::Message { id, fate: Fate::Drop } => write!(f, "drop message {id}"),
             Self::Message { id, fate: Fate::Hold } => write!(f, "hold message {id}"),
@@ -104,7 +104,7 @@ impl fmt::Display for Command {
             Self::Message { id, fate: Fate::Delay(by) } => {
                 write!(f, "delay message {id} by {} us", micros(*by))
             }
-            Self::Message { id, fate: Fate::Duplicate } => write!(f, "double message {id}"),
+            Self::Message { id, fate: Fate::Duplicate } => write!(f, "duplicate message {id}"),
             Self::Message { id, fate: Fate::Deliver } => write!(f, "deliver message {id} now"),
             Self::EndFaults => write!(f, "end all faults"),
         }

@@ -1,4 +1,4 @@
-//! What goes wrong in a run, drawn from its seed.
+//! Generates a run's fault schedule from its seed.
 
 use crate::faults::{Command, Damage};
 use crate::options::{Fault, Options};
@@ -9,17 +9,17 @@ use raft_core::time::Instant;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Most rounds of a restart storm.
+/// Maximum number of rounds in a restart storm.
 const STORM_ROUNDS_MAX: u64 = 8;
 
-/// What goes wrong in a run, from beginning to end: each fault with what ends it, and the end of all.
+/// Returns the run's commands, unsorted: each fault, the command that heals it, and `EndFaults`.
 pub(crate) fn plan(options: &Options) -> Vec<(Instant, Command)> {
     let Some(faults) = &options.faults else { return Vec::new() };
     let random = &mut Random::new(options.seed, Purpose::Faults);
     let end = Instant(0) + faults.lasting;
     let mut plan = Vec::new();
     if random.chance(faults.abandon_ppm) {
-        plan.push((end, Command::Abandon(some_minority(options, random))));
+        plan.push((end, Command::Abandon(pick_abandoned(options, random))));
     }
     plan.push((end, Command::EndFaults));
     let weights = faults.weights.map(u64::from);
@@ -35,25 +35,25 @@ pub(crate) fn plan(options: &Options) -> Vec<(Instant, Command)> {
         if weight == 0 || begin >= end {
             return plan;
         }
-        let kind = draw(&weights, random.below(weight));
+        let kind = weighted_choice(&weights, random.below(weight));
         let ends_at = begin + random.duration(Duration::ZERO, faults.duration_max);
         if let Fault::Storm = kind {
             storm(options, random, begin, ends_at.min(end), &mut plan);
             continue;
         }
-        let (first, last) = fault(options, random, kind);
-        plan.push((begin, first));
-        plan.push((ends_at, last));
+        let (inject, heal) = fault(options, random, kind);
+        plan.push((begin, inject));
+        plan.push((ends_at, heal));
     }
 }
 
-/// Every node, also those that wait to be added.
+/// Returns all node IDs, including spares.
 fn nodes(options: &Options) -> impl Iterator<Item = NodeId> {
     (1..=options.nodes + options.spares).map(NodeId)
 }
 
-/// The fault that the `number`-th unit of weight falls on.
-fn draw(weights: &[u64], mut number: u64) -> Fault {
+/// Weighted choice: maps `number`, which is below the sum of the weights, to a fault.
+fn weighted_choice(weights: &[u64], mut number: u64) -> Fault {
     for (weight, kind) in weights.iter().zip(Fault::ALL) {
         match number.checked_sub(*weight) {
             Some(rest) => number = rest,
@@ -63,17 +63,17 @@ fn draw(weights: &[u64], mut number: u64) -> Fault {
     unreachable!("the number is below the sum of the weights")
 }
 
-/// Nodes that can stay down for ever: fewer than half of the founders, and any of those that wait.
-fn some_minority(options: &Options, random: &mut Random) -> BTreeSet<NodeId> {
+/// Picks nodes to fail permanently: a minority of the initial members, and any number of spares.
+fn pick_abandoned(options: &Options, random: &mut Random) -> BTreeSet<NodeId> {
     let spares = nodes(options).filter(|node| node.0 > options.nodes);
-    let mut some: BTreeSet<NodeId> = spares.filter(|_| random.chance(300_000)).collect();
+    let mut abandoned: BTreeSet<NodeId> = spares.filter(|_| random.chance(300_000)).collect();
     for _ in 0..random.between(0, options.nodes.div_ceil(2) - 1) {
-        some.insert(NodeId(random.between(1, options.nodes)));
+        abandoned.insert(NodeId(random.between(1, options.nodes)));
     }
-    some
+    abandoned
 }
 
-/// A fault and what ends it.
+/// Returns the commands that start and end a fault of this kind.
 fn fault(options: &Options, random: &mut Random, kind: Fault) -> (Command, Command) {
     let all = options.nodes + options.spares;
     let node = NodeId(random.between(1, all));
@@ -116,24 +116,24 @@ fn fault(options: &Options, random: &mut Random, kind: Fault) -> (Command, Comma
                 Damage::Truncate,
                 Damage::Vanish,
             ];
-            let place = random.below(1 << 32) as u32;
-            let damage = Command::Damage { node, damage: random.pick(&kinds), place };
+            let selector = random.below(1 << 32) as u32;
+            let damage = Command::Damage { node, damage: random.pick(&kinds), selector };
             (damage, Command::Restart(node))
         }
         Fault::PutBack if random.chance(500_000) => (Command::Copy(node), Command::PutBack(node)),
         Fault::PutBack => (Command::PutBack(node), Command::Copy(node)),
-        Fault::Members if random.chance(500_000) => change(random, node, other),
-        // Founders are members at first, and the others are not.
+        Fault::Members if random.chance(500_000) => membership_change(random, node, other),
+        // Pair an initial member with a spare, which makes the change more likely to be valid.
         Fault::Members => {
-            let founder = NodeId(random.between(1, options.nodes));
+            let member = NodeId(random.between(1, options.nodes));
             let other = NodeId(random.between(options.nodes + u64::from(options.spares > 0), all));
-            change(random, founder, other)
+            membership_change(random, member, other)
         }
         Fault::Transfer => (Command::Transfer(Some(node)), Command::Transfer(None)),
     }
 }
 
-/// Nodes crash and start, again and again: all at once, or one after the other.
+/// Plans a restart storm: repeated crashes and restarts, of all nodes at once or one at a time.
 fn storm(
     options: &Options,
     random: &mut Random,
@@ -141,36 +141,36 @@ fn storm(
     end: Instant,
     plan: &mut Vec<(Instant, Command)>,
 ) {
-    let in_phase = random.chance(500_000);
+    let all_at_once = random.chance(500_000);
     let rounds = random.between(2, STORM_ROUNDS_MAX);
     let step = (end - begin) / (2 * rounds as u32);
     let mut at = begin;
     for _ in 0..rounds {
         let node = NodeId(random.between(1, options.nodes + options.spares));
-        plan.push((at, if in_phase { Command::CrashAll } else { Command::Crash(node) }));
+        plan.push((at, if all_at_once { Command::CrashAll } else { Command::Crash(node) }));
         plan.push((at + step, Command::RestartAll));
         at = at + step * 2;
     }
 }
 
-/// Links that are cut so that nodes see different parts of the cluster.
+/// Returns the links to cut for a partial partition, in which connectivity is not transitive.
 fn mesh(options: &Options, random: &mut Random, hub: NodeId) -> BTreeSet<(NodeId, NodeId)> {
     let all: Vec<NodeId> = nodes(options).collect();
     let shape = random.below(4);
     let sides: Vec<bool> = all.iter().map(|_| random.chance(500_000)).collect();
-    let dense = random.pick(&[200_000, 500_000, 800_000]);
+    let cut_ppm = random.pick(&[200_000, 500_000, 800_000]);
     let mut links = BTreeSet::new();
-    for (place, one) in all.iter().enumerate() {
-        for (other_place, other) in all.iter().enumerate().skip(place + 1) {
+    for (index, one) in all.iter().enumerate() {
+        for (other_index, other) in all.iter().enumerate().skip(index + 1) {
             let is_cut = match shape {
-                // Two sides, and one node that both see.
-                0 => *one != hub && *other != hub && sides[place] != sides[other_place],
-                // One node that all see, and nobody sees another.
+                // Bridge: two sides that are connected only through the hub.
+                0 => *one != hub && *other != hub && sides[index] != sides[other_index],
+                // Star: nodes are connected only to the hub.
                 1 => *one != hub && *other != hub,
-                // A ring: each sees its two neighbours.
-                2 => other_place - place != 1 && other_place - place != all.len() - 1,
-                // Anything.
-                _ => random.chance(dense),
+                // Ring: nodes are connected only to their two neighbours.
+                2 => other_index - index != 1 && other_index - index != all.len() - 1,
+                // Random graph.
+                _ => random.chance(cut_ppm),
             };
             if is_cut {
                 links.insert((*one, *other));
@@ -180,8 +180,8 @@ fn mesh(options: &Options, random: &mut Random, hub: NodeId) -> BTreeSet<(NodeId
     links
 }
 
-/// A change of the members, and what may undo it.
-fn change(random: &mut Random, node: NodeId, other: NodeId) -> (Command, Command) {
+/// Returns a membership change and a follow-up change, which usually reverts it.
+fn membership_change(random: &mut Random, node: NodeId, other: NodeId) -> (Command, Command) {
     let goal = random.pick(&[Goal::Vote, Goal::Vote, Goal::Stay]);
     match random.below(4) {
         0 => (Command::Add { node, goal }, Command::Remove(node)),

@@ -6,8 +6,8 @@ use crate::wording::Worded;
 use raft_core::kv::command::Command;
 use raft_core::raft::message::Payload;
 use raft_sim::Asking;
-use raft_sim::linearizability::{Call, Operation, Outcome};
 use raft_sim::display::Short;
+use raft_sim::linearizability::{Call, Operation, Outcome};
 
 /// The most client requests shown.
 const REQUESTS_MAX: usize = 12;
