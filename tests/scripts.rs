@@ -1,72 +1,95 @@
-//! Golden scripts: Raft in the paper's order, one claim a file, in `scripts/`.
+//! Golden scripts: one claim about the protocol per file, grouped by topic in `scripts/`.
 //!
-//! A script is commands and, indented below each, what came of it. It runs a cluster of real replicas in
-//! which nothing happens that is not commanded, and fails if the trace is not the one in the file. Every
-//! script is a test of its own name: `cargo test -p raft-tests --test scripts 04-commit`. To change a trace
-//! on purpose:
+//! A script is a list of commands, each followed by its expected output (the indented lines). It
+//! drives a cluster of real replicas step by step: no timer fires and no message arrives unless a
+//! command causes it. The test fails if the output differs from the file.
+//!
+//! Each script is a test named after its path, so `cargo test -p raft-tests --test scripts
+//! 04-commit` runs one topic. To regenerate the expected output:
 //!
 //! ```text
 //! RAFT_REWRITE=1 cargo test -p raft-tests --test scripts
 //! ```
 //!
-//! and then *read* the difference: a claim is lost as easily as it is updated.
+//! Always review the diff: regenerating accepts a regression as readily as a fix.
 //!
-//! The runner is our own, and `libtest-mimic` shows each file as a test; it brings one crate that is not in
-//! the tree anyway. The `goldenscript` crate would bring sixteen for the same two hundred lines.
+//! The runner is hand-written on top of `libtest-mimic`, which adds one transitive dependency. The
+//! `goldenscript` crate would add 16.
 //!
 //! # Commands
 //!
 //! ```text
-//! cluster nodes=3 leader=1   a new cluster; with leader=, elected already. Limits by name: sessions_max=2,
-//!                            request_timeout=500ms, lease=10, gathering=8ms (none gather if not said).
-//!                            `strangers` if no life is known at first
-//! node 1 log=1,1,4 term=5    a node that starts with this log (the terms of its entries), term, vote=2
+//! Setup
+//!   cluster nodes=3 leader=1     creates a cluster; `leader=` also elects that node. Options:
+//!     sessions_max=2             overrides a field of `Limits` (see `Args::limits`)
+//!     request_timeout=500ms      overrides the request timeout
+//!     batch_delay=8ms            enables batching of entries for lagging followers
+//!     read_lease_drift=10        enables read leases, assuming this clock drift in percent
+//!     bootstrap                  nodes start without knowing each other's incarnations
+//!     no_duplicates              nodes assume that the network never duplicates messages
+//!   node 1 log=1,1,4 term=5      sets the initial log (entry terms), term and vote (`vote=2`)
 //!
-//! timeout 1                  its election timeout passes      heartbeat 1   its heartbeat is due
-//! time 100ms                 the clock goes on, all asleep    wake 1        it looks at the clock
-//! deadline 1                 when it wants to be woken
+//! Time
+//!   timeout 1                    advances to the node's election timeout and wakes it
+//!   heartbeat 1                  advances to the leader's next deadline and wakes it
+//!   time 100ms                   advances the clock without waking any node
+//!   wake 1                       wakes the node at the current time
 //!
-//! deliver 1->2 n=1           messages in flight arrive: of a link (1->2, 1->, ->2), or all; the first n
-//! stabilize                  they arrive, and so do the answers, until all is quiet
-//! drop  duplicate            they are lost; they arrive twice
-//! hold  release              they are late, and then on their way again
-//! partition 1 2 | 3   heal   no message passes the bar, also not one sent before; all do again
-//! messages                   what is in flight
+//! Network (messages are selected by link, `1->2`, `1->` or `->2`; the default is all links)
+//!   deliver 1->2 n=1             delivers in-flight messages, at most the first `n`
+//!   drop, duplicate              drops or duplicates in-flight messages
+//!   hold, release                delays messages; puts delayed messages back in flight
+//!   stabilize                    delivers messages until none is in flight
+//!   partition 1 2 | 3            cuts the links across the bar, for in-flight messages too
+//!   heal                         restores all links
 //!
-//! disk 1 manual              writes wait for `sync`; as `auto`, they finish at once
-//! sync 1 n=1                 the disk has finished all its writes, or the oldest n
-//! sync 1 unreported          the same, but the node has not heard of it
-//! crash 1   restart 1        loses memory and unsynced writes; starts on what is left
-//! restart 1 unloaded         the same, but it has yet to read the state that its snapshot holds
-//! load 1                     it has read it
-//! disk 1 full   disk 1 free  it has no room for entries; it has again
-//! wipe 1   damage 1          a node that is down loses all: it starts anew as if at the founding; as one
-//!                            that noticed, and waits
-//! copy 1   back 1            its disk is copied; the copy is put back
-//! join 4                     a new node starts and waits to be added
-//! freed 1                    how many entries it has left to its driver to free
+//! Disks and processes
+//!   disk 1 manual, disk 1 auto   writes wait for `sync`; writes complete at once (the default)
+//!   disk 1 full, disk 1 free     reports that the disk is full, or has free space again
+//!   sync 1 n=1                   completes all pending writes, or the oldest `n`
+//!   sync 1 unreported            completes them without notifying the node
+//!   crash 1                      stops the node, which loses its memory and unsynced writes
+//!   restart 1                    starts the node from its disk
+//!   restart 1 unloaded, load 1   starts the node without loading its snapshot; loads it
+//!   wipe 1                       erases a stopped node's disk; it restarts as if bootstrapping
+//!   corrupt 1                    like `wipe`, but the node detects the loss and waits to rejoin
+//!   backup 1, restore 1          copies the disk; puts the copy back into the stopped node
+//!   join 4                       starts a new node that waits to be added
 //!
-//! set 1 x 5 if=absent session=7#1 opened=0 copies=true
-//!                            asks node 1; the rest is optional: if=value:5, if=revision:3; client#sequence
-//! set 1 x 5 times=1000       a long value
-//! delete 1 x   get 1 x   get 1 x local   list 1 prefix limit=2 after=x
+//! Client requests (the first argument is the node that receives the request)
+//!   set 1 x 5, delete 1 x        writes. Options:
+//!     if=absent                  a condition; also `if=value:5` and `if=revision:3`
+//!     session=7#1 opened=0       client#sequence, and the index at which the session opened
+//!     replicas=true              reports how many replicas have the write
+//!     times=1000                 repeats the value (`set` only)
+//!   get 1 x, get 1 x local       a linearizable read; a local read
+//!   list 1 prefix limit=2 after=x
+//!   add 1 4, add 1 4 learner     adds node 4, to be promoted automatically or to stay a
+//!                                learner. Defaults: `at=n4:8000 incarnation=4`
+//!   promote 1 4, remove 1 3, replace 1 3 4
+//!                                the other membership changes; all accept a final `dry_run`
+//!   transfer 1 2                 transfers leadership; the target is optional
 //!
-//! add 1 4 stay   promote 1 4   remove 1 3   replace 1 3 4   (dry)
-//!                            asks node 1 to change the members; or only what would be. What is added is
-//!                            at=n4:8000 and in its first life, life=4, if nothing else is said
-//! transfer 1 2               asks node 1 to hand leadership over
+//! Inspection (of the listed nodes, or of all)
+//!   status                       role, term, leader and indexes
+//!   logs                         entry terms as in Figure 7: `|` is the commit index, `(2)` is
+//!                                not yet durable, `[5]` is compacted up to index 5
+//!   log, store, members          the entries; the keys; the configuration
+//!   incarnations                 the admitted incarnations as id:incarnation. A node's first
+//!                                incarnation equals its id, and each data loss adds 100
+//!   deadline                     time until the node must be woken
+//!   freed 1                      number of entries that the node has given its driver to free
+//!   messages                     all in-flight messages (takes no nodes)
 //!
-//! status   logs   log 1   store 1   members 1   lives 1
-//!                            roles; logs as in Figure 7, `|` the commit index, `( )` not on disk, `[5]`
-//!                            compacted up to 5; entries; keys; who belongs to the cluster; which lives of
-//!                            them are admitted, `3:103` the one after the first. Of these nodes, or of all
-//!
-//! a; b                       one after the other
-//! a & b                      both reach the node before it acts        quietly a; b  without the trace
+//! Combining commands
+//!   a; b                         runs them in sequence
+//!   a & b                        steps both inputs before collecting any effects
+//!   quietly a; b                 suppresses the output of the line
 //! ```
 //!
-//! In the trace, `n1 -> n2 n3: ...` is a message on its way and `n1 -x n3: ...` one that is lost. `[7#1]` is
-//! a session's write, `[own session]` one of a session that a node opens for a write it passes on.
+//! In the output, `n1 -> n2 n3: ...` is a sent message and `n1 -x n3: ...` is one lost to a
+//! partition. `[7#1]` marks a write in a client's session. `[node session]` marks a write in a
+//! session that a node opened in order to forward it.
 
 #[path = "scripts/args.rs"]
 mod args;
@@ -86,21 +109,21 @@ use std::process::ExitCode;
 
 fn main() -> ExitCode {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts");
-    let scripts = scripts_below(&root);
+    let scripts = find_scripts(&root);
     assert!(!scripts.is_empty(), "there are no scripts in {}", root.display());
     let trials = scripts.into_iter().map(|path| {
-        let name = path.with_extension("").strip_prefix(&root).expect("found below").to_owned();
+        let name = path.with_extension("").strip_prefix(&root).expect("under root").to_owned();
         Trial::test(name.to_string_lossy(), move || check(&path))
     });
     libtest_mimic::run(&Arguments::from_args(), trials.collect()).exit_code()
 }
 
-fn scripts_below(folder: &Path) -> Vec<PathBuf> {
+fn find_scripts(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder).expect("a folder can be listed") {
-        let path = entry.expect("a folder can be listed").path();
+    for entry in fs::read_dir(folder).expect("failed to list the directory") {
+        let path = entry.expect("failed to read a directory entry").path();
         if path.is_dir() {
-            found.extend(scripts_below(&path));
+            found.extend(find_scripts(&path));
         } else if path.extension().is_some_and(|kind| kind == "script") {
             found.push(path);
         }
@@ -112,7 +135,7 @@ fn scripts_below(folder: &Path) -> Vec<PathBuf> {
 fn check(path: &Path) -> Result<(), Failed> {
     let expected = fs::read_to_string(path)?;
     if !expected.starts_with("# ") {
-        return Err("a script begins with a comment that says its claim".into());
+        return Err("a script must begin with a comment that states its claim".into());
     }
     let actual = runner::run(&expected)?;
     if actual == expected {
@@ -127,8 +150,8 @@ fn check(path: &Path) -> Result<(), Failed> {
         lines.map(|line| format!("    {line}\n")).collect::<String>()
     };
     Err(format!(
-        "{}, line {}, says\n{}and this time it went\n{}\
-         If that is right, run again with RAFT_REWRITE=1 and read the difference.",
+        "{}, line {}: expected\n{}but got\n{}\
+         If the change is intended, run again with RAFT_REWRITE=1 and review the diff.",
         path.display(),
         same + 1,
         from(&expected),

@@ -1,4 +1,4 @@
-//! What stands behind the name of a command.
+//! Parses the arguments of a script command.
 
 use crate::cluster::member;
 use raft_core::config::Limits;
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::str::FromStr;
 use std::time::Duration;
 
-/// The words of a command: some by their place, some as `name=value`.
+/// A command's remaining arguments: positional words and `name=value` options.
 pub(crate) struct Args<'a> {
     words: VecDeque<&'a str>,
     named: BTreeMap<&'a str, &'a str>,
@@ -25,81 +25,83 @@ impl<'a> Args<'a> {
         Self { words: words.into(), named }
     }
 
-    /// The next word, which is `what`.
+    /// Takes the next positional word. `what` describes it in the error if it is missing.
     pub(crate) fn word(&mut self, what: &str) -> Result<&'a str, String> {
         self.words.pop_front().ok_or_else(|| format!("{what} is missing"))
     }
 
-    /// The next word, which is a node.
+    /// Takes the next positional word as a node ID.
     pub(crate) fn node(&mut self) -> Result<NodeId, String> {
         self.word("a node").and_then(parse).map(NodeId)
     }
 
-    /// The words that are left, as nodes.
+    /// Takes all remaining positional words as node IDs.
     pub(crate) fn nodes(&mut self) -> Result<Vec<NodeId>, String> {
         self.words.drain(..).map(|word| parse(word).map(NodeId)).collect()
     }
 
-    /// The words that are left, as nodes on the sides of bars: `1 2 | 3`.
+    /// Takes all remaining positional words as the sides of a partition, such as `1 2 | 3`.
     pub(crate) fn sides(&mut self) -> Result<Vec<Vec<NodeId>>, String> {
         let words: Vec<&str> = self.words.drain(..).collect();
         let side = |side: &[&str]| side.iter().map(|id| parse(id).map(NodeId)).collect();
         words.split(|word| *word == "|").map(side).collect()
     }
 
-    /// Whether the next word is `word`.
+    /// Takes the next positional word if it equals `word`, and returns whether it did.
     pub(crate) fn flag(&mut self, word: &str) -> bool {
         self.words.pop_front_if(|next| *next == word).is_some()
     }
 
-    /// The value of `name=`, as it is.
+    /// Takes the option `name` as text.
     pub(crate) fn text(&mut self, name: &str) -> Option<&'a str> {
         self.named.remove(name)
     }
 
-    /// The value of `name=`, read.
+    /// Takes the option `name` and parses it.
     pub(crate) fn named<T: FromStr>(&mut self, name: &str) -> Result<Option<T>, String> {
         self.text(name).map(parse).transpose()
     }
 
-    /// Every word must have had a use: a misspelt one would make a script say what it does not do.
+    /// Fails if any argument is unused, so that a typo cannot silently change what a script tests.
     pub(crate) fn end(self) -> Result<(), String> {
         let unused = self.words.into_iter().chain(self.named.into_keys());
         match unused.collect::<Vec<_>>().as_slice() {
             [] => Ok(()),
-            unused => Err(format!("no use for {}", unused.join(", "))),
+            unused => Err(format!("unexpected arguments: {}", unused.join(", "))),
         }
     }
 
-    /// Takes messages out of `from`: those of `1->2`, `1->` or `->2`, all of them if nothing is said,
-    /// and at most `n=`. To choose nothing is an error, since the story would not be what it says.
+    /// Removes and returns the messages in `from` on the selected link (`1->2`, `1->` or `->2`; all
+    /// links by default), at most `n=` of them. An empty selection is an error, because the script
+    /// would no longer test what it claims.
     pub(crate) fn take(&mut self, from: &mut Vec<Envelope>) -> Result<Vec<Envelope>, String> {
         let link = self.words.pop_front().unwrap_or("->");
-        let (source, target) =
-            link.split_once("->").ok_or_else(|| format!("a link is like 1->2, not {link}"))?;
+        let (source, target) = link
+            .split_once("->")
+            .ok_or_else(|| format!("expected a link like 1->2, got {link}"))?;
         let side = |text: &str| match text {
             "" => Ok(None),
             text => parse(text).map(NodeId).map(Some),
         };
         let (source, target) = (side(source)?, side(target)?);
-        let most = self.named("n")?.unwrap_or(usize::MAX);
+        let limit = self.named("n")?.unwrap_or(usize::MAX);
         let wanted = |envelope: &Envelope| {
             source.is_none_or(|id| envelope.from == id) && target.is_none_or(|id| envelope.to == id)
         };
         let mut taken = Vec::new();
         let mut left = Vec::new();
         for envelope in from.drain(..) {
-            if wanted(&envelope) && taken.len() < most {
+            if wanted(&envelope) && taken.len() < limit {
                 taken.push(envelope)
             } else {
                 left.push(envelope)
             }
         }
         *from = left;
-        if taken.is_empty() { Err(format!("no message {link}")) } else { Ok(taken) }
+        if taken.is_empty() { Err(format!("no message matches {link}")) } else { Ok(taken) }
     }
 
-    /// What a client asks with the command `name`.
+    /// Parses the client request for the command `name`.
     pub(crate) fn request(&mut self, name: &str) -> Result<Request, String> {
         match name {
             "get" => {
@@ -135,18 +137,18 @@ impl<'a> Args<'a> {
                 let node = self.node()?;
                 let change = match name {
                     "add" => {
-                        let goal = if self.flag("stay") { Goal::Stay } else { Goal::Vote };
+                        let goal = if self.flag("learner") { Goal::Stay } else { Goal::Vote };
                         let mut member = member(node);
                         member.address = self.text("at").map_or(member.address, str::to_owned);
-                        let life = self.named("life")?.map(Incarnation);
-                        member.incarnation = life.unwrap_or(member.incarnation);
+                        let incarnation = self.named("incarnation")?.map(Incarnation);
+                        member.incarnation = incarnation.unwrap_or(member.incarnation);
                         Change::Add { member, goal }
                     }
                     "promote" => Change::Promote(node),
                     "remove" => Change::Remove(node),
                     _ => Change::Replace { node, by: member(self.node()?) },
                 };
-                Ok(Request::Change { change, dry_run: self.flag("dry") })
+                Ok(Request::Change { change, dry_run: self.flag("dry_run") })
             }
         }
     }
@@ -156,13 +158,14 @@ impl<'a> Args<'a> {
         let session = match self.text("session") {
             None => None,
             Some(text) => {
-                let (client, sequence) = text.split_once('#').ok_or("a session is like 7#1")?;
+                let (client, sequence) =
+                    text.split_once('#').ok_or("expected a session like 7#1")?;
                 let (client, sequence) = (ClientId(parse(client)?), Sequence(parse(sequence)?));
                 Some(Session { client, opened, sequence })
             }
         };
-        let count_copies = self.named("copies")?.unwrap_or(false);
-        Ok(Request::Write { session, write, count_copies })
+        let count_replicas = self.named("replicas")?.unwrap_or(false);
+        Ok(Request::Write { session, write, count_copies: count_replicas })
     }
 
     fn condition(&mut self) -> Result<Condition, String> {
@@ -171,16 +174,16 @@ impl<'a> Args<'a> {
             None if text == "absent" => Ok(Condition::Absent),
             Some(("value", value)) => Ok(Condition::Value(value.to_owned().into())),
             Some(("revision", at)) => Ok(Condition::Revision(Index(parse(at)?))),
-            _ => Err(format!("there is no condition {text}")),
+            _ => Err(format!("unknown condition: {text}")),
         }
     }
 
-    /// Limits that a story needs smaller than usual, by their names.
+    /// Returns the default limits, overridden by any options that name a field.
     pub(crate) fn limits(&mut self) -> Result<Limits, String> {
         let mut limits = Limits::default();
         for (name, limit) in [
             ("append_entries_max", &mut limits.append_entries_max),
-            ("append_messages_max", &mut limits.append_messages_max),
+            ("inflight_messages_max", &mut limits.append_messages_max),
             ("sessions_max", &mut limits.sessions_max),
             ("snapshot_chunk_bytes", &mut limits.snapshot_chunk_bytes),
             ("uncommitted_bytes_max", &mut limits.uncommitted_bytes_max),
@@ -191,7 +194,7 @@ impl<'a> Args<'a> {
             ("list_bytes_max", &mut limits.list_bytes_max),
             ("append_bytes_max", &mut limits.append_bytes_max),
             ("apply_entries_max", &mut limits.apply_entries_max),
-            ("append_window_bytes_max", &mut limits.append_window_bytes_max),
+            ("inflight_bytes_max", &mut limits.append_window_bytes_max),
             ("writes_max", &mut limits.writes_max),
             ("write_bytes_max", &mut limits.write_bytes_max),
             ("log_keep_bytes", &mut limits.log_keep_bytes),
@@ -209,14 +212,15 @@ impl<'a> Args<'a> {
     }
 }
 
-/// A duration like `100ms`.
+/// Parses a duration such as `100ms`.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    let millis =
-        text.strip_suffix("ms").ok_or_else(|| format!("{text} is no duration like 100ms"))?;
+    let millis = text
+        .strip_suffix("ms")
+        .ok_or_else(|| format!("expected a duration like 100ms, got {text}"))?;
     parse(millis).map(Duration::from_millis)
 }
 
-/// A number, or whatever else is written as one word.
+/// Parses a single word, usually a number.
 pub(crate) fn parse<T: FromStr>(text: &str) -> Result<T, String> {
-    text.parse().map_err(|_| format!("{text} is not what belongs here"))
+    text.parse().map_err(|_| format!("invalid value: {text}"))
 }

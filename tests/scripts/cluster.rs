@@ -1,5 +1,5 @@
-//! A cluster driven by hand: nothing happens unless it is asked for. Every function says what came of it
-//! in lines of trace.
+//! An in-memory cluster that advances only when a script command drives it. Operations record
+//! their results in a trace, which becomes the script's output.
 
 use crate::disk::Disk;
 use crate::show;
@@ -13,29 +13,29 @@ use raft_core::time::Instant;
 use raft_core::wal::{Wal, Write};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Bytes in a segment of a script's log: small, so that stories cross from one to the next.
+/// The WAL segment size. It is small so that scripts cross segment boundaries.
 const SEGMENT_BYTES: u64 = 1024;
 
-/// More rounds of messages than any story needs: a cluster that does not come to rest fails the script.
+/// `stabilize` fails if messages are still in flight after this many delivery rounds.
 const ROUNDS_MAX: usize = 100;
 
 pub(crate) struct Cluster {
     pub(crate) now: Instant,
     pub(crate) nodes: BTreeMap<NodeId, Node>,
-    /// Sent and not delivered, oldest first.
+    /// Messages sent but not yet delivered, oldest first.
     pub(crate) in_flight: Vec<Envelope>,
-    /// Taken aside by the script, to be let go later.
+    /// Messages delayed by `hold`, until `release`.
     pub(crate) held: Vec<Envelope>,
-    /// Who cannot reach whom.
+    /// Partitioned links, as (sender, receiver).
     pub(crate) cut: BTreeSet<(NodeId, NodeId)>,
-    /// Nodes that were given something and have not acted on it.
+    /// Nodes that have received input and whose effects have not been collected yet.
     stepped: BTreeSet<NodeId>,
-    /// Requests as they were asked, by ticket.
+    /// The text of each client request, for printing with its response.
     requests: BTreeMap<Ticket, String>,
     timing: Timing,
     limits: Limits,
-    /// Whether the nodes may count on no message coming twice.
-    carries_once: bool,
+    /// Whether the nodes may assume that the network never duplicates a message.
+    no_duplicates: bool,
     trace: Vec<String>,
 }
 
@@ -44,34 +44,35 @@ pub(crate) struct Node {
     /// `None` while the node is down.
     replica: Option<Replica>,
     disk: Disk,
-    /// The disk as it was when the script copied it, and whose life it held.
-    copy: Option<(Disk, Incarnation)>,
+    /// The disk and incarnation saved by `backup`.
+    backup: Option<(Disk, Incarnation)>,
     wal: Wal,
     /// Whether writes wait until the script syncs them.
     pub(crate) manual: bool,
-    /// Writes that the disk was given and has not finished.
+    /// Writes submitted to the disk but not yet synced, oldest first.
     unsynced: VecDeque<Write>,
-    /// How many entries it has left to its driver to free.
+    /// The number of entries that the replica has given its driver to free.
     pub(crate) freed: usize,
 }
 
 impl Cluster {
-    /// A cluster in which everybody knows the first lives of all, or nobody does.
+    /// Creates a cluster of `size` voters. Unless `knows_incarnations` is set, the nodes start
+    /// without knowing each other's incarnations, as in a real bootstrap.
     pub(crate) fn new(
         size: u64,
-        knows_lives: bool,
-        carries_once: bool,
+        knows_incarnations: bool,
+        no_duplicates: bool,
         timing: Timing,
         limits: Limits,
     ) -> Self {
-        let founder = |id| {
-            if knows_lives {
+        let initial_member = |id| {
+            if knows_incarnations {
                 member(NodeId(id))
             } else {
                 Member { incarnation: Incarnation::UNKNOWN, ..member(NodeId(id)) }
             }
         };
-        let members: Vec<Member> = (1..=size).map(founder).collect();
+        let members: Vec<Member> = (1..=size).map(initial_member).collect();
         let mut cluster = Self {
             now: Instant(0),
             nodes: BTreeMap::new(),
@@ -82,7 +83,7 @@ impl Cluster {
             requests: BTreeMap::new(),
             timing,
             limits,
-            carries_once,
+            no_duplicates,
             trace: Vec::new(),
         };
         for id in (1..=size).map(NodeId) {
@@ -91,7 +92,7 @@ impl Cluster {
         cluster
     }
 
-    /// Starts a node that was not there at the founding: it waits to be added.
+    /// Starts a node that is not an initial member. It waits to be added.
     pub(crate) fn join(&mut self, id: NodeId) {
         self.start(id, Vec::new(), self.now);
     }
@@ -101,7 +102,7 @@ impl Cluster {
             id,
             incarnation: member(id).incarnation,
             members,
-            carries_once: self.carries_once,
+            carries_once: self.no_duplicates,
             seed: id.0,
             timing: self.timing.clone(),
             limits: self.limits.clone(),
@@ -109,12 +110,12 @@ impl Cluster {
         self.nodes.insert(id, Node::start(config, Disk::default(), now));
     }
 
-    /// The lines of trace since the last call.
+    /// Takes the trace lines recorded since the last call.
     pub(crate) fn take_trace(&mut self) -> Vec<String> {
         std::mem::take(&mut self.trace)
     }
 
-    pub(crate) fn say(&mut self, line: String) {
+    pub(crate) fn record(&mut self, line: String) {
         self.trace.push(line);
     }
 
@@ -126,15 +127,15 @@ impl Cluster {
         self.node(id)?.replica.as_mut().ok_or_else(|| format!("node {id} is down"))
     }
 
-    /// Replaces a node that has done nothing yet by one that starts with `write` on its disk.
-    pub(crate) fn begin_with(&mut self, id: NodeId, write: &Write) -> Result<(), String> {
+    /// Replaces a freshly created node with one that starts with `write` on its disk.
+    pub(crate) fn set_initial_state(&mut self, id: NodeId, write: &Write) -> Result<(), String> {
         let node = self.node(id)?;
         node.disk.carry_out(node.wal.append(write));
         *node = Node::start(node.config.clone(), std::mem::take(&mut node.disk), Instant(0));
         Ok(())
     }
 
-    /// Hands an input to a node. What comes of it waits for [`Cluster::settle`].
+    /// Passes an input to a node. [`Cluster::settle`] collects the effects.
     pub(crate) fn step(&mut self, id: NodeId, input: Input) -> Result<(), String> {
         let now = self.now;
         self.replica(id)?.step(now, input);
@@ -142,14 +143,15 @@ impl Cluster {
         Ok(())
     }
 
-    /// Asks a node something, as a client.
-    pub(crate) fn ask(&mut self, id: NodeId, request: Request) -> Result<(), String> {
+    /// Sends a client request to a node.
+    pub(crate) fn request(&mut self, id: NodeId, request: Request) -> Result<(), String> {
         let ticket = Ticket(self.requests.len() as u64 + 1);
         self.requests.insert(ticket, show::request(&request));
         self.step(id, Input::Client { ticket, request })
     }
 
-    /// Carries out what follows from all steps so far: messages fly, automatic disks finish at once.
+    /// Executes the effects of all steps so far: sends messages and submits writes. Writes to a
+    /// disk in automatic mode complete at once.
     pub(crate) fn settle(&mut self) -> Result<(), String> {
         while let Some(id) = self.stepped.pop_first() {
             let Effects { write, send, reply, events, dropped } = self.replica(id)?.effects();
@@ -159,24 +161,24 @@ impl Cluster {
                 }
             }
             for event in events {
-                self.say(format!("n{id} {event}"));
+                self.record(format!("n{id} {event}"));
             }
-            // A node makes one chunk at a time, and is asked for the next at once.
+            // A replica emits one snapshot chunk per call to `effects`, so poll it again.
             if send.iter().any(is_chunk) {
                 self.stepped.insert(id);
             }
             self.send(id, send);
             for (ticket, response) in reply {
-                let asked = &self.requests[&ticket];
-                let line = format!("n{id} answers {asked}: {}", show::response(&response));
-                self.say(line);
+                let request = &self.requests[&ticket];
+                let line = format!("n{id} replies to {request}: {}", show::response(&response));
+                self.record(line);
             }
             let Some(write) = write else { continue };
             let (seq, shown) = (write.seq, show::write(&write));
             let node = self.node(id)?;
             node.unsynced.push_back(write);
             if node.manual {
-                self.say(format!("n{id} writes #{seq}: {shown}"));
+                self.record(format!("n{id} writes #{seq}: {shown}"));
             } else {
                 node.sync(1);
                 self.step(id, Input::Persisted(seq))?;
@@ -185,7 +187,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Messages fly, and are lost where the network is cut. Said once if several get the same.
+    /// Puts messages in flight, dropping those on partitioned links. Identical messages to
+    /// different receivers share one trace line.
     fn send(&mut self, from: NodeId, envelopes: Vec<Envelope>) {
         let mut lines: Vec<(String, bool, String)> = Vec::new();
         for envelope in envelopes {
@@ -195,8 +198,9 @@ impl Cluster {
                 self.in_flight.push(envelope);
             }
             let to = format!("n{to}");
-            match lines.iter_mut().find(|(to_all, a, t)| {
-                (*a, t) == (arrives, &text) && !to_all.split(' ').any(|known| known == to)
+            match lines.iter_mut().find(|(receivers, line_arrives, line_text)| {
+                (*line_arrives, line_text) == (arrives, &text)
+                    && !receivers.split(' ').any(|known| known == to)
             }) {
                 Some((receivers, ..)) => *receivers += &format!(" {to}"),
                 None => lines.push((to, arrives, text)),
@@ -204,11 +208,12 @@ impl Cluster {
         }
         for (receivers, arrives, text) in lines {
             let arrow = if arrives { "->" } else { "-x" };
-            self.say(format!("n{from} {arrow} {receivers}: {text}"));
+            self.record(format!("n{from} {arrow} {receivers}: {text}"));
         }
     }
 
-    /// Delivers messages, to each node all of its own at once (the driver contract's first rule).
+    /// Delivers messages. As the driver contract requires, each node receives all of its messages
+    /// before its effects are collected.
     pub(crate) fn deliver(&mut self, envelopes: Vec<Envelope>) -> Result<(), String> {
         for envelope in envelopes {
             let (from, to) = (envelope.from, envelope.to);
@@ -220,7 +225,7 @@ impl Cluster {
         self.settle()
     }
 
-    /// Delivers until nobody has anything to say.
+    /// Delivers messages until none is in flight.
     pub(crate) fn stabilize(&mut self) -> Result<(), String> {
         for _ in 0..ROUNDS_MAX {
             if self.in_flight.is_empty() {
@@ -229,65 +234,69 @@ impl Cluster {
             let envelopes = std::mem::take(&mut self.in_flight);
             self.deliver(envelopes)?;
         }
-        Err(format!("after {ROUNDS_MAX} rounds the cluster is still talking"))
+        Err(format!("messages are still in flight after {ROUNDS_MAX} rounds"))
     }
 
-    /// The disk of a node finishes the oldest of its writes. If that is not `reported`, the node does
-    /// not learn of it.
+    /// Completes up to `writes` of a node's oldest pending writes. The node is notified only if
+    /// `reported` is set.
     pub(crate) fn sync(&mut self, id: NodeId, writes: usize, reported: bool) -> Result<(), String> {
         let Some(seq) = self.node(id)?.sync(writes) else {
-            return Err(format!("node {id} has no write under way"));
+            return Err(format!("node {id} has no pending write"));
         };
-        self.say(format!("n{id} synced #{seq}"));
+        self.record(format!("n{id} synced #{seq}"));
         if !reported {
             return Ok(());
         }
         self.step(id, Input::Persisted(seq))
     }
 
-    /// Power off: what was not synced is gone.
+    /// Simulates a power failure: the node stops and loses its unsynced writes.
     pub(crate) fn crash(&mut self, id: NodeId) -> Result<(), String> {
         let node = self.node(id)?;
         let lost: Vec<String> = node.unsynced.drain(..).map(|w| format!("#{}", w.seq)).collect();
         if node.replica.take().is_none() {
-            return Err(format!("node {id} is down already"));
+            return Err(format!("node {id} is already down"));
         }
         if !lost.is_empty() {
-            self.say(format!("n{id} loses {}", lost.join(" ")));
+            self.record(format!("n{id} loses {}", lost.join(" ")));
         }
         Ok(())
     }
 
-    /// A node that is down loses its data directory: it will start in a new life. One that notices knows
-    /// that it cannot be one of the founders.
-    pub(crate) fn wipe(&mut self, id: NodeId, notices: bool) -> Result<(), String> {
+    /// Erases a stopped node's disk, so that it restarts as a new incarnation. If the loss is
+    /// `detected`, as with corruption, the node does not try to bootstrap and waits to be admitted.
+    pub(crate) fn wipe(&mut self, id: NodeId, detected: bool) -> Result<(), String> {
         let node = self.node(id)?;
         if node.replica.is_some() {
             return Err(format!("node {id} is up"));
         }
         node.disk = Disk::default();
         node.config.incarnation.0 += 100;
-        if notices {
+        if detected {
             node.config.members.clear();
         }
         Ok(())
     }
 
-    /// The disk of a node is copied, or the copy is put back into a node that is down.
-    pub(crate) fn copy(&mut self, id: NodeId, put_back: bool) -> Result<(), String> {
+    /// Saves a copy of a node's disk.
+    pub(crate) fn backup(&mut self, id: NodeId) -> Result<(), String> {
         let node = self.node(id)?;
-        match put_back {
-            false => node.copy = Some((node.disk.clone(), node.config.incarnation)),
-            true if node.replica.is_some() => return Err(format!("node {id} is up")),
-            true => {
-                (node.disk, node.config.incarnation) =
-                    node.copy.take().ok_or("there is no copy")?;
-            }
-        }
+        node.backup = Some((node.disk.clone(), node.config.incarnation));
         Ok(())
     }
 
-    /// Power on. The state that the snapshot holds is read at once, or when the script says so.
+    /// Replaces a stopped node's disk with its backup.
+    pub(crate) fn restore(&mut self, id: NodeId) -> Result<(), String> {
+        let node = self.node(id)?;
+        if node.replica.is_some() {
+            return Err(format!("node {id} is up"));
+        }
+        (node.disk, node.config.incarnation) = node.backup.take().ok_or("there is no backup")?;
+        Ok(())
+    }
+
+    /// Starts a stopped node from its disk. Unless `is_loaded` is set, loading its snapshot is
+    /// deferred until [`Cluster::load`].
     pub(crate) fn restart(&mut self, id: NodeId, is_loaded: bool) -> Result<(), String> {
         let now = self.now;
         let node = self.node(id)?;
@@ -296,24 +305,25 @@ impl Cluster {
         }
         let (durable, snapshot) = node.disk.recover()?;
         let shown = show::durable(&durable);
-        let life = node.config.incarnation;
-        node.wal = node.disk.wal(id, life, SEGMENT_BYTES).map_err(|damage| damage.to_string())?;
-        // No two starts of any two nodes have the same seed.
+        let incarnation = node.config.incarnation;
+        node.wal =
+            node.disk.wal(id, incarnation, SEGMENT_BYTES).map_err(|error| error.to_string())?;
+        // Give every start of every node a distinct seed.
         node.config.seed += 1_000;
         let mut replica = Replica::restore(node.config.clone(), durable, now);
         snapshot.filter(|_| is_loaded).into_iter().for_each(|snapshot| replica.load(snapshot));
         node.replica = Some(replica);
-        self.say(format!("n{id} restarts with {shown}"));
+        self.record(format!("n{id} restarts with {shown}"));
         Ok(())
     }
 
-    /// A node has read the state that its snapshot holds.
+    /// Loads a node's snapshot into its state machine, if it has one.
     pub(crate) fn load(&mut self, id: NodeId) -> Result<(), String> {
         let node = self.node(id)?;
         let ((_, snapshot), replica) = (node.disk.recover()?, node.replica.as_mut());
         if let (Some(snapshot), Some(replica)) = (snapshot, replica) {
             replica.load(snapshot);
-            self.say(format!("n{id} has read its state"));
+            self.record(format!("n{id} loaded its snapshot"));
         }
         Ok(())
     }
@@ -321,15 +331,15 @@ impl Cluster {
 
 impl Node {
     fn start(config: Config, disk: Disk, now: Instant) -> Self {
-        let (durable, _) = disk.recover().expect("a script's disk is not damaged");
+        let (durable, _) = disk.recover().expect("script disks are never corrupt");
         let wal = disk.wal(config.id, config.incarnation, SEGMENT_BYTES);
-        let wal = wal.expect("a script's disk is not damaged");
+        let wal = wal.expect("script disks are never corrupt");
         let replica = Some(Replica::restore(config.clone(), durable, now));
         let unsynced = VecDeque::new();
-        Self { config, replica, disk, copy: None, wal, manual: false, unsynced, freed: 0 }
+        Self { config, replica, disk, backup: None, wal, manual: false, unsynced, freed: 0 }
     }
 
-    /// A node that is up.
+    /// Returns the replica, or `None` if the node is down.
     pub(crate) fn up(&self) -> Option<&Replica> {
         self.replica.as_ref()
     }
@@ -346,7 +356,7 @@ impl Node {
     }
 }
 
-/// A node in its first life.
+/// Returns the member `id` with its default address and first incarnation.
 pub(crate) fn member(id: NodeId) -> Member {
     Member { id, address: format!("n{id}:8000"), incarnation: Incarnation(id.0) }
 }

@@ -1,4 +1,4 @@
-//! Runs a script: see [`crate`] for the language.
+//! The script interpreter. The [crate] documentation describes the language.
 
 use crate::args::{Args, duration, parse};
 use crate::cluster::Cluster;
@@ -13,15 +13,15 @@ use raft_core::wal::Write;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-/// Runs the commands of `script` and returns it with the output as it came this time.
+/// Runs the commands in `script` and returns the script with freshly generated output.
 pub(crate) fn run(script: &str) -> Result<String, String> {
     let mut cluster = Cluster::new(0, true, false, Timing::default(), Limits::default());
     let mut out = String::new();
     for (number, line) in (1..).zip(script.lines()) {
         if line.starts_with(' ') {
-            continue; // The output of last time.
+            continue; // Expected output, which is regenerated below.
         }
-        writeln!(out, "{line}").expect("a string takes it");
+        writeln!(out, "{line}").expect("writing to a String cannot fail");
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
@@ -29,63 +29,63 @@ pub(crate) fn run(script: &str) -> Result<String, String> {
             Some(commands) => (true, commands),
             None => (false, line),
         };
-        for together in commands.split("; ") {
-            execute(&mut cluster, together).map_err(|error| format!("line {number}: {error}"))?;
+        for group in commands.split("; ") {
+            execute(&mut cluster, group).map_err(|error| format!("line {number}: {error}"))?;
         }
-        for said in cluster.take_trace() {
+        for output in cluster.take_trace() {
             if !quietly {
-                writeln!(out, "    {said}").expect("a string takes it");
+                writeln!(out, "    {output}").expect("writing to a String cannot fail");
             }
         }
     }
     Ok(out)
 }
 
-/// Commands joined by `&` reach their nodes before any of these acts on them.
-fn execute(cluster: &mut Cluster, together: &str) -> Result<(), String> {
-    for command in together.split(" & ") {
+/// Executes a group of commands joined by `&`, then collects the effects of the whole group.
+fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
+    for command in group.split(" & ") {
         let mut args = Args::new(command);
         let name = args.word("a command")?;
         match name {
-            "cluster" | "node" => prepare(cluster, name, &mut args)?,
+            "cluster" | "node" => setup(cluster, name, &mut args)?,
             "deliver" | "drop" | "hold" | "release" | "duplicate" | "messages" | "stabilize"
             | "partition" | "heal" => network(cluster, name, &mut args)?,
-            "disk" | "sync" | "crash" | "restart" | "load" | "join" | "wipe" | "damage"
-            | "copy" | "back" | "freed" => machine(cluster, name, &mut args)?,
+            "disk" | "sync" | "crash" | "restart" | "load" | "join" | "wipe" | "corrupt"
+            | "backup" | "restore" | "freed" => machine(cluster, name, &mut args)?,
             "time" | "timeout" | "heartbeat" | "wake" => clock(cluster, name, &mut args)?,
             "set" | "delete" | "get" | "list" | "add" | "promote" | "remove" | "replace"
             | "transfer" => {
                 let id = args.node()?;
-                cluster.ask(id, args.request(name)?)?;
+                cluster.request(id, args.request(name)?)?;
             }
-            "status" | "logs" | "log" | "store" | "members" | "lives" | "deadline" => {
-                look(cluster, name, &args.nodes()?);
+            "status" | "logs" | "log" | "store" | "members" | "incarnations" | "deadline" => {
+                inspect(cluster, name, &args.nodes()?);
             }
-            other => return Err(format!("there is no command {other}")),
+            other => return Err(format!("unknown command: {other}")),
         }
         args.end()?;
     }
     cluster.settle()
 }
 
-/// Commands at the beginning of a story.
-fn prepare(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(), String> {
+/// Executes a setup command.
+fn setup(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(), String> {
     if name == "node" {
         let id = args.node()?;
-        return cluster.begin_with(id, &on_disk(args)?);
+        return cluster.set_initial_state(id, &initial_state(args)?);
     }
     let (size, leader) = (args.named("nodes")?.unwrap_or(3), args.named("leader")?);
     let mut timing = Timing { gathering_max: Duration::ZERO, ..Timing::default() };
     if let Some(timeout) = args.text("request_timeout") {
         timing.request_timeout = duration(timeout)?;
     }
-    if let Some(longest) = args.text("gathering") {
-        timing.gathering_max = duration(longest)?;
+    if let Some(delay) = args.text("batch_delay") {
+        timing.gathering_max = duration(delay)?;
     }
-    timing.lease_drift_percent = args.named("lease")?;
-    let knows_lives = !args.flag("strangers");
-    let carries_once = args.flag("once");
-    *cluster = Cluster::new(size, knows_lives, carries_once, timing, args.limits()?);
+    timing.lease_drift_percent = args.named("read_lease_drift")?;
+    let knows_incarnations = !args.flag("bootstrap");
+    let no_duplicates = args.flag("no_duplicates");
+    *cluster = Cluster::new(size, knows_incarnations, no_duplicates, timing, args.limits()?);
     if let Some(leader) = leader {
         for step in ["timeout", "heartbeat"] {
             execute(cluster, &format!("{step} {leader}"))?;
@@ -93,13 +93,13 @@ fn prepare(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(),
         }
         let term = cluster.replica(NodeId(leader))?.raft().term();
         cluster.take_trace();
-        cluster.say(format!("n{leader} leads term {term}"));
+        cluster.record(format!("n{leader} leads term {term}"));
     }
     Ok(())
 }
 
-/// What a node has on its disk at the beginning of a story.
-fn on_disk(args: &mut Args<'_>) -> Result<Write, String> {
+/// Parses a node's initial term, vote and log into a disk write.
+fn initial_state(args: &mut Args<'_>) -> Result<Write, String> {
     let terms: Vec<u64> = match args.text("log") {
         Some(log) => log.split(',').map(parse).collect::<Result<_, _>>()?,
         None => Vec::new(),
@@ -116,7 +116,7 @@ fn on_disk(args: &mut Args<'_>) -> Result<Write, String> {
     })
 }
 
-/// Commands to the network.
+/// Executes a network command.
 fn network(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(), String> {
     match name {
         "deliver" => {
@@ -139,8 +139,8 @@ fn network(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(),
         "stabilize" => cluster.stabilize()?,
         "partition" => {
             let sides = args.sides()?;
-            for (place, side) in sides.iter().enumerate() {
-                let others = sides.iter().enumerate().filter(|(other, _)| *other != place);
+            for (position, side) in sides.iter().enumerate() {
+                let others = sides.iter().enumerate().filter(|(other, _)| *other != position);
                 for to in others.flat_map(|(_, other)| other) {
                     cluster.cut.extend(side.iter().map(|from| (*from, *to)));
                 }
@@ -149,25 +149,25 @@ fn network(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(),
         "heal" => cluster.cut.clear(),
         _ => {
             for Envelope { from, to, body, .. } in cluster.in_flight.clone() {
-                cluster.say(format!("n{from} -> n{to}: {}", show::body(&body)));
+                cluster.record(format!("n{from} -> n{to}: {}", show::body(&body)));
             }
         }
     }
     Ok(())
 }
 
-/// Commands to the machine under a node.
+/// Executes a disk or process command.
 fn machine(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(), String> {
     let id = args.node()?;
     match name {
         "disk" => {
-            cluster.node(id)?.manual = match args.word("manual or auto")? {
+            cluster.node(id)?.manual = match args.word("a disk mode")? {
                 "manual" => true,
                 "auto" => false,
                 "full" => return cluster.step(id, Input::DiskFull(true)),
                 "free" => return cluster.step(id, Input::DiskFull(false)),
                 other => {
-                    return Err(format!("a disk is manual, auto, full or free, not {other}"));
+                    return Err(format!("expected manual, auto, full or free, got {other}"));
                 }
             };
             Ok(())
@@ -181,11 +181,12 @@ fn machine(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(),
             cluster.join(id);
             Ok(())
         }
-        "wipe" | "damage" => cluster.wipe(id, name == "damage"),
-        "copy" | "back" => cluster.copy(id, name == "back"),
+        "wipe" | "corrupt" => cluster.wipe(id, name == "corrupt"),
+        "backup" => cluster.backup(id),
+        "restore" => cluster.restore(id),
         "freed" => {
             let freed = cluster.node(id)?.freed;
-            cluster.say(format!("n{id} has left {freed} entries to be freed"));
+            cluster.record(format!("n{id} gave its driver {freed} entries to free"));
             Ok(())
         }
         "load" => cluster.load(id),
@@ -196,7 +197,7 @@ fn machine(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(),
     }
 }
 
-/// Commands to the clock.
+/// Executes a time command.
 fn clock(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(), String> {
     if name == "time" {
         cluster.now = cluster.now + duration(args.word("a duration")?)?;
@@ -206,32 +207,32 @@ fn clock(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(), S
     let raft = cluster.replica(id)?.raft();
     let due = match (name, raft.election_due()) {
         ("timeout", Some(due)) => due,
-        ("timeout", None) => return Err(format!("node {id} leads; its clock is the heartbeat")),
+        ("timeout", None) => return Err(format!("node {id} is the leader; use `heartbeat`")),
         ("heartbeat", None) => raft.deadline(),
-        ("heartbeat", Some(_)) => return Err(format!("node {id} does not lead")),
+        ("heartbeat", Some(_)) => return Err(format!("node {id} is not the leader")),
         _ => cluster.now,
     };
     cluster.now = cluster.now.max(due);
     cluster.step(id, Input::Wake)
 }
 
-/// Looks at the named nodes, or at all: a line or more for each.
-fn look(cluster: &mut Cluster, name: &str, named: &[NodeId]) {
+/// Executes an inspection command on the `named` nodes, or on all nodes if none is named.
+fn inspect(cluster: &mut Cluster, name: &str, named: &[NodeId]) {
     let lines_of = |replica: &Replica| match name {
         "status" => vec![show::status(replica)],
         "logs" => vec![show::terms(replica)],
         "log" => show::entries(replica.raft().log()),
         "members" => vec![replica.raft().configuration().to_string()],
         "deadline" => vec![show::deadline(replica, cluster.now)],
-        "lives" => vec![show::lives(replica)],
+        "incarnations" => vec![show::incarnations(replica)],
         _ => vec![show::store(replica)],
     };
-    let mut said = Vec::new();
+    let mut output = Vec::new();
     for (id, node) in &cluster.nodes {
         if named.is_empty() || named.contains(id) {
             let lines = node.up().map_or_else(|| vec!["down".to_owned()], lines_of);
-            said.extend(lines.iter().map(|line| format!("n{id} {line}").trim_end().to_owned()));
+            output.extend(lines.iter().map(|line| format!("n{id} {line}").trim_end().to_owned()));
         }
     }
-    said.into_iter().for_each(|line| cluster.say(line));
+    output.into_iter().for_each(|line| cluster.record(line));
 }

@@ -1,4 +1,4 @@
-//! How things look in a trace. What the core can say about itself is said in its own words.
+//! Formats values for script output, using the core's `Display` implementations where they exist.
 
 use raft_core::id::{EntryId, Incarnation, Index, Term};
 use raft_core::kv::command::{Command, Condition, Item, Read, Write};
@@ -13,7 +13,7 @@ use raft_core::text::display;
 use raft_core::time::Instant;
 use raft_core::wal;
 
-/// One node in a line.
+/// Formats a node's role, term, leader and indexes on one line.
 pub(crate) fn status(replica: &Replica) -> String {
     let status = replica.status();
     let leader = status.leader.map_or_else(|| "-".to_owned(), |leader| format!("n{leader}"));
@@ -28,16 +28,16 @@ pub(crate) fn status(replica: &Replica) -> String {
     )
 }
 
-/// When a node wants to be woken.
+/// Formats the time until a node must be woken.
 pub(crate) fn deadline(replica: &Replica, now: Instant) -> String {
     match replica.deadline() {
-        due if due <= now => "has something to do at once".to_owned(),
+        due if due <= now => "has work pending".to_owned(),
         due => format!("sleeps for {} ms", (due - now).as_millis()),
     }
 }
 
-/// A log as in Figure 7, the terms of its entries in a row. `|` is the commit index, `( )` is around
-/// entries that are not on disk, `[n]` stands for what was compacted away up to entry n.
+/// Formats a log as a row of entry terms, as in Figure 7. `|` marks the commit index, parentheses
+/// mark entries that are not yet durable, and `[n]` stands for entries compacted up to index n.
 pub(crate) fn terms(replica: &Replica) -> String {
     let (log, commit) = (replica.raft().log(), replica.raft().commit_index());
     let mut row = Vec::new();
@@ -47,8 +47,8 @@ pub(crate) fn terms(replica: &Replica) -> String {
     for index in log.base().index.0..=log.last_index().0 {
         let index = Index(index);
         if let Some(Entry { term, .. }) = log.entry(index) {
-            let on_disk = index <= log.durable();
-            row.push(if on_disk { term.to_string() } else { format!("({term})") });
+            let is_durable = index <= log.durable();
+            row.push(if is_durable { term.to_string() } else { format!("({term})") });
         }
         if index == commit {
             row.push("|".to_owned());
@@ -57,25 +57,25 @@ pub(crate) fn terms(replica: &Replica) -> String {
     row.join(" ")
 }
 
-/// Every entry of a log, one a line.
+/// Formats a log with one entry per line.
 pub(crate) fn entries(log: &Log) -> Vec<String> {
     let first = log.base().index.next();
     let held = (first.0..=log.last_index().0).map_while(|index| log.entry(Index(index)).cloned());
     list(first, &held.collect::<Vec<_>>())
 }
 
-/// The lives that a node's configuration admits: its number for a first life, a hundred more for each
-/// later one.
-pub(crate) fn lives(replica: &Replica) -> String {
+/// Formats the incarnations that a node's configuration admits, as `id:incarnation`. An unknown
+/// incarnation is shown as `?`.
+pub(crate) fn incarnations(replica: &Replica) -> String {
     let members = replica.raft().configuration().members.values();
-    let life = |member: &Member| match member.incarnation {
+    let describe = |member: &Member| match member.incarnation {
         Incarnation::UNKNOWN => format!("{}:?", member.id),
-        Incarnation(life) => format!("{}:{life}", member.id),
+        Incarnation(incarnation) => format!("{}:{incarnation}", member.id),
     };
-    format!("admits {}", members.map(life).collect::<Vec<_>>().join(" "))
+    format!("admits {}", members.map(describe).collect::<Vec<_>>().join(" "))
 }
 
-/// A write on its way to the disk.
+/// Formats the contents of a disk write.
 pub(crate) fn write(write: &wal::Write) -> String {
     let mut parts = Vec::new();
     if let Some(hard_state) = write.hard_state {
@@ -90,8 +90,8 @@ pub(crate) fn write(write: &wal::Write) -> String {
 }
 
 fn list(first: Index, entries: &[Entry]) -> Vec<String> {
-    let places = first.0..;
-    places.zip(entries).map(|(index, e)| entry(EntryId::new(e.term.0, index), e)).collect()
+    let indexes = first.0..;
+    indexes.zip(entries).map(|(index, e)| entry(EntryId::new(e.term.0, index), e)).collect()
 }
 
 fn entry(id: EntryId, entry: &Entry) -> String {
@@ -105,16 +105,16 @@ fn entry(id: EntryId, entry: &Entry) -> String {
     }
 }
 
-/// What nodes say to each other.
+/// Formats a message between nodes.
 pub(crate) fn body(body: &PeerBody) -> String {
     match body {
         PeerBody::Raft(message) => message.to_string(),
-        PeerBody::Forward { request: asked, .. } => format!("Forward {}", request(asked)),
-        PeerBody::Forwarded { response: answer, .. } => format!("Forwarded {}", response(answer)),
+        PeerBody::Forward { request: inner, .. } => format!("Forward {}", request(inner)),
+        PeerBody::Forwarded { response: inner, .. } => format!("Forwarded {}", response(inner)),
     }
 }
 
-/// What a client asks.
+/// Formats a client request.
 pub(crate) fn request(request: &Request) -> String {
     match request {
         Request::Status => "status".to_owned(),
@@ -126,7 +126,7 @@ pub(crate) fn request(request: &Request) -> String {
             format!("list {}", display(prefix)).trim_end().to_owned()
         }
         Request::Change { change, dry_run } => {
-            let dry = if *dry_run { ", only looking" } else { "" };
+            let dry = if *dry_run { " (dry run)" } else { "" };
             let what = match change {
                 Change::Add { member, .. } => format!("add n{}", member.id),
                 Change::Promote(node) => format!("promote n{node}"),
@@ -141,8 +141,8 @@ pub(crate) fn request(request: &Request) -> String {
         Request::Write { session: None, write, .. } => change(write),
         Request::Write { session: Some(session), write, .. } => match session.client.0 {
             ..1_000 => format!("{} [{}#{}]", change(write), session.client.0, session.sequence),
-            _ if session.sequence.0 == 1 => format!("{} [own session]", change(write)),
-            _ => format!("{} [own session, write {}]", change(write), session.sequence),
+            _ if session.sequence.0 == 1 => format!("{} [node session]", change(write)),
+            _ => format!("{} [node session, write {}]", change(write), session.sequence),
         },
     }
 }
@@ -165,7 +165,7 @@ fn change(write: &Write) -> String {
     }
 }
 
-/// What a client is told.
+/// Formats a response to a client.
 pub(crate) fn response(response: &Response) -> String {
     match response {
         Err(error) => format!("error: {error}"),
@@ -181,10 +181,11 @@ pub(crate) fn response(response: &Response) -> String {
             parts.extend(next.as_ref().map(|after| format!("more after {}", display(after))));
             if parts.is_empty() { "nothing".to_owned() } else { parts.join(", ") }
         }
-        Ok(Reply::Written { revision, existed, copies }) => {
+        Ok(Reply::Written { revision, existed, copies: replicas }) => {
             let key = if *existed { "the key existed" } else { "the key did not exist" };
-            let copies = copies.map(|c| format!(", on {}/{} disks", c.have, c.of));
-            format!("done at revision {revision}, {key}{}", copies.unwrap_or_default())
+            let replicas =
+                replicas.map(|count| format!(", on {}/{} replicas", count.have, count.of));
+            format!("done at revision {revision}, {key}{}", replicas.unwrap_or_default())
         }
     }
 }
@@ -194,7 +195,7 @@ fn item(item: &Item) -> String {
     format!("{}{} (revision {})", display(&item.key), value.unwrap_or_default(), item.modified)
 }
 
-/// What a node remembers when it starts.
+/// Formats the state that a node recovers from its disk.
 pub(crate) fn durable(durable: &Durable) -> String {
     let mut parts = vec![format!("term {}", durable.hard_state.term)];
     parts.extend(durable.hard_state.vote.map(|vote| format!("vote n{vote}")));
@@ -210,7 +211,7 @@ pub(crate) fn durable(durable: &Durable) -> String {
     parts.join(", ")
 }
 
-/// Keys and values, in a line.
+/// Formats a node's keys and values on one line.
 pub(crate) fn store(replica: &Replica) -> String {
     let items: Vec<String> = replica.store().iter().map(|one| item(&one)).collect();
     if items.is_empty() { "empty".to_owned() } else { items.join(", ") }
