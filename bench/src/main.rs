@@ -2,14 +2,14 @@
 //! with fresh directories on a real disk; the same generator asks both.
 
 mod cluster;
-mod curve;
+mod chart;
 mod etcd;
 mod measure;
 mod pauses;
 mod report;
 mod targets;
-mod trials;
-mod witness;
+mod scenarios;
+mod fsync_probe;
 
 use clap::Parser;
 use cluster::{Cluster, Programs, System};
@@ -19,7 +19,7 @@ use report::{Machine, Row};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
-use trials::Trial;
+use scenarios::Trial;
 
 /// Measures raft-kv beside etcd
 #[derive(Debug, Parser)]

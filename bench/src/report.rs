@@ -1,10 +1,10 @@
 //! The table: medians, their spread, and the ratios.
 
 use crate::cluster::{Programs, System};
-use crate::curve::{self, Curve};
+use crate::chart::{self, Curve};
 use crate::measure::{Point, Workload};
 use crate::targets;
-use crate::witness::usual_sync;
+use crate::fsync_probe::usual_sync;
 use raft_native::bench::Operation;
 use serde::Serialize;
 use std::fmt::{self, Write as _};
@@ -224,7 +224,7 @@ pub(crate) fn write(
         Curve { name: "etcd", colour: "#1f6fb2", points: puts(rows, |row| &row.etcd) },
     ];
     if curves[0].points.len() > 1 {
-        save("puts.svg", &curve::draw(&curves))?;
+        save("puts.svg", &chart::draw(&curves))?;
     }
     let raw = serde_json::json!({ "machine": machine, "rows": rows, "findings": findings, "targets": targets });
     save("bench.json", &format!("{raw:#}\n"))

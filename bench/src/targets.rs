@@ -2,7 +2,7 @@
 
 use crate::measure::Point;
 use crate::report::{Finding, Row, median};
-use crate::trials;
+use crate::scenarios;
 use Bound::{AtLeast, AtMost};
 use raft_core::config::Timing;
 use serde::Serialize;
@@ -49,11 +49,11 @@ const WORKLOADS: [(&str, Figure, Bound); 11] = [
 
 /// Of trials, as multiples of etcd's.
 const TRIALS: [(&str, Bound); 5] = [
-    (trials::FAILOVER, AtMost(0.5)),
-    (trials::LONGEST_FAILOVER, AtMost(0.5)),
-    (trials::MEMORY, AtMost(0.8)),
-    (trials::DISK, AtMost(0.6)),
-    (trials::CATCHING_UP, AtMost(1.0)),
+    (scenarios::FAILOVER, AtMost(0.5)),
+    (scenarios::LONGEST_FAILOVER, AtMost(0.5)),
+    (scenarios::MEMORY, AtMost(0.8)),
+    (scenarios::DISK, AtMost(0.6)),
+    (scenarios::CATCHING_UP, AtMost(1.0)),
 ];
 
 /// The targets of all that was measured. `sync_ms` is what a sync of the disk takes.
@@ -87,10 +87,10 @@ pub(crate) fn judge(rows: &[Row], findings: &[Finding], sync_ms: Option<f64>) ->
     }
     let election_ms = Timing::default().election_timeout_max.as_millis() as f64;
     for (name, bound) in [
-        (trials::LONGEST_FAILOVER, AtMost(2.0 * election_ms)),
-        (trials::COLD_START, AtMost(1.0)),
-        (trials::SNAPSHOT_PAUSE, AtMost(50.0)),
-        (trials::RATE_KEPT, AtLeast(90.0)),
+        (scenarios::LONGEST_FAILOVER, AtMost(2.0 * election_ms)),
+        (scenarios::COLD_START, AtMost(1.0)),
+        (scenarios::SNAPSHOT_PAUSE, AtMost(50.0)),
+        (scenarios::RATE_KEPT, AtLeast(90.0)),
     ] {
         add(name.to_owned(), bound, of_trial(name).0);
     }
@@ -136,10 +136,10 @@ mod tests {
     #[test]
     fn the_median_decides_and_what_was_not_measured_is_not_counted() {
         let findings = [
-            Finding { name: trials::COLD_START, ours: vec![0.5, 3.0, 0.9], etcd: vec![7.0] },
-            Finding { name: trials::CATCHING_UP, ours: vec![0.1, 0.6, 0.7], etcd: vec![0.5] },
-            Finding { name: trials::RATE_KEPT, ours: vec![89.0], etcd: Vec::new() },
-            Finding { name: trials::MEMORY, ours: vec![400.0], etcd: Vec::new() },
+            Finding { name: scenarios::COLD_START, ours: vec![0.5, 3.0, 0.9], etcd: vec![7.0] },
+            Finding { name: scenarios::CATCHING_UP, ours: vec![0.1, 0.6, 0.7], etcd: vec![0.5] },
+            Finding { name: scenarios::RATE_KEPT, ours: vec![89.0], etcd: Vec::new() },
+            Finding { name: scenarios::MEMORY, ours: vec![400.0], etcd: Vec::new() },
         ];
         let table = table(&judge(&[], &findings, None));
         assert!(table.contains("| at most 1 | 0.90 | holds |"), "{table}");

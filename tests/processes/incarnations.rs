@@ -5,7 +5,7 @@ use crate::files::{copy, files, flip_a_bit, segments, write_a_little};
 use crate::harness::{Cluster, Ran, is_done, join_command, wait_until};
 use crate::load::{Load, block_on, write_a_lot};
 use crate::membership::start_waiting;
-use crate::refusals::is_refused;
+use crate::startup::is_refused;
 use futures_util::{SinkExt, StreamExt};
 use raft_core::id::{ClusterId, Incarnation, NodeId, Start};
 use raft_core::wire::{Frame, Hello, PeerId, VERSION};

@@ -5,7 +5,7 @@ use crate::cluster::{Cluster, Programs, System};
 use crate::measure::{Workload, fill, measure, under_load};
 use crate::pauses;
 use crate::report::Finding;
-use crate::witness::Witness;
+use crate::fsync_probe::Witness;
 use raft_native::bench::Operation;
 use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, channel};
