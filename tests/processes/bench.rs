@@ -1,9 +1,9 @@
-//! `raft-cli bench`: what it says it did, the cluster has seen.
+//! `raft-cli bench`: the reported operations really reached the cluster.
 
 use crate::harness::Cluster;
 
 #[test]
-fn what_a_bench_says_was_written_is_in_the_log() {
+fn reported_puts_are_in_the_log() {
     let cluster = Cluster::start();
     let load =
         ["bench", "put", "--clients", "20", "--keys", "50", "--value-bytes", "7", "--seconds", "1"];
@@ -12,7 +12,7 @@ fn what_a_bench_says_was_written_is_in_the_log() {
     assert!(operations > 0 && report["failed"] == serde_json::json!({}), "{report}");
     assert_eq!((&report["clients"], &report["connections"]), (&20.into(), &2.into()));
     assert!(report["latency_us"]["p50"].as_u64() > Some(0), "{report}");
-    // What was written in the first second does not count.
+    // The log also holds the warm-up's writes, which the report excludes.
     assert!(cluster.report()["commit_index"].as_u64().unwrap() > operations);
     let keys = cluster.cli(["list", "--keys-only"]);
     assert!(keys.stdout.lines().all(|key| key.starts_with("bench/00000000")), "{keys:?}");
@@ -21,7 +21,7 @@ fn what_a_bench_says_was_written_is_in_the_log() {
 }
 
 #[test]
-fn reads_are_of_keys_that_are_there_on_every_node() {
+fn read_workloads_fill_the_keys_and_run_on_all_nodes() {
     let cluster = Cluster::start();
     for load in [["bench", "get"], ["bench", "mixed"], ["bench", "local-get"]] {
         let flags = ["--clients", "3", "--keys", "10", "--seconds", "0.2", "--all-nodes", "--json"];
@@ -33,7 +33,7 @@ fn reads_are_of_keys_that_are_there_on_every_node() {
 }
 
 #[test]
-fn a_bench_of_nobody_is_an_error() {
+fn bench_fails_without_a_reachable_node() {
     let cluster = Cluster::prepare();
     let ran = cluster.cli(["bench", "--seconds", "0.1"]);
     assert_eq!((ran.code, ran.stdout.as_str()), (5, ""));

@@ -1,6 +1,6 @@
-//! `raft-cli`: every command, every exit code, text and JSON.
+//! `raft-cli`: commands, exit codes, and text and JSON output.
 
-use crate::fake::{Does, FakeNode, refuse};
+use crate::fake::{Action, FakeNode, reject};
 use crate::harness::{Cluster, Ran, cli_command, is_done};
 use raft_core::error::Error;
 use raft_core::id::ClusterId;
@@ -12,13 +12,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::process::Stdio;
 
 #[test]
-fn every_command_does_what_its_help_says() {
+fn get_set_delete_and_conditional_writes() {
     let cluster = Cluster::start();
     let cli = |arguments: &[&str]| cluster.cli(arguments);
 
     let missing = cli(&["get", "name"]);
     assert_eq!((missing.code, missing.stdout.as_str()), (3, ""));
-    assert!(is_one_sentence(&missing.stderr), "{missing:?}");
+    assert!(is_one_line_error(&missing.stderr), "{missing:?}");
     assert_eq!(cli(&["delete", "name"]).all(), (0, "OK (key did not exist)\n", ""));
     assert!(is_done(&cli(&["set", "name", "Alice", "--if-absent"])));
     assert_eq!(cli(&["set", "name", "Bob", "--if-absent"]).code, 4);
@@ -40,30 +40,30 @@ fn every_command_does_what_its_help_says() {
 }
 
 #[test]
-fn a_client_that_does_not_know_the_leader_is_served_all_the_same() {
+fn commands_work_without_the_leaders_address() {
     let cluster = Cluster::start();
     let leader = cluster.leader();
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
     let addresses: Vec<&str> = others.iter().map(|id| cluster.address(*id)).collect();
     for list in [addresses.join(","), addresses[0].to_owned()] {
-        let ask = |arguments: &[&str]| {
+        let run = |arguments: &[&str]| {
             let ran = cluster.cli(["--cluster", &list].iter().chain(arguments));
             assert_eq!(ran.code, 0, "{arguments:?}: {ran:?}");
             ran.stdout
         };
-        ask(&["set", "name", "Alice"]);
-        ask(&["set", "name", "Bob", "--if-value", "Alice"]);
-        assert_eq!(ask(&["get", "name"]), "Bob\n");
-        assert_eq!(ask(&["list"]), "name\tBob\n");
-        ask(&["delete", "name"]);
+        run(&["set", "name", "Alice"]);
+        run(&["set", "name", "Bob", "--if-value", "Alice"]);
+        assert_eq!(run(&["get", "name"]), "Bob\n");
+        assert_eq!(run(&["list"]), "name\tBob\n");
+        run(&["delete", "name"]);
         let line = format!("  Node {leader}: LEADER    ");
-        assert!(ask(&["status"]).contains(&line));
-        assert!(ask(&["member", "list"]).contains(&format!("  Node {leader}: VOTER     ")));
-        // Only the leader can do these, and who does not lead says where it is.
+        assert!(run(&["status"]).contains(&line));
+        assert!(run(&["member", "list"]).contains(&format!("  Node {leader}: VOTER     ")));
+        // Only the leader executes these, so the client must follow a follower's redirect.
         let old = others[1].to_string();
-        assert!(ask(&["member", "remove", &old, "--dry-run"]).starts_with("Would be done ("));
+        assert!(run(&["member", "remove", &old, "--dry-run"]).starts_with("Dry run ("));
         let to = others[0].to_string();
-        assert_eq!(ask(&["transfer", &to]), format!("OK (node {to} leads)\n"));
+        assert_eq!(run(&["transfer", &to]), format!("OK (node {to} is the leader)\n"));
         assert_eq!(cluster.cli(["transfer", &leader.to_string()]).code, 0);
         assert_eq!(cluster.leader(), leader);
     }
@@ -83,9 +83,9 @@ fn keys_and_values_are_bytes() {
     assert_eq!(cluster.cli(["list"]).all(), (0, "k\\xFF\ta\\tb\\n\\xFE\n", ""));
 }
 
-/// More than an argument can be long, and with bytes that none can have.
+/// The value is too long for a command-line argument, and contains NUL bytes.
 #[test]
-fn a_value_comes_from_standard_input_and_comes_back_as_it_was() {
+fn value_from_stdin_round_trips() {
     let cluster = Cluster::start();
     let value = vec![0; 1 << 20];
     let set = |value: &[u8]| {
@@ -103,7 +103,7 @@ fn a_value_comes_from_standard_input_and_comes_back_as_it_was() {
 }
 
 #[test]
-fn a_list_goes_through_all_pages_in_the_order_of_the_keys() {
+fn list_paginates_in_key_order() {
     const KEYS: u64 = 2_345;
     let cluster = Cluster::start();
     crate::load::block_on(async {
@@ -123,7 +123,7 @@ fn a_list_goes_through_all_pages_in_the_order_of_the_keys() {
     let all: String = (0..KEYS).map(line).collect();
     assert_eq!(cluster.cli(["list", "user/"]).all(), (0, all.as_str(), ""));
     assert_eq!(cluster.cli(["list"]).all(), (0, format!("other\tx\n{all}").as_str(), ""));
-    assert_eq!(cluster.cli(["list", "nobody/"]).all(), (0, "", ""));
+    assert_eq!(cluster.cli(["list", "missing/"]).all(), (0, "", ""));
     for limit in [1, 1_000, 1_001, 2_344] {
         let some: String = (0..limit).map(line).collect();
         let list = cluster.cli(["list", "user/", "--limit", &limit.to_string()]);
@@ -138,7 +138,7 @@ fn a_list_goes_through_all_pages_in_the_order_of_the_keys() {
     let values: Vec<&Value> = items.iter().map(|item| &item["value"]).collect();
     assert_eq!(values, [&json!("0"), &json!("1")]);
 
-    // Whoever reads may stop, as `raft-cli list | head -1` does.
+    // A closed pipe, as in `raft-cli list | head -1`, is not an error.
     let mut list = cli_command();
     list.args(["--cluster", &cluster.list(), "list"]).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = list.spawn().unwrap();
@@ -148,11 +148,11 @@ fn a_list_goes_through_all_pages_in_the_order_of_the_keys() {
 }
 
 #[test]
-fn json_answers_have_stable_fields() {
+fn json_output_has_stable_fields() {
     let cluster = Cluster::start();
     let set = cluster.cli(["--json", "set", "name", "Alice"]).json();
     assert_eq!(set["existed"], false);
-    assert_eq!(set["copies"], json!({ "have": 3, "of": 3 }));
+    assert_eq!(set["replicas"], json!({ "have": 3, "of": 3 }));
     let get = cluster.cli(["get", "name", "--json"]).json();
     let expected = json!({
         "key": "name", "value": "Alice", "node": 1,
@@ -162,11 +162,11 @@ fn json_answers_have_stable_fields() {
     let delete = cluster.cli(["delete", "name", "--json"]).json();
     assert_eq!(delete["existed"], true);
     let status = cluster.cli(["--json", "status"]).json();
-    assert_eq!(status["trouble"], Value::Null);
+    assert_eq!(status["problem"], Value::Null);
     assert_eq!(status["nodes"].as_array().map(Vec::len), Some(3));
-    for (place, node) in status["nodes"].as_array().unwrap().iter().enumerate() {
-        assert_eq!(node["node"], place + 1);
-        assert_eq!(node["address"], cluster.addresses()[place].as_str());
+    for (index, node) in status["nodes"].as_array().unwrap().iter().enumerate() {
+        assert_eq!(node["node"], index + 1);
+        assert_eq!(node["address"], cluster.addresses()[index].as_str());
         assert_eq!(node["status"]["leader"], status["leader"]);
     }
 
@@ -189,7 +189,7 @@ fn json_answers_have_stable_fields() {
 }
 
 #[test]
-fn status_shows_each_node_once_by_whatever_name_it_is_asked() {
+fn status_merges_aliases_of_a_node() {
     let mut cluster = Cluster::start();
     let name = |id: u64| cluster.address(id).replace("localhost", "127.0.0.1");
     let list = format!("{},{},{}", name(3), name(1), cluster.address(1));
@@ -199,13 +199,13 @@ fn status_shows_each_node_once_by_whatever_name_it_is_asked() {
     let report = cluster.cli(["--json", "--cluster", &list, "status"]).json();
     let nodes = report["nodes"].as_array().unwrap();
     assert_eq!(nodes.iter().map(|node| &node["node"]).collect::<Vec<_>>(), [1, 2, 3]);
-    let silent: Vec<&Value> = nodes.iter().filter(|node| node["status"].is_null()).collect();
-    assert_eq!(silent.iter().map(|node| &node["node"]).collect::<Vec<_>>(), [down]);
-    assert_eq!(report["trouble"], json!(format!("No answer from node {down}")));
+    let unreachable: Vec<&Value> = nodes.iter().filter(|node| node["status"].is_null()).collect();
+    assert_eq!(unreachable.iter().map(|node| &node["node"]).collect::<Vec<_>>(), [down]);
+    assert_eq!(report["problem"], json!(format!("No response from node {down}")));
 }
 
 #[test]
-fn a_node_may_listen_elsewhere_than_at_its_own_address() {
+fn bind_address_may_differ_from_advertised_address() {
     let mut cluster = Cluster::prepare();
     for id in 1..=3 {
         let mut command = cluster.command(id);
@@ -218,21 +218,21 @@ fn a_node_may_listen_elsewhere_than_at_its_own_address() {
 }
 
 #[test]
-fn status_does_not_take_a_refusal_for_a_lost_quorum() {
-    let node = FakeNode::refusing(Error::VersionMismatch { have: 0, want: 1 });
+fn status_does_not_report_a_rejection_as_lost_quorum() {
+    let node = FakeNode::rejecting(Error::VersionMismatch { have: 0, want: 1 });
     let status = Ran::of(cli_command().args(["--cluster", &node.address, "status"]));
-    let words = "(version_mismatch)\n  No leader is known from here: node 1 refused the question\n";
-    assert!(status.code == 9 && status.stdout.ends_with(words), "{status:?}");
+    let expected = "(version_mismatch)\n  Leader unknown: node 1 rejected the status request\n";
+    assert!(status.code == 9 && status.stdout.ends_with(expected), "{status:?}");
 }
 
 #[test]
-fn every_kind_of_failure_has_its_exit_code_and_one_sentence() {
+fn every_error_has_its_exit_code_and_a_one_line_message() {
     let cluster = Cluster::start();
-    let fails = |list: &str, arguments: &[&str], code: i32, named: &str| {
+    let fails = |list: &str, arguments: &[&str], code: i32, expected: &str| {
         let ran =
             Ran::of(cli_command().args(["--timeout", "3", "--cluster", list]).args(arguments));
         assert_eq!((ran.code, ran.stdout.as_str()), (code, ""), "{ran:?}");
-        assert!(is_one_sentence(&ran.stderr) && ran.stderr.contains(named), "{ran:?}");
+        assert!(is_one_line_error(&ran.stderr) && ran.stderr.contains(expected), "{ran:?}");
     };
     let list = cluster.list();
     fails(&list, &["get"], 2, "<KEY>");
@@ -244,7 +244,7 @@ fn every_kind_of_failure_has_its_exit_code_and_one_sentence() {
     fails(&list, &["get", ""], 2, "empty");
     fails(&list, &["get", "no-such-key"], 3, "not found");
     fails(&list, &["set", "name", "x", "--if-revision", "7"], 4, "condition failed");
-    // A name of this machine that the node is not known by.
+    // An alias of localhost that the node does not accept as its host name.
     let renamed = cluster.address(1).replace("localhost", "127.1");
     fails(&renamed, &["get", "name"], 7, "denied");
     fails(&list, &["set", &"k".repeat(4_097), "x"], 8, "4096");
@@ -252,37 +252,37 @@ fn every_kind_of_failure_has_its_exit_code_and_one_sentence() {
     let mixed = format!("{},{}", cluster.address(1), other.address(2));
     fails(&mixed, &["status"], 9, "wrong cluster");
 
-    // What real nodes say rarely. Most of it is tried again until the time is up, so all at once.
-    let nobody = Cluster::prepare();
-    let answers = [
-        (refuse(Error::NoQuorum), 5, "no majority"),
-        (refuse(Error::OutcomeUnknown), 6, "may or may not"),
-        (Does::Nothing, 6, "may or may not"),
-        (refuse(Error::Denied { reason: "no; ask nicely".to_owned() }), 7, "ask nicely"),
-        (refuse(Error::Overloaded { retry_after_ms: 5 }), 8, "overloaded"),
-        (refuse(Error::DiskFull), 8, "disk full"),
+    // Errors that real nodes rarely return. Most are retried until the timeout, so run in parallel.
+    let offline = Cluster::prepare();
+    let responses = [
+        (reject(Error::NoQuorum), 5, "no majority"),
+        (reject(Error::OutcomeUnknown), 6, "may or may not"),
+        (Action::Ignore, 6, "may or may not"),
+        (reject(Error::Denied { reason: "no; use a token".to_owned() }), 7, "use a token"),
+        (reject(Error::Overloaded { retry_after_ms: 5 }), 8, "overloaded"),
+        (reject(Error::DiskFull), 8, "disk full"),
     ];
     let foreign = Error::ClusterMismatch { have: ClusterId(1), want: ClusterId(2) };
-    let greetings = [
+    let handshake_errors = [
         (Error::VersionMismatch { have: 0, want: 1 }, 9, "version, the node speaks 0 and"),
         (foreign, 9, "wrong cluster"),
     ];
     std::thread::scope(|scope| {
-        scope.spawn(|| fails(&nobody.list(), &["get", "name"], 5, "no node answers"));
-        scope.spawn(|| fails(&nobody.list(), &["set", "name", "x"], 5, "nothing was done"));
-        for (answer, code, named) in answers {
-            let node = FakeNode::start(1, vec![answer]);
-            scope.spawn(move || fails(&node.address, &["set", "name", "x"], code, named));
+        scope.spawn(|| fails(&offline.list(), &["get", "name"], 5, "no node is reachable"));
+        scope.spawn(|| fails(&offline.list(), &["set", "name", "x"], 5, "was not executed"));
+        for (response, code, expected) in responses {
+            let node = FakeNode::start(1, vec![response]);
+            scope.spawn(move || fails(&node.address, &["set", "name", "x"], code, expected));
         }
-        for (error, code, named) in greetings {
-            let node = FakeNode::refusing(error);
-            scope.spawn(move || fails(&node.address, &["get", "name"], code, named));
+        for (error, code, expected) in handshake_errors {
+            let node = FakeNode::rejecting(error);
+            scope.spawn(move || fails(&node.address, &["get", "name"], code, expected));
         }
     });
 }
 
 #[test]
-fn an_answer_that_cannot_be_printed_is_a_failure_of_its_own() {
+fn failing_to_write_stdout_exits_with_1() {
     let cluster = Cluster::start();
     let full = File::options().write(true).open("/dev/full").unwrap();
     let mut set = cli_command();
@@ -290,45 +290,45 @@ fn an_answer_that_cannot_be_printed_is_a_failure_of_its_own() {
     let output = set.stderr(Stdio::piped()).output().unwrap();
     let stderr = String::from_utf8(output.stderr).unwrap();
     assert_eq!(output.status.code(), Some(1), "{stderr}");
-    assert!(is_one_sentence(&stderr), "{stderr}");
+    assert!(is_one_line_error(&stderr), "{stderr}");
 }
 
 #[test]
 fn help_version_and_completions_need_no_cluster() {
-    let nobody = Cluster::prepare();
+    let offline = Cluster::prepare();
     for command in ["set", "get", "delete", "list", "status", "completions"] {
-        let help = nobody.cli([command, "--help"]);
+        let help = offline.cli([command, "--help"]);
         assert_eq!((help.code, help.stderr.as_str()), (0, ""));
         assert!(help.stdout.contains("Examples:"), "{}", help.stdout);
-        assert_eq!(nobody.cli([command, "--version"]).code, 0);
+        assert_eq!(offline.cli([command, "--version"]).code, 0);
     }
-    let help = nobody.cli(["--help"]);
+    let help = offline.cli(["--help"]);
     for code in 0..=9 {
         assert!(help.stdout.contains(&format!("\n  {code}  ")), "{}", help.stdout);
     }
-    let version = nobody.cli(["--version"]);
+    let version = offline.cli(["--version"]);
     assert_eq!(version.all(), (0, concat!("raft-cli ", env!("CARGO_PKG_VERSION"), "\n"), ""));
     for shell in ["bash", "zsh", "fish"] {
-        let script = nobody.cli(["completions", shell]);
+        let script = offline.cli(["completions", shell]);
         assert_eq!(script.code, 0);
         assert!(script.stdout.contains("--if-absent") || script.stdout.contains("if-absent"));
     }
 }
 
-/// `error: what happened; what to do`, in one line.
-fn is_one_sentence(stderr: &str) -> bool {
+/// Whether `stderr` is a single line of the form `error: what happened; what to do`.
+fn is_one_line_error(stderr: &str) -> bool {
     let line = stderr.strip_suffix('\n').unwrap_or_default();
     line.starts_with("error: ") && line.contains("; ") && !line.contains('\n')
 }
 
 impl Ran {
-    /// The one object on standard output.
+    /// Asserts success and parses standard output as one JSON object.
     pub(crate) fn json(&self) -> Value {
         assert_eq!((self.code, self.stderr.as_str()), (0, ""), "{self:?}");
         serde_json::from_str(&self.stdout).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 
-    /// The one object on standard error.
+    /// Asserts that standard output is empty and parses standard error as one JSON object.
     fn json_error(&self) -> Value {
         assert_eq!(self.stdout, "", "{self:?}");
         serde_json::from_str(&self.stderr).unwrap_or_else(|error| panic!("{error}: {self:?}"))

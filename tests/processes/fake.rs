@@ -1,4 +1,4 @@
-//! A node that is only a script: for what real nodes do rarely, or never.
+//! A scripted fake node, for behaviour that real nodes show rarely or never.
 
 use raft_core::error::Error;
 use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Term};
@@ -11,42 +11,42 @@ use tokio_tungstenite::tungstenite::{self, Message, WebSocket};
 /// The cluster that fake nodes belong to.
 pub(crate) const CLUSTER: ClusterId = ClusterId(7);
 
-/// The commit index in their welcome.
+/// The commit index in a fake node's `Welcome`.
 pub(crate) const COMMIT_INDEX: Index = Index(41);
 
-/// What a fake node does with a request.
+/// How a fake node handles a request.
 #[derive(Clone)]
-pub(crate) enum Does {
-    Answer(Response),
-    /// Answers, and closes the connection.
-    AnswerLast(Response),
-    /// Closes the connection without a word.
-    HangUp,
-    /// Leaves the connection open and says nothing.
-    Nothing,
+pub(crate) enum Action {
+    Respond(Response),
+    /// Responds, then closes the connection.
+    RespondAndClose(Response),
+    /// Closes the connection without responding.
+    Close,
+    /// Keeps the connection open and never responds.
+    Ignore,
 }
 
-/// A fake node, and what it is sent.
+/// A fake node, with channels of the handshakes and requests that it received.
 pub(crate) struct FakeNode {
     pub(crate) address: String,
     pub(crate) hellos: Receiver<Hello>,
     pub(crate) requests: Receiver<Request>,
 }
 
-/// The reply to a write.
-pub(crate) fn written(revision: u64) -> Does {
-    Does::Answer(Ok(Reply::Written { revision: Index(revision), existed: false, copies: None }))
+/// Responds that a write succeeded at `revision`.
+pub(crate) fn written(revision: u64) -> Action {
+    Action::Respond(Ok(Reply::Written { revision: Index(revision), existed: false, copies: None }))
 }
 
-/// A refusal.
-pub(crate) fn refuse(error: Error) -> Does {
-    Does::Answer(Err(error))
+/// Responds with `error`.
+pub(crate) fn reject(error: Error) -> Action {
+    Action::Respond(Err(error))
 }
 
 impl FakeNode {
-    /// Welcomes every client. Does with each request what the script says, and in the end always the
-    /// last of it.
-    pub(crate) fn start(node: u64, script: Vec<Does>) -> Self {
+    /// Starts a node that accepts every client and handles requests as `script` specifies. The last
+    /// action repeats forever.
+    pub(crate) fn start(node: u64, script: Vec<Action>) -> Self {
         let welcome = Frame::Welcome(Welcome {
             version: VERSION,
             cluster: CLUSTER,
@@ -59,58 +59,64 @@ impl FakeNode {
         Self::serve(welcome, script)
     }
 
-    /// Welcomes nobody.
-    pub(crate) fn refusing(error: Error) -> Self {
-        Self::serve(Frame::Goodbye(error), vec![Does::HangUp])
+    /// Starts a node that rejects every handshake with `error`.
+    pub(crate) fn rejecting(error: Error) -> Self {
+        Self::serve(Frame::Goodbye(error), vec![Action::Close])
     }
 
-    fn serve(greeting: Frame, script: Vec<Does>) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let address = listener.local_addr().expect("an address").to_string();
-        let (hello_to, hellos) = channel();
-        let (request_to, requests) = channel();
+    fn serve(handshake_response: Frame, script: Vec<Action>) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("no free port");
+        let address = listener.local_addr().unwrap().to_string();
+        let (hello_sender, hellos) = channel();
+        let (request_sender, requests) = channel();
         std::thread::spawn(move || {
             let (last, mut first) = (script.last().cloned(), script.into_iter());
-            let mut next = move || first.next().or_else(|| last.clone()).unwrap_or(Does::HangUp);
+            let mut next = move || first.next().or_else(|| last.clone()).unwrap_or(Action::Close);
             for stream in listener.incoming().map_while(Result::ok) {
-                // A client that is gone is no news to a fake node.
-                let _ = converse(stream, &greeting, &mut next, &hello_to, &request_to);
+                // Clients may disconnect at any time.
+                let _ = serve_connection(
+                    stream,
+                    &handshake_response,
+                    &mut next,
+                    &hello_sender,
+                    &request_sender,
+                );
             }
         });
         Self { address, hellos, requests }
     }
 }
 
-fn converse(
+fn serve_connection(
     stream: TcpStream,
-    greeting: &Frame,
-    next: &mut impl FnMut() -> Does,
+    handshake_response: &Frame,
+    next: &mut impl FnMut() -> Action,
     hellos: &Sender<Hello>,
     requests: &Sender<Request>,
 ) -> Result<(), Box<dyn std::error::Error>> {
     let mut socket = tungstenite::accept(stream)?;
     let Frame::Hello(hello) = receive(&mut socket)? else { return Ok(()) };
-    // A test may not care what a fake node is sent.
+    // The test may have dropped the receiver.
     let _ = hellos.send(hello);
-    let mut bytes = greeting.encode();
-    // A node of another version says goodbye in that one, too.
-    if let Frame::Goodbye(Error::VersionMismatch { have, .. }) = greeting {
+    let mut bytes = handshake_response.encode();
+    // A node of another version also encodes its goodbye with that version.
+    if let Frame::Goodbye(Error::VersionMismatch { have, .. }) = handshake_response {
         bytes[0] = *have;
     }
     socket.send(Message::Binary(bytes.into()))?;
     loop {
         let Frame::Request { id, request } = receive(&mut socket)? else { return Ok(()) };
         let _ = requests.send(request);
-        let does = next();
-        match &does {
-            Does::Answer(response) | Does::AnswerLast(response) => {
+        let action = next();
+        match &action {
+            Action::Respond(response) | Action::RespondAndClose(response) => {
                 let response = response.clone();
                 socket.send(Message::Binary(Frame::Response { id, response }.encode().into()))?;
             }
-            Does::HangUp => return Ok(()),
-            Does::Nothing => {}
+            Action::Close => return Ok(()),
+            Action::Ignore => {}
         }
-        if matches!(does, Does::AnswerLast(_)) {
+        if matches!(action, Action::RespondAndClose(_)) {
             return Ok(());
         }
     }

@@ -1,10 +1,10 @@
-//! Nodes that die under load. What was acknowledged stays, and every history is linearizable.
+//! Crashes and pauses under load. No acknowledged write is lost and every history is linearizable.
 
 use crate::harness::{Cluster, wait_until};
-use crate::http::ask;
+use crate::http::http_request;
 use crate::load::Load;
 
-/// Requests that must be carried out between one fault and the next, so that each one hits.
+/// Requests that must succeed between two faults, so that each fault hits a working cluster.
 const BETWEEN_FAULTS: u64 = 300;
 
 #[test]
@@ -12,31 +12,31 @@ fn kill_9_of_the_leader_under_load_loses_nothing_and_stays_linearizable() {
     let mut cluster = Cluster::start();
     let load = Load::start(cluster.addresses());
     for _ in 0..4 {
-        keep_busy(&load);
+        load.wait_for_requests(BETWEEN_FAULTS);
         let leader = cluster.leader();
         cluster.kill(leader);
-        keep_busy(&load);
+        load.wait_for_requests(BETWEEN_FAULTS);
         cluster.start_node(leader);
     }
-    keep_busy(&load);
+    load.wait_for_requests(BETWEEN_FAULTS);
     load.stop_and_check();
 }
 
 #[test]
-fn a_leader_that_stands_still_under_load_and_wakes_up_serves_nothing_stale() {
+fn paused_leader_serves_no_stale_reads_when_it_resumes() {
     let cluster = Cluster::start();
     let load = Load::start(cluster.addresses());
     for _ in 0..3 {
-        keep_busy(&load);
+        load.wait_for_requests(BETWEEN_FAULTS);
         let leader = cluster.leader();
         cluster.node(leader).pause();
-        wait_until("another node leads", || {
+        wait_until("another node is the leader", || {
             cluster.report()["leader"].as_u64().is_some_and(|id| id != leader)
         });
-        keep_busy(&load);
+        load.wait_for_requests(BETWEEN_FAULTS);
         cluster.node(leader).resume();
     }
-    keep_busy(&load);
+    load.wait_for_requests(BETWEEN_FAULTS);
     load.stop_and_check();
 }
 
@@ -45,21 +45,21 @@ fn kill_9_of_all_nodes_under_load_loses_no_acknowledged_write() {
     let mut cluster = Cluster::start();
     let load = Load::start(cluster.addresses());
     for round in 0..3 {
-        keep_busy(&load);
-        // Another node dies first each time.
-        for place in 0..3 {
-            cluster.kill((round + place) % 3 + 1);
+        load.wait_for_requests(BETWEEN_FAULTS);
+        // Vary which node dies first.
+        for index in 0..3 {
+            cluster.kill((round + index) % 3 + 1);
         }
         for id in 1..=3 {
             cluster.start_node(id);
         }
     }
-    keep_busy(&load);
+    load.wait_for_requests(BETWEEN_FAULTS);
     load.stop_and_check();
 }
 
 #[test]
-fn without_a_quorum_nothing_is_acknowledged_and_with_one_again_all_is_as_before() {
+fn nothing_is_acknowledged_without_a_quorum_and_service_resumes_with_one() {
     for leader_survives in [true, false] {
         let mut cluster = Cluster::start();
         assert_eq!(cluster.cli(["set", "name", "Alice"]).code, 0);
@@ -76,10 +76,10 @@ fn without_a_quorum_nothing_is_acknowledged_and_with_one_again_all_is_as_before(
         assert_eq!((get.code, get.stdout.as_str()), (5, ""), "{get:?}");
         let status = cluster.cli(["status"]);
         assert_eq!(status.code, 0, "{status:?}");
-        let line = "  No quorum: 1 of 3 nodes answered; requests wait until a majority is up\n";
+        let line = "  No quorum: 1 of 3 nodes responded; requests wait until a majority is up\n";
         assert!(status.stdout.ends_with(line), "{status:?}");
         let address = cluster.address(survivor);
-        let ready = ask(address, &format!("GET /readyz HTTP/1.1\r\nHost: {address}"), &[]);
+        let ready = http_request(address, &format!("GET /readyz HTTP/1.1\r\nHost: {address}"), &[]);
         assert!(ready.starts_with("HTTP/1.1 503 "), "{ready}");
 
         dead.iter().for_each(|id| cluster.start_node(*id));
@@ -88,9 +88,4 @@ fn without_a_quorum_nothing_is_acknowledged_and_with_one_again_all_is_as_before(
         let possible: &[&str] = if set.code == 5 { &["Alice\n"] } else { &["Alice\n", "Bob\n"] };
         assert!(get.code == 0 && possible.contains(&get.stdout.as_str()), "{set:?} {get:?}");
     }
-}
-
-fn keep_busy(load: &Load) {
-    let enough = load.acknowledged() + BETWEEN_FAULTS;
-    wait_until("the clients are served", || load.acknowledged() >= enough);
 }

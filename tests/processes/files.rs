@@ -1,11 +1,11 @@
-//! What nodes have on disk, looked at and harmed from outside.
+//! Helpers that inspect and corrupt data directories.
 
 use crate::harness::Cluster;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Every file and directory below, with its bytes.
+/// Every path below `dir`, with its contents, or `None` for a directory.
 pub(crate) fn contents(dir: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
     let mut found = BTreeMap::new();
     for entry in fs::read_dir(dir).unwrap() {
@@ -21,7 +21,7 @@ pub(crate) fn contents(dir: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
     found
 }
 
-/// The files of a data directory whose names begin so, in order.
+/// The files in `dir` whose names start with `prefix`, sorted.
 pub(crate) fn files(dir: &Path, prefix: &str) -> Vec<PathBuf> {
     let mut found: Vec<PathBuf> = fs::read_dir(dir)
         .unwrap()
@@ -32,13 +32,13 @@ pub(crate) fn files(dir: &Path, prefix: &str) -> Vec<PathBuf> {
     found
 }
 
-/// The log of a data directory.
+/// The WAL segments in a data directory, sorted.
 pub(crate) fn segments(dir: &Path) -> Vec<PathBuf> {
     files(dir, "segment-")
 }
 
-/// Flips a bit in the middle of what is written in a file, with good bytes behind it: not of a zero, since
-/// those between two records mean nothing.
+/// Flips a bit in the middle of a file's written part, so that valid data follows the corruption.
+/// Skips zero bytes, which may be padding between records.
 pub(crate) fn flip_a_bit(file: &Path) {
     let mut bytes = fs::read(file).unwrap();
     let written = bytes.iter().rposition(|byte| *byte != 0).unwrap();
@@ -47,7 +47,7 @@ pub(crate) fn flip_a_bit(file: &Path) {
     fs::write(file, bytes).unwrap();
 }
 
-/// Copies the files of a data directory, as a backup of it would.
+/// Copies a data directory, as a file-level backup would.
 pub(crate) fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for (path, bytes) in contents(from) {
@@ -55,8 +55,8 @@ pub(crate) fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// Five writes that all running founders have.
-pub(crate) fn write_a_little(cluster: &Cluster) {
+/// Commits five writes of about 1 kB each.
+pub(crate) fn write_a_few(cluster: &Cluster) {
     for number in 0..5 {
         let set = cluster.cli(["set", "key", &"x".repeat(1_000 + number)]);
         assert_eq!((set.code, set.stderr.as_str()), (0, ""), "{set:?}");

@@ -1,7 +1,8 @@
-//! Disks that fail. What a failed sync left behind is not known, so the node ends rather than guess.
+//! Disk faults injected with strace, and the order of writes and fsyncs. After a failed fsync the
+//! state of the file is unknown, so the node exits.
 
 use crate::harness::{Cluster, skipped, wait_until};
-use crate::load::write_a_lot;
+use crate::load::write_enough_for_snapshot;
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -9,16 +10,16 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 #[test]
-fn a_node_whose_sync_fails_ends_in_these_words_and_has_acknowledged_nothing_it_forgets() {
-    ends_in_these_words("fdatasync:error=EIO");
+fn failed_fsync_stops_the_node_without_losing_acknowledged_writes() {
+    assert_exits_on_fault("fdatasync:error=EIO");
 }
 
 #[test]
-fn a_node_whose_write_fails_does_so_too() {
-    ends_in_these_words("pwrite64:error=EIO");
+fn failed_write_stops_the_node_without_losing_acknowledged_writes() {
+    assert_exits_on_fault("pwrite64:error=EIO");
 }
 
-fn ends_in_these_words(fault: &str) {
+fn assert_exits_on_fault(fault: &str) {
     let mut cluster = Cluster::start_of(1, 0);
     assert_eq!(cluster.cli(["set", "name", "Alice"]).code, 0);
     let Some(tracer) = Tracer::attach(&cluster, 1, fault) else { return };
@@ -28,12 +29,13 @@ fn ends_in_these_words(fault: &str) {
     let (code, _, diagnostics) = cluster.wait_for_the_end(1);
     drop(tracer);
     let log = cluster.data_dir(1).join("segment-0000000000000001.wal");
-    let words = format!(
-        "error: cannot write {} (Input/output error (os error 5)); check the disk, then start the node again",
+    let expected = format!(
+        "error: cannot write {} (Input/output error (os error 5)); \
+         check the disk, then start the node again",
         log.display()
     );
-    // What the loop had to say in the same moment may come after it.
-    assert!(code == 1 && diagnostics.contains(&words), "{code}, {diagnostics:#?}");
+    // The error need not be the last line, since the driver may log concurrently.
+    assert!(code == 1 && diagnostics.contains(&expected), "{code}, {diagnostics:#?}");
     cluster.start_node(1);
     cluster.leader();
     let get = cluster.cli(["get", "name"]);
@@ -41,63 +43,68 @@ fn ends_in_these_words(fault: &str) {
 }
 
 #[test]
-fn a_leader_whose_disk_hangs_is_replaced_and_nothing_waits_for_it() {
+fn leader_with_hung_disk_is_replaced_and_does_not_block_writes() {
     let cluster = Cluster::start();
     let leader = cluster.leader();
     let hang = "fdatasync:delay_enter=20s";
     let Some(_tracer) = Tracer::attach(&cluster, leader, hang) else { return };
     let set = cluster.cli(["--timeout", "20", "set", "name", "Alice"]);
     assert_eq!((set.code, set.stderr.as_str()), (0, ""), "{set:?}\n{}", cluster.transcript());
-    wait_until("another leads", || {
+    wait_until("another node is the leader", || {
         cluster.report()["leader"].as_u64().is_some_and(|id| id != leader)
     });
 }
 
 #[test]
-fn status_names_hung_disks_and_says_when_too_few_work() {
+fn status_reports_hung_disks_and_the_loss_of_a_write_quorum() {
     let cluster = Cluster::start();
     let leader = cluster.leader();
     let followers: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
     let (one, other) = (followers[0], followers[1]);
     let mut tracers = Vec::new();
-    for (id, words) in [
+    for (id, expected) in [
         (one, format!("Hung disk on node {one}")),
-        (other, format!("No writes: too few disks work. Hung disk on node {one} and node {other}")),
+        (
+            other,
+            format!("No writes: too few healthy disks. Hung disk on node {one} and node {other}"),
+        ),
     ] {
         let Some(tracer) = Tracer::attach(&cluster, id, "fdatasync:delay_enter=120s") else {
             return;
         };
         tracers.push(tracer);
         cluster.cli(["--timeout", "2", "set", "name", "Alice"]);
-        wait_until(&words, || cluster.report()["trouble"] == format!("{words}; check the device"));
+        wait_until(&expected, || {
+            cluster.report()["problem"] == format!("{expected}; check the device")
+        });
         let status = cluster.cli(["status"]).stdout;
         let line = status.lines().nth(id as usize).unwrap_or_default();
         assert!(line.ends_with(" entries, hung disk)"), "{status}");
     }
     drop(tracers);
-    wait_until("all is well", || cluster.report()["trouble"].is_null());
+    wait_until("the disks recover", || cluster.report()["problem"].is_null());
 }
 
-/// After a power cut a file may be there without its name, or under its old one, or without what was written to it. So both are
-/// made durable before anything relies on them.
+/// After a power loss, a file may lack its directory entry, have its old name, or miss unsynced
+/// data. Both contents and name must therefore be fsynced before anything relies on them.
 #[test]
-fn segments_and_their_names_are_durable_before_what_is_written_there_is_promised_or_overwritten() {
+fn segment_data_and_names_are_durable_before_acknowledgement_or_reuse() {
     let cluster = Cluster::start_of(1, 0);
     let calls = cluster.dir().join("calls");
     let calls_traced = "trace=pwrite64,fdatasync,fsync,rename";
-    // While a sync takes long several writes gather for the next, some of them on both sides of a segment's end.
+    // Slow fsyncs cause larger batches, some of which span a segment boundary.
     let slow = "inject=fdatasync:delay_exit=4ms";
     let traced = ["-y", "-s", "0", "-e", calls_traced, "-e", slow];
     let Some(tracer) = Tracer::start(&cluster, 1, &traced, &calls) else { return };
-    write_a_lot(cluster.addresses());
+    write_enough_for_snapshot(cluster.addresses());
     drop(tracer);
-    let folder = cluster.data_dir(1).display().to_string();
+    let data_dir = cluster.data_dir(1).display().to_string();
     let (mut opened, mut reused) = (0, 0);
-    // The newest segment's name is not durable; and whether a write there was synced since.
-    let mut unnamed = None;
-    // Spares whose old names a power cut could bring back.
+    // `Some` while the newest segment's name is not durable; `true` once data was fsynced since.
+    let mut name_pending = None;
+    // Recycled segments whose rename is not yet durable.
     let mut renamed = BTreeSet::new();
-    // Segments that were written and not synced, and whether some were synced since.
+    // Segments with unsynced writes, and whether an fsync has happened since the last write.
     let (mut unsynced, mut has_synced) = (BTreeSet::new(), false);
     for call in completed(&fs::read_to_string(calls).unwrap()) {
         let is_of_segment = call.contains("/segment-");
@@ -105,37 +112,40 @@ fn segments_and_their_names_are_durable_before_what_is_written_there_is_promised
         if let Some(names) = call.strip_prefix("rename(") {
             let names: Vec<&str> = names.split('"').skip(1).step_by(2).collect();
             if names[1].contains("/segment-") {
-                assert!(!renamed.contains(names[0]), "its old name may come back: {call}");
+                assert!(!renamed.contains(names[0]), "reused before its rename is durable: {call}");
                 reused +=
                     u64::from(!names[0].ends_with("0000.wal") && !names[0].ends_with("ffff.wal"));
-                (opened, unnamed) = (opened + 1, Some(false));
+                (opened, name_pending) = (opened + 1, Some(false));
             } else if names[0].contains("/segment-") {
                 renamed.insert(names[1].to_owned());
             }
-        } else if call.starts_with("fsync(") && call.contains(&format!("<{folder}>")) {
-            unnamed = None;
+        } else if call.starts_with("fsync(") && call.contains(&format!("<{data_dir}>")) {
+            name_pending = None;
             renamed.clear();
         } else if call.starts_with("fdatasync(") && is_of_segment {
-            unnamed = unnamed.map(|_| true);
+            name_pending = name_pending.map(|_| true);
             unsynced.remove(&file);
             has_synced = true;
         } else if call.starts_with("pwrite64(") && is_of_segment {
-            let is_promised = std::mem::take(&mut has_synced);
-            assert!(!is_promised || unsynced.is_empty(), "{unsynced:?} are promised, unsynced");
+            let is_acknowledged = std::mem::take(&mut has_synced);
+            assert!(
+                !is_acknowledged || unsynced.is_empty(),
+                "acknowledged but unsynced: {unsynced:?}"
+            );
             unsynced.insert(file);
             assert_ne!(
-                unnamed,
+                name_pending,
                 Some(true),
-                "what was written before is promised, without a name: {call}"
+                "acknowledged before the segment's name is durable: {call}"
             );
         }
     }
-    assert!(opened > 5 && reused > 0, "{opened} segments, {reused} of them used before");
+    assert!(opened > 5 && reused > 0, "{opened} segments, {reused} of them recycled");
 }
 
-/// The system would read the rest of a page from the disk first, while clients wait.
+/// For a partial page, the kernel would first read the rest from disk while clients wait.
 #[test]
-fn every_write_to_the_log_ends_with_a_page() {
+fn every_log_write_ends_on_a_page_boundary() {
     let cluster = Cluster::start_of(1, 0);
     let calls = cluster.dir().join("calls");
     let traced = ["-s", "0", "-e", "trace=pwrite64"];
@@ -153,20 +163,21 @@ fn every_write_to_the_log_ends_with_a_page() {
     }
 }
 
-/// What a killed process wrote may be in the system's cache alone, and the next one vouches for all that it reads.
+/// A killed process's writes may exist only in the page cache, but the restarted node treats
+/// everything that it reads as durable.
 #[test]
-fn a_node_that_was_killed_syncs_its_log_before_it_says_a_word() {
+fn restarted_node_fsyncs_its_log_before_printing_anything() {
     let mut cluster = Cluster::start_of(1, 0);
     assert_eq!(cluster.cli(["set", "name", "Alice"]).code, 0);
     cluster.kill(1);
     let (calls, node) = (cluster.dir().join("calls"), cluster.command(1));
     let mut strace = Command::new("strace");
-    // The node is the child, and is traced by a process beside it.
+    // With -D the node stays our direct child, and strace runs detached.
     strace.args(["-D", "-f", "-qq", "-y", "-s", "0", "-e", "trace=fsync,write", "-o"]).arg(&calls);
     strace.arg(node.get_program()).args(node.get_args());
     let probe = Command::new("strace").args(["-qq", "-o", "/dev/null", "true"]).output();
     if !probe.is_ok_and(|run| run.status.success()) {
-        return skipped("syncs at a start are not tested, since strace does not start");
+        return skipped("startup fsync test: strace does not start");
     }
     cluster.start_as(1, strace);
     cluster.lines(1).wait_for("the first line", |line| line.contains("starting"));
@@ -178,7 +189,7 @@ fn a_node_that_was_killed_syncs_its_log_before_it_says_a_word() {
     assert!(synced.any(|call| call.contains("/segment-0000000000000001.wal>")));
 }
 
-/// The calls of a trace, each when it was over.
+/// The system calls in strace output, in order of completion.
 fn completed(trace: &str) -> Vec<String> {
     let (mut begun, mut calls) = (BTreeMap::new(), Vec::new());
     for line in trace.lines() {
@@ -195,11 +206,11 @@ fn completed(trace: &str) -> Vec<String> {
     calls
 }
 
-/// strace, which makes system calls of a node fail or wait as long as it lives, or writes them down.
+/// An strace process attached to a node. It records system calls or injects faults until dropped.
 struct Tracer(Child);
 
 impl Tracer {
-    /// `None` where that is not possible: then the test cannot be made.
+    /// Returns `None`, and reports the test as skipped, if strace cannot attach.
     fn attach(cluster: &Cluster, id: u64, inject: &str) -> Option<Self> {
         let call = inject.split(':').next().unwrap();
         let options = ["-e", &format!("trace={call}"), "-e", &format!("inject={inject}")];
@@ -214,13 +225,11 @@ impl Tracer {
         let mut tracer = match spawned {
             Ok(tracer) => Self(tracer),
             Err(error) => {
-                skipped(&format!(
-                    "failing syncs are not tested, since strace does not start: {error}"
-                ));
+                skipped(&format!("disk fault test: strace does not start: {error}"));
                 return None;
             }
         };
-        // Every thread of it, since any may be the one that syncs.
+        // Wait for all threads, since any of them may call fsync.
         let is_traced = || {
             let tasks = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten();
             tasks.flatten().all(|task| {
@@ -229,12 +238,12 @@ impl Tracer {
             })
         };
         let mut has_ended = false;
-        wait_until("strace has attached, or says that it may not", || {
+        wait_until("strace has attached or exited", || {
             has_ended = tracer.0.try_wait().unwrap().is_some();
             has_ended || is_traced()
         });
         if has_ended {
-            skipped("failing syncs are not tested, since strace may not attach to a process");
+            skipped("disk fault test: strace may not attach to a process");
             return None;
         }
         Some(tracer)
@@ -243,7 +252,7 @@ impl Tracer {
 
 impl Drop for Tracer {
     fn drop(&mut self) {
-        // Killed, it would leave what it traces in the middle of a call.
+        // SIGKILL would leave the traced node in the middle of a system call.
         let _ = kill_process(Pid::from_child(&self.0), Signal::TERM);
         let _ = self.0.wait();
     }

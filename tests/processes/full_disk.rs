@@ -1,4 +1,4 @@
-//! Full disks: the node is read-only until there is room, and nothing acknowledged is lost.
+//! A node with a full disk is read-only until space is freed, and loses no acknowledged write.
 
 use crate::harness::{Cluster, Node, cli_command, skipped, wait_until};
 use crate::load::{Load, block_on, set};
@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// A segment and two spares are 48 MiB; after two more segments this is full.
+/// The active segment and two preallocated ones take 48 MiB, so two more segments fill this disk.
 const DISK_BYTES: &str = "size=90m";
 
 const VALUE_BYTES: usize = 1 << 19;
 
 #[test]
-fn a_node_alone_whose_disk_is_full_refuses_writes_serves_reads_and_goes_on_when_there_is_room() {
+fn single_node_with_full_disk_is_read_only_until_space_is_freed() {
     let mut cluster = Cluster::of(1, 0);
     let Some(disk) = SmallDisk::mount(&cluster.data_dir(1)) else { return };
     cluster.start_node(1);
@@ -33,44 +33,44 @@ fn a_node_alone_whose_disk_is_full_refuses_writes_serves_reads_and_goes_on_when_
         }
         panic!("100 MiB fit on a disk of 90 MiB");
     });
-    let refused = cluster.cli(["set", "name", "Alice"]);
-    assert_eq!((refused.code, refused.stdout.as_str()), (8, ""), "{refused:?}");
-    assert!(refused.stderr.starts_with("error: disk full, nothing was done; "), "{refused:?}");
+    let rejected = cluster.cli(["set", "name", "Alice"]);
+    assert_eq!((rejected.code, rejected.stdout.as_str()), (8, ""), "{rejected:?}");
+    assert!(rejected.stderr.starts_with("error: disk full, nothing was done; "), "{rejected:?}");
     let full = |line: &str| line == "[LEADER] Disk full: read-only until there is room";
-    cluster.lines(1).wait_for("that the disk is full", full);
+    cluster.lines(1).wait_for("the full disk", full);
     assert_eq!(cluster.cli(["get", "key-0"]).code, 0);
     let status = cluster.cli(["status"]).stdout;
-    let words = "  No writes: too few disks work. Full disk on node 1; free some space\n";
-    assert!(status.contains(" entries, full disk) *\n") && status.ends_with(words), "{status}");
-    // A node that starts on a disk without a byte of room remembers everything, too.
+    let expected = "  No writes: too few healthy disks. Full disk on node 1; free some space\n";
+    assert!(status.contains(" entries, full disk) *\n") && status.ends_with(expected), "{status}");
+    // The node also recovers all its data when it restarts with no free space at all.
     cluster.kill(1);
     disk.fill();
     cluster.start_node(1);
     cluster.leader();
-    cluster.lines(1).wait_for("that the disk is full", |line| line.contains("] Disk full: "));
+    cluster.lines(1).wait_for("the full disk", |line| line.contains("] Disk full: "));
     let keys = cluster.cli(["list", "--keys-only"]).stdout;
     assert_eq!(keys.lines().count(), written);
-    // Who begins to watch only now is told, and once.
-    let watch = Node::spawn(cli_command().env("RAFT_CLUSTER", cluster.list()).arg("events"));
-    let is_told = |line: &str| line.ends_with("has a full disk and takes no writes");
-    watch.lines.wait_for("that the disk is full", is_told);
+    // An observer that connects later is told about the full disk, exactly once.
+    let events = Node::spawn(cli_command().env("RAFT_CLUSTER", cluster.list()).arg("events"));
+    let is_disk_full = |line: &str| line.ends_with("has a full disk and takes no writes");
+    events.lines.wait_for("the full disk", is_disk_full);
 
     disk.grow();
-    let room = |line: &str| line == "[LEADER] Disk has room again: takes writes";
-    cluster.lines(1).wait_for("that there is room", room);
-    watch.lines.wait_for("that there is room", |line| line.ends_with("a working disk again"));
-    assert_eq!(watch.lines.all().iter().filter(|line| is_told(line)).count(), 1);
+    let has_space = |line: &str| line == "[LEADER] Disk has room again: takes writes";
+    cluster.lines(1).wait_for("free space", has_space);
+    events.lines.wait_for("free space", |line| line.ends_with("a working disk again"));
+    assert_eq!(events.lines.all().iter().filter(|line| is_disk_full(line)).count(), 1);
     let set = cluster.cli(["set", "name", "Alice"]);
     assert_eq!(set.all(), (0, "OK (committed to 1/1 nodes)\n", ""));
 }
 
 #[test]
-fn a_leader_whose_disk_is_full_hands_over_and_catches_up_when_there_is_room() {
+fn leader_with_full_disk_transfers_leadership_and_catches_up_later() {
     let mut cluster = Cluster::prepare();
     let Some(disk) = SmallDisk::mount(&cluster.data_dir(1)) else { return };
     (1..=3).for_each(|id| cluster.start_node(id));
     if cluster.leader() != 1 {
-        assert_eq!(cluster.cli(["transfer", "1"]).all(), (0, "OK (node 1 leads)\n", ""));
+        assert_eq!(cluster.cli(["transfer", "1"]).all(), (0, "OK (node 1 is the leader)\n", ""));
     }
     let load = Load::start(cluster.addresses());
     block_on(async {
@@ -84,43 +84,42 @@ fn a_leader_whose_disk_is_full_hands_over_and_catches_up_when_there_is_room() {
             assert!(number * VALUE_BYTES < 200 << 20, "not full yet:\n{}", cluster.transcript());
         }
     });
-    wait_until("another leads", || {
+    wait_until("another node is the leader", || {
         cluster.report()["leader"].as_u64().is_some_and(|leader| leader != 1)
     });
-    let enough = load.acknowledged() + 300;
-    wait_until("the clients are served", || load.acknowledged() >= enough);
+    load.wait_for_requests(300);
     disk.grow();
-    cluster.lines(1).wait_for("that there is room", |line| {
-        line.ends_with("] Disk has room again: takes writes")
-    });
+    cluster
+        .lines(1)
+        .wait_for("free space", |line| line.ends_with("] Disk has room again: takes writes"));
     load.stop_and_check();
-    wait_until("it has caught up", || {
+    wait_until("node 1 has caught up", || {
         let report = cluster.report();
         let last = |id: usize| report["nodes"][id - 1]["status"]["durable_index"].as_u64();
         last(1) == last(2) && last(2) == last(3)
     });
 }
 
-/// A small file system of its own for a data directory, and something in it that can go.
+/// A small tmpfs mounted on a data directory.
 struct SmallDisk {
     path: PathBuf,
 }
 
 impl SmallDisk {
-    /// `None` where nothing may be mounted: then the test cannot be made.
+    /// Returns `None`, and reports the test as skipped, if this process may not mount.
     fn mount(data_dir: &Path) -> Option<Self> {
         fs::create_dir_all(data_dir).unwrap();
         let mut mount = Command::new("mount");
         mount.args(["-t", "tmpfs", "-o", DISK_BYTES, "raft-kv-test"]).arg(data_dir);
         let is_mounted = mount.output().is_ok_and(|output| output.status.success());
         if !is_mounted {
-            skipped("a full disk is not tested, since this process may not mount one");
+            skipped("full-disk test: this process may not mount a tmpfs");
             return None;
         }
         Some(Self { path: data_dir.to_owned() })
     }
 
-    /// Leaves no byte of room.
+    /// Uses up all remaining free space.
     fn fill(&self) {
         let mut filler = File::create(self.path.join("filler")).unwrap();
         while filler.write_all(&[1; 4 << 10]).is_ok() {}

@@ -1,5 +1,6 @@
-//! Clients that keep a cluster busy and remember everything they were told.
+//! Concurrent clients that keep a cluster busy and record a history for the linearizability check.
 
+use crate::harness::wait_until;
 use futures_util::future::join_all;
 use raft_core::bytes::Bytes;
 use raft_core::error::Error;
@@ -13,22 +14,23 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// Clients at once. Half of them are patient, and their requests live through a change of leaders.
+/// Number of concurrent clients.
 const CLIENTS: u64 = 8;
-const PATIENT_TIMEOUT: Duration = Duration::from_secs(20);
-/// The others give up soon, and leave writes behind whose outcome nobody knows.
-const IMPATIENT_TIMEOUT: Duration = Duration::from_millis(300);
+/// Timeout for half of the clients. Their requests survive a leader change.
+const LONG_TIMEOUT: Duration = Duration::from_secs(20);
+/// Timeout for the other half. They give up early, leaving writes whose outcome is unknown.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Keys that all clients read and write: few, so that they meet.
+/// Number of keys that all clients read and write. Kept small to cause contention.
 const SHARED_KEYS: u64 = 4;
 
 /// Runs a future on this thread.
 pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.expect("a runtime").block_on(future)
+    runtime.expect("cannot start a runtime").block_on(future)
 }
 
-/// A write without a condition.
+/// An unconditional write.
 pub(crate) async fn set(client: &mut Client, key: &str, value: &str) -> Result<Reply, Failure> {
     client.request(set_request(key, value, Condition::Any)).await
 }
@@ -44,12 +46,12 @@ pub(crate) fn get_request(key: &str) -> Request {
     Request::Read { read, consistency: Consistency::Linearizable }
 }
 
-/// Writes so much that a node takes a snapshot, which it does after 80 to 128 MiB of log, each node at another
-/// length; and when it does, it has more entries than are kept behind a snapshot.
-pub(crate) fn write_a_lot(addresses: &[String]) {
+/// Writes enough to trigger a snapshot (80 to 128 MiB of log, depending on the node), in more
+/// entries than compaction retains.
+pub(crate) fn write_enough_for_snapshot(addresses: &[String]) {
     block_on(async {
         let clients = (0..128).map(async |first| {
-            let mut client = Client::new(addresses.to_vec(), PATIENT_TIMEOUT);
+            let mut client = Client::new(addresses.to_vec(), LONG_TIMEOUT);
             let value = "x".repeat(3_600);
             for number in (first..44_000).step_by(128) {
                 set(&mut client, &format!("key-{number}"), &value).await.unwrap();
@@ -59,7 +61,7 @@ pub(crate) fn write_a_lot(addresses: &[String]) {
     });
 }
 
-/// Clients at work in a thread of their own.
+/// Clients running on a background thread.
 pub(crate) struct Load {
     shared: Arc<Shared>,
     thread: JoinHandle<()>,
@@ -67,55 +69,61 @@ pub(crate) struct Load {
 }
 
 struct Shared {
-    begin: Instant,
+    start: Instant,
     stopped: AtomicBool,
     acknowledged: AtomicU64,
     history: Mutex<Vec<Operation>>,
-    /// Keys that are written once, with the value whose write was acknowledged.
-    kept: Mutex<BTreeMap<Bytes, Bytes>>,
+    /// Acknowledged writes to keys that are written only once.
+    unique_writes: Mutex<BTreeMap<Bytes, Bytes>>,
 }
 
 impl Load {
     pub(crate) fn start(addresses: &[String]) -> Self {
         let shared = Arc::new(Shared {
-            begin: Instant::now(),
+            start: Instant::now(),
             stopped: AtomicBool::new(false),
             acknowledged: AtomicU64::new(0),
             history: Mutex::default(),
-            kept: Mutex::default(),
+            unique_writes: Mutex::default(),
         });
         let thread = std::thread::spawn({
             let (shared, addresses) = (shared.clone(), addresses.to_vec());
             move || {
                 block_on(async {
-                    let sessions = (1..=CLIENTS).map(|id| Session::new(id, &addresses, &shared));
-                    join_all(sessions.map(Session::run)).await;
+                    let clients = (1..=CLIENTS).map(|id| LoadClient::new(id, &addresses, &shared));
+                    join_all(clients.map(LoadClient::run)).await;
                 });
             }
         });
         Self { shared, thread, addresses: addresses.to_vec() }
     }
 
-    /// How many requests have been carried out, of all clients.
-    pub(crate) fn acknowledged(&self) -> u64 {
+    /// The number of completed requests, over all clients.
+    fn acknowledged(&self) -> u64 {
         assert!(!self.thread.is_finished(), "a client has panicked");
         self.shared.acknowledged.load(Ordering::Relaxed)
     }
 
-    /// Ends the load, and reads every key once more. No acknowledged write may be missing, and the
-    /// history must be linearizable.
+    /// Waits until `count` more requests have completed.
+    pub(crate) fn wait_for_requests(&self, count: u64) {
+        let target = self.acknowledged() + count;
+        wait_until("the clients make progress", || self.acknowledged() >= target);
+    }
+
+    /// Stops the load and reads every key. Asserts that no acknowledged write is missing and that
+    /// the history is linearizable.
     pub(crate) fn stop_and_check(self) {
         self.shared.stopped.store(true, Ordering::Relaxed);
-        self.thread.join().expect("no client panics");
+        self.thread.join().expect("a client panicked");
         let shared = &self.shared;
-        let kept = std::mem::take(&mut *shared.kept.lock().unwrap());
-        assert!(!kept.is_empty(), "the load has written something");
+        let unique_writes = std::mem::take(&mut *shared.unique_writes.lock().unwrap());
+        assert!(!unique_writes.is_empty(), "the load wrote nothing");
         block_on(async {
-            let mut reader = Session::new(CLIENTS + 1, &self.addresses, shared);
+            let mut reader = LoadClient::new(CLIENTS + 1, &self.addresses, shared);
             for number in 0..SHARED_KEYS {
-                reader.perform(shared_key(number), Call::Get).await.expect("the cluster is whole");
+                reader.perform(shared_key(number), Call::Get).await.expect("final read failed");
             }
-            for (key, value) in kept {
+            for (key, value) in unique_writes {
                 let read = Read::Get { key: key.clone() };
                 let consistency = Consistency::Linearizable;
                 let reply = reader.client.request(Request::Read { read, consistency }).await;
@@ -127,33 +135,33 @@ impl Load {
         });
         let history = std::mem::take(&mut *shared.history.lock().unwrap());
         let unknown = history.iter().filter(|operation| operation.returned.is_none()).count();
-        println!("{} operations, of {unknown} of which the outcome is unknown", history.len());
+        println!("{} operations, {unknown} with unknown outcome", history.len());
         if let Err(violation) = check(&history) {
             panic!("{violation}");
         }
     }
 }
 
-/// One client: what it does is drawn from its own generator.
-struct Session<'a> {
+/// One client, with its own random number generator.
+struct LoadClient<'a> {
     id: u64,
     client: Client,
     shared: &'a Shared,
-    draws: u64,
+    rng_state: u64,
     writes: u64,
-    /// The value of each shared key that it saw last.
+    /// The last value that this client saw for each shared key.
     seen: BTreeMap<Bytes, Bytes>,
 }
 
-impl<'a> Session<'a> {
+impl<'a> LoadClient<'a> {
     fn new(id: u64, addresses: &[String], shared: &'a Shared) -> Self {
-        let patient = id.is_multiple_of(2) || id > CLIENTS;
-        let timeout = if patient { PATIENT_TIMEOUT } else { IMPATIENT_TIMEOUT };
+        let is_long = id.is_multiple_of(2) || id > CLIENTS;
+        let timeout = if is_long { LONG_TIMEOUT } else { SHORT_TIMEOUT };
         let mut addresses = addresses.to_vec();
         let nodes = addresses.len();
         addresses.rotate_left(id as usize % nodes);
         let client = Client::new(addresses, timeout);
-        Self { id, client, shared, draws: id, writes: 0, seen: BTreeMap::new() }
+        Self { id, client, shared, rng_state: id, writes: 0, seen: BTreeMap::new() }
     }
 
     async fn run(mut self) {
@@ -169,12 +177,12 @@ impl<'a> Session<'a> {
                     let key = self.draw_key();
                     self.perform(key, Call::Delete { condition: Condition::Any }).await;
                 }
-                _ => self.keep().await,
+                _ => self.write_unique().await,
             }
         }
     }
 
-    /// A write to a shared key, on a condition made of the value seen last.
+    /// Writes a shared key, with a condition derived from the last value seen.
     async fn set(&mut self, condition: impl Fn(Option<Bytes>) -> Condition) {
         let key = self.draw_key();
         let condition = condition(self.seen.get(&key).cloned());
@@ -182,8 +190,8 @@ impl<'a> Session<'a> {
         self.perform(key, Call::Set { value, condition }).await;
     }
 
-    /// A write to a key of its own that nobody writes again.
-    async fn keep(&mut self) {
+    /// Writes a new key that is never written again.
+    async fn write_unique(&mut self) {
         let value = self.new_value();
         let key = Bytes::from(format!("kept-{}-{}", self.id, self.writes));
         let write =
@@ -191,11 +199,12 @@ impl<'a> Session<'a> {
         let request = Request::Write { session: None, write, count_copies: false };
         if self.client.request(request).await.is_ok() {
             self.shared.acknowledged.fetch_add(1, Ordering::Relaxed);
-            self.shared.kept.lock().unwrap().insert(key, value);
+            self.shared.unique_writes.lock().unwrap().insert(key, value);
         }
     }
 
-    /// Carries a call out and remembers how it went. `None` if that is not known or nothing was done.
+    /// Executes a call and records it in the history. Returns `None` if the call was not executed
+    /// or its outcome is unknown.
     async fn perform(&mut self, key: Bytes, call: Call) -> Option<Outcome> {
         let request = request(&key, &call);
         let invoked = self.now();
@@ -229,14 +238,14 @@ impl<'a> Session<'a> {
 
     /// A number below `bound` (splitmix64).
     fn draw(&mut self, bound: u64) -> u64 {
-        self.draws = self.draws.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.draws ^ (self.draws >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        self.rng_state = self.rng_state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.rng_state ^ (self.rng_state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         (mixed ^ (mixed >> 31)) % bound
     }
 
     fn now(&self) -> u64 {
-        u64::try_from(self.shared.begin.elapsed().as_nanos()).expect("a test is short")
+        u64::try_from(self.shared.start.elapsed().as_nanos()).expect("timestamp overflow")
     }
 }
 
@@ -257,14 +266,14 @@ fn request(key: &Bytes, call: &Call) -> Request {
     Request::Write { session: None, write, count_copies: false }
 }
 
-/// What was done; `Ok(None)` is certainly nothing, and `Err` is not known.
+/// Classifies a response: `Ok(None)` if not executed, `Err` if the outcome is unknown.
 fn outcome(response: Result<Reply, Failure>) -> Result<Option<Outcome>, ()> {
     match response {
         Ok(Reply::Written { revision, existed, .. }) => {
             Ok(Some(Outcome::Written { revision, existed }))
         }
         Ok(Reply::Item(item)) => {
-            let value = item.value.expect("a get brings the value");
+            let value = item.value.expect("get returned no value");
             Ok(Some(Outcome::Value { value, revision: item.modified }))
         }
         Err(Failure::Refused(Error::NotFound)) => Ok(Some(Outcome::NotFound)),
@@ -274,6 +283,6 @@ fn outcome(response: Result<Reply, Failure>) -> Result<Option<Outcome>, ()> {
         Err(Failure::Refused(Error::OutcomeUnknown)) => Err(()),
         Err(Failure::Unreachable { .. }) => Ok(None),
         Err(Failure::Refused(error)) if error.is_retriable() => Ok(None),
-        other => panic!("no client should be told this: {other:?}"),
+        other => panic!("unexpected response: {other:?}"),
     }
 }

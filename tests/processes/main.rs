@@ -1,13 +1,14 @@
-//! Real `raft-kv` and `raft-cli` processes on real sockets and files. `cargo build -p raft-native` first:
-//! the tests run the binaries that stand beside them in the target directory.
+//! Integration tests with real `raft-kv` and `raft-cli` processes, sockets and files.
 
 mod bench;
 mod bulk;
 mod cli;
 mod connections;
+mod events;
 mod fake;
 mod faults;
 mod files;
+mod fsync;
 mod full_disk;
 #[path = "../common/harness.rs"]
 mod harness;
@@ -15,8 +16,6 @@ mod http;
 mod incarnations;
 mod load;
 mod membership;
-mod startup;
-mod retries;
 mod readme;
-mod fsync;
-mod events;
+mod retries;
+mod startup;

@@ -1,4 +1,4 @@
-//! The story that the README tells, word by word.
+//! The README's three-terminal transcript, checked line by line.
 
 use crate::harness::{Cluster, wait_until};
 use crate::load::{block_on, set};
@@ -6,7 +6,7 @@ use raft_native::client::Client;
 use std::time::Duration;
 
 #[test]
-fn three_nodes_elect_serve_survive_kill_9_and_catch_up_in_the_words_of_the_readme() {
+fn three_nodes_elect_serve_survive_kill_9_and_catch_up() {
     let mut cluster = Cluster::prepare();
     for id in 1..=3 {
         cluster.start_node(id);
@@ -19,8 +19,8 @@ fn three_nodes_elect_serve_survive_kill_9_and_catch_up_in_the_words_of_the_readm
         assert_eq!(lines[2], "[FOLLOWER] Waiting for leader...");
     }
     let first = cluster.leader();
-    let term = says_that_it_was_elected(&cluster, first);
-    others_say_who_leads(&cluster, first);
+    let term = wait_for_elected_line(&cluster, first);
+    wait_for_leader_lines(&cluster, first);
 
     let set_name = cluster.cli(["set", "name", "Alice"]);
     assert_eq!(set_name.all(), (0, "OK (committed to 3/3 nodes)\n", ""));
@@ -30,10 +30,10 @@ fn three_nodes_elect_serve_survive_kill_9_and_catch_up_in_the_words_of_the_readm
     cluster.kill(first);
     let second = cluster.leader();
     assert_ne!(second, first);
-    assert!(says_that_it_was_elected(&cluster, second) > term);
-    others_say_who_leads(&cluster, second);
+    assert!(wait_for_elected_line(&cluster, second) > term);
+    wait_for_leader_lines(&cluster, second);
 
-    // The client's first node is the dead one, so another answers, and the client says which.
+    // The first address is the dead node's, so the client reports which node responded instead.
     let mut ids = vec![first];
     ids.extend(cluster.running());
     let list: Vec<&str> = ids.iter().map(|id| cluster.address(*id)).collect();
@@ -53,14 +53,14 @@ fn three_nodes_elect_serve_survive_kill_9_and_catch_up_in_the_words_of_the_readm
         }
     });
     cluster.start_node(first);
-    let behind = cluster.lines(first).wait_for("a line that it catches up", |line| {
+    let behind = cluster.lines(first).wait_for("the start of the catch-up", |line| {
         line.starts_with("[FOLLOWER] Catching up... (")
     });
     let entries = behind.strip_prefix("[FOLLOWER] Catching up... (").unwrap();
     let entries: u64 = entries.strip_suffix(" log entries)").unwrap().parse().unwrap();
     assert!(entries >= 100, "{behind}");
     let leader = cluster.leader();
-    cluster.lines(first).wait_for("a line that it caught up", |line| {
+    cluster.lines(first).wait_for("the end of the catch-up", |line| {
         line == format!("[FOLLOWER] Caught up! Leader is node {leader}")
     });
 
@@ -82,17 +82,17 @@ fn three_nodes_elect_serve_survive_kill_9_and_catch_up_in_the_words_of_the_readm
     });
 }
 
-fn says_that_it_was_elected(cluster: &Cluster, leader: u64) -> u64 {
+fn wait_for_elected_line(cluster: &Cluster, leader: u64) -> u64 {
     let line = cluster
         .lines(leader)
-        .wait_for("a line of election", |line| line.starts_with("[LEADER] Elected! Term: "));
+        .wait_for("the election", |line| line.starts_with("[LEADER] Elected! Term: "));
     let term: u64 = line.strip_prefix("[LEADER] Elected! Term: ").unwrap().parse().unwrap();
     let candidate = format!("[CANDIDATE] Starting election for term {term}");
     assert!(cluster.lines(leader).all().contains(&candidate), "{}", cluster.transcript());
     term
 }
 
-fn others_say_who_leads(cluster: &Cluster, leader: u64) {
+fn wait_for_leader_lines(cluster: &Cluster, leader: u64) {
     let expected = format!("[FOLLOWER] Leader is node {leader}");
     for id in cluster.running().into_iter().filter(|id| *id != leader) {
         cluster.lines(id).wait_for("the new leader", |line| line == expected);

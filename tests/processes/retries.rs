@@ -1,6 +1,6 @@
-//! What the client library does when a node fails it: against scripts first, then against a cluster.
+//! Retries in the client library, first against fake nodes and then against a real cluster.
 
-use crate::fake::{CLUSTER, COMMIT_INDEX, Does, FakeNode, refuse, written};
+use crate::fake::{Action, CLUSTER, COMMIT_INDEX, FakeNode, reject, written};
 use crate::harness::Cluster;
 use crate::load::{block_on, get_request, set, set_request};
 use raft_core::error::Error;
@@ -11,8 +11,8 @@ use raft_native::client::{self, Client, Failure};
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-const PATIENT: Duration = Duration::from_secs(20);
-const IMPATIENT: Duration = Duration::from_millis(1_500);
+const LONG_TIMEOUT: Duration = Duration::from_secs(20);
+const SHORT_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 fn client_of(nodes: &[&FakeNode], timeout: Duration) -> Client {
     Client::new(nodes.iter().map(|node| node.address.clone()).collect(), timeout)
@@ -21,7 +21,7 @@ fn client_of(nodes: &[&FakeNode], timeout: Duration) -> Client {
 fn session_of(request: &Request) -> Session {
     match request {
         Request::Write { session: Some(session), .. } => *session,
-        other => panic!("no write of a session: {other:?}"),
+        other => panic!("not a write with a session: {other:?}"),
     }
 }
 
@@ -33,10 +33,10 @@ fn revision(result: &Result<Reply, Failure>) -> Index {
 }
 
 #[test]
-fn a_write_without_an_answer_is_sent_to_the_next_node_under_the_same_number() {
+fn unanswered_write_is_retried_on_the_next_node_with_the_same_sequence_number() {
     let (first, second) =
-        (FakeNode::start(1, vec![Does::HangUp]), FakeNode::start(2, vec![written(5)]));
-    let mut client = client_of(&[&first, &second], PATIENT);
+        (FakeNode::start(1, vec![Action::Close]), FakeNode::start(2, vec![written(5)]));
+    let mut client = client_of(&[&first, &second], LONG_TIMEOUT);
     let result = block_on(set(&mut client, "name", "Alice"));
     assert_eq!(revision(&result), Index(5));
     let (once, again) = (first.requests.recv().unwrap(), second.requests.recv().unwrap());
@@ -45,57 +45,60 @@ fn a_write_without_an_answer_is_sent_to_the_next_node_under_the_same_number() {
 }
 
 #[test]
-fn a_node_that_takes_no_clients_is_passed_and_is_told_of_if_none_does() {
+fn rejected_handshake_is_skipped_and_reported_only_if_all_nodes_reject() {
     let foreign = || Error::ClusterMismatch { have: ClusterId(1), want: CLUSTER };
-    let (first, second) = (FakeNode::refusing(foreign()), FakeNode::start(2, vec![written(5)]));
-    let mut client = client_of(&[&first, &second], PATIENT);
+    let (first, second) = (FakeNode::rejecting(foreign()), FakeNode::start(2, vec![written(5)]));
+    let mut client = client_of(&[&first, &second], LONG_TIMEOUT);
     assert_eq!(revision(&block_on(set(&mut client, "name", "Alice"))), Index(5));
-    let mut client = client_of(&[&first, &FakeNode::refusing(foreign())], PATIENT);
+    let mut client = client_of(&[&first, &FakeNode::rejecting(foreign())], LONG_TIMEOUT);
     let since = Instant::now();
     let result = block_on(set(&mut client, "name", "Alice"));
     assert_eq!(result, Err(Failure::Refused(foreign())));
-    assert!(since.elapsed() < PATIENT, "no other answer was to be waited for");
+    assert!(
+        since.elapsed() < LONG_TIMEOUT,
+        "the client should fail without waiting for the timeout"
+    );
 }
 
 #[test]
-fn what_goes_once_does_not_go_into_a_connection_that_was_closed_meanwhile() {
+fn at_most_once_request_is_not_sent_on_a_closed_connection() {
     let reply = Reply::Written { revision: Index(5), existed: false, copies: None };
     let transferred = Reply::Transferred { leader: NodeId(2) };
-    let script = vec![Does::AnswerLast(Ok(reply)), Does::Answer(Ok(transferred.clone()))];
+    let script = vec![Action::RespondAndClose(Ok(reply)), Action::Respond(Ok(transferred.clone()))];
     let node = FakeNode::start(1, script);
-    let mut client = client_of(&[&node], PATIENT);
+    let mut client = client_of(&[&node], LONG_TIMEOUT);
     block_on(async {
         set(&mut client, "name", "Alice").await.unwrap();
-        // It welcomes the next one when it has closed the connection before.
-        client::welcome(&node.address, PATIENT).await.unwrap();
+        // The fake node serves one connection at a time, so this proves that the first is closed.
+        client::welcome(&node.address, LONG_TIMEOUT).await.unwrap();
         assert_eq!(client.request(Request::Transfer { to: None }).await, Ok(transferred));
     });
 }
 
 #[test]
-fn a_node_that_says_nothing_is_left_in_time_for_the_next() {
+fn unresponsive_node_leaves_time_to_try_the_next() {
     let (first, second) =
-        (FakeNode::start(1, vec![Does::Nothing]), FakeNode::start(2, vec![written(5)]));
+        (FakeNode::start(1, vec![Action::Ignore]), FakeNode::start(2, vec![written(5)]));
     let mut client = client_of(&[&first, &second], Duration::from_secs(3));
     let result = block_on(set(&mut client, "name", "Alice"));
     assert_eq!(revision(&result), Index(5));
 }
 
 #[test]
-fn a_host_that_accepts_and_never_welcomes_does_not_use_up_the_request() {
+fn stalled_handshake_does_not_use_up_the_request_timeout() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let second = FakeNode::start(2, vec![written(5)]);
     let addresses = vec![silent.local_addr().unwrap().to_string(), second.address];
     let begin = Instant::now();
-    let result = block_on(set(&mut Client::new(addresses, PATIENT), "name", "Alice"));
+    let result = block_on(set(&mut Client::new(addresses, LONG_TIMEOUT), "name", "Alice"));
     assert_eq!(revision(&result), Index(5));
-    assert!(begin.elapsed() < PATIENT / 2, "{:?}", begin.elapsed());
+    assert!(begin.elapsed() < LONG_TIMEOUT / 2, "{:?}", begin.elapsed());
 }
 
 #[test]
-fn writes_of_a_client_are_numbered_one_by_one_in_one_session() {
+fn writes_use_consecutive_sequence_numbers_in_one_session() {
     let node = FakeNode::start(1, vec![written(5)]);
-    let mut client = client_of(&[&node], PATIENT);
+    let mut client = client_of(&[&node], LONG_TIMEOUT);
     block_on(async {
         for _ in 0..3 {
             set(&mut client, "name", "Alice").await.unwrap();
@@ -108,69 +111,69 @@ fn writes_of_a_client_are_numbered_one_by_one_in_one_session() {
 }
 
 #[test]
-fn refusals_of_every_try_mean_that_nothing_was_done() {
+fn write_rejected_on_every_attempt_is_reported_as_not_executed() {
     for error in [Error::NoQuorum, Error::Overloaded { retry_after_ms: 1 }] {
-        let node = FakeNode::start(1, vec![refuse(error.clone())]);
-        let result = block_on(set(&mut client_of(&[&node], IMPATIENT), "name", "Alice"));
+        let node = FakeNode::start(1, vec![reject(error.clone())]);
+        let result = block_on(set(&mut client_of(&[&node], SHORT_TIMEOUT), "name", "Alice"));
         assert_eq!(result, Err(Failure::Refused(error)));
-        assert!(node.requests.try_iter().count() > 1, "it was tried again");
+        assert!(node.requests.try_iter().count() > 1, "the write should have been retried");
     }
 }
 
 #[test]
-fn one_try_without_an_answer_leaves_the_outcome_unknown_whatever_later_tries_say() {
+fn unanswered_attempt_makes_the_outcome_unknown_despite_later_errors() {
     for later in [Error::NoQuorum, Error::DiskFull, Error::SessionExpired] {
-        let node = FakeNode::start(1, vec![Does::HangUp, refuse(later.clone())]);
-        let result = block_on(set(&mut client_of(&[&node], IMPATIENT), "name", "Alice"));
+        let node = FakeNode::start(1, vec![Action::Close, reject(later.clone())]);
+        let result = block_on(set(&mut client_of(&[&node], SHORT_TIMEOUT), "name", "Alice"));
         assert_eq!(result, Err(Failure::Refused(Error::OutcomeUnknown)), "{later:?}");
     }
 }
 
 #[test]
-fn what_holds_for_every_try_is_the_answer_even_after_one_without_an_answer() {
-    for answer in [
+fn deterministic_error_is_reported_even_after_an_unanswered_attempt() {
+    for response in [
         Error::ConditionFailed { revision: Some(Index(9)) },
         Error::TooLarge { limit: 1, actual: 2 },
     ] {
-        let node = FakeNode::start(1, vec![Does::HangUp, refuse(answer.clone())]);
-        let mut client = client_of(&[&node], PATIENT);
+        let node = FakeNode::start(1, vec![Action::Close, reject(response.clone())]);
+        let mut client = client_of(&[&node], LONG_TIMEOUT);
         let result = block_on(client.request(set_request("name", "Alice", Condition::Absent)));
-        assert_eq!(result, Err(Failure::Refused(answer)));
+        assert_eq!(result, Err(Failure::Refused(response)));
     }
 }
 
 #[test]
-fn a_read_without_an_answer_is_in_no_doubt() {
-    let node = FakeNode::start(1, vec![Does::HangUp, refuse(Error::NoQuorum)]);
-    let result = block_on(client_of(&[&node], IMPATIENT).request(get_request("name")));
+fn unanswered_read_does_not_make_the_outcome_unknown() {
+    let node = FakeNode::start(1, vec![Action::Close, reject(Error::NoQuorum)]);
+    let result = block_on(client_of(&[&node], SHORT_TIMEOUT).request(get_request("name")));
     assert_eq!(result, Err(Failure::Refused(Error::NoQuorum)));
 }
 
 #[test]
-fn a_write_whose_session_expired_goes_in_another_if_no_try_can_have_taken_effect() {
-    let lost = FakeNode::start(1, vec![Does::HangUp, refuse(Error::SessionExpired)]);
-    let result = block_on(set(&mut client_of(&[&lost], PATIENT), "name", "Alice"));
+fn expired_session_is_replaced_only_if_no_attempt_can_have_taken_effect() {
+    let lost = FakeNode::start(1, vec![Action::Close, reject(Error::SessionExpired)]);
+    let result = block_on(set(&mut client_of(&[&lost], LONG_TIMEOUT), "name", "Alice"));
     assert_eq!(result, Err(Failure::Refused(Error::OutcomeUnknown)));
 
-    let node = FakeNode::start(1, vec![refuse(Error::SessionExpired), written(5)]);
-    let result = block_on(set(&mut client_of(&[&node], PATIENT), "name", "Alice"));
+    let node = FakeNode::start(1, vec![reject(Error::SessionExpired), written(5)]);
+    let result = block_on(set(&mut client_of(&[&node], LONG_TIMEOUT), "name", "Alice"));
     assert_eq!(revision(&result), Index(5));
     let clients: Vec<ClientId> = node.requests.try_iter().map(|r| session_of(&r).client).collect();
     assert!(clients.len() == 2 && clients[0] != clients[1], "{clients:?}");
 }
 
 #[test]
-fn a_retry_asks_only_nodes_of_the_cluster_of_the_first_try() {
-    let first = FakeNode::start(1, vec![refuse(Error::NoQuorum)]);
+fn retry_requires_the_cluster_id_of_the_first_attempt() {
+    let first = FakeNode::start(1, vec![reject(Error::NoQuorum)]);
     let second = FakeNode::start(2, vec![written(5)]);
-    let result = block_on(set(&mut client_of(&[&first, &second], PATIENT), "name", "Alice"));
+    let result = block_on(set(&mut client_of(&[&first, &second], LONG_TIMEOUT), "name", "Alice"));
     assert_eq!(revision(&result), Index(5));
     assert_eq!(first.hellos.recv().unwrap().cluster, None);
     assert_eq!(second.hellos.recv().unwrap().cluster, Some(CLUSTER));
 }
 
 #[test]
-fn a_write_sent_again_to_the_next_leader_applies_once() {
+fn write_retried_on_the_next_leader_applies_once() {
     let mut cluster = Cluster::start();
     let session = Session { client: ClientId(1), opened: Index(0), sequence: Sequence(1) };
     let request = |session| match set_request("counter", "1", Condition::Absent) {
@@ -180,48 +183,48 @@ fn a_write_sent_again_to_the_next_leader_applies_once() {
         other => other,
     };
     let leader = cluster.leader();
-    let first = ask(&cluster, leader, request(session));
-    // Somebody else's write, which a second application would undo.
-    let other = ask(&cluster, leader, set_request("counter", "2", Condition::Any));
+    let first = request_at(&cluster, leader, request(session));
+    // Another client's write, which applying the first write again would overwrite.
+    let other = request_at(&cluster, leader, set_request("counter", "2", Condition::Any));
     cluster.kill(leader);
     let next = cluster.leader();
     assert_eq!(
-        ask(&cluster, next, request(session)),
+        request_at(&cluster, next, request(session)),
         first,
-        "the retry has the first try's answer"
+        "the retry should return the first attempt's response"
     );
-    // The same write in a session of its own is another write, and its condition fails.
+    // In a different session the same write is not a duplicate, so its condition fails.
     let fresh = Session { client: ClientId(2), ..session };
     let failed = Error::ConditionFailed { revision: Some(revision(&other)) };
-    assert_eq!(ask(&cluster, next, request(fresh)), Err(Failure::Refused(failed)));
+    assert_eq!(request_at(&cluster, next, request(fresh)), Err(Failure::Refused(failed)));
     let Ok(Reply::Item(Item { value, created, modified, .. })) =
-        ask(&cluster, next, get_request("counter"))
+        request_at(&cluster, next, get_request("counter"))
     else {
-        panic!("the key is gone");
+        panic!("the key is missing");
     };
     assert_eq!(value.as_deref(), Some(b"2".as_slice()));
     assert_eq!((created, modified), (revision(&first), revision(&other)));
 }
 
 #[test]
-fn a_write_that_a_paused_leader_holds_applies_once_when_it_wakes() {
+fn write_buffered_at_a_paused_leader_applies_once() {
     let cluster = Cluster::start();
     let leader = cluster.leader();
     let mut addresses = cluster.addresses().to_vec();
     addresses.rotate_left(leader as usize - 1);
-    let mut client = Client::new(addresses, PATIENT);
+    let mut client = Client::new(addresses, LONG_TIMEOUT);
     block_on(async {
         client.request(set_request("counter", "0", Condition::Any)).await.unwrap();
-        // The next request goes into the paused leader's socket, and waits there.
+        // The next request waits in the paused leader's socket buffer.
         cluster.node(leader).pause();
         let moved = client.request(set_request("counter", "1", Condition::Any)).await;
         let last = client.request(set_request("counter", "2", Condition::Any)).await;
         cluster.node(leader).resume();
         assert!(revision(&moved) < revision(&last));
-        // By the time that it follows, the old leader has read what waited in its sockets.
+        // Once the old leader is a follower, it has read the buffered request.
         cluster.leader();
         let Ok(Reply::Item(item)) = client.request(get_request("counter")).await else {
-            panic!("the key is gone");
+            panic!("the key is missing");
         };
         assert_eq!(
             (item.value.as_deref(), item.modified),
@@ -230,8 +233,8 @@ fn a_write_that_a_paused_leader_holds_applies_once_when_it_wakes() {
     });
 }
 
-/// Asks one node.
-fn ask(cluster: &Cluster, id: u64, request: Request) -> Result<Reply, Failure> {
-    let mut client = Client::new(vec![cluster.address(id).to_owned()], PATIENT);
+/// Sends a request with a new client that knows only node `id`.
+fn request_at(cluster: &Cluster, id: u64, request: Request) -> Result<Reply, Failure> {
+    let mut client = Client::new(vec![cluster.address(id).to_owned()], LONG_TIMEOUT);
     block_on(client.request(request))
 }
