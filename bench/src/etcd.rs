@@ -1,5 +1,5 @@
-//! etcd as something to put a load on: its gRPC calls over one HTTP/2 connection, written and read by
-//! hand, so that the generator costs no more than it does for our own nodes.
+//! A minimal etcd client for the load generator. It encodes gRPC calls by hand on one HTTP/2
+//! connection, so that generating load costs no more CPU for etcd than for raft-kv.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::stream::FuturesUnordered;
@@ -13,11 +13,11 @@ use std::future::Future;
 use std::pin::Pin;
 use tokio::net::TcpStream;
 
-/// Bytes of answers that may be under way: no call ever waits for the window.
+/// HTTP/2 flow-control window, large enough that no call ever waits for it.
 const WINDOW_BYTES: u32 = 16 << 20;
 
 /// A connection to an etcd node.
-pub(crate) struct ToEtcd {
+pub(crate) struct EtcdConnection {
     send: SendRequest<Bytes>,
     authority: String,
     calls: FuturesUnordered<Call>,
@@ -25,7 +25,7 @@ pub(crate) struct ToEtcd {
 
 type Call = Pin<Box<dyn Future<Output = LoadResponse> + Send>>;
 
-impl LoadConnection for ToEtcd {
+impl LoadConnection for EtcdConnection {
     async fn connect(address: &str, _: &Load, _: usize) -> Result<Self, Failure> {
         let failed = |reason: String| Failure::Unreachable { address: address.to_owned(), reason };
         let stream = TcpStream::connect(address).await.map_err(|e| failed(e.to_string()))?;
@@ -34,7 +34,7 @@ impl LoadConnection for ToEtcd {
         builder.initial_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
         let (send, connection) =
             builder.handshake(stream).await.map_err(|e| failed(e.to_string()))?;
-        // It ends with the last handle.
+        // The connection task ends when the last handle is dropped.
         tokio::spawn(connection.map(drop));
         Ok(Self { send, authority: address.to_owned(), calls: FuturesUnordered::new() })
     }
@@ -46,7 +46,7 @@ impl LoadConnection for ToEtcd {
             }
             LoadRequest::Get(key) => ("/etcdserverpb.KV/Range", field(1, &key)),
             LoadRequest::LocalGet(key) => {
-                // `serializable`, field 7: whatever this node has applied.
+                // Field 7, `serializable`, reads the node's local state.
                 ("/etcdserverpb.KV/Range", [field(1, &key), vec![7 << 3, 1]].concat())
             }
         };
@@ -82,10 +82,10 @@ async fn call(
         .header("content-type", "application/grpc")
         .header("te", "trailers")
         .body(())
-        .expect("the parts of a request are well-formed");
+        .expect("invalid HTTP request");
     let (response, mut body) =
         send.send_request(request, false).map_err(|error| error.to_string())?;
-    // Not compressed, and its length: that is all that gRPC puts around a message.
+    // The gRPC message header: a compression flag and the length.
     let mut frame = BytesMut::with_capacity(5 + message.len());
     frame.put_u8(0);
     frame.put_u32(message.len() as u32);
@@ -94,7 +94,7 @@ async fn call(
     Ok(response)
 }
 
-/// Reads an answer to its end: only the trailers say whether the call was carried out.
+/// Reads a response to its end, because the gRPC status is in the trailers.
 async fn finish(response: ResponseFuture) -> Result<(), &'static str> {
     let (head, mut body) = response.await.map_err(|_| LOST)?.into_parts();
     while let Some(data) = body.data().await {
@@ -107,11 +107,11 @@ async fn finish(response: ResponseFuture) -> Result<(), &'static str> {
         Some(b"0") => Ok(()),
         Some(b"8") => Err("overloaded"),
         Some(b"14") => Err("unavailable"),
-        _ => Err("refused"),
+        _ => Err("rejected"),
     }
 }
 
-/// A field of bytes in protobuf.
+/// Encodes a length-delimited protobuf field.
 fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(bytes.len() + 6);
     out.push(number << 3 | 2);

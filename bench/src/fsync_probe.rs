@@ -1,5 +1,5 @@
-//! How long a sync takes for a program that does nothing else, alone and while others are measured: whoever answers a write
-//! after a sync waits at least so long.
+//! Measures raw fsync latency, on an idle disk or during a benchmark. It is a lower bound for the
+//! latency of any durable write.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -9,46 +9,46 @@ use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// How long it rests between two syncs: it is to see the disk, and not to keep it busy.
+/// Delay between two fsyncs, so that the probe does not load the disk itself.
 const PAUSE: Duration = Duration::from_millis(3);
 
-/// What it writes each time.
+/// The data of each write.
 const BLOCK: [u8; 4 << 10] = [1; 4 << 10];
 
-/// How many syncs tell how long one takes.
-const SYNCS: usize = 300;
+/// Number of samples for the median.
+const SAMPLES: usize = 300;
 
-/// The median time for a block at the end of a file in `dir` and its sync.
-pub(crate) fn usual_sync(dir: &Path) -> io::Result<Duration> {
+/// The median latency of appending one block to a file in `dir` and fsyncing it.
+pub(crate) fn median_fsync_latency(dir: &Path) -> io::Result<Duration> {
     fs::create_dir_all(dir)?;
-    let path = dir.join("witness");
+    let path = dir.join("fsync-probe");
     let mut file = File::create(&path)?;
     fs::remove_file(path)?;
-    let mut took = Vec::with_capacity(SYNCS);
-    for _ in 0..SYNCS {
+    let mut took = Vec::with_capacity(SAMPLES);
+    for _ in 0..SAMPLES {
         let start = Instant::now();
         file.write_all(&BLOCK)?;
         file.sync_data()?;
         took.push(start.elapsed());
     }
     took.sort_unstable();
-    Ok(took[SYNCS / 2])
+    Ok(took[SAMPLES / 2])
 }
 
-/// A thread that writes one block of a file of its own and syncs it, again and again.
-pub(crate) struct Witness {
+/// A background thread that repeatedly overwrites one block of its own file and fsyncs it.
+pub(crate) struct FsyncProbe {
     stop: Sender<()>,
     thread: JoinHandle<io::Result<Duration>>,
 }
 
-impl Witness {
-    /// Starts it, with its file in `dir`.
+impl FsyncProbe {
+    /// Starts the probe, with its file in `dir`.
     pub(crate) fn start(dir: &Path) -> io::Result<Self> {
-        let path = dir.join("witness");
+        let path = dir.join("fsync-probe");
         let file = File::create(&path)?;
         file.write_all_at(&BLOCK, 0)?;
         file.sync_all()?;
-        // The thread keeps the file until it ends.
+        // The open handle keeps the unlinked file alive until the thread ends.
         fs::remove_file(path)?;
         let (stop, stopped) = channel();
         let thread = thread::spawn(move || {
@@ -64,9 +64,9 @@ impl Witness {
         Ok(Self { stop, thread })
     }
 
-    /// Ends it. The longest that one write took.
+    /// Stops the probe and returns the longest write plus fsync.
     pub(crate) fn longest(self) -> io::Result<Duration> {
         drop(self.stop);
-        self.thread.join().expect("the thread does not panic")
+        self.thread.join().expect("probe thread panicked")
     }
 }

@@ -1,57 +1,60 @@
-//! How fast it is, beside etcd: `cargo xtask bench`. Both run on this machine, in turn, each on three nodes
-//! with fresh directories on a real disk; the same generator asks both.
+//! Benchmarks raft-kv against etcd: `cargo xtask bench`. Both run on this machine as three-node
+//! clusters with fresh directories on a real disk, and take turns under the same load generator.
 
-mod cluster;
 mod chart;
+mod cluster;
 mod etcd;
+mod fsync_probe;
 mod measure;
 mod pauses;
 mod report;
-mod targets;
 mod scenarios;
-mod fsync_probe;
+mod targets;
 
 use clap::Parser;
 use cluster::{Cluster, Programs, System};
 use measure::{Workload, fill, measure};
 use raft_native::bench::Operation;
 use report::{Machine, Row};
+use scenarios::Scenario;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
-use scenarios::Trial;
 
-/// Measures raft-kv beside etcd
+/// Benchmarks raft-kv against etcd
 #[derive(Debug, Parser)]
 #[command(args_override_self = true)]
 struct Arguments {
-    /// The node of ours
+    /// The raft-kv executable
     #[arg(long, value_name = "FILE", default_value = "target/release/raft-kv")]
     ours: PathBuf,
-    /// The etcd to compare with
+    /// The etcd executable
     #[arg(long, value_name = "FILE", default_value = "etcd", env = "ETCD")]
     etcd: PathBuf,
-    /// A folder on a real disk, which is emptied
+    /// Directory for data and results, on a real disk; earlier contents are overwritten
     #[arg(long, value_name = "DIR", default_value = "target/bench")]
     dir: PathBuf,
-    /// How often everything is measured
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=20))]
+    /// Number of times to repeat each measurement
+    #[arg(long, value_name = "N", default_value_t = 3)]
+    #[arg(value_parser = clap::value_parser!(u8).range(1..=20))]
     repetitions: u8,
-    /// How long each load lasts
-    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=600))]
+    /// Duration of each measurement
+    #[arg(long, value_name = "N", default_value_t = 5)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
-    /// How many different keys
+    /// Number of distinct keys
     #[arg(long, value_name = "N", default_value_t = 100_000)]
     keys: u64,
-    /// The length of a value
+    /// Value size in bytes
     #[arg(long, value_name = "N", default_value_t = 256)]
     value_bytes: usize,
-    /// Only what has this in its name: `put`, `256 clients`, `failover`, `catching up`, `many keys`, `many writes`
-    #[arg(long, value_name = "WORDS", default_value = "")]
+    /// Run only benchmarks whose name contains this text, such as `put`, `256 clients`, `failover`,
+    /// `catching up`, `many keys` or `many writes`
+    #[arg(long, value_name = "TEXT", default_value = "")]
     only: String,
 }
 
-/// What is compared.
+/// The workloads to compare.
 fn workloads() -> Vec<Workload> {
     let plain = |operation, clients: &[usize]| -> Vec<Workload> {
         clients
@@ -73,7 +76,7 @@ fn workloads() -> Vec<Workload> {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    // One thread, as raft-cli has: the load is not to take more of the machine than it must.
+    // One thread, like raft-cli, to leave as much CPU as possible to the nodes.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let done = runtime
         .map_err(|error| error.to_string())
@@ -89,7 +92,7 @@ fn main() -> ExitCode {
 
 async fn run(arguments: &Arguments) -> Result<(), String> {
     let programs = Programs { ours: arguments.ours.clone(), etcd: arguments.etcd.clone() };
-    let mut machine = Machine::look(&programs)?;
+    let mut machine = Machine::detect(&programs)?;
     println!("{machine}\n");
     let chosen: Vec<Workload> = workloads()
         .into_iter()
@@ -99,12 +102,13 @@ async fn run(arguments: &Arguments) -> Result<(), String> {
     let repetitions = if rows.is_empty() { 0 } else { arguments.repetitions };
     for repetition in 1..=repetitions {
         let mut clusters = Vec::new();
-        for system in [System::Ours, System::Etcd] {
+        for system in [System::RaftKv, System::Etcd] {
             let cluster = Cluster::start(system, &programs, &arguments.dir)?;
             fill(&cluster, system, arguments.keys, arguments.value_bytes).await?;
             clusters.push((system, cluster));
         }
-        // One right after the other, while the machine is in the same mood; the other's nodes rest meanwhile.
+        // Measure both systems back to back, so that machine noise affects them alike. The cluster
+        // that is not being measured is idle.
         for row in &mut rows {
             for &(system, ref cluster) in &clusters {
                 if system == System::Etcd && row.workload.json {
@@ -112,34 +116,37 @@ async fn run(arguments: &Arguments) -> Result<(), String> {
                 }
                 let duration = Duration::from_secs(arguments.seconds);
                 let (keys, value_bytes) = (arguments.keys, arguments.value_bytes);
-                // What a sync takes moves with the hour, so it is measured where it counts, while the nodes rest.
+                // Single-client puts are bound by fsync latency, which drifts over time. Sample it
+                // right before and after them, while the nodes are idle.
                 let waits_for_disk =
                     row.workload.operation == Operation::Put && row.workload.clients == 1;
                 if waits_for_disk {
-                    machine.look_at_disk(&arguments.dir)?;
+                    machine.sample_fsync_latency(&arguments.dir)?;
                 }
-                let point =
+                let measurement =
                     measure(cluster, system, row.workload, keys, value_bytes, duration).await?;
                 if waits_for_disk {
-                    machine.look_at_disk(&arguments.dir)?;
+                    machine.sample_fsync_latency(&arguments.dir)?;
                 }
                 println!(
                     "{repetition}/{}  {:8}  {:24}  {:>9.0} ops/s  p50 {:.2} ms  p99 {:.2} ms",
                     arguments.repetitions,
                     system.name(),
                     row.workload.name(),
-                    point.ops_per_second,
-                    point.p50_ms,
-                    point.p99_ms
+                    measurement.ops_per_second,
+                    measurement.p50_ms,
+                    measurement.p99_ms
                 );
-                row.add(system, point);
+                row.add(system, measurement);
             }
         }
     }
-    let mut findings = Vec::new();
-    for trial in Trial::ALL.into_iter().filter(|trial| trial.name().contains(&arguments.only)) {
+    let mut metrics = Vec::new();
+    for scenario in
+        Scenario::ALL.into_iter().filter(|scenario| scenario.name().contains(&arguments.only))
+    {
         let Arguments { dir, value_bytes, repetitions, .. } = arguments;
-        findings.extend(trial.run(&programs, dir, *value_bytes, *repetitions).await?);
+        metrics.extend(scenario.run(&programs, dir, *value_bytes, *repetitions).await?);
     }
-    report::write(&machine, &rows, &findings, &arguments.dir)
+    report::write(&machine, &rows, &metrics, &arguments.dir)
 }

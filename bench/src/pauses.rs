@@ -1,39 +1,39 @@
-//! How long clients wait while the leader takes a snapshot, and how long at other times: some disks stand still now and then,
-//! whatever a node does.
+//! Measures write stalls during the leader's snapshots and, as a baseline, between them. Some disks
+//! stall occasionally whatever the node does.
 
 use crate::cluster::Cluster;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// How many snapshots are watched.
+/// Number of snapshots to measure.
 const SNAPSHOTS: usize = 5;
 
-/// How long that may take.
-const PATIENCE: Duration = Duration::from_secs(900);
+/// Timeout for the whole measurement.
+const TIMEOUT: Duration = Duration::from_secs(900);
 
-/// How long the watcher rests between two writes. That counts as waiting, so that no moment is left out.
-const REST: Duration = Duration::from_millis(2);
+/// Delay between two probe writes. It counts towards the pauses, so that they cover all the time.
+const PROBE_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The longest times from one acknowledged write to the next.
+/// The longest intervals between two acknowledged writes.
 #[derive(Debug, Default)]
 pub(crate) struct Pauses {
-    /// One for each snapshot: from before it is taken until it is stored, and the one before removed.
+    /// One per snapshot, from just before it starts until it is stored and the old one is deleted.
     pub(crate) in_snapshots: Vec<Duration>,
-    /// Of all the time between them.
+    /// The longest outside any snapshot.
     pub(crate) between: Duration,
 }
 
-/// Writes to the leader of a cluster of ours, which others keep busy, until it has taken some snapshots.
-pub(crate) fn watch(cluster: &Cluster) -> Result<Pauses, String> {
+/// Probes the leader of a loaded raft-kv cluster with writes until it has taken enough snapshots.
+pub(crate) fn measure(cluster: &Cluster) -> Result<Pauses, String> {
     let leader = cluster.leader()?;
-    let newest = || cluster.snapshot(leader).ok_or("the leader does not answer");
+    let newest = || cluster.snapshot(leader).ok_or("the leader does not respond");
     let (mut pauses, mut known) = (Pauses::default(), newest()?);
     let (start, mut in_snapshot) = (Instant::now(), None);
     let mut before = start;
     while pauses.in_snapshots.len() < SNAPSHOTS {
-        sleep(REST);
-        if !cluster.write_to(leader)() || start.elapsed() > PATIENCE {
-            return Err("the leader refuses writes, or takes no snapshots".to_owned());
+        sleep(PROBE_INTERVAL);
+        if !cluster.write_to(leader)() || start.elapsed() > TIMEOUT {
+            return Err("the leader rejects writes or takes no snapshots".to_owned());
         }
         let (snapshot, now) = (newest()?, Instant::now());
         if snapshot != known {
@@ -41,7 +41,9 @@ pub(crate) fn watch(cluster: &Cluster) -> Result<Pauses, String> {
         }
         let longest = in_snapshot.as_mut().unwrap_or(&mut pauses.between);
         *longest = (now - before).max(*longest);
-        pauses.in_snapshots.extend(in_snapshot.take_if(|_| cluster.stores_only(leader, snapshot)));
+        if let Some(pause) = in_snapshot.take_if(|_| cluster.has_only_snapshot(leader, snapshot)) {
+            pauses.in_snapshots.push(pause);
+        }
         (known, before) = (snapshot, now);
     }
     Ok(pauses)

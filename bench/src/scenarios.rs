@@ -1,76 +1,79 @@
-//! What happens seldom and matters when it does: a leader is killed, a node comes back, and a large store
-//! starts.
+//! Benchmarks of rare but important situations: failover, a follower catching up, a large store,
+//! and a long-running cluster.
 
 use crate::cluster::{Cluster, Programs, System};
+use crate::fsync_probe::FsyncProbe;
 use crate::measure::{Workload, fill, measure, under_load};
 use crate::pauses;
-use crate::report::Finding;
-use crate::fsync_probe::Witness;
+use crate::report::Metric;
 use raft_native::bench::Operation;
 use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How many leaders are killed.
+/// Number of failovers to measure.
 const KILLS: usize = 10;
 
-/// How many entries a node has missed that comes back.
-const MISSED: u64 = 100_000;
+/// Number of entries that the restarted follower has missed.
+const MISSED_ENTRIES: u64 = 100_000;
 
-/// How many keys a large store has.
-const MANY: u64 = 1_000_000;
+/// Number of keys in the large store.
+const LARGE_STORE_KEYS: u64 = 1_000_000;
 
-/// How many clients write while a large store is looked at, and for how long etcd's is.
-const FEW_CLIENTS: usize = 16;
-const LOOK: Duration = Duration::from_secs(15);
+/// Number of clients that write to the large store.
+const LARGE_STORE_CLIENTS: usize = 16;
 
-/// How many writes are many, how many clients make them, to how many keys, and how long a rate is measured.
-const WRITES: u64 = 10_000_000;
-const MANY_CLIENTS: usize = 256;
-const WRITTEN_KEYS: u64 = 100_000;
-const RATE_OVER: Duration = Duration::from_secs(5);
+/// How long etcd's large store is measured. raft-kv's is measured over several snapshots instead.
+const LARGE_STORE_DURATION: Duration = Duration::from_secs(15);
 
-/// How often the leader that is to be killed is asked to write, and how often a write is tried while nobody
-/// may be leading: a light load.
-const TRY_INTERVAL: Duration = Duration::from_millis(10);
+/// The long run: total writes, clients, distinct keys, and the duration of one throughput sample.
+const LONG_RUN_WRITES: u64 = 10_000_000;
+const LONG_RUN_CLIENTS: usize = 256;
+const LONG_RUN_KEYS: u64 = 100_000;
+const SAMPLE_DURATION: Duration = Duration::from_secs(5);
 
-/// How long a leader is under that load before it is killed.
+/// Interval between writes before and during a failover, which makes a light load.
+const WRITE_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How long a leader is under load before it is killed.
 const LOAD_BEFORE: Duration = Duration::from_millis(500);
 
-/// How long to wait for what should take moments.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Timeout for steps that normally take seconds at most.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The names of the figures that have a target.
+/// The names of the metrics that have a target.
 pub(crate) const FAILOVER: &str = "failover, median of 10 (ms)";
 pub(crate) const LONGEST_FAILOVER: &str = "failover, longest of 10 (ms)";
 pub(crate) const CATCHING_UP: &str = "catching up 100,000 entries (s)";
-pub(crate) const MEMORY: &str = "1,000,000 keys: memory of a node (MiB)";
-pub(crate) const DISK: &str = "1,000,000 keys: disk of a node at rest (MiB)";
+pub(crate) const MEMORY: &str = "1,000,000 keys: memory per node (MiB)";
+pub(crate) const DISK: &str = "1,000,000 keys: disk per idle node (MiB)";
 pub(crate) const SNAPSHOT_PAUSE: &str =
-    "1,000,000 keys: longest pause in a snapshot of the leader (ms)";
+    "1,000,000 keys: longest pause during a leader snapshot (ms)";
 pub(crate) const COLD_START: &str = "1,000,000 keys: cold start (s)";
-pub(crate) const RATE_KEPT: &str = "10,000,000 writes: the rate then, of a new cluster's (%)";
+pub(crate) const THROUGHPUT_RETAINED: &str =
+    "10,000,000 writes: throughput relative to a new cluster (%)";
 
-/// A trial, by its name in the table.
+/// A benchmark scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Trial {
-    /// From `kill -9` of the leader, under a light load, to the next write that is acknowledged.
+pub(crate) enum Scenario {
+    /// Time from `kill -9` of a lightly loaded leader to the next acknowledged write.
     Failover,
-    /// From the start of a node that missed entries until it has applied them.
+    /// Time from restarting a lagging follower until it has applied the entries it missed.
     CatchingUp,
-    /// Memory, disk, writes and a cold start with many keys.
+    /// Memory, disk usage, write pauses and cold start time with 1,000,000 keys.
     ManyKeys,
-    /// What many writes leave behind. Of ours alone: the other takes ten minutes for them.
+    /// Resource use and throughput after 10,000,000 writes. Skips etcd, which would need 10
+    /// minutes.
     ManyWrites,
 }
 
-impl Trial {
-    /// All of them.
+impl Scenario {
+    /// All scenarios.
     pub(crate) const ALL: [Self; 4] =
         [Self::Failover, Self::CatchingUp, Self::ManyKeys, Self::ManyWrites];
 
-    /// What `--only` is compared with.
+    /// The name that `--only` matches.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Failover => "failover",
@@ -80,24 +83,25 @@ impl Trial {
         }
     }
 
-    /// Runs it on fresh clusters of each, in turn. What moves with the machine's mood is measured `repetitions` times.
+    /// Runs the scenario on a fresh cluster of each system. Noisy metrics are measured
+    /// `repetitions` times.
     pub(crate) async fn run(
         self,
         programs: &Programs,
         dir: &Path,
         value_bytes: usize,
         repetitions: u8,
-    ) -> Result<Vec<Finding>, String> {
-        let mut findings: Vec<Finding> = Vec::new();
-        let both = [System::Ours, System::Etcd];
+    ) -> Result<Vec<Metric>, String> {
+        let mut metrics: Vec<Metric> = Vec::new();
+        let both = [System::RaftKv, System::Etcd];
         let systems = match self {
             Self::Failover | Self::ManyKeys => both.to_vec(),
             Self::CatchingUp => both.repeat(repetitions.into()),
-            Self::ManyWrites => vec![System::Ours],
+            Self::ManyWrites => vec![System::RaftKv],
         };
         for system in systems {
             let mut cluster = Cluster::start(system, programs, dir)?;
-            let figures = match self {
+            let values = match self {
                 Self::Failover => failover(&mut cluster)?,
                 Self::CatchingUp => catching_up(&mut cluster, system, value_bytes).await?,
                 Self::ManyKeys => {
@@ -107,80 +111,80 @@ impl Trial {
                     many_writes(&cluster, programs, dir, value_bytes, repetitions).await?
                 }
             };
-            for (name, figure) in figures {
-                println!("{:8}  {name}: {figure:.3}", system.name());
-                match findings.iter_mut().find(|finding| finding.name == name) {
-                    Some(finding) => finding.add(system, figure),
-                    None => findings.push(Finding::new(name, system, figure)),
+            for (name, value) in values {
+                println!("{:8}  {name}: {value:.3}", system.name());
+                match metrics.iter_mut().find(|metric| metric.name == name) {
+                    Some(metric) => metric.add(system, value),
+                    None => metrics.push(Metric::new(name, system, value)),
                 }
             }
         }
-        Ok(findings)
+        Ok(metrics)
     }
 }
 
-/// Figures by their names.
-type Figures = Vec<(&'static str, f64)>;
+/// Pairs of metric name and value.
+type Samples = Vec<(&'static str, f64)>;
 
-fn failover(cluster: &mut Cluster) -> Result<Figures, String> {
-    let mut silent_ms = Vec::with_capacity(KILLS);
+fn failover(cluster: &mut Cluster) -> Result<Samples, String> {
+    let mut downtime_ms = Vec::with_capacity(KILLS);
     for _ in 0..KILLS {
         let leader = cluster.leader()?;
         let survivors = cluster.others(leader);
         load(cluster, leader);
         cluster.kill(leader);
-        silent_ms.push(ms(first_write(cluster, &survivors)?));
+        downtime_ms.push(ms(first_write(cluster, &survivors)?));
         cluster.start_node(leader)?;
-        has_applied_all(cluster, leader)?;
+        wait_until_caught_up(cluster, leader)?;
     }
-    silent_ms.sort_by(f64::total_cmp);
-    let (median, worst) = (silent_ms[KILLS / 2], silent_ms[KILLS - 1]);
+    downtime_ms.sort_by(f64::total_cmp);
+    let (median, worst) = (downtime_ms[KILLS / 2], downtime_ms[KILLS - 1]);
     Ok(vec![(FAILOVER, median), (LONGEST_FAILOVER, worst)])
 }
 
-/// Writes to a node for a while, and ends with writes on their way.
+/// Writes to a node for [`LOAD_BEFORE`], and returns with writes still in flight.
 fn load(cluster: &Cluster, node: usize) {
     let start = Instant::now();
     while start.elapsed() < LOAD_BEFORE {
         thread::spawn(cluster.write_to(node));
-        thread::sleep(TRY_INTERVAL);
+        thread::sleep(WRITE_INTERVAL);
     }
 }
 
-/// How long it takes until a write is acknowledged that was sent from now on, to any of these nodes.
+/// Sends writes to `nodes` in turn and returns the time until the first is acknowledged.
 fn first_write(cluster: &Cluster, nodes: &[usize]) -> Result<Duration, String> {
     let start = Instant::now();
     let (report, acknowledged) = channel();
     for node in nodes.iter().cycle() {
-        // Each in a thread of its own: some servers keep a write until they know a leader, some refuse it.
+        // One thread per write, because a node may hold a write until a leader is elected.
         let (write, report) = (cluster.write_to(*node), report.clone());
         thread::spawn(move || write().then(|| report.send(start.elapsed())));
-        match acknowledged.recv_timeout(TRY_INTERVAL) {
+        match acknowledged.recv_timeout(WRITE_INTERVAL) {
             Ok(elapsed) => return Ok(elapsed),
-            Err(RecvTimeoutError::Timeout) if start.elapsed() < PATIENCE => {}
+            Err(RecvTimeoutError::Timeout) if start.elapsed() < TIMEOUT => {}
             Err(_) => break,
         }
     }
-    Err("no write is acknowledged any more".to_owned())
+    Err("timed out waiting for an acknowledged write".to_owned())
 }
 
 async fn catching_up(
     cluster: &mut Cluster,
     system: System,
     value_bytes: usize,
-) -> Result<Figures, String> {
+) -> Result<Samples, String> {
     let follower = cluster.others(cluster.leader()?)[0];
     cluster.kill(follower);
-    fill(cluster, system, MISSED, value_bytes).await?;
+    fill(cluster, system, MISSED_ENTRIES, value_bytes).await?;
     let start = Instant::now();
     cluster.start_node(follower)?;
-    has_applied_all(cluster, follower)?;
+    wait_until_caught_up(cluster, follower)?;
     Ok(vec![(CATCHING_UP, start.elapsed().as_secs_f64())])
 }
 
-/// Waits until a node has applied what the leader has.
-fn has_applied_all(cluster: &Cluster, node: usize) -> Result<(), String> {
-    let deadline = Instant::now() + PATIENCE;
+/// Waits until a node's applied index has reached the leader's.
+fn wait_until_caught_up(cluster: &Cluster, node: usize) -> Result<(), String> {
+    let deadline = Instant::now() + TIMEOUT;
     while Instant::now() < deadline {
         let leader = cluster.leader()?;
         if let (Some(there), Some(here)) = (cluster.applied(leader), cluster.applied(node))
@@ -190,7 +194,7 @@ fn has_applied_all(cluster: &Cluster, node: usize) -> Result<(), String> {
         }
         thread::sleep(Duration::from_millis(2));
     }
-    Err("a node that came back does not catch up".to_owned())
+    Err("timed out waiting for a restarted node to catch up".to_owned())
 }
 
 async fn many_keys(
@@ -199,51 +203,58 @@ async fn many_keys(
     dir: &Path,
     value_bytes: usize,
     repetitions: u8,
-) -> Result<Figures, String> {
-    fill(cluster, system, MANY, value_bytes).await?;
-    let (resident, at_once) = sizes_mib(cluster)?;
-    if system == System::Ours {
-        has_stored_snapshots(cluster)?;
+) -> Result<Samples, String> {
+    fill(cluster, system, LARGE_STORE_KEYS, value_bytes).await?;
+    let (resident, disk_after_fill) = sizes_mib(cluster)?;
+    if system == System::RaftKv {
+        wait_for_snapshots(cluster)?;
     }
-    let mut figures = vec![
+    let mut values = vec![
         (MEMORY, resident),
         (DISK, sizes_mib(cluster)?.1),
-        ("1,000,000 keys: disk of a node right after the last write (MiB)", at_once),
+        ("1,000,000 keys: disk per node right after the last write (MiB)", disk_after_fill),
     ];
-    let put = Workload { operation: Operation::Put, clients: FEW_CLIENTS, json: false };
-    let witness = Witness::start(dir).map_err(|error| error.to_string())?;
-    let longest_ms = match system {
-        System::Etcd => measure(cluster, system, put, MANY, value_bytes, LOOK).await?.longest_ms,
-        System::Ours => {
-            let pauses = under_load(cluster, put, MANY, value_bytes, || pauses::watch(cluster))?;
-            figures.extend(pauses.in_snapshots.iter().map(|pause| (SNAPSHOT_PAUSE, ms(*pause))));
-            figures.push((
+    let put = Workload { operation: Operation::Put, clients: LARGE_STORE_CLIENTS, json: false };
+    let probe = FsyncProbe::start(dir).map_err(|error| error.to_string())?;
+    let max_ms = match system {
+        System::Etcd => {
+            measure(cluster, system, put, LARGE_STORE_KEYS, value_bytes, LARGE_STORE_DURATION)
+                .await?
+                .max_ms
+        }
+        System::RaftKv => {
+            let pauses = under_load(cluster, put, LARGE_STORE_KEYS, value_bytes, || {
+                pauses::measure(cluster)
+            })?;
+            values.extend(pauses.in_snapshots.iter().map(|pause| (SNAPSHOT_PAUSE, ms(*pause))));
+            values.push((
                 "1,000,000 keys: longest pause between those snapshots (ms)",
                 ms(pauses.between),
             ));
             ms(pauses.in_snapshots.into_iter().fold(pauses.between, Duration::max))
         }
     };
-    let sync = witness.longest().map_err(|error| error.to_string())?;
-    figures.extend([
-        ("1,000,000 keys: longest wait for a write at any time (ms)", longest_ms),
-        ("1,000,000 keys: longest sync of a program beside them (ms)", ms(sync)),
+    let sync = probe.longest().map_err(|error| error.to_string())?;
+    values.extend([
+        ("1,000,000 keys: longest write latency at any time (ms)", max_ms),
+        ("1,000,000 keys: longest fsync of a concurrent probe (ms)", ms(sync)),
     ]);
     for _ in 0..repetitions {
-        figures.push((COLD_START, cold_start(cluster)?.as_secs_f64()));
+        values.push((COLD_START, cold_start(cluster)?.as_secs_f64()));
     }
-    Ok(figures)
+    Ok(values)
 }
 
-/// Waits until no node of ours is in the middle of a snapshot, in which it has two on its disk.
-fn has_stored_snapshots(cluster: &Cluster) -> Result<(), String> {
-    let deadline = Instant::now() + PATIENCE;
-    let rests = |node| cluster.snapshot(node).is_some_and(|last| cluster.stores_only(node, last));
-    while !cluster.all().into_iter().all(rests) {
+/// Waits until no raft-kv node is writing a snapshot, during which it has two on disk.
+fn wait_for_snapshots(cluster: &Cluster) -> Result<(), String> {
+    let deadline = Instant::now() + TIMEOUT;
+    let is_idle =
+        |node| cluster.snapshot(node).is_some_and(|last| cluster.has_only_snapshot(node, last));
+    while !cluster.all().into_iter().all(is_idle) {
         if Instant::now() > deadline {
-            return Err("a node does not store its snapshot".to_owned());
+            return Err("timed out waiting for a node to store its snapshot".to_owned());
         }
-        thread::sleep(TRY_INTERVAL);
+        thread::sleep(WRITE_INTERVAL);
     }
     Ok(())
 }
@@ -252,7 +263,7 @@ fn ms(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1_000.0
 }
 
-/// Kills all nodes. How long it takes from their start to the first write that is acknowledged.
+/// Kills and restarts all nodes. Returns the time from the restart to the first acknowledged write.
 fn cold_start(cluster: &mut Cluster) -> Result<Duration, String> {
     let all = cluster.all();
     all.iter().for_each(|node| cluster.kill(*node));
@@ -260,46 +271,48 @@ fn cold_start(cluster: &mut Cluster) -> Result<Duration, String> {
     all.iter().try_for_each(|node| cluster.start_node(*node))?;
     first_write(cluster, &all)?;
     let elapsed = start.elapsed();
-    all.iter().try_for_each(|node| has_applied_all(cluster, *node))?;
+    all.iter().try_for_each(|node| wait_until_caught_up(cluster, *node))?;
     Ok(elapsed)
 }
 
-/// The memory and the disk of the node that has most.
+/// The largest memory and disk usage of any node, in MiB.
 fn sizes_mib(cluster: &Cluster) -> Result<(f64, f64), String> {
-    let most =
+    let max =
         |bytes: Vec<u64>| bytes.into_iter().max().unwrap_or_default() as f64 / f64::from(1 << 20);
-    Ok((most(cluster.resident_bytes()?), most(cluster.stored_bytes()?)))
+    Ok((max(cluster.resident_bytes()?), max(cluster.stored_bytes()?)))
 }
 
-/// A cluster that has taken many writes is measured in turn with new ones: its own first seconds are minutes ago, in which
-/// the machine has changed more than it has.
+/// Ages a cluster with many writes, then measures it in alternation with new clusters. Comparing it
+/// with its own first seconds would mostly measure how the machine drifted in the meantime.
 async fn many_writes(
     old: &Cluster,
     programs: &Programs,
     dir: &Path,
     value_bytes: usize,
     repetitions: u8,
-) -> Result<Figures, String> {
-    let put = Workload { operation: Operation::Put, clients: MANY_CLIENTS, json: false };
+) -> Result<Samples, String> {
+    let put = Workload { operation: Operation::Put, clients: LONG_RUN_CLIENTS, json: false };
     let rate = async |cluster: &Cluster| {
-        let point = measure(cluster, System::Ours, put, WRITTEN_KEYS, value_bytes, RATE_OVER).await;
-        point.map(|point| point.ops_per_second)
+        let measurement =
+            measure(cluster, System::RaftKv, put, LONG_RUN_KEYS, value_bytes, SAMPLE_DURATION)
+                .await;
+        measurement.map(|measurement| measurement.ops_per_second)
     };
-    while old.applied(old.leader()?) < Some(WRITES) {
+    while old.applied(old.leader()?) < Some(LONG_RUN_WRITES) {
         rate(old).await?;
     }
     let (resident, stored) = sizes_mib(old)?;
-    let mut figures = vec![
-        ("10,000,000 writes: memory of a node (MiB)", resident),
-        ("10,000,000 writes: disk of a node (MiB)", stored),
+    let mut values = vec![
+        ("10,000,000 writes: memory per node (MiB)", resident),
+        ("10,000,000 writes: disk per node (MiB)", stored),
     ];
     for _ in 0..repetitions {
-        let new = Cluster::start(System::Ours, programs, &dir.join("new"))?;
+        let new = Cluster::start(System::RaftKv, programs, &dir.join("new"))?;
         let (last, first) = (rate(old).await?, rate(&new).await?);
-        figures.extend([
-            ("10,000,000 writes: the rate then (ops/s)", last),
-            (RATE_KEPT, 100.0 * last / first),
+        values.extend([
+            ("10,000,000 writes: throughput (ops/s)", last),
+            (THROUGHPUT_RETAINED, 100.0 * last / first),
         ]);
     }
-    Ok(figures)
+    Ok(values)
 }

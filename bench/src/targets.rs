@@ -1,20 +1,20 @@
-//! What raft-kv is to reach with values of 256 bytes and 100,000 keys, and whether the medians of a run do.
+//! Performance targets for 256-byte values and 100,000 keys, checked against a run's medians.
 
-use crate::measure::Point;
-use crate::report::{Finding, Row, median};
+use crate::measure::Measurement;
+use crate::report::{Metric, Row, median};
 use crate::scenarios;
 use Bound::{AtLeast, AtMost};
 use raft_core::config::Timing;
 use serde::Serialize;
 use std::fmt::Write as _;
 
-/// A figure of a run, beside what it is to be.
+/// A target and the value measured for it.
 #[derive(Debug, Serialize)]
 pub(crate) struct Target {
-    what: String,
+    name: String,
     bound: Bound,
     measured: f64,
-    holds: bool,
+    met: bool,
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -24,16 +24,16 @@ enum Bound {
     AtMost(f64),
 }
 
-/// A figure of a workload, with its name.
-type Figure = (&'static str, fn(&Point) -> f64);
+/// A named value of a workload's measurement.
+type Column = (&'static str, fn(&Measurement) -> f64);
 
-const RATE: Figure = ("ops/s", |point| point.ops_per_second);
-const P50: Figure = ("p50", |point| point.p50_ms);
-const P99: Figure = ("p99", |point| point.p99_ms);
-const CPU: Figure = ("processor time", |point| point.cpu_seconds_per_1000);
+const RATE: Column = ("ops/s", |measurement| measurement.ops_per_second);
+const P50: Column = ("p50", |measurement| measurement.p50_ms);
+const P99: Column = ("p99", |measurement| measurement.p99_ms);
+const CPU: Column = ("CPU time", |measurement| measurement.cpu_seconds_per_1000);
 
-/// Of workloads, as multiples of etcd's.
-const WORKLOADS: [(&str, Figure, Bound); 11] = [
+/// Workload targets, as ratios to etcd.
+const WORKLOADS: [(&str, Column, Bound); 11] = [
     ("put, 1 clients", RATE, AtLeast(1.8)),
     ("put, 64 clients", RATE, AtLeast(8.0)),
     ("put, 256 clients", RATE, AtLeast(10.0)),
@@ -47,8 +47,8 @@ const WORKLOADS: [(&str, Figure, Bound); 11] = [
     ("get, 256 clients", CPU, AtMost(0.1)),
 ];
 
-/// Of trials, as multiples of etcd's.
-const TRIALS: [(&str, Bound); 5] = [
+/// Scenario targets, as ratios to etcd.
+const SCENARIOS: [(&str, Bound); 5] = [
     (scenarios::FAILOVER, AtMost(0.5)),
     (scenarios::LONGEST_FAILOVER, AtMost(0.5)),
     (scenarios::MEMORY, AtMost(0.8)),
@@ -56,72 +56,74 @@ const TRIALS: [(&str, Bound); 5] = [
     (scenarios::CATCHING_UP, AtMost(1.0)),
 ];
 
-/// The targets of all that was measured. `sync_ms` is what a sync of the disk takes.
-pub(crate) fn judge(rows: &[Row], findings: &[Finding], sync_ms: Option<f64>) -> Vec<Target> {
-    // Ours, and etcd's.
-    let of_workload = |name: &str, (_, figure): Figure| {
-        let middle = |points: &[Point]| median(&points.iter().map(figure).collect::<Vec<_>>());
+/// Evaluates every target that was measured. `fsync_ms` is the disk's fsync latency.
+pub(crate) fn evaluate(rows: &[Row], metrics: &[Metric], fsync_ms: Option<f64>) -> Vec<Target> {
+    // Both closures return the medians of raft-kv and etcd.
+    let of_workload = |name: &str, (_, value): Column| {
+        let median_of = |measurements: &[Measurement]| {
+            median(&measurements.iter().map(value).collect::<Vec<_>>())
+        };
         let row = rows.iter().find(|row| row.workload.name() == name);
-        row.map(|row| (middle(&row.ours), middle(&row.etcd))).unwrap_or_default()
+        row.map(|row| (median_of(&row.ours), median_of(&row.etcd))).unwrap_or_default()
     };
-    let of_trial = |name: &str| {
-        let found = findings.iter().find(|finding| finding.name == name);
+    let of_scenario = |name: &str| {
+        let found = metrics.iter().find(|metric| metric.name == name);
         found.map(|found| (median(&found.ours), median(&found.etcd))).unwrap_or_default()
     };
     let mut targets = Vec::new();
-    let mut add = |what: String, bound: Bound, measured: Option<f64>| {
-        targets.extend(measured.map(|measured| Target::new(what, bound, measured)));
+    let mut add = |name: String, bound: Bound, measured: Option<f64>| {
+        targets.extend(measured.map(|measured| Target::new(name, bound, measured)));
     };
-    for (name, figure, bound) in WORKLOADS {
-        add(format!("{name}: {}, times etcd's", figure.0), bound, ratio(of_workload(name, figure)));
+    for (name, value, bound) in WORKLOADS {
+        add(format!("{name}: {}, ratio to etcd", value.0), bound, ratio(of_workload(name, value)));
     }
-    let syncs = ratio((of_workload("put, 1 clients", P50).0, sync_ms));
-    add("put, 1 clients: p50, in syncs of this disk".to_owned(), AtMost(3.0), syncs);
+    let fsyncs = ratio((of_workload("put, 1 clients", P50).0, fsync_ms));
+    add("put, 1 clients: p50, ratio to fsync latency".to_owned(), AtMost(3.0), fsyncs);
     for operation in ["put", "get"] {
         let rate = |form| of_workload(&format!("{operation}{form}, 256 clients"), RATE).0;
-        let what = format!("{operation} (JSON), 256 clients: ops/s, times the binary form's");
-        add(what, AtLeast(0.5), ratio((rate(" (JSON)"), rate(""))));
+        let name = format!("{operation} (JSON), 256 clients: ops/s, ratio to binary frames");
+        add(name, AtLeast(0.5), ratio((rate(" (JSON)"), rate(""))));
     }
-    for (name, bound) in TRIALS {
-        add(format!("{name}, times etcd's"), bound, ratio(of_trial(name)));
+    for (name, bound) in SCENARIOS {
+        add(format!("{name}, ratio to etcd"), bound, ratio(of_scenario(name)));
     }
     let election_ms = Timing::default().election_timeout_max.as_millis() as f64;
     for (name, bound) in [
         (scenarios::LONGEST_FAILOVER, AtMost(2.0 * election_ms)),
         (scenarios::COLD_START, AtMost(1.0)),
         (scenarios::SNAPSHOT_PAUSE, AtMost(50.0)),
-        (scenarios::RATE_KEPT, AtLeast(90.0)),
+        (scenarios::THROUGHPUT_RETAINED, AtLeast(90.0)),
     ] {
-        add(name.to_owned(), bound, of_trial(name).0);
+        add(name.to_owned(), bound, of_scenario(name).0);
     }
     targets
 }
 
-/// The targets in Markdown, and how many of them hold.
+/// Formats the targets as a Markdown table, followed by the number that were met.
 pub(crate) fn table(targets: &[Target]) -> String {
     if targets.is_empty() {
         return String::new();
     }
-    let mut table = "\n| what | target | measured | |\n|---|---|---|---|\n".to_owned();
-    for Target { what, bound, measured, holds } in targets {
+    let mut table = "\n| metric | target | measured | |\n|---|---|---|---|\n".to_owned();
+    for Target { name, bound, measured, met } in targets {
         let bound = match bound {
-            AtLeast(least) => format!("at least {least}"),
-            AtMost(most) => format!("at most {most}"),
+            AtLeast(min) => format!("at least {min}"),
+            AtMost(max) => format!("at most {max}"),
         };
-        let verdict = if *holds { "holds" } else { "**missed**" };
-        let _ = writeln!(table, "| {what} | {bound} | {measured:.2} | {verdict} |");
+        let result = if *met { "met" } else { "**missed**" };
+        let _ = writeln!(table, "| {name} | {bound} | {measured:.2} | {result} |");
     }
-    let held = targets.iter().filter(|target| target.holds).count();
-    format!("{table}\n{held} of {} targets hold.\n", targets.len())
+    let met_count = targets.iter().filter(|target| target.met).count();
+    format!("{table}\n{met_count} of {} targets met.\n", targets.len())
 }
 
 impl Target {
-    fn new(what: String, bound: Bound, measured: f64) -> Self {
-        let holds = match bound {
-            AtLeast(least) => measured >= least,
-            AtMost(most) => measured <= most,
+    fn new(name: String, bound: Bound, measured: f64) -> Self {
+        let met = match bound {
+            AtLeast(min) => measured >= min,
+            AtMost(max) => measured <= max,
         };
-        Self { what, bound, measured, holds }
+        Self { name, bound, measured, met }
     }
 }
 
@@ -134,24 +136,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_median_decides_and_what_was_not_measured_is_not_counted() {
-        let findings = [
-            Finding { name: scenarios::COLD_START, ours: vec![0.5, 3.0, 0.9], etcd: vec![7.0] },
-            Finding { name: scenarios::CATCHING_UP, ours: vec![0.1, 0.6, 0.7], etcd: vec![0.5] },
-            Finding { name: scenarios::RATE_KEPT, ours: vec![89.0], etcd: Vec::new() },
-            Finding { name: scenarios::MEMORY, ours: vec![400.0], etcd: Vec::new() },
+    fn targets_use_the_median_and_skip_unmeasured_metrics() {
+        let metrics = [
+            Metric { name: scenarios::COLD_START, ours: vec![0.5, 3.0, 0.9], etcd: vec![7.0] },
+            Metric { name: scenarios::CATCHING_UP, ours: vec![0.1, 0.6, 0.7], etcd: vec![0.5] },
+            Metric { name: scenarios::THROUGHPUT_RETAINED, ours: vec![89.0], etcd: Vec::new() },
+            Metric { name: scenarios::MEMORY, ours: vec![400.0], etcd: Vec::new() },
         ];
-        let table = table(&judge(&[], &findings, None));
-        assert!(table.contains("| at most 1 | 0.90 | holds |"), "{table}");
+        let table = table(&evaluate(&[], &metrics, None));
+        assert!(table.contains("| at most 1 | 0.90 | met |"), "{table}");
         assert!(table.contains("| at most 1 | 1.20 | **missed** |"), "{table}");
-        assert!(table.ends_with("1 of 3 targets hold.\n"), "{table}");
+        assert!(table.ends_with("1 of 3 targets met.\n"), "{table}");
     }
 
     #[test]
-    fn a_whole_run_has_every_workload_that_has_a_target() {
-        let points = || vec![Point::default()];
-        let row = |workload| Row { workload, ours: points(), etcd: points() };
+    fn full_run_covers_every_workload_target() {
+        let measurements = || vec![Measurement::default()];
+        let row = |workload| Row { workload, ours: measurements(), etcd: measurements() };
         let rows: Vec<Row> = crate::workloads().into_iter().map(row).collect();
-        assert_eq!(judge(&rows, &[], Some(0.1)).len(), WORKLOADS.len() + 3);
+        assert_eq!(evaluate(&rows, &[], Some(0.1)).len(), WORKLOADS.len() + 3);
     }
 }

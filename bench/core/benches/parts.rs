@@ -1,5 +1,5 @@
-//! How long the parts of the core take: `cargo bench -p raft-core-bench`. What it is like with disks and sockets
-//! `cargo xtask bench` says.
+//! Microbenchmarks of the core: `cargo bench -p raft-core-bench`. For end-to-end results with disks
+//! and sockets, run `cargo xtask bench`.
 
 use divan::counter::{BytesCount, ItemsCount};
 use divan::{Bencher, black_box};
@@ -28,7 +28,7 @@ fn puts_through_three_nodes(bencher: Bencher) {
     let (mut cluster, mut round) = (filled(), KEYS);
     bencher.counter(ItemsCount::new(BATCH)).bench_local(|| {
         round += 1;
-        cluster.ask(&puts(BATCH, round, KEYS, VALUE_BYTES))
+        cluster.execute(&puts(BATCH, round, KEYS, VALUE_BYTES))
     });
 }
 
@@ -37,26 +37,26 @@ fn linearizable_gets_from_three_nodes(bencher: Bencher) {
     let (mut cluster, mut round) = (filled(), 0);
     bencher.counter(ItemsCount::new(BATCH)).bench_local(|| {
         round += 1;
-        cluster.ask(&gets(BATCH, round, KEYS))
+        cluster.execute(&gets(BATCH, round, KEYS))
     });
 }
 
 fn filled() -> Cluster {
     let mut cluster = Cluster::new();
     for round in 0..KEYS.div_ceil(BATCH) {
-        cluster.ask(&puts(BATCH, round, KEYS, VALUE_BYTES));
+        cluster.execute(&puts(BATCH, round, KEYS, VALUE_BYTES));
     }
     cluster
 }
 
 #[divan::bench]
-fn a_request_is_encoded(bencher: Bencher) {
+fn encode_request(bencher: Bencher) {
     let frame = Frame::decode(&puts(1, 1, KEYS, VALUE_BYTES)[0]).unwrap();
     bencher.counter(ItemsCount::new(1_u32)).bench(|| black_box(&frame).encode());
 }
 
 #[divan::bench]
-fn a_request_is_decoded(bencher: Bencher) {
+fn decode_request(bencher: Bencher) {
     let bytes = puts(1, 1, KEYS, VALUE_BYTES).remove(0);
     bencher.counter(ItemsCount::new(1_u32)).bench(|| Frame::decode(black_box(&bytes)));
 }
@@ -83,7 +83,7 @@ fn wal() -> Wal {
 }
 
 #[divan::bench]
-fn a_write_is_appended_to_the_log(bencher: Bencher) {
+fn wal_append(bencher: Bencher) {
     let mut wal = wal();
     let mut write = Write { first: Index(1), entries: entries(1), ..Write::default() };
     bencher.counter(ItemsCount::new(BATCH)).bench_local(|| {
@@ -96,7 +96,7 @@ fn a_write_is_appended_to_the_log(bencher: Bencher) {
 }
 
 #[divan::bench]
-fn a_segment_is_replayed(bencher: Bencher) {
+fn wal_replay(bencher: Bencher) {
     let (mut wal, mut segment) = (wal(), Vec::new());
     for first in (1..40_000).step_by(BATCH as usize) {
         let (first, entries) = (Index(first), entries(first));
@@ -129,7 +129,7 @@ fn store() -> Store {
 }
 
 #[divan::bench]
-fn the_store_applies_a_write(bencher: Bencher) {
+fn store_apply(bencher: Bencher) {
     let (mut store, mut index, limits) = (store(), KEYS, Limits::default());
     bencher.counter(ItemsCount::new(1_u32)).bench_local(|| {
         index += 1;
@@ -138,21 +138,21 @@ fn the_store_applies_a_write(bencher: Bencher) {
 }
 
 #[divan::bench]
-fn the_store_answers_a_read(bencher: Bencher) {
+fn store_read(bencher: Bencher) {
     let (store, limits) = (store(), Limits::default());
     let read = Read::Get { key: format!("key-{:012}", 4_711).into() };
     bencher.counter(ItemsCount::new(1_u32)).bench(|| store.read(black_box(&read), &limits));
 }
 
 #[divan::bench]
-fn a_snapshot_is_encoded(bencher: Bencher) {
+fn encode_snapshot(bencher: Bencher) {
     let (store, meta) = (store(), meta());
     let count = BytesCount::new(snapshot::encode(&meta, &store).len());
     bencher.counter(count).bench(|| snapshot::encode(black_box(&meta), &store));
 }
 
 #[divan::bench]
-fn a_snapshot_is_decoded(bencher: Bencher) {
+fn decode_snapshot(bencher: Bencher) {
     let bytes = snapshot::encode(&meta(), &store());
     bencher.counter(BytesCount::new(bytes.len())).bench(|| {
         let mut decoder = snapshot::Decoder::default();

@@ -1,5 +1,5 @@
-//! Three nodes in memory: the real core, its frames and its log as bytes, but no socket, no disk and no
-//! thread. What it costs is the core's own.
+//! A three-node cluster in memory, to measure the core's CPU cost. It runs the real replica, frame
+//! codec and WAL encoder, but has no sockets, disks or threads.
 
 use raft_core::bytes::Bytes;
 use raft_core::config::{Config, Limits, Timing};
@@ -19,7 +19,7 @@ use std::time::Duration;
 /// How many nodes there are.
 const NODES: u64 = 3;
 
-/// The cluster, led by its first node.
+/// An in-memory cluster whose leader is node 1.
 #[derive(Debug)]
 pub struct Cluster {
     nodes: Vec<Node>,
@@ -31,10 +31,10 @@ pub struct Cluster {
 struct Node {
     replica: Replica,
     wal: Wal,
-    /// Frames of the other nodes.
+    /// Encoded frames from the other nodes.
     inbox: VecDeque<Vec<u8>>,
-    /// Something was reported since its effects were last taken.
-    has_news: bool,
+    /// Whether the replica was stepped since its effects were last taken.
+    has_effects: bool,
 }
 
 impl Default for Cluster {
@@ -44,22 +44,22 @@ impl Default for Cluster {
 }
 
 impl Cluster {
-    /// A cluster that has just elected its first node.
+    /// Creates a cluster and elects node 1.
     pub fn new() -> Self {
         let mut cluster =
             Self { nodes: (1..=NODES).map(Node::new).collect(), now: Instant(0), next_ticket: 0 };
         let leader = &mut cluster.nodes[0];
         cluster.now = leader.replica.deadline();
         leader.replica.step(cluster.now, Input::Wake);
-        while cluster.turn() != 0 || cluster.is_busy() {}
+        while cluster.run_round() != 0 || cluster.is_busy() {}
         assert_eq!(cluster.nodes[0].replica.status().role, RoleName::Leader);
         cluster
     }
 
-    /// Has the leader carry out these requests, which are a client's frames, and returns how many it
-    /// answered: all of them.
-    pub fn ask(&mut self, frames: &[Vec<u8>]) -> usize {
-        // A client's requests come in less than a heartbeat.
+    /// Submits encoded client requests to the leader and runs the cluster until it is idle. Returns
+    /// the number of successful responses.
+    pub fn execute(&mut self, frames: &[Vec<u8>]) -> usize {
+        // Batches arrive 1 ms apart, well within a heartbeat interval.
         self.now = self.now + Duration::from_millis(1);
         for frame in frames {
             let Ok(Frame::Request { request, .. }) = Frame::decode(frame) else { continue };
@@ -67,38 +67,38 @@ impl Cluster {
             self.next_ticket += 1;
             self.nodes[0].replica.step(self.now, Input::Client { ticket, request });
         }
-        let mut answered = 0;
+        let mut succeeded = 0;
         loop {
-            answered += self.turn();
+            succeeded += self.run_round();
             if !self.is_busy() {
-                return answered;
+                return succeeded;
             }
         }
     }
 
-    /// Each node takes in what has come, and hands out what follows. Returns how many requests were
-    /// answered well.
-    fn turn(&mut self) -> usize {
-        let mut answered = 0;
-        for place in 0..self.nodes.len() {
-            let node = &mut self.nodes[place];
+    /// Lets each node process its inbox and execute its effects. Returns the number of successful
+    /// responses.
+    fn run_round(&mut self) -> usize {
+        let mut succeeded = 0;
+        for index in 0..self.nodes.len() {
+            let node = &mut self.nodes[index];
             for frame in std::mem::take(&mut node.inbox) {
                 let Ok(Frame::Peer(envelopes)) = Frame::decode(&frame) else { continue };
                 for envelope in envelopes {
                     node.replica.step(self.now, Input::Peer(envelope));
                 }
             }
-            node.has_news = false;
+            node.has_effects = false;
             let Effects { write, send, reply, .. } = node.replica.effects();
             if let Some(write) = write {
                 node.write(self.now, write);
             }
             for (Ticket(id), response) in reply {
-                answered += usize::from(response.is_ok());
+                succeeded += usize::from(response.is_ok());
                 std::hint::black_box(Frame::Response { id, response }.encode());
             }
-            // One frame for each of the others, as over a connection.
-            for to in (0..self.nodes.len()).filter(|to| *to != place) {
+            // One frame per peer, as on a real connection.
+            for to in (0..self.nodes.len()).filter(|to| *to != index) {
                 let id = NodeId(to as u64 + 1);
                 let batch: Vec<_> =
                     send.iter().filter(|envelope| envelope.to == id).cloned().collect();
@@ -107,11 +107,11 @@ impl Cluster {
                 }
             }
         }
-        answered
+        succeeded
     }
 
     fn is_busy(&self) -> bool {
-        self.nodes.iter().any(|node| node.has_news || !node.inbox.is_empty())
+        self.nodes.iter().any(|node| node.has_effects || !node.inbox.is_empty())
     }
 }
 
@@ -136,25 +136,25 @@ impl Node {
             replica: Replica::restore(config, Durable::default(), Instant(0)),
             wal: Wal::resume(owner, 0, SEGMENT_BYTES, &Replayed::default()),
             inbox: VecDeque::new(),
-            has_news: false,
+            has_effects: false,
         }
     }
 
-    /// Makes the bytes, and reports them as written.
+    /// Encodes a write for the WAL and reports it as persisted.
     fn write(&mut self, now: Instant, mut write: raft_core::wal::Write) {
         let seq = write.seq;
-        // A node of its own stores its snapshots beside the log, in a thread of its own.
+        // A real node stores snapshots outside the log, on another thread.
         let stored = write.snapshot.take();
         let mut ops = self.wal.append(&write);
         ops.extend(stored.into_iter().flat_map(|snapshot| self.wal.append_stored(snapshot.meta)));
         self.wal.synced();
         std::hint::black_box(ops);
         self.replica.step(now, Input::Persisted(seq));
-        self.has_news = true;
+        self.has_effects = true;
     }
 }
 
-/// Frames of clients that each write once, with keys in no order.
+/// One encoded put per client, on scattered keys.
 pub fn puts(clients: u64, round: u64, keys: u64, value_bytes: usize) -> Vec<Vec<u8>> {
     (0..clients)
         .map(|client| {
@@ -174,7 +174,7 @@ pub fn puts(clients: u64, round: u64, keys: u64, value_bytes: usize) -> Vec<Vec<
         .collect()
 }
 
-/// Frames of clients that each read one key.
+/// One encoded linearizable get per client.
 pub fn gets(clients: u64, round: u64, keys: u64) -> Vec<Vec<u8>> {
     (0..clients)
         .map(|client| {
@@ -185,7 +185,8 @@ pub fn gets(clients: u64, round: u64, keys: u64) -> Vec<Vec<u8>> {
         .collect()
 }
 
-/// A key as long as those of `raft-cli bench`. One after the other they jump about, and come to all.
+/// A key as long as those of `raft-cli bench`. Multiplying by a prime scatters consecutive numbers
+/// over the whole key space.
 fn key(number: u64, keys: u64) -> Bytes {
     let scattered = number * 7_919 % keys;
     format!("key-{scattered:012}").into()

@@ -1,42 +1,44 @@
-//! A fixed amount of the core's work, to count the instructions of: what a put costs three nodes, or a
-//! linearizable get, without sockets and disks. `cargo xtask instructions` runs it.
+//! A fixed workload for counting instructions: puts or linearizable gets on three in-memory nodes.
+//! `cargo xtask instructions` runs it.
 //!
 //!     cargo run --release -p raft-core-bench -- puts 100000
 
 use raft_core_bench::{Cluster, gets, puts};
 use std::process::ExitCode;
 
-/// Requests that arrive together.
+/// Requests per batch.
 const CLIENTS: u64 = 64;
 
-/// Different keys.
+/// Number of distinct keys.
 const KEYS: u64 = 10_000;
 
-/// Bytes of a value.
+/// Value size in bytes.
 const VALUE_BYTES: usize = 256;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let parsed = match &arguments[..] {
-        [what, count] => count.parse().ok().map(|count: u64| (what.as_str(), count / CLIENTS)),
+        [workload, count] => {
+            count.parse().ok().map(|count: u64| (workload.as_str(), count / CLIENTS))
+        }
         _ => None,
     };
-    let Some((what @ ("puts" | "gets"), rounds)) = parsed else {
+    let Some((workload @ ("puts" | "gets"), rounds)) = parsed else {
         eprintln!("usage: raft-core-bench puts|gets COUNT");
         return ExitCode::from(2);
     };
     let mut cluster = Cluster::new();
-    // Every key is there before anything counts.
+    // Write every key first.
     let fill = KEYS.div_ceil(CLIENTS);
     for round in 0..fill {
-        cluster.ask(&puts(CLIENTS, round, KEYS, VALUE_BYTES));
+        cluster.execute(&puts(CLIENTS, round, KEYS, VALUE_BYTES));
     }
-    let answered: usize = (fill..fill + rounds)
-        .map(|round| match what {
-            "puts" => cluster.ask(&puts(CLIENTS, round, KEYS, VALUE_BYTES)),
-            _ => cluster.ask(&gets(CLIENTS, round, KEYS)),
+    let succeeded: usize = (fill..fill + rounds)
+        .map(|round| match workload {
+            "puts" => cluster.execute(&puts(CLIENTS, round, KEYS, VALUE_BYTES)),
+            _ => cluster.execute(&gets(CLIENTS, round, KEYS)),
         })
         .sum();
-    println!("{answered} {what} answered");
-    ExitCode::from(u8::from(answered as u64 != rounds * CLIENTS))
+    println!("{succeeded} {workload} succeeded");
+    ExitCode::from(u8::from(succeeded as u64 != rounds * CLIENTS))
 }
