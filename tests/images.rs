@@ -1,18 +1,21 @@
-//! What a crash or a bad disk can make of a node's folder, image by image, and what the node must make of
-//! it: after a crash exactly what was durable, or more that really was written; after damage the same, or
-//! a refusal, and nothing else in silence.
+//! Crash and corruption tests for the on-disk format. An image is one possible state of a node's
+//! data directory after a crash or a disk fault.
 //!
-//! The runs are those of a small cluster, played from fixed seeds. `IMAGES_RUNS=N` looks at `N` of them
-//! instead of as many as fit into half a minute.
+//! After a crash, recovery must return everything that was durable, plus at most later writes that
+//! fully reached the disk. After corruption, it must return the original state or an error. The
+//! only exception is corruption at the very end of the log, which looks like a torn write.
+//!
+//! The writes come from runs of a small cluster with fixed seeds. The default number of runs takes
+//! about 30 seconds; `IMAGES_RUNS=N` overrides it.
 
 #[path = "common/cluster.rs"]
 mod cluster;
+#[path = "images/corruption.rs"]
+mod corruption;
 #[path = "images/crash.rs"]
 mod crash;
-#[path = "images/damage.rs"]
-mod damage;
-#[path = "images/folder.rs"]
-mod folder;
+#[path = "images/directory.rs"]
+mod directory;
 #[cfg(feature = "nodes")]
 #[path = "images/native.rs"]
 mod native;
@@ -22,10 +25,10 @@ mod recording;
 mod tape;
 
 use cluster::{Cluster, Memory, apply};
-use damage::Fault;
-use folder::{Folder, Name, Step};
+use corruption::Fault;
+use directory::{Directory, Name, Step};
 #[cfg(feature = "nodes")]
-use native::Finding;
+use native::Outcome;
 use raft_core::id::{Index, NodeId};
 use raft_core::raft::HardState;
 use raft_core::raft::message::{Entry, Payload};
@@ -36,17 +39,17 @@ use rand_pcg::Pcg32;
 use recording::{Record, Recording};
 use tape::Tape;
 
-/// Runs to look at: seeds of clusters, from one on in whose neighbourhood much is snapshotted and recycled.
+/// The first seed, chosen because the runs from here on take many snapshots and recycle segments.
 const FIRST_RUN: u64 = 102;
 const RUNS: u64 = 8;
 
-/// Choices of a run: about one in three is a move of the cluster.
+/// The length of a run's tape. One cluster action consumes about three bytes.
 const RUN_BYTES: usize = 1000;
 
-/// Lengths of segments, all small, so that a run needs many and uses some of them again.
+/// Segment sizes. They are small, so that a run opens many segments and recycles some.
 const SEGMENT_BYTES: [u64; 3] = [384, 512, 1024];
 
-/// One node of a run: what it wrote, and what its driver did about it.
+/// One node's writes during a run, and the file operations that they caused.
 struct Run {
     name: String,
     segment_bytes: u64,
@@ -61,39 +64,39 @@ fn runs() -> impl Iterator<Item = Run> {
     seeds.flat_map(move |seed| run(seed, RUN_BYTES, segment_bytes(seed))).chain([conflicts()])
 }
 
-/// The nodes of the cluster with this seed.
+/// Runs a cluster with the given seed, and returns one `Run` per node.
 fn run(seed: u64, length: usize, segment_bytes: u64) -> Vec<Run> {
-    let bytes = noise(seed, length);
+    let bytes = random_bytes(seed, length);
     let (mut tape, mut cluster) = (Tape::new(&bytes), Cluster::new(3));
     while !tape.is_empty() {
         cluster.play(&mut tape);
     }
     let record = |node: cluster::Node| {
         let name = format!("run {seed}, node {}", node.replica.raft().id());
-        Run::of(name, node.written, segment_bytes, &noise(!seed, length))
+        Run::new(name, node.written, segment_bytes, &random_bytes(!seed, length))
     };
-    // One that has just lost its disk has nothing to show.
+    // Skip a node that has just lost its disk and has written nothing since.
     cluster.nodes.into_iter().filter(|node| !node.written.is_empty()).map(record).collect()
 }
 
-/// A node that is contradicted again and again, more than chance would have it.
+/// Returns a run with many log conflicts, which are rare in random runs.
 fn conflicts() -> Run {
     let (mut state, mut writes) = (Memory::default(), Vec::new());
     for _ in 0..10 {
-        let more = other_writes(&state);
+        let more = divergent_writes(&state);
         more.iter().for_each(|write| apply(&mut state, write));
         writes.extend(more);
     }
-    Run::of("conflicts".to_owned(), writes, SEGMENT_BYTES[0], &noise(1, RUN_BYTES))
+    Run::new("conflicts".to_owned(), writes, SEGMENT_BYTES[0], &random_bytes(1, RUN_BYTES))
 }
 
-fn noise(seed: u64, length: usize) -> Vec<u8> {
+fn random_bytes(seed: u64, length: usize) -> Vec<u8> {
     let mut rng = Pcg32::seed_from_u64(seed);
     (0..length).map(|_| rng.next_u32() as u8).collect()
 }
 
 #[test]
-fn the_runs_hold_everything_that_a_disk_is_used_for() {
+fn runs_cover_every_kind_of_write_and_file_operation() {
     let mut count = [0; 9];
     for run in runs() {
         let mut log = Memory::default();
@@ -126,12 +129,12 @@ fn the_runs_hold_everything_that_a_disk_is_used_for() {
 }
 
 #[test]
-fn a_crash_leaves_what_was_durable_and_nothing_that_was_not_written() {
+fn crash_recovers_all_durable_state_and_nothing_unwritten() {
     let (mut images, mut torn) = (0_u64, 0_u64);
     for run in runs() {
-        crash::images(&Folder::default(), &run.recording.steps, |steps, folder| {
+        crash::images(&Directory::default(), &run.recording.steps, |steps, dir| {
             images += 1;
-            torn += u64::from(run.expect(steps, &folder));
+            torn += u64::from(run.check_recovery(steps, &dir));
         });
     }
     println!("{images} images, {torn} of them torn");
@@ -139,24 +142,24 @@ fn a_crash_leaves_what_was_durable_and_nothing_that_was_not_written() {
 }
 
 #[test]
-fn a_crash_while_a_crash_is_repaired_changes_nothing() {
+fn crash_during_repair_recovers_the_same_state() {
     let mut images = 0_u64;
     for run in runs() {
-        let mut turn = 0;
-        crash::images(&Folder::default(), &run.recording.steps, |steps, folder| {
-            turn += 1;
-            let (_, replayed) = folder.recover().expect("another test says so");
-            if turn % 128 > 0 || !replayed.tail.torn {
+        let mut image_number = 0;
+        crash::images(&Directory::default(), &run.recording.steps, |steps, dir| {
+            image_number += 1;
+            let (_, replayed) = dir.recover().expect("a crash image is recoverable");
+            if image_number % 128 > 0 || !replayed.tail.torn {
                 return;
             }
-            let expected = &run.recording.states[run.recording.records_in(&folder, steps)];
-            crash::images(&folder, &folder.repair(&replayed.tail), |_, again| {
+            let expected = &run.recording.states[run.recording.records_in(&dir, steps)];
+            crash::images(&dir, &dir.repair(&replayed.tail), |_, again| {
                 images += 1;
                 let (durable, _) =
-                    again.recover().unwrap_or_else(|damage| panic!("{}: {damage}", run.name));
+                    again.recover().unwrap_or_else(|error| panic!("{}: {error}", run.name));
                 assert!(
                     durable == *expected,
-                    "{}: a repair that was cut off loses or invents",
+                    "{}: an interrupted repair changed the recovered state",
                     run.name
                 );
             });
@@ -166,179 +169,187 @@ fn a_crash_while_a_crash_is_repaired_changes_nothing() {
     assert!(images > 100_000, "only {images} images");
 }
 
-/// Every moment at which all was durable and the log had been marked: the folder, and what it says.
-fn marked(run: &Run, every: usize) -> impl Iterator<Item = (Folder, Memory)> + '_ {
-    run.recording.rests().step_by(every).map(|steps| {
-        let mut folder = run.recording.folder_after(steps);
-        let mark = Recording::of(&folder, &[], run.segment_bytes, &mut Tape::new(&[]));
-        mark.steps.iter().for_each(|step| folder.carry_out(step));
-        let (durable, _) = folder.recover().expect("nothing happened to it");
-        (folder, durable)
+/// Yields the directory and its state at every `every`-th sync point, with a sync marker appended.
+fn with_sync_marker(run: &Run, every: usize) -> impl Iterator<Item = (Directory, Memory)> + '_ {
+    run.recording.sync_points().step_by(every).map(|steps| {
+        let mut dir = run.recording.directory_after(steps);
+        let mark = Recording::record(&dir, &[], run.segment_bytes, &mut Tape::new(&[]));
+        mark.steps.iter().for_each(|step| dir.execute(step));
+        let (durable, _) = dir.recover().expect("the directory is intact");
+        (dir, durable)
     })
 }
 
 #[test]
-fn no_flipped_bit_of_a_marked_folder_changes_what_it_says_in_silence() {
-    let (mut found_out, mut without_effect) = (0_u64, 0_u64);
+fn bit_flip_before_a_sync_marker_is_detected_or_harmless() {
+    let (mut detected, mut harmless) = (0_u64, 0_u64);
     for run in runs() {
-        for (folder, expected) in marked(&run, 4) {
-            damage::flips(&folder, |name, byte, damaged| match damaged.recover() {
-                Err(_) => found_out += 1,
+        for (dir, expected) in with_sync_marker(&run, 4) {
+            corruption::bit_flips(&dir, |name, byte, corrupted| match corrupted.recover() {
+                Err(_) => detected += 1,
                 Ok((durable, _)) => {
-                    without_effect += 1;
+                    harmless += 1;
                     assert!(
                         durable == expected,
-                        "{}: a flip in byte {byte} of {name:?} passes",
+                        "{}: an undetected flip in byte {byte} of {name:?} changed the state",
                         run.name
                     );
                 }
             });
         }
     }
-    println!("{found_out} flips found out, {without_effect} without effect");
+    println!("{detected} flips detected, {harmless} harmless");
     assert!(
-        found_out > 100_000,
-        "only {found_out} flips are found out: the folders hold too little"
+        detected > 100_000,
+        "only {detected} flips were detected: the directories hold too little data"
     );
 }
 
-/// Why there are marks: of the newest record nothing behind it says that it was durable.
+/// This is why sync markers exist: without a later record, nothing shows that the newest record was
+/// durable, so its corruption looks like a torn write.
 #[test]
-fn a_flipped_bit_of_an_unmarked_folder_may_cut_off_the_newest_record_and_nothing_else() {
-    let (mut found_out, mut without_effect, mut cut) = (0_u64, 0_u64, 0_u64);
+fn bit_flip_without_a_sync_marker_loses_at_most_the_newest_record() {
+    let (mut detected, mut harmless, mut cut) = (0_u64, 0_u64, 0_u64);
     for run in runs() {
-        let steps = run.recording.rests().last().expect("it wrote something");
-        let folder = run.recording.folder_after(steps);
-        let (before, _) = folder.recover().expect("nothing happened to it");
-        let writes = &other_writes(&before)[..1];
-        let more = Recording::of(&folder, writes, run.segment_bytes, &mut Tape::new(&[]));
-        let unmarked = more.rests().next().expect("it wrote something");
-        let mut folder = folder;
-        more.steps[..unmarked].iter().for_each(|step| folder.carry_out(step));
-        let (after, _) = folder.recover().expect("nothing happened to it");
-        damage::flips(&folder, |name, byte, damaged| match damaged.recover() {
-            Err(_) => found_out += 1,
-            Ok((durable, _)) if durable == after => without_effect += 1,
+        let steps = run.recording.sync_points().last().expect("the run has writes");
+        let dir = run.recording.directory_after(steps);
+        let (before, _) = dir.recover().expect("the directory is intact");
+        let writes = &divergent_writes(&before)[..1];
+        let more = Recording::record(&dir, writes, run.segment_bytes, &mut Tape::new(&[]));
+        let unmarked = more.sync_points().next().expect("the run has writes");
+        let mut dir = dir;
+        more.steps[..unmarked].iter().for_each(|step| dir.execute(step));
+        let (after, _) = dir.recover().expect("the directory is intact");
+        corruption::bit_flips(&dir, |name, byte, corrupted| match corrupted.recover() {
+            Err(_) => detected += 1,
+            Ok((durable, _)) if durable == after => harmless += 1,
             Ok((durable, _)) => {
                 cut += 1;
                 let newest = &more.records[0];
-                let is_newest = folder.names[&name] == newest.file && newest.covers(byte);
+                let is_newest = dir.names[&name] == newest.file && newest.covers(byte);
                 assert!(durable == before && is_newest, "{}: byte {byte} of {name:?}", run.name);
             }
         });
     }
-    println!(
-        "{found_out} flips found out, {without_effect} without effect, {cut} cut the newest record off"
-    );
-    assert!(cut > 1_000, "only {cut} flips cut a record off: the test looks in the wrong place");
+    println!("{detected} flips detected, {harmless} harmless, {cut} lost the newest record");
+    assert!(cut > 1_000, "only {cut} flips lost a record: the test misses the newest record");
 }
 
 #[test]
-fn a_block_that_is_not_what_was_written_is_found_out_unless_the_log_ends_in_it() {
+fn corrupt_block_is_detected_unless_the_log_ends_in_it() {
     for size in [512, 4096] {
-        let (mut found_out, mut without_effect, mut at_the_end) = (0_u64, 0_u64, 0_u64);
+        let (mut detected, mut harmless, mut at_the_end) = (0_u64, 0_u64, 0_u64);
         for run in (0..2).flat_map(|seed| run(seed, 16 * RUN_BYTES, 32 << 10)) {
-            let history: Vec<Folder> =
-                run.recording.rests().map(|steps| run.recording.folder_after(steps)).collect();
-            let folder = history.last().expect("it wrote something");
+            let history: Vec<Directory> = run
+                .recording
+                .sync_points()
+                .map(|steps| run.recording.directory_after(steps))
+                .collect();
+            let dir = history.last().expect("the run has writes");
             let (recording, (expected, _)) =
-                (&run.recording, folder.recover().expect("nothing happened"));
-            let mark = recording.records.last().expect("it wrote something");
-            damage::blocks(folder, &history, size, |fault, damaged| match damaged.recover() {
-                Err(_) => found_out += 1,
-                Ok((durable, _)) if durable == expected => without_effect += 1,
+                (&run.recording, dir.recover().expect("the directory is intact"));
+            let mark = recording.records.last().expect("the run has writes");
+            corruption::blocks(dir, &history, size, |fault, corrupted| match corrupted.recover() {
+                Err(_) => detected += 1,
+                Ok((durable, _)) if durable == expected => harmless += 1,
                 Ok((durable, _)) => {
                     at_the_end += 1;
-                    let Fault { what, file, place } = fault;
+                    let Fault { kind, file, range } = fault;
                     let overlaps = |record: &&Record| {
                         record.file == *file
-                            && record.offset < place.end
-                            && place.start < record.offset + record.bytes.len()
+                            && record.offset < range.end
+                            && range.start < record.offset + record.bytes.len()
                     };
                     let first = recording.records.iter().position(|record| overlaps(&record));
                     let is_earlier =
                         first.is_some_and(|n| recording.states[n..].contains(&durable));
                     assert!(
                         overlaps(&mark) && is_earlier,
-                        "{}: a block of {what} at {place:?} of file {file} passes: {durable:?}",
+                        "{}: undetected {kind} block at {range:?} of file {file}: {durable:?}",
                         run.name
                     );
                 }
             });
         }
         println!(
-            "{size} bytes: {found_out} blocks found out, {without_effect} without effect, {at_the_end} at the end"
+            "{size} bytes: {detected} blocks detected, {harmless} harmless, \
+             {at_the_end} at the end of the log"
         );
-        assert!(found_out > 100, "only {found_out} blocks are found out");
+        assert!(detected > 100, "only {detected} blocks were detected");
     }
 }
 
-/// The node that comes back does other things than it was about to. What it did before the crash, and
-/// nobody was told of, may come back only as long as nothing was written over it.
+/// After the first crash, the node makes different writes than it was about to. Unacknowledged
+/// writes from before the first crash may reappear only if no new record has reached the disk.
 #[test]
-fn a_second_crash_leaves_what_was_durable_in_the_second_life() {
+fn second_crash_recovers_what_was_durable_after_the_restart() {
     let (mut images, mut revived) = (0_u64, 0_u64);
     for run in runs() {
-        let mut turn = 0;
-        crash::images(&Folder::default(), &run.recording.steps, |steps, mut folder| {
-            turn += 1;
-            if turn % 1499 > 0 {
+        let mut image_number = 0;
+        crash::images(&Directory::default(), &run.recording.steps, |steps, mut dir| {
+            image_number += 1;
+            if image_number % 1499 > 0 {
                 return;
             }
-            let there = run.recording.records_in(&folder, steps);
-            let (durable, replayed) = folder.recover().expect("another test says so");
-            folder.repair(&replayed.tail).iter().for_each(|step| folder.carry_out(step));
-            let (writes, bytes) = (other_writes(&durable), noise(turn, 8));
-            let second = Recording::of(&folder, &writes, run.segment_bytes, &mut Tape::new(&bytes));
-            let earlier = &run.recording.states[there..];
-            crash::images(&folder, &second.steps, |steps, folder| {
+            let present = run.recording.records_in(&dir, steps);
+            let (durable, replayed) = dir.recover().expect("a crash image is recoverable");
+            dir.repair(&replayed.tail).iter().for_each(|step| dir.execute(step));
+            let (writes, bytes) = (divergent_writes(&durable), random_bytes(image_number, 8));
+            let second =
+                Recording::record(&dir, &writes, run.segment_bytes, &mut Tape::new(&bytes));
+            let earlier = &run.recording.states[present..];
+            crash::images(&dir, &second.steps, |steps, dir| {
                 images += 1;
-                let expected = &second.states[second.records_in(&folder, steps)];
+                let expected = &second.states[second.records_in(&dir, steps)];
                 let (durable, _) =
-                    folder.recover().unwrap_or_else(|damage| panic!("{}: {damage}", run.name));
-                let comes_back = durable != *expected;
-                revived += u64::from(comes_back);
-                let may = second.records_in(&folder, steps) == 0 && earlier.contains(&durable);
+                    dir.recover().unwrap_or_else(|error| panic!("{}: {error}", run.name));
+                let reappeared = durable != *expected;
+                revived += u64::from(reappeared);
+                let is_allowed = second.records_in(&dir, steps) == 0 && earlier.contains(&durable);
                 assert!(
-                    !comes_back || may,
-                    "{}, image {turn}: \n{durable:?}\nand not\n{expected:?}",
+                    !reappeared || is_allowed,
+                    "{}, image {image_number}: recovered\n{durable:?}\nbut expected\n{expected:?}",
                     run.name
                 );
             });
         });
     }
-    println!("{images} images, {revived} with what was written before the first crash");
+    println!("{images} images, {revived} with writes from before the first crash");
     assert!(images > 100_000, "only {images} images");
 }
 
-/// Of the images, as many as a real file system has time for.
+/// Checks only a sample of the images, because a real file system is slow.
 #[cfg(feature = "nodes")]
 #[test]
-fn a_node_on_a_real_file_system_finds_and_repairs_the_same() {
-    let directory = native::directory();
-    let (path, identity) = (directory.path(), native::identity().encode());
+fn real_node_recovers_and_repairs_crash_images() {
+    let temp_dir = native::temp_dir();
+    let (path, identity) = (temp_dir.path(), native::identity().encode());
     let (mut images, mut repaired) = (0_u64, 0_u64);
     for run in runs() {
-        let mut turn = 0;
-        crash::images(&Folder::default(), &run.recording.steps, |steps, folder| {
-            turn += 1;
-            if turn % 797 > 0 {
+        let mut image_number = 0;
+        crash::images(&Directory::default(), &run.recording.steps, |steps, dir| {
+            image_number += 1;
+            if image_number % 797 > 0 {
                 return;
             }
             images += 1;
-            let expected = &run.recording.states[run.recording.records_in(&folder, steps)];
-            let memory = Finding::Memory(Box::new((native::identity(), expected.clone())));
-            native::fill(path, &folder, identity.as_bytes());
-            assert!(native::look(path) == memory, "{}, image {turn}", run.name);
+            let expected = &run.recording.states[run.recording.records_in(&dir, steps)];
+            let memory = Outcome::Recovered(Box::new((native::identity(), expected.clone())));
+            native::fill(path, &dir, identity.as_bytes());
+            assert!(native::inspect(path) == memory, "{}, image {image_number}", run.name);
             let (durable, was_torn) = native::open(path);
             repaired += u64::from(was_torn);
             assert!(
                 durable == *expected,
-                "{}, image {turn}: the start changes what is remembered",
+                "{}, image {image_number}: opening the directory changed the recovered state",
                 run.name
             );
             let (durable, was_torn) = native::open(path);
-            assert!(durable == *expected && !was_torn, "{}, image {turn}: not repaired", run.name);
+            assert!(
+                durable == *expected && !was_torn,
+                "{}, image {image_number}: not repaired",
+                run.name
+            );
         });
     }
     println!("{images} images, {repaired} of them repaired");
@@ -347,57 +358,58 @@ fn a_node_on_a_real_file_system_finds_and_repairs_the_same() {
 
 #[cfg(feature = "nodes")]
 #[test]
-fn a_node_on_a_real_file_system_finds_out_every_flipped_bit() {
-    let directory = native::directory();
-    let (path, identity) = (directory.path(), native::identity().encode().into_bytes());
-    let (mut flips, mut found_out) = (0_u64, 0_u64);
+fn real_node_detects_every_harmful_bit_flip() {
+    let temp_dir = native::temp_dir();
+    let (path, identity) = (temp_dir.path(), native::identity().encode().into_bytes());
+    let (mut bit_flips, mut detected) = (0_u64, 0_u64);
     for run in run(0, RUN_BYTES, SEGMENT_BYTES[0]) {
-        for (folder, expected) in marked(&run, 16) {
-            let memory = Finding::Memory(Box::new((native::identity(), expected)));
-            let mut look = |folder: &Folder, identity: &[u8]| {
-                flips += 1;
-                native::fill(path, folder, identity);
-                let finding = native::look(path);
-                found_out += u64::from(finding != memory);
-                let is_refusal = matches!(finding, Finding::Refusal(_));
-                assert!(is_refusal || finding == memory, "{}: {finding:?}", run.name);
+        for (dir, expected) in with_sync_marker(&run, 16) {
+            let memory = Outcome::Recovered(Box::new((native::identity(), expected)));
+            let mut check = |dir: &Directory, identity: &[u8]| {
+                bit_flips += 1;
+                native::fill(path, dir, identity);
+                let outcome = native::inspect(path);
+                detected += u64::from(outcome != memory);
+                let is_rejected = matches!(outcome, Outcome::Rejected(_));
+                assert!(is_rejected || outcome == memory, "{}: {outcome:?}", run.name);
             };
-            damage::flips(&folder, |_, byte, damaged| {
-                // Each bit was tried where it costs less; here, some.
+            corruption::bit_flips(&dir, |_, byte, corrupted| {
+                // The in-memory test flips every bit, so a sample is enough here.
                 if byte % 13 == 0 {
-                    look(damaged, &identity);
+                    check(corrupted, &identity);
                 }
             });
             for bit in 0..identity.len() * 8 {
                 let mut changed = identity.clone();
                 changed[bit / 8] ^= 1 << (bit % 8);
-                look(&folder, &changed);
+                check(&dir, &changed);
             }
         }
     }
-    println!("{flips} flips, {found_out} of them found out");
-    assert!(found_out > 1_000, "only {found_out} of {flips} flips are found out");
+    println!("{bit_flips} flips, {detected} of them detected");
+    assert!(detected > 1_000, "only {detected} of {bit_flips} flips were detected");
 }
 
 impl Run {
-    fn of(name: String, writes: Vec<Write>, segment_bytes: u64, choices: &[u8]) -> Self {
+    fn new(name: String, writes: Vec<Write>, segment_bytes: u64, choices: &[u8]) -> Self {
         let tape = &mut Tape::new(choices);
-        let recording = Recording::of(&Folder::default(), &writes, segment_bytes, tape);
+        let recording = Recording::record(&Directory::default(), &writes, segment_bytes, tape);
         Self { name, segment_bytes, writes, recording }
     }
 
-    /// After a crash the folder says exactly what the bytes in it were written for. Returns whether there
-    /// are traces of more.
-    fn expect(&self, steps: usize, folder: &Folder) -> bool {
+    /// Asserts that a crash image recovers to exactly the state of its complete records. Returns
+    /// whether the log has a torn tail.
+    fn check_recovery(&self, steps: usize, dir: &Directory) -> bool {
         let recording = &self.recording;
-        let there = recording.records_in(folder, steps);
-        let (durable, replayed) = folder.recover().unwrap_or_else(|damage| {
-            panic!("{}, crash after step {steps}: no crash is damage, but {damage}", self.name)
+        let present = recording.records_in(dir, steps);
+        let (durable, replayed) = dir.recover().unwrap_or_else(|error| {
+            panic!("{}, crash after step {steps}: mistaken for corruption: {error}", self.name)
         });
         let found = || recording.states.iter().rposition(|state| *state == durable);
         assert!(
-            durable == recording.states[there],
-            "{}, crash after step {steps}: {there} records are there, and it says the state after {:?}: {durable:?}",
+            durable == recording.states[present],
+            "{}, crash after step {steps}: {present} records are present, but recovery returned \
+             the state after {:?}: {durable:?}",
             self.name,
             found()
         );
@@ -405,14 +417,14 @@ impl Run {
     }
 }
 
-/// What a node might do next that it did not do before: a later term, other entries, a conflict.
-fn other_writes(state: &Memory) -> Vec<Write> {
+/// Returns writes that diverge from the recorded run: a new term, new entries and a conflict.
+fn divergent_writes(state: &Memory) -> Vec<Write> {
     let HardState { term, .. } = state.hard_state;
     let (term, last) = (term.next(), last(state));
     let entry = |term, index: u64| Entry {
         term,
         time: ClusterTime(index),
-        payload: Payload::Command(format!("entry {index} of another life").into_bytes().into()),
+        payload: Payload::Command(format!("entry {index} of a second run").into_bytes().into()),
     };
     let hard_state = Some(HardState { term, vote: Some(NodeId(2)) });
     let (first, entries) = (last.next(), vec![entry(term, 1), entry(term, 2)]);

@@ -1,6 +1,6 @@
-//! A small cluster played by a tape: messages that arrive, double and vanish, disks that lag, nodes that
-//! crash, clients that write. No checker watches: what it is good for is that every node is in a state
-//! that nodes come to.
+//! A small in-memory cluster driven by a [`Tape`] of random choices: messages are delivered,
+//! duplicated or dropped, disks lag, nodes crash and clients send requests. It checks nothing
+//! itself. Its purpose is to give other tests nodes in realistic, reachable states.
 
 use crate::tape::Tape;
 use raft_core::config::{Config, Limits, Timing};
@@ -17,46 +17,47 @@ use raft_core::wal::{Snapshot, Write};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// Most messages under way; the oldest is lost beyond it, as in a full queue.
-const FLYING_MAX: usize = 256;
+/// The maximum number of messages in flight. Beyond it, the oldest are dropped.
+const IN_FLIGHT_MAX: usize = 256;
 
-/// Most messages remembered after they were sent.
-const SAID_MAX: usize = 64;
+/// The maximum number of recently sent messages to keep.
+const RECENT_MAX: usize = 64;
 
 pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
-    flying: VecDeque<Envelope>,
-    /// What was said lately, whether or not it arrived.
+    in_flight: VecDeque<Envelope>,
+    /// The most recently sent messages, whether or not they were delivered.
     pub(crate) said: VecDeque<Envelope>,
-    /// Nodes that nobody hears and that hear nobody.
+    /// Nodes that are partitioned from all others.
     cut: Vec<NodeId>,
-    /// Whose disk fails, if one does.
-    unlucky: Option<usize>,
+    /// The index of the only node that may lose its disk, chosen at the first loss.
+    lossy_node: Option<usize>,
     now: Instant,
+    /// A counter for unique tickets, seeds and incarnations.
     next: u64,
 }
 
 pub(crate) struct Node {
     pub(crate) replica: Replica,
     config: Config,
-    /// Writes that are not durable.
-    under_way: VecDeque<Write>,
-    /// What a crash leaves.
+    /// Writes that are not yet durable.
+    unsynced: VecDeque<Write>,
+    /// The state that survives a crash.
     disk: Memory,
     /// Every write that became durable, in order.
     pub(crate) written: Vec<Write>,
 }
 
 impl Cluster {
-    /// A cluster of `founders`, and a node that waits to be added. Limits are so small that a short run
-    /// comes to all of them.
-    pub(crate) fn new(founders: u64) -> Self {
+    /// Creates `initial_members` initial members, plus one node that waits to be added. The limits
+    /// are small enough for a short run to reach all of them.
+    pub(crate) fn new(initial_members: u64) -> Self {
         let members: Vec<Member> =
-            (1..=founders).map(|id| member(id, Incarnation::UNKNOWN)).collect();
+            (1..=initial_members).map(|id| member(id, Incarnation::UNKNOWN)).collect();
         let config = |id| Config {
             id: NodeId(id),
             incarnation: Incarnation(id),
-            members: if id > founders { Vec::new() } else { members.clone() },
+            members: if id > initial_members { Vec::new() } else { members.clone() },
             carries_once: false,
             seed: id,
             timing: Timing::default(),
@@ -70,31 +71,31 @@ impl Cluster {
             },
         };
         Self {
-            nodes: (1..=founders + 1).map(|id| Node::new(config(id))).collect(),
-            flying: VecDeque::new(),
+            nodes: (1..=initial_members + 1).map(|id| Node::new(config(id))).collect(),
+            in_flight: VecDeque::new(),
             said: VecDeque::new(),
             cut: Vec::new(),
-            unlucky: None,
+            lossy_node: None,
             now: Instant(1),
             next: 1,
         }
     }
 
-    /// One thing happens.
+    /// Performs one action, chosen by `tape`.
     pub(crate) fn play(&mut self, tape: &mut Tape) {
         let kind = tape.below(32);
         let leader =
             self.nodes.iter().position(|node| node.replica.raft().leader() == Some(node.config.id));
         let any = tape.below(2 * self.nodes.len());
-        // One of them, and as often the one that leads, if one does.
+        // Pick the leader half of the time, if there is one, and otherwise any node.
         let node = leader.filter(|_| any >= self.nodes.len()).unwrap_or(any % self.nodes.len());
         match kind {
             0..=10 => self.settle(),
-            11 => self.arrive(tape, false),
-            12 => self.arrive(tape, true),
+            11 => self.deliver_one(tape, false),
+            12 => self.deliver_one(tape, true),
             13 => {
-                let place = tape.below(self.flying.len());
-                self.flying.remove(place);
+                let index = tape.below(self.in_flight.len());
+                self.in_flight.remove(index);
             }
             14..=16 => {
                 let due = self.nodes.iter().map(|node| node.replica.deadline()).min();
@@ -106,8 +107,8 @@ impl Cluster {
                 self.wake();
             }
             18..=23 => {
-                let request = ask(tape);
-                self.ask(node, request);
+                let request = random_request(tape);
+                self.request(node, request);
             }
             24 => self.persist(node),
             25 | 26 => self.cut = vec![self.nodes[node].config.id],
@@ -115,39 +116,40 @@ impl Cluster {
             28 => {
                 let (target, other) = (tape.below(self.nodes.len()), tape.below(self.nodes.len()));
                 let change = self.change(target, other, tape);
-                self.ask(node, Request::Change { change, dry_run: tape.below(8) == 1 });
+                self.request(node, Request::Change { change, dry_run: tape.below(8) == 1 });
             }
             29 => {
                 let to =
                     Some(NodeId(tape.below(self.nodes.len() + 1) as u64)).filter(|to| to.0 > 0);
-                self.ask(node, Request::Transfer { to });
+                self.request(node, Request::Transfer { to });
             }
             30 => self.step(node, [Input::DiskFull(tape.below(4) == 1)]),
             _ => {
-                // In one of eight cases the disk is lost, and the node begins a new life. Only one node
-                // has such luck: a cluster of which most have forgotten everything stands still, rightly.
-                let loses = tape.below(8) == 1 && *self.unlucky.get_or_insert(node) == node;
-                let life = loses.then_some(Incarnation(self.next << 8));
-                self.crash(node, life);
+                // One crash in eight loses the disk, and the node restarts as a new incarnation.
+                // Only one node ever loses its disk, because a wiped majority would halt the
+                // cluster.
+                let loses_disk = tape.below(8) == 1 && *self.lossy_node.get_or_insert(node) == node;
+                let new_incarnation = loses_disk.then_some(Incarnation(self.next << 8));
+                self.crash(node, new_incarnation);
             }
         }
-        while self.flying.len() > FLYING_MAX {
-            self.flying.pop_front();
+        while self.in_flight.len() > IN_FLIGHT_MAX {
+            self.in_flight.pop_front();
         }
     }
 
-    /// Gives a node a message, whoever made it.
+    /// Delivers a message, which need not have been sent by a node of this cluster.
     pub(crate) fn deliver(&mut self, envelope: Envelope) {
         if let Some(node) = self.nodes.iter().position(|node| node.config.id == envelope.to) {
             self.step(node, [Input::Peer(envelope)]);
         }
     }
 
-    /// Everything under way arrives, and everything written is synced.
+    /// Delivers all messages in flight and syncs all writes.
     fn settle(&mut self) {
         self.now = self.now + Duration::from_millis(1);
-        let flying = std::mem::take(&mut self.flying);
-        let (cut, arriving): (Vec<_>, Vec<_>) = flying.into_iter().partition(|envelope| {
+        let in_flight = std::mem::take(&mut self.in_flight);
+        let (cut, arriving): (Vec<_>, Vec<_>) = in_flight.into_iter().partition(|envelope| {
             self.cut.contains(&envelope.from) || self.cut.contains(&envelope.to)
         });
         drop(cut);
@@ -159,11 +161,11 @@ impl Cluster {
         }
     }
 
-    fn arrive(&mut self, tape: &mut Tape, doubled: bool) {
-        let place = tape.below(self.flying.len());
-        let Some(envelope) = self.flying.remove(place) else { return };
-        if doubled {
-            self.flying.push_back(envelope.clone());
+    fn deliver_one(&mut self, tape: &mut Tape, duplicate: bool) {
+        let index = tape.below(self.in_flight.len());
+        let Some(envelope) = self.in_flight.remove(index) else { return };
+        if duplicate {
+            self.in_flight.push_back(envelope.clone());
         }
         self.deliver(envelope);
     }
@@ -177,8 +179,8 @@ impl Cluster {
     }
 
     fn change(&self, target: usize, other: usize, tape: &mut Tape) -> Change {
-        let config = |place: usize| &self.nodes[place].config;
-        let add = |place| member(config(place).id.0, config(place).incarnation);
+        let config = |index: usize| &self.nodes[index].config;
+        let add = |index| member(config(index).id.0, config(index).incarnation);
         match tape.below(5) {
             0 | 1 => {
                 Change::Add { member: add(target), goal: *tape.pick(&[Goal::Vote, Goal::Stay]) }
@@ -189,36 +191,36 @@ impl Cluster {
         }
     }
 
-    fn ask(&mut self, node: usize, request: Request) {
+    fn request(&mut self, node: usize, request: Request) {
         let ticket = Ticket(self.next);
         self.next += 1;
         self.step(node, [Input::Client { ticket, request }]);
     }
 
     fn persist(&mut self, node: usize) {
-        let Node { under_way, disk, written, .. } = &mut self.nodes[node];
-        let Some(last) = under_way.back().map(|write| write.seq) else { return };
-        for write in under_way.drain(..) {
+        let Node { unsynced, disk, written, .. } = &mut self.nodes[node];
+        let Some(last) = unsynced.back().map(|write| write.seq) else { return };
+        for write in unsynced.drain(..) {
             apply(disk, &write);
             written.push(write);
         }
         self.step(node, [Input::Persisted(last)]);
     }
 
-    /// A node starts again with what was durable, or in a new life with nothing.
-    fn crash(&mut self, node: usize, life: Option<Incarnation>) {
+    /// Restarts a node from its durable state or, given a new incarnation, with an empty disk.
+    fn crash(&mut self, node: usize, new_incarnation: Option<Incarnation>) {
         self.next += 1;
         let (seed, now) = (self.next << 8, self.now);
         let node = &mut self.nodes[node];
-        node.under_way.clear();
+        node.unsynced.clear();
         node.config.seed = seed;
-        if let Some(incarnation) = life {
+        if let Some(incarnation) = new_incarnation {
             node.config.incarnation = incarnation;
             node.config.members.clear();
             node.disk = Memory::default();
             node.written.clear();
         }
-        node.replica = node.disk.wake(node.config.clone(), now);
+        node.replica = node.disk.restore(node.config.clone(), now);
     }
 
     fn step(&mut self, node: usize, inputs: impl IntoIterator<Item = Input>) {
@@ -228,11 +230,11 @@ impl Cluster {
         }
         for take in [Replica::urgent_effects, Replica::effects] {
             let Effects { write, send, .. } = take(&mut node.replica);
-            node.under_way.extend(write);
+            node.unsynced.extend(write);
             self.said.extend(send.iter().cloned());
-            self.flying.extend(send);
+            self.in_flight.extend(send);
         }
-        while self.said.len() > SAID_MAX {
+        while self.said.len() > RECENT_MAX {
             self.said.pop_front();
         }
     }
@@ -241,9 +243,9 @@ impl Cluster {
 impl Node {
     fn new(config: Config) -> Self {
         Self {
-            replica: Memory::default().wake(config.clone(), Instant(0)),
+            replica: Memory::default().restore(config.clone(), Instant(0)),
             config,
-            under_way: VecDeque::new(),
+            unsynced: VecDeque::new(),
             disk: Memory::default(),
             written: Vec::new(),
         }
@@ -254,8 +256,8 @@ fn member(id: u64, incarnation: Incarnation) -> Member {
     Member { id: NodeId(id), address: format!("h{id}:1"), incarnation }
 }
 
-/// What a client asks.
-fn ask(tape: &mut Tape) -> Request {
+/// Generates a get, delete or set of one of four keys.
+fn random_request(tape: &mut Tape) -> Request {
     let key = vec![b'a' + tape.below(4) as u8];
     let value = vec![b'v'; tape.below(32)];
     let condition = Condition::Any;
@@ -274,7 +276,7 @@ fn ask(tape: &mut Tape) -> Request {
     }
 }
 
-/// All that a node remembers, with the state that its snapshot holds.
+/// A node's durable state, including the contents of its snapshot.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Memory {
     pub(crate) hard_state: HardState,
@@ -290,8 +292,8 @@ impl Memory {
         Self { hard_state, snapshot, entries, commit }
     }
 
-    /// A node that starts with it.
-    fn wake(&self, config: Config, now: Instant) -> Replica {
+    /// Starts a replica from this state.
+    fn restore(&self, config: Config, now: Instant) -> Replica {
         let Self { hard_state, snapshot, entries, commit } = self.clone();
         let meta = snapshot.as_ref().map(|snapshot| snapshot.meta.clone());
         let durable = Durable { hard_state, snapshot: meta, entries, commit };
@@ -301,11 +303,10 @@ impl Memory {
     }
 }
 
-/// What a write means, in the plainest words.
-pub(crate) fn apply(memory: &mut Memory, write: &Write) {
-    memory.hard_state = write.hard_state.unwrap_or(memory.hard_state);
-    let mut log: BTreeMap<u64, Entry> =
-        (base(memory) + 1..).zip(memory.entries.drain(..)).collect();
+/// The reference model of a disk write: applies `write` to `state` as simply as possible.
+pub(crate) fn apply(state: &mut Memory, write: &Write) {
+    state.hard_state = write.hard_state.unwrap_or(state.hard_state);
+    let mut log: BTreeMap<u64, Entry> = (base(state) + 1..).zip(state.entries.drain(..)).collect();
     if write.replaces_log {
         log.clear();
     }
@@ -313,11 +314,11 @@ pub(crate) fn apply(memory: &mut Memory, write: &Write) {
         log.split_off(&write.first.0);
         log.extend((write.first.0..).zip(write.entries.iter().cloned()));
     }
-    memory.snapshot = write.snapshot.as_deref().cloned().or(memory.snapshot.take());
-    memory.entries = log.split_off(&(base(memory) + 1)).into_values().collect();
-    memory.commit = memory.commit.max(write.commit);
+    state.snapshot = write.snapshot.as_deref().cloned().or(state.snapshot.take());
+    state.entries = log.split_off(&(base(state) + 1)).into_values().collect();
+    state.commit = state.commit.max(write.commit);
 }
 
-fn base(memory: &Memory) -> u64 {
-    memory.snapshot.as_ref().map_or(0, |snapshot| snapshot.meta.last.index.0)
+fn base(state: &Memory) -> u64 {
+    state.snapshot.as_ref().map_or(0, |snapshot| snapshot.meta.last.index.0)
 }

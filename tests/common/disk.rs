@@ -1,50 +1,50 @@
-//! A disk in memory: carries out what [`Wal`] asks for, on bytes that a test can look at and damage.
+//! An in-memory disk that executes [`Wal`] operations. Tests can inspect and corrupt its bytes.
 
 use raft_core::id::{ClusterId, EntryId, Incarnation, NodeId};
 use raft_core::raft::disk::Durable;
 use raft_core::wal::{Damage, Op, Owner, Replayed, Snapshot, Wal, replay, snapshot};
 use std::collections::BTreeMap;
 
-/// Whose disk it is.
+/// The cluster that owns the disk.
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xc1);
 
-/// The salt of its log's checksums.
+/// The salt of the WAL checksums.
 pub(crate) const SALT: u32 = 0x5a17;
 
-/// What is on the disk.
+/// The files on the disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Disk {
-    /// Segments of the log by number, each as long as it was opened.
+    /// WAL segments by number, each at its full preallocated length.
     pub(crate) segments: BTreeMap<u64, Vec<u8>>,
-    /// Segments that are needed no more and wait for their next use.
+    /// Obsolete segments that wait to be recycled.
     pub(crate) retired: Vec<Vec<u8>>,
     /// Snapshots by their last entry.
     pub(crate) snapshots: BTreeMap<EntryId, Vec<u8>>,
 }
 
 impl Disk {
-    /// The writing end of the log on this disk.
+    /// Returns a writer that appends to the WAL on this disk.
     pub(crate) fn wal(
         &self,
         node: NodeId,
-        life: Incarnation,
+        incarnation: Incarnation,
         segment_bytes: u64,
     ) -> Result<Wal, Damage> {
-        let owner = Owner { cluster: CLUSTER, node, incarnation: life };
+        let owner = Owner { cluster: CLUSTER, node, incarnation };
         Ok(Wal::resume(owner, SALT, segment_bytes, &self.replay()?))
     }
 
-    /// What the log says.
+    /// Replays the WAL.
     pub(crate) fn replay(&self) -> Result<Replayed, Damage> {
         let segments: Vec<(u64, &[u8])> =
             self.segments.iter().map(|(number, bytes)| (*number, bytes.as_slice())).collect();
         replay(SALT, &segments)
     }
 
-    /// What a node that starts on this disk remembers, and its snapshot.
+    /// Recovers the durable state and the snapshot, as a node does at startup.
     pub(crate) fn recover(&self) -> Result<(Durable, Option<Snapshot>), String> {
         let Replayed { hard_state, snapshot: meta, entries, commit, .. } =
-            self.replay().map_err(|damage| damage.to_string())?;
+            self.replay().map_err(|error| error.to_string())?;
         let mut snapshot = None;
         if let Some(last) = meta.as_ref().map(|meta| meta.last) {
             let bytes =
@@ -54,7 +54,7 @@ impl Disk {
         Ok((Durable { hard_state, snapshot: meta, entries, commit }, snapshot))
     }
 
-    /// Carries out the operations of a write, and recycles what they retire.
+    /// Executes the operations of a write, recycling retired segments.
     pub(crate) fn carry_out(&mut self, ops: Vec<Op>) {
         for op in ops {
             match op {
@@ -63,15 +63,15 @@ impl Disk {
                     self.snapshots.insert(snapshot.meta.last, bytes);
                 }
                 Op::OpenSegment { number, bytes, header } => {
-                    let length = usize::try_from(bytes).expect("segments of tests are small");
+                    let length = usize::try_from(bytes).expect("test segments are small");
                     let old = self.retired.pop().filter(|old| old.len() >= length);
                     let mut segment = old.unwrap_or_else(|| vec![0; length]);
                     segment[..header.len()].copy_from_slice(&header);
                     self.segments.insert(number, segment);
                 }
                 Op::Write { number, offset, bytes } => {
-                    let segment = self.segments.get_mut(&number).expect("opened before");
-                    let start = usize::try_from(offset).expect("segments of tests are small");
+                    let segment = self.segments.get_mut(&number).expect("the segment is open");
+                    let start = usize::try_from(offset).expect("test segments are small");
                     segment[start..start + bytes.len()].copy_from_slice(&bytes);
                 }
                 Op::Retire { segment, snapshot } => {

@@ -1,4 +1,4 @@
-//! Real nodes: started, watched, paused, killed with -9 and started again.
+//! A harness for real node processes: starts, observes, pauses, kills and restarts them.
 
 use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsStr;
@@ -12,16 +12,16 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// How long anything may take that must happen. Only a test that fails waits for so long.
+/// The timeout for anything that must eventually happen. Only a failing test waits this long.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Nodes and their data, gone when dropped.
+/// A cluster of node processes. Dropping it kills the nodes and deletes their data.
 pub(crate) struct Cluster {
     dir: TempDir,
-    /// The founding nodes first, then those that may join.
+    /// The addresses of the initial members, followed by those of nodes that may join.
     addresses: Vec<String>,
-    founders: usize,
-    /// For every node.
+    initial_members: usize,
+    /// Extra command-line flags for every node.
     flags: Vec<String>,
     _ports: Vec<ClaimedPort>,
     nodes: Vec<Option<Node>>,
@@ -30,11 +30,13 @@ pub(crate) struct Cluster {
 /// A running node.
 pub(crate) struct Node {
     child: Child,
+    /// Standard output.
     pub(crate) lines: Lines,
+    /// Standard error.
     diagnostics: Lines,
 }
 
-/// What a command printed and how it ended.
+/// The exit code and output of a finished command.
 #[derive(Debug)]
 pub(crate) struct Ran {
     pub(crate) code: i32,
@@ -43,34 +45,35 @@ pub(crate) struct Ran {
 }
 
 impl Cluster {
-    /// Three nodes, started, of which one leads.
+    /// Starts three nodes and waits for a leader.
     pub(crate) fn start() -> Self {
         Self::start_of(3, 0)
     }
 
-    /// Addresses and an empty directory for three nodes.
+    /// Reserves addresses and an empty directory for three nodes, without starting them.
     pub(crate) fn prepare() -> Self {
         Self::of(3, 0)
     }
 
-    /// Addresses and an empty directory for a cluster of `founders`, and for nodes that join it.
-    pub(crate) fn of(founders: usize, joiners: usize) -> Self {
-        let nodes = founders + joiners;
+    /// Reserves addresses and an empty directory for `initial_members` initial members and
+    /// `joiners` nodes that join later, without starting any.
+    pub(crate) fn of(initial_members: usize, joiners: usize) -> Self {
+        let nodes = initial_members + joiners;
         let ports: Vec<ClaimedPort> = (0..nodes).map(|_| ClaimedPort::new()).collect();
         Self {
             dir: tempfile::tempdir().expect("a temporary directory"),
             addresses: ports.iter().map(|port| format!("localhost:{}", port.number)).collect(),
-            founders,
+            initial_members,
             flags: Vec::new(),
             _ports: ports,
             nodes: (0..nodes).map(|_| None).collect(),
         }
     }
 
-    /// The same, with its founding nodes started, of which one leads.
-    pub(crate) fn start_of(founders: usize, joiners: usize) -> Self {
-        let mut cluster = Self::of(founders, joiners);
-        for id in 1..=founders as u64 {
+    /// Like [`Cluster::with_size`], but also starts the initial members and waits for a leader.
+    pub(crate) fn start_of(initial_members: usize, joiners: usize) -> Self {
+        let mut cluster = Self::of(initial_members, joiners);
+        for id in 1..=initial_members as u64 {
             cluster.start_node(id);
         }
         cluster.leader();
@@ -89,23 +92,23 @@ impl Cluster {
         self.running().iter().map(|id| self.address(*id).to_owned()).collect()
     }
 
-    /// The list for `--cluster`.
+    /// Returns the initial members' addresses, formatted for `--cluster`.
     pub(crate) fn list(&self) -> String {
-        self.addresses[..self.founders].join(",")
+        self.addresses[..self.initial_members].join(",")
     }
 
     pub(crate) fn data_dir(&self, id: u64) -> PathBuf {
         self.dir.path().join(format!("node-{id}"))
     }
 
-    /// The directory that holds the data directories.
+    /// Returns the parent of the nodes' data directories.
     pub(crate) fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// The command that starts a node: a founding one, or one that joins.
+    /// Returns the command that starts node `id`, as an initial member or as a joining node.
     pub(crate) fn command(&self, id: u64) -> Command {
-        let mut command = if id as usize <= self.founders {
+        let mut command = if id as usize <= self.initial_members {
             node_command(id, &self.list(), &self.data_dir(id))
         } else {
             join_command(id, &self.list(), self.address(id), &self.data_dir(id))
@@ -114,7 +117,7 @@ impl Cluster {
         command
     }
 
-    /// Flags for every node that is started from now on.
+    /// Adds flags for every node that is started from now on.
     pub(crate) fn add_flags<const N: usize>(&mut self, flags: [&str; N]) {
         self.flags.extend(flags.map(str::to_owned));
     }
@@ -123,50 +126,49 @@ impl Cluster {
         self.start_as(id, self.command(id));
     }
 
-    /// Starts a node by another command than its own.
+    /// Starts node `id` with a custom command.
     pub(crate) fn start_as(&mut self, id: u64, mut command: Command) {
         let slot = &mut self.nodes[id as usize - 1];
-        assert!(slot.is_none(), "node {id} runs already");
+        assert!(slot.is_none(), "node {id} is already running");
         *slot = Some(Node::spawn(&mut command));
     }
 
     pub(crate) fn node(&self, id: u64) -> &Node {
-        self.nodes[id as usize - 1].as_ref().expect("the node runs")
+        self.nodes[id as usize - 1].as_ref().expect("the node is running")
     }
 
-    /// The lines that node `id` has printed since it was started.
+    /// Returns the standard output of node `id` since it was last started.
     pub(crate) fn lines(&self, id: u64) -> &Lines {
         &self.node(id).lines
     }
 
-    /// What it has said on standard error since.
+    /// Returns the standard error of node `id` since it was last started.
     pub(crate) fn diagnostics(&self, id: u64) -> &Lines {
         &self.node(id).diagnostics
     }
 
-    /// `kill -9`, and the process is gone when this returns.
+    /// Kills a node with SIGKILL and waits for it to exit.
     pub(crate) fn kill(&mut self, id: u64) {
-        let mut node = self.nodes[id as usize - 1].take().expect("the node runs");
+        let mut node = self.nodes[id as usize - 1].take().expect("the node is running");
         node.child.kill().expect("kill");
-        node.child.wait().expect("the killed node ends");
+        node.child.wait().expect("the killed node exits");
     }
 
-    /// SIGTERM. Returns the exit code and the lines of standard output, once the process has ended.
+    /// Sends SIGTERM to a node and waits for it to exit. Returns its exit code and standard output.
     pub(crate) fn terminate(&mut self, id: u64) -> (i32, Vec<String>) {
         kill_process(self.node(id).pid(), Signal::TERM).expect("SIGTERM");
         let (code, lines, _) = self.wait_for_the_end(id);
         (code, lines)
     }
 
-    /// Waits until a node has ended by itself. Returns its exit code, and what it printed on standard
-    /// output and on standard error.
+    /// Waits for a node to exit. Returns its exit code, standard output and standard error.
     pub(crate) fn wait_for_the_end(&mut self, id: u64) -> (i32, Vec<String>, Vec<String>) {
-        let mut node = self.nodes[id as usize - 1].take().expect("the node runs");
+        let mut node = self.nodes[id as usize - 1].take().expect("the node is running");
         let watchdog = Watchdog::start(node.pid());
-        let status = node.child.wait().expect("the node ends");
+        let status = node.child.wait().expect("the node exits");
         watchdog.stop();
-        node.lines.wait_for_the_end();
-        node.diagnostics.wait_for_the_end();
+        node.lines.wait_for_eof();
+        node.diagnostics.wait_for_eof();
         (exit_code(status), node.lines.all(), node.diagnostics.all())
     }
 
@@ -174,10 +176,11 @@ impl Cluster {
         (1..).zip(&self.nodes).filter(|(_, node)| node.is_some()).map(|(id, _)| id).collect()
     }
 
-    /// The running node that leads, once all others that run follow it and it has heard so.
+    /// Waits until there is a leader that all other running nodes follow and have recently
+    /// responded to, and returns its ID.
     pub(crate) fn leader(&self) -> u64 {
         let mut leader = None;
-        wait_until("one node leads and all others follow it", || {
+        wait_until("all nodes follow one leader", || {
             let report = self.report();
             let Some(id) = report["leader"].as_u64() else { return false };
             let nodes = report["nodes"].as_array().expect("a list of nodes");
@@ -188,8 +191,8 @@ impl Cluster {
             let heard_from = |other: u64| {
                 let status = status(id);
                 let followers = status["followers"].as_array().into_iter().flatten();
-                let mut its = followers.filter(|follower| follower["node"] == other);
-                its.any(|its| its["silent_ms"].as_u64().is_some_and(|silence| silence < 100))
+                let mut matching = followers.filter(|follower| follower["node"] == other);
+                matching.any(|follower| follower["silent_ms"].as_u64().is_some_and(|ms| ms < 100))
             };
             let mut others = self.running().into_iter().filter(|other| *other != id);
             leader = others
@@ -197,10 +200,10 @@ impl Cluster {
                 .then_some(id);
             leader.is_some()
         });
-        leader.expect("the wait is over")
+        leader.expect("wait_until found a leader")
     }
 
-    /// What `raft-cli --json status` says.
+    /// Returns the parsed output of `raft-cli --json status`.
     pub(crate) fn report(&self) -> serde_json::Value {
         let status = self.cli(["--json", "status"]);
         serde_json::from_str(&status.stdout).unwrap_or_else(|error| panic!("{error}: {status:?}"))
@@ -211,7 +214,7 @@ impl Cluster {
         Ran::of(cli_command().env("RAFT_CLUSTER", self.list()).args(arguments))
     }
 
-    /// What all running nodes printed, for the message of a failure.
+    /// Returns the output of all running nodes, for failure messages.
     pub(crate) fn transcript(&self) -> String {
         let mut text = String::new();
         for id in self.running() {
@@ -224,7 +227,7 @@ impl Cluster {
     }
 }
 
-/// A test that failed shows what its nodes said.
+/// Prints the nodes' output if the test is failing.
 impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
@@ -233,34 +236,35 @@ impl Drop for Cluster {
     }
 }
 
-/// Says that a test cannot be made here, and why. Not through the harness's capture: whoever runs the
-/// tests must see it.
+/// Reports that a test cannot run on this machine. Bypasses the test harness's output capture, so
+/// that the message is always visible.
 pub(crate) fn skipped(what: &str) {
     let _ = writeln!(std::io::stderr(), "SKIPPED: {what}");
 }
 
-/// That a write was done. On a busy machine not all nodes may have it when the leader has counted long enough.
-pub(crate) fn is_done(ran: &Ran) -> bool {
-    ran.code == 0 && ran.stderr.is_empty() && ran.stdout.starts_with("OK (committed to ")
+/// Returns whether a `raft-cli` write succeeded. The replica count is not checked, because on a
+/// busy machine the leader may stop waiting before every node has the write.
+pub(crate) fn is_done(output: &Ran) -> bool {
+    output.code == 0 && output.stderr.is_empty() && output.stdout.starts_with("OK (committed to ")
 }
 
-/// Looks until `holds`. What is waited for happens by itself, and nothing announces it.
+/// Polls until `holds` returns true. Panics after [`WAIT_TIMEOUT`].
 pub(crate) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !holds() {
-        assert!(Instant::now() < deadline, "not within {PATIENCE:?}: {what}");
+        assert!(Instant::now() < deadline, "timed out after {PATIENCE:?} waiting until {what}");
         std::thread::sleep(Duration::from_millis(10));
     }
 }
 
-/// `raft-kv` with its flags.
+/// Returns the `raft-kv` command for an initial member.
 pub(crate) fn node_command(id: u64, list: &str, data_dir: &Path) -> Command {
     let mut command = Command::new(binary("raft-kv"));
     command.args(["--id", &id.to_string(), "--cluster", list, "--data-dir"]).arg(data_dir);
     command
 }
 
-/// `raft-kv` with the flags of a node that joins.
+/// Returns the `raft-kv` command for a node that joins an existing cluster.
 pub(crate) fn join_command(id: u64, join: &str, listen: &str, data_dir: &Path) -> Command {
     let mut command = Command::new(binary("raft-kv"));
     command.args(["--id", &id.to_string(), "--join", join, "--listen", listen, "--data-dir"]);
@@ -268,15 +272,15 @@ pub(crate) fn join_command(id: u64, join: &str, listen: &str, data_dir: &Path) -
     command
 }
 
-/// `raft-cli` without flags.
+/// Returns a `raft-cli` command with no flags.
 pub(crate) fn cli_command() -> Command {
     let mut command = Command::new(binary("raft-cli"));
     command.env_remove("RAFT_CLUSTER");
     command
 }
 
-/// A binary of the workspace. Tests of another package are not told where it is, but it is built into
-/// the same target directory.
+/// Returns the path of a workspace binary. Cargo sets `CARGO_BIN_EXE_*` only within the binary's
+/// own package, so the path is derived from the shared target directory.
 fn binary(name: &str) -> PathBuf {
     let test = std::env::current_exe().expect("the path of this test");
     let profile_dir = test.parent().and_then(Path::parent).expect("target/<profile>/deps/<test>");
@@ -286,18 +290,18 @@ fn binary(name: &str) -> PathBuf {
 }
 
 impl Ran {
-    /// Exit code, standard output and standard error, to be compared at once.
+    /// Returns the exit code, standard output and standard error, for a single comparison.
     pub(crate) fn all(&self) -> (i32, &str, &str) {
         (self.code, &self.stdout, &self.stderr)
     }
 
-    /// Runs a command to its end. One that hangs is killed, and fails the test.
+    /// Runs a command to completion. A command that hangs is killed, which fails the test.
     pub(crate) fn of(command: &mut Command) -> Self {
         let piped = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let child = piped.spawn().expect("the command starts");
         let pid = Pid::from_child(&child);
         let watchdog = Watchdog::start(pid);
-        let output = child.wait_with_output().expect("the command ends");
+        let output = child.wait_with_output().expect("the command exits");
         watchdog.stop();
         Self {
             code: exit_code(output.status),
@@ -308,16 +312,16 @@ impl Ran {
 }
 
 fn exit_code(status: ExitStatus) -> i32 {
-    status.code().unwrap_or_else(|| panic!("ended by a signal: {status}"))
+    status.code().unwrap_or_else(|| panic!("terminated by a signal: {status}"))
 }
 
 impl Node {
-    /// Starts a node and reads along.
+    /// Starts a node and captures its output.
     pub(crate) fn spawn(command: &mut Command) -> Self {
         let piped = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = piped.spawn().expect("the node starts");
-        let lines = Lines::of(child.stdout.take().expect("standard output is piped"));
-        let diagnostics = Lines::of(child.stderr.take().expect("standard error is piped"));
+        let lines = Lines::capture(child.stdout.take().expect("standard output is piped"));
+        let diagnostics = Lines::capture(child.stderr.take().expect("standard error is piped"));
         Self { child, lines, diagnostics }
     }
 
@@ -325,12 +329,12 @@ impl Node {
         Pid::from_child(&self.child)
     }
 
-    /// SIGSTOP: the process stands still, its sockets stay open.
+    /// Pauses the process with SIGSTOP. Its sockets stay open.
     pub(crate) fn pause(&self) {
         kill_process(self.pid(), Signal::STOP).expect("SIGSTOP");
     }
 
-    /// SIGCONT.
+    /// Resumes the process with SIGCONT.
     pub(crate) fn resume(&self) {
         kill_process(self.pid(), Signal::CONT).expect("SIGCONT");
     }
@@ -343,7 +347,7 @@ impl Drop for Node {
     }
 }
 
-/// The lines of a process, as they come.
+/// The lines of one output stream of a process, collected by a background thread.
 #[derive(Clone, Default)]
 pub(crate) struct Lines(Arc<(Mutex<Printed>, Condvar)>);
 
@@ -354,7 +358,7 @@ struct Printed {
 }
 
 impl Lines {
-    fn of(source: impl Read + Send + 'static) -> Self {
+    fn capture(source: impl Read + Send + 'static) -> Self {
         let lines = Self::default();
         let writer = lines.clone();
         std::thread::spawn(move || {
@@ -376,20 +380,20 @@ impl Lines {
         self.0.1.notify_all();
     }
 
-    /// Waits until the process has closed its end.
-    fn wait_for_the_end(&self) {
+    /// Waits until the process has closed the stream.
+    fn wait_for_eof(&self) {
         let (mutex, changed) = &*self.0;
         let printed = mutex.lock().unwrap();
         let closed = changed.wait_timeout_while(printed, PATIENCE, |printed| !printed.closed);
-        assert!(closed.unwrap().0.closed, "the output of a process that ended is still open");
+        assert!(closed.unwrap().0.closed, "the process exited, but its output is still open");
     }
 
-    /// All lines so far, also when a test has failed that looked at them.
+    /// Returns all lines so far, even if a failed assertion has poisoned the lock.
     pub(crate) fn all(&self) -> Vec<String> {
         self.0.0.lock().unwrap_or_else(PoisonError::into_inner).lines.clone()
     }
 
-    /// Waits for the first line, past or future, that `wanted` holds for.
+    /// Returns the first line that matches `wanted`, waiting for it if necessary.
     pub(crate) fn wait_for(&self, what: &str, wanted: impl Fn(&str) -> bool) -> String {
         let deadline = Instant::now() + PATIENCE;
         let (mutex, changed) = &*self.0;
@@ -400,14 +404,14 @@ impl Lines {
             }
             let left = deadline.saturating_duration_since(Instant::now());
             let lines = printed.lines.join("\n");
-            assert!(!printed.closed, "the process ended without {what}:\n{lines}");
-            assert!(!left.is_zero(), "no {what} in {PATIENCE:?}:\n{lines}");
+            assert!(!printed.closed, "the process exited without printing {what}:\n{lines}");
+            assert!(!left.is_zero(), "timed out after {PATIENCE:?} waiting for {what}:\n{lines}");
             printed = changed.wait_timeout(printed, left).unwrap().0;
         }
     }
 }
 
-/// Kills a process that is still there after [`PATIENCE`].
+/// Kills a process that is still running after [`WAIT_TIMEOUT`].
 struct Watchdog {
     done: std::sync::mpsc::Sender<()>,
 }
@@ -428,9 +432,11 @@ impl Watchdog {
     }
 }
 
-/// A TCP port for a node. Below the range that systems give to outgoing connections: one of those could
-/// sit on the port of a node that is down, or a client could connect to itself on it. The UDP port of
-/// the same number is held as the claim, so that tests that run at the same time stay apart.
+/// A TCP port reserved for a node.
+///
+/// The port is below the ephemeral range. Otherwise an outgoing connection could occupy the port of
+/// a stopped node, or a client could connect to itself. Holding the UDP port of the same number
+/// keeps concurrent tests from choosing the same port.
 struct ClaimedPort {
     number: u16,
     _claim: UdpSocket,

@@ -1,4 +1,4 @@
-//! How much memory a call has in use at its worst.
+//! A counting allocator that measures the peak heap usage of a call.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -9,12 +9,12 @@ struct Counting;
 static COUNTING: Counting = Counting;
 
 thread_local! {
-    /// Bytes in use by this thread, and the most of it since `peak_of` looked. Signed, since a thread may
-    /// free what another allocated.
+    /// This thread's current heap usage in bytes, and its peak since `peak_of` last reset it. Both
+    /// are signed, because a thread may free memory that another thread allocated.
     static IN_USE: Cell<(isize, isize)> = const { Cell::new((0, 0)) };
 }
 
-/// The most bytes that `call` had in use at once, beyond what was in use before.
+/// Runs `call`, and returns its result and its peak additional heap usage in bytes.
 pub(crate) fn peak_of<T>(call: impl FnOnce() -> T) -> (T, usize) {
     let before = IN_USE.with(|cell| {
         let (now, _) = cell.get();
@@ -27,7 +27,7 @@ pub(crate) fn peak_of<T>(call: impl FnOnce() -> T) -> (T, usize) {
 }
 
 fn count(bytes: isize) {
-    // A thread that ends has no counter any more, and nobody asks.
+    // The counter is unavailable while the thread exits, when it is no longer needed.
     let _ = IN_USE.try_with(|cell| {
         let (now, peak) = cell.get();
         cell.set((now + bytes, peak.max(now + bytes)));
@@ -35,17 +35,17 @@ fn count(bytes: isize) {
 }
 
 #[expect(unsafe_code, reason = "an allocator is unsafe to implement; this one only counts")]
-// SAFETY: every call is passed on to the system's allocator as it is.
+// SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size().cast_signed());
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         count(-layout.size().cast_signed());
-        // SAFETY: the caller's promise is passed on.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::dealloc`.
         unsafe { System.dealloc(pointer, layout) }
     }
 }

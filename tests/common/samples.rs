@@ -1,4 +1,4 @@
-//! One sample of everything that travels, at least of every variant.
+//! Sample values of every wire type, with at least one for each enum variant.
 
 use raft_core::error::Error;
 use raft_core::id::{
@@ -20,7 +20,7 @@ use raft_core::telemetry::{Kind, Sent, StatusReport};
 use raft_core::time::{ClusterTime, Instant};
 use raft_core::wire::{Frame, Hello, PeerId, VERSION, Welcome};
 
-/// Every sample frame with its name.
+/// Returns every sample frame with its name, which labels it in the golden files.
 pub(crate) fn frames() -> Vec<(String, Frame)> {
     let mut frames = vec![("hello of a client".to_owned(), hello(None)), peer_hello(), welcome()];
     for error in errors() {
@@ -38,8 +38,8 @@ pub(crate) fn frames() -> Vec<(String, Frame)> {
     for (name, response) in responses() {
         frames.push((format!("response {name}"), Frame::Response { id: 7, response }));
     }
-    frames.push(("watch".to_owned(), Frame::Observe));
-    frames.push(("sighting".to_owned(), Frame::StatusReport(Box::new(sighting()))));
+    frames.push(("observe".to_owned(), Frame::Observe));
+    frames.push(("status report".to_owned(), Frame::StatusReport(Box::new(status_report()))));
     frames
 }
 
@@ -73,7 +73,7 @@ fn welcome() -> (String, Frame) {
     ("welcome".to_owned(), Frame::Welcome(welcome))
 }
 
-/// Every error.
+/// Returns a sample of every error.
 pub(crate) fn errors() -> Vec<Error> {
     let mut errors = vec![
         Error::NotFound,
@@ -95,12 +95,12 @@ pub(crate) fn errors() -> Vec<Error> {
         Error::NodeTaken { node: NodeId(3) },
         Error::OlderCopy { node: NodeId(3) },
     ];
-    errors.extend(refusals().into_iter().map(|why| Error::Refused { why }));
+    errors.extend(conf_change_errors().into_iter().map(|reason| Error::Refused { why: reason }));
     errors
 }
 
-/// Every reason not to change the members, or not to hand over.
-fn refusals() -> Vec<Refusal> {
+/// Returns every reason for rejecting a membership change or a leadership transfer.
+fn conf_change_errors() -> Vec<Refusal> {
     let node = NodeId(3);
     vec![
         Refusal::InProgress,
@@ -137,18 +137,28 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
 }
 
 fn messages() -> Vec<(&'static str, Body)> {
-    let (campaign, last) = (Term(6), EntryId::new(5, 900));
+    let (election_term, last) = (Term(6), EntryId::new(5, 900));
     let (stream, round) = (StreamId(1), Round(77));
-    let request = |pre_vote, transfer| Body::RequestVote { campaign, pre_vote, transfer, last };
-    let life = Incarnation(7);
-    let reply = |pre_vote, refused| Body::RequestVoteReply { campaign, pre_vote, life, refused };
+    let request = |pre_vote, transfer| Body::RequestVote {
+        campaign: election_term,
+        pre_vote,
+        transfer,
+        last,
+    };
+    let incarnation = Incarnation(7);
+    let reply = |pre_vote, rejection| Body::RequestVoteReply {
+        campaign: election_term,
+        pre_vote,
+        life: incarnation,
+        refused: rejection,
+    };
     let appended = |result| Body::AppendEntriesReply { stream, round, result };
     let candidate = NodeId(2);
     let data = "piece".into();
     vec![
         ("RequestVote", request(false, false)),
-        ("RequestVote as a question", request(true, false)),
-        ("RequestVote told by the leader", request(false, true)),
+        ("RequestVote pre-vote", request(true, false)),
+        ("RequestVote transfer", request(false, true)),
         ("RequestVoteReply granted", reply(false, None)),
         ("RequestVoteReply stale term", reply(true, Some(VoteRefusal::StaleTerm))),
         ("RequestVoteReply voted", reply(false, Some(VoteRefusal::AlreadyVoted { candidate }))),
@@ -161,8 +171,8 @@ fn messages() -> Vec<(&'static str, Body)> {
             "RequestVoteReply not admitted",
             reply(true, Some(VoteRefusal::NotAdmitted { configuration: Index(890) })),
         ),
-        ("RequestVoteReply lease", reply(true, Some(VoteRefusal::LeaseMayLast))),
-        ("RequestVoteReply no voter", reply(false, Some(VoteRefusal::TurnedAway))),
+        ("RequestVoteReply read lease", reply(true, Some(VoteRefusal::LeaseMayLast))),
+        ("RequestVoteReply voter not admitted", reply(false, Some(VoteRefusal::TurnedAway))),
         ("RequestVoteReply other log", reply(false, Some(VoteRefusal::LacksCommitted))),
         (
             "AppendEntries heartbeat",
@@ -212,7 +222,7 @@ fn messages() -> Vec<(&'static str, Body)> {
     ]
 }
 
-/// An entry of every kind.
+/// Returns an entry of every kind.
 pub(crate) fn entries() -> Vec<Entry> {
     let entry = |payload| Entry { term: Term(5), time: ClusterTime(1_000_000), payload };
     let command = Command { session: Some(session()), write: set(Condition::Absent) };
@@ -224,13 +234,13 @@ pub(crate) fn entries() -> Vec<Entry> {
     ]
 }
 
-/// What is known of a snapshot.
+/// Returns sample snapshot metadata.
 pub(crate) fn meta() -> SnapshotMeta {
     let (last, time) = (EntryId::new(5, 900), ClusterTime(2_000_000));
     SnapshotMeta { last, time, configuration: configuration() }
 }
 
-/// A joint configuration with every field in use, and a learner for every goal.
+/// Returns a joint configuration that uses every field and has a learner for every goal.
 pub(crate) fn configuration() -> Configuration {
     let node = |id: u64| (NodeId(id), member(id));
     let goals = [Goal::Stay, Goal::Vote, Goal::Replace(NodeId(2))];
@@ -259,7 +269,7 @@ fn write(write: Write, session: Option<Session>) -> Request {
     Request::Write { session, write, count_copies: false }
 }
 
-/// Every kind of request.
+/// Returns a request of every kind.
 pub(crate) fn requests() -> Vec<(&'static str, Request)> {
     let read = |read| Request::Read { read, consistency: Consistency::Linearizable };
     let list = |after, keys_only| Read::List { prefix: "n".into(), after, limit: 10, keys_only };
@@ -272,7 +282,7 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         ("set if value", write(set(Condition::Value("Bob".into())), None)),
         ("set if revision", write(set(Condition::Revision(Index(5))), None)),
         (
-            "delete, and count copies",
+            "delete, and count replicas",
             Request::Write { session: None, write: delete, count_copies: true },
         ),
         ("get", read(Read::Get { key: "name".into() })),
@@ -284,20 +294,20 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
             },
         ),
         ("list", read(list(None, false))),
-        ("list on, keys only", read(list(Some("name".into()), true))),
+        ("list after a key, keys only", read(list(Some("name".into()), true))),
         ("status", Request::Status),
         ("add", change(Change::Add { member: member(4), goal: Goal::Vote })),
         ("add a learner", change(Change::Add { member: member(4), goal: Goal::Stay })),
         ("promote", change(Change::Promote(node))),
         ("remove", change(Change::Remove(node))),
         ("replace", change(Change::Replace { node: NodeId(2), by: member(4) })),
-        ("remove, only looking", Request::Change { change: Change::Remove(node), dry_run: true }),
+        ("remove, dry run", Request::Change { change: Change::Remove(node), dry_run: true }),
         ("transfer", Request::Transfer { to: None }),
         ("transfer to a node", Request::Transfer { to: Some(node) }),
     ]
 }
 
-/// Every kind of reply.
+/// Returns a response of every kind.
 pub(crate) fn responses() -> Vec<(&'static str, Response)> {
     let (revision, existed) = (Index(901), true);
     let item =
@@ -306,7 +316,7 @@ pub(crate) fn responses() -> Vec<(&'static str, Response)> {
     vec![
         ("written", Ok(Reply::Written { revision, existed, copies: None })),
         (
-            "written, with copies",
+            "written, with replicas",
             Ok(Reply::Written { revision, existed, copies: Some(Copies { have: 2, of: 3 }) }),
         ),
         ("item", Ok(Reply::Item(item(Some("Alice".into()))))),
@@ -314,7 +324,7 @@ pub(crate) fn responses() -> Vec<(&'static str, Response)> {
         ("page of keys", page(vec![item(None)], Some("name".into()))),
         ("status", Ok(Reply::Status(Box::new(status())))),
         ("changed", Ok(Reply::Changed(Box::new(changed(Some(Index(904))))))),
-        ("changed, only looked at", Ok(Reply::Changed(Box::new(changed(None))))),
+        ("changed, dry run", Ok(Reply::Changed(Box::new(changed(None))))),
         ("transferred", Ok(Reply::Transferred { leader: NodeId(2) })),
         ("error", Err(Error::NotFound)),
     ]
@@ -325,9 +335,9 @@ fn changed(index: Option<Index>) -> Changed {
     Changed { after: before.after_joint(), before, up, index }
 }
 
-fn sighting() -> StatusReport {
-    let (term, candidate, campaign) = (Term(5), NodeId(2), Term(6));
-    let why = VoteRefusal::AlreadyVoted { candidate: NodeId(3) };
+fn status_report() -> StatusReport {
+    let (term, candidate, election_term) = (Term(5), NodeId(2), Term(6));
+    let reason = VoteRefusal::AlreadyVoted { candidate: NodeId(3) };
     let to = EntryId { term, index: Index(901) };
     let kinds = [
         Kind::PreVote,
@@ -347,10 +357,10 @@ fn sighting() -> StatusReport {
         at: Instant(2_000_000),
         status: status(),
         events: vec![
-            Event::PreVoteStarted { campaign },
+            Event::PreVoteStarted { campaign: election_term },
             Event::ElectionStarted { term },
-            Event::VoteGranted { candidate, campaign, pre_vote: true },
-            Event::VoteRefused { candidate, campaign, pre_vote: false, why },
+            Event::VoteGranted { candidate, campaign: election_term, pre_vote: true },
+            Event::VoteRefused { candidate, campaign: election_term, pre_vote: false, why: reason },
             Event::BecameLeader { term },
             Event::BecameFollower { term, why: WhyFollower::NoQuorum },
             Event::LeaderKnown { leader: candidate, term, behind: 7 },

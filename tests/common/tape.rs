@@ -1,7 +1,7 @@
-//! A run of choices: whatever a test has to decide, it reads from here, so that bytes are a test case. A
-//! fuzzer that changes the bytes changes the choices.
+//! A source of choices backed by bytes. A test that takes every decision from a tape is fully
+//! determined by those bytes, so a fuzzer can steer it by mutating them.
 
-/// Bytes as choices. At the end of the tape every choice is the first.
+/// A byte string read as a sequence of choices. Once it is exhausted, every choice is 0.
 #[derive(Clone, Debug)]
 pub(crate) struct Tape<'a>(&'a [u8]);
 
@@ -10,7 +10,7 @@ impl<'a> Tape<'a> {
         Self(bytes)
     }
 
-    /// Whether nothing is left to choose by.
+    /// Returns whether the tape is exhausted.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -21,7 +21,7 @@ impl<'a> Tape<'a> {
         *first
     }
 
-    /// A number below `end`, or zero if there is none.
+    /// Chooses a number in `0..end`, or 0 if `end` is 0.
     pub(crate) fn below(&mut self, end: usize) -> usize {
         let number = match end {
             0 | 1 => return 0,
@@ -35,7 +35,7 @@ impl<'a> Tape<'a> {
         number % end
     }
 
-    /// One of `choices`, which are not empty.
+    /// Chooses one of `choices`, which must not be empty.
     pub(crate) fn pick<'c, T>(&mut self, choices: &'c [T]) -> &'c T {
         &choices[self.below(choices.len())]
     }

@@ -1,36 +1,41 @@
-//! Every image that a crash can leave of a recorded run: after each step, of what was not synced, any
-//! part. Names reach the disk in their order, as every journaling file system has it; what is written
-//! into files reaches it in any order, with or without the names, in any part.
+//! Enumerates the images that a crash can leave after each step of a recorded run.
+//!
+//! The crash model: unsynced name changes reach the disk in order, as on a journaling file system.
+//! Unsynced data reaches it in any order, in any part, and independently of the name changes.
 
-use crate::folder::{FileId, Folder, Step};
+use crate::directory::{Directory, FileId, Step};
 
-/// Sectors smaller than any disk has: more ways to scatter a write.
+/// The sector size. It is smaller than on any real disk, which gives more ways to tear a write.
 const SECTOR_BYTES: usize = 64;
 
-/// A write of so many sectors is there in every combination of them; a longer one in this many.
+/// Writes of up to this many sectors are tried with every subset of their sectors. Longer writes
+/// get the same number of pseudo-random subsets.
 const SECTORS_MAX: usize = 6;
 
-/// Of so many other writes that are not synced every combination is looked at; of more only all, none,
-/// and each one missing.
+/// Up to this many unsynced writes are tried in every combination. With more, only these cases are
+/// tried: all, none, and each single write missing.
 const OTHERS_MAX: usize = 4;
 
-/// What is synced, and what is not.
+/// The durable contents of a directory, and the operations that are not yet synced.
 #[derive(Clone, Debug, Default)]
 struct Disk {
-    synced: Folder,
+    synced: Directory,
+    /// Unsynced name changes, in order.
     names: Vec<Step>,
+    /// Unsynced writes, as (file, offset, bytes).
     data: Vec<(FileId, usize, Vec<u8>)>,
 }
 
-/// Calls `visit` on every image of a run that began on `folder`, with the number of steps before the crash.
-pub(crate) fn images(folder: &Folder, steps: &[Step], mut visit: impl FnMut(usize, Folder)) {
-    let mut disk = Disk { synced: folder.clone(), ..Disk::default() };
-    for (place, step) in steps.iter().enumerate() {
-        disk.take_in(step);
-        let mut visit = |folder| visit(place + 1, folder);
+/// Calls `visit` with the number of executed steps and the image, for every crash image of running
+/// `steps` on `dir`.
+pub(crate) fn images(dir: &Directory, steps: &[Step], mut visit: impl FnMut(usize, Directory)) {
+    let mut disk = Disk { synced: dir.clone(), ..Disk::default() };
+    for (index, step) in steps.iter().enumerate() {
+        disk.record(step);
+        let mut visit = |dir| visit(index + 1, dir);
         match step {
-            // Fewer things are open than before: no image is new.
-            Step::SyncFile { .. } | Step::SyncFolder => {}
+            // A sync only reduces the set of possible images.
+            Step::SyncFile { .. } | Step::SyncDirectory => {}
             Step::Write { .. } => {
                 let names_max = disk.names.len();
                 (0..=names_max).for_each(|names| disk.torn(names, &mut visit));
@@ -44,11 +49,11 @@ pub(crate) fn images(folder: &Folder, steps: &[Step], mut visit: impl FnMut(usiz
 }
 
 impl Disk {
-    fn take_in(&mut self, step: &Step) {
+    fn record(&mut self, step: &Step) {
         match step {
             Step::Create { .. } | Step::Rename { .. } | Step::Remove { .. } => {
                 if let Step::Create { file, length, .. } = step {
-                    // The bytes are there; what they are called may be lost.
+                    // The content is durable at once, but the name can still be lost.
                     assert_eq!(*file, self.synced.files.len());
                     self.synced.files.push(vec![0; *length].into());
                 }
@@ -63,51 +68,53 @@ impl Disk {
                 own.iter()
                     .for_each(|(file, offset, bytes)| self.synced.write(*file, *offset, bytes));
             }
-            Step::SyncFolder => self.names.drain(..).for_each(|step| self.synced.carry_out(&step)),
+            Step::SyncDirectory => self.names.drain(..).for_each(|step| self.synced.execute(&step)),
         }
     }
 
-    /// The folder with the first `names` of the new names, and those writes for which `keeps` holds.
-    fn folder(&self, names: usize, keeps: impl Fn(usize) -> bool) -> Folder {
-        let mut folder = self.synced.clone();
-        self.names[..names].iter().for_each(|step| folder.carry_out(step));
+    /// Builds the image with the first `names` name changes and the writes selected by `keeps`.
+    fn dir(&self, names: usize, keeps: impl Fn(usize) -> bool) -> Directory {
+        let mut dir = self.synced.clone();
+        self.names[..names].iter().for_each(|step| dir.execute(step));
         for (_, (file, offset, bytes)) in self.data.iter().enumerate().filter(|(n, _)| keeps(*n)) {
-            folder.write(*file, *offset, bytes);
+            dir.write(*file, *offset, bytes);
         }
-        folder
+        dir
     }
 
-    /// Whole writes in every combination, the first `open` of them.
-    fn combined(&self, names: usize, open: usize, visit: &mut impl FnMut(Folder)) {
+    /// Visits the combinations of the first `open` unsynced writes, each kept whole or lost. Later
+    /// writes are always kept.
+    fn combined(&self, names: usize, open: usize, visit: &mut impl FnMut(Directory)) {
         for kept in combinations(open) {
-            visit(self.folder(names, |n| n >= open || kept(n)));
+            visit(self.dir(names, |n| n >= open || kept(n)));
         }
     }
 
-    /// The newest write whole, torn and scattered; and those before it torn, as the newest came later.
-    fn torn(&self, names: usize, visit: &mut impl FnMut(Folder)) {
+    /// Visits the images after a new write: that write complete, and then each unsynced write torn
+    /// in turn. Older writes are torn again because the new one may have reached the disk first.
+    fn torn(&self, names: usize, visit: &mut impl FnMut(Directory)) {
         let newest = self.data.len() - 1;
         self.combined(names, newest, visit);
-        for (place, (file, offset, bytes)) in self.data.iter().enumerate() {
-            let others: &[bool] = if place == newest { &[true, false] } else { &[true] };
+        for (index, (file, offset, bytes)) in self.data.iter().enumerate() {
+            let others: &[bool] = if index == newest { &[true, false] } else { &[true] };
             for others in others {
-                let without = self.folder(names, |n| n != place && *others);
+                let without = self.dir(names, |n| n != index && *others);
                 let mut part = |keeps: &dyn Fn(usize) -> bool| {
-                    let mut folder = without.clone();
+                    let mut dir = without.clone();
                     for (at, byte) in bytes.iter().enumerate().filter(|(at, _)| keeps(*at)) {
-                        folder.write(*file, offset + at, &[*byte]);
+                        dir.write(*file, offset + at, &[*byte]);
                     }
-                    visit(folder);
+                    visit(dir);
                 };
-                // A write can end too early at every byte.
+                // A write can be cut off at any byte.
                 (1..bytes.len()).for_each(|cut| part(&|at| at < cut));
-                scatterings(*offset, bytes.len()).for_each(|kept| part(&|at| kept(offset + at)));
+                sector_subsets(*offset, bytes.len()).for_each(|kept| part(&|at| kept(offset + at)));
             }
         }
     }
 }
 
-/// Which of `count` things are there.
+/// Returns subsets of `0..count` as predicates. See [`OTHERS_MAX`].
 fn combinations(count: usize) -> Vec<Box<dyn Fn(usize) -> bool>> {
     if count <= OTHERS_MAX {
         let every = (0..1_u32 << count)
@@ -121,14 +128,15 @@ fn combinations(count: usize) -> Vec<Box<dyn Fn(usize) -> bool>> {
     some
 }
 
-/// Which places of a file are there, if some of the sectors of a write are.
-fn scatterings(offset: usize, length: usize) -> impl Iterator<Item = impl Fn(usize) -> bool> {
+/// Returns one predicate on file offsets for each way in which only some sectors of a write reach
+/// the disk.
+fn sector_subsets(offset: usize, length: usize) -> impl Iterator<Item = impl Fn(usize) -> bool> {
     let first = offset / SECTOR_BYTES;
     let count = (offset + length).div_ceil(SECTOR_BYTES) - first;
     let ways = 1_u64 << count.min(SECTORS_MAX);
-    // Without none and all, and what a tear is, too, but for the last of a long one.
+    // Skip the subsets with no sector and with all sectors, which other images cover.
     (1..ways - 1).map(move |way| {
-        // For more sectors than the bits of `way`: mixed, so that neighbours differ.
+        // If there are more sectors than bits in `way`, hash it so that adjacent sectors differ.
         let kept =
             if count <= SECTORS_MAX { way } else { way.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 8 };
         move |at: usize| kept >> ((at / SECTOR_BYTES - first) % 56) & 1 == 1

@@ -1,7 +1,7 @@
-//! The same images on a real file system, read and repaired by the code of the node.
+//! Writes images to a real file system, where the node's own code recovers and repairs them.
 
 use crate::cluster;
-use crate::folder::{Folder, Name};
+use crate::directory::{Directory, Name};
 use crate::recording::{OWNER, SALT};
 use raft_core::raft::disk::Durable;
 use raft_core::wal::SEGMENT_BYTES;
@@ -11,23 +11,24 @@ use std::fs::{self, File};
 use std::path::Path;
 use tempfile::TempDir;
 
-/// What a node finds in a data directory.
+/// The result of inspecting a data directory.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Finding {
-    /// What the life that it had remembers.
-    Memory(Box<(Identity, cluster::Memory)>),
-    /// That something is wrong.
-    Refusal(String),
+pub(crate) enum Outcome {
+    /// The identity and durable state were recovered.
+    Recovered(Box<(Identity, cluster::Memory)>),
+    /// The directory was rejected, for the given reason.
+    Rejected(String),
 }
 
-/// A data directory in memory, if the machine has one: thousands are made.
-pub(crate) fn directory() -> TempDir {
+/// Creates a temporary directory, on a tmpfs if possible, because the tests write thousands of
+/// images.
+pub(crate) fn temp_dir() -> TempDir {
     let memory = Path::new("/dev/shm");
     let made = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
-    made.expect("a directory can be made")
+    made.expect("failed to create a temporary directory")
 }
 
-/// Whose directory it is.
+/// Returns the identity of the node that owns the images.
 pub(crate) fn identity() -> Identity {
     let origin = Origin::Founded(vec!["localhost:8001".to_owned(), "localhost:8002".to_owned()]);
     Identity {
@@ -41,25 +42,26 @@ pub(crate) fn identity() -> Identity {
     }
 }
 
-/// Fills a directory, which may hold another folder, with this one.
-pub(crate) fn fill(directory: &Path, folder: &Folder, identity: &[u8]) {
-    for entry in fs::read_dir(directory).expect("it can be listed") {
-        fs::remove_file(entry.expect("it can be listed").path()).expect("it can be removed");
+/// Replaces the contents of `root` with an image and an identity file.
+pub(crate) fn fill(root: &Path, dir: &Directory, identity: &[u8]) {
+    for entry in fs::read_dir(root).expect("failed to list the directory") {
+        let path = entry.expect("failed to read a directory entry").path();
+        fs::remove_file(path).expect("failed to remove a file");
     }
-    fs::write(directory.join("identity"), identity).expect("it can be written");
-    for (name, file) in &folder.names {
+    fs::write(root.join("identity"), identity).expect("failed to write the identity file");
+    for (name, file) in &dir.names {
         let file_name = match name {
             Name::Segment(number) => format!("segment-{number:016x}.wal"),
             Name::Spare(number) => format!("spare-{number:016x}.wal"),
             Name::Snapshot(last) => snapshot(last.term.0, last.index.0),
             Name::Temporary(last) => snapshot(last.term.0, last.index.0) + ".tmp",
         };
-        let path = directory.join(file_name);
-        fs::write(&path, &*folder.files[*file]).expect("it can be written");
+        let path = root.join(file_name);
+        fs::write(&path, &*dir.files[*file]).expect("failed to write a file");
         if matches!(name, Name::Segment(_) | Name::Spare(_)) {
-            // As long as a node makes them; what follows are zeros that take no room.
-            let file = File::options().write(true).open(path).expect("it was written");
-            file.set_len(SEGMENT_BYTES).expect("it can be longer");
+            // Extend the segment to its real size. The added zeros are sparse.
+            let file = File::options().write(true).open(path).expect("failed to open a segment");
+            file.set_len(SEGMENT_BYTES).expect("failed to extend a segment");
         }
     }
 }
@@ -68,28 +70,29 @@ fn snapshot(term: u64, index: u64) -> String {
     format!("snapshot-{term:016x}-{index:016x}.snap")
 }
 
-/// What a node that starts would find. Nothing is changed.
-pub(crate) fn look(directory: &Path) -> Finding {
+/// Returns what a starting node would find in `directory`, without modifying it.
+pub(crate) fn inspect(directory: &Path) -> Outcome {
     let found = match datadir::look(directory) {
         Ok(found) => found,
-        Err(refusal) => return Finding::Refusal(refusal.to_string()),
+        Err(error) => return Outcome::Rejected(error.to_string()),
     };
     match found.content {
         Content::Whole(memory) => match read(memory.durable, memory.snapshot) {
-            Ok(remembered) => Finding::Memory(Box::new((memory.identity, remembered))),
-            Err(unfit) => Finding::Refusal(format!("{unfit:?}")),
+            Ok(state) => Outcome::Recovered(Box::new((memory.identity, state))),
+            Err(error) => Outcome::Rejected(format!("{error:?}")),
         },
-        Content::Damaged { why, .. } => Finding::Refusal(why),
-        Content::Nothing => Finding::Refusal("nothing".to_owned()),
+        Content::Damaged { why: reason, .. } => Outcome::Rejected(reason),
+        Content::Nothing => Outcome::Rejected("empty directory".to_owned()),
     }
 }
 
-/// A node starts. Returns what it remembers, and whether it had something to repair.
+/// Opens `directory` as a starting node does. Returns the recovered state, and whether a torn tail
+/// was repaired.
 pub(crate) fn open(directory: &Path) -> (cluster::Memory, bool) {
-    let found = datadir::look(directory).expect("it was looked at before");
-    let opened = found.open(identity()).expect("it was whole");
+    let found = datadir::look(directory).expect("the directory is readable");
+    let opened = found.open(identity()).expect("the directory is intact");
     let was_torn = opened.repair.is_some();
-    (read(opened.durable, opened.snapshot).expect("it was whole"), was_torn)
+    (read(opened.durable, opened.snapshot).expect("the snapshot is intact"), was_torn)
 }
 
 fn read(durable: Durable, snapshot: Option<StoredSnapshot>) -> Result<cluster::Memory, Unfit> {

@@ -1,112 +1,115 @@
-//! What a driver does to its folder for the writes of a node, step by step, and what the node should
-//! remember after each. The steps are those of `native/src/node/disk.rs`: a snapshot of the node's own is
-//! stored aside and named by a record of its own later, a batch shares one sync, and old files go behind
-//! it.
+//! Records the file operations that a node's writes cause, and the state that recovery must return
+//! after each WAL record.
+//!
+//! The operations mirror `native/src/storage/writer.rs`: a local snapshot is stored in the
+//! background and referenced by a later record, a batch of writes shares one fsync, and obsolete
+//! files are retired after that fsync.
 
 use crate::cluster::{Memory, apply};
-use crate::folder::{FileId, Folder, Name, Step};
+use crate::directory::{Directory, FileId, Name, Step};
 use crate::tape::Tape;
 use raft_core::id::{ClusterId, EntryId, Incarnation, Index, NodeId};
 use raft_core::wal::{Op, Owner, SEGMENT_HEADER_BYTES, Snapshot, Wal, Write, snapshot};
 use std::collections::BTreeMap;
 
-/// Whose log it is.
+/// The owner of the WAL.
 pub(crate) const OWNER: Owner =
     Owner { cluster: ClusterId(0xc1), node: NodeId(1), incarnation: Incarnation(0xa1) };
 
-/// The salt of its checksums.
+/// The salt of the WAL checksums.
 pub(crate) const SALT: u32 = 0x5a17;
 
-/// Bytes before the body of a record, the first four of them its length.
+/// The size of a record header. Its first four bytes hold the length of the body.
 const RECORD_HEADER_BYTES: usize = 32;
 
-/// Most segments kept for recycling, as in native.
+/// The maximum number of segments kept for recycling, as in the real node.
 const SPARES_MAX: usize = 2;
 
-/// Most writes in one batch: the core hands out no more ahead of the disk.
+/// The maximum number of writes in a batch, which is the core's limit on writes in flight.
 const BATCH_MAX: usize = 4;
 
-/// A run of a driver, from one start to its end.
+/// The file operations and records of a node, from one start until it stops.
 #[derive(Debug, Default)]
 pub(crate) struct Recording {
     pub(crate) steps: Vec<Step>,
     pub(crate) records: Vec<Record>,
-    /// What the node should remember when so many records are on the disk.
+    /// `states[n]` is the state that recovery must return if the first `n` records are on disk.
     pub(crate) states: Vec<Memory>,
-    /// After so many steps so many records are durable.
+    /// The sync points, as (number of steps executed, number of durable records).
     durable: Vec<(usize, usize)>,
 }
 
-/// A record, and where it went.
+/// A WAL record and its location.
 #[derive(Debug)]
 pub(crate) struct Record {
     segment: u64,
     pub(crate) file: FileId,
     pub(crate) offset: usize,
-    /// Without what pads it.
+    /// The record's bytes, without padding.
     pub(crate) bytes: Vec<u8>,
     /// The header of its segment.
     header: Vec<u8>,
-    /// The step that writes it.
+    /// The index of the step that writes the record.
     step: usize,
 }
 
 impl Recording {
-    /// Records the writes of a node that starts on `folder`, in batches as `tape` has it.
-    pub(crate) fn of(
-        folder: &Folder,
+    /// Records `writes` for a node that starts on `dir`. `tape` decides how they are batched.
+    pub(crate) fn record(
+        dir: &Directory,
         writes: &[Write],
         segment_bytes: u64,
         tape: &mut Tape,
     ) -> Self {
-        let mut driver = Driver::start(folder, segment_bytes);
+        let mut driver = Driver::start(dir, segment_bytes);
         let mut writes = writes.iter();
         while writes.len() > 0 {
-            let stores = tape.below(3) > 0;
+            let snapshot_completes = tape.below(3) > 0;
             let batch: Vec<&Write> = writes.by_ref().take(1 + tape.below(BATCH_MAX)).collect();
-            driver.batch(stores, &batch);
+            driver.batch(snapshot_completes, &batch);
             if tape.below(4) == 0 {
-                driver.rest();
+                driver.idle();
             }
         }
         driver.batch(true, &[]);
-        driver.rest();
+        driver.idle();
         driver.recording
     }
 
-    /// How many records are on the disk if the folder looks so after `steps`: those that are durable, and
-    /// those behind them of which every byte is there. Looks at the bytes alone.
-    pub(crate) fn records_in(&self, folder: &Folder, steps: usize) -> usize {
+    /// Returns the number of records present in an image taken after `steps` steps: all durable
+    /// records, plus the following ones whose bytes are complete. It compares bytes only, so it is
+    /// independent of the recovery code under test.
+    pub(crate) fn records_in(&self, dir: &Directory, steps: usize) -> usize {
         let before = self.durable.iter().rfind(|(at, _)| *at <= steps);
         let durable = before.map_or(0, |(_, records)| *records);
-        let is_there = |record: &&Record| {
-            let named = folder.names.get(&Name::Segment(record.segment));
+        let is_present = |record: &&Record| {
+            let named = dir.names.get(&Name::Segment(record.segment));
             let named = named.filter(|file| record.step < steps && **file == record.file);
-            let bytes = named.map(|file| &folder.files[*file]);
+            let bytes = named.map(|file| &dir.files[*file]);
             bytes.is_some_and(|bytes| {
                 bytes.starts_with(&record.header)
                     && bytes[record.offset..].starts_with(&record.bytes)
             })
         };
-        durable + self.records[durable..].iter().take_while(is_there).count()
+        durable + self.records[durable..].iter().take_while(is_present).count()
     }
 
-    /// The moments at which everything was durable, as numbers of steps.
-    pub(crate) fn rests(&self) -> impl Iterator<Item = usize> + '_ {
+    /// Returns the step counts at which all records written so far were durable.
+    pub(crate) fn sync_points(&self) -> impl Iterator<Item = usize> + '_ {
         self.durable.iter().map(|(steps, _)| *steps)
     }
 
-    /// The folder after so many steps, if everything reaches the disk.
-    pub(crate) fn folder_after(&self, steps: usize) -> Folder {
-        let mut folder = Folder::default();
-        self.steps[..steps].iter().for_each(|step| folder.carry_out(step));
-        folder
+    /// Returns the directory after `steps` steps, if all of them reach the disk.
+    pub(crate) fn directory_after(&self, steps: usize) -> Directory {
+        let mut dir = Directory::default();
+        self.steps[..steps].iter().for_each(|step| dir.execute(step));
+        dir
     }
 }
 
 impl Record {
-    /// Whether a byte of its file is one of its own. If it is the first in its segment it stands and
-    /// falls with the header.
+    /// Returns whether the record depends on the byte at this file offset. The first record of a
+    /// segment also depends on the segment header.
     pub(crate) fn covers(&self, byte: usize) -> bool {
         let header = SEGMENT_HEADER_BYTES as usize;
         let start = if self.offset == header { 0 } else { self.offset };
@@ -114,34 +117,35 @@ impl Record {
     }
 }
 
-/// A record as far as its own length says: what pads it to the next says nothing.
+/// Truncates a record to the length in its header. Recovery ignores the padding.
 fn without_padding(mut record: Vec<u8>) -> Vec<u8> {
     let length = u32::from_le_bytes(record[..4].try_into().expect("four bytes"));
     record.truncate(RECORD_HEADER_BYTES + length as usize);
     record
 }
 
-/// Mirrors native's disk thread.
+/// A model of the real node's disk thread.
 struct Driver {
     wal: Wal,
     recording: Recording,
-    /// Every segment that is needed, with its length and header.
+    /// The live segments by number, as (file, length, header).
     segments: BTreeMap<u64, (FileId, usize, Vec<u8>)>,
-    /// Those that were written to since the last sync, and the newest.
+    /// The segments written since the last sync, plus the newest one.
     open: Vec<u64>,
-    /// Each with its length.
+    /// The segments that wait to be recycled, as (name, file, length).
     spares: Vec<(Name, FileId, usize)>,
     snapshots: Vec<EntryId>,
     files: usize,
+    /// A local snapshot that has been stored, but that no record references yet.
     storing: Option<Snapshot>,
     has_new_names: bool,
     retire: Option<(u64, Option<EntryId>)>,
 }
 
 impl Driver {
-    /// A driver on a folder that was repaired.
-    fn start(folder: &Folder, segment_bytes: u64) -> Self {
-        let (durable, replayed) = folder.recover().expect("it was repaired");
+    /// Starts a driver on a directory that has no torn tail.
+    fn start(dir: &Directory, segment_bytes: u64) -> Self {
+        let (durable, replayed) = dir.recover().expect("the directory has been repaired");
         let mut driver = Self {
             wal: Wal::resume(OWNER, SALT, segment_bytes, &replayed),
             recording: Recording { states: vec![durable], ..Recording::default() },
@@ -149,13 +153,13 @@ impl Driver {
             open: replayed.tail.segments.last().map(|(number, _)| *number).into_iter().collect(),
             spares: Vec::new(),
             snapshots: Vec::new(),
-            files: folder.files.len(),
+            files: dir.files.len(),
             storing: None,
             has_new_names: false,
             retire: None,
         };
-        for (name, file) in &folder.names {
-            let bytes = &folder.files[*file];
+        for (name, file) in &dir.names {
+            let bytes = &dir.files[*file];
             match name {
                 Name::Segment(number) => {
                     let header = bytes[..SEGMENT_HEADER_BYTES as usize].to_vec();
@@ -169,33 +173,38 @@ impl Driver {
         driver
     }
 
-    fn batch(&mut self, stores: bool, batch: &[&Write]) {
-        if let Some(snapshot) = self.storing.take_if(|_| stores) {
+    /// Writes and syncs a batch. If `snapshot_completes` is set, a background snapshot completes
+    /// first.
+    fn batch(&mut self, snapshot_completes: bool, batch: &[&Write]) {
+        if let Some(snapshot) = self.storing.take_if(|_| snapshot_completes) {
             let ops = self.wal.append_stored(snapshot.meta.clone());
-            self.perform(ops, &Write { snapshot: Some(Box::new(snapshot)), ..Write::default() });
+            self.execute_ops(
+                ops,
+                &Write { snapshot: Some(Box::new(snapshot)), ..Write::default() },
+            );
         }
         for write in batch {
             let mut write = (*write).clone();
             if write.replaces_log {
                 self.storing = None;
             } else if let Some(snapshot) = write.snapshot.take() {
-                self.store_aside(*snapshot);
+                self.store_in_background(*snapshot);
             }
             let ops = self.wal.append(&write);
-            self.perform(ops, &write);
+            self.execute_ops(ops, &write);
         }
         self.sync();
     }
 
-    /// Nothing is written for a while.
-    fn rest(&mut self) {
+    /// Appends a sync marker if one is needed, as the disk thread does when it is idle.
+    fn idle(&mut self) {
         if let Some(ops) = self.wal.mark(Index(0)) {
-            self.perform(ops, &Write::default());
+            self.execute_ops(ops, &Write::default());
             self.sync();
         }
     }
 
-    fn perform(&mut self, ops: Vec<Op>, says: &Write) {
+    fn execute_ops(&mut self, ops: Vec<Op>, write: &Write) {
         for op in ops {
             match op {
                 Op::StoreSnapshot(snapshot) => self.store(&snapshot),
@@ -213,15 +222,15 @@ impl Driver {
                 Op::Retire { segment, snapshot } => self.retire = Some((segment, snapshot)),
             }
         }
-        let mut state = self.recording.states.last().expect("the first is there").clone();
-        apply(&mut state, says);
+        let mut state = self.recording.states.last().expect("the initial state exists").clone();
+        apply(&mut state, write);
         self.recording.states.push(state);
     }
 
     fn open(&mut self, number: u64, length: usize, header: Vec<u8>) {
         let to = Name::Segment(number);
         let spare = self.spares.iter().rposition(|(_, _, spare)| *spare >= length);
-        let (file, length) = match spare.map(|place| self.spares.remove(place)) {
+        let (file, length) = match spare.map(|index| self.spares.remove(index)) {
             Some((from, file, length)) => {
                 self.step(Step::Rename { from, to });
                 (file, length)
@@ -235,12 +244,12 @@ impl Driver {
     }
 
     fn sync(&mut self) {
-        for place in 0..self.open.len() {
-            let (file, ..) = self.segments[&self.open[place]];
+        for index in 0..self.open.len() {
+            let (file, ..) = self.segments[&self.open[index]];
             self.step(Step::SyncFile { file });
         }
         if std::mem::take(&mut self.has_new_names) {
-            self.step(Step::SyncFolder);
+            self.step(Step::SyncDirectory);
         }
         self.wal.synced();
         self.recording.durable.push((self.recording.steps.len(), self.recording.records.len()));
@@ -265,10 +274,10 @@ impl Driver {
                 self.step(Step::Remove { name: from })
             }
         }
-        self.step(Step::SyncFolder);
+        self.step(Step::SyncDirectory);
     }
 
-    fn store_aside(&mut self, snapshot: Snapshot) {
+    fn store_in_background(&mut self, snapshot: Snapshot) {
         if self.storing.is_none() {
             self.store(&snapshot);
             self.storing = Some(snapshot);
@@ -283,7 +292,7 @@ impl Driver {
         self.step(Step::Write { file, offset: 0, bytes });
         self.step(Step::SyncFile { file });
         self.step(Step::Rename { from, to });
-        self.step(Step::SyncFolder);
+        self.step(Step::SyncDirectory);
         self.snapshots.push(last);
     }
 

@@ -1,4 +1,4 @@
-//! A folder as a crash finds it: names and files, each of them synced or not.
+//! An in-memory model of a data directory, and of the file operations on it.
 
 use crate::cluster::Memory;
 use crate::recording::SALT;
@@ -8,23 +8,24 @@ use raft_core::wal::{Replayed, Tail, replay, snapshot};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A name of a data directory.
+/// A file name in a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Name {
     Segment(u64),
+    /// A retired segment that waits to be recycled.
     Spare(u64),
     Snapshot(EntryId),
-    /// Of a snapshot that is being written.
+    /// A snapshot that is still being written.
     Temporary(EntryId),
 }
 
-/// The number of a file, whatever it is called.
+/// Identifies a file independently of its name, like an inode number.
 pub(crate) type FileId = usize;
 
-/// What a driver does to its folder, as far as a crash can tell.
+/// A file operation that affects what a crash can leave behind.
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
-    /// A file of zeros, which are synced, gets its first name.
+    /// Creates a zero-filled file. Its content is durable, but its name is not yet.
     Create {
         name: Name,
         file: FileId,
@@ -42,24 +43,24 @@ pub(crate) enum Step {
         offset: usize,
         bytes: Vec<u8>,
     },
-    /// What was written into the file is durable.
+    /// An fsync of a file, which makes its content durable.
     SyncFile {
         file: FileId,
     },
-    /// Names are durable.
-    SyncFolder,
+    /// An fsync of the directory, which makes all name changes durable.
+    SyncDirectory,
 }
 
-/// Names and bytes. Clones share the bytes.
+/// The names and file contents of a directory. Clones share the contents until they are written.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Folder {
+pub(crate) struct Directory {
     pub(crate) names: BTreeMap<Name, FileId>,
     pub(crate) files: Vec<Arc<Vec<u8>>>,
 }
 
-impl Folder {
-    /// Carries out a step as if nothing could go wrong.
-    pub(crate) fn carry_out(&mut self, step: &Step) {
+impl Directory {
+    /// Executes a step completely, without any fault.
+    pub(crate) fn execute(&mut self, step: &Step) {
         match step {
             Step::Create { name, file, length } => {
                 if *file == self.files.len() {
@@ -74,7 +75,7 @@ impl Folder {
             }
             Step::Remove { name } => drop(self.names.remove(name)),
             Step::Write { file, offset, bytes } => self.write(*file, *offset, bytes),
-            Step::SyncFile { .. } | Step::SyncFolder => {}
+            Step::SyncFile { .. } | Step::SyncDirectory => {}
         }
     }
 
@@ -88,12 +89,12 @@ impl Folder {
         Arc::make_mut(&mut self.files[file])[byte] ^= 1 << bit;
     }
 
-    /// The bytes under a name.
+    /// Returns the content of the file called `name`.
     pub(crate) fn bytes(&self, name: Name) -> Option<&[u8]> {
         self.names.get(&name).map(|file| self.files[*file].as_slice())
     }
 
-    /// The segments of the log in rising order.
+    /// Returns the WAL segments in ascending order.
     pub(crate) fn segments(&self) -> Vec<(u64, &[u8])> {
         let segment = |(name, file): (&Name, &FileId)| match name {
             Name::Segment(number) => Some((*number, self.files[*file].as_slice())),
@@ -102,9 +103,10 @@ impl Folder {
         self.names.iter().filter_map(segment).collect()
     }
 
-    /// What a node that starts here remembers, and where its log goes on. A failure is damage, in words.
+    /// Recovers the durable state and the WAL's tail, as a node does at startup. An error describes
+    /// the corruption that was found.
     pub(crate) fn recover(&self) -> Result<(Memory, Replayed), String> {
-        let mut replayed = replay(SALT, &self.segments()).map_err(|damage| damage.to_string())?;
+        let mut replayed = replay(SALT, &self.segments()).map_err(|error| error.to_string())?;
         let snapshot = match &replayed.snapshot {
             None => None,
             Some(SnapshotMeta { last, .. }) => {
@@ -120,7 +122,7 @@ impl Folder {
         ))
     }
 
-    /// What a driver does before it writes behind `tail`.
+    /// Returns the steps with which a node erases a torn tail before it appends to the WAL.
     pub(crate) fn repair(&self, tail: &Tail) -> Vec<Step> {
         let mut steps = Vec::new();
         if !tail.torn {
@@ -136,7 +138,7 @@ impl Folder {
         let later = self.segments().into_iter().map(|(number, _)| number).filter(|n| *n > last);
         let later: Vec<u64> = later.collect();
         steps.extend(later.into_iter().rev().map(|n| Step::Remove { name: Name::Segment(n) }));
-        steps.push(Step::SyncFolder);
+        steps.push(Step::SyncDirectory);
         steps
     }
 }
