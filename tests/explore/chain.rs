@@ -1,6 +1,6 @@
 //! Histories: an entry and all before it, as one number. Equal numbers mean equal logs.
 
-use crate::form::{Naming, Origin, form, pair};
+use crate::fingerprint::{Naming, Origin, form, pair};
 use raft_core::raft::message::Entry;
 use std::collections::HashMap;
 

@@ -1,7 +1,7 @@
 //! One state of the whole: the nodes, what is under way between them, and what an onlooker remembers.
 
 use crate::bounds::{Bounds, KINDS};
-use crate::form::{mix, pair};
+use crate::fingerprint::{mix, pair};
 use crate::node::{Node, PacketId};
 use crate::space::{NodeState, Space, TruthId};
 use raft_core::id::NodeId;

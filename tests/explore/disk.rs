@@ -2,7 +2,7 @@
 //! others, any number of the oldest. What the bytes look like is the affair of other tests.
 
 use crate::chain::ChainId;
-use crate::checks::{Check, broken};
+use crate::node_checks::{Check, broken};
 use raft_core::id::{Index, WriteSeq};
 use raft_core::raft::HardState;
 use raft_core::raft::disk::WriteOut;

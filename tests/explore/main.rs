@@ -17,20 +17,20 @@
 
 mod bounds;
 mod chain;
-mod checks;
+mod node_checks;
 mod cluster;
 mod disk;
 mod explorations;
-mod form;
-mod judge;
+mod fingerprint;
+mod cluster_checks;
 mod node;
 mod search;
 mod space;
 mod steps;
-mod words;
+mod counterexample;
 
 use bounds::{Bounds, Start};
-use form::namings;
+use fingerprint::namings;
 use search::{Limit, Report, search};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};

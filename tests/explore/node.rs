@@ -2,9 +2,9 @@
 //! itself is checked here.
 
 use crate::chain::{ChainId, Chains};
-use crate::checks::{self, Check, Facts, broken};
+use crate::node_checks::{self, Check, Facts, broken};
 use crate::disk::{Disk, Image, Write};
-use crate::form::Origin;
+use crate::fingerprint::Origin;
 use raft_core::bytes::Bytes;
 use raft_core::config::{Config, Limits, Timing};
 use raft_core::id::{Incarnation, Index, NodeId, WriteSeq};
@@ -297,7 +297,7 @@ impl Node {
             }
             let sent: Vec<_> = self.raft.take_messages().collect();
             for (to, message) in sent {
-                checks::promise(self, to, &message)?;
+                node_checks::promise(self, to, &message)?;
                 effects.sent.push(Packet {
                     from: self.id(),
                     life: self.config.incarnation,

@@ -1,13 +1,13 @@
 //! Breadth-first search: the first violation found is one with the fewest steps.
 
 use crate::bounds::{Bounds, KINDS, Scarce, Start};
-use crate::checks::{Broken, Check};
+use crate::node_checks::{Broken, Check};
 use crate::cluster::Cluster;
-use crate::form::Naming;
+use crate::fingerprint::Naming;
 use crate::node::Input;
 use crate::space::Space;
 use crate::steps::Step;
-use crate::words;
+use crate::counterexample;
 use raft_core::id::NodeId;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -85,7 +85,7 @@ pub(crate) fn search(
                 if let Err(broken) = cluster.take(*step, &mut space, bounds, &mut after) {
                     let way = way_to(form, &seen, root_form);
                     report.violation =
-                        Some((broken, words::story(&root, &way, &mut space, bounds)));
+                        Some((broken, counterexample::story(&root, &way, &mut space, bounds)));
                     break;
                 }
                 report.transitions += after.len() as u64;

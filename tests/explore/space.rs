@@ -6,8 +6,8 @@
 //! millions of states affordable.
 
 use crate::chain::{ChainId, Chains};
-use crate::checks::{Check, broken};
-use crate::form::{Naming, Origin, form, mix, pair};
+use crate::node_checks::{Check, broken};
+use crate::fingerprint::{Naming, Origin, form, mix, pair};
 use crate::node::{Effects, Handling, Input, Node, Packet, PacketId};
 use raft_core::id::NodeId;
 use std::collections::HashMap;

@@ -1,7 +1,7 @@
 //! What can happen next, within the bounds, and what it leads to.
 
 use crate::bounds::{Bounds, Scarce};
-use crate::checks::Check;
+use crate::node_checks::Check;
 use crate::cluster::Cluster;
 use crate::node::{Handling, Input, PacketId};
 use crate::space::Space;

@@ -5,12 +5,12 @@
 mod bounds;
 #[path = "checker/clients.rs"]
 mod clients;
-#[path = "checker/members.rs"]
-mod members;
-#[path = "checker/world.rs"]
-mod world;
+#[path = "checker/membership.rs"]
+mod membership;
+#[path = "checker/fixture.rs"]
+mod fixture;
 
-use crate::checker::world::{Node, World, broken, entry, set};
+use crate::checker::fixture::{Node, World, broken, entry, set};
 use raft_core::config::Limits;
 use raft_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
 use raft_core::kv::command::{Command, Condition, Write as StoreWrite};

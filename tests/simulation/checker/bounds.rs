@@ -1,6 +1,6 @@
 //! More than there may be.
 
-use crate::checker::world::{Node, World, broken, entry, set};
+use crate::checker::fixture::{Node, World, broken, entry, set};
 use raft_core::bytes::Bytes;
 use raft_core::config::Limits;
 use raft_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};

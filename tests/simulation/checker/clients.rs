@@ -1,6 +1,6 @@
 //! Lies to clients.
 
-use crate::checker::world::{Node, World, broken, set};
+use crate::checker::fixture::{Node, World, broken, set};
 use raft_core::error::Error;
 use raft_core::id::{Index, Ticket};
 use raft_core::kv::command::Condition;

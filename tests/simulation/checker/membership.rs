@@ -1,6 +1,6 @@
 //! Lies about who belongs to the cluster, and whose word counts.
 
-use crate::checker::world::{Node, World, broken, configuration, entry, voters};
+use crate::checker::fixture::{Node, World, broken, configuration, entry, voters};
 use raft_core::id::{Incarnation, NodeId};
 use raft_core::raft::membership::{Configuration, Goal, Member};
 use raft_sim::checker::Property;

@@ -3,7 +3,7 @@
 
 use crate::bounds::{Bounds, Scarce, Start};
 use crate::chain::ChainId;
-use crate::checks::{Check, ensure, is_quorum};
+use crate::node_checks::{Check, ensure, is_quorum};
 use crate::cluster::Cluster;
 use crate::node::Node;
 use crate::space::{Move, NodeState, Space, Truth};
