@@ -1,5 +1,5 @@
-//! The simulator: seeds pass, runs repeat, failing runs are made small, and the checker sees every lie it
-//! is told.
+//! Tests of the simulator: seeds pass, runs are deterministic, failing runs shrink, and the
+//! checkers detect violations.
 
 #[path = "simulation/checker.rs"]
 mod checker;
@@ -18,14 +18,14 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Fast enough for every run of the tests; `cargo run --release -p raft-sim -- --seeds N` runs more.
+/// Few enough for every test run. `cargo run --release -p raft-sim -- --seeds N` runs more.
 const SEEDS: u64 = 600;
 
-/// Runs in which data may be lost on a majority: fewer, since what is asked of them is simple.
-const BEYOND: u64 = 150;
+/// The number of runs that allow data loss on a majority. Their expected behaviour is simpler.
+const MAJORITY_LOSS_SEEDS: u64 = 150;
 
-/// Panics with a link to the moment, for the page, if the run failed.
-fn passes(replay: &Replay, outcome: &Outcome) {
+/// Panics if the run failed, with a link that opens the failure on the web page.
+fn assert_passed(replay: &Replay, outcome: &Outcome) {
     if let Some(failure) = &outcome.failure {
         panic!("{failure}\nhttp://localhost:8001/#{}", replay.link());
     }
@@ -43,7 +43,7 @@ fn swarm_seeds_pass() {
             }
             let replay = Replay::of_seed(seed);
             let outcome = judge(&replay);
-            passes(&replay, &outcome);
+            assert_passed(&replay, &outcome);
             total.add(&outcome.counters);
             points.add(&outcome.sometimes);
         }
@@ -58,33 +58,37 @@ fn swarm_seeds_pass() {
             points.add(&sometimes);
         }
     });
-    // A run in which nothing happens proves nothing.
+    // Guard against runs that pass because nothing happens in them.
     assert!(total.elections > SEEDS && total.commits > 10 * SEEDS, "{total:?}");
     assert!(total.crashes > SEEDS && total.torn_tails > SEEDS / 20, "{total:?}");
     assert!(total.snapshots_taken > SEEDS && total.snapshots_installed > SEEDS / 10, "{total:?}");
     assert!(total.lives_lost > SEEDS, "{total:?}");
     assert!(total.lost > SEEDS && total.operations > 10 * SEEDS, "{total:?}");
-    // Most points come up in a few hundred seeds; the rare ones take thousands.
+    // A few hundred seeds reach most coverage points; the rare ones need thousands.
     let never: Vec<_> = points.never().collect();
     assert!(never.len() < Point::ALL.len() / 10, "{never:?}");
 }
 
 #[test]
-fn where_too_few_remember_a_cluster_halts_and_says_so_and_is_never_wrong() {
-    let (mut total, mut well) = (Counters::default(), 0);
-    for seed in 0..BEYOND {
+fn a_cluster_that_loses_data_on_a_majority_halts_safely() {
+    let (mut total, mut recovered) = (Counters::default(), 0);
+    for seed in 0..MAJORITY_LOSS_SEEDS {
         let replay = Replay::of(Options::beyond(seed));
         let outcome = judge(&replay);
-        passes(&replay, &outcome);
-        well += u64::from(outcome.counters.halts == 0);
+        assert_passed(&replay, &outcome);
+        recovered += u64::from(outcome.counters.halts == 0);
         total.add(&outcome.counters);
     }
-    assert!(total.halts > BEYOND / 10 && well > BEYOND / 10, "{} halts of {BEYOND}", total.halts);
-    assert!(total.lives_lost > 2 * BEYOND, "{total:?}");
+    assert!(
+        total.halts > MAJORITY_LOSS_SEEDS / 10 && recovered > MAJORITY_LOSS_SEEDS / 10,
+        "{} halts of {MAJORITY_LOSS_SEEDS}",
+        total.halts
+    );
+    assert!(total.lives_lost > 2 * MAJORITY_LOSS_SEEDS, "{total:?}");
 }
 
 #[test]
-fn the_same_seed_is_the_same_run() {
+fn the_same_seed_gives_the_same_run() {
     for seed in 0..20 {
         let run = || {
             let mut sim = Sim::new(Options::swarm(seed));
@@ -96,7 +100,7 @@ fn the_same_seed_is_the_same_run() {
 }
 
 #[test]
-fn another_seed_is_another_run() {
+fn different_seeds_give_different_runs() {
     let hash = |seed| {
         let mut sim = Sim::new(Options::playground(seed, 3));
         sim.run_until(Instant(20_000_000));
@@ -106,7 +110,7 @@ fn another_seed_is_another_run() {
 }
 
 #[test]
-fn a_clone_goes_on_as_the_original() {
+fn a_clone_continues_like_the_original() {
     let mut original = Sim::new(Options::swarm(7));
     for _ in 0..2_000 {
         original.step();
@@ -130,7 +134,7 @@ fn reading_the_trace_does_not_change_the_run() {
 }
 
 #[test]
-fn a_calm_cluster_elects_once_and_keeps_its_leader() {
+fn a_fault_free_cluster_elects_once_and_keeps_its_leader() {
     for seed in 0..20 {
         let mut sim = Sim::new(Options::playground(seed, 5));
         sim.run_until(Instant(120_000_000));
@@ -147,13 +151,14 @@ fn a_calm_cluster_elects_once_and_keeps_its_leader() {
     }
 }
 
-/// Whatever its timing and its limits are, and though heartbeats wait behind entries for longer than an election takes.
+/// Holds for any timing and limits, even if heartbeats queue behind entries for longer than an
+/// election timeout.
 #[test]
-fn a_leader_keeps_its_office_while_its_links_are_full_of_writes() {
+fn a_leader_is_not_deposed_while_writes_saturate_its_links() {
     for seed in 0..100 {
         let mut options = Options::swarm(seed);
         let timeout = options.timing.election_timeout_min;
-        // What one message carries takes a quarter of that, and nothing else takes long.
+        // Transmitting one full message takes a quarter of the timeout. Other delays are minimal.
         (options.limits.append_bytes_max, options.limits.snapshot_chunk_bytes) = (1 << 10, 1 << 10);
         options.network = NetworkOptions {
             delay_max: options.network.delay_min,
@@ -168,7 +173,7 @@ fn a_leader_keeps_its_office_while_its_links_are_full_of_writes() {
         let workload = options.workload.as_mut().expect("a swarm has clients");
         (workload.clients, workload.value_bytes_max) = (16, 1_000);
         workload.think_max = Duration::ZERO;
-        // No command, so that nothing goes wrong, and the end never comes.
+        // Run without any commands: no faults are injected, and the fault phase never ends.
         options.faults.as_mut().expect("a swarm has faults").lasting = timeout * 1_000;
         let mut sim = Sim::with_commands(options, []);
         sim.run_until(Instant::default() + timeout * 100);
@@ -178,7 +183,7 @@ fn a_leader_keeps_its_office_while_its_links_are_full_of_writes() {
 }
 
 #[test]
-fn a_person_can_break_and_mend_a_cluster() {
+fn manual_commands_crash_and_restart_a_cluster() {
     let mut sim = Sim::new(Options::playground(1, 3));
     let seconds = |sim: &mut Sim, n| sim.run_until(sim.now() + Duration::from_secs(n));
     let key = || "name".into();
@@ -199,10 +204,10 @@ fn a_person_can_break_and_mend_a_cluster() {
     assert_eq!(sim.violation(), None);
 }
 
-/// A leader that stands still has been asked to remove a node, and does so when it goes on: then both nodes that
-/// are left are needed, and the entry that says so is in the leader's log alone.
+/// A paused leader has a queued request to remove a node. Once it resumes, both remaining nodes are
+/// needed for a quorum, so the simulator must not abandon one of them in the meantime.
 #[test]
-fn no_node_is_given_up_while_a_change_waits_that_would_need_it() {
+fn a_node_is_not_abandoned_if_a_pending_change_needs_it() {
     let mut options = Options { faults: Options::swarm(1).faults, ..Options::playground(1, 3) };
     let faults = options.faults.as_mut().expect("a swarm has faults");
     (faults.lasting, faults.healing_max) = (Duration::from_secs(600), Duration::from_secs(60));
@@ -213,7 +218,7 @@ fn no_node_is_given_up_while_a_change_waits_that_would_need_it() {
     let others: Vec<NodeId> = sim.nodes().map(Node::id).filter(|node| *node != leader).collect();
     sim.command(Command::PauseLeader);
     sim.command(Command::Remove(others[0]));
-    // No message takes longer.
+    // Wait for the maximum message delay.
     sim.run_until(sim.now() + Duration::from_millis(240));
     sim.command(Command::Abandon(BTreeSet::from([others[1]])));
     sim.command(Command::EndFaults);
@@ -225,7 +230,7 @@ fn no_node_is_given_up_while_a_change_waits_that_would_need_it() {
 }
 
 #[test]
-fn a_node_that_is_not_there_cannot_be_added() {
+fn a_nonexistent_node_cannot_be_added() {
     let mut sim = Sim::new(Options::playground(1, 3));
     sim.run_until(Instant(20_000_000));
     sim.command(Command::Add { node: NodeId(99), goal: Goal::Vote });
@@ -238,7 +243,7 @@ fn a_node_that_is_not_there_cannot_be_added() {
 }
 
 #[test]
-fn a_cluster_that_is_not_well_in_time_is_reported() {
+fn a_cluster_that_does_not_recover_in_time_violates_liveness() {
     let mut options = Options::swarm(1);
     options.faults.as_mut().expect("a swarm has faults").healing_max = Duration::from_micros(1);
     let mut sim = Sim::new(options);
@@ -247,25 +252,25 @@ fn a_cluster_that_is_not_well_in_time_is_reported() {
 }
 
 #[test]
-fn a_leader_that_is_deposed_in_a_calm_is_reported() {
+fn a_leader_deposed_in_the_stability_phase_violates_stability() {
     let mut sim = Sim::new(Options::swarm(1));
     while sim.sometimes().hits(Point::DeafNode) == 0 {
-        assert!(sim.step(), "seed 1 has a calm");
+        assert!(sim.step(), "seed 1 has a stability phase");
     }
     let elections = sim.counters().elections;
     sim.command(Command::PauseLeader);
     while sim.counters().elections == elections {
-        assert!(sim.step(), "another is elected before the calm is over");
+        assert!(sim.step(), "a new leader is elected before the stability phase ends");
     }
-    // In the end all is as it was, with another leader.
+    // Resume the old leader, so that the change of leader is the only thing wrong.
     sim.command(Command::ResumeAll);
     while sim.step() {}
     assert_eq!(sim.violation().map(|violation| violation.property), Some(Property::Stability));
 }
 
 #[test]
-fn a_failing_run_is_made_small_and_fails_in_the_same_way() {
-    // No cluster can heal while its disks take an hour for a sync: the rest of the plan matters nothing.
+fn a_failing_run_shrinks_and_fails_in_the_same_way() {
+    // A cluster whose fsyncs take an hour cannot recover, so the other commands are irrelevant.
     let mut options = Options::swarm(11);
     options.faults.as_mut().expect("a swarm has faults").healing_max = Duration::from_secs(5);
     let mut replay = Replay::of(options);
@@ -289,6 +294,6 @@ fn a_failing_run_is_made_small_and_fails_in_the_same_way() {
 }
 
 #[test]
-fn a_run_that_does_not_fail_cannot_be_made_small() {
+fn a_passing_run_cannot_be_shrunk() {
     assert!(shrink(&Replay::of_seed(1), 1).is_none());
 }

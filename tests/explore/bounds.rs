@@ -1,46 +1,46 @@
-//! How far an exploration goes. Within these bounds it leaves out nothing.
+//! The bounds of an exploration. Within them the search is exhaustive.
 
 use std::fmt;
 
-/// What there is a bounded number of in a run.
+/// A kind of event that may occur only a limited number of times in a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(usize)]
-pub(crate) enum Scarce {
-    /// A client's write.
+pub(crate) enum Budget {
+    /// A client write.
     Write,
-    /// A client's read.
+    /// A client read.
     Read,
-    /// A crash, with the restart.
+    /// A crash and restart.
     Crash,
-    /// A leader's heartbeat, or its end by CheckQuorum.
+    /// A leader's timeout, which sends a heartbeat or makes it step down by CheckQuorum.
     Heartbeat,
-    /// A write that does not reach the disk within the step that gave it.
+    /// A disk write that is not synced within the step that issued it.
     SlowWrite,
-    /// A message that arrives and is still under way.
+    /// A message that is delivered and also stays in flight.
     Duplicate,
-    /// A deadline that passes a while before the node is woken.
+    /// A deadline that passes without the node being woken.
     LateWake,
-    /// Inputs that are taken together with the next, as one batch.
+    /// An input that is batched with the next one.
     Batch,
-    /// A snapshot.
+    /// A log compaction.
     Snapshot,
-    /// A change of the members.
+    /// A membership change.
     Change,
-    /// A transfer of leadership.
+    /// A leadership transfer.
     Transfer,
-    /// A disk that has no room, or has it again.
+    /// A disk becoming full, or regaining free space.
     DiskFull,
-    /// A disk that is lost, with all that was on it.
+    /// The loss of a node's disk.
     Wipe,
-    /// A step of a clock that all nodes share, to the deadline of the one that is woken. With it leaders answer
-    /// reads by lease; without it each node has a clock of its own that goes as it likes.
+    /// An advance of a shared clock to one node's deadline. A budget of ticks enables read leases;
+    /// without one, each node's clock runs independently.
     Tick,
 }
 
-/// How many kinds there are.
-pub(crate) const KINDS: usize = 14;
+/// The number of [`Budget`] variants.
+pub(crate) const BUDGET_KINDS: usize = 14;
 
-const NAMES: [&str; KINDS] = [
+const NAMES: [&str; BUDGET_KINDS] = [
     "writes",
     "reads",
     "crashes",
@@ -50,50 +50,50 @@ const NAMES: [&str; KINDS] = [
     "late wakes",
     "batches",
     "snapshots",
-    "changes of members",
+    "membership changes",
     "transfers",
     "full disks",
     "lost disks",
-    "steps of one clock, leases",
+    "clock ticks with read leases",
 ];
 
-/// Where an exploration starts.
+/// The initial state of an exploration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Start {
-    /// Nothing has happened yet.
-    Nothing,
+    /// No node has taken a step.
+    Empty,
     /// Node 1 leads term 1, and every node knows that its first entry is committed.
     Leader,
-    /// And then it was asked to put node 4 in the place of node 3, and has just written the joint
-    /// configuration.
+    /// As [`Start::Leader`], and node 1 has just appended the joint configuration that replaces
+    /// node 3 with node 4.
     Joint,
 }
 
-/// One exploration.
+/// The parameters of one exploration.
 #[derive(Clone, Debug)]
 pub(crate) struct Bounds {
-    /// Where it starts.
+    /// The initial state.
     pub(crate) start: Start,
-    /// How many nodes there are.
+    /// The number of nodes.
     pub(crate) nodes: u8,
-    /// The first so many of them are members at the start.
-    pub(crate) founders: u8,
-    /// No node stands for election beyond this term.
+    /// The number of initial members, which are the nodes with the lowest ids.
+    pub(crate) initial_members: u8,
+    /// The highest term that any node may reach.
     pub(crate) terms: u8,
-    /// Messages under way from one node to another. When there are more, some are lost: every choice of
-    /// those that stay is explored.
+    /// The maximum number of messages in flight from one node to another. On overflow, every choice
+    /// of messages to drop is explored.
     pub(crate) link: usize,
-    /// How much there is of everything that is scarce, at most 15.
-    pub(crate) scarce: [u8; KINDS],
+    /// The limit for each [`Budget`]. At most 15, so that a count fits in 4 bits.
+    pub(crate) budgets: [u8; BUDGET_KINDS],
 }
 
 impl Bounds {
     pub(crate) fn new(start: Start, terms: u8) -> Self {
-        Self { start, nodes: 3, founders: 3, terms, link: 1, scarce: [0; KINDS] }
+        Self { start, nodes: 3, initial_members: 3, terms, link: 1, budgets: [0; BUDGET_KINDS] }
     }
 
-    pub(crate) fn with(mut self, kind: Scarce, most: u8) -> Self {
-        self.scarce[kind as usize] = most;
+    pub(crate) fn with(mut self, kind: Budget, limit: u8) -> Self {
+        self.budgets[kind as usize] = limit;
         self
     }
 
@@ -107,35 +107,35 @@ impl Bounds {
         self
     }
 
-    pub(crate) fn founders(mut self, founders: u8) -> Self {
-        self.founders = founders;
+    pub(crate) fn initial_members(mut self, initial_members: u8) -> Self {
+        self.initial_members = initial_members;
         self
     }
 
-    /// Whether leaders answer reads by lease.
+    /// Whether read leases are enabled.
     pub(crate) fn has_leases(&self) -> bool {
-        self.most(Scarce::Tick) > 0
+        self.limit(Budget::Tick) > 0
     }
 
-    pub(crate) fn most(&self, kind: Scarce) -> u8 {
-        self.scarce[kind as usize]
+    pub(crate) fn limit(&self, kind: Budget) -> u8 {
+        self.budgets[kind as usize]
     }
 }
 
 impl fmt::Display for Bounds {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let start = match self.start {
-            Start::Nothing => "from nothing",
+            Start::Empty => "from scratch",
             Start::Leader => "from a leader",
             Start::Joint => "from a joint configuration",
         };
         write!(
             f,
-            "{start}, {} nodes, {} of them founders, terms to {}, {} under way on a link",
-            self.nodes, self.founders, self.terms, self.link
+            "{start}, {} nodes, {} initial members, terms up to {}, {} in flight per link",
+            self.nodes, self.initial_members, self.terms, self.link
         )?;
-        for (name, most) in NAMES.iter().zip(self.scarce).filter(|(_, most)| *most > 0) {
-            write!(f, ", {most} {name}")?;
+        for (name, limit) in NAMES.iter().zip(self.budgets).filter(|(_, limit)| *limit > 0) {
+            write!(f, ", {limit} {name}")?;
         }
         Ok(())
     }

@@ -1,44 +1,45 @@
-//! Histories: an entry and all before it, as one number. Equal numbers mean equal logs.
+//! Interned log prefixes. Two logs are equal up to an entry exactly if their prefix ids are equal.
 
-use crate::fingerprint::{Naming, Origin, form, pair};
+use crate::fingerprint::{Origin, Permutation, combine, fingerprint};
 use raft_core::raft::message::Entry;
 use std::collections::HashMap;
 
-/// A history; zero is the empty one.
+/// The id of a log prefix. The empty prefix is 0.
 pub(crate) type ChainId = u32;
 
-/// Every history that was met.
+/// All log prefixes encountered so far.
 #[derive(Debug)]
 pub(crate) struct Chains {
-    namings: Vec<Naming>,
+    permutations: Vec<Permutation>,
     known: HashMap<(ChainId, u64), ChainId>,
-    /// For each history its forms, one for each naming.
-    forms: Vec<u64>,
+    /// The fingerprints of each prefix, one per permutation.
+    fingerprints: Vec<u64>,
 }
 
 impl Chains {
-    pub(crate) fn new(namings: Vec<Naming>) -> Self {
-        Self { forms: vec![0; namings.len()], known: HashMap::new(), namings }
+    pub(crate) fn new(permutations: Vec<Permutation>) -> Self {
+        Self { fingerprints: vec![0; permutations.len()], known: HashMap::new(), permutations }
     }
 
-    /// The history that `entry` makes of `before`.
+    /// The id of the prefix `before` extended by `entry`.
     pub(crate) fn after(&mut self, before: ChainId, entry: &Entry) -> ChainId {
         let text = format!("{entry:?}");
-        let own = form(&text, &Origin::default(), &self.namings[0]);
-        let Self { namings, known, forms } = self;
+        let own = fingerprint(&text, &Origin::default(), &self.permutations[0]);
+        let Self { permutations, known, fingerprints } = self;
         *known.entry((before, own)).or_insert_with(|| {
-            let count = namings.len();
-            let id = forms.len() / count;
-            for (place, naming) in namings.iter().enumerate() {
-                let of_before = forms[before as usize * count + place];
-                forms.push(pair(of_before, form(&text, &Origin::default(), naming)));
+            let count = permutations.len();
+            let id = fingerprints.len() / count;
+            for (position, permutation) in permutations.iter().enumerate() {
+                let of_before = fingerprints[before as usize * count + position];
+                fingerprints
+                    .push(combine(of_before, fingerprint(&text, &Origin::default(), permutation)));
             }
             id as ChainId
         })
     }
 
-    /// The form of a history under one naming.
-    pub(crate) fn form(&self, chain: ChainId, naming: usize) -> u64 {
-        self.forms[chain as usize * self.namings.len() + naming]
+    /// The fingerprint of a prefix under one permutation.
+    pub(crate) fn fingerprint(&self, chain: ChainId, permutation: usize) -> u64 {
+        self.fingerprints[chain as usize * self.permutations.len() + permutation]
     }
 }

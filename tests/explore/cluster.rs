@@ -1,37 +1,37 @@
-//! One state of the whole: the nodes, what is under way between them, and what an onlooker remembers.
+//! A global state: the nodes, the messages in flight, and the history that the checks need.
 
-use crate::bounds::{Bounds, KINDS};
-use crate::fingerprint::{mix, pair};
+use crate::bounds::{BUDGET_KINDS, Bounds};
+use crate::fingerprint::{combine, mix};
 use crate::node::{Node, PacketId};
-use crate::space::{NodeState, Space, TruthId};
+use crate::space::{CommitId, NodeState, Space};
 use raft_core::id::NodeId;
 
-/// Nodes, terms, reads and messages under way that there is room for.
+/// Capacities of the fixed-size arrays in a state.
 pub(crate) const NODES_MAX: usize = 4;
 const TERMS_MAX: usize = 8;
 const READS_MAX: usize = 4;
 const NET_MAX: usize = 24;
 
-/// Ways to name so many nodes.
-const NAMINGS_MAX: usize = 24;
+/// The number of permutations of [`NODES_MAX`] node ids.
+const PERMUTATIONS_MAX: usize = 24;
 
-/// One state of the whole.
+/// A global state. Nodes, messages and commits are ids into the tables of a [`Space`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cluster {
     pub(crate) nodes: [NodeState; NODES_MAX],
     pub(crate) net: Net,
-    /// How much of what is scarce has been used.
-    pub(crate) used: [u8; KINDS],
-    /// All that was ever committed.
-    pub(crate) truth: TruthId,
-    /// Who led which term; zero for nobody.
+    /// How much of each budget has been used.
+    pub(crate) used: [u8; BUDGET_KINDS],
+    /// The last committed entry.
+    pub(crate) last_commit: CommitId,
+    /// The leader of each term, or 0 for none.
     pub(crate) leaders: [u8; TERMS_MAX],
-    /// For each read that is not answered, one more than the index that it must see.
+    /// For each pending read, 1 + the lowest index at which it may be served; otherwise 0.
     pub(crate) reads: [u8; READS_MAX],
 }
 
-/// Messages under way, in rising order, none twice: that one is lost is always possible, and that one
-/// arrives twice is a choice of its own.
+/// The sorted set of messages in flight. A set is enough: dropping an identical copy is a legal
+/// loss, and duplicate delivery is a separate choice.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Net {
     count: usize,
@@ -46,110 +46,120 @@ impl Net {
     }
 
     pub(crate) fn insert(&mut self, packet: PacketId) {
-        if let Err(place) = self.packets().binary_search(&packet) {
-            assert!(self.count < NET_MAX, "more messages under way than there is room for");
-            self.packets.copy_within(place..self.count, place + 1);
-            self.packets[place] = packet;
+        if let Err(position) = self.packets().binary_search(&packet) {
+            assert!(self.count < NET_MAX, "more than {NET_MAX} messages in flight");
+            self.packets.copy_within(position..self.count, position + 1);
+            self.packets[position] = packet;
             self.count += 1;
         }
     }
 
     pub(crate) fn remove(&mut self, packet: PacketId) {
-        if let Ok(place) = self.packets().binary_search(&packet) {
-            self.packets.copy_within(place + 1..self.count, place);
+        if let Ok(position) = self.packets().binary_search(&packet) {
+            self.packets.copy_within(position + 1..self.count, position);
             self.count -= 1;
         }
     }
 }
 
 impl Cluster {
-    /// Nothing has happened yet.
+    /// The state in which no node has taken a step.
     pub(crate) fn new(space: &mut Space, bounds: &Bounds) -> Self {
         let mut nodes = [0; NODES_MAX];
-        for (place, id) in (0..usize::from(bounds.nodes)).zip(1..) {
-            nodes[place] =
-                space.add_node(Node::new(NodeId(id), bounds.founders, bounds.has_leases()));
+        for (position, id) in (0..usize::from(bounds.nodes)).zip(1..) {
+            nodes[position] =
+                space.add_node(Node::new(NodeId(id), bounds.initial_members, bounds.has_leases()));
         }
         Self {
             nodes,
             net: Net::EMPTY,
-            used: [0; KINDS],
-            truth: 0,
+            used: [0; BUDGET_KINDS],
+            last_commit: 0,
             leaders: [0; TERMS_MAX],
             reads: [0; READS_MAX],
         }
     }
 
-    /// As few words as possible: a search holds many states.
+    /// Appends a compact encoding to `words`. The search frontier holds millions of states.
     pub(crate) fn pack(&self, bounds: &Bounds, words: &mut Vec<u32>) {
         let (used, leaders, reads) =
             (nibbles(&self.used), nibbles(&self.leaders), nibbles(&self.reads));
         words.push(self.net.count as u32);
         words.extend_from_slice(&self.nodes[..usize::from(bounds.nodes)]);
-        words.extend([self.truth, used as u32, (used >> 32) as u32, leaders as u32, reads as u32]);
+        words.extend([
+            self.last_commit,
+            used as u32,
+            (used >> 32) as u32,
+            leaders as u32,
+            reads as u32,
+        ]);
         words.extend_from_slice(self.net.packets());
     }
 
-    /// Takes one off the front of `words`.
+    /// Decodes and removes the first state of `words`.
     pub(crate) fn unpack(bounds: &Bounds, words: &mut &[u32]) -> Self {
-        let mut next = || *words.split_off_first().expect("states are packed whole");
+        let mut next = || *words.split_off_first().expect("a packed state is complete");
         let count = next() as usize;
         let (mut nodes, mut net) = ([0; NODES_MAX], Net { count, packets: [0; NET_MAX] });
         nodes[..usize::from(bounds.nodes)].fill_with(&mut next);
-        let truth = next();
+        let last_commit = next();
         let used = u64::from(next()) | u64::from(next()) << 32;
         let (leaders, reads) = (u64::from(next()), u64::from(next()));
         net.packets[..count].fill_with(&mut next);
         Self {
             nodes,
             net,
-            truth,
+            last_commit,
             used: from_nibbles(used),
             leaders: from_nibbles(leaders),
             reads: from_nibbles(reads),
         }
     }
 
-    /// The least of its forms under all the exchanges of names that `space` knows.
-    pub(crate) fn form(&self, space: &Space, bounds: &Bounds) -> u64 {
-        self.forms(space, bounds).min().expect("there is a way to name nodes")
+    /// The canonical fingerprint: the minimum over all permutations of node ids.
+    pub(crate) fn fingerprint(&self, space: &Space, bounds: &Bounds) -> u64 {
+        self.fingerprints(space, bounds).min().expect("there is at least one permutation")
     }
 
-    /// How many states differ from this one in nothing but names, this one included.
-    pub(crate) fn copies(&self, space: &Space, bounds: &Bounds) -> u64 {
-        let mut forms: Vec<u64> = self.forms(space, bounds).collect();
-        forms.sort_unstable();
-        forms.dedup();
-        forms.len() as u64
+    /// The number of states that equal this one up to a permutation of node ids, including itself.
+    pub(crate) fn symmetric_states(&self, space: &Space, bounds: &Bounds) -> u64 {
+        let mut fingerprints: Vec<u64> = self.fingerprints(space, bounds).collect();
+        fingerprints.sort_unstable();
+        fingerprints.dedup();
+        fingerprints.len() as u64
     }
 
-    fn forms<'a>(&'a self, space: &'a Space, bounds: &Bounds) -> impl Iterator<Item = u64> + 'a {
-        let mut sums = [0; NAMINGS_MAX];
+    fn fingerprints<'a>(
+        &'a self,
+        space: &'a Space,
+        bounds: &Bounds,
+    ) -> impl Iterator<Item = u64> + 'a {
+        let mut sums = [0; PERMUTATIONS_MAX];
         let mut add = |row: &[u64]| {
-            for (sum, form) in sums.iter_mut().zip(row) {
-                *sum = form.wrapping_add(*sum);
+            for (sum, fingerprint) in sums.iter_mut().zip(row) {
+                *sum = fingerprint.wrapping_add(*sum);
             }
         };
         for node in &self.nodes[..usize::from(bounds.nodes)] {
-            add(space.nodes.forms(*node));
+            add(space.nodes.fingerprints(*node));
         }
         for packet in self.net.packets() {
-            add(space.packets.forms(*packet));
+            add(space.packets.fingerprints(*packet));
         }
-        add(space.truths.forms(self.truth));
-        let rest = pair(nibbles(&self.used), nibbles(&self.reads));
-        sums.into_iter().zip(&space.namings).map(move |(sum, names)| {
+        add(space.commits.fingerprints(self.last_commit));
+        let rest = combine(nibbles(&self.used), nibbles(&self.reads));
+        sums.into_iter().zip(&space.permutations).map(move |(sum, names)| {
             let leaders = self.leaders.map(|leader| names[usize::from(leader)]);
-            pair(mix(sum ^ leaders.iter().fold(0, |word, leader| (word << 4) | leader)), rest)
+            combine(mix(sum ^ leaders.iter().fold(0, |word, leader| (word << 4) | leader)), rest)
         })
     }
 }
 
-/// Small numbers in one.
+/// Packs values below 16 into one word, 4 bits each.
 fn nibbles(values: &[u8]) -> u64 {
     values.iter().rev().fold(0, |word, value| (word << 4) | u64::from(*value))
 }
 
 fn from_nibbles<const COUNT: usize>(word: u64) -> [u8; COUNT] {
-    std::array::from_fn(|place| (word >> (4 * place)) as u8 & 15)
+    std::array::from_fn(|position| (word >> (4 * position)) as u8 & 15)
 }

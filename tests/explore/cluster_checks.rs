@@ -1,50 +1,50 @@
-//! What must hold of all nodes together, looked at after every step. What cannot have changed is not looked
-//! at again.
+//! Checks that involve several nodes. They run after every step, on what the step can have changed.
 
-use crate::bounds::{Bounds, Scarce, Start};
+use crate::bounds::{Bounds, Budget, Start};
 use crate::chain::ChainId;
-use crate::node_checks::{Check, ensure, is_quorum};
 use crate::cluster::Cluster;
 use crate::node::Node;
-use crate::space::{Move, NodeState, Space, Truth};
+use crate::node_checks::{Check, ensure, is_quorum};
+use crate::space::{Commit, Move, NodeState, Space};
 use raft_core::id::{Incarnation, Index, NodeId, Term};
 use raft_core::raft::Role;
 use raft_core::raft::membership::Configuration;
 
 impl Cluster {
-    /// The node at `place` was in state `before`, and is in the one after the move.
-    pub(crate) fn judge(
+    /// Checks the move of the node at `node_index` from state `before`, and records new leaders and
+    /// commits.
+    pub(crate) fn check_move(
         &mut self,
         before: NodeState,
-        place: usize,
-        made: &Move,
+        node_index: usize,
+        outcome: &Move,
         space: &mut Space,
         bounds: &Bounds,
     ) -> Check {
-        if made.to != before {
-            self.check_leader(before, place, space)?;
-            self.check_commits(before, place, space)?;
+        if outcome.to != before {
+            self.check_leader(before, node_index, space)?;
+            self.check_commits(before, node_index, space)?;
             for other in 0..usize::from(bounds.nodes) {
-                if other != place {
-                    let (node, other) = (space.node(made.to), space.node(self.nodes[other]));
+                if other != node_index {
+                    let (node, other) = (space.node(outcome.to), space.node(self.nodes[other]));
                     check_log_matching(node, other)?;
                     check_progress(node, other)?;
                     check_progress(other, node)?;
                 }
             }
-            let has_changes = bounds.most(Scarce::Change) > 0 || bounds.start == Start::Joint;
-            if !has_changes && bounds.most(Scarce::Wipe) == 0 {
+            let has_changes = bounds.limit(Budget::Change) > 0 || bounds.start == Start::Joint;
+            if !has_changes && bounds.limit(Budget::Wipe) == 0 {
                 self.check_nothing_is_lost(space, bounds)?;
             }
         }
-        for (token, index) in &made.reads {
-            let must_see = std::mem::take(&mut self.reads[usize::from(*token)]);
-            ensure(must_see > 0 && *index + 1 >= must_see, "Linearizable reads", || {
+        for (token, index) in &outcome.reads {
+            let min_index = std::mem::take(&mut self.reads[usize::from(*token)]);
+            ensure(min_index > 0 && *index + 1 >= min_index, "Linearizable reads", || {
                 format!(
-                    "node {} answers read {token} as of entry {index}, but entry {} was committed before it \
-                     was asked",
-                    place + 1,
-                    must_see.saturating_sub(1)
+                    "node {} serves read {token} at entry {index}, but entry {} was committed \
+                     before the read began",
+                    node_index + 1,
+                    min_index.saturating_sub(1)
                 )
             })?;
         }
@@ -52,8 +52,8 @@ impl Cluster {
     }
 
     /// Election Safety (§5.2) and Leader Completeness (§5.4).
-    fn check_leader(&mut self, before: NodeState, place: usize, space: &Space) -> Check {
-        let (before, node) = (space.node(before), space.node(self.nodes[place]));
+    fn check_leader(&mut self, before: NodeState, node_index: usize, space: &Space) -> Check {
+        let (before, node) = (space.node(before), space.node(self.nodes[node_index]));
         let (id, term) = (node.id(), node.raft.term());
         if !node.leads() || (before.leads() && before.raft.term() == term) {
             return Ok(());
@@ -63,29 +63,30 @@ impl Cluster {
             format!("nodes {leader} and {id} both lead term {term}")
         })?;
         *leader = id.0 as u8;
-        let mut truth = space.truths.get(self.truth);
-        // Leaders of late terms commit late entries, so the last one from an earlier term decides.
-        while truth.index > 0 && u64::from(truth.by) >= term.0 {
-            truth = space.truths.get(truth.before);
+        let mut commit = space.commits.get(self.last_commit);
+        // By Log Matching, it is enough to check the last entry committed in an earlier term.
+        while commit.index > 0 && u64::from(commit.in_term) >= term.0 {
+            commit = space.commits.get(commit.before);
         }
-        let index = Index(truth.index.into());
-        let has = index < node.raft.log().base().index || node.chain_at(index) == Some(truth.chain);
+        let index = Index(commit.index.into());
+        let has =
+            index < node.raft.log().base().index || node.chain_at(index) == Some(commit.chain);
         ensure(has, "Leader Completeness", || {
             format!(
-                "leader {id} of term {term} lacks entry {index}, which term {} committed",
-                truth.by
+                "leader {id} of term {term} lacks entry {index}, which was committed in term {}",
+                commit.in_term
             )
         })
     }
 
-    /// State Machine Safety (§5.4.3), and what a leader may commit: an entry of its own term (§5.4.2)
-    /// that is on the disks of a quorum.
-    fn check_commits(&mut self, before: NodeState, place: usize, space: &mut Space) -> Check {
-        let state = self.nodes[place];
+    /// State Machine Safety (§5.4.3) and the commit rule: a leader commits only an entry of its own
+    /// term that is durable on a quorum (§5.4.2).
+    fn check_commits(&mut self, before: NodeState, node_index: usize, space: &mut Space) -> Check {
+        let state = self.nodes[node_index];
         let led = space.node(before).leads();
         let node = space.node(state);
         let (id, term, commit) = (node.id(), node.raft.term(), node.raft.commit_index());
-        // What comes before the base was compared when it was committed, or is part of the history there.
+        // The prefix id at the log's base covers all compacted entries.
         let first = space.node(before).raft.commit_index().next().max(node.raft.log().base().index);
         for index in first.0.max(1)..=commit.0 {
             let index = Index(index);
@@ -93,66 +94,74 @@ impl Cluster {
             let chain = node.chain_at(index).unwrap_or_default();
             if let Some(known) = self.committed(index, space) {
                 ensure(known == chain, "State Machine Safety", || {
-                    format!("node {id} commits another entry {index} than was committed before")
+                    format!(
+                        "node {id} commits an entry {index} that differs from the committed one"
+                    )
                 })?;
                 continue;
             }
-            let is_next = u64::from(space.truths.get(self.truth).index) + 1 == index.0;
+            let is_next = u64::from(space.commits.get(self.last_commit).index) + 1 == index.0;
             ensure(is_next && (led || node.leads()), "State Machine Safety", || {
                 format!("node {id} commits entry {index} before any leader has")
             })?;
             if index == commit {
-                let of = node.raft.log().term_at(index).unwrap_or_default();
-                ensure(of == term, "Leader Completeness", || {
+                let entry_term = node.raft.log().term_at(index).unwrap_or_default();
+                ensure(entry_term == term, "Leader Completeness", || {
                     format!(
-                        "leader {id} of term {term} commits entry {index} of term {of} by counting (§5.4.2)"
+                        "leader {id} of term {term} commits entry {index} of term {entry_term} by \
+                         counting replicas (§5.4.2)"
                     )
                 })?;
                 let has = |voter: NodeId| {
                     let state = self.nodes.get(voter.0 as usize - 1).copied();
-                    let disk_was_lost = |node: &Node| node.life() != Incarnation(1);
+                    let disk_was_lost = |node: &Node| node.incarnation() != Incarnation(1);
                     let had = |node: &Node| node.disk.holds(index, chain) || disk_was_lost(node);
-                    // A disk that is lost may have held it when it said so.
+                    // A disk that was wiped may have held the entry when the node acknowledged it.
                     state.is_some_and(|state| had(space.node(state)))
                 };
-                let in_force = in_force(space.node(before), node);
-                ensure(is_quorum(in_force, has), "Durable quorum", || {
-                    format!(
-                        "leader {id} commits entry {index}, which is not on the disks of a quorum"
-                    )
+                let configuration = commit_configuration(space.node(before), node);
+                ensure(is_quorum(configuration, has), "Durable quorum", || {
+                    format!("leader {id} commits entry {index}, which is not durable on a quorum")
                 })?;
             }
-            let truth = Truth { before: self.truth, index: index.0 as u8, chain, by: term.0 as u8 };
-            self.truth = space.add_truth(truth);
+            let last_commit = Commit {
+                before: self.last_commit,
+                index: index.0 as u8,
+                chain,
+                in_term: term.0 as u8,
+            };
+            self.last_commit = space.add_commit(last_commit);
         }
         Ok(())
     }
 
-    /// The history up to `index`, if it is committed.
+    /// The committed log prefix that ends at `index`, if that index is committed.
     fn committed(&self, index: Index, space: &Space) -> Option<ChainId> {
-        let mut truth = space.truths.get(self.truth);
-        while u64::from(truth.index) > index.0 {
-            truth = space.truths.get(truth.before);
+        let mut commit = space.commits.get(self.last_commit);
+        while u64::from(commit.index) > index.0 {
+            commit = space.commits.get(commit.before);
         }
-        (u64::from(truth.index) == index.0).then_some(truth.chain)
+        (u64::from(commit.index) == index.0).then_some(commit.chain)
     }
 
-    /// The disks of a majority hold all that was ever committed, at every moment.
+    /// Checks that a majority of disks holds the whole committed log.
     fn check_nothing_is_lost(&self, space: &Space, bounds: &Bounds) -> Check {
-        let truth = space.truths.get(self.truth);
-        let index = Index(truth.index.into());
-        let nodes = &self.nodes[..usize::from(bounds.founders)];
-        let have =
-            nodes.iter().filter(|node| space.node(**node).disk.holds(index, truth.chain)).count();
+        let last_commit = space.commits.get(self.last_commit);
+        let index = Index(last_commit.index.into());
+        let nodes = &self.nodes[..usize::from(bounds.initial_members)];
+        let have = nodes
+            .iter()
+            .filter(|node| space.node(**node).disk.holds(index, last_commit.chain))
+            .count();
         ensure(have > nodes.len() / 2, "Durability", || {
             format!("entry {index} was committed, and is on {have} of {} disks", nodes.len())
         })
     }
 }
 
-/// The configuration by which a node committed: the newest in its log, but for one that it wrote because of what
-/// it committed.
-fn in_force<'a>(before: &'a Node, node: &'a Node) -> &'a Configuration {
+/// The configuration under which a node committed: the latest in its log, except one that it
+/// appended in this step as a result of the commit.
+fn commit_configuration<'a>(before: &'a Node, node: &'a Node) -> &'a Configuration {
     let log = node.raft.log();
     let last = before.raft.log().last_index().max(node.raft.commit_index());
     let mut indexes = (log.base().index.0 + 1..=last.0).rev().map(Index);
@@ -160,7 +169,7 @@ fn in_force<'a>(before: &'a Node, node: &'a Node) -> &'a Configuration {
     newest.unwrap_or(before.raft.configuration())
 }
 
-/// Log Matching (§5.3): an index and a term name one entry, and one log before it.
+/// Log Matching (§5.3): logs that agree on the term at an index are identical up to that index.
 fn check_log_matching(node: &Node, other: &Node) -> Check {
     let (log, others) = (node.raft.log(), other.raft.log());
     let first = log.base().index.max(others.base().index);
@@ -183,18 +192,20 @@ fn check_log_matching(node: &Node, other: &Node) -> Check {
     Ok(())
 }
 
-/// What a leader believes to be on a follower's disk is there, as long as the follower is in its term
-/// and in the life that the leader knows.
+/// The entry at a follower's match index must be on its disk, unless the follower has moved on to a
+/// later term or another incarnation.
 fn check_progress(leader: &Node, follower: &Node) -> Check {
     let Role::Leader(role) = leader.raft.role() else { return Ok(()) };
     let term: Term = leader.raft.term();
     let Some(progress) = role.followers.get(&follower.id()) else { return Ok(()) };
     let index = progress.match_index;
-    let is_of_this_life = progress.life == follower.life() && follower.disk.hard_state.term <= term;
-    let (Some(chain), true) = (leader.chain_at(index), is_of_this_life) else { return Ok(()) };
+    let is_current =
+        progress.life == follower.incarnation() && follower.disk.hard_state.term <= term;
+    let Some(chain) = leader.chain_at(index).filter(|_| is_current) else { return Ok(()) };
     ensure(follower.disk.holds(index, chain), "Durability", || {
         format!(
-            "leader {} of term {term} takes entry {index} to be on the disk of node {}, which it is not",
+            "leader {} of term {term} counts entry {index} as replicated on node {}, whose disk \
+             lacks it",
             leader.id(),
             follower.id()
         )

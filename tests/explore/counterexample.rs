@@ -1,4 +1,4 @@
-//! A way through the states, in lines to read.
+//! Formats a counterexample as readable lines.
 
 use crate::bounds::Bounds;
 use crate::cluster::Cluster;
@@ -6,39 +6,40 @@ use crate::node::{Handling, Input, Node};
 use crate::space::Space;
 use crate::steps::Step;
 
-/// The steps that lead from `root` along the forms of `way`, and then one that breaks a property.
-pub(crate) fn story(
+/// Describes the steps from `root` along the fingerprints in `path`, and then the violating step.
+pub(crate) fn trace(
     root: &Cluster,
-    way: &[u64],
+    path: &[u64],
     space: &mut Space,
     bounds: &Bounds,
 ) -> Vec<String> {
     let nodes = &root.nodes[..usize::from(bounds.nodes)];
     let mut lines: Vec<String> =
-        nodes.iter().map(|node| format!("   {}", look(space.node(*node)))).collect();
+        nodes.iter().map(|node| format!("   {}", summarize(space.node(*node)))).collect();
     let mut cluster = *root;
     let (mut steps, mut after) = (Vec::new(), Vec::new());
-    for form in &way[1..] {
+    for fingerprint in &path[1..] {
         cluster.steps(space, bounds, &mut steps);
         let found = steps.iter().find_map(|step| {
-            cluster.take(*step, space, bounds, &mut after).ok()?;
-            let next = after.iter().find(|next| next.form(space, bounds) == *form)?;
+            cluster.successors(*step, space, bounds, &mut after).ok()?;
+            let next = after.iter().find(|next| next.fingerprint(space, bounds) == *fingerprint)?;
             Some((*step, *next))
         });
-        let (step, next) = found.expect("what was reached once is reached again");
-        tell(&mut lines, &cluster, step, Some(&next), space);
+        let (step, next) = found.expect("a visited state can be reached again");
+        describe_step(&mut lines, &cluster, step, Some(&next), space);
         cluster = next;
     }
-    // The state may be the one in question with other names, so the step is looked for once more.
+    // The replayed state may be a permutation of the original, so search for the violating step
+    // again.
     cluster.steps(space, bounds, &mut steps);
-    let breaks = |step: &&Step| cluster.take(**step, space, bounds, &mut after).is_err();
+    let breaks = |step: &&Step| cluster.successors(**step, space, bounds, &mut after).is_err();
     if let Some(step) = steps.iter().find(breaks) {
-        tell(&mut lines, &cluster, *step, None, space);
+        describe_step(&mut lines, &cluster, *step, None, space);
     }
     lines
 }
 
-fn tell(
+fn describe_step(
     lines: &mut Vec<String>,
     cluster: &Cluster,
     step: Step,
@@ -49,44 +50,46 @@ fn tell(
     let what = match step.input {
         Input::Deliver(packet) => {
             let packet = space.packets.get(packet);
-            let kept = if step.doubled { ", and is still under way" } else { "" };
+            let kept = if step.duplicated { ", which also stays in flight" } else { "" };
             format!("receives from node {}: {}{kept}", packet.from, packet.message)
         }
         Input::Timeout => "is woken at its deadline".to_owned(),
         Input::LateWake => "is not woken at its deadline yet".to_owned(),
-        Input::Pass(us) => format!("is {us} us older"),
-        Input::Synced => "has its oldest write on disk".to_owned(),
+        Input::Pass(us) => format!("advances its clock by {us} us"),
+        Input::Synced => "syncs its oldest write".to_owned(),
         Input::Crash { kept } => {
-            format!("crashes with {kept} of its writes kept, and starts again")
+            format!("crashes and restarts, keeping {kept} unsynced writes")
         }
         Input::Write(value) => format!("is asked to write command {value}"),
         Input::Read(token) => format!("is asked to read ({token})"),
         Input::Snapshot => "compacts its log".to_owned(),
         Input::Change(node) => format!("is asked to add or remove node {node}"),
         Input::Replace { node, by } => {
-            format!("is asked to put node {by} in the place of node {node}")
+            format!("is asked to replace node {node} with node {by}")
         }
-        Input::Transfer(to) => format!("is asked to hand over to node {to}"),
+        Input::Transfer(to) => format!("is asked to transfer leadership to node {to}"),
         Input::DiskFull(true) => "has a full disk".to_owned(),
-        Input::DiskFull(false) => "has room on its disk again".to_owned(),
-        Input::Wipe => "loses its disk, and starts again as a new life".to_owned(),
-        Input::Flush => "is asked for the effects".to_owned(),
+        Input::DiskFull(false) => "has free disk space again".to_owned(),
+        Input::Wipe => "loses its disk and restarts as a new incarnation".to_owned(),
+        Input::Flush => "flushes its batched output".to_owned(),
     };
     let how = match step.handling {
-        Handling::Prompt => "",
+        Handling::Immediate => "",
         Handling::SlowDisk => " (slow disk)",
-        Handling::Batched => " (effects later)",
+        Handling::Batched => " (batched)",
     };
-    lines.push(format!("{number}. node {} {what}{how}", step.place + 1));
-    if let Ok((node, effects)) = space.play(cluster.nodes[step.place], step.input, step.handling) {
+    lines.push(format!("{number}. node {} {what}{how}", step.node_index + 1));
+    if let Ok((node, effects)) =
+        space.execute(cluster.nodes[step.node_index], step.input, step.handling)
+    {
         lines.extend(effects.events.iter().map(|event| format!("     {event}")));
         for packet in effects.sent {
             lines.push(format!("     sends to node {}: {}", packet.to, packet.message));
         }
         for read in effects.reads {
-            lines.push(format!("     answers read {} as of entry {}", read.token, read.index));
+            lines.push(format!("     serves read {} at entry {}", read.token, read.index));
         }
-        lines.push(format!("   {}", look(&node)));
+        lines.push(format!("   {}", summarize(&node)));
     }
     for lost in next
         .into_iter()
@@ -102,15 +105,15 @@ fn tell(
     }
 }
 
-/// A node in a line.
-fn look(node: &Node) -> String {
+/// A one-line summary of a node.
+fn summarize(node: &Node) -> String {
     let raft = &node.raft;
     let log: Vec<String> = (raft.log().base().index.0..=raft.log().last_index().0)
         .filter_map(|index| raft.log().term_at(raft_core::id::Index(index)))
         .map(|term| term.to_string())
         .collect();
     format!(
-        "node {}: {} t{} vote {} log [{}] commit {} durable {} under way {}",
+        "node {}: {} t{} vote {} log [{}] commit {} durable {} writes in flight {}",
         node.id(),
         raft.role_name(),
         raft.term(),
@@ -118,6 +121,6 @@ fn look(node: &Node) -> String {
         log.join(" "),
         raft.commit_index(),
         raft.log().durable(),
-        node.disk.under_way.len(),
+        node.disk.in_flight.len(),
     )
 }

@@ -1,19 +1,19 @@
-//! What is explored: each time something else is scarce. What needs more kinds of trouble at once than one set has,
-//! more messages under way, or more steps than there is room for, is not seen here; the simulator goes there by chance.
+//! The bounds that are explored, each with budgets for a few kinds of event. A bug that needs more
+//! kinds at once, more messages in flight or a longer run is left to the randomized simulator.
 
-use crate::bounds::Scarce::{
+use crate::bounds::Budget::{
     Batch, Change, Crash, DiskFull, Duplicate, Heartbeat, LateWake, Read, SlowWrite, Snapshot,
     Tick, Transfer, Wipe, Write,
 };
 use crate::bounds::{Bounds, Start};
 
-/// Small ones, each of which is seen as a whole within seconds.
+/// Explorations that each complete within seconds.
 pub(crate) fn small() -> Vec<Bounds> {
-    let nothing = |terms| Bounds::new(Start::Nothing, terms);
+    let empty = |terms| Bounds::new(Start::Empty, terms);
     let leader = |terms| Bounds::new(Start::Leader, terms);
     let joint = |terms| Bounds::new(Start::Joint, terms).nodes(4);
     vec![
-        nothing(1),
+        empty(1),
         leader(2).with(Write, 1),
         leader(2).with(Crash, 1),
         leader(2).with(Change, 1),
@@ -21,35 +21,35 @@ pub(crate) fn small() -> Vec<Bounds> {
         leader(1).with(Write, 3),
         leader(1).with(Write, 2).with(Heartbeat, 1),
         leader(1).with(Snapshot, 1).with(Write, 1).with(Crash, 1).with(Heartbeat, 1),
-        leader(1).founders(2).with(Change, 1).with(Heartbeat, 2),
-        leader(1).nodes(2).founders(1).with(Change, 1).with(Heartbeat, 2).with(SlowWrite, 1),
+        leader(1).initial_members(2).with(Change, 1).with(Heartbeat, 2),
+        leader(1).nodes(2).initial_members(1).with(Change, 1).with(Heartbeat, 2).with(SlowWrite, 1),
         joint(1).with(Crash, 1),
         leader(2).with(Tick, 1).with(Read, 1),
         leader(1).with(Wipe, 1).with(Heartbeat, 3),
     ]
 }
 
-/// Large ones. The first are seen as a whole, too.
+/// Explorations that take minutes. The later ones may reach the state limit before they complete.
 pub(crate) fn large() -> Vec<Bounds> {
-    let nothing = |terms| Bounds::new(Start::Nothing, terms);
+    let empty = |terms| Bounds::new(Start::Empty, terms);
     let leader = |terms| Bounds::new(Start::Leader, terms);
     let joint = |terms| Bounds::new(Start::Joint, terms).nodes(4);
     vec![
         leader(1).with(Write, 3).with(Heartbeat, 1),
         leader(2).with(Transfer, 1).with(Write, 1),
-        leader(1).founders(2).with(Change, 1).with(Heartbeat, 3),
+        leader(1).initial_members(2).with(Change, 1).with(Heartbeat, 3),
         joint(1).with(Heartbeat, 1).with(Crash, 1),
-        nothing(2),
+        empty(2),
         leader(2).with(Write, 2),
         leader(2).with(Write, 3),
         leader(3).with(Write, 1),
-        nothing(2).with(Crash, 1),
+        empty(2).with(Crash, 1),
         leader(2).with(Crash, 2),
         leader(2).with(Write, 1).with(Crash, 1),
         leader(2).with(Write, 1).with(SlowWrite, 1).with(Crash, 1),
         leader(2).with(Write, 1).with(Change, 1),
         leader(2).with(Change, 1).with(Crash, 1),
-        leader(2).founders(2).with(Change, 1).with(Heartbeat, 2),
+        leader(2).initial_members(2).with(Change, 1).with(Heartbeat, 2),
         joint(2),
         leader(2).with(Transfer, 1).with(Heartbeat, 1),
         leader(2).with(Transfer, 1).with(Crash, 1),

@@ -1,102 +1,104 @@
-//! The form of a state: a number that two states share exactly when nothing that can ever happen tells
-//! them apart (and, with a probability of about n^2 / 2^65 among n states, by accident).
+//! State fingerprints: 64-bit hashes that are equal for states with the same possible futures.
+//! Among n states, the probability of an accidental collision is about n^2 / 2^65.
 //!
-//! It is read from what `Debug` shows, so that a new field of the core counts without being named here.
-//! What is left out, and why nothing is lost by it:
+//! A fingerprint is computed by parsing `Debug` output, so a new field of the core is included
+//! automatically. These parts are normalized or ignored:
 //!
-//! - **Clocks.** The core compares moments of one node with each other and with durations of its
-//!   configuration, so a moment counts as its distance from the node's present. What lies further back than
-//!   every such duration is as good as infinitely long ago: it is beyond every threshold now, and stays so.
-//! - **The cluster's own time** in entries is carried and never looked at by consensus.
-//! - **Numbers of writes** are compared with each other only: they count from the newest, and what is durable
-//!   counts as one.
-//! - **The configuration of a node** changes only with its life, which counts, its **events** are for people, and its random numbers
-//!   decide only between moments that are the same moment here (the timings leave them no room).
-//! - **When a leader was last heard from**, in whatever term, is asked for only where leases are on.
-//! - **Addresses** are different for different nodes, which the nodes' names say already.
-//! - **Names of nodes.** Raft has no preference among nodes, so a state and the same state with the names
-//!   exchanged have the same future. The form is taken under every exchange of names (a *naming*), and the
-//!   least of them stands for all. What is in braces has no order: maps are sorted by name. Nor have messages
-//!   that are held back, since the network gives them none.
+//! - **Instants** are taken relative to the node's current time, because the core compares them
+//!   only with each other and with configured durations. All instants older than the longest
+//!   duration are equivalent.
+//! - **Cluster time** in entries is ignored, because consensus never reads it.
+//! - **Write sequence numbers** are compared only with each other. They are counted back from the
+//!   latest, and all durable ones are equivalent.
+//! - **A node's `Config`** is ignored: it changes only with the incarnation, which is included.
+//! - **Events** are ignored, because they are only diagnostics.
+//! - **Random timeouts** have no effect, because the minimum and maximum timeouts are equal.
+//! - **The time of the last leader contact** is ignored unless read leases are enabled.
+//! - **Addresses** are ignored, because they follow from node ids.
+//! - **Node ids** are symmetric in Raft, so permuting them gives an equivalent state. A state is
+//!   hashed under every permutation, and the minimum represents them all (symmetry reduction).
+//!   Anything in braces is hashed without order, because maps are sorted by node id. So are the
+//!   messages held in the outbox, because the network may reorder them.
 
-/// What moments and numbers of writes of one node are relative to.
+/// The reference points for normalizing one node's instants and write sequence numbers.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Origin {
-    /// The present, in microseconds.
+    /// The node's current time, in microseconds.
     pub(crate) now_us: u64,
-    /// Further back than this everything is equally far, in microseconds.
+    /// The age beyond which all instants are equivalent, in microseconds.
     pub(crate) past_us_max: u64,
-    /// When a leader was last heard from counts.
+    /// Whether read leases are enabled, so that the time of the last leader contact matters.
     pub(crate) has_leases: bool,
-    /// The newest write given to the disk.
-    pub(crate) given: u64,
-    /// The newest write that is durable.
+    /// The latest write submitted to the disk.
+    pub(crate) submitted: u64,
+    /// The latest durable write.
     pub(crate) durable: u64,
 }
 
-/// Where each node goes under one exchange of names; by id, the first place is unused.
-pub(crate) type Naming = Vec<u64>;
+/// A permutation of node ids, indexed by the old id. Index 0 is unused.
+pub(crate) type Permutation = Vec<u64>;
 
-/// Every exchange of names among `nodes` nodes, the one that changes nothing first.
-pub(crate) fn namings(nodes: u64) -> Vec<Naming> {
+/// All permutations of the ids `1..=nodes`, starting with the identity.
+pub(crate) fn permutations(nodes: u64) -> Vec<Permutation> {
     let mut all = vec![vec![0]];
     for _ in 0..nodes {
-        let longer = |naming: Naming| {
-            let free = (1..=nodes).filter(|id| !naming.contains(id)).collect::<Vec<u64>>();
-            free.into_iter().map(move |id| [naming.clone(), vec![id]].concat())
+        let longer = |permutation: Permutation| {
+            let free = (1..=nodes).filter(|id| !permutation.contains(id)).collect::<Vec<u64>>();
+            free.into_iter().map(move |id| [permutation.clone(), vec![id]].concat())
         };
         all = all.into_iter().flat_map(longer).collect();
     }
     all
 }
 
-/// The form of what `Debug` has shown as `text`, under one exchange of names.
-pub(crate) fn form(text: &str, origin: &Origin, naming: &Naming) -> u64 {
-    let mut reader = Reader { text: text.as_bytes(), place: 0, origin, naming };
-    let mut form = 0;
-    while reader.place < reader.text.len() {
-        let start = reader.place;
-        form = pair(form, reader.value());
-        reader.place += usize::from(reader.peek() == b' ');
-        assert!(reader.place > start, "not what Debug shows: {}", &text[start..]);
+/// Hashes the `Debug` output `text` under one permutation of node ids.
+pub(crate) fn fingerprint(text: &str, origin: &Origin, permutation: &Permutation) -> u64 {
+    let mut parser = Parser { text: text.as_bytes(), position: 0, origin, permutation };
+    let mut fingerprint = 0;
+    while parser.position < parser.text.len() {
+        let start = parser.position;
+        fingerprint = combine(fingerprint, parser.value());
+        parser.position += usize::from(parser.peek() == b' ');
+        assert!(parser.position > start, "unexpected Debug output: {}", &text[start..]);
     }
-    form
+    fingerprint
 }
 
-/// One number from two, order mattering.
-pub(crate) fn pair(first: u64, second: u64) -> u64 {
+/// Combines two hashes. The order matters.
+pub(crate) fn combine(first: u64, second: u64) -> u64 {
     mix(first.rotate_left(23) ^ mix(second ^ 0x9e37_79b9_7f4a_7c15))
 }
 
-/// Spreads every bit over all (the finish of MurmurHash3, whose constants these are).
+/// The 64-bit finalizer of MurmurHash3.
 pub(crate) fn mix(mut x: u64) -> u64 {
     x = (x ^ (x >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
     x = (x ^ (x >> 33)).wrapping_mul(0xc4ce_b9fe_1a85_ec53);
     x ^ (x >> 33)
 }
 
-/// Fields that do not count; see the top.
-const LEFT_OUT: [&[u8]; 3] = [b"config", b"address", b"events"];
+/// Ignored fields. These constants must follow the field names in the core.
+const IGNORED: [&[u8]; 3] = [b"config", b"address", b"events"];
 
-/// Another one, but for nodes with leases.
-const LEFT_OUT_WITHOUT_LEASES: &[u8] = b"leader_heard_at";
+/// A field that is ignored unless read leases are enabled.
+const IGNORED_WITHOUT_LEASES: &[u8] = b"leader_heard_at";
 
-/// Lists whose order does not count; see the top.
+/// Fields whose lists are hashed without order.
 const UNORDERED: [&[u8]; 1] = [b"held"];
 
-struct Reader<'a> {
+/// A recursive-descent parser of `Debug` output that returns hashes.
+struct Parser<'a> {
     text: &'a [u8],
-    place: usize,
+    position: usize,
     origin: &'a Origin,
-    naming: &'a Naming,
+    permutation: &'a Permutation,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> Parser<'a> {
     fn peek(&self) -> u8 {
-        self.text.get(self.place).copied().unwrap_or(0)
+        self.text.get(self.position).copied().unwrap_or(0)
     }
 
-    /// `[..]`, `(..)`, `{..}`, `".."`, `word`, `Name(..)`, `Name { .. }`.
+    /// Hashes one of `[..]`, `(..)`, `{..}`, `".."`, `word`, `Name(..)` and `Name { .. }`.
     fn value(&mut self) -> u64 {
         match self.peek() {
             b'[' | b'(' => self.list(true),
@@ -107,87 +109,92 @@ impl<'a> Reader<'a> {
                 let name = hash(word);
                 match self.peek() {
                     b'(' => match self.number(word) {
-                        Some(number) => pair(name, number),
-                        None => pair(name, self.list(true)),
+                        Some(number) => combine(name, number),
+                        None => combine(name, self.list(true)),
                     },
-                    b' ' if self.text.get(self.place + 1) == Some(&b'{') => {
-                        self.place += 1;
-                        pair(name, self.list(false))
+                    b' ' if self.text.get(self.position + 1) == Some(&b'{') => {
+                        self.position += 1;
+                        combine(name, self.list(false))
                     }
-                    b'"' => pair(name, self.string()),
+                    b'"' => combine(name, self.string()),
                     _ => name,
                 }
             }
         }
     }
 
-    /// What the numbers mean that do not mean themselves.
+    /// Reads and normalizes the number in a newtype. Returns `None` if `name` needs no
+    /// normalization.
     fn number(&mut self, name: &[u8]) -> Option<u64> {
         if ![b"NodeId".as_slice(), b"Instant", b"WriteSeq", b"ClusterTime"].contains(&name) {
             return None;
         }
-        self.place += 1;
+        self.position += 1;
         let digits = self.word();
-        self.place += 1;
+        self.position += 1;
         let number = digits.iter().fold(0, |number, digit| number * 10 + u64::from(digit - b'0'));
-        let Origin { now_us, past_us_max, given, durable, .. } = *self.origin;
+        let Origin { now_us, past_us_max, submitted, durable, .. } = *self.origin;
         Some(match name {
-            b"NodeId" => self.naming.get(number as usize).copied().unwrap_or(number),
+            b"NodeId" => self.permutation.get(number as usize).copied().unwrap_or(number),
             b"Instant" if number == u64::MAX => number,
             b"Instant" => (number + past_us_max).saturating_sub(now_us),
-            b"WriteSeq" => given.saturating_sub(number.max(durable)),
+            b"WriteSeq" => submitted.saturating_sub(number.max(durable)),
             _ => 0,
         })
     }
 
-    /// Values, or keys with values, up to the bracket that closes.
+    /// Hashes values or `key: value` pairs up to the closing bracket.
     fn list(&mut self, ordered: bool) -> u64 {
-        let mut form = u64::from(ordered);
-        self.place += 1;
+        let mut fingerprint = u64::from(ordered);
+        self.position += 1;
         loop {
             while matches!(self.peek(), b' ' | b',') {
-                self.place += 1;
+                self.position += 1;
             }
             if matches!(self.peek(), b']' | b')' | b'}' | 0) {
-                self.place += 1;
-                return mix(form);
+                self.position += 1;
+                return mix(fingerprint);
             }
-            let start = self.place;
+            let start = self.position;
             let mut entry = self.value();
             if self.peek() == b':' {
-                let key = &self.text[start..self.place];
-                self.place += 2;
+                let key = &self.text[start..self.position];
+                self.position += 2;
                 let unordered = UNORDERED.contains(&key) && self.peek() == b'[';
                 let value = if unordered { self.list(false) } else { self.value() };
-                let is_for_leases = key == LEFT_OUT_WITHOUT_LEASES && !self.origin.has_leases;
-                if LEFT_OUT.contains(&key) || is_for_leases {
+                let is_for_leases = key == IGNORED_WITHOUT_LEASES && !self.origin.has_leases;
+                if IGNORED.contains(&key) || is_for_leases {
                     continue;
                 }
-                entry = pair(entry, value);
+                entry = combine(entry, value);
             }
-            form = if ordered { pair(form, entry) } else { form.wrapping_add(mix(entry)) };
+            fingerprint = if ordered {
+                combine(fingerprint, entry)
+            } else {
+                fingerprint.wrapping_add(mix(entry))
+            };
         }
     }
 
     fn string(&mut self) -> u64 {
-        let start = self.place;
-        self.place += 1;
+        let start = self.position;
+        self.position += 1;
         while !matches!(self.peek(), b'"' | 0) {
-            self.place += if self.peek() == b'\\' { 2 } else { 1 };
+            self.position += if self.peek() == b'\\' { 2 } else { 1 };
         }
-        self.place += 1;
-        hash(&self.text[start..self.place])
+        self.position += 1;
+        hash(&self.text[start..self.position])
     }
 
     fn word(&mut self) -> &'a [u8] {
-        let start = self.place;
+        let start = self.position;
         let text = self.text;
-        while let Some(byte) = text.get(self.place)
+        while let Some(byte) = text.get(self.position)
             && !b"[](){},:\" ".contains(byte)
         {
-            self.place += 1;
+            self.position += 1;
         }
-        &text[start..self.place]
+        &text[start..self.position]
     }
 }
 

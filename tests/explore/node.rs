@@ -1,10 +1,10 @@
-//! One node: the real core, its disk, and how it takes an input. All that one node can be checked for by
-//! itself is checked here.
+//! One node of the model: the real core, its disk, and the driver that feeds it inputs. Each input
+//! is followed by the checks in `node_checks`.
 
 use crate::chain::{ChainId, Chains};
-use crate::node_checks::{self, Check, Facts, broken};
-use crate::disk::{Disk, Image, Write};
+use crate::disk::{Disk, StoredSnapshot, Write};
 use crate::fingerprint::Origin;
+use crate::node_checks::{self, Check, PriorState, violation};
 use raft_core::bytes::Bytes;
 use raft_core::config::{Config, Limits, Timing};
 use raft_core::id::{Incarnation, Index, NodeId, WriteSeq};
@@ -18,10 +18,11 @@ use raft_core::raft::{Raft, Role};
 use raft_core::time::Instant;
 use std::time::Duration;
 
-/// The one duration there is: a heartbeat's, and an election timeout's. Two silent heartbeats end a leader.
+/// Both the heartbeat interval and the election timeout. A leader steps down after two heartbeats
+/// without a response.
 const STEP: Duration = Duration::from_secs(1);
 
-/// Of the clock that all nodes share where there are leases; anything but much.
+/// The assumed clock drift when read leases are enabled. Any small value works.
 const LEASE_DRIFT_PERCENT: u32 = 1;
 
 /// A node and its disk.
@@ -30,94 +31,94 @@ pub(crate) struct Node {
     config: Config,
     pub(crate) raft: Raft,
     pub(crate) disk: Disk,
-    /// The newest snapshot.
-    image: Option<Image>,
+    /// The latest snapshot.
+    snapshot_data: Option<StoredSnapshot>,
     history: History,
     now: Instant,
-    /// How often it was started again.
+    /// The number of restarts.
     starts: u64,
-    /// The newest write given to the disk.
-    given: WriteSeq,
-    /// Inputs were taken whose effects were not asked for yet.
-    pub(crate) holds: bool,
+    /// The latest write submitted to the disk.
+    submitted: WriteSeq,
+    /// Whether it has processed batched inputs whose output has not been collected yet.
+    pub(crate) needs_flush: bool,
 }
 
-/// A log as histories.
+/// A log as a list of prefix ids.
 #[derive(Clone, Debug, Default)]
 struct History {
     base: Index,
-    /// The history up to the base, and up to each entry after it.
+    /// The id of the prefix that ends at `base`, then one id for each later entry.
     chains: Vec<ChainId>,
 }
 
-/// Something that happens to a node.
+/// An input to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Input {
-    /// A message comes.
+    /// A message is delivered.
     Deliver(PacketId),
-    /// The deadline comes.
+    /// The clock advances to the node's deadline, and the node is woken.
     Timeout,
-    /// The deadline comes, but the node is not woken yet.
+    /// The clock advances to the node's deadline, but the node is not woken yet.
     LateWake,
-    /// So many microseconds pass.
+    /// The clock advances by this many microseconds.
     Pass(u64),
-    /// The oldest write under way is durable.
+    /// The oldest write in flight becomes durable.
     Synced,
-    /// The node stops, and starts again with what was synced and the `kept` oldest writes under way.
+    /// The node crashes and restarts.
     Crash {
-        /// So many.
+        /// The number of unsynced writes that survive, oldest first.
         kept: u8,
     },
-    /// A client writes this.
+    /// A client writes this value.
     Write(u8),
-    /// A client reads.
+    /// A client starts a read with this token.
     Read(u8),
     /// The log is compacted.
     Snapshot,
-    /// An operator wants the members changed: this one added if it is none, removed if it is one.
+    /// An operator removes this node if it is a member, and otherwise adds it.
     Change(NodeId),
-    /// An operator wants a new one in the place of a voter, by way of a joint configuration.
+    /// An operator replaces a voter through a joint configuration.
     Replace {
-        /// The voter.
+        /// The voter to remove.
         node: NodeId,
-        /// The new one.
+        /// The node to add.
         by: NodeId,
     },
-    /// An operator wants leadership handed over to this one.
+    /// An operator transfers leadership to this node.
     Transfer(NodeId),
-    /// The disk has no room for entries, or has room again.
+    /// The disk becomes full (`true`) or regains free space (`false`).
     DiskFull(bool),
-    /// The node stops and starts again with an empty disk, as a new life.
+    /// The node restarts with an empty disk, as a new incarnation.
     Wipe,
-    /// The effects of inputs before are asked for.
+    /// The output of earlier batched inputs is collected.
     Flush,
 }
 
-/// How an input is taken.
+/// How the driver handles the output of an input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Handling {
-    /// What it writes is durable at once.
-    Prompt,
-    /// What it writes stays under way.
+    /// Disk writes become durable at once, unless an earlier write is still in flight.
+    Immediate,
+    /// Disk writes stay in flight.
     SlowDisk,
-    /// It is one of a batch: its effects come with those of the next input.
+    /// The output is collected together with that of the next input.
     Batched,
 }
 
-/// The number of a message among those that were met.
+/// The id of an interned message.
 pub(crate) type PacketId = u32;
 
-/// A message under way.
+/// A message in flight.
 #[derive(Clone, Debug)]
 pub(crate) struct Packet {
     pub(crate) from: NodeId,
-    /// The sender's.
-    pub(crate) life: Incarnation,
+    /// The sender's incarnation.
+    pub(crate) incarnation: Incarnation,
     pub(crate) to: NodeId,
     pub(crate) message: Message,
 }
 
-/// What came of an input.
+/// The output of a node after an input.
 #[derive(Debug, Default)]
 pub(crate) struct Effects {
     pub(crate) sent: Vec<Packet>,
@@ -127,11 +128,11 @@ pub(crate) struct Effects {
 }
 
 impl Node {
-    /// A node that has never run. It knows the founders if it is one of them.
-    pub(crate) fn new(id: NodeId, founders: u8, leases: bool) -> Self {
-        let founders = 1..=u64::from(founders);
-        let members = if founders.contains(&id.0) {
-            founders.map(|id| member(NodeId(id))).collect()
+    /// A node that has never run. Only an initial member is configured with the initial members.
+    pub(crate) fn new(id: NodeId, initial_members: u8, leases: bool) -> Self {
+        let initial_members = 1..=u64::from(initial_members);
+        let members = if initial_members.contains(&id.0) {
+            initial_members.map(|id| member(NodeId(id))).collect()
         } else {
             Vec::new()
         };
@@ -155,15 +156,25 @@ impl Node {
         let now = Instant(0);
         let raft = Raft::restore(config.clone(), Durable::default(), now);
         let history = History { base: Index(0), chains: vec![0] };
-        let (starts, given) = (0, WriteSeq(0));
-        Self { config, raft, disk, image: None, history, now, starts, given, holds: false }
+        let (starts, submitted) = (0, WriteSeq(0));
+        Self {
+            config,
+            raft,
+            disk,
+            snapshot_data: None,
+            history,
+            now,
+            starts,
+            submitted,
+            needs_flush: false,
+        }
     }
 
     pub(crate) fn id(&self) -> NodeId {
         self.config.id
     }
 
-    pub(crate) fn life(&self) -> Incarnation {
+    pub(crate) fn incarnation(&self) -> Incarnation {
         self.config.incarnation
     }
 
@@ -171,45 +182,46 @@ impl Node {
         matches!(self.raft.role(), Role::Leader(_))
     }
 
-    /// How long it is until the deadline, in microseconds.
+    /// The time until the node's deadline, in microseconds.
     pub(crate) fn until_deadline_us(&self) -> u64 {
         self.raft.deadline().0.saturating_sub(self.now.0)
     }
 
-    /// The history up to `index`, if the log begins before it and holds it.
+    /// The id of the log prefix that ends at `index`, or `None` if `index` is outside the log.
     pub(crate) fn chain_at(&self, index: Index) -> Option<ChainId> {
         self.history.chains.get(index.0.checked_sub(self.history.base.0)? as usize).copied()
     }
 
-    /// What there is to see of it, and what its clocks and numbers are relative to.
-    pub(crate) fn show(&self) -> (String, Origin) {
-        let Self { raft, disk, image, given, holds, .. } = self;
+    /// The node's state as `Debug` text, and the origin for normalizing its times and write
+    /// numbers.
+    pub(crate) fn debug_state(&self) -> (String, Origin) {
+        let Self { raft, disk, snapshot_data, submitted, needs_flush, .. } = self;
         let origin = Origin {
             now_us: self.now.0,
             past_us_max: 2 * STEP.as_micros() as u64,
             has_leases: self.config.timing.lease_drift_percent.is_some(),
-            given: given.0,
-            durable: disk.under_way.front().map_or(*given, |write| write.out.seq.prev()).0,
+            submitted: submitted.0,
+            durable: disk.in_flight.front().map_or(*submitted, |write| write.out.seq.prev()).0,
         };
-        let life = self.config.incarnation;
-        (format!("{raft:?} {life:?} {disk:?} {image:?} {holds}"), origin)
+        let incarnation = self.config.incarnation;
+        (format!("{raft:?} {incarnation:?} {disk:?} {snapshot_data:?} {needs_flush}"), origin)
     }
 
-    /// Takes one input in.
-    pub(crate) fn take<'a>(
+    /// Processes one input and runs the single-node checks.
+    pub(crate) fn step<'a>(
         &mut self,
         input: Input,
         handling: Handling,
         packet: impl Fn(PacketId) -> &'a Packet,
         chains: &mut Chains,
     ) -> Check<Effects> {
-        let before = Facts::of(self);
+        let before = PriorState::of(self);
         let mut effects = Effects::default();
         let now = self.now;
         match input {
             Input::Deliver(id) => {
-                let Packet { from, life, message, .. } = packet(id);
-                self.raft.step(now, *from, *life, message.clone());
+                let Packet { from, incarnation, message, .. } = packet(id);
+                self.raft.step(now, *from, *incarnation, message.clone());
                 self.install()?;
             }
             Input::Timeout => {
@@ -227,14 +239,14 @@ impl Node {
                 for _ in 0..kept {
                     self.disk.sync()?;
                 }
-                self.disk.under_way.clear();
+                self.disk.in_flight.clear();
                 self.restart(chains)?;
                 before.check_restart(self)?;
                 return Ok(effects);
             }
             Input::Wipe => {
                 self.disk = Disk::default();
-                // What a node without a memory knows of the founding, it does not trust.
+                // A wiped node must join the cluster, not bootstrap it again.
                 self.config.members.clear();
                 self.config.incarnation.0 += 1;
                 self.restart(chains)?;
@@ -242,7 +254,7 @@ impl Node {
             }
             Input::Write(value) => {
                 let payload = Payload::Command(Bytes::copy_from_slice(&[value]));
-                // A refusal changes nothing.
+                // A rejected proposal changes nothing.
                 let _ = self.raft.propose(now, payload);
             }
             Input::Read(token) => {
@@ -251,8 +263,8 @@ impl Node {
             Input::Snapshot => {
                 if let Some(meta) = self.raft.compact(now, self.raft.commit_index()) {
                     let chain =
-                        self.chain_at(meta.last.index).expect("committed entries are there");
-                    self.image = Some((meta, chain));
+                        self.chain_at(meta.last.index).expect("committed entries are in the log");
+                    self.snapshot_data = Some((meta, chain));
                 }
             }
             Input::Change(node) => {
@@ -272,9 +284,9 @@ impl Node {
             Input::DiskFull(is_full) => self.raft.disk_full(now, is_full),
             Input::Flush => {}
         }
-        self.follow_log(chains);
+        self.update_history(chains);
         if handling == Handling::Batched {
-            self.holds = true;
+            self.needs_flush = true;
         } else {
             self.flush(handling, chains, &mut effects)?;
         }
@@ -282,13 +294,14 @@ impl Node {
         Ok(effects)
     }
 
-    /// Carries out what follows from the inputs so far.
+    /// Collects and executes the core's output, until it issues no write or a write stays in
+    /// flight.
     fn flush(&mut self, handling: Handling, chains: &mut Chains, effects: &mut Effects) -> Check {
-        self.holds = false;
+        self.needs_flush = false;
         loop {
             let output = self.raft.output();
             for wanted in output.chunks {
-                if let Some((meta, chain)) = &self.image
+                if let Some((meta, chain)) = &self.snapshot_data
                     && meta.last == wanted.last
                 {
                     let data = Bytes::copy_from_slice(&chain.to_le_bytes());
@@ -297,10 +310,10 @@ impl Node {
             }
             let sent: Vec<_> = self.raft.take_messages().collect();
             for (to, message) in sent {
-                node_checks::promise(self, to, &message)?;
+                node_checks::check_send(self, to, &message)?;
                 effects.sent.push(Packet {
                     from: self.id(),
-                    life: self.config.incarnation,
+                    incarnation: self.config.incarnation,
                     to,
                     message,
                 });
@@ -309,73 +322,77 @@ impl Node {
             effects.events.extend(output.events);
             let Some(out) = output.write else { return Ok(()) };
             effects.wrote = true;
-            self.given = out.seq;
-            let image = if out.snapshot { self.image.clone() } else { None };
-            let index = |place| Index(out.first.0 + place as u64);
-            let chain = |place| self.chain_at(index(place)).expect("what is written is in the log");
-            let histories = (0..out.entries.len()).map(chain).collect();
-            self.disk.under_way.push_back(Write { out, image, histories });
-            if handling == Handling::SlowDisk || self.disk.under_way.len() > 1 {
+            self.submitted = out.seq;
+            let snapshot_data = if out.snapshot { self.snapshot_data.clone() } else { None };
+            let index = |position| Index(out.first.0 + position as u64);
+            let chain =
+                |position| self.chain_at(index(position)).expect("written entries are in the log");
+            let prefixes = (0..out.entries.len()).map(chain).collect();
+            self.disk.in_flight.push_back(Write { out, snapshot_data, prefixes });
+            if handling == Handling::SlowDisk || self.disk.in_flight.len() > 1 {
                 return Ok(());
             }
             if let Some(seq) = self.disk.sync()? {
                 self.raft.persisted(self.now, seq);
-                self.follow_log(chains);
+                self.update_history(chains);
             }
         }
     }
 
     fn restart(&mut self, chains: &mut Chains) -> Check {
-        self.image = self.disk.snapshot.clone();
+        self.snapshot_data = self.disk.snapshot.clone();
         self.starts += 1;
         self.config.seed = seed(self.id(), self.starts);
-        let meta = self.image.as_ref().map(|(meta, _)| meta.clone());
+        let meta = self.snapshot_data.as_ref().map(|(meta, _)| meta.clone());
         let Disk { hard_state, commit, .. } = self.disk;
         let durable = Durable { hard_state, snapshot: meta, entries: self.disk.read()?, commit };
         self.raft = Raft::restore(self.config.clone(), durable, self.now);
         self.raft.loaded();
-        self.given = WriteSeq(0);
-        self.holds = false;
-        self.follow_log(chains);
+        self.submitted = WriteSeq(0);
+        self.needs_flush = false;
+        self.update_history(chains);
         Ok(())
     }
 
-    /// What a replica does with a leader's snapshot, which here comes in one chunk.
+    /// Installs a snapshot received from the leader, as a replica would. It always fits one chunk.
     fn install(&mut self) -> Check {
         let Some(Chunk { meta, data, .. }) = self.raft.take_received() else { return Ok(()) };
         let chain = data.as_ref().try_into().map(ChainId::from_le_bytes).map_err(|_| {
-            broken("Snapshots", format!("the snapshot up to {} came as {data:?}", meta.last))
+            violation(
+                "Snapshots",
+                format!("the snapshot up to {} has invalid data {data:?}", meta.last),
+            )
         })?;
         self.raft.install(self.now, meta.clone());
-        self.image = Some((meta, chain));
+        self.snapshot_data = Some((meta, chain));
         Ok(())
     }
 
-    /// Looks at the log again.
-    fn follow_log(&mut self, chains: &mut Chains) {
+    /// Recomputes `history` from the log.
+    fn update_history(&mut self, chains: &mut Chains) {
         let log = self.raft.log();
         let base = log.base();
-        let from_image = self.image.as_ref().filter(|(meta, _)| meta.last == base);
-        let at_base = match from_image {
+        let from_snapshot = self.snapshot_data.as_ref().filter(|(meta, _)| meta.last == base);
+        let at_base = match from_snapshot {
             Some((_, chain)) => *chain,
             None => self.chain_at(base.index).unwrap_or_default(),
         };
-        let mut now = vec![at_base];
+        let mut ids = vec![at_base];
         for index in base.index.next().0..=log.last_index().0 {
             let entry = log.entry(Index(index)).expect("a log has no gaps");
-            now.push(chains.after(now[now.len() - 1], entry));
+            ids.push(chains.after(ids[ids.len() - 1], entry));
         }
-        self.history = History { base: base.index, chains: now };
+        self.history = History { base: base.index, chains: ids };
     }
 }
 
-/// The first life of a node.
+/// A member with the node's first incarnation.
 fn member(id: NodeId) -> Member {
     Member { id, address: id.to_string(), incarnation: Incarnation(1) }
 }
 
-/// The core draws from this seed and its id. Here what it draws depends on neither, since nodes are to be alike,
-/// but on how often it was started, since what it draws then must be new.
+/// The core mixes the node id into its seed. This cancels the id out, so that nodes stay symmetric,
+/// and mixes in the restart count, so that a restarted node draws new numbers.
 fn seed(id: NodeId, starts: u64) -> u64 {
     id.0.rotate_left(32) ^ starts
 }

@@ -1,4 +1,5 @@
-//! What one node must do by itself: go forward, and promise nothing that its disk does not hold.
+//! Checks that involve a single node: monotonicity, durability before sending, and the rules for
+//! membership changes.
 
 use crate::chain::ChainId;
 use crate::cluster::NODES_MAX;
@@ -8,44 +9,50 @@ use raft_core::raft::log::Log;
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::{AppendResult, Body, Message};
 
-/// A property that does not hold, and the facts.
+/// A violated property and its evidence.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Broken {
+pub(crate) struct Violation {
     pub(crate) property: &'static str,
     pub(crate) facts: String,
 }
 
-pub(crate) type Check<T = ()> = Result<T, Broken>;
+pub(crate) type Check<T = ()> = Result<T, Violation>;
 
-pub(crate) fn broken(property: &'static str, facts: String) -> Broken {
-    Broken { property, facts }
+pub(crate) fn violation(property: &'static str, facts: String) -> Violation {
+    Violation { property, facts }
 }
 
-/// Checks one condition.
+/// Fails with `property` unless `holds`.
 pub(crate) fn ensure(holds: bool, property: &'static str, facts: impl FnOnce() -> String) -> Check {
-    if holds { Ok(()) } else { Err(broken(property, facts())) }
+    if holds { Ok(()) } else { Err(violation(property, facts())) }
 }
 
-/// A message leaves: what it says must be on its sender's disk.
-pub(crate) fn promise(node: &Node, to: NodeId, Message { term, body, .. }: &Message) -> Check {
+/// Checks that the term, vote or entries that an outgoing message reports are on the sender's disk.
+pub(crate) fn check_send(node: &Node, to: NodeId, Message { term, body, .. }: &Message) -> Check {
     let (id, durable) = (node.id(), node.disk.hard_state);
     ensure(*term <= durable.term, "Send preconditions", || {
-        format!("node {id} speaks in term {term}, its disk knows term {}", durable.term)
+        format!(
+            "node {id} sends a message in term {term}, but its disk holds term {}",
+            durable.term
+        )
     })?;
-    let has_voted = |campaign, candidate| {
-        let voted = durable.term > campaign || durable.vote == Some(candidate);
+    let has_voted = |election_term, candidate| {
+        let voted = durable.term > election_term || durable.vote == Some(candidate);
         ensure(voted, "Send preconditions", || {
             format!(
-                "node {id} votes for node {candidate} in term {campaign}, its disk says {durable:?}"
+                "node {id} votes for node {candidate} in term {election_term}, but its disk holds \
+                 {durable:?}"
             )
         })
     };
     match body {
-        Body::RequestVote { campaign, pre_vote: false, .. } => has_voted(*campaign, id),
-        Body::RequestVoteReply { campaign, pre_vote: false, refused: None, .. } => {
-            has_voted(*campaign, to)
+        Body::RequestVote { campaign: election_term, pre_vote: false, .. } => {
+            has_voted(*election_term, id)
         }
-        // One that was held over a change of term speaks of a log that has gone since.
+        Body::RequestVoteReply {
+            campaign: election_term, pre_vote: false, refused: None, ..
+        } => has_voted(*election_term, to),
+        // Skip a reply that was delayed across a term change: it refers to a log that may be gone.
         Body::AppendEntriesReply {
             result: AppendResult::Matched { match_index } | AppendResult::Full { match_index },
             ..
@@ -58,14 +65,14 @@ pub(crate) fn promise(node: &Node, to: NodeId, Message { term, body, .. }: &Mess
     }
 }
 
-/// Whether a node's disk has the log up to `index` as the node has it.
+/// Whether the node's disk matches its in-memory log up to `index`.
 fn on_disk(node: &Node, index: Index) -> bool {
     index < node.raft.log().base().index
         || node.chain_at(index).is_some_and(|chain| node.disk.holds(index, chain))
 }
 
-/// A node before it takes an input.
-pub(crate) struct Facts {
+/// A node's state before an input.
+pub(crate) struct PriorState {
     term: Term,
     vote: Option<NodeId>,
     leads: bool,
@@ -74,7 +81,7 @@ pub(crate) struct Facts {
     snapshot: EntryId,
 }
 
-impl Facts {
+impl PriorState {
     pub(crate) fn of(node: &Node) -> Self {
         let raft = &node.raft;
         let (commit, last) = (raft.commit_index(), raft.log().last_index());
@@ -88,7 +95,7 @@ impl Facts {
         }
     }
 
-    /// After an input.
+    /// Checks the transition from this state to `node`.
     pub(crate) fn check(&self, node: &Node) -> Check {
         let (id, raft) = (node.id(), &node.raft);
         let (term, vote, commit) = (raft.term(), raft.vote(), raft.commit_index());
@@ -104,34 +111,36 @@ impl Facts {
         ensure(forward, "Monotonicity", || {
             let (before, snapshot_before) = (self.commit.0, self.snapshot);
             format!(
-                "node {id} goes back: commit {before} to {commit}, snapshot {snapshot_before} to {snapshot}"
+                "indexes of node {id} decrease: commit {before} to {commit}, snapshot \
+                 {snapshot_before} to {snapshot}"
             )
         })?;
         let (base, last) = (raft.log().base().index, raft.log().last_index());
         let in_order = base <= snapshot.index && snapshot.index <= commit && commit <= last;
         ensure(in_order, "Monotonicity", || {
             format!(
-                "node {id} is out of order: log from {base}, snapshot {snapshot}, commit {commit}, last {last}"
+                "indexes of node {id} are out of order: log base {base}, snapshot {snapshot}, \
+                 commit {commit}, last {last}"
             )
         })?;
-        // What it had committed is still there, or compacted away.
+        // An entry is kept if it is unchanged or has been compacted.
         let kept = |(index, chain)| index < base || node.chain_at(index) == chain;
         ensure(kept(self.commit), "State Machine Safety", || {
             format!("node {id} removes entry {}, which it had committed", self.commit.0)
         })?;
-        let led_on = self.leads && node.leads() && term == self.term;
-        ensure(!led_on || kept(self.last), "Leader Append-Only", || {
+        let still_leader = self.leads && node.leads() && term == self.term;
+        ensure(!still_leader || kept(self.last), "Leader Append-Only", || {
             format!("leader {id} of term {term} changes its log before entry {}", self.last.0)
         })?;
         check_changes(node)?;
         let durable = raft.log().durable();
         ensure(on_disk(node, durable), "Durability", || {
-            format!("node {id} takes entry {durable} to be durable, which is not on its disk")
+            format!("node {id} considers entry {durable} durable, but it is not on its disk")
         })
     }
 
-    /// After a crash: nothing it said in public may be forgotten. That its disk held it was checked when
-    /// it was said, so what is left is that it reads what the disk holds.
+    /// Checks that a restarted node recovers the term and vote on its disk. [`check_send`] has
+    /// already ensured that the disk holds everything that the node told others.
     pub(crate) fn check_restart(&self, node: &Node) -> Check {
         let (id, raft) = (node.id(), &node.raft);
         let same =
@@ -142,7 +151,7 @@ impl Facts {
     }
 }
 
-/// One change of the members at a time, and such that no two majorities can miss each other (§6).
+/// Checks that membership changes happen one at a time and that consecutive quorums overlap (§6).
 fn check_changes(node: &Node) -> Check {
     let (id, raft) = (node.id(), &node.raft);
     let (log, commit) = (raft.log(), raft.commit_index());
@@ -152,37 +161,39 @@ fn check_changes(node: &Node) -> Check {
         let Some(next) = log.configuration_at(Index(index)) else { continue };
         pending += u32::from(index > commit.0);
         if let Some(before) = last {
-            // Were there a quorum of one among those who are no quorum of the other, both could decide.
-            let apart = (0u32..2 << NODES_MAX).any(|set| {
+            // Look for a set that is a quorum of one configuration, while its complement is a
+            // quorum of the other.
+            let are_disjoint = (0u32..2 << NODES_MAX).any(|set| {
                 let in_set = |voter: NodeId| set & 1 << voter.0 != 0;
                 is_quorum(before, in_set) && is_quorum(next, |voter| !in_set(voter))
             });
-            ensure(!apart, "Configurations", || {
-                format!("node {id}: majorities of {before} and of {next} can miss each other")
+            ensure(!are_disjoint, "Configurations", || {
+                format!("in the log of node {id}, {before} and {next} have disjoint quorums")
             })?;
         }
         last = Some(next);
     }
-    // Two leaders could else each change the members with a majority of their own (erratum to thesis §4.1).
+    // A leader must commit in its own term first. Otherwise two leaders could each make a change
+    // with disjoint quorums (erratum to thesis §4.1).
     let newest = last.filter(|_| pending > 0 && node.leads());
     let is_own = newest.is_some() && newest_change_of(log) == Some(raft.term());
     ensure(!is_own || log.term_at(commit) == Some(raft.term()), "Configurations", || {
-        format!("leader {id} changes the members before it has committed an entry of its term")
+        format!("leader {id} changes the membership before committing an entry of its term")
     })?;
     ensure(pending <= 1 || !node.leads(), "Configurations", || {
-        format!("leader {id} has {pending} changes of the members that are not committed")
+        format!("leader {id} has {pending} uncommitted membership changes")
     })
 }
 
-/// The term of the newest entry that changes the members.
+/// The term of the latest configuration entry.
 fn newest_change_of(log: &Log) -> Option<Term> {
     let mut indexes = (log.base().index.0 + 1..=log.last_index().0).rev().map(Index);
     let newest = indexes.find(|index| log.configuration_at(*index).is_some())?;
     log.term_at(newest)
 }
 
-/// A majority of the voters and, if there are any, of the outgoing ones. Counted here once more, since the
-/// core's own count is on trial.
+/// Whether the nodes that satisfy `has` are a majority of the voters and of any outgoing voters.
+/// Reimplemented here because the core's own quorum code is under test.
 pub(crate) fn is_quorum(configuration: &Configuration, has: impl Fn(NodeId) -> bool) -> bool {
     [&configuration.voters, &configuration.outgoing].into_iter().all(|voters| {
         voters.is_empty() || 2 * voters.iter().filter(|voter| has(**voter)).count() > voters.len()

@@ -1,77 +1,76 @@
-//! Breadth-first search: the first violation found is one with the fewest steps.
+//! The breadth-first search. The first violation it finds has a shortest counterexample.
 
-use crate::bounds::{Bounds, KINDS, Scarce, Start};
-use crate::node_checks::{Broken, Check};
+use crate::bounds::{BUDGET_KINDS, Bounds, Budget, Start};
 use crate::cluster::Cluster;
-use crate::fingerprint::Naming;
+use crate::counterexample;
+use crate::fingerprint::Permutation;
 use crate::node::Input;
+use crate::node_checks::{Check, Violation};
 use crate::space::Space;
 use crate::steps::Step;
-use crate::counterexample;
 use raft_core::id::NodeId;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-/// When to stop though not everything was seen.
+/// The state count and the time at which an incomplete search stops.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limit {
     pub(crate) states: usize,
     pub(crate) until: Instant,
 }
 
-/// What was seen.
+/// The result of a search.
 #[derive(Debug, Default)]
 pub(crate) struct Report {
-    /// States that differ in more than the names of nodes.
+    /// The number of states, up to permutations of node ids.
     pub(crate) states: usize,
-    /// States that differ in names, too.
-    pub(crate) named: u64,
+    /// The number of states without symmetry reduction.
+    pub(crate) unreduced_states: u64,
     pub(crate) transitions: u64,
-    /// Steps from the start within which every state was seen.
+    /// The number of steps from the start within which every state was visited.
     pub(crate) depth: usize,
-    /// Every state within the bounds was seen.
-    pub(crate) is_whole: bool,
+    /// Whether every state within the bounds was visited.
+    pub(crate) is_complete: bool,
     pub(crate) time: Duration,
-    /// States of single nodes.
+    /// The number of distinct single-node states.
     pub(crate) nodes: usize,
-    /// Inputs that the real core was given.
+    /// The number of inputs that the real core executed.
     pub(crate) moves: usize,
-    /// The property that does not hold, and how to get there.
-    pub(crate) violation: Option<(Broken, Vec<String>)>,
+    /// The violated property and its counterexample, as lines of text.
+    pub(crate) violation: Option<(Violation, Vec<String>)>,
 }
 
-/// More heartbeats than it takes until a new node has caught up.
+/// An upper bound on the heartbeats that a new node needs to catch up.
 const HEARTBEATS_TO_JOINT_MAX: usize = 4;
 
-/// How often a search in progress says how far it is.
-const TELL_INTERVAL: Duration = Duration::from_secs(10);
+/// The interval between progress reports.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Sees everything within the bounds, or what the limit leaves time and room for. States that only the
-/// exchanges of names in `namings` tell apart count as one.
+/// Visits every state within `bounds`, or until `limit` is reached. States that differ only by one
+/// of `permutations` count as one. Calls `on_progress` periodically.
 pub(crate) fn search(
     bounds: &Bounds,
     limit: Limit,
-    namings: Vec<Naming>,
-    tell: impl Fn(&Report),
+    permutations: Vec<Permutation>,
+    on_progress: impl Fn(&Report),
 ) -> Report {
-    let (begun, mut told) = (Instant::now(), Instant::now());
+    let (started, mut reported_at) = (Instant::now(), Instant::now());
     let mut report = Report::default();
-    let mut space = Space::new(namings);
+    let mut space = Space::new(permutations);
     let root = match start(&mut space, bounds) {
         Ok(root) => root,
-        Err(broken) => {
-            let story =
-                vec!["the plainest run, on the way to where this exploration starts".to_owned()];
-            return Report { violation: Some((broken, story)), ..report };
+        Err(violation) => {
+            let trace = vec!["in the fault-free run that leads to the initial state".to_owned()];
+            return Report { violation: Some((violation, trace)), ..report };
         }
     };
-    // From each state's form to the form of the one it was reached from.
+    // Maps each visited state's fingerprint to that of its predecessor.
     let mut seen: HashMap<u64, u64> = HashMap::new();
-    let root_form = root.form(&space, bounds);
-    seen.insert(root_form, root_form);
-    report.named = root.copies(&space, bounds);
+    let root_fingerprint = root.fingerprint(&space, bounds);
+    seen.insert(root_fingerprint, root_fingerprint);
+    report.unreduced_states = root.symmetric_states(&space, bounds);
     let (mut frontier, mut next) = (Vec::new(), Vec::new());
     root.pack(bounds, &mut frontier);
     let (mut steps, mut after) = (Vec::new(), Vec::new());
@@ -79,32 +78,32 @@ pub(crate) fn search(
         let mut words = frontier.as_slice();
         while !words.is_empty() {
             let cluster = Cluster::unpack(bounds, &mut words);
-            let form = cluster.form(&space, bounds);
+            let fingerprint = cluster.fingerprint(&space, bounds);
             cluster.steps(&space, bounds, &mut steps);
             for step in &steps {
-                if let Err(broken) = cluster.take(*step, &mut space, bounds, &mut after) {
-                    let way = way_to(form, &seen, root_form);
+                if let Err(violation) = cluster.successors(*step, &mut space, bounds, &mut after) {
+                    let path = path_to(fingerprint, &seen, root_fingerprint);
                     report.violation =
-                        Some((broken, counterexample::story(&root, &way, &mut space, bounds)));
+                        Some((violation, counterexample::trace(&root, &path, &mut space, bounds)));
                     break;
                 }
                 report.transitions += after.len() as u64;
                 for cluster in &after {
-                    if let Entry::Vacant(entry) = seen.entry(cluster.form(&space, bounds)) {
-                        entry.insert(form);
-                        report.named += cluster.copies(&space, bounds);
+                    if let Entry::Vacant(entry) = seen.entry(cluster.fingerprint(&space, bounds)) {
+                        entry.insert(fingerprint);
+                        report.unreduced_states += cluster.symmetric_states(&space, bounds);
                         cluster.pack(bounds, &mut next);
                     }
                 }
             }
-            (report.states, report.time) = (seen.len(), begun.elapsed());
+            (report.states, report.time) = (seen.len(), started.elapsed());
             (report.nodes, report.moves) = (space.nodes.len(), space.moves());
-            if told.elapsed() >= TELL_INTERVAL {
-                told = Instant::now();
-                tell(&report);
+            if reported_at.elapsed() >= PROGRESS_INTERVAL {
+                reported_at = Instant::now();
+                on_progress(&report);
             }
-            let is_enough = seen.len() >= limit.states || Instant::now() >= limit.until;
-            if report.violation.is_some() || is_enough {
+            let is_at_limit = seen.len() >= limit.states || Instant::now() >= limit.until;
+            if report.violation.is_some() || is_at_limit {
                 return report;
             }
         }
@@ -112,62 +111,62 @@ pub(crate) fn search(
         frontier.clear();
         std::mem::swap(&mut frontier, &mut next);
     }
-    report.is_whole = true;
+    report.is_complete = true;
     report
 }
 
-/// The forms on the way from the start to `form`, that one included.
-fn way_to(form: u64, seen: &HashMap<u64, u64>, root: u64) -> Vec<u64> {
-    let mut way = vec![form];
-    while way[way.len() - 1] != root {
-        way.push(seen[&way[way.len() - 1]]);
+/// The fingerprints on the path from `root` to `fingerprint`, both included.
+fn path_to(fingerprint: u64, seen: &HashMap<u64, u64>, root: u64) -> Vec<u64> {
+    let mut path = vec![fingerprint];
+    while path[path.len() - 1] != root {
+        path.push(seen[&path[path.len() - 1]]);
     }
-    way.reverse();
-    way
+    path.reverse();
+    path
 }
 
-/// Where the exploration starts.
+/// Builds the initial state by running a fault-free prefix.
 fn start(space: &mut Space, bounds: &Bounds) -> Check<Cluster> {
     let mut cluster = Cluster::new(space, bounds);
-    if bounds.start == Start::Nothing {
+    if bounds.start == Start::Empty {
         return Ok(cluster);
     }
-    let ample = Bounds { link: 8, terms: 1, ..bounds.clone() }.with(Scarce::Heartbeat, 15);
-    let ample =
-        ample.with(Scarce::Change, 1).with(Scarce::Tick, 15 * u8::from(bounds.has_leases()));
-    // Node 1 stands and is elected; then a heartbeat, so that the others learn of the commit.
+    let generous = Bounds { link: 8, terms: 1, ..bounds.clone() }.with(Budget::Heartbeat, 15);
+    let generous =
+        generous.with(Budget::Change, 1).with(Budget::Tick, 15 * u8::from(bounds.has_leases()));
+    // The first timeout elects node 1. The second sends a heartbeat with the commit index.
     for _ in 0..2 {
-        cluster.run(Input::Timeout, space, &ample)?;
+        cluster.run(Input::Timeout, space, &generous)?;
     }
-    assert!(space.node(cluster.nodes[0]).leads(), "after the plainest run node 1 leads");
+    assert!(space.node(cluster.nodes[0]).leads(), "node 1 wins a fault-free election");
     if bounds.start == Start::Joint {
         let (node, by) = (NodeId(3), NodeId(4));
-        cluster.run(Input::Replace { node, by }, space, &ample)?;
+        cluster.run(Input::Replace { node, by }, space, &generous)?;
         for _ in 0..HEARTBEATS_TO_JOINT_MAX {
-            cluster.run(Input::Timeout, space, &ample)?;
+            cluster.run(Input::Timeout, space, &generous)?;
         }
-        assert!(cluster.is_joint(space), "a new node catches up and takes part");
+        assert!(cluster.is_joint(space), "the new node catches up and becomes a voter");
     }
-    cluster.used = [0; KINDS];
+    cluster.used = [0; BUDGET_KINDS];
     Ok(cluster)
 }
 
 impl Cluster {
-    /// Node 1 takes the input, and all that is said arrives, in order, until nobody has more to say, or the
-    /// configuration is joint.
-    fn run(&mut self, input: Input, space: &mut Space, ample: &Bounds) -> Check {
-        let (mut step, mut after) = (Some(Step::prompt(0, input)), Vec::new());
+    /// Gives node 1 the input, then delivers messages until none is in flight or the configuration
+    /// is joint.
+    fn run(&mut self, input: Input, space: &mut Space, generous: &Bounds) -> Check {
+        let (mut step, mut after) = (Some(Step::immediate(0, input)), Vec::new());
         while let Some(next) = step.filter(|_| !self.is_joint(space)) {
-            self.take(next, space, ample, &mut after)?;
+            self.successors(next, space, generous, &mut after)?;
             match (after.pop(), next.input) {
                 (Some(next), _) => *self = next,
-                // It changes nothing: out of the way with it.
+                // The delivery changed nothing and left the message in flight, so drop it.
                 (None, Input::Deliver(packet)) => self.net.remove(packet),
                 (None, _) => {}
             }
             step = self.net.packets().first().map(|packet| {
                 let (_, to) = space.link_of(*packet);
-                Step::prompt(to.0 as usize - 1, Input::Deliver(*packet))
+                Step::immediate(to.0 as usize - 1, Input::Deliver(*packet))
             });
         }
         Ok(())
@@ -180,16 +179,17 @@ impl Cluster {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { states, named, transitions, depth, time, nodes, moves, .. } = self;
-        let extent = if self.is_whole {
-            "all there are".to_owned()
+        let Self { states, unreduced_states, transitions, depth, time, nodes, moves, .. } = self;
+        let extent = if self.is_complete {
+            "complete".to_owned()
         } else {
-            format!("all within {depth} steps, and some of those beyond")
+            format!("complete up to depth {depth}")
         };
         write!(
             f,
-            "{states} states ({extent}; {named} with names), {transitions} transitions, {depth} steps deep, \
-             {nodes} states of a node, {moves} inputs to the core, {:.1} s",
+            "{states} states ({extent}; {unreduced_states} without symmetry reduction), \
+             {transitions} transitions, depth {depth}, {nodes} node states, \
+             {moves} inputs to the core, {:.1} s",
             time.as_secs_f64()
         )
     }

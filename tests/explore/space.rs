@@ -1,109 +1,109 @@
-//! What was met so far, each thing once: nodes, messages, what was committed, and what each node makes of
-//! each input.
+//! Interning tables for node states, messages and commits, and a memo of node transitions.
 //!
-//! A node does the same in the same state with the same input, whatever the others do. So the real core is
-//! asked once for each pair of them, and from then on the answer is looked up. That is what makes tens of
-//! millions of states affordable.
+//! A node's reaction depends only on its own state and the input. The real core therefore runs once
+//! per combination, and later occurrences are lookups. This makes tens of millions of global states
+//! affordable.
 
 use crate::chain::{ChainId, Chains};
-use crate::node_checks::{Check, broken};
-use crate::fingerprint::{Naming, Origin, form, mix, pair};
+use crate::fingerprint::{Origin, Permutation, combine, fingerprint, mix};
 use crate::node::{Effects, Handling, Input, Node, Packet, PacketId};
+use crate::node_checks::{Check, violation};
 use raft_core::id::NodeId;
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 
-/// A node in one of its states.
+/// The id of an interned node state.
 pub(crate) type NodeState = u32;
 
-/// What was ever committed; zero is nothing.
-pub(crate) type TruthId = u32;
+/// The id of an interned commit. 0 is the empty committed log.
+pub(crate) type CommitId = u32;
 
-/// A committed entry, and those before it.
+/// A committed entry, linked to its predecessor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Truth {
-    pub(crate) before: TruthId,
+pub(crate) struct Commit {
+    pub(crate) before: CommitId,
     pub(crate) index: u8,
-    /// The history up to it.
+    /// The log prefix that it ends.
     pub(crate) chain: ChainId,
     /// The term of the leader that committed it.
-    pub(crate) by: u8,
+    pub(crate) in_term: u8,
 }
 
-/// What a node makes of an input.
+/// The result of giving one input to one node state.
 #[derive(Debug)]
 pub(crate) struct Move {
-    /// The node after it.
+    /// The resulting state.
     pub(crate) to: NodeState,
-    /// What it sends.
+    /// The messages sent.
     pub(crate) sent: Vec<PacketId>,
-    /// Reads that are answered, each with the index they see.
+    /// The confirmed reads, as `(token, read index)`.
     pub(crate) reads: Vec<(u8, u8)>,
-    /// Whether something was written to disk.
+    /// Whether the node issued a disk write.
     pub(crate) wrote: bool,
 }
 
-/// Things, each with a number and with its forms, one for each naming.
+/// An interning table. Gives each distinct item an id, and stores one fingerprint per permutation.
 #[derive(Debug)]
 pub(crate) struct Table<T> {
-    things: Vec<T>,
+    items: Vec<T>,
     known: HashMap<u64, u32>,
-    forms: Vec<u64>,
+    fingerprints: Vec<u64>,
 }
 
-/// All that was met.
+/// Everything encountered so far in one search.
 #[derive(Debug)]
 pub(crate) struct Space {
-    pub(crate) namings: Vec<Naming>,
+    pub(crate) permutations: Vec<Permutation>,
     pub(crate) chains: Chains,
     pub(crate) nodes: Table<Node>,
     pub(crate) packets: Table<Packet>,
-    pub(crate) truths: Table<Truth>,
+    pub(crate) commits: Table<Commit>,
     moves: HashMap<(NodeState, Input, Handling), Check<Rc<Move>>>,
 }
 
 impl<T> Table<T> {
     fn new() -> Self {
-        Self { things: Vec::new(), known: HashMap::new(), forms: Vec::new() }
+        Self { items: Vec::new(), known: HashMap::new(), fingerprints: Vec::new() }
     }
 
     pub(crate) fn get(&self, number: u32) -> &T {
-        &self.things[number as usize]
+        &self.items[number as usize]
     }
 
-    pub(crate) fn forms(&self, number: u32) -> &[u64] {
-        let width = self.forms.len() / self.things.len();
-        &self.forms[number as usize * width..][..width]
+    pub(crate) fn fingerprints(&self, number: u32) -> &[u64] {
+        let width = self.fingerprints.len() / self.items.len();
+        &self.fingerprints[number as usize * width..][..width]
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.things.len()
+        self.items.len()
     }
 
-    /// The number of `thing`, whose form under one naming is `of`.
-    fn add(&mut self, thing: T, namings: &[Naming], of: impl Fn(&T, usize) -> u64) -> u32 {
-        let number = self.things.len() as u32;
-        let known = *self.known.entry(of(&thing, 0)).or_insert(number);
+    /// Interns `item` and returns its id. `of` computes its fingerprint under the n-th permutation.
+    fn add(&mut self, item: T, permutations: &[Permutation], of: impl Fn(&T, usize) -> u64) -> u32 {
+        let number = self.items.len() as u32;
+        let known = *self.known.entry(of(&item, 0)).or_insert(number);
         if known == number {
-            self.forms.extend((0..namings.len()).map(|naming| mix(of(&thing, naming))));
-            self.things.push(thing);
+            self.fingerprints
+                .extend((0..permutations.len()).map(|permutation| mix(of(&item, permutation))));
+            self.items.push(item);
         }
         known
     }
 }
 
 impl Space {
-    pub(crate) fn new(namings: Vec<Naming>) -> Self {
+    pub(crate) fn new(permutations: Vec<Permutation>) -> Self {
         let mut space = Self {
-            chains: Chains::new(namings.clone()),
-            namings,
+            chains: Chains::new(permutations.clone()),
+            permutations,
             nodes: Table::new(),
             packets: Table::new(),
-            truths: Table::new(),
+            commits: Table::new(),
             moves: HashMap::new(),
         };
-        space.add_truth(Truth::default());
+        space.add_commit(Commit::default());
         space
     }
 
@@ -116,40 +116,43 @@ impl Space {
         (*from, *to)
     }
 
-    /// How many moves of single nodes were met.
+    /// The number of memoized moves.
     pub(crate) fn moves(&self) -> usize {
         self.moves.len()
     }
 
     pub(crate) fn add_node(&mut self, node: Node) -> NodeState {
-        let Self { nodes, namings, .. } = self;
-        let (text, origin) = node.show();
-        nodes.add(node, namings, |node, naming| {
-            let naming = &namings[naming];
-            pair(naming[node.id().0 as usize], form(&text, &origin, naming))
+        let Self { nodes, permutations, .. } = self;
+        let (text, origin) = node.debug_state();
+        nodes.add(node, permutations, |node, permutation| {
+            let permutation = &permutations[permutation];
+            combine(permutation[node.id().0 as usize], fingerprint(&text, &origin, permutation))
         })
     }
 
     fn add_packet(&mut self, packet: Packet) -> PacketId {
-        let Self { packets, namings, .. } = self;
+        let Self { packets, permutations, .. } = self;
         let text = format!("{packet:?}");
-        packets.add(packet, namings, |_, naming| form(&text, &Origin::default(), &namings[naming]))
-    }
-
-    pub(crate) fn add_truth(&mut self, truth: Truth) -> TruthId {
-        let Self { truths, namings, chains, .. } = self;
-        let before = match truth.before {
-            0 => vec![0; namings.len()],
-            before => truths.forms(before).to_vec(),
-        };
-        truths.add(truth, namings, |truth, naming| {
-            let entry = pair(chains.form(truth.chain, naming), u64::from(truth.by));
-            pair(before[naming], entry)
+        packets.add(packet, permutations, |_, permutation| {
+            fingerprint(&text, &Origin::default(), &permutations[permutation])
         })
     }
 
-    /// What the node makes of the input.
-    pub(crate) fn look_up(
+    pub(crate) fn add_commit(&mut self, commit: Commit) -> CommitId {
+        let Self { commits, permutations, chains, .. } = self;
+        let before = match commit.before {
+            0 => vec![0; permutations.len()],
+            before => commits.fingerprints(before).to_vec(),
+        };
+        commits.add(commit, permutations, |commit, permutation| {
+            let entry =
+                combine(chains.fingerprint(commit.chain, permutation), u64::from(commit.in_term));
+            combine(before[permutation], entry)
+        })
+    }
+
+    /// The move for this state and input, memoized.
+    pub(crate) fn lookup(
         &mut self,
         state: NodeState,
         input: Input,
@@ -158,7 +161,7 @@ impl Space {
         if let Some(known) = self.moves.get(&(state, input, handling)) {
             return known.clone();
         }
-        let made = self.play(state, input, handling).map(|(node, effects)| {
+        let outcome = self.execute(state, input, handling).map(|(node, effects)| {
             let read = |read: &raft_core::raft::reads::ConfirmedRead| {
                 (read.token as u8, read.index.0 as u8)
             };
@@ -169,12 +172,12 @@ impl Space {
                 sent: effects.sent.into_iter().map(|packet| self.add_packet(packet)).collect(),
             })
         });
-        self.moves.insert((state, input, handling), made.clone());
-        made
+        self.moves.insert((state, input, handling), outcome.clone());
+        outcome
     }
 
-    /// Lets the real core take the input. That the core stops is a violation, too.
-    pub(crate) fn play(
+    /// Runs the real core on the input. A panic is reported as a violation.
+    pub(crate) fn execute(
         &mut self,
         state: NodeState,
         input: Input,
@@ -183,13 +186,14 @@ impl Space {
         let mut node = self.node(state).clone();
         let Self { packets, chains, .. } = self;
         let packet = |id| packets.get(id);
-        let done = catch_unwind(AssertUnwindSafe(|| node.take(input, handling, packet, chains)));
+        let done = catch_unwind(AssertUnwindSafe(|| node.step(input, handling, packet, chains)));
         match done {
             Ok(done) => done.map(|effects| (node, effects)),
             Err(panic) => {
-                let said = panic.downcast_ref::<String>().map(String::as_str);
-                let said = said.or(panic.downcast_ref::<&str>().copied()).unwrap_or("a panic");
-                Err(broken("The core's own checks", said.to_owned()))
+                let message = panic.downcast_ref::<String>().map(String::as_str);
+                let message =
+                    message.or(panic.downcast_ref::<&str>().copied()).unwrap_or("a panic");
+                Err(violation("An assertion in the core", message.to_owned()))
             }
         }
     }

@@ -1,129 +1,147 @@
-//! What can happen next, within the bounds, and what it leads to.
+//! The transition relation: the steps that a state enables within the bounds, and their successors.
 
-use crate::bounds::{Bounds, Scarce};
-use crate::node_checks::Check;
+use crate::bounds::{Bounds, Budget};
 use crate::cluster::Cluster;
 use crate::node::{Handling, Input, PacketId};
+use crate::node_checks::Check;
 use crate::space::Space;
 use raft_core::id::{NodeId, Term};
 
-/// One thing that happens.
+/// One input to one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
-    /// To whom; the first node is 0.
-    pub(crate) place: usize,
+    /// The index of the node, which is its id minus 1.
+    pub(crate) node_index: usize,
     pub(crate) input: Input,
     pub(crate) handling: Handling,
-    /// The message is still under way.
-    pub(crate) doubled: bool,
+    /// Whether the delivered message also stays in flight.
+    pub(crate) duplicated: bool,
 }
 
 impl Step {
-    pub(crate) fn prompt(place: usize, input: Input) -> Self {
-        Self { place, input, handling: Handling::Prompt, doubled: false }
+    pub(crate) fn immediate(node_index: usize, input: Input) -> Self {
+        Self { node_index, input, handling: Handling::Immediate, duplicated: false }
     }
 }
 
 impl Cluster {
-    /// Everything that can happen next.
+    /// Fills `steps` with all steps that this state enables.
     pub(crate) fn steps(&self, space: &Space, bounds: &Bounds, steps: &mut Vec<Step>) {
         steps.clear();
-        for place in 0..usize::from(bounds.nodes) {
+        for node_index in 0..usize::from(bounds.nodes) {
             let first = steps.len();
-            self.inputs(place, space, bounds, |input| steps.push(Step::prompt(place, input)));
-            let is_idle = space.node(self.nodes[place]).disk.under_way.is_empty();
-            for prompt in first..steps.len() {
-                let step = steps[prompt];
-                // What is written behind a write under way is slow anyway.
-                if is_idle && self.has(Scarce::SlowWrite, bounds) {
+            self.inputs(node_index, space, bounds, |input| {
+                steps.push(Step::immediate(node_index, input))
+            });
+            let is_idle = space.node(self.nodes[node_index]).disk.in_flight.is_empty();
+            for i in first..steps.len() {
+                let step = steps[i];
+                // A write that queues behind another in flight is slow anyway.
+                if is_idle && self.has(Budget::SlowWrite, bounds) {
                     steps.push(Step { handling: Handling::SlowDisk, ..step });
                 }
-                if self.has(Scarce::Batch, bounds) {
+                if self.has(Budget::Batch, bounds) {
                     steps.push(Step { handling: Handling::Batched, ..step });
                 }
             }
-            if self.has(Scarce::Duplicate, bounds) {
+            if self.has(Budget::Duplicate, bounds) {
                 for once in first..steps.len() {
                     if matches!(steps[once].input, Input::Deliver(_)) {
-                        steps.push(Step { doubled: true, ..steps[once] });
+                        steps.push(Step { duplicated: true, ..steps[once] });
                     }
                 }
             }
-            self.faults(place, space, bounds, |input| steps.push(Step::prompt(place, input)));
+            self.faults(node_index, space, bounds, |input| {
+                steps.push(Step::immediate(node_index, input))
+            });
         }
     }
 
-    fn has(&self, kind: Scarce, bounds: &Bounds) -> bool {
-        self.used[kind as usize] < bounds.most(kind)
+    fn has(&self, kind: Budget, bounds: &Bounds) -> bool {
+        self.used[kind as usize] < bounds.limit(kind)
     }
 
-    fn inputs(&self, place: usize, space: &Space, bounds: &Bounds, mut give: impl FnMut(Input)) {
-        let node = space.node(self.nodes[place]);
+    fn inputs(
+        &self,
+        node_index: usize,
+        space: &Space,
+        bounds: &Bounds,
+        mut emit: impl FnMut(Input),
+    ) {
+        let node = space.node(self.nodes[node_index]);
         let (id, leads) = (node.id(), node.leads());
         let others = (1..=u64::from(bounds.nodes)).map(NodeId);
         let has = |kind| self.has(kind, bounds);
         for packet in self.net.packets() {
             if space.link_of(*packet).1 == id {
-                give(Input::Deliver(*packet));
+                emit(Input::Deliver(*packet));
             }
         }
-        if if leads {
-            has(Scarce::Heartbeat)
+        let may_time_out = if leads {
+            has(Budget::Heartbeat)
         } else {
             node.raft.term() < Term(u64::from(bounds.terms))
-        } {
-            give(Input::Timeout);
+        };
+        if may_time_out {
+            emit(Input::Timeout);
         }
-        if !node.disk.under_way.is_empty() {
-            give(Input::Synced);
+        if !node.disk.in_flight.is_empty() {
+            emit(Input::Synced);
         }
-        if leads && has(Scarce::Write) {
-            give(Input::Write(self.used[Scarce::Write as usize]));
+        if leads && has(Budget::Write) {
+            emit(Input::Write(self.used[Budget::Write as usize]));
         }
-        if node.raft.leader().is_some() && has(Scarce::Read) {
-            give(Input::Read(self.used[Scarce::Read as usize]));
+        if node.raft.leader().is_some() && has(Budget::Read) {
+            emit(Input::Read(self.used[Budget::Read as usize]));
         }
-        if node.raft.commit_index() > node.raft.snapshot_last().index && has(Scarce::Snapshot) {
-            give(Input::Snapshot);
+        if node.raft.commit_index() > node.raft.snapshot_last().index && has(Budget::Snapshot) {
+            emit(Input::Snapshot);
         }
-        if leads && has(Scarce::Change) {
-            others.clone().for_each(|other| give(Input::Change(other)));
+        if leads && has(Budget::Change) {
+            others.clone().for_each(|other| emit(Input::Change(other)));
             let configuration = node.raft.configuration();
             let is_new = |id: &NodeId| !configuration.members.contains_key(id);
             for by in others.clone().filter(is_new) {
                 configuration
                     .voters
                     .iter()
-                    .for_each(|node| give(Input::Replace { node: *node, by }));
+                    .for_each(|node| emit(Input::Replace { node: *node, by }));
             }
         }
-        if leads && has(Scarce::Transfer) {
-            others.filter(|other| *other != id).for_each(|other| give(Input::Transfer(other)));
+        if leads && has(Budget::Transfer) {
+            others.filter(|other| *other != id).for_each(|other| emit(Input::Transfer(other)));
         }
-        if has(Scarce::DiskFull) {
-            give(Input::DiskFull(!node.raft.disk_is_full()));
-        }
-    }
-
-    /// What happens to a node without its core being asked for more than it has already.
-    fn faults(&self, place: usize, space: &Space, bounds: &Bounds, mut give: impl FnMut(Input)) {
-        let node = space.node(self.nodes[place]);
-        if node.holds {
-            give(Input::Flush);
-        }
-        if node.until_deadline_us() > 0 && self.has(Scarce::LateWake, bounds) {
-            give(Input::LateWake);
-        }
-        if self.has(Scarce::Crash, bounds) {
-            (0..=node.disk.under_way.len() as u8).for_each(|kept| give(Input::Crash { kept }));
-        }
-        if self.has(Scarce::Wipe, bounds) {
-            give(Input::Wipe);
+        if has(Budget::DiskFull) {
+            emit(Input::DiskFull(!node.raft.disk_is_full()));
         }
     }
 
-    /// The states that a step leads to: none if nothing changes, several if messages can be lost.
-    pub(crate) fn take(
+    /// The enabled inputs that have no slow-disk or batched variant.
+    fn faults(
+        &self,
+        node_index: usize,
+        space: &Space,
+        bounds: &Bounds,
+        mut emit: impl FnMut(Input),
+    ) {
+        let node = space.node(self.nodes[node_index]);
+        if node.needs_flush {
+            emit(Input::Flush);
+        }
+        if node.until_deadline_us() > 0 && self.has(Budget::LateWake, bounds) {
+            emit(Input::LateWake);
+        }
+        if self.has(Budget::Crash, bounds) {
+            (0..=node.disk.in_flight.len() as u8).for_each(|kept| emit(Input::Crash { kept }));
+        }
+        if self.has(Budget::Wipe, bounds) {
+            emit(Input::Wipe);
+        }
+    }
+
+    /// Fills `after` with the successors of `step`: none if it changes nothing or exceeds the
+    /// bounds, several if a link overflows.
+    pub(crate) fn successors(
         &self,
         step: Step,
         space: &mut Space,
@@ -131,47 +149,48 @@ impl Cluster {
         after: &mut Vec<Self>,
     ) -> Check {
         after.clear();
-        let Step { place, input, handling, doubled } = step;
-        let before = self.nodes[place];
-        let made = space.look_up(before, input, handling)?;
-        // A message that changes nothing may as well stay under way: whatever can happen without it can
-        // happen with it, since it is lost when its link is full.
-        let stays = made.to == before && made.sent.is_empty() && made.reads.is_empty();
-        let is_prompt = handling == Handling::SlowDisk && !made.wrote;
-        let is_beyond = space.node(made.to).raft.term() > Term(u64::from(bounds.terms));
-        if stays || is_prompt || is_beyond {
+        let Step { node_index, input, handling, duplicated } = step;
+        let before = self.nodes[node_index];
+        let outcome = space.lookup(before, input, handling)?;
+        // A message that changes nothing can stay in flight. This hides no behaviour, because it
+        // can still be dropped when its link overflows.
+        let is_noop = outcome.to == before && outcome.sent.is_empty() && outcome.reads.is_empty();
+        let is_redundant = handling == Handling::SlowDisk && !outcome.wrote;
+        let exceeds_terms = space.node(outcome.to).raft.term() > Term(u64::from(bounds.terms));
+        if is_noop || is_redundant || exceeds_terms {
             return Ok(());
         }
         let mut next = *self;
-        let passes_us = space.node(before).until_deadline_us();
-        if bounds.has_leases() && input == Input::Timeout && passes_us > 0 {
-            if !self.has(Scarce::Tick, bounds) {
+        let elapsed_us = space.node(before).until_deadline_us();
+        if bounds.has_leases() && input == Input::Timeout && elapsed_us > 0 {
+            if !self.has(Budget::Tick, bounds) {
                 return Ok(());
             }
-            next.used[Scarce::Tick as usize] += 1;
-            for other in (0..usize::from(bounds.nodes)).filter(|other| *other != place) {
+            next.used[Budget::Tick as usize] += 1;
+            for other in (0..usize::from(bounds.nodes)).filter(|other| *other != node_index) {
                 let node = &mut next.nodes[other];
-                *node = space.look_up(*node, Input::Pass(passes_us), Handling::Prompt)?.to;
+                *node = space.lookup(*node, Input::Pass(elapsed_us), Handling::Immediate)?.to;
             }
         }
-        next.nodes[place] = made.to;
+        next.nodes[node_index] = outcome.to;
         let led = space.node(before).leads();
-        for kind in step.uses(led) {
+        for kind in step.budgets_used(led) {
             next.used[kind as usize] += 1;
         }
         match input {
-            Input::Deliver(packet) if !doubled => next.net.remove(packet),
+            Input::Deliver(packet) if !duplicated => next.net.remove(packet),
             Input::Read(token) => {
-                next.reads[usize::from(token)] = space.truths.get(self.truth).index + 1;
+                next.reads[usize::from(token)] = space.commits.get(self.last_commit).index + 1;
             }
             _ => {}
         }
-        next.judge(before, place, &made, space, bounds)?;
-        next.send(&made.sent, space, bounds, after);
+        next.check_move(before, node_index, &outcome, space, bounds)?;
+        next.send(&outcome.sent, space, bounds, after);
         Ok(())
     }
 
-    /// Where a link is full, every choice of what is lost.
+    /// Adds `sent` to the network. If a link overflows, branches on every choice of messages to
+    /// keep.
     fn send(mut self, sent: &[PacketId], space: &Space, bounds: &Bounds, after: &mut Vec<Self>) {
         let Some(first) = sent.first() else { return after.push(self) };
         let link = space.link_of(*first);
@@ -184,8 +203,8 @@ impl Cluster {
         let stay = on_link.len().min(bounds.link) as u32;
         for choice in (0u32..1 << on_link.len()).filter(|choice| choice.count_ones() == stay) {
             let mut next = self;
-            for (place, packet) in on_link.iter().enumerate() {
-                if choice & 1 << place != 0 {
+            for (bit, packet) in on_link.iter().enumerate() {
+                if choice & 1 << bit != 0 {
                     next.net.insert(*packet);
                 }
             }
@@ -195,27 +214,27 @@ impl Cluster {
 }
 
 impl Step {
-    /// What it uses up, if the node `led` before.
-    fn uses(&self, led: bool) -> impl Iterator<Item = Scarce> {
+    /// The budgets that this step consumes. `led` tells whether the node was leader before it.
+    fn budgets_used(&self, led: bool) -> impl Iterator<Item = Budget> {
         let for_input = match self.input {
             Input::Deliver(_) | Input::Synced | Input::Pass(_) | Input::Flush => None,
-            Input::Timeout => led.then_some(Scarce::Heartbeat),
-            Input::LateWake => Some(Scarce::LateWake),
-            Input::Crash { .. } => Some(Scarce::Crash),
-            Input::Write(_) => Some(Scarce::Write),
-            Input::Read(_) => Some(Scarce::Read),
-            Input::Snapshot => Some(Scarce::Snapshot),
-            Input::Change(_) | Input::Replace { .. } => Some(Scarce::Change),
-            Input::Transfer(_) => Some(Scarce::Transfer),
-            Input::DiskFull(_) => Some(Scarce::DiskFull),
-            Input::Wipe => Some(Scarce::Wipe),
+            Input::Timeout => led.then_some(Budget::Heartbeat),
+            Input::LateWake => Some(Budget::LateWake),
+            Input::Crash { .. } => Some(Budget::Crash),
+            Input::Write(_) => Some(Budget::Write),
+            Input::Read(_) => Some(Budget::Read),
+            Input::Snapshot => Some(Budget::Snapshot),
+            Input::Change(_) | Input::Replace { .. } => Some(Budget::Change),
+            Input::Transfer(_) => Some(Budget::Transfer),
+            Input::DiskFull(_) => Some(Budget::DiskFull),
+            Input::Wipe => Some(Budget::Wipe),
         };
         let for_handling = match self.handling {
-            Handling::Prompt => None,
-            Handling::SlowDisk => Some(Scarce::SlowWrite),
-            Handling::Batched => Some(Scarce::Batch),
+            Handling::Immediate => None,
+            Handling::SlowDisk => Some(Budget::SlowWrite),
+            Handling::Batched => Some(Budget::Batch),
         };
-        let for_double = self.doubled.then_some(Scarce::Duplicate);
-        [for_input, for_handling, for_double].into_iter().flatten()
+        let for_duplicate = self.duplicated.then_some(Budget::Duplicate);
+        [for_input, for_handling, for_duplicate].into_iter().flatten()
     }
 }

@@ -1,16 +1,16 @@
-//! The checker sees every lie it is told: each test tells it one, among truths. Here those about elections,
-//! logs and disks.
+//! Tests that the invariant checker detects violations. Each test shows it valid states and then
+//! one invalid state. This file covers elections, logs and disks.
 
 #[path = "checker/bounds.rs"]
 mod bounds;
 #[path = "checker/clients.rs"]
 mod clients;
-#[path = "checker/membership.rs"]
-mod membership;
 #[path = "checker/fixture.rs"]
 mod fixture;
+#[path = "checker/membership.rs"]
+mod membership;
 
-use crate::checker::fixture::{Node, World, broken, entry, set};
+use crate::checker::fixture::{Fixture, Node, entry, set, violated};
 use raft_core::config::Limits;
 use raft_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
 use raft_core::kv::command::{Command, Condition, Write as StoreWrite};
@@ -22,216 +22,223 @@ use raft_core::raft::progress::Progress;
 use raft_sim::checker::Property;
 
 #[test]
-fn no_two_leaders_in_one_term() {
-    let mut world = World::new();
-    world.leader(1, 5, &[1]).unwrap();
+fn two_leaders_in_one_term_are_detected() {
+    let mut cluster = Fixture::new();
+    cluster.elect(1, 5, &[1]).unwrap();
     assert_eq!(
-        broken(world.look(Node { leads: true, ..Node::new(2, 5, &[1]) })),
+        violated(cluster.show(Node { leads: true, ..Node::new(2, 5, &[1]) })),
         Property::ElectionSafety
     );
 }
 
 #[test]
-fn no_leader_without_the_votes_of_a_quorum() {
-    let mut world = World::new();
-    world.sync(1, 5, &[1]);
-    world.vote(2, 3, 5).unwrap();
+fn a_leader_without_a_quorum_of_votes_is_detected() {
+    let mut cluster = Fixture::new();
+    cluster.sync(1, 5, &[1]);
+    cluster.vote(2, 3, 5).unwrap();
     assert_eq!(
-        broken(world.look(Node { leads: true, ..Node::new(1, 5, &[1]) })),
+        violated(cluster.show(Node { leads: true, ..Node::new(1, 5, &[1]) })),
         Property::VoteRule
     );
 }
 
 #[test]
-fn a_leader_does_not_change_its_log() {
-    let mut world = World::new();
-    world.leader(1, 5, &[1, 5]).unwrap();
+fn a_leader_truncating_its_log_is_detected() {
+    let mut cluster = Fixture::new();
+    cluster.elect(1, 5, &[1, 5]).unwrap();
     assert_eq!(
-        broken(world.look(Node { leads: true, ..Node::new(1, 5, &[1]) })),
+        violated(cluster.show(Node { leads: true, ..Node::new(1, 5, &[1]) })),
         Property::LeaderAppendOnly
     );
 }
 
 #[test]
-fn one_index_and_term_is_one_entry() {
-    let mut world = World::new();
-    world.look(Node::new(1, 1, &[1, 1])).unwrap();
-    // Another entry 1, and so another log before the same entry 2.
+fn different_entries_with_equal_index_and_term_are_detected() {
+    let mut cluster = Fixture::new();
+    cluster.show(Node::new(1, 1, &[1, 1])).unwrap();
+    // Entry 1 differs, so the logs differ although entry 2 has the same index and term.
     let mut other = Node::new(2, 1, &[1, 1]);
     other.entries[0].payload = set("k", "other");
-    assert_eq!(broken(world.look(other)), Property::LogMatching);
+    assert_eq!(violated(cluster.show(other)), Property::LogMatching);
 }
 
 #[test]
-fn a_new_leader_has_all_that_was_committed_before() {
-    let mut world = World::new();
-    world.commit(1, 2, &[2, 2]).unwrap();
-    assert_eq!(broken(world.leader(3, 3, &[2])), Property::LeaderCompleteness);
+fn a_leader_missing_a_committed_entry_is_detected() {
+    let mut cluster = Fixture::new();
+    cluster.commit(1, 2, &[2, 2]).unwrap();
+    assert_eq!(violated(cluster.elect(3, 3, &[2])), Property::LeaderCompleteness);
 }
 
 #[test]
-fn no_leader_commits_an_old_entry_by_counting() {
-    let mut world = World::new();
-    assert_eq!(broken(world.commit(1, 4, &[2])), Property::CommitRule);
+fn committing_an_old_entry_by_counting_replicas_is_detected() {
+    let mut cluster = Fixture::new();
+    assert_eq!(violated(cluster.commit(1, 4, &[2])), Property::CommitRule);
 }
 
 #[test]
-fn no_two_entries_are_committed_at_one_index() {
-    let mut world = World::new();
-    world.commit(1, 2, &[2, 2]).unwrap();
+fn two_entries_committed_at_one_index_are_detected() {
+    let mut cluster = Fixture::new();
+    cluster.commit(1, 2, &[2, 2]).unwrap();
     let other = Node { commit: 1, ..Node::new(3, 3, &[1]) };
-    assert_eq!(broken(world.look(other)), Property::StateMachineSafety);
+    assert_eq!(violated(cluster.show(other)), Property::StateMachineSafety);
 }
 
 #[test]
-fn no_state_but_that_of_the_log() {
-    let mut world = World::new();
-    // However far behind a node is.
-    world.commit(1, 2, &[2; 100]).unwrap();
+fn a_diverging_store_is_detected() {
+    let mut cluster = Fixture::new();
+    // The check must also work for a node that lags far behind.
+    cluster.commit(1, 2, &[2; 100]).unwrap();
     let applied = Node { commit: 1, applied: 1, ..Node::new(2, 2, &[2]) };
-    world.look(applied.clone()).unwrap();
+    cluster.show(applied.clone()).unwrap();
     let mut store = Store::default();
     let write = StoreWrite::Set { key: "k".into(), value: "v".into(), condition: Condition::Any };
     let _ = store.apply(Index(1), &Command { session: None, write }, &Limits::default());
     let other = Node { id: 3, vote: 3, store, ..applied };
-    assert_eq!(broken(world.look(other)), Property::StateMachineSafety);
+    assert_eq!(violated(cluster.show(other)), Property::StateMachineSafety);
 }
 
 #[test]
-fn no_commit_without_a_quorum_of_disks() {
-    let mut world = World::new();
-    world.leader(1, 2, &[2]).unwrap();
+fn a_commit_that_is_not_durable_on_a_quorum_is_detected() {
+    let mut cluster = Fixture::new();
+    cluster.elect(1, 2, &[2]).unwrap();
     // One disk of three has the entry.
-    world.sync(1, 2, &[2]);
+    cluster.sync(1, 2, &[2]);
     let leader = Node { commit: 1, leads: true, ..Node::new(1, 2, &[2]) };
-    assert_eq!(broken(world.look(leader)), Property::DurableQuorum);
+    assert_eq!(violated(cluster.show(leader)), Property::DurableQuorum);
 }
 
 #[test]
-fn terms_do_not_fall() {
-    let mut world = World::new();
-    world.look(Node::new(1, 5, &[])).unwrap();
-    assert_eq!(broken(world.look(Node::new(1, 4, &[]))), Property::Monotonicity);
+fn a_decreasing_term_is_detected() {
+    let mut cluster = Fixture::new();
+    cluster.show(Node::new(1, 5, &[])).unwrap();
+    assert_eq!(violated(cluster.show(Node::new(1, 4, &[]))), Property::Monotonicity);
 }
 
 #[test]
-fn nothing_is_applied_that_is_not_committed() {
-    let mut world = World::new();
-    assert_eq!(broken(world.look(Node { applied: 1, ..Node::new(1, 5, &[5]) })), Property::Order);
+fn applying_an_uncommitted_entry_is_detected() {
+    let mut cluster = Fixture::new();
+    assert_eq!(
+        violated(cluster.show(Node { applied: 1, ..Node::new(1, 5, &[5]) })),
+        Property::Order
+    );
 }
 
 #[test]
-fn no_vote_is_given_before_it_is_on_disk() {
-    let mut world = World::new();
-    let (campaign, life) = (Term(3), Incarnation::UNKNOWN);
-    let vote = Body::RequestVoteReply { campaign, pre_vote: false, life, refused: None };
-    assert_eq!(broken(world.say(1, 3, vote.clone())), Property::DurablePromises);
-    world.sync(1, 3, &[]);
-    // The term is durable, the vote is another's.
-    assert_eq!(broken(world.say(1, 3, vote)), Property::DurablePromises);
+fn granting_a_vote_before_it_is_durable_is_detected() {
+    let mut cluster = Fixture::new();
+    let vote = Body::RequestVoteReply {
+        campaign: Term(3),
+        pre_vote: false,
+        life: Incarnation::UNKNOWN,
+        refused: None,
+    };
+    assert_eq!(violated(cluster.send(1, 3, vote.clone())), Property::DurablePromises);
+    cluster.sync(1, 3, &[]);
+    // Now the term is durable, but the durable vote is for another node.
+    assert_eq!(violated(cluster.send(1, 3, vote)), Property::DurablePromises);
 }
 
 #[test]
-fn no_entry_is_acknowledged_before_it_is_on_disk() {
-    let mut world = World::new();
-    world.sync(1, 3, &[3]);
+fn acknowledging_an_entry_before_it_is_durable_is_detected() {
+    let mut cluster = Fixture::new();
+    cluster.sync(1, 3, &[3]);
     let matched = |match_index| Body::AppendEntriesReply {
         stream: StreamId(1),
         round: Round(1),
         result: AppendResult::Matched { match_index: Index(match_index) },
     };
-    world.say(1, 3, matched(1)).unwrap();
-    assert_eq!(broken(world.say(1, 3, matched(2))), Property::DurablePromises);
+    cluster.send(1, 3, matched(1)).unwrap();
+    assert_eq!(violated(cluster.send(1, 3, matched(2))), Property::DurablePromises);
 }
 
 #[test]
-fn what_was_synced_comes_back() {
-    let mut world = World::new();
-    world.sync(1, 3, &[3, 3]);
+fn losing_a_synced_entry_in_a_restart_is_detected() {
+    let mut cluster = Fixture::new();
+    cluster.sync(1, 3, &[3, 3]);
     let found = |entries: &[u64]| Durable {
         hard_state: HardState { term: Term(3), vote: Some(NodeId(1)) },
         snapshot: None,
         entries: entries.iter().map(|term| entry(*term)).collect(),
         commit: Index(0),
     };
-    let started = world.checker.started(NodeId(1), &found(&[3]));
-    assert_eq!(broken(started.map(drop)), Property::Recovery);
+    let started = cluster.checker.started(NodeId(1), &found(&[3]));
+    assert_eq!(violated(started.map(drop)), Property::Recovery);
 }
 
 #[test]
-fn no_leader_believes_more_than_is_on_a_disk() {
-    let mut world = World::new();
-    world.leader(1, 2, &[2, 2]).unwrap();
-    world.sync(2, 2, &[2]);
+fn a_match_index_beyond_the_followers_disk_is_detected() {
+    let mut cluster = Fixture::new();
+    cluster.elect(1, 2, &[2, 2]).unwrap();
+    cluster.sync(2, 2, &[2]);
     let mut progress = Progress::new(StreamId(1), Incarnation::UNKNOWN, Index(2));
     progress.matched(Index(1), Round(1));
-    world.followers.insert(NodeId(2), progress.clone());
+    cluster.followers.insert(NodeId(2), progress.clone());
     let leader = Node { leads: true, ..Node::new(1, 2, &[2, 2]) };
-    world.look(leader.clone()).unwrap();
+    cluster.show(leader.clone()).unwrap();
     progress.matched(Index(2), Round(2));
-    world.followers.insert(NodeId(2), progress);
-    assert_eq!(broken(world.look(leader)), Property::HonestProgress);
+    cluster.followers.insert(NodeId(2), progress);
+    assert_eq!(violated(cluster.show(leader)), Property::HonestProgress);
 }
 
 #[test]
-fn indexes_do_not_fall() {
-    let mut world = World::new();
-    world.commit(1, 2, &[2, 2]).unwrap();
-    world.look(Node { commit: 2, applied: 2, ..Node::new(2, 2, &[2, 2]) }).unwrap();
-    for fallen in [(1, 1), (2, 1)] {
-        let (commit, applied) = fallen;
+fn a_decreasing_commit_or_applied_index_is_detected() {
+    let mut cluster = Fixture::new();
+    cluster.commit(1, 2, &[2, 2]).unwrap();
+    cluster.show(Node { commit: 2, applied: 2, ..Node::new(2, 2, &[2, 2]) }).unwrap();
+    for decreased in [(1, 1), (2, 1)] {
+        let (commit, applied) = decreased;
         let node = Node { commit, applied, ..Node::new(2, 2, &[2, 2]) };
-        assert_eq!(broken(world.look(node)), Property::Monotonicity, "{fallen:?}");
+        assert_eq!(violated(cluster.show(node)), Property::Monotonicity, "{decreased:?}");
     }
 }
 
 #[test]
-fn a_vote_is_not_taken_back() {
-    let mut world = World::new();
-    world.vote(2, 3, 5).unwrap();
+fn a_changed_vote_is_detected() {
+    let mut cluster = Fixture::new();
+    cluster.vote(2, 3, 5).unwrap();
     assert_eq!(
-        broken(world.look_as(Node { vote: 1, ..Node::new(2, 5, &[]) })),
+        violated(cluster.show_exactly(Node { vote: 1, ..Node::new(2, 5, &[]) })),
         Property::Monotonicity
     );
 }
 
 #[test]
-fn no_node_speaks_in_a_term_that_its_disk_does_not_know() {
-    let mut world = World::new();
-    world.sync(1, 3, &[]);
-    let ask = Body::ReadIndex { number: 1 };
-    world.say(1, 3, ask.clone()).unwrap();
-    assert_eq!(broken(world.say(1, 4, ask)), Property::DurablePromises);
+fn sending_in_a_term_that_is_not_durable_is_detected() {
+    let mut cluster = Fixture::new();
+    cluster.sync(1, 3, &[]);
+    let request = Body::ReadIndex { number: 1 };
+    cluster.send(1, 3, request.clone()).unwrap();
+    assert_eq!(violated(cluster.send(1, 4, request)), Property::DurablePromises);
 }
 
 #[test]
-fn no_candidate_asks_for_votes_before_its_own_is_on_disk() {
-    let mut world = World::new();
-    world.vote(1, 3, 5).unwrap();
+fn requesting_votes_before_the_own_vote_is_durable_is_detected() {
+    let mut cluster = Fixture::new();
+    cluster.vote(1, 3, 5).unwrap();
     let last = EntryId::default();
-    let ask = Body::RequestVote { campaign: Term(5), pre_vote: false, transfer: false, last };
-    // It is in the term, but its vote there is another's.
-    assert_eq!(broken(world.say(1, 5, ask)), Property::DurablePromises);
+    let request = Body::RequestVote { campaign: Term(5), pre_vote: false, transfer: false, last };
+    // The term is durable, but the durable vote is for another node.
+    assert_eq!(violated(cluster.send(1, 5, request)), Property::DurablePromises);
 }
 
 #[test]
-fn nothing_is_taken_to_be_durable_that_is_not() {
-    let mut world = World::new();
-    world.sync(1, 3, &[3]);
-    world.look(Node { durable: true, ..Node::new(1, 3, &[3]) }).unwrap();
+fn a_durable_index_beyond_the_disk_is_detected() {
+    let mut cluster = Fixture::new();
+    cluster.sync(1, 3, &[3]);
+    cluster.show(Node { durable: true, ..Node::new(1, 3, &[3]) }).unwrap();
     let more = Node { durable: true, ..Node::new(1, 3, &[3, 3]) };
-    assert_eq!(broken(world.look(more)), Property::DurablePromises);
+    assert_eq!(violated(cluster.show(more)), Property::DurablePromises);
 }
 
 #[test]
-fn no_leader_sends_a_follower_what_it_has() {
-    let mut world = World::new();
-    world.leader(1, 2, &[2]).unwrap();
-    world.sync(2, 2, &[2]);
+fn a_next_index_not_above_the_match_index_is_detected() {
+    let mut cluster = Fixture::new();
+    cluster.elect(1, 2, &[2]).unwrap();
+    cluster.sync(2, 2, &[2]);
     let mut progress = Progress::new(StreamId(1), Incarnation::UNKNOWN, Index(1));
     progress.matched(Index(1), Round(1));
     progress.next_index = Index(1);
-    world.followers.insert(NodeId(2), progress);
+    cluster.followers.insert(NodeId(2), progress);
     let leader = Node { leads: true, ..Node::new(1, 2, &[2]) };
-    assert_eq!(broken(world.look(leader)), Property::HonestProgress);
+    assert_eq!(violated(cluster.show(leader)), Property::HonestProgress);
 }

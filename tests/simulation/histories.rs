@@ -1,14 +1,15 @@
-//! Falsified histories: what both judges of linearizability must reject, and what both must accept.
+//! Tests of both linearizability checkers, the search and the certificate. They must accept real
+//! histories and reject mutated ones.
 
 use raft_sim::linearizability::certificate::{Effect, certify};
 use raft_sim::linearizability::{Call, Operation, Outcome, check};
 use raft_sim::{Options, Sim};
 
-/// Enough for each lie to find many places where it can be told.
+/// Enough histories for each mutation to apply in many places.
 const SEEDS: u64 = 60;
 
 #[test]
-fn both_judges_accept_what_happened() {
+fn both_checkers_accept_real_histories() {
     for (seed, history, effects) in histories() {
         assert_eq!(certify(&history, &effects).map(drop), Ok(()), "seed {seed}");
         assert_eq!(check(&history), Ok(()), "seed {seed}");
@@ -16,9 +17,9 @@ fn both_judges_accept_what_happened() {
 }
 
 #[test]
-fn two_reads_in_exchange_are_rejected() {
+fn swapped_read_results_are_rejected() {
     let is_read = |operation: &Operation| matches!(operation.result, Some(Outcome::Value { .. }));
-    told(|history, at| {
+    assert_rejected(|history, at| {
         let later = (at + 1..history.len()).find(|later| {
             let (one, other) = (&history[at], &history[*later]);
             is_read(one)
@@ -34,13 +35,14 @@ fn two_reads_in_exchange_are_rejected() {
 }
 
 #[test]
-fn a_write_that_nobody_made_is_rejected() {
-    told(|history, at| {
+fn a_read_of_a_missing_write_is_rejected() {
+    assert_rejected(|history, at| {
         let Some(Outcome::Written { revision, .. }) = history[at].result else { return None };
-        let is_seen = history.iter().any(
-            |other| matches!(&other.result, Some(Outcome::Value { revision: seen, .. }) if *seen == revision),
-        );
-        // If another asked for the same, it could have been that one's doing.
+        let is_seen = history.iter().any(|other| match &other.result {
+            Some(Outcome::Value { revision: seen, .. }) => *seen == revision,
+            _ => false,
+        });
+        // An identical request could explain the read too.
         let call = |operation: &Operation| (operation.key.clone(), operation.call.clone());
         let is_only = history.iter().filter(|other| call(other) == call(&history[at])).count() == 1;
         (is_seen && is_only).then(|| drop(history.remove(at)))
@@ -49,7 +51,7 @@ fn a_write_that_nobody_made_is_rejected() {
 
 #[test]
 fn a_stale_read_is_rejected() {
-    told(|history, at| {
+    assert_rejected(|history, at| {
         let Some(Outcome::Value { revision, .. }) = history[at].result else { return None };
         let (key, invoked) = (history[at].key.clone(), history[at].invoked);
         let older = history.iter().filter(|other| other.key == key).find_map(|other| {
@@ -63,8 +65,10 @@ fn a_stale_read_is_rejected() {
             }
         });
         let is_known = history.iter().any(|other| {
-            other.key == key && other.returned.is_some_and(|returned| returned < invoked)
-                && matches!(other.result, Some(Outcome::Written { revision: new, .. }) if new == revision)
+            let Some(Outcome::Written { revision: new, .. }) = other.result else { return false };
+            other.key == key
+                && new == revision
+                && other.returned.is_some_and(|returned| returned < invoked)
         });
         let (value, revision) = older.filter(|_| is_known)?;
         history[at].result = Some(Outcome::Value { value, revision });
@@ -74,11 +78,11 @@ fn a_stale_read_is_rejected() {
 
 #[test]
 fn a_lost_write_is_rejected() {
-    told(|history, at| {
+    assert_rejected(|history, at| {
         let Some(Outcome::Value { .. }) = history[at].result else { return None };
         let key = history[at].key.clone();
         let mut others = history.iter().filter(|other| other.key == key);
-        // Nothing was ever removed, and what was read had been acknowledged.
+        // Applies if the key is never deleted, and a write was acknowledged before the read.
         let kept = others.clone().all(|other| !matches!(other.call, Call::Delete { .. }));
         let known = others.any(|other| {
             other.returned.is_some_and(|returned| returned < history[at].invoked)
@@ -90,7 +94,7 @@ fn a_lost_write_is_rejected() {
 
 #[test]
 fn a_write_that_is_acknowledged_twice_is_rejected() {
-    told(|history, at| {
+    assert_rejected(|history, at| {
         let Some(Outcome::Written { .. }) = history[at].result else { return None };
         let again = history[at].clone();
         history.push(Operation { client: again.client + 1_000, ..again });
@@ -99,9 +103,9 @@ fn a_write_that_is_acknowledged_twice_is_rejected() {
 }
 
 #[test]
-fn a_wrong_word_about_what_was_there_before_is_rejected() {
-    told(|history, at| {
-        // With a write of unknown outcome in between, either word could be right for all a client knows.
+fn a_wrong_existed_flag_is_rejected() {
+    assert_rejected(|history, at| {
+        // A write of unknown outcome could make either value of the flag valid.
         let (key, all_known) = (&history[at].key, |other: &Operation| other.result.is_some());
         if !history.iter().filter(|other| other.key == *key).all(all_known) {
             return None;
@@ -113,14 +117,14 @@ fn a_wrong_word_about_what_was_there_before_is_rejected() {
 }
 
 #[test]
-fn a_write_that_nobody_asked_for_is_rejected_by_the_log() {
-    // The search cannot see this one: no client did.
+fn an_unrequested_write_is_rejected_by_the_certificate() {
+    // The search cannot detect this: the write appears only in the log, not in the history.
     for (seed, history, mut effects) in histories() {
         let Some(last) = effects.last() else { continue };
-        let asks =
+        let is_identical =
             |o: &Operation| o.returned.is_none() && (&o.key, &o.call) == (&last.key, &last.call);
-        if history.iter().any(asks) {
-            // Of unknown outcome: it could have been that one.
+        if history.iter().any(is_identical) {
+            // An identical write of unknown outcome would explain the extra entry.
             continue;
         }
         let again = Effect { index: last.index.next(), existed: true, ..last.clone() };
@@ -129,7 +133,7 @@ fn a_write_that_nobody_asked_for_is_rejected_by_the_log() {
     }
 }
 
-/// What clients did in some runs, with what the log says.
+/// The seed, client history and committed writes of each run.
 fn histories() -> impl Iterator<Item = (u64, Vec<Operation>, Vec<Effect>)> {
     (0..SEEDS).map(|seed| {
         let mut sim = Sim::new(Options::swarm(seed));
@@ -138,20 +142,21 @@ fn histories() -> impl Iterator<Item = (u64, Vec<Operation>, Vec<Effect>)> {
     })
 }
 
-/// Tells `lie` wherever it can be told, a few times in each history; each time both judges must object.
-fn told(lie: impl Fn(&mut Vec<Operation>, usize) -> Option<()>) {
-    let mut lies = 0;
+/// Applies `mutate` at up to 4 positions of each history, and asserts that both checkers reject the
+/// result. `mutate` returns `None` at a position where it does not apply.
+fn assert_rejected(mutate: impl Fn(&mut Vec<Operation>, usize) -> Option<()>) {
+    let mut mutations = 0;
     for (seed, history, effects) in histories() {
-        let places = (0..history.len()).filter_map(|at| {
-            let mut falsified = history.clone();
-            lie(&mut falsified, at).map(|()| (at, falsified))
+        let positions = (0..history.len()).filter_map(|at| {
+            let mut mutated = history.clone();
+            mutate(&mut mutated, at).map(|()| (at, mutated))
         });
-        for (at, falsified) in places.step_by(5).take(4) {
+        for (at, mutated) in positions.step_by(5).take(4) {
             let operation = &history[at];
-            assert!(certify(&falsified, &effects).is_err(), "seed {seed}: {operation}");
-            assert!(check(&falsified).is_err(), "seed {seed}: {operation}");
-            lies += 1;
+            assert!(certify(&mutated, &effects).is_err(), "seed {seed}: {operation}");
+            assert!(check(&mutated).is_err(), "seed {seed}: {operation}");
+            mutations += 1;
         }
     }
-    assert!(lies > SEEDS / 2, "only {lies} lies were told");
+    assert!(mutations > SEEDS / 2, "only {mutations} mutations applied");
 }

@@ -116,9 +116,9 @@ impl Watch {
     }
 
     /// Observes the rejection of a membership change or a leadership transfer.
-    pub(crate) fn refused(&mut self, why: &Refusal) {
+    pub(crate) fn refused(&mut self, reason: &Refusal) {
         let s = &mut self.sometimes;
-        match why {
+        match reason {
             Refusal::InProgress => s.hit(Point::ChangeInProgress),
             Refusal::TermNotCommitted => s.hit(Point::ChangeTooEarly),
             Refusal::LosesQuorum { .. } => s.hit(Point::ChangeLosesQuorum),

@@ -28,9 +28,9 @@ impl Watch {
                     last_recipient = if entries.is_empty() { last_recipient } else { Some(*to) };
                 }
                 Body::AppendEntriesReply {
-                    result: AppendResult::Mismatch { refused, hint },
+                    result: AppendResult::Mismatch { refused: rejected, hint },
                     ..
-                } => on_conflict_hint(s, raft, *refused, *hint),
+                } => on_conflict_hint(s, raft, *rejected, *hint),
                 Body::ReadIndex { number } => {
                     let before = tracked.read_index_number.replace(*number);
                     s.hit_if(before == Some(*number), Point::ReadIndexRetried);
@@ -99,11 +99,12 @@ impl Watch {
                 s.hit_if(prev.index < raft.snapshot_last().index, Point::AppendBehindSnapshot);
                 s.hit_if(is_current && has_all(raft, *prev, entries), Point::AppendOfKnown);
             }
-            Body::AppendEntriesReply { result: AppendResult::Mismatch { refused, .. }, .. }
-                if is_current && is_probing(raft, from) =>
-            {
-                let before = tracked.rejections.insert(from, (raft.term(), *refused));
-                let twice = before.is_some_and(|(term, at)| term == raft.term() && *refused < at);
+            Body::AppendEntriesReply {
+                result: AppendResult::Mismatch { refused: rejected, .. },
+                ..
+            } if is_current && is_probing(raft, from) => {
+                let before = tracked.rejections.insert(from, (raft.term(), *rejected));
+                let twice = before.is_some_and(|(term, at)| term == raft.term() && *rejected < at);
                 s.hit_if(twice, Point::ProbedTwice);
             }
             Body::AppendEntriesReply { result: AppendResult::Full { .. }, .. } => {
@@ -142,11 +143,11 @@ fn is_probing(raft: &Raft, follower: NodeId) -> bool {
 }
 
 /// Observes a follower's conflict hint: the last entry at which the logs can still match.
-fn on_conflict_hint(s: &mut Sometimes, raft: &Raft, refused: Index, hint: EntryId) {
+fn on_conflict_hint(s: &mut Sometimes, raft: &Raft, rejected: Index, hint: EntryId) {
     let log = raft.log();
-    s.hit_if(refused > log.last_index(), Point::HintForShortLog);
+    s.hit_if(rejected > log.last_index(), Point::HintForShortLog);
     let skipped: Vec<_> =
-        (hint.index.next().0..=refused.0).filter_map(|index| log.term_at(Index(index))).collect();
+        (hint.index.next().0..=rejected.0).filter_map(|index| log.term_at(Index(index))).collect();
     s.hit_if(skipped.len() > 1, Point::HintSkippedEntries);
     s.hit_if(skipped.first() != skipped.last(), Point::HintSkippedTerms);
 }

@@ -1,6 +1,6 @@
-//! More than there may be.
+//! The checker detects exceeded limits.
 
-use crate::checker::fixture::{Node, World, broken, entry, set};
+use crate::checker::fixture::{Fixture, Node, entry, set, violated};
 use raft_core::bytes::Bytes;
 use raft_core::config::Limits;
 use raft_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
@@ -11,92 +11,92 @@ use raft_core::time::ClusterTime;
 use raft_sim::checker::Property;
 
 #[test]
-fn no_more_goes_into_a_message_than_the_limits_say() {
-    let mut world = World::new();
-    world.sync(1, 3, &[]);
+fn too_many_entries_in_a_message_are_detected() {
+    let mut cluster = Fixture::new();
+    cluster.sync(1, 3, &[]);
     let entries = vec![entry(3); Limits::default().append_entries_max + 1];
     let (stream, round) = (StreamId(1), Round(1));
     let (prev, commit) = (EntryId::default(), Index(0));
     let append = Body::AppendEntries { stream, round, prev, commit, entries };
-    assert_eq!(broken(world.say(1, 3, append)), Property::Bounds);
+    assert_eq!(violated(cluster.send(1, 3, append)), Property::Bounds);
 }
 
 #[test]
-fn no_more_bytes_go_into_a_message_than_the_limits_say() {
+fn too_many_bytes_in_a_message_are_detected() {
     let limits = Limits { append_bytes_max: 2 * entry(3).size(), ..Limits::default() };
-    let mut world = World::with(limits);
-    world.sync(1, 3, &[]);
+    let mut cluster = Fixture::with(limits);
+    cluster.sync(1, 3, &[]);
     let append = |entries| {
         let (stream, round) = (StreamId(1), Round(1));
         let (prev, commit) = (EntryId::default(), Index(0));
         Body::AppendEntries { stream, round, prev, commit, entries: vec![entry(3); entries] }
     };
-    world.say(1, 3, append(2)).unwrap();
-    assert_eq!(broken(world.say(1, 3, append(3))), Property::Bounds);
+    cluster.send(1, 3, append(2)).unwrap();
+    assert_eq!(violated(cluster.send(1, 3, append(3))), Property::Bounds);
 }
 
 #[test]
-fn no_more_is_under_way_to_a_follower_than_the_limits_say() {
+fn too_many_bytes_in_flight_to_a_follower_are_detected() {
     let limits = Limits { append_window_bytes_max: 2 * entry(2).size(), ..Limits::default() };
-    let mut world = World::with(limits);
-    world.leader(1, 2, &[2, 2, 2, 2]).unwrap();
-    world.sync(1, 2, &[2, 2, 2, 2]);
+    let mut cluster = Fixture::with(limits);
+    cluster.elect(1, 2, &[2, 2, 2, 2]).unwrap();
+    cluster.sync(1, 2, &[2, 2, 2, 2]);
     let mut progress = Progress::new(StreamId(1), Incarnation::UNKNOWN, Index(0));
     progress.mode = Mode::Replicate;
-    world.followers.insert(NodeId(2), progress);
+    cluster.followers.insert(NodeId(2), progress);
     let mut send = |before: u64| {
         let prev = EntryId { term: Term(2), index: Index(before) };
         let (stream, round, commit) = (StreamId(1), Round(1), Index(0));
         let append = Body::AppendEntries { stream, round, prev, commit, entries: vec![entry(2)] };
         let leader = Node { leads: true, ..Node::new(1, 2, &[2, 2, 2, 2]) };
-        world.says(leader, append)
+        cluster.send_from(leader, append)
     };
     send(2).unwrap();
-    assert_eq!(broken(send(3)), Property::Bounds);
+    assert_eq!(violated(send(3)), Property::Bounds);
 }
 
 #[test]
-fn no_more_is_accepted_ahead_of_the_commit_than_the_limits_say() {
+fn too_many_uncommitted_bytes_are_detected() {
     let command = || Entry { payload: set("k", "v"), ..entry(2) };
     let limits = Limits { uncommitted_bytes_max: command().size(), ..Limits::default() };
-    let mut world = World::with(limits);
-    world.leader(1, 2, &[]).unwrap();
+    let mut cluster = Fixture::with(limits);
+    cluster.elect(1, 2, &[]).unwrap();
     let leader = |commands: usize| Node {
         leads: true,
         entries: vec![command(); commands],
         ..Node::new(1, 2, &[])
     };
-    world.look(leader(2)).unwrap();
-    assert_eq!(broken(world.look(leader(3))), Property::Bounds);
+    cluster.show(leader(2)).unwrap();
+    assert_eq!(violated(cluster.show(leader(3))), Property::Bounds);
 }
 
 #[test]
-fn no_more_writes_are_under_way_to_the_disk_than_the_limits_say() {
-    let mut world = World::with(Limits { writes_max: 2, ..Limits::default() });
-    world.hand_to_disk(1).unwrap();
-    world.hand_to_disk(1).unwrap();
-    assert_eq!(broken(world.hand_to_disk(1)), Property::Bounds);
+fn too_many_disk_writes_in_flight_are_detected() {
+    let mut cluster = Fixture::with(Limits { writes_max: 2, ..Limits::default() });
+    cluster.submit_write(1).unwrap();
+    cluster.submit_write(1).unwrap();
+    assert_eq!(violated(cluster.submit_write(1)), Property::Bounds);
 }
 
 #[test]
-fn no_log_grows_for_ever_behind_a_snapshot() {
-    let mut world = World::with(Limits { snapshot_log_entries: 1, ..Limits::default() });
+fn a_log_that_is_never_compacted_is_detected() {
+    let mut cluster = Fixture::with(Limits { snapshot_log_entries: 1, ..Limits::default() });
     let log = [2; 6];
-    world.commit(1, 2, &log).unwrap();
+    cluster.commit(1, 2, &log).unwrap();
     let node = |snapshot, applied| Node {
         snapshot: EntryId { term: Term(2), index: Index(snapshot) },
         commit: 6,
         applied,
         ..Node::new(2, 2, &log)
     };
-    world.look(node(1, 4)).unwrap();
-    assert_eq!(broken(world.look(node(1, 5))), Property::Bounds);
+    cluster.show(node(1, 4)).unwrap();
+    assert_eq!(violated(cluster.show(node(1, 5))), Property::Bounds);
 }
 
 #[test]
-fn no_more_of_a_snapshot_goes_into_a_message_than_the_limits_say() {
-    let mut world = World::with(Limits { snapshot_chunk_bytes: 4, ..Limits::default() });
-    world.sync(1, 3, &[]);
+fn an_oversized_snapshot_chunk_is_detected() {
+    let mut cluster = Fixture::with(Limits { snapshot_chunk_bytes: 4, ..Limits::default() });
+    cluster.sync(1, 3, &[]);
     let chunk = |bytes: usize| Body::InstallSnapshot {
         stream: StreamId(1),
         round: Round(1),
@@ -109,6 +109,6 @@ fn no_more_of_a_snapshot_goes_into_a_message_than_the_limits_say() {
         data: Bytes::from(vec![0; bytes]),
         done: false,
     };
-    world.say(1, 3, chunk(4)).unwrap();
-    assert_eq!(broken(world.say(1, 3, chunk(5))), Property::Bounds);
+    cluster.send(1, 3, chunk(4)).unwrap();
+    assert_eq!(violated(cluster.send(1, 3, chunk(5))), Property::Bounds);
 }

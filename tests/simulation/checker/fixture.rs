@@ -1,4 +1,4 @@
-//! A cluster of three nodes as it is told to the checker: truths, among which a test puts its lie.
+//! A fake three-node cluster whose states a test builds by hand and shows to the checker.
 
 use raft_core::config::Limits;
 use raft_core::id::{EntryId, Incarnation, Index, NodeId, Term, WriteSeq};
@@ -17,8 +17,9 @@ use raft_sim::Sometimes;
 use raft_sim::checker::{Check, Checker, Property, View};
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(crate) fn broken(check: Check) -> Property {
-    check.expect_err("the checker believed a lie").property
+/// The property that `check` reports as violated. Panics if the check passed.
+pub(crate) fn violated(check: Check) -> Property {
+    check.expect_err("the checker missed a violation").property
 }
 
 pub(crate) fn entry(term: u64) -> Entry {
@@ -39,7 +40,7 @@ pub(crate) fn set(key: &'static str, value: &'static str) -> Payload {
     Payload::Command(postcard::to_allocvec(&Command { session: None, write }).unwrap().into())
 }
 
-/// What a test says of a node.
+/// The state of a fake node.
 #[derive(Clone)]
 pub(crate) struct Node {
     pub(crate) id: u64,
@@ -51,12 +52,12 @@ pub(crate) struct Node {
     pub(crate) applied: u64,
     pub(crate) store: Store,
     pub(crate) snapshot: EntryId,
-    /// It takes all of its log to be durable.
+    /// Whether the node considers its whole log durable. Otherwise it considers none of it durable.
     pub(crate) durable: bool,
 }
 
 impl Node {
-    /// A follower whose log has entries of these terms.
+    /// A follower that voted for itself, with no-op entries of the given `terms`.
     pub(crate) fn new(id: u64, term: u64, terms: &[u64]) -> Self {
         Self {
             id,
@@ -73,18 +74,18 @@ impl Node {
     }
 }
 
-/// Three nodes, as far as tests tell the checker of them.
-pub(crate) struct World {
+/// A checker and the fake cluster that it observes.
+pub(crate) struct Fixture {
     pub(crate) checker: Checker,
     pub(crate) configuration: Configuration,
     pub(crate) followers: BTreeMap<NodeId, Progress>,
     limits: Limits,
-    /// Every node as it was shown last.
+    /// The last state shown for each node.
     nodes: BTreeMap<u64, Node>,
     writes: u64,
 }
 
-impl World {
+impl Fixture {
     pub(crate) fn new() -> Self {
         Self::with(Limits::default())
     }
@@ -97,7 +98,7 @@ impl World {
         };
         let members: Vec<Member> = (1..=3).map(member).collect();
         let configuration = Configuration::founding(&members);
-        let mut world = Self {
+        let mut cluster = Self {
             checker: Checker::new(configuration.clone(), limits.clone()),
             limits,
             configuration,
@@ -105,73 +106,78 @@ impl World {
             nodes: (1..=3).map(|id| (id, Node::new(id, 0, &[]))).collect(),
             writes: 0,
         };
-        world.found();
-        world
+        cluster.bootstrap();
+        cluster
     }
 
-    /// Begins anew, with what the configuration has been made into meanwhile.
-    pub(crate) fn found(&mut self) {
+    /// Replaces the checker with a new one whose initial configuration is `self.configuration`.
+    pub(crate) fn bootstrap(&mut self) {
         self.checker = Checker::new(self.configuration.clone(), self.limits.clone());
         (1..=3).for_each(|id| self.checker.wiped(NodeId(id), Incarnation(id)));
     }
 
-    pub(crate) fn look(&mut self, node: Node) -> Check {
+    /// Shows the checker a step without output.
+    pub(crate) fn show(&mut self, node: Node) -> Check {
         self.step(node, &Effects::default())
     }
 
-    /// Node `id` gets the votes of all and leads `term` with a log of these terms.
-    pub(crate) fn leader(&mut self, id: u64, term: u64, terms: &[u64]) -> Check {
+    /// Elects node `id` unanimously as leader of `term`, with entries of the given `terms`.
+    pub(crate) fn elect(&mut self, id: u64, term: u64, terms: &[u64]) -> Check {
         for voter in (1..=3).filter(|voter| *voter != id) {
             self.vote(voter, id, term)?;
         }
         self.write(id, term, id, Vec::new());
-        self.look(Node { leads: true, ..Node::new(id, term, terms) })
+        self.show(Node { leads: true, ..Node::new(id, term, terms) })
     }
 
-    /// A node gives another its vote.
+    /// Makes `voter` persist and send a vote for `candidate`.
     pub(crate) fn vote(&mut self, voter: u64, candidate: u64, term: u64) -> Check {
-        self.vote_for_life(voter, candidate, Incarnation(candidate), term)
+        self.vote_for_incarnation(voter, candidate, Incarnation(candidate), term)
     }
 
-    /// The same, and names the life that asked.
-    pub(crate) fn vote_for_life(
+    /// Like [`Fixture::vote`], for a specific incarnation of the candidate.
+    pub(crate) fn vote_for_incarnation(
         &mut self,
         voter: u64,
         candidate: u64,
-        life: Incarnation,
+        incarnation: Incarnation,
         term: u64,
     ) -> Check {
         self.write(voter, term, candidate, Vec::new());
         let node = Node { term, vote: candidate, leads: false, ..self.nodes[&voter].clone() };
-        let campaign = Term(term);
-        let body = Body::RequestVoteReply { campaign, pre_vote: false, life, refused: None };
-        self.step(node, &sends(voter, candidate, term, body))
+        let body = Body::RequestVoteReply {
+            campaign: Term(term),
+            pre_vote: false,
+            life: incarnation,
+            refused: None,
+        };
+        self.step(node, &send_effects(voter, candidate, term, body))
     }
 
-    /// Every disk has the log, and node `id`, which leads, commits all of it.
+    /// Elects node `id`, writes entries of the given `terms` to every disk, and commits them all.
     pub(crate) fn commit(&mut self, id: u64, term: u64, terms: &[u64]) -> Check {
-        self.leader(id, term, terms)?;
+        self.elect(id, term, terms)?;
         for node in 1..=3 {
             let entries = terms.iter().map(|term| entry(*term)).collect();
             self.write(node, term, id, entries);
         }
         let commit = terms.len() as u64;
-        self.look(Node { leads: true, commit, ..Node::new(id, term, terms) })
+        self.show(Node { leads: true, commit, ..Node::new(id, term, terms) })
     }
 
-    /// The same with a log of these commands, all of term `term`.
-    pub(crate) fn commit_all(&mut self, id: u64, term: u64, log: &[Payload]) -> Check {
-        self.leader(id, term, &[])?;
+    /// Like [`Fixture::commit`], with entries of `term` that carry the payloads in `log`.
+    pub(crate) fn commit_payloads(&mut self, id: u64, term: u64, log: &[Payload]) -> Check {
+        self.elect(id, term, &[])?;
         let entry = |payload: &Payload| Entry { payload: payload.clone(), ..entry(term) };
         let entries: Vec<Entry> = log.iter().map(entry).collect();
         for node in 1..=3 {
             self.write(node, term, id, entries.clone());
         }
         let commit = entries.len() as u64;
-        self.look(Node { leads: true, commit, entries, ..Node::new(id, term, &[]) })
+        self.show(Node { leads: true, commit, entries, ..Node::new(id, term, &[]) })
     }
 
-    /// Node `id` writes term, its vote, for itself if it has none, and a whole log, and its disk syncs them.
+    /// Makes node `id` sync `term`, a log, and its vote in that term (for itself if it has none).
     pub(crate) fn sync(&mut self, id: u64, term: u64, terms: &[u64]) {
         let before = &self.nodes[&id];
         let vote = if before.term == term { before.vote } else { id };
@@ -190,33 +196,33 @@ impl World {
         self.checker.synced(NodeId(id), seq).unwrap();
     }
 
-    /// The same of a node whose vote is to be as the test says.
-    pub(crate) fn look_as(&mut self, node: Node) -> Check {
+    /// Like [`Fixture::show`], but lets the node's vote change within a term.
+    pub(crate) fn show_exactly(&mut self, node: Node) -> Check {
         let log = log(&node);
         let view = view(&node, &log, &self.configuration, &self.followers);
         self.checker.stepped(&view, &Effects::default(), &mut Sometimes::default())
     }
 
-    /// Node `id`, in `term`, sends this to node 2.
-    pub(crate) fn say(&mut self, id: u64, term: u64, body: Body) -> Check {
-        self.says(Node::new(id, term, &[]), body)
+    /// Makes node `id`, in `term` and with an empty log, send `body` to node 2.
+    pub(crate) fn send(&mut self, id: u64, term: u64, body: Body) -> Check {
+        self.send_from(Node::new(id, term, &[]), body)
     }
 
-    pub(crate) fn says(&mut self, node: Node, body: Body) -> Check {
-        let effects = sends(node.id, 2, node.term, body);
+    pub(crate) fn send_from(&mut self, node: Node, body: Body) -> Check {
+        let effects = send_effects(node.id, 2, node.term, body);
         self.step(node, &effects)
     }
 
-    /// Node `id` hands a write to its disk, which does not sync it.
-    pub(crate) fn hand_to_disk(&mut self, id: u64) -> Check {
+    /// Makes node `id` submit a disk write that is never synced.
+    pub(crate) fn submit_write(&mut self, id: u64) -> Check {
         self.writes += 1;
         let write = Write { seq: WriteSeq(self.writes), ..Write::default() };
         let effects = Effects { write: Some(write), ..Effects::default() };
         self.step(self.nodes[&id].clone(), &effects)
     }
 
-    /// A last look at a node and its disk.
-    pub(crate) fn whole(&mut self, node: Node, disk: &[u64]) -> Check {
+    /// Runs the final check on `node`, whose disk holds entries of the terms in `disk`.
+    pub(crate) fn check_final(&mut self, node: Node, disk: &[u64]) -> Check {
         let node = Node { vote: self.nodes[&node.id].vote, ..node };
         let hard_state = HardState { term: Term(node.term), vote: Some(NodeId(node.vote)) };
         let entries = disk.iter().map(|term| entry(*term)).collect();
@@ -226,6 +232,7 @@ impl World {
         self.checker.check_whole(&view, &found, &Store::default())
     }
 
+    /// Shows the checker a step. Within a term, the node keeps its previous vote.
     pub(crate) fn step(&mut self, mut node: Node, effects: &Effects) -> Check {
         let before = &self.nodes[&node.id];
         if before.term == node.term {
@@ -239,13 +246,13 @@ impl World {
     }
 }
 
-pub(crate) fn sends(from: u64, to: u64, term: u64, body: Body) -> Effects {
+pub(crate) fn send_effects(from: u64, to: u64, term: u64, body: Body) -> Effects {
     let body = PeerBody::Raft(Message { term: Term(term), founder: Incarnation::UNKNOWN, body });
     let (from, to, incarnation) = (NodeId(from), NodeId(to), Incarnation(from));
     Effects { send: vec![Envelope { from, incarnation, to, body }], ..Effects::default() }
 }
 
-/// Nothing in a log is durable as far as the node itself says, or all of it.
+/// Builds the node's log, either entirely durable or entirely unsynced.
 fn log(node: &Node) -> Log {
     if node.durable {
         return Log::restore(EntryId::default(), node.entries.clone());

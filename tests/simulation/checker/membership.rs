@@ -1,139 +1,139 @@
-//! Lies about who belongs to the cluster, and whose word counts.
+//! The checker detects unsafe membership changes, and quorums that count the wrong nodes.
 
-use crate::checker::fixture::{Node, World, broken, configuration, entry, voters};
+use crate::checker::fixture::{Fixture, Node, configuration, entry, violated, voters};
 use raft_core::id::{Incarnation, NodeId};
 use raft_core::raft::membership::{Configuration, Goal, Member};
 use raft_sim::checker::Property;
 
 #[test]
-fn a_node_acts_by_the_latest_configuration_in_its_log() {
-    let mut world = World::new();
+fn using_an_outdated_configuration_is_detected() {
+    let mut cluster = Fixture::new();
     let next = voters(&[1, 2, 3, 4]);
     let log = || vec![entry(5), configuration(5, &next)];
     let node = Node { entries: log(), ..Node::new(1, 5, &[]) };
-    assert_eq!(broken(world.look(node.clone())), Property::Membership);
-    let mut world = World::new();
-    world.configuration.clone_from(&next);
-    world.look(node).unwrap();
+    assert_eq!(violated(cluster.show(node.clone())), Property::Membership);
+    let mut cluster = Fixture::new();
+    cluster.configuration.clone_from(&next);
+    cluster.show(node).unwrap();
 }
 
 #[test]
-fn no_configuration_is_proposed_before_the_one_before_is_committed() {
-    let mut world = World::new();
+fn a_second_uncommitted_configuration_is_detected() {
+    let mut cluster = Fixture::new();
     let (next, after) = (voters(&[1, 2]), voters(&[1]));
-    world.commit(1, 5, &[5]).unwrap();
+    cluster.commit(1, 5, &[5]).unwrap();
     let mut leader = Node { leads: true, commit: 1, ..Node::new(1, 5, &[5]) };
     leader.entries.push(configuration(5, &next));
-    world.configuration = next;
-    world.look(leader.clone()).unwrap();
+    cluster.configuration = next;
+    cluster.show(leader.clone()).unwrap();
     leader.entries.push(configuration(5, &after));
-    world.configuration = after;
-    assert_eq!(broken(world.look(leader)), Property::Membership);
+    cluster.configuration = after;
+    assert_eq!(violated(cluster.show(leader)), Property::Membership);
 }
 
 #[test]
-fn no_configuration_is_proposed_by_a_leader_that_has_committed_nothing() {
-    let mut world = World::new();
+fn a_change_before_the_leaders_first_commit_is_detected() {
+    let mut cluster = Fixture::new();
     let next = voters(&[1, 2, 3, 4]);
-    world.leader(1, 5, &[5]).unwrap();
+    cluster.elect(1, 5, &[5]).unwrap();
     let mut leader = Node { leads: true, ..Node::new(1, 5, &[5]) };
     leader.entries.push(configuration(5, &next));
-    world.configuration = next;
-    assert_eq!(broken(world.look(leader)), Property::Membership);
+    cluster.configuration = next;
+    assert_eq!(violated(cluster.show(leader)), Property::Membership);
 }
 
 #[test]
-fn quorums_before_and_after_a_change_overlap() {
-    for (next, may) in
+fn a_change_without_overlapping_quorums_is_detected() {
+    for (next, is_valid) in
         [(voters(&[1, 2]), true), (voters(&[1, 4]), false), (voters(&[3, 4, 5]), false)]
     {
-        let mut world = World::new();
-        world.commit(1, 5, &[5]).unwrap();
+        let mut cluster = Fixture::new();
+        cluster.commit(1, 5, &[5]).unwrap();
         let mut leader = Node { leads: true, commit: 1, ..Node::new(1, 5, &[5]) };
         leader.entries.push(configuration(5, &next));
-        world.configuration.clone_from(&next);
-        let check = world.look(leader);
-        assert_eq!(check.is_ok(), may, "{next}");
-        assert!(may || broken(check) == Property::Membership);
+        cluster.configuration.clone_from(&next);
+        let check = cluster.show(leader);
+        assert_eq!(check.is_ok(), is_valid, "{next}");
+        assert!(is_valid || violated(check) == Property::Membership);
     }
 }
 
 #[test]
-fn no_node_gets_a_vote_before_it_has_caught_up() {
+fn promoting_a_lagging_learner_is_detected() {
     for has_caught_up in [false, true] {
-        let mut world = World::new();
-        let mut learns = voters(&[1, 2]);
-        learns.learners.insert(NodeId(3), Goal::Stay);
-        let entries = vec![configuration(5, &learns)];
-        world.leader(1, 5, &[]).unwrap();
-        world.configuration = learns;
+        let mut cluster = Fixture::new();
+        let mut with_learner = voters(&[1, 2]);
+        with_learner.learners.insert(NodeId(3), Goal::Stay);
+        let entries = vec![configuration(5, &with_learner)];
+        cluster.elect(1, 5, &[]).unwrap();
+        cluster.configuration = with_learner;
         for node in [1, 2, 3].into_iter().filter(|node| *node != 3 || has_caught_up) {
-            world.write(node, 5, 1, entries.clone());
+            cluster.write(node, 5, 1, entries.clone());
         }
         let mut leader = Node { leads: true, commit: 1, entries, ..Node::new(1, 5, &[]) };
-        world.look(leader.clone()).unwrap();
+        cluster.show(leader.clone()).unwrap();
         let next = voters(&[1, 2, 3]);
         leader.entries.push(configuration(5, &next));
-        world.configuration = next;
+        cluster.configuration = next;
         if has_caught_up {
-            world.look(leader).unwrap()
+            cluster.show(leader).unwrap()
         } else {
-            assert_eq!(broken(world.look(leader)), Property::Membership)
+            assert_eq!(violated(cluster.show(leader)), Property::Membership)
         }
     }
 }
 
 #[test]
-fn no_learner_helps_to_commit() {
-    let mut world = World::new();
-    world.configuration.voters.remove(&NodeId(3));
-    world.configuration.learners.insert(NodeId(3), Goal::Stay);
-    world.found();
-    world.leader(1, 2, &[2]).unwrap();
-    world.sync(1, 2, &[2]);
-    world.sync(3, 2, &[2]);
+fn a_learner_does_not_count_towards_a_commit() {
+    let mut cluster = Fixture::new();
+    cluster.configuration.voters.remove(&NodeId(3));
+    cluster.configuration.learners.insert(NodeId(3), Goal::Stay);
+    cluster.bootstrap();
+    cluster.elect(1, 2, &[2]).unwrap();
+    cluster.sync(1, 2, &[2]);
+    cluster.sync(3, 2, &[2]);
     let leader = Node { commit: 1, leads: true, ..Node::new(1, 2, &[2]) };
-    assert_eq!(broken(world.look(leader.clone())), Property::DurableQuorum);
-    world.sync(2, 2, &[2]);
-    world.look(leader).unwrap();
+    assert_eq!(violated(cluster.show(leader.clone())), Property::DurableQuorum);
+    cluster.sync(2, 2, &[2]);
+    cluster.show(leader).unwrap();
 }
 
 #[test]
-fn no_learner_helps_to_elect() {
-    let mut world = World::new();
-    world.configuration.voters.remove(&NodeId(3));
-    world.configuration.learners.insert(NodeId(3), Goal::Stay);
-    world.found();
-    world.vote(3, 1, 5).unwrap();
-    world.sync(1, 5, &[1]);
+fn a_learner_does_not_count_towards_an_election() {
+    let mut cluster = Fixture::new();
+    cluster.configuration.voters.remove(&NodeId(3));
+    cluster.configuration.learners.insert(NodeId(3), Goal::Stay);
+    cluster.bootstrap();
+    cluster.vote(3, 1, 5).unwrap();
+    cluster.sync(1, 5, &[1]);
     let leader = Node { leads: true, ..Node::new(1, 5, &[1]) };
-    assert_eq!(broken(world.look(leader)), Property::VoteRule);
+    assert_eq!(violated(cluster.show(leader)), Property::VoteRule);
 }
 
 #[test]
-fn no_life_that_was_not_admitted_helps_to_elect() {
-    let mut world = World::new();
+fn an_unadmitted_incarnation_does_not_count_towards_an_election() {
+    let mut cluster = Fixture::new();
     for id in [1, 2, 3] {
-        let member = world.configuration.members.get_mut(&NodeId(id)).expect("a founder");
-        // What speaks for nodes 2 and 3 are other lives than those that were admitted.
+        let member = cluster.configuration.members.get_mut(&NodeId(id)).expect("an initial member");
+        // Nodes 2 and 3 run as incarnations 2 and 3, but the configuration admits incarnation 9.
         member.incarnation = Incarnation(if id == 1 { 1 } else { 9 });
     }
-    world.found();
-    assert_eq!(broken(world.leader(1, 5, &[1])), Property::VoteRule);
+    cluster.bootstrap();
+    assert_eq!(violated(cluster.elect(1, 5, &[1])), Property::VoteRule);
 }
 
 #[test]
-fn no_vote_that_another_life_asked_for_helps_to_elect() {
-    let mut world = World::new();
-    world.vote_for_life(2, 1, Incarnation(9), 5).unwrap();
-    world.vote_for_life(3, 1, Incarnation(9), 5).unwrap();
-    world.write(1, 5, 1, Vec::new());
+fn a_vote_for_another_incarnation_does_not_count() {
+    let mut cluster = Fixture::new();
+    cluster.vote_for_incarnation(2, 1, Incarnation(9), 5).unwrap();
+    cluster.vote_for_incarnation(3, 1, Incarnation(9), 5).unwrap();
+    cluster.write(1, 5, 1, Vec::new());
     let leader = Node { leads: true, ..Node::new(1, 5, &[1]) };
-    assert_eq!(broken(world.look(leader)), Property::VoteRule);
+    assert_eq!(violated(cluster.show(leader)), Property::VoteRule);
 }
 
 #[test]
-fn both_majorities_of_a_joint_configuration_commit() {
+fn a_joint_configuration_needs_both_majorities_to_commit() {
     let member = |id| Member {
         id: NodeId(id),
         address: format!("node-{id}:8000"),
@@ -144,14 +144,14 @@ fn both_majorities_of_a_joint_configuration_commit() {
         members: (1..=3).map(|id| (NodeId(id), member(id))).collect(),
         ..voters(&[2])
     };
-    for (disks, may) in [([2, 3], false), ([1, 3], false), ([1, 2], true)] {
-        let mut world = World::new();
-        world.configuration = joint.clone();
-        world.found();
-        world.leader(1, 2, &[2]).unwrap();
-        disks.into_iter().for_each(|id| world.sync(id, 2, &[2]));
-        let check = world.look(Node { commit: 1, leads: true, ..Node::new(1, 2, &[2]) });
-        assert_eq!(check.is_ok(), may, "{disks:?}");
-        assert!(may || broken(check) == Property::DurableQuorum);
+    for (disks, is_valid) in [([2, 3], false), ([1, 3], false), ([1, 2], true)] {
+        let mut cluster = Fixture::new();
+        cluster.configuration = joint.clone();
+        cluster.bootstrap();
+        cluster.elect(1, 2, &[2]).unwrap();
+        disks.into_iter().for_each(|id| cluster.sync(id, 2, &[2]));
+        let check = cluster.show(Node { commit: 1, leads: true, ..Node::new(1, 2, &[2]) });
+        assert_eq!(check.is_ok(), is_valid, "{disks:?}");
+        assert!(is_valid || violated(check) == Property::DurableQuorum);
     }
 }
