@@ -1,7 +1,7 @@
 //! One cluster from its founding to its end: load, faults one after the other, and the balance.
 
-use crate::balance;
-use crate::book::{Book, Counts, Finding};
+use crate::audit;
+use crate::history::{Book, Counts, Finding};
 use crate::cluster::{Cluster, HEAL_TIMEOUT};
 use crate::faults::Fault;
 use crate::load::Load;
@@ -75,7 +75,7 @@ pub(crate) async fn play(
         }
     }
     let Round { cluster, load, random, mut outcome } = round;
-    balance::draw(cluster, load, random, &mut outcome).await;
+    audit::draw(cluster, load, random, &mut outcome).await;
     Ok(outcome)
 }
 

@@ -1,6 +1,6 @@
 //! Clients that keep a cluster busy through the real client library, and note all they are told.
 
-use crate::book::{Book, Counts};
+use crate::history::{Book, Counts};
 use crate::random::Random;
 use crate::value;
 use raft_core::bytes::Bytes;

@@ -4,21 +4,21 @@
 //! are done to it through [`cluster`], [`links`] and [`volume`], [`load`] keeps it busy, [`book`] holds
 //! what clients were told, and [`balance`] compares that with what there is in the end.
 
-mod balance;
-mod book;
+mod audit;
+mod history;
 mod cluster;
 mod episode;
 mod faults;
 mod links;
 mod load;
 mod machine;
-mod members;
+mod membership;
 mod node;
 mod random;
 mod value;
 mod volume;
 
-use crate::book::Counts;
+use crate::history::Counts;
 use crate::episode::Outcome;
 use crate::faults::Fault;
 use crate::machine::Machine;

@@ -1,6 +1,6 @@
 //! The balance of an episode: what was promised is there, on every node and on every disk.
 
-use crate::book::{Balance, Held, judge};
+use crate::history::{Balance, Held, judge};
 use crate::cluster::Cluster;
 use crate::episode::Outcome;
 use crate::load::{Load, PATIENT_TIMEOUT};
