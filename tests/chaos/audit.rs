@@ -1,9 +1,9 @@
-//! The balance of an episode: what was promised is there, on every node and on every disk.
+//! The final audit of an episode: every acknowledged write must be on every node and every disk.
 
-use crate::history::{Balance, Held, judge};
 use crate::cluster::Cluster;
 use crate::episode::Outcome;
-use crate::load::{Load, PATIENT_TIMEOUT};
+use crate::history::{Expectations, KeyState, check_history};
+use crate::load::{LONG_TIMEOUT, Load};
 use crate::random::Random;
 use crate::value;
 use raft_core::bytes::Bytes;
@@ -20,31 +20,32 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long nodes may take to apply the last entry once no more come.
-const QUIET_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long nodes may take to apply the last entry after the load stops.
+const CONVERGE_TIMEOUT: Duration = Duration::from_secs(30);
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Ends every fault and the load, and compares: what clients were told with what the cluster says, that
-/// with what each node says, and that with what is on its disk. Removes the volumes if all is well.
-pub(crate) async fn draw(
+/// Heals all faults, stops the load, and compares the client history with a linearizable listing,
+/// that listing with each node's local one, and that with the node's disk. Removes the volumes on
+/// success.
+pub(crate) async fn run(
     mut cluster: Cluster,
     load: Load,
     random: &mut Random,
     outcome: &mut Outcome,
 ) {
     let healed = match cluster.heal(random).await {
-        Ok(()) => cluster.become_whole().await,
+        Ok(()) => cluster.await_recovery().await,
         Err(error) => Err(error),
     };
     outcome.violations.extend(healed.err());
-    let complaints = load.complaints();
-    outcome.violations.extend(complaints);
-    let book = load.stop().await;
-    outcome.counts = book.counts;
-    let balance = book.balance();
-    balance.findings.iter().for_each(|finding| outcome.report(finding));
-    if let Err(violation) = compare(&mut cluster, balance, outcome).await {
+    let anomalies = load.anomalies();
+    outcome.violations.extend(anomalies);
+    let history = load.stop().await;
+    outcome.counts = history.counts;
+    let expectations = history.finish();
+    expectations.findings.iter().for_each(|finding| outcome.report(finding));
+    if let Err(violation) = compare(&mut cluster, expectations, outcome).await {
         outcome.violations.push(violation);
     }
     if outcome.violations.is_empty() {
@@ -54,31 +55,31 @@ pub(crate) async fn draw(
 
 async fn compare(
     cluster: &mut Cluster,
-    balance: Balance,
+    expectations: Expectations,
     outcome: &mut Outcome,
 ) -> Result<(), String> {
-    let commit = become_quiet(cluster).await?;
-    let mut client = Client::new(cluster.addresses.clone(), PATIENT_TIMEOUT);
+    let commit = await_convergence(cluster).await?;
+    let mut client = Client::new(cluster.addresses.clone(), LONG_TIMEOUT);
     let items = list(&mut client, Consistency::Linearizable).await?;
-    account(&items, balance, outcome);
+    check_contents(&items, expectations, outcome);
     for id in cluster.ids() {
-        let mut client = Client::new(vec![cluster.address(id).to_owned()], PATIENT_TIMEOUT);
+        let mut client = Client::new(vec![cluster.address(id).to_owned()], LONG_TIMEOUT);
         if list(&mut client, Consistency::Local).await? != items {
-            return Err(format!("node {id} has another store than the cluster says"));
+            return Err(format!("node {id}'s local store differs from a linearizable listing"));
         }
     }
     cluster.stop_all().await?;
     for id in cluster.ids() {
-        if !reopen(cluster, id, commit)?.iter().eq(items.iter().cloned()) {
-            return Err(format!("the disk of node {id} holds another store than it said"));
+        if !read_store_from_disk(cluster, id, commit)?.iter().eq(items.iter().cloned()) {
+            return Err(format!("the store on node {id}'s disk differs from the one it served"));
         }
     }
     Ok(())
 }
 
-/// Waits until every node has applied all there is, and returns the index of the last entry.
-async fn become_quiet(cluster: &Cluster) -> Result<Index, String> {
-    let deadline = Instant::now() + QUIET_TIMEOUT;
+/// Waits until all nodes have applied the same last entry, and returns its index.
+async fn await_convergence(cluster: &Cluster) -> Result<Index, String> {
+    let deadline = Instant::now() + CONVERGE_TIMEOUT;
     while Instant::now() < deadline {
         let statuses = cluster.statuses().await;
         let mut applied = statuses.iter().map(|status| {
@@ -91,9 +92,9 @@ async fn become_quiet(cluster: &Cluster) -> Result<Index, String> {
         {
             return Ok(first);
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
-    Err(format!("the nodes are not at one entry {QUIET_TIMEOUT:?} after the last request"))
+    Err(format!("the nodes have not converged {CONVERGE_TIMEOUT:?} after the last request"))
 }
 
 async fn list(client: &mut Client, consistency: Consistency) -> Result<Vec<Item>, String> {
@@ -108,51 +109,51 @@ async fn list(client: &mut Client, consistency: Consistency) -> Result<Vec<Item>
                     None => return Ok(all),
                 }
             }
-            other => return Err(format!("the store cannot be listed: {other:?}")),
+            other => return Err(format!("cannot list the store: {other:?}")),
         }
     }
 }
 
-/// Compares what the cluster holds in the end with what clients were told.
-fn account(items: &[Item], balance: Balance, outcome: &mut Outcome) {
-    let held = |item: &Item| {
+/// Checks the cluster's final contents against the client history.
+fn check_contents(items: &[Item], expectations: Expectations, outcome: &mut Outcome) {
+    let state_of = |item: &Item| {
         let value = item.value.as_ref().and_then(value::short).unwrap_or_default();
         (item.key.clone(), (value, item.modified))
     };
-    let mut found: BTreeMap<Bytes, (Bytes, Index)> = items.iter().map(held).collect();
+    let mut found: BTreeMap<Bytes, (Bytes, Index)> = items.iter().map(state_of).collect();
     let mut lost = 0;
-    for (key, promised) in balance.settled {
+    for (key, expected) in expectations.settled {
         let found = found.remove(&key);
-        if found != promised {
-            let is_lost = |(_, promised): &(Bytes, Index)| {
-                found.as_ref().is_none_or(|(_, found)| found < promised)
+        if found != expected {
+            let is_lost = |(_, expected): &(Bytes, Index)| {
+                found.as_ref().is_none_or(|(_, found)| found < expected)
             };
-            lost += u64::from(promised.as_ref().is_some_and(is_lost));
-            let (found, promised) = (show(&found), show(&promised));
-            outcome.violations.push(format!("{key:?} holds {found}, and {promised} was promised"));
+            lost += u64::from(expected.as_ref().is_some_and(is_lost));
+            let (found, expected) = (show(&found), show(&expected));
+            outcome.violations.push(format!("{key:?} holds {found}, expected {expected}"));
         }
     }
-    for (key, mut history) in balance.unsettled {
+    for (key, mut history) in expectations.unsettled {
         history.push(last_read(&key, found.remove(&key)));
-        if let Some(finding) = judge(history) {
+        if let Some(finding) = check_history(history) {
             outcome.report(&finding);
         }
     }
     outcome.lost = Some(lost);
     for key in found.keys() {
-        outcome.violations.push(format!("{key:?} was written by nobody"));
+        outcome.violations.push(format!("{key:?} exists, but no client wrote it"));
     }
 }
 
-fn show(held: &Held) -> String {
-    match held {
+fn show(state: &KeyState) -> String {
+    match state {
         Some((value, revision)) => format!("{value:?} of revision {revision}"),
         None => "nothing".to_owned(),
     }
 }
 
-/// A read after everything else.
-fn last_read(key: &Bytes, found: Held) -> Operation {
+/// Represents the key's final value as a read that follows all other operations.
+fn last_read(key: &Bytes, found: KeyState) -> Operation {
     let outcome = match found {
         Some((value, revision)) => linearizability::Outcome::Value { value, revision },
         None => linearizability::Outcome::NotFound,
@@ -167,19 +168,19 @@ fn last_read(key: &Bytes, found: Held) -> Operation {
     }
 }
 
-/// The store as the data directory of a node that has ended tells it, up to an entry.
-fn reopen(cluster: &Cluster, id: usize, commit: Index) -> Result<Store, String> {
+/// Rebuilds the store from a stopped node's data directory, up to and including entry `commit`.
+fn read_store_from_disk(cluster: &Cluster, id: usize, commit: Index) -> Result<Store, String> {
     let found = datadir::look(&cluster.data_dir(id)).map_err(|error| error.to_string())?;
     let (durable, snapshot) = match found.content {
         Content::Whole(memory) => (memory.durable, memory.snapshot),
         Content::Nothing => return Err(format!("the disk of node {id} is empty")),
         Content::Damaged { why, .. } => {
-            return Err(format!("the disk of node {id} is damaged: {why}"));
+            return Err(format!("the disk of node {id} is corrupt: {why}"));
         }
     };
     let (mut last, mut store) = match snapshot.map(|snapshot| snapshot.read(|| ())) {
         Some(Ok(snapshot)) => (snapshot.meta.last.index, snapshot.store),
-        Some(Err(unfit)) => return Err(format!("the disk of node {id}: {unfit:?}")),
+        Some(Err(error)) => return Err(format!("cannot read node {id}'s snapshot: {error:?}")),
         None => (Index(0), Store::default()),
     };
     for entry in durable.entries {
@@ -190,7 +191,7 @@ fn reopen(cluster: &Cluster, id: usize, commit: Index) -> Result<Store, String> 
         if let Payload::Command(bytes) = entry.payload {
             let command: Command = postcard::from_bytes(&bytes)
                 .map_err(|error| format!("entry {last} of node {id} is unreadable: {error}"))?;
-            // A refusal is part of the state: it is the answer to a retry.
+            // A command may fail, for example on its condition. That is a normal result.
             let _ = store.apply(last, &command, &Limits::default());
         }
     }

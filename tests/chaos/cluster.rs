@@ -1,8 +1,8 @@
-//! Real nodes, each with its own volume and its own idea of where the others are.
+//! A cluster of real node processes, each with its own volume and its own `/etc/hosts`.
 
 use crate::links::{Links, PORT, free_addresses, write_hosts};
 use crate::machine::{Machine, run, tracer};
-use crate::node::{END_TIMEOUT, Node, wait_for_end};
+use crate::node::{EXIT_TIMEOUT, Node, wait_for_exit};
 use crate::random::Random;
 use futures_util::future::join_all;
 use raft_core::id::{Index, NodeId};
@@ -17,29 +17,29 @@ use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_blocking, spawn_local};
 use tokio::time::{Instant, sleep};
 
-/// How long the nodes may take to be one cluster again once nothing is wrong any more.
+/// How long the cluster may take to recover after all faults are healed.
 pub(crate) const HEAL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Nodes there are beside as many as the founders: one to be added, and one to replace another.
+/// Nodes in addition to the initial members: one to add, and one to replace a member.
 const SPARES: usize = 2;
 
-/// How much later one node may be started than another: others can elect a leader meanwhile.
+/// Maximum delay between staggered node starts; long enough for the others to elect a leader.
 const LATE_START_MAX: Duration = Duration::from_millis(1_500);
 
-/// A node that is starved runs for a tenth of this, again and again. As long as a heartbeat interval: such a
-/// node is late with every heartbeat, and with none by as much as an election timeout.
+/// A starved node runs for 10 % of each such interval. It equals the heartbeat interval, so every
+/// heartbeat is late, but none by as much as an election timeout.
 const STARVE_INTERVAL: Duration = Duration::from_millis(50);
 
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Cluster {
-    /// Of all nodes, spares included: what clients dial.
+    /// The addresses that clients dial, for all nodes including spares.
     pub(crate) addresses: Vec<String>,
     pub(crate) links: Option<Links>,
-    /// How many nodes the cluster was founded with.
-    pub(crate) founders: usize,
-    /// The nodes that are to be its members.
+    /// Number of initial members.
+    pub(crate) initial_size: usize,
+    /// The desired membership.
     pub(crate) members: BTreeSet<usize>,
     nodes: Vec<Node>,
     tracers: Vec<Child>,
@@ -47,15 +47,16 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Nodes with empty volumes in `dir`, of which the first `founders` are started and found a cluster.
-    pub(crate) async fn found(
+    /// Creates the nodes' volumes in `dir`, and bootstraps a cluster from the first `initial_size`
+    /// nodes.
+    pub(crate) async fn bootstrap(
         dir: &Path,
-        founders: usize,
+        initial_size: usize,
         has_leases: bool,
         machine: &Machine,
         random: &mut Random,
     ) -> Result<Self, String> {
-        let all = founders + SPARES;
+        let all = initial_size + SPARES;
         let (links, addresses) = if machine.has_links {
             let links = Links::start(all, random).await;
             let links = links.map_err(|error| format!("cannot open the links: {error}"))?;
@@ -66,12 +67,14 @@ impl Cluster {
         } else {
             (None, free_addresses(all))
         };
-        let create = |id| Node::create(dir, id, &addresses, founders, machine, has_leases, random);
+        let create =
+            |id| Node::create(dir, id, &addresses, initial_size, machine, has_leases, random);
         let nodes = (1..=all).map(create).collect::<Result<_, _>>()?;
-        let (members, tracers, starvers) = ((1..=founders).collect(), Vec::new(), Vec::new());
-        let mut cluster = Self { addresses, links, founders, members, nodes, tracers, starvers };
+        let (members, tracers, starvers) = ((1..=initial_size).collect(), Vec::new(), Vec::new());
+        let mut cluster =
+            Self { addresses, links, initial_size, members, nodes, tracers, starvers };
         cluster.ids().into_iter().try_for_each(|id| cluster.start(id))?;
-        cluster.become_whole().await?;
+        cluster.await_recovery().await?;
         Ok(cluster)
     }
 
@@ -99,17 +102,18 @@ impl Cluster {
         self.node_mut(id).kill();
     }
 
-    /// Starts a node that does not run.
+    /// Starts a node that is not running.
     pub(crate) fn start(&mut self, id: usize) -> Result<(), String> {
         self.node_mut(id).start()
     }
 
-    /// SIGSTOP; it goes on when the cluster is healed.
+    /// Sends SIGSTOP. The node resumes when the cluster is healed.
     pub(crate) fn pause(&self, id: usize) {
         self.node(id).signal(Signal::STOP);
     }
 
-    /// SIGSTOP and SIGCONT by turns: it gets a tenth of the time, until the cluster is healed.
+    /// Alternates SIGSTOP and SIGCONT until the cluster is healed, so the node runs 10 % of the
+    /// time.
     pub(crate) fn starve(&mut self, id: usize) {
         let Some(process) = self.node(id).process.as_ref().map(Pid::from_child) else { return };
         self.starvers.push(spawn_local(async move {
@@ -121,41 +125,41 @@ impl Cluster {
         }));
     }
 
-    /// SIGTERM: it ends as it likes, and is started again when the cluster is healed.
+    /// Sends SIGTERM for a graceful shutdown. The node restarts when the cluster is healed.
     pub(crate) fn stop(&mut self, id: usize) {
-        self.node_mut(id).may_end = true;
+        self.node_mut(id).may_exit = true;
         self.node(id).signal(Signal::TERM);
     }
 
-    /// Kills a node that then loses what it has on disk.
+    /// Kills a node and deletes its data directory.
     pub(crate) fn wipe(&mut self, id: usize) -> Result<(), String> {
         self.kill(id);
         self.node(id).wipe()
     }
 
-    /// Kills a node, and flips bits of what it has on disk.
-    pub(crate) fn damage(&mut self, id: usize, random: &mut Random) -> Result<(), String> {
+    /// Kills a node and flips bits in its data directory.
+    pub(crate) fn corrupt(&mut self, id: usize, random: &mut Random) -> Result<(), String> {
         self.kill(id);
-        self.node(id).damage(random)
+        self.node(id).corrupt(random)
     }
 
-    /// Kills a node and puts its disk back as it was `duration` before: all it has done since is undone.
+    /// Backs up a node, lets it run for `duration`, then kills it and restores the backup.
     pub(crate) async fn roll_back(&mut self, id: usize, duration: Duration) -> Result<(), String> {
         self.kill(id);
-        self.node(id).copy_data()?;
+        self.node(id).back_up()?;
         self.start(id)?;
         sleep(duration).await;
         self.kill(id);
-        self.node(id).put_copy_back()
+        self.node(id).restore_backup()
     }
 
-    /// Takes all of a node's disk but `left` bytes, until the cluster is healed.
+    /// Fills a node's disk except for `left` bytes, until the cluster is healed.
     pub(crate) fn fill_disk(&mut self, id: usize, left: u64) -> Result<(), String> {
         self.node(id).volume.fill(left)
     }
 
-    /// Cuts the power of nodes, until the cluster is healed: first their disks stop, all at one moment
-    /// as far as possible, and then they are gone.
+    /// Cuts the nodes' power until the cluster is healed. All disks stop first, as nearly
+    /// simultaneously as possible, and then the processes are killed.
     pub(crate) fn cut_power(&mut self, ids: &[usize]) -> Result<(), String> {
         for id in ids {
             self.node(*id).volume.cut_power()?;
@@ -165,11 +169,11 @@ impl Cluster {
         Ok(())
     }
 
-    /// Makes system calls of a node fail or wait, as strace's `inject` says, until the cluster is healed.
-    pub(crate) fn tamper(&mut self, id: usize, inject: &str) -> Result<(), String> {
+    /// Applies an strace `inject` expression to a node's system calls until the cluster is healed.
+    pub(crate) fn inject_syscall_fault(&mut self, id: usize, inject: &str) -> Result<(), String> {
         let node = self.node_mut(id);
         let Some(process) = &node.process else { return Ok(()) };
-        node.may_end = inject.contains("error=");
+        node.may_exit = inject.contains("error=");
         let tracer = tracer(process.id(), inject).spawn();
         self.tracers.push(tracer.map_err(|error| format!("strace: {error}"))?);
         Ok(())
@@ -177,43 +181,46 @@ impl Cluster {
 
     pub(crate) fn is_running(&mut self, id: usize) -> bool {
         let node = self.node_mut(id);
-        node.ended().is_none() && node.process.is_some()
+        node.exit_status().is_none() && node.process.is_some()
     }
 
-    /// Whether a node has ended as one must whose disk fails: with its words, and exit code 1.
-    pub(crate) fn has_ended_for_its_disk(&mut self, id: usize) -> bool {
+    /// Returns whether a node has exited as it must after a disk failure: code 1 and an error
+    /// message.
+    pub(crate) fn has_exited_on_disk_error(&mut self, id: usize) -> bool {
         let node = self.node_mut(id);
-        node.ended().is_some_and(|status| status.code() == Some(1)) && node.has_said("cannot write")
+        node.exit_status().is_some_and(|status| status.code() == Some(1))
+            && node.has_printed("cannot write")
     }
 
-    /// A node that has ended though nothing was done to it of which a node may end, in a sentence.
-    pub(crate) fn unexpected_end(&mut self) -> Option<String> {
+    /// Returns a message if a node has exited although no fault allows it to.
+    pub(crate) fn unexpected_exit(&mut self) -> Option<String> {
         self.nodes.iter_mut().find_map(|node| {
-            let status = node.ended().filter(|_| node.process.take().is_some())?;
-            let words = node.last_words();
-            (!node.may_end).then(|| format!("node {} ended ({status}): {words}", node.id))
+            let status = node.exit_status().filter(|_| node.process.take().is_some())?;
+            let last_line = node.last_output_line();
+            (!node.may_exit).then(|| format!("node {} exited ({status}): {last_line}", node.id))
         })
     }
 
-    /// Ends every fault: after this all members run, have power and space, and reach each other.
+    /// Ends all faults. Afterwards all members are running, have free space, and are connected.
     pub(crate) async fn heal(&mut self, random: &mut Random) -> Result<(), String> {
         self.links.iter().for_each(Links::heal);
         self.starvers.drain(..).for_each(|starver| starver.abort());
         self.nodes.iter().for_each(|node| node.signal(Signal::CONT));
         for mut tracer in std::mem::take(&mut self.tracers) {
-            // Killed, it would leave what it traces in the middle of a call.
+            // Use SIGTERM: after SIGKILL, strace would leave the node stuck in a system call.
             let _ = kill_process(Pid::from_child(&tracer), Signal::TERM);
-            wait_for_end(&mut tracer).await;
+            wait_for_exit(&mut tracer).await;
         }
         for node in &mut self.nodes {
-            node.volume.empty();
+            node.volume.free_space();
             if node.is_without_power {
                 let volume = node.volume.clone();
                 spawn_blocking(move || volume.power_up()).await.expect("no panic")?;
                 node.is_without_power = false;
             }
         }
-        // Who comes late finds that others have gone on without what only it knows.
+        // Sometimes stagger the starts, so that a majority moves on without entries that only a
+        // late node has.
         let (mut ids, is_staggered) = (self.ids(), random.chance(50));
         random.shuffle(&mut ids);
         for id in ids {
@@ -227,29 +234,30 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until the members are those that are wanted, all follow one leader, and have what was
-    /// committed when they did. Other nodes are gone then, and their data with them.
-    pub(crate) async fn become_whole(&mut self) -> Result<(), String> {
+    /// Waits until the cluster has the desired membership, and all members follow one leader and
+    /// have applied everything committed at that point. Then kills and wipes the nodes that are not
+    /// members.
+    pub(crate) async fn await_recovery(&mut self) -> Result<(), String> {
         let deadline = Instant::now() + HEAL_TIMEOUT;
         let mut goal = None;
         loop {
             let statuses = self.statuses().await;
             if let Some(leader) = self.agreed_leader(&statuses) {
-                if self.lacks(&leader.configuration) {
-                    self.change_members(&leader.configuration).await;
+                if self.needs_reconciling(&leader.configuration) {
+                    self.reconcile_membership(&leader.configuration).await;
                 } else {
                     let is_member = |s: &&Status| self.members.contains(&(s.node.0 as usize));
                     let known = || statuses.iter().flatten().filter(is_member);
                     let goal = *goal.get_or_insert(known().map(|s| s.commit_index).max());
                     if known().all(|status| Some(status.applied_index) >= goal) {
-                        return self.clear_away();
+                        return self.retire_non_members();
                     }
                 }
             }
-            if let Some(end) = self.unexpected_end() {
-                return Err(end);
+            if let Some(message) = self.unexpected_exit() {
+                return Err(message);
             }
-            // One that found nobody to join tries again, as a person would have it.
+            // Restart nodes that exited because they could not join, as an operator would.
             for id in self.ids() {
                 if !self.is_running(id) {
                     self.start(id)?;
@@ -257,14 +265,14 @@ impl Cluster {
             }
             if Instant::now() > deadline {
                 let seen = self.describe(&statuses, goal.flatten());
-                return Err(format!("no whole cluster {HEAL_TIMEOUT:?} after the faults: {seen}"));
+                return Err(format!("no recovery {HEAL_TIMEOUT:?} after the faults: {seen}"));
             }
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// The leader, if all members of its configuration that are wanted say that it leads. Who waits to be
-    /// added knows of none.
+    /// Returns the leader's status if all desired members in its configuration follow it. Nodes
+    /// that have yet to be added know no leader and are ignored.
     fn agreed_leader<'a>(&self, statuses: &'a [Option<Status>]) -> Option<&'a Status> {
         let known = || statuses.iter().flatten();
         let leading = known().filter(|status| status.role == RoleName::Leader);
@@ -277,10 +285,10 @@ impl Cluster {
         members.all(follows).then_some(leader)
     }
 
-    /// Ends nodes that are no members, and what they knew.
-    fn clear_away(&mut self) -> Result<(), String> {
+    /// Kills and wipes the nodes that are not members.
+    fn retire_non_members(&mut self) -> Result<(), String> {
         for node in &mut self.nodes {
-            node.may_end = false;
+            node.may_exit = false;
             if !self.members.contains(&node.id) && node.process.is_some() {
                 node.retire()?;
             }
@@ -288,38 +296,39 @@ impl Cluster {
         Ok(())
     }
 
-    /// The node that leads as far as anybody says.
+    /// Returns the node that claims leadership in the highest term.
     pub(crate) async fn leader(&self) -> Option<usize> {
         let statuses = self.statuses().await;
         let leaders = statuses.iter().flatten().filter(|s| s.role == RoleName::Leader);
         leaders.max_by_key(|status| status.term).map(|status| status.node.0 as usize)
     }
 
-    /// What each member says of itself, and each node that still runs.
+    /// Queries the status of each member, and of each other node that is still running.
     pub(crate) async fn statuses(&self) -> Vec<Option<Status>> {
-        let asked = self.answerable().map(|id| client::status(self.address(id), STATUS_TIMEOUT));
-        let answers = join_all(asked).await;
-        answers.into_iter().map(|answer| Some(answer.ok()?.1)).collect()
+        let requests =
+            self.nodes_to_query().map(|id| client::status(self.address(id), STATUS_TIMEOUT));
+        let responses = join_all(requests).await;
+        responses.into_iter().map(|response| Some(response.ok()?.1)).collect()
     }
 
-    /// Ends all nodes as a person would, and says which did not end well.
+    /// Stops all nodes with SIGTERM. Fails if one does not exit cleanly.
     pub(crate) async fn stop_all(&mut self) -> Result<(), String> {
         self.nodes.iter().for_each(|node| node.signal(Signal::TERM));
         for node in &mut self.nodes {
             let Some(mut process) = node.process.take() else { continue };
-            match wait_for_end(&mut process).await {
+            match wait_for_exit(&mut process).await {
                 Some(status) if status.success() => {}
                 Some(status) => {
-                    let words = node.last_words();
-                    return Err(format!("node {} ended badly ({status}): {words}", node.id));
+                    let last_line = node.last_output_line();
+                    return Err(format!("node {} exited with {status}: {last_line}", node.id));
                 }
-                None => return Err(format!("node {} did not end in {END_TIMEOUT:?}", node.id)),
+                None => return Err(format!("node {} did not exit in {EXIT_TIMEOUT:?}", node.id)),
             }
         }
         Ok(())
     }
 
-    /// Removes what the volumes hold.
+    /// Kills all nodes and deletes their volumes.
     pub(crate) fn remove(mut self) {
         for node in &mut self.nodes {
             node.kill();
@@ -327,16 +336,17 @@ impl Cluster {
         }
     }
 
-    /// Members, and nodes that still run though they are to go: one of them may lead.
-    fn answerable(&self) -> impl Iterator<Item = usize> {
+    /// Returns the members, plus running nodes that are being removed, since one may be the leader.
+    fn nodes_to_query(&self) -> impl Iterator<Item = usize> {
         let nodes = self.nodes.iter();
-        let answerable = |node: &&Node| self.members.contains(&node.id) || node.process.is_some();
-        nodes.filter(answerable).map(|node| node.id)
+        let nodes_to_query =
+            |node: &&Node| self.members.contains(&node.id) || node.process.is_some();
+        nodes.filter(nodes_to_query).map(|node| node.id)
     }
 
     fn describe(&self, statuses: &[Option<Status>], goal: Option<Index>) -> String {
         let one = |(id, status): (usize, &Option<Status>)| match status {
-            None => format!("node {id} does not answer"),
+            None => format!("node {id} does not respond"),
             Some(status) => format!(
                 "node {id} is {:?} in term {} with leader {:?} and {}, applied {} of {}",
                 status.role,
@@ -347,6 +357,6 @@ impl Cluster {
                 goal.unwrap_or(status.commit_index)
             ),
         };
-        self.answerable().zip(statuses).map(one).collect::<Vec<_>>().join("; ")
+        self.nodes_to_query().zip(statuses).map(one).collect::<Vec<_>>().join("; ")
     }
 }

@@ -1,9 +1,9 @@
-//! One cluster from its founding to its end: load, faults one after the other, and the balance.
+//! An episode tests one cluster: bootstrap, a sequence of faults under load, and a final audit.
 
 use crate::audit;
-use crate::history::{Book, Counts, Finding};
 use crate::cluster::{Cluster, HEAL_TIMEOUT};
 use crate::faults::Fault;
+use crate::history::{Counts, Finding, History};
 use crate::load::Load;
 use crate::machine::Machine;
 use crate::random::Random;
@@ -13,37 +13,38 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// A fault that meets no load proves nothing: so many requests must be carried out in each second before. A disk that takes 200 ms
-/// for a sync allows for some 70.
+/// Minimum throughput, in requests per second, before a fault is injected. A fault without load
+/// proves nothing. Even a disk with 200 ms fsyncs allows about 70.
 const LOAD_MIN: u64 = 30;
 
-/// How long the load is measured before a fault.
-const GATE: Duration = Duration::from_secs(1);
+/// The window over which throughput is measured.
+const LOAD_WINDOW: Duration = Duration::from_secs(1);
 
-/// How long a majority that can reach each other may need until it serves clients, faults or not. A new
-/// leader takes about a second; the rest is for machines with too much to do.
+/// How long a connected majority may take to serve clients during a fault. An election takes about
+/// 1 s; the rest is slack for overloaded machines.
 const SERVICE_TIMEOUT: Duration = Duration::from_secs(20);
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How often, in a hundred, a second fault comes on top of the first.
+/// Probability that a second fault overlaps the first.
 const SECOND_FAULT_PERCENT: u64 = 25;
 
-/// What came of an episode.
+/// The result of an episode.
 #[derive(Default)]
 pub(crate) struct Outcome {
-    /// Where all of it is kept.
+    /// The episode's directory, in which failing histories are saved.
     dir: PathBuf,
     pub(crate) counts: Counts,
-    /// How often each fault was done, and the longest time without service if it was ever done alone.
+    /// Per fault: how often it was injected, and the longest unavailability when injected alone.
     pub(crate) faults: BTreeMap<Fault, (u64, Option<Duration>)>,
-    /// Keys that do not hold what was acknowledged last; `None` if it did not come to a count.
+    /// Number of keys that lost an acknowledged write. `None` if the audit did not get that far.
     pub(crate) lost: Option<u64>,
-    /// What is wrong, in sentences.
+    /// Descriptions of the violations found.
     pub(crate) violations: Vec<String>,
 }
 
-/// Plays until `end`, with faults from `deck`, into which all `faults` go when it is used up.
+/// Runs an episode until `end`. Faults are taken from `deck`, which is refilled with a shuffled
+/// copy of `faults` when empty, so that every fault gets its turn.
 pub(crate) async fn play(
     dir: &Path,
     nodes: usize,
@@ -55,9 +56,9 @@ pub(crate) async fn play(
 ) -> Result<Outcome, String> {
     let has_leases = random.chance(50);
     if has_leases {
-        println!("  reads by leases");
+        println!("  read leases enabled");
     }
-    let cluster = Cluster::found(dir, nodes, has_leases, machine, random).await?;
+    let cluster = Cluster::bootstrap(dir, nodes, has_leases, machine, random).await?;
     let load = Load::start(&cluster.addresses, random);
     let outcome = Outcome { dir: dir.to_owned(), ..Outcome::default() };
     let mut round = Round { cluster, load, random, outcome };
@@ -68,27 +69,28 @@ pub(crate) async fn play(
         }
         let first = deck.pop().expect("some fault is always possible");
         let is_double = round.random.chance(SECOND_FAULT_PERCENT);
-        let is_bearable = |second: &mut Fault| is_double && !first.is_too_much_with(*second);
-        let second = deck.pop_if(is_bearable);
+        let is_compatible = |second: &mut Fault| is_double && !first.conflicts_with(*second);
+        let second = deck.pop_if(is_compatible);
         if let Err(violation) = round.play(first, second).await {
             round.outcome.violations.push(violation);
         }
     }
     let Round { cluster, load, random, mut outcome } = round;
-    audit::draw(cluster, load, random, &mut outcome).await;
+    audit::run(cluster, load, random, &mut outcome).await;
     Ok(outcome)
 }
 
 impl Outcome {
-    /// Notes a history that no order explains, and keeps it.
+    /// Records a linearizability violation and saves its history to a file.
     pub(crate) fn report(&mut self, finding: &Finding) {
         let file = self.dir.join(format!("history-{}.jsonl", self.violations.len() + 1));
         let lines = finding.history.iter().map(|operation| {
             serde_json::to_string(operation).expect("an operation is plain data") + "\n"
         });
-        let kept = fs::write(&file, lines.collect::<String>());
-        let place = kept.map_or_else(|error| error.to_string(), |()| file.display().to_string());
-        self.violations.push(format!("{} ({place})", finding.violation));
+        let saved = fs::write(&file, lines.collect::<String>());
+        let location =
+            saved.map_or_else(|error| error.to_string(), |()| file.display().to_string());
+        self.violations.push(format!("{} ({location})", finding.violation));
     }
 }
 
@@ -100,91 +102,92 @@ struct Round<'a> {
 }
 
 impl Round<'_> {
-    /// One fault, or two at once, under load, until all is well again. An error is a violation.
+    /// Injects one fault or two overlapping ones, heals them, and waits for recovery. An error is a
+    /// violation.
     async fn play(&mut self, first: Fault, second: Option<Fault>) -> Result<(), String> {
         let rate = self.await_load().await?;
-        self.load.watch_service();
+        self.load.reset_unavailability();
         let begin = Instant::now();
-        let mut told = Vec::new();
+        let mut injected = Vec::new();
         for fault in [Some(first), second].into_iter().flatten() {
             let nodes = fault.inject(&mut self.cluster, self.random).await;
-            let nodes = nodes.map_err(|error| format!("{fault} cannot be done: {error}"))?;
-            told.push(format!("{fault} {nodes:?}"));
+            let nodes = nodes.map_err(|error| format!("cannot inject {fault}: {error}"))?;
+            injected.push(format!("{fault} {nodes:?}"));
             self.outcome.faults.entry(fault).or_default().0 += 1;
             let duration = fault.duration(self.random);
             self.wait(duration).await?;
             let is_failed_sync = matches!(fault, Fault::FailedSync(_)) && second.is_none();
             let mut failed = nodes.iter().filter(|_| is_failed_sync);
-            if !failed.all(|node| self.cluster.has_ended_for_its_disk(*node)) {
-                return Err(format!("node {nodes:?} has not ended as it must after a failed sync"));
+            if !failed.all(|node| self.cluster.has_exited_on_disk_error(*node)) {
+                return Err(format!("node {nodes:?} did not exit properly after a failed fsync"));
             }
         }
         let is_single = second.is_none() && first.leaves_a_quorum();
-        if is_single && !self.is_served().await? {
-            return Err(format!("no service though a quorum is up: {}", told.join("")));
+        if is_single && !self.is_available().await? {
+            return Err(format!("unavailable although a quorum is up: {}", injected.join("")));
         }
-        let held = begin.elapsed();
+        let active_for = begin.elapsed();
         self.cluster.heal(self.random).await?;
         if !is_single {
-            // Nobody could serve meanwhile. What counts is how soon they do once they can.
-            self.load.watch_service();
+            // Unavailability during the fault was expected, so measure only the recovery.
+            self.load.reset_unavailability();
         }
-        self.cluster.become_whole().await?;
+        self.cluster.await_recovery().await?;
         self.await_load().await?;
-        let without = self.load.longest_without_service();
+        let unavailability = self.load.longest_unavailability();
         if second.is_none() {
             let longest = &mut self.outcome.faults.entry(first).or_default().1;
-            *longest = (*longest).max(Some(without));
+            *longest = (*longest).max(Some(unavailability));
         }
         println!(
-            "  {rate:>5} ops/s, then {}, for {:.1} s; longest without service {:.2} s",
-            told.join(" and "),
-            held.as_secs_f64(),
-            without.as_secs_f64()
+            "  {rate:>5} ops/s, then {}, for {:.1} s; longest unavailability {:.2} s",
+            injected.join(" and "),
+            active_for.as_secs_f64(),
+            unavailability.as_secs_f64()
         );
         Ok(())
     }
 
-    /// Whether clients can write while a fault lasts: to heal it would hide that they cannot.
-    async fn is_served(&mut self) -> Result<bool, String> {
+    /// Returns whether a write succeeds while the fault is still active. Healing first would hide
+    /// an outage.
+    async fn is_available(&mut self) -> Result<bool, String> {
         let (before, deadline) = (self.load.counts().written, Instant::now() + SERVICE_TIMEOUT);
         while self.load.counts().written == before {
             if Instant::now() > deadline {
                 return Ok(false);
             }
-            self.wait(LOOK_INTERVAL).await?;
+            self.wait(POLL_INTERVAL).await?;
         }
         Ok(true)
     }
 
-    /// Waits until the clients are served well enough for a fault to mean something, and returns how many
-    /// requests were carried out in the last second.
+    /// Waits until throughput reaches [`LOAD_MIN`], and returns it in requests per second.
     async fn await_load(&mut self) -> Result<u64, String> {
         let deadline = Instant::now() + HEAL_TIMEOUT;
         loop {
             let before = self.load.counts().acknowledged;
-            self.wait(GATE).await?;
+            self.wait(LOAD_WINDOW).await?;
             let rate = self.load.counts().acknowledged - before;
             if rate >= LOAD_MIN {
                 return Ok(rate);
             }
             if Instant::now() > deadline {
-                return Err(format!("only {rate} requests a second {HEAL_TIMEOUT:?} after faults"));
+                return Err(format!("only {rate} requests/s {HEAL_TIMEOUT:?} after the faults"));
             }
         }
     }
 
-    /// Waits, and looks meanwhile whether something is wrong.
+    /// Waits for `duration`, failing early on an unexpected exit, a bad response or a violation.
     async fn wait(&mut self, duration: Duration) -> Result<(), String> {
         let until = Instant::now() + duration;
         loop {
-            if let Some(end) = self.cluster.unexpected_end() {
-                return Err(end);
+            if let Some(message) = self.cluster.unexpected_exit() {
+                return Err(message);
             }
-            if let Some(complaint) = self.load.complaints().into_iter().next() {
-                return Err(complaint);
+            if let Some(anomaly) = self.load.anomalies().into_iter().next() {
+                return Err(anomaly);
             }
-            let findings = self.load.with_book(Book::findings);
+            let findings = self.load.with_history(History::findings);
             if !findings.is_empty() {
                 findings.iter().for_each(|finding| self.outcome.report(finding));
                 return Err("the clients' histories above are not linearizable".to_owned());
@@ -193,7 +196,7 @@ impl Round<'_> {
             if left.is_zero() {
                 return Ok(());
             }
-            sleep(left.min(LOOK_INTERVAL)).await;
+            sleep(left.min(POLL_INTERVAL)).await;
         }
     }
 }

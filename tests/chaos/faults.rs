@@ -1,7 +1,7 @@
-//! What is done to a cluster.
+//! The faults that can be injected into a real cluster.
 
 use crate::cluster::Cluster;
-use crate::links::{Links, Way};
+use crate::links::{LinkState, Links};
 use crate::machine::Machine;
 use crate::random::Random;
 use crate::volume::Kind;
@@ -10,75 +10,75 @@ use std::fmt;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// To whom.
+/// The nodes that a fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Who {
-    /// Any one node.
+pub(crate) enum Target {
+    /// One random node.
     One,
-    /// The node that leads.
+    /// The current leader.
     Leader,
-    /// Just so many that the others are no quorum.
+    /// The smallest majority, so that the other nodes are not a quorum.
     Majority,
     All,
 }
 
-/// Something that goes wrong and stays so until the cluster is healed.
+/// A fault. It stays active until the cluster is healed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
     /// `kill -9`.
-    Kill(Who),
-    /// `kill -9` of every node, again and again, and each started again at once.
+    Kill(Target),
+    /// Repeated `kill -9` and immediate restart of every node.
     Storm,
     /// SIGTERM.
-    Stop(Who),
+    Stop(Target),
     /// SIGSTOP.
-    Pause(Who),
-    /// No connection between a node and the others.
-    Isolate(Who),
-    /// No connection between a majority and the others.
-    Halves,
-    /// Two parties that reach each other through one node only.
+    Pause(Target),
+    /// A node is partitioned from the others.
+    Isolate(Target),
+    /// A partition into a majority and a minority.
+    Partition,
+    /// A partition into two sides that are connected only through one node.
     Bridge,
-    /// A node hears nobody, and is heard.
-    Deaf(Who),
-    /// A node is heard by nobody, and hears.
-    Mute(Who),
-    /// A node is stopped nine tenths of the time.
-    Starve(Who),
-    /// Everything between nodes is late.
+    /// A node can send but not receive.
+    Deaf(Target),
+    /// A node can receive but not send.
+    Mute(Target),
+    /// A node is paused 90 % of the time.
+    Starve(Target),
+    /// Added latency on all links between nodes.
     Delay,
-    /// Little gets through between nodes at a time.
-    Narrow,
+    /// Limited bandwidth on all links between nodes.
+    Throttle,
     /// Connections between nodes are reset in the middle of frames.
-    Breaks,
-    /// Connections of clients are reset in the middle of frames.
-    ClientBreaks,
+    PeerResets,
+    /// Client connections are reset in the middle of frames.
+    ClientResets,
     /// No space left on the disk.
-    FullDisk(Who),
-    /// Every sync takes its time.
-    SlowDisk(Who),
-    /// A sync fails, which the node must not survive.
-    FailedSync(Who),
-    /// The disk loses what was not synced, and the node is gone.
-    PowerCut(Who),
+    FullDisk(Target),
+    /// Every fsync is delayed.
+    SlowDisk(Target),
+    /// An fsync fails, after which the node must exit.
+    FailedSync(Target),
+    /// The node is killed and its disk loses all unsynced writes.
+    PowerCut(Target),
     /// A node loses its data directory.
-    Wipe(Who),
-    /// Bits of a data directory flip.
-    Damage(Who),
-    /// A data directory is put back as it was some seconds before.
-    Rollback(Who),
-    /// A node more, or one less.
-    Resize(Who),
-    /// A new node takes the place of another.
-    Replace(Who),
-    /// Leadership is handed over.
+    Wipe(Target),
+    /// Bits are flipped in a data directory.
+    Corruption(Target),
+    /// A data directory is restored from a backup that is a few seconds old.
+    Rollback(Target),
+    /// A node is added or removed.
+    Resize(Target),
+    /// A member is replaced by a new node.
+    Replace(Target),
+    /// Leadership is transferred.
     Transfer,
 }
 
 impl Fault {
-    /// All that can be done on this machine.
+    /// Returns the faults that this machine supports.
     pub(crate) fn possible(machine: &Machine) -> Vec<Self> {
-        use Who::{All, Leader, Majority, One};
+        use Target::{All, Leader, Majority, One};
         let mut faults = vec![
             Self::Kill(One),
             Self::Kill(Leader),
@@ -94,8 +94,8 @@ impl Fault {
             Self::Starve(Leader),
             Self::Wipe(One),
             Self::Wipe(Leader),
-            Self::Damage(One),
-            Self::Damage(Leader),
+            Self::Corruption(One),
+            Self::Corruption(Leader),
             Self::Rollback(One),
             Self::Rollback(Leader),
             Self::Resize(One),
@@ -108,19 +108,19 @@ impl Fault {
             faults.extend([
                 Self::Isolate(One),
                 Self::Isolate(Leader),
-                Self::Halves,
+                Self::Partition,
                 Self::Bridge,
                 Self::Deaf(One),
                 Self::Deaf(Leader),
                 Self::Mute(One),
                 Self::Mute(Leader),
                 Self::Delay,
-                Self::Narrow,
-                Self::Breaks,
-                Self::ClientBreaks,
+                Self::Throttle,
+                Self::PeerResets,
+                Self::ClientResets,
             ]);
         }
-        if machine.volumes != Kind::Folder {
+        if machine.volumes != Kind::Directory {
             faults.extend([One, Leader, Majority].map(Self::FullDisk));
         }
         if machine.can_trace {
@@ -133,225 +133,231 @@ impl Fault {
         faults
     }
 
-    /// Whether a quorum of nodes can go on working meanwhile, and so must.
+    /// Returns whether a quorum survives the fault, in which case the cluster must stay available.
     pub(crate) fn leaves_a_quorum(self) -> bool {
         match self {
             Self::Storm => false,
-            Self::Kill(who)
-            | Self::Stop(who)
-            | Self::Pause(who)
-            | Self::Starve(who)
-            | Self::Wipe(who)
-            | Self::Damage(who)
-            | Self::Rollback(who)
-            | Self::FullDisk(who)
-            | Self::PowerCut(who)
-            | Self::Isolate(who)
-            | Self::Deaf(who)
-            | Self::Mute(who)
-            | Self::SlowDisk(who)
-            | Self::FailedSync(who) => matches!(who, Who::One | Who::Leader),
-            Self::Halves | Self::Bridge | Self::Delay | Self::Narrow => true,
-            Self::Breaks | Self::ClientBreaks => true,
+            Self::Kill(target)
+            | Self::Stop(target)
+            | Self::Pause(target)
+            | Self::Starve(target)
+            | Self::Wipe(target)
+            | Self::Corruption(target)
+            | Self::Rollback(target)
+            | Self::FullDisk(target)
+            | Self::PowerCut(target)
+            | Self::Isolate(target)
+            | Self::Deaf(target)
+            | Self::Mute(target)
+            | Self::SlowDisk(target)
+            | Self::FailedSync(target) => matches!(target, Target::One | Target::Leader),
+            Self::Partition | Self::Bridge | Self::Delay | Self::Throttle => true,
+            Self::PeerResets | Self::ClientResets => true,
             Self::Resize(_) | Self::Replace(_) | Self::Transfer => true,
         }
     }
 
-    /// Whether two faults at once may take more than the others can make good: the memory of two nodes,
-    /// or that of one while another is no member any more. An older copy is known to be one by those who
-    /// saw the newer and run on.
-    pub(crate) fn is_too_much_with(self, other: Self) -> bool {
+    /// Returns whether the two faults together could exceed what the cluster tolerates: two nodes
+    /// losing their data, or one losing it while another is removed. A rollback is never combined,
+    /// because it is detected only by peers that saw the newer state and have kept running.
+    pub(crate) fn conflicts_with(self, other: Self) -> bool {
         if [self, other].iter().any(|fault| matches!(fault, Self::Rollback(_))) {
             return true;
         }
-        let takes_a_node = |fault| {
-            matches!(fault, Self::Wipe(_) | Self::Damage(_) | Self::Resize(_) | Self::Replace(_))
+        let loses_a_replica = |fault| {
+            matches!(
+                fault,
+                Self::Wipe(_) | Self::Corruption(_) | Self::Resize(_) | Self::Replace(_)
+            )
         };
-        takes_a_node(self) && takes_a_node(other)
+        loses_a_replica(self) && loses_a_replica(other)
     }
 
-    /// How long it stays.
+    /// Returns a random time for which the fault stays active.
     pub(crate) fn duration(self, random: &mut Random) -> Duration {
         let election = Timing::default().election_timeout_max;
         let seconds = Duration::from_secs_f64;
         match self {
             Self::Pause(_) => random.duration(election, election * 20),
-            // Syncs are awaited: a node that syncs after a failure has to be seen.
+            // Allow enough time for the node to attempt an fsync and exit.
             Self::FailedSync(_) => random.duration(seconds(1.0), seconds(3.0)),
             Self::Kill(_) | Self::PowerCut(_) => random.duration(seconds(0.05), seconds(4.0)),
             _ => random.duration(seconds(1.0), seconds(6.0)),
         }
     }
 
-    /// Does it, and says to which nodes.
+    /// Injects the fault and returns the affected nodes.
     pub(crate) async fn inject(
         self,
         cluster: &mut Cluster,
         random: &mut Random,
     ) -> Result<Vec<usize>, String> {
         match self {
-            Self::Kill(who) => {
-                let nodes = choose(who, cluster, random).await;
+            Self::Kill(target) => {
+                let nodes = choose(target, cluster, random).await;
                 nodes.iter().for_each(|node| cluster.kill(*node));
                 Ok(nodes)
             }
             Self::Storm => storm(cluster, random).await,
-            Self::Stop(who) => {
-                let nodes = choose(who, cluster, random).await;
+            Self::Stop(target) => {
+                let nodes = choose(target, cluster, random).await;
                 nodes.iter().for_each(|node| cluster.stop(*node));
                 Ok(nodes)
             }
-            Self::Pause(who) => {
-                let nodes = choose(who, cluster, random).await;
+            Self::Pause(target) => {
+                let nodes = choose(target, cluster, random).await;
                 nodes.iter().for_each(|node| cluster.pause(*node));
                 Ok(nodes)
             }
-            Self::Starve(who) => {
-                let nodes = choose(who, cluster, random).await;
+            Self::Starve(target) => {
+                let nodes = choose(target, cluster, random).await;
                 nodes.iter().for_each(|node| cluster.starve(*node));
                 Ok(nodes)
             }
-            Self::FullDisk(who) => {
-                let nodes = choose(who, cluster, random).await;
+            Self::FullDisk(target) => {
+                let nodes = choose(target, cluster, random).await;
                 for node in &nodes {
                     cluster.fill_disk(*node, random.below(256 << 10))?;
                 }
                 Ok(nodes)
             }
-            Self::SlowDisk(who) => {
-                let nodes = choose(who, cluster, random).await;
+            Self::SlowDisk(target) => {
+                let nodes = choose(target, cluster, random).await;
                 let millis = random.below(1_500) + 20;
                 let inject = format!("fdatasync,fsync:delay_enter={}", millis * 1_000);
-                nodes.iter().try_for_each(|node| cluster.tamper(*node, &inject))?;
+                nodes.iter().try_for_each(|node| cluster.inject_syscall_fault(*node, &inject))?;
                 Ok(nodes)
             }
-            Self::FailedSync(who) => {
-                let nodes = choose(who, cluster, random).await;
+            Self::FailedSync(target) => {
+                let nodes = choose(target, cluster, random).await;
                 let inject = "fdatasync,fsync:error=EIO:when=1+";
-                nodes.iter().try_for_each(|node| cluster.tamper(*node, inject))?;
+                nodes.iter().try_for_each(|node| cluster.inject_syscall_fault(*node, inject))?;
                 Ok(nodes)
             }
-            Self::PowerCut(who) => {
-                let nodes = choose(who, cluster, random).await;
+            Self::PowerCut(target) => {
+                let nodes = choose(target, cluster, random).await;
                 cluster.cut_power(&nodes)?;
                 Ok(nodes)
             }
-            Self::Wipe(who) => {
-                let nodes = choose(who, cluster, random).await;
+            Self::Wipe(target) => {
+                let nodes = choose(target, cluster, random).await;
                 nodes.iter().try_for_each(|node| cluster.wipe(*node))?;
                 Ok(nodes)
             }
-            Self::Damage(who) => {
-                let nodes = choose(who, cluster, random).await;
-                nodes.iter().try_for_each(|node| cluster.damage(*node, random))?;
+            Self::Corruption(target) => {
+                let nodes = choose(target, cluster, random).await;
+                nodes.iter().try_for_each(|node| cluster.corrupt(*node, random))?;
                 Ok(nodes)
             }
-            Self::Rollback(who) => {
-                let node = choose(who, cluster, random).await[0];
+            Self::Rollback(target) => {
+                let node = choose(target, cluster, random).await[0];
                 let duration = random.duration(Duration::from_secs(1), Duration::from_secs(3));
                 cluster.roll_back(node, duration).await?;
                 Ok(vec![node])
             }
-            Self::Resize(who) => {
-                let old = choose(who, cluster, random).await[0];
+            Self::Resize(target) => {
+                let old = choose(target, cluster, random).await[0];
                 Ok(vec![cluster.resize(old).await?])
             }
-            Self::Replace(who) => {
-                let old = choose(who, cluster, random).await[0];
+            Self::Replace(target) => {
+                let old = choose(target, cluster, random).await[0];
                 Ok(vec![old, cluster.replace(old).await?])
             }
             Self::Transfer => {
                 cluster.transfer().await;
                 Ok(Vec::new())
             }
-            Self::Isolate(who) | Self::Deaf(who) | Self::Mute(who) => {
-                let nodes = choose(who, cluster, random).await;
-                cluster.links.iter().for_each(|links| self.disturb(links, &nodes, random));
+            Self::Isolate(target) | Self::Deaf(target) | Self::Mute(target) => {
+                let nodes = choose(target, cluster, random).await;
+                cluster.links.iter().for_each(|links| self.apply_to_links(links, &nodes, random));
                 Ok(nodes)
             }
-            Self::Halves | Self::Bridge => {
+            Self::Partition | Self::Bridge => {
                 let mut nodes = cluster.ids();
                 random.shuffle(&mut nodes);
-                cluster.links.iter().for_each(|links| self.disturb(links, &nodes, random));
+                cluster.links.iter().for_each(|links| self.apply_to_links(links, &nodes, random));
                 Ok(nodes)
             }
-            Self::Delay | Self::Narrow | Self::Breaks | Self::ClientBreaks => {
-                cluster.links.iter().for_each(|links| self.disturb(links, &[], random));
+            Self::Delay | Self::Throttle | Self::PeerResets | Self::ClientResets => {
+                cluster.links.iter().for_each(|links| self.apply_to_links(links, &[], random));
                 Ok(Vec::new())
             }
         }
     }
 
-    /// Sets the ways as the fault wants them. What `nodes` are depends on it.
-    fn disturb(self, links: &Links, nodes: &[usize], random: &mut Random) {
+    /// Applies a network fault. `nodes` are its targets or, for `Partition` and `Bridge`, all
+    /// members in random order.
+    fn apply_to_links(self, links: &Links, nodes: &[usize], random: &mut Random) {
         let every = |from: std::ops::RangeInclusive<usize>| {
             let to = 1..=links.nodes();
             from.flat_map(move |from| to.clone().map(move |to| (from, to))).filter(|(a, b)| a != b)
         };
         let among_nodes = || every(1..=links.nodes());
-        // A link that is cut resets its connections, and a black hole keeps them: both happen.
-        let cut = if random.chance(50) { Way::SHUT } else { Way::SILENT };
+        // Real partitions either reset connections or silently swallow traffic. Test both.
+        let cut = if random.chance(50) { LinkState::RESET } else { LinkState::BLACK_HOLE };
         match self {
             Self::Isolate(_) => among_nodes()
                 .filter(|(from, to)| nodes.contains(from) != nodes.contains(to))
                 .for_each(|(from, to)| links.set(from, to, cut)),
             Self::Deaf(_) => among_nodes()
                 .filter(|(from, to)| nodes.contains(to) && !nodes.contains(from))
-                .for_each(|(from, to)| links.set(from, to, Way::SILENT)),
+                .for_each(|(from, to)| links.set(from, to, LinkState::BLACK_HOLE)),
             Self::Mute(_) => among_nodes()
                 .filter(|(from, to)| nodes.contains(from) && !nodes.contains(to))
-                .for_each(|(from, to)| links.set(from, to, Way::SILENT)),
-            Self::Halves | Self::Bridge => {
-                let mut parties = nodes.to_vec();
+                .for_each(|(from, to)| links.set(from, to, LinkState::BLACK_HOLE)),
+            Self::Partition | Self::Bridge => {
+                let mut sides = nodes.to_vec();
                 if self == Self::Bridge {
-                    parties.pop();
+                    sides.pop();
                 }
-                // Half of an even number is no majority.
-                let few = (nodes.len() - 1) / 2;
-                let (few, many) = parties.split_at(few);
-                for one in few {
-                    many.iter().for_each(|other| links.set_both(*one, *other, cut));
+                // Round down, so that with an even number of nodes the larger side is still a
+                // majority.
+                let minority = (nodes.len() - 1) / 2;
+                let (minority, majority) = sides.split_at(minority);
+                for one in minority {
+                    majority.iter().for_each(|other| links.set_both(*one, *other, cut));
                 }
             }
             Self::Delay => {
-                let most = random.duration(Duration::from_millis(2), Duration::from_millis(200));
+                let max_delay =
+                    random.duration(Duration::from_millis(2), Duration::from_millis(200));
                 among_nodes().for_each(|(from, to)| {
-                    let max = random.duration(Duration::ZERO, most);
-                    links.set(from, to, Way { delay: (max / 4, max), ..Way::OPEN });
+                    let max = random.duration(Duration::ZERO, max_delay);
+                    links.set(from, to, LinkState { delay: (max / 4, max), ..LinkState::OPEN });
                 });
             }
-            Self::Narrow => {
+            Self::Throttle => {
                 // From 64 KiB to 4 MiB a second.
                 let rate = 64 << (10 + random.below(7));
-                let way = Way { bytes_per_second: Some(rate), ..Way::OPEN };
-                among_nodes().for_each(|(from, to)| links.set(from, to, way));
+                let state = LinkState { bytes_per_second: Some(rate), ..LinkState::OPEN };
+                among_nodes().for_each(|(from, to)| links.set(from, to, state));
             }
-            Self::Breaks => {
-                let way = Way { breaks_percent: random.below(5) + 1, ..Way::OPEN };
-                among_nodes().for_each(|(from, to)| links.set(from, to, way));
+            Self::PeerResets => {
+                let state = LinkState { reset_percent: random.below(5) + 1, ..LinkState::OPEN };
+                among_nodes().for_each(|(from, to)| links.set(from, to, state));
             }
-            Self::ClientBreaks => {
-                let way = Way { breaks_percent: random.below(10) + 1, ..Way::OPEN };
-                every(0..=0).for_each(|(client, node)| links.set_both(client, node, way));
+            Self::ClientResets => {
+                let state = LinkState { reset_percent: random.below(10) + 1, ..LinkState::OPEN };
+                every(0..=0).for_each(|(client, node)| links.set_both(client, node, state));
             }
             _ => {}
         }
     }
 }
 
-/// Kills and starts for a while, and leaves all nodes running.
+/// Kills and restarts all nodes for several rounds, and leaves them running.
 async fn storm(cluster: &mut Cluster, random: &mut Random) -> Result<Vec<usize>, String> {
     let nodes = cluster.ids();
     for _ in 0..random.below(6) + 3 {
-        let in_phase = random.chance(50);
+        let all_at_once = random.chance(50);
         for node in &nodes {
             cluster.kill(*node);
-            if !in_phase {
+            if !all_at_once {
                 cluster.start(*node)?;
                 sleep(random.duration(Duration::ZERO, Duration::from_millis(300))).await;
             }
         }
-        if in_phase {
+        if all_at_once {
             nodes.iter().try_for_each(|node| cluster.start(*node))?;
         }
         sleep(random.duration(Duration::from_millis(100), Duration::from_millis(1_000))).await;
@@ -359,20 +365,20 @@ async fn storm(cluster: &mut Cluster, random: &mut Random) -> Result<Vec<usize>,
     Ok(nodes)
 }
 
-async fn choose(who: Who, cluster: &Cluster, random: &mut Random) -> Vec<usize> {
+async fn choose(target: Target, cluster: &Cluster, random: &mut Random) -> Vec<usize> {
     let mut nodes = cluster.ids();
     random.shuffle(&mut nodes);
-    match who {
-        Who::All => {}
-        Who::Majority => nodes.truncate(nodes.len() / 2 + 1),
-        Who::One => nodes.truncate(1),
-        // Whoever it is that leads, the others go on without it.
-        Who::Leader => nodes = vec![cluster.leader().await.unwrap_or(nodes[0])],
+    match target {
+        Target::All => {}
+        Target::Majority => nodes.truncate(nodes.len() / 2 + 1),
+        Target::One => nodes.truncate(1),
+        // If no node claims leadership, fall back to a random one.
+        Target::Leader => nodes = vec![cluster.leader().await.unwrap_or(nodes[0])],
     }
     nodes
 }
 
-impl fmt::Display for Who {
+impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::One => "one node",
@@ -386,30 +392,30 @@ impl fmt::Display for Who {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Kill(who) => write!(f, "kill -9 of {who}"),
+            Self::Kill(target) => write!(f, "kill -9 of {target}"),
             Self::Storm => write!(f, "restart storm"),
-            Self::Stop(who) => write!(f, "SIGTERM of {who}"),
-            Self::Pause(who) => write!(f, "pause of {who}"),
-            Self::Starve(who) => write!(f, "starvation of {who}"),
-            Self::Isolate(who) => write!(f, "isolation of {who}"),
-            Self::Halves => write!(f, "split into majority and minority"),
-            Self::Bridge => write!(f, "two parties and a bridge"),
-            Self::Deaf(who) => write!(f, "deafness of {who}"),
-            Self::Mute(who) => write!(f, "muteness of {who}"),
-            Self::Delay => write!(f, "late links"),
-            Self::Narrow => write!(f, "narrow links"),
-            Self::Breaks => write!(f, "links that break"),
-            Self::ClientBreaks => write!(f, "client links that break"),
-            Self::FullDisk(who) => write!(f, "full disk of {who}"),
-            Self::SlowDisk(who) => write!(f, "slow disk of {who}"),
-            Self::FailedSync(who) => write!(f, "failed sync of {who}"),
-            Self::PowerCut(who) => write!(f, "power cut of {who}"),
-            Self::Wipe(who) => write!(f, "loss of the data of {who}"),
-            Self::Damage(who) => write!(f, "flipped bits in the data of {who}"),
-            Self::Rollback(who) => write!(f, "older copy of the data of {who}"),
-            Self::Resize(who) => write!(f, "a node more, or without {who}"),
-            Self::Replace(who) => write!(f, "a new node for {who}"),
-            Self::Transfer => write!(f, "handover of leadership"),
+            Self::Stop(target) => write!(f, "SIGTERM of {target}"),
+            Self::Pause(target) => write!(f, "pause of {target}"),
+            Self::Starve(target) => write!(f, "starvation of {target}"),
+            Self::Isolate(target) => write!(f, "isolation of {target}"),
+            Self::Partition => write!(f, "split into majority and minority"),
+            Self::Bridge => write!(f, "partition with a bridge node"),
+            Self::Deaf(target) => write!(f, "inbound partition of {target}"),
+            Self::Mute(target) => write!(f, "outbound partition of {target}"),
+            Self::Delay => write!(f, "link latency"),
+            Self::Throttle => write!(f, "limited bandwidth"),
+            Self::PeerResets => write!(f, "peer connection resets"),
+            Self::ClientResets => write!(f, "client connection resets"),
+            Self::FullDisk(target) => write!(f, "full disk of {target}"),
+            Self::SlowDisk(target) => write!(f, "slow disk of {target}"),
+            Self::FailedSync(target) => write!(f, "failed fsync of {target}"),
+            Self::PowerCut(target) => write!(f, "power cut of {target}"),
+            Self::Wipe(target) => write!(f, "data loss on {target}"),
+            Self::Corruption(target) => write!(f, "data corruption on {target}"),
+            Self::Rollback(target) => write!(f, "old backup restored on {target}"),
+            Self::Resize(target) => write!(f, "addition of a node or removal of {target}"),
+            Self::Replace(target) => write!(f, "replacement of {target}"),
+            Self::Transfer => write!(f, "leadership transfer"),
         }
     }
 }

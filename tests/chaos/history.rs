@@ -1,5 +1,6 @@
-//! The book: everything clients asked and were told, key by key. A key is used for some hundred requests
-//! and then given up for a new one, so that its history can be judged while the run goes on.
+//! Records every client operation, per key. A key is retired after a few hundred requests and
+//! replaced by a new one, so that its history can be checked for linearizability while the run
+//! continues.
 
 use raft_core::bytes::Bytes;
 use raft_core::id::Index;
@@ -8,81 +9,81 @@ use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, JoinHandle};
 
-/// Requests on one key. The search for an order is quick with so many, and long enough for faults to fall
-/// into the middle of them.
+/// Requests after which a key is retired: few enough for a fast search, yet enough to span faults.
 const REQUESTS_MAX: u32 = 300;
 
-/// Writes of unknown outcome on one key: each of them may be at any place in the order, or at none.
+/// Writes of unknown outcome after which a key is retired. They make the search expensive, because
+/// each may have taken effect at any later time, or never.
 const UNKNOWN_MAX: u32 = 6;
 
-/// What a key holds: its value and the revision that set it, or nothing.
-pub(crate) type Held = Option<(Bytes, Index)>;
+/// A key's value and the revision that set it, or `None` if the key does not exist.
+pub(crate) type KeyState = Option<(Bytes, Index)>;
 
 #[derive(Default)]
-pub(crate) struct Book {
+pub(crate) struct History {
     /// Keys in use.
-    pages: BTreeMap<Bytes, Page>,
-    /// Keys that were given up, if the outcome of all their writes is known: what they must hold.
-    settled: BTreeMap<Bytes, Held>,
-    /// Keys that were given up with writes of unknown outcome.
+    active: BTreeMap<Bytes, KeyHistory>,
+    /// Retired keys whose writes all have known outcomes, with the final state that they must have.
+    settled: BTreeMap<Bytes, KeyState>,
+    /// Retired keys that have writes of unknown outcome, with their operations.
     unsettled: BTreeMap<Bytes, Vec<Operation>>,
-    judge: Judge,
+    checker: BackgroundChecker,
     pub(crate) counts: Counts,
 }
 
-/// How many requests there were.
+/// Request counts by outcome.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counts {
-    /// Carried out, with an answer.
+    /// Requests that were executed and answered.
     pub(crate) acknowledged: u64,
-    /// Of these, writes that took effect.
+    /// Acknowledged writes that took effect.
     pub(crate) written: u64,
-    /// Certainly not carried out.
-    pub(crate) refused: u64,
-    /// Writes that may have taken effect or not.
+    /// Requests known to have had no effect.
+    pub(crate) rejected: u64,
+    /// Writes that may or may not have taken effect.
     pub(crate) unknown: u64,
 }
 
 #[derive(Default)]
-struct Page {
+struct KeyHistory {
     operations: Vec<Operation>,
-    begun: u32,
-    under_way: u32,
+    started: u32,
+    in_flight: u32,
     unknown: u32,
-    is_given_up: bool,
+    is_retired: bool,
 }
 
-/// What is wrong with a history, and the history.
+/// A linearizability violation and the history that shows it.
 pub(crate) struct Finding {
     pub(crate) violation: Violation,
     pub(crate) history: Vec<Operation>,
 }
 
-/// What must be found in the end.
-pub(crate) struct Balance {
-    pub(crate) settled: BTreeMap<Bytes, Held>,
+/// The input of the final audit: what each key must hold, and the violations not yet reported.
+pub(crate) struct Expectations {
+    pub(crate) settled: BTreeMap<Bytes, KeyState>,
     pub(crate) unsettled: BTreeMap<Bytes, Vec<Operation>>,
     pub(crate) findings: Vec<Finding>,
 }
 
-impl Book {
-    /// Notes that a request on a key is sent; `false` if the key has been given up, and it must not be.
+impl History {
+    /// Records the start of a request. Returns `false` if the key is retired; do not send it then.
     pub(crate) fn begin(&mut self, key: &Bytes) -> bool {
         let is_closed = self.settled.contains_key(key) || self.unsettled.contains_key(key);
-        if is_closed || self.pages.get(key).is_some_and(|page| page.is_given_up) {
+        if is_closed || self.active.get(key).is_some_and(|key_history| key_history.is_retired) {
             return false;
         }
-        let page = self.pages.entry(key.clone()).or_default();
-        page.begun += 1;
-        page.under_way += 1;
+        let key_history = self.active.entry(key.clone()).or_default();
+        key_history.started += 1;
+        key_history.in_flight += 1;
         true
     }
 
-    /// Notes how a request that was begun went.
+    /// Records the outcome of a request started with [`Self::begin`].
     pub(crate) fn end(&mut self, operation: Operation) {
         let key = operation.key.clone();
-        let page = self.pages.get_mut(&key).expect("the request was begun");
-        page.under_way -= 1;
+        let key_history = self.active.get_mut(&key).expect("begin was called");
+        key_history.in_flight -= 1;
         match (&operation.result, operation.returned) {
             (Some(outcome), _) => {
                 self.counts.acknowledged += 1;
@@ -90,58 +91,61 @@ impl Book {
             }
             (None, None) if operation.call != Call::Get => {
                 self.counts.unknown += 1;
-                page.unknown += 1;
+                key_history.unknown += 1;
             }
-            (None, _) => self.counts.refused += 1,
+            (None, _) => self.counts.rejected += 1,
         }
-        page.operations.push(operation);
+        key_history.operations.push(operation);
         self.close(&key);
     }
 
-    /// Whether a key has been used enough.
+    /// Returns whether the key should be retired.
     pub(crate) fn is_full(&self, key: &Bytes) -> bool {
-        let is_full = |page: &Page| page.begun >= REQUESTS_MAX || page.unknown >= UNKNOWN_MAX;
-        self.pages.get(key).is_some_and(is_full)
+        let is_full = |key_history: &KeyHistory| {
+            key_history.started >= REQUESTS_MAX || key_history.unknown >= UNKNOWN_MAX
+        };
+        self.active.get(key).is_some_and(is_full)
     }
 
-    /// Nobody begins another request on the key.
-    pub(crate) fn give_up(&mut self, key: &Bytes) {
-        if let Some(page) = self.pages.get_mut(key) {
-            page.is_given_up = true;
+    /// Retires a key. Its history is checked once its last in-flight request ends.
+    pub(crate) fn retire(&mut self, key: &Bytes) {
+        if let Some(key_history) = self.active.get_mut(key) {
+            key_history.is_retired = true;
         }
         self.close(key);
     }
 
-    /// Gives up all keys and waits for the judgement. No request may be under way.
-    pub(crate) fn balance(mut self) -> Balance {
-        let keys: Vec<Bytes> = self.pages.keys().cloned().collect();
-        keys.iter().for_each(|key| self.give_up(key));
-        assert!(self.pages.is_empty(), "a request is under way");
+    /// Retires all keys and waits for their checks. No request may be in flight.
+    pub(crate) fn finish(mut self) -> Expectations {
+        let keys: Vec<Bytes> = self.active.keys().cloned().collect();
+        keys.iter().for_each(|key| self.retire(key));
+        assert!(self.active.is_empty(), "a request is still in flight");
         let (settled, unsettled) = (self.settled, self.unsettled);
-        Balance { settled, unsettled, findings: self.judge.finish() }
+        Expectations { settled, unsettled, findings: self.checker.finish() }
     }
 
-    /// What the judge has found so far.
+    /// Takes the violations found so far.
     pub(crate) fn findings(&self) -> Vec<Finding> {
-        self.judge.findings.try_iter().collect()
+        self.checker.findings.try_iter().collect()
     }
 
     fn close(&mut self, key: &Bytes) {
-        let is_done = |page: &Page| page.is_given_up && page.under_way == 0;
-        if !self.pages.get(key).is_some_and(is_done) {
+        let is_done =
+            |key_history: &KeyHistory| key_history.is_retired && key_history.in_flight == 0;
+        if !self.active.get(key).is_some_and(is_done) {
             return;
         }
-        let page = self.pages.remove(key).unwrap_or_default();
-        match page.unknown {
-            0 => drop(self.settled.insert(key.clone(), last_write(&page.operations))),
-            _ => drop(self.unsettled.insert(key.clone(), page.operations.clone())),
+        let key_history = self.active.remove(key).unwrap_or_default();
+        match key_history.unknown {
+            0 => drop(self.settled.insert(key.clone(), last_write(&key_history.operations))),
+            _ => drop(self.unsettled.insert(key.clone(), key_history.operations.clone())),
         }
-        self.judge.submit(page.operations);
+        self.checker.submit(key_history.operations);
     }
 }
 
-/// What a key holds after these operations, of which all outcomes are known: revisions rise.
-fn last_write(operations: &[Operation]) -> Held {
+/// Returns the key's state after the write with the highest revision. All outcomes must be known.
+fn last_write(operations: &[Operation]) -> KeyState {
     let writes = operations.iter().filter_map(|operation| match &operation.result {
         Some(Outcome::Written { revision, .. }) => Some((*revision, &operation.call)),
         _ => None,
@@ -152,32 +156,32 @@ fn last_write(operations: &[Operation]) -> Held {
     }
 }
 
-/// A thread that judges histories, so that the clients need not wait for it.
-struct Judge {
+/// Checks histories on a background thread, so that clients are not delayed.
+struct BackgroundChecker {
     histories: Sender<Vec<Operation>>,
     findings: Receiver<Finding>,
     thread: JoinHandle<()>,
 }
 
-impl Judge {
+impl BackgroundChecker {
     fn submit(&self, history: Vec<Operation>) {
-        self.histories.send(history).expect("the judge lives");
+        self.histories.send(history).expect("the checker thread is running");
     }
 
     fn finish(self) -> Vec<Finding> {
         drop(self.histories);
-        self.thread.join().expect("the judge does not panic");
+        self.thread.join().expect("the checker thread does not panic");
         self.findings.iter().collect()
     }
 }
 
-impl Default for Judge {
+impl Default for BackgroundChecker {
     fn default() -> Self {
         let (histories, submitted) = channel::<Vec<Operation>>();
         let (finding, findings) = channel();
         let thread = thread::spawn(move || {
             for history in submitted {
-                if let Some(found) = judge(history) {
+                if let Some(found) = check_history(history) {
                     let _ = finding.send(found);
                 }
             }
@@ -186,8 +190,8 @@ impl Default for Judge {
     }
 }
 
-/// Whether a history is linearizable. One that cannot be decided is a finding as well.
-pub(crate) fn judge(mut history: Vec<Operation>) -> Option<Finding> {
+/// Checks a history for linearizability. An inconclusive search also counts as a finding.
+pub(crate) fn check_history(mut history: Vec<Operation>) -> Option<Finding> {
     let violation = linearizability::check(&history).err()?;
     history.sort_by_key(|operation| operation.invoked);
     Some(Finding { violation, history })
@@ -214,44 +218,45 @@ mod tests {
         operation(time, Call::Get, Some(outcome))
     }
 
-    fn balance(operations: Vec<Operation>) -> Balance {
-        let mut book = Book::default();
-        assert!(operations.iter().all(|operation| book.begin(&operation.key)));
-        operations.into_iter().for_each(|operation| book.end(operation));
-        book.balance()
+    fn expectations(operations: Vec<Operation>) -> Expectations {
+        let mut history = History::default();
+        assert!(operations.iter().all(|operation| history.begin(&operation.key)));
+        operations.into_iter().for_each(|operation| history.end(operation));
+        history.finish()
     }
 
     #[test]
-    fn a_key_whose_writes_are_all_known_must_hold_the_last() {
-        let balance = balance(vec![set(4, "b", Some(7)), set(0, "a", Some(3)), get(8, "b", 7)]);
-        assert!(balance.findings.is_empty());
-        assert_eq!(balance.settled[&"key".into()], Some(("b".into(), Index(7))));
+    fn key_with_only_known_outcomes_must_hold_the_last_write() {
+        let expectations =
+            expectations(vec![set(4, "b", Some(7)), set(0, "a", Some(3)), get(8, "b", 7)]);
+        assert!(expectations.findings.is_empty());
+        assert_eq!(expectations.settled[&"key".into()], Some(("b".into(), Index(7))));
     }
 
     #[test]
-    fn a_key_with_a_write_of_unknown_outcome_is_left_to_the_search() {
-        let balance = balance(vec![set(0, "a", Some(3)), set(4, "b", None)]);
-        assert!(balance.findings.is_empty() && balance.settled.is_empty());
-        assert_eq!(balance.unsettled[&"key".into()].len(), 2);
+    fn key_with_an_unknown_outcome_is_left_to_the_search() {
+        let expectations = expectations(vec![set(0, "a", Some(3)), set(4, "b", None)]);
+        assert!(expectations.findings.is_empty() && expectations.settled.is_empty());
+        assert_eq!(expectations.unsettled[&"key".into()].len(), 2);
     }
 
     #[test]
-    fn a_stale_read_is_found() {
+    fn stale_read_is_detected() {
         let history = vec![set(0, "a", Some(3)), set(2, "b", Some(4)), get(4, "a", 3)];
-        assert_eq!(balance(history).findings.len(), 1);
+        assert_eq!(expectations(history).findings.len(), 1);
     }
 
     #[test]
-    fn a_key_is_judged_once_the_last_request_on_it_has_ended() {
-        let mut book = Book::default();
+    fn retired_key_is_checked_after_its_last_request_ends() {
+        let mut history = History::default();
         let key = Bytes::from("key");
-        assert!(book.begin(&key) && book.begin(&key));
-        book.end(set(0, "a", Some(3)));
-        book.give_up(&key);
-        assert!(book.settled.is_empty());
-        assert!(!book.begin(&key), "it is given up");
-        book.end(set(2, "b", Some(4)));
-        assert_eq!(book.settled[&key], Some(("b".into(), Index(4))));
-        assert!(!book.begin(&key), "it is judged");
+        assert!(history.begin(&key) && history.begin(&key));
+        history.end(set(0, "a", Some(3)));
+        history.retire(&key);
+        assert!(history.settled.is_empty());
+        assert!(!history.begin(&key), "the key is retired");
+        history.end(set(2, "b", Some(4)));
+        assert_eq!(history.settled[&key], Some(("b".into(), Index(4))));
+        assert!(!history.begin(&key), "the key has been checked");
     }
 }

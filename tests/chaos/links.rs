@@ -1,8 +1,9 @@
-//! A proxy on every link. Place 0 are the clients, the others are the nodes. Who dials node 2 from place
-//! 1 dials the address of the link 1 to 2, where this listens, and is carried on to where node 2 listens.
+//! A fault-injecting TCP proxy on every link. Endpoint 0 stands for all clients; the others are
+//! nodes. Each endpoint has its own `/etc/hosts`, in which the name of a peer resolves to the proxy
+//! for that pair of endpoints.
 //!
-//! The bytes that go from one place to another are on one *way*, whoever dialled the connection. A way
-//! can be slow, narrow, broken or silent, and stays TCP: bytes come late or not at all, and in order.
+//! Faults apply per direction, regardless of which side opened the connection. A direction can be
+//! delayed, throttled, reset or black-holed. It remains TCP: bytes arrive in order or not at all.
 
 use crate::random::Random;
 use std::cell::RefCell;
@@ -19,74 +20,75 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// The port of all nodes: each has an address of its own.
+/// The port of every node. Each node has its own loopback address.
 pub(crate) const PORT: u16 = 8000;
 
-/// Bytes read at once. A break is within such a piece.
-const PIECE_BYTES: usize = 16 << 10;
+/// Maximum number of bytes read at once. Delays and resets are drawn per chunk.
+const CHUNK_BYTES: usize = 16 << 10;
 
-/// Pieces on their way: with a buffer of TCP's at either end, about what a real link of some length holds.
-const PIECES_MAX: usize = 64;
+/// Maximum chunks in flight per direction. With the TCP buffers, this approximates a long-distance
+/// link.
+const CHUNKS_MAX: usize = 64;
 
-/// How the bytes from one place to another fare.
+/// The faults on one direction of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Way {
+pub(crate) struct LinkState {
     pub(crate) gate: Gate,
-    /// Each piece is late by something between these two.
+    /// The range of the delay added to each chunk.
     pub(crate) delay: (Duration, Duration),
-    /// At most so many bytes in a second.
+    /// The bandwidth limit, if any.
     pub(crate) bytes_per_second: Option<u64>,
-    /// How often, of a hundred pieces, one is cut off in its middle and the connection reset.
-    pub(crate) breaks_percent: u64,
+    /// Probability that the connection is reset partway through a chunk.
+    pub(crate) reset_percent: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Gate {
     Open,
-    /// A black hole: connections stay, and nothing gets through until it is open again.
-    Silent,
-    /// Connections are reset, and no new ones are made.
-    Shut,
+    /// Connections stay open, but no data passes until the gate reopens.
+    BlackHole,
+    /// Existing and new connections are reset.
+    Reset,
 }
 
-impl Way {
+impl LinkState {
     pub(crate) const OPEN: Self = Self {
         gate: Gate::Open,
         delay: (Duration::ZERO, Duration::ZERO),
         bytes_per_second: None,
-        breaks_percent: 0,
+        reset_percent: 0,
     };
-    pub(crate) const SILENT: Self = Self { gate: Gate::Silent, ..Self::OPEN };
-    pub(crate) const SHUT: Self = Self { gate: Gate::Shut, ..Self::OPEN };
+    pub(crate) const BLACK_HOLE: Self = Self { gate: Gate::BlackHole, ..Self::OPEN };
+    pub(crate) const RESET: Self = Self { gate: Gate::Reset, ..Self::OPEN };
 }
 
-/// All ways, by where they lead from and to.
+/// The state of every link, indexed by sender and then receiver.
 pub(crate) struct Links {
-    ways: Vec<Vec<watch::Sender<Way>>>,
+    states: Vec<Vec<watch::Sender<LinkState>>>,
 }
 
-/// Where a node listens.
-pub(crate) fn listens_at(node: usize) -> Ipv4Addr {
+/// Returns the address on which a node listens.
+pub(crate) fn node_address(node: usize) -> Ipv4Addr {
     Ipv4Addr::new(127, 0, 1, node as u8)
 }
 
-/// What somebody at the place `from` dials to reach a node.
-pub(crate) fn dialled_at(from: usize, to: usize) -> Ipv4Addr {
+/// Returns the address of the proxy through which endpoint `from` reaches node `to`.
+pub(crate) fn proxy_address(from: usize, to: usize) -> Ipv4Addr {
     Ipv4Addr::new(127, 1, from as u8, to as u8)
 }
 
 impl Links {
-    /// Opens the links of `nodes` nodes and their clients.
+    /// Starts the proxies for `nodes` nodes and their clients.
     pub(crate) async fn start(nodes: usize, random: &mut Random) -> io::Result<Self> {
-        let row = || (0..=nodes).map(|_| watch::Sender::new(Way::OPEN)).collect();
-        let links = Self { ways: (0..=nodes).map(|_| row()).collect() };
+        let row = || (0..=nodes).map(|_| watch::Sender::new(LinkState::OPEN)).collect();
+        let links = Self { states: (0..=nodes).map(|_| row()).collect() };
         for from in 0..=nodes {
             for to in (1..=nodes).filter(|to| *to != from) {
-                let listener = TcpListener::bind((dialled_at(from, to), PORT)).await?;
+                let listener = TcpListener::bind((proxy_address(from, to), PORT)).await?;
                 let link = Link {
-                    to: (listens_at(to), PORT).into(),
-                    there: links.ways[from][to].subscribe(),
-                    back: links.ways[to][from].subscribe(),
+                    to: (node_address(to), PORT).into(),
+                    forward: links.states[from][to].subscribe(),
+                    back: links.states[to][from].subscribe(),
                     random: Rc::new(RefCell::new(random.fork())),
                 };
                 spawn_local(link.serve(listener));
@@ -96,21 +98,21 @@ impl Links {
     }
 
     pub(crate) fn nodes(&self) -> usize {
-        self.ways.len() - 1
+        self.states.len() - 1
     }
 
-    pub(crate) fn set(&self, from: usize, to: usize, way: Way) {
-        self.ways[from][to].send_replace(way);
+    pub(crate) fn set(&self, from: usize, to: usize, state: LinkState) {
+        self.states[from][to].send_replace(state);
     }
 
-    pub(crate) fn set_both(&self, one: usize, other: usize, way: Way) {
-        self.set(one, other, way);
-        self.set(other, one, way);
+    pub(crate) fn set_both(&self, one: usize, other: usize, state: LinkState) {
+        self.set(one, other, state);
+        self.set(other, one, state);
     }
 
     pub(crate) fn heal(&self) {
-        self.ways.iter().flatten().for_each(|way| {
-            way.send_replace(Way::OPEN);
+        self.states.iter().flatten().for_each(|state| {
+            state.send_replace(LinkState::OPEN);
         });
     }
 }
@@ -118,8 +120,8 @@ impl Links {
 #[derive(Clone)]
 struct Link {
     to: SocketAddr,
-    there: watch::Receiver<Way>,
-    back: watch::Receiver<Way>,
+    forward: watch::Receiver<LinkState>,
+    back: watch::Receiver<LinkState>,
     random: Rc<RefCell<Random>>,
 }
 
@@ -127,154 +129,155 @@ impl Link {
     async fn serve(self, listener: TcpListener) {
         loop {
             match listener.accept().await {
-                Ok((dialled, _)) => drop(spawn_local(self.clone().carry(dialled))),
-                // Too many open files, at worst: the dialler tries again, and so does this.
+                Ok((dialled, _)) => drop(spawn_local(self.clone().proxy(dialled))),
+                // Probably out of file descriptors. Back off; the dialler will retry.
                 Err(_) => sleep(Duration::from_millis(100)).await,
             }
         }
     }
 
-    /// Carries one connection until either side, or the way, ends it.
-    async fn carry(self, mut dialled: TcpStream) {
-        let Self { to, there, back, random } = self;
+    /// Proxies one connection until either side closes it or a fault resets it.
+    async fn proxy(self, mut dialled: TcpStream) {
+        let Self { to, forward, back, random } = self;
         let connected = async {
-            // A connection needs both ways: one packet there and one back.
-            pass(&mut there.clone()).await;
-            pass(&mut back.clone()).await;
+            // The TCP handshake needs both directions.
+            wait_unblocked(&mut forward.clone()).await;
+            wait_unblocked(&mut back.clone()).await;
             TcpStream::connect(to).await
         };
-        let shut = async {
+        let cut = async {
             tokio::select! {
-                () = is_shut(there.clone()) => (),
-                () = is_shut(back.clone()) => (),
+                () = wait_for_reset(forward.clone()) => (),
+                () = wait_for_reset(back.clone()) => (),
             }
         };
-        tokio::pin!(shut);
-        let arrived = tokio::select! {
+        tokio::pin!(cut);
+        let upstream = tokio::select! {
             biased;
-            () = &mut shut => None,
-            arrived = connected => arrived.ok(),
+            () = &mut cut => None,
+            upstream = connected => upstream.ok(),
         };
-        let Some(mut arrived) = arrived else { return reset(&dialled) };
-        if dialled.set_nodelay(true).and(arrived.set_nodelay(true)).is_err() {
+        let Some(mut upstream) = upstream else { return reset(&dialled) };
+        if dialled.set_nodelay(true).and(upstream.set_nodelay(true)).is_err() {
             return reset(&dialled);
         }
-        let carried = {
+        let result = {
             let ((from_dialler, to_dialler), (from_node, to_node)) =
-                (dialled.split(), arrived.split());
+                (dialled.split(), upstream.split());
             let both = async {
                 tokio::try_join!(
-                    carry_one_way(from_dialler, to_node, there.clone(), &random),
-                    carry_one_way(from_node, to_dialler, back.clone(), &random),
+                    proxy_one_direction(from_dialler, to_node, forward.clone(), &random),
+                    proxy_one_direction(from_node, to_dialler, back.clone(), &random),
                 )
             };
             tokio::select! {
                 biased;
-                () = &mut shut => None,
-                carried = both => carried.ok(),
+                () = &mut cut => None,
+                result = both => result.ok(),
             }
         };
-        if carried.is_none() {
+        if result.is_none() {
             reset(&dialled);
-            reset(&arrived);
+            reset(&upstream);
         }
     }
 }
 
-/// A connection that is dropped after this ends without a goodbye.
+/// Makes the stream send RST instead of FIN when it is dropped.
 fn reset(stream: &TcpStream) {
-    // If it cannot be reset it is closed, and gone as well.
+    // If this fails, the connection is closed normally, which ends it too.
     let _ = stream.set_zero_linger();
 }
 
-/// Waits until the way is no black hole.
-async fn pass(way: &mut watch::Receiver<Way>) {
-    let _ = way.wait_for(|way| way.gate != Gate::Silent).await;
+/// Waits until the direction is not a black hole.
+async fn wait_unblocked(state: &mut watch::Receiver<LinkState>) {
+    let _ = state.wait_for(|state| state.gate != Gate::BlackHole).await;
 }
 
-/// Waits until the way is shut.
-async fn is_shut(mut way: watch::Receiver<Way>) {
-    if way.wait_for(|way| way.gate == Gate::Shut).await.is_err() {
-        // The run is over, and nobody shuts it.
+/// Waits until the direction is set to reset connections.
+async fn wait_for_reset(mut state: watch::Receiver<LinkState>) {
+    if state.wait_for(|state| state.gate == Gate::Reset).await.is_err() {
+        // The sender is gone because the run is over.
         pending::<()>().await;
     }
 }
 
-async fn carry_one_way(
+async fn proxy_one_direction(
     mut from: ReadHalf<'_>,
     mut to: WriteHalf<'_>,
-    mut way: watch::Receiver<Way>,
+    mut state: watch::Receiver<LinkState>,
     random: &RefCell<Random>,
 ) -> io::Result<()> {
-    let (on_their_way, mut arriving) = mpsc::channel::<(Instant, Vec<u8>)>(PIECES_MAX);
-    let delays = way.clone();
-    let take_in = async move {
+    let (queue, mut queued) = mpsc::channel::<(Instant, Vec<u8>)>(CHUNKS_MAX);
+    let delays = state.clone();
+    let read = async move {
         let mut due = Instant::now();
         loop {
-            let mut piece = vec![0; PIECE_BYTES];
-            let length = from.read(&mut piece).await?;
+            let mut chunk = vec![0; CHUNK_BYTES];
+            let length = from.read(&mut chunk).await?;
             if length == 0 {
                 return Ok::<(), io::Error>(());
             }
-            piece.truncate(length);
+            chunk.truncate(length);
             let (min, max) = delays.borrow().delay;
             due = due.max(Instant::now() + random.borrow_mut().duration(min, max));
-            if on_their_way.send((due, piece)).await.is_err() {
+            if queue.send((due, chunk)).await.is_err() {
                 return Ok(());
             }
         }
     };
-    let hand_on = async {
-        while let Some((due, piece)) = arriving.recv().await {
+    let write = async {
+        while let Some((due, chunk)) = queued.recv().await {
             if due > Instant::now() {
                 sleep_until(due).await;
             }
-            pass(&mut way).await;
-            let now = *way.borrow();
-            if random.borrow_mut().chance(now.breaks_percent) {
-                let length = random.borrow_mut().below(piece.len() as u64) as usize;
-                to.write_all(&piece[..length]).await?;
+            wait_unblocked(&mut state).await;
+            let now = *state.borrow();
+            if random.borrow_mut().chance(now.reset_percent) {
+                let length = random.borrow_mut().below(chunk.len() as u64) as usize;
+                to.write_all(&chunk[..length]).await?;
                 return Err(io::ErrorKind::ConnectionReset.into());
             }
             match now.bytes_per_second {
-                None => to.write_all(&piece).await?,
-                Some(rate) => trickle(&mut to, &piece, rate).await?,
+                None => to.write_all(&chunk).await?,
+                Some(rate) => write_throttled(&mut to, &chunk, rate).await?,
             }
         }
         to.shutdown().await
     };
-    tokio::try_join!(take_in, hand_on).map(|_| ())
+    tokio::try_join!(read, write).map(|_| ())
 }
 
-/// Writes in small steps, as a narrow link would.
-async fn trickle(to: &mut WriteHalf<'_>, piece: &[u8], rate: u64) -> io::Result<()> {
-    for step in piece.chunks(1_400) {
+/// Writes `chunk` in packet-sized steps at `rate` bytes per second.
+async fn write_throttled(to: &mut WriteHalf<'_>, chunk: &[u8], rate: u64) -> io::Result<()> {
+    for step in chunk.chunks(1_400) {
         to.write_all(step).await?;
         sleep(Duration::from_secs(step.len() as u64) / rate.max(1) as u32).await;
     }
     Ok(())
 }
 
-/// Everybody's names: a node knows itself by where it listens, and the others by the links to them.
+/// Writes each endpoint's hosts file. A node's own name resolves to its listening address, and
+/// other names resolve to proxies.
 pub(crate) fn write_hosts(dir: &Path, nodes: usize) -> Result<(), String> {
-    for place in 0..=nodes {
+    for endpoint in 0..=nodes {
         let line = |node: usize| {
-            if node == place {
-                format!("{} node{node}\n", listens_at(node))
+            if node == endpoint {
+                format!("{} node{node}\n", node_address(node))
             } else {
-                format!("{} node{node}\n", dialled_at(place, node))
+                format!("{} node{node}\n", proxy_address(endpoint, node))
             }
         };
         let hosts = format!("127.0.0.1 localhost\n{}", (1..=nodes).map(line).collect::<String>());
-        fs::write(dir.join(format!("hosts-{place}")), hosts)
+        fs::write(dir.join(format!("hosts-{endpoint}")), hosts)
             .map_err(|error| format!("{}: {error}", dir.display()))?;
     }
     Ok(())
 }
 
-/// Addresses without links, for nodes that share this machine's names with everything else on it.
+/// Returns free localhost addresses, for machines on which the proxies are not available.
 pub(crate) fn free_addresses(nodes: usize) -> Vec<String> {
-    // Below the ports that systems give to outgoing connections.
+    // Stay below the ephemeral port range.
     let is_free = |port: &u16| std::net::TcpListener::bind(("localhost", *port)).is_ok();
     let free = (20_000..30_000).filter(is_free);
     free.take(nodes).map(|port| format!("localhost:{port}")).collect()
@@ -285,82 +288,86 @@ mod tests {
     use super::*;
     use tokio::time::timeout;
 
-    /// How long to wait for what must come, and for what must not.
-    const PATIENCE: Duration = Duration::from_secs(10);
-    const WHILE: Duration = Duration::from_millis(200);
+    /// How long to wait for an event that must happen.
+    const TIMEOUT: Duration = Duration::from_secs(10);
+    /// How long to wait for an event that must not happen.
+    const QUIET_PERIOD: Duration = Duration::from_millis(200);
 
-    /// Plays with both ends of a connection whose ways there and back can be changed.
+    type Control = watch::Sender<LinkState>;
+
+    /// Runs a test with both ends of a proxied connection and the controls of both directions.
     fn with_link<F: Future<Output = ()>>(
-        play: impl FnOnce(TcpStream, TcpStream, watch::Sender<Way>, watch::Sender<Way>) -> F,
+        test: impl FnOnce(TcpStream, TcpStream, Control, Control) -> F,
     ) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         tokio::task::LocalSet::new().block_on(&runtime, async {
-            let (there, back) = (watch::Sender::new(Way::OPEN), watch::Sender::new(Way::OPEN));
+            let (forward, back) =
+                (watch::Sender::new(LinkState::OPEN), watch::Sender::new(LinkState::OPEN));
             let node = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let address = proxy.local_addr().unwrap();
             let link = Link {
                 to: node.local_addr().unwrap(),
-                there: there.subscribe(),
+                forward: forward.subscribe(),
                 back: back.subscribe(),
                 random: Rc::new(RefCell::new(Random::new(1))),
             };
             spawn_local(link.serve(proxy));
             let dialled = TcpStream::connect(address).await.unwrap();
             let (accepted, _) = node.accept().await.unwrap();
-            play(dialled, accepted, there, back).await;
+            test(dialled, accepted, forward, back).await;
         });
     }
 
     async fn receives(stream: &mut TcpStream, expected: &[u8]) -> bool {
         let mut bytes = vec![0; expected.len()];
-        timeout(PATIENCE, stream.read_exact(&mut bytes)).await.unwrap().unwrap();
+        timeout(TIMEOUT, stream.read_exact(&mut bytes)).await.unwrap().unwrap();
         bytes == expected
     }
 
     #[test]
-    fn a_black_hole_holds_one_direction_back_and_loses_nothing() {
-        with_link(|mut dialled, mut accepted, there, _back| async move {
-            there.send_replace(Way::SILENT);
+    fn black_hole_stalls_one_direction_and_loses_nothing() {
+        with_link(|mut dialled, mut accepted, forward, _back| async move {
+            forward.send_replace(LinkState::BLACK_HOLE);
             dialled.write_all(b"hello").await.unwrap();
             accepted.write_all(b"welcome").await.unwrap();
             assert!(receives(&mut dialled, b"welcome").await);
-            assert!(timeout(WHILE, accepted.peek(&mut [0; 8])).await.is_err());
-            there.send_replace(Way::OPEN);
+            assert!(timeout(QUIET_PERIOD, accepted.peek(&mut [0; 8])).await.is_err());
+            forward.send_replace(LinkState::OPEN);
             assert!(receives(&mut accepted, b"hello").await);
         });
     }
 
     #[test]
-    fn a_link_that_is_shut_resets_its_connections() {
-        with_link(|mut dialled, mut accepted, _there, back| async move {
+    fn cut_link_resets_its_connections() {
+        with_link(|mut dialled, mut accepted, _forward, back| async move {
             dialled.write_all(b"hello").await.unwrap();
             assert!(receives(&mut accepted, b"hello").await);
-            back.send_replace(Way::SHUT);
+            back.send_replace(LinkState::RESET);
             for stream in [&mut dialled, &mut accepted] {
-                let read = timeout(PATIENCE, stream.read(&mut [0; 8])).await.unwrap();
+                let read = timeout(TIMEOUT, stream.read(&mut [0; 8])).await.unwrap();
                 assert_eq!(read.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
             }
         });
     }
 
     #[test]
-    fn a_break_lets_a_part_through_and_resets() {
-        with_link(|mut dialled, mut accepted, there, _back| async move {
-            there.send_replace(Way { breaks_percent: 100, ..Way::OPEN });
+    fn random_reset_delivers_part_of_a_chunk() {
+        with_link(|mut dialled, mut accepted, forward, _back| async move {
+            forward.send_replace(LinkState { reset_percent: 100, ..LinkState::OPEN });
             dialled.write_all(&[7; 1_000]).await.unwrap();
             let mut received = Vec::new();
-            let read = timeout(PATIENCE, accepted.read_to_end(&mut received)).await.unwrap();
+            let read = timeout(TIMEOUT, accepted.read_to_end(&mut received)).await.unwrap();
             assert_eq!(read.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
             assert!(received.len() < 1_000 && received.iter().all(|byte| *byte == 7));
         });
     }
 
     #[test]
-    fn a_late_way_delays_and_keeps_the_order() {
-        with_link(|mut dialled, mut accepted, there, _back| async move {
+    fn delayed_link_preserves_order() {
+        with_link(|mut dialled, mut accepted, forward, _back| async move {
             let delay = (Duration::from_millis(50), Duration::from_millis(60));
-            there.send_replace(Way { delay, ..Way::OPEN });
+            forward.send_replace(LinkState { delay, ..LinkState::OPEN });
             let begin = Instant::now();
             dialled.write_all(b"one").await.unwrap();
             dialled.write_all(b"two").await.unwrap();

@@ -1,6 +1,6 @@
-//! Clients that keep a cluster busy through the real client library, and note all they are told.
+//! Generates load through the real client library, and records every operation in the history.
 
-use crate::history::{Book, Counts};
+use crate::history::{Counts, History};
 use crate::random::Random;
 use crate::value;
 use raft_core::bytes::Bytes;
@@ -17,29 +17,32 @@ use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::Instant;
 
-/// Clients at once. Half of them are patient, and their requests live through a change of leaders.
+/// Number of concurrent clients.
 const CLIENTS: u64 = 16;
-pub(crate) const PATIENT_TIMEOUT: Duration = Duration::from_secs(20);
-/// The others give up soon, and leave writes behind whose outcome nobody knows.
-const IMPATIENT_TIMEOUT: Duration = Duration::from_millis(300);
+/// Half of the clients use this timeout, so their requests survive a leader change.
+pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(20);
+/// The other half time out quickly, which produces writes of unknown outcome.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Values of registers: few, so that a value that comes back is no surprise.
+/// Number of distinct register values. With so few, values recur and conditions on them often hold.
 const VALUES: u64 = 5;
 
-/// What clients use keys for, each with the number of keys in use at a time: few, so that they meet.
+/// How a key is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
-    /// Read, set, swapped and removed.
+    /// Read, set, compared and swapped, and deleted.
     Register,
-    /// Read and set to the next number.
+    /// Incremented by read and compare-and-swap.
     Counter,
-    /// Read and set with one thing more at its end.
+    /// Appended to by read and compare-and-swap.
     List,
     /// Large values.
     Blob,
 }
 
 impl Kind {
+    /// Returns the key prefix and the number of keys in use at a time, which is small to cause
+    /// contention.
     fn name(self) -> (&'static str, u64) {
         match self {
             Self::Register => ("register", 4),
@@ -50,7 +53,7 @@ impl Kind {
     }
 }
 
-/// Clients at work, until they are told to stop.
+/// A handle to the running clients.
 pub(crate) struct Load {
     shared: Rc<Shared>,
     clients: Vec<JoinHandle<()>>,
@@ -59,14 +62,14 @@ pub(crate) struct Load {
 struct Shared {
     begin: Instant,
     is_stopped: Cell<bool>,
-    book: RefCell<Book>,
-    /// How often the key in each place has been given up for a new one.
+    history: RefCell<History>,
+    /// Per kind and slot, the number of keys retired so far.
     generations: RefCell<BTreeMap<(Kind, u64), u64>>,
-    /// When the last request was carried out, and the longest time between two since somebody looked.
+    /// The time of the last successful write, and the longest gap between two in this measurement.
     last: Cell<Instant>,
     longest: Cell<Duration>,
-    /// What no client should be told.
-    complaints: RefCell<Vec<String>>,
+    /// Responses that a correct cluster never gives.
+    anomalies: RefCell<Vec<String>>,
 }
 
 impl Load {
@@ -74,11 +77,11 @@ impl Load {
         let shared = Rc::new(Shared {
             begin: Instant::now(),
             is_stopped: Cell::new(false),
-            book: RefCell::default(),
+            history: RefCell::default(),
             generations: RefCell::default(),
             last: Cell::new(Instant::now()),
             longest: Cell::default(),
-            complaints: RefCell::default(),
+            anomalies: RefCell::default(),
         });
         let mut start = |id| {
             let worker = Worker::new(id, addresses, shared.clone(), random.fork());
@@ -89,37 +92,37 @@ impl Load {
     }
 
     pub(crate) fn counts(&self) -> Counts {
-        self.shared.book.borrow().counts
+        self.shared.history.borrow().counts
     }
 
-    /// Begins to measure the longest time without service.
-    pub(crate) fn watch_service(&self) {
+    /// Starts a new measurement of unavailability.
+    pub(crate) fn reset_unavailability(&self) {
         self.shared.longest.set(Duration::ZERO);
         self.shared.last.set(Instant::now());
     }
 
-    /// The longest time between two requests that were carried out since [`Load::watch_service`], the
-    /// time since the last of them included.
-    pub(crate) fn longest_without_service(&self) -> Duration {
+    /// Returns the longest time without a successful write since [`Load::reset_unavailability`],
+    /// including the time since the last one.
+    pub(crate) fn longest_unavailability(&self) -> Duration {
         self.shared.longest.get().max(self.shared.last.get().elapsed())
     }
 
-    /// What was found so far, in sentences.
-    pub(crate) fn complaints(&self) -> Vec<String> {
-        self.shared.complaints.take()
+    /// Takes the descriptions of the invalid responses seen so far.
+    pub(crate) fn anomalies(&self) -> Vec<String> {
+        self.shared.anomalies.take()
     }
 
-    pub(crate) fn with_book<T>(&self, look: impl FnOnce(&Book) -> T) -> T {
-        look(&self.shared.book.borrow())
+    pub(crate) fn with_history<T>(&self, read: impl FnOnce(&History) -> T) -> T {
+        read(&self.shared.history.borrow())
     }
 
-    /// Ends the load once every request under way has ended, and hands out the book.
-    pub(crate) async fn stop(self) -> Book {
+    /// Stops the clients, waits for their in-flight requests, and returns the history.
+    pub(crate) async fn stop(self) -> History {
         self.shared.is_stopped.set(true);
         for client in self.clients {
             client.await.expect("a client does not panic");
         }
-        self.shared.book.take()
+        self.shared.history.take()
     }
 }
 
@@ -128,46 +131,46 @@ impl Shared {
         u64::try_from(self.begin.elapsed().as_nanos()).expect("a run is shorter than centuries")
     }
 
-    fn served(&self) {
+    fn record_write(&self) {
         let now = Instant::now();
         self.longest.set(self.longest.get().max(now - self.last.replace(now)));
     }
 
-    /// A key of a kind, or its successor if it has been used enough.
-    fn key(&self, kind: Kind, place: u64) -> Bytes {
+    /// Returns the current key of a slot, first replacing it if it should be retired.
+    fn key(&self, kind: Kind, slot: u64) -> Bytes {
         let mut generations = self.generations.borrow_mut();
-        let generation = generations.entry((kind, place)).or_default();
-        let name = |generation: u64| Bytes::from(format!("{}-{place}-{generation}", kind.name().0));
-        let mut book = self.book.borrow_mut();
-        if book.is_full(&name(*generation)) {
-            book.give_up(&name(*generation));
+        let generation = generations.entry((kind, slot)).or_default();
+        let name = |generation: u64| Bytes::from(format!("{}-{slot}-{generation}", kind.name().0));
+        let mut history = self.history.borrow_mut();
+        if history.is_full(&name(*generation)) {
+            history.retire(&name(*generation));
             *generation += 1;
         }
         name(*generation)
     }
 }
 
-/// How a request went: what was done, `None` for certainly nothing, or not known.
-type Known = Result<Option<Outcome>, ()>;
+/// A request's result: `Ok(Some(_))` if executed, `Ok(None)` if certainly not, `Err` if unknown.
+type Classified = Result<Option<Outcome>, ()>;
 
-/// One client: what it does is drawn from its own generator.
+/// One client, with its own random number generator.
 struct Worker {
     id: u64,
     client: Client,
-    /// Repeats what the first one sent.
+    /// Sends duplicates of the first client's requests, starting at another node.
     second: Client,
-    /// The session of what is sent twice.
+    /// The session of the writes that are sent twice.
     session: Session,
     shared: Rc<Shared>,
     random: Random,
     writes: u64,
-    /// What it saw last of the keys.
+    /// The last value and revision that this client saw for each key.
     seen: BTreeMap<Bytes, (Bytes, Index)>,
 }
 
 impl Worker {
     fn new(id: u64, addresses: &[String], shared: Rc<Shared>, mut random: Random) -> Self {
-        let timeout = if id.is_multiple_of(2) { PATIENT_TIMEOUT } else { IMPATIENT_TIMEOUT };
+        let timeout = if id.is_multiple_of(2) { LONG_TIMEOUT } else { SHORT_TIMEOUT };
         let client = |first: u64| {
             let mut addresses = addresses.to_vec();
             let nodes = addresses.len();
@@ -195,11 +198,11 @@ impl Worker {
                 7..=8 => self.set(|seen| seen.map_or(Condition::Absent, is_value)).await,
                 9 => self.set(|seen| seen.map_or(Condition::Absent, is_revision)).await,
                 10 => self.delete().await,
-                11..=12 => self.count().await,
+                11..=12 => self.increment().await,
                 13..=14 => self.append().await,
                 15 => drop(self.read(Kind::Blob).await),
-                16 => self.fill().await,
-                17..=18 => self.keep().await,
+                16 => self.write_blob().await,
+                17..=18 => self.write_unique().await,
                 _ => self.set_twice().await,
             }
         }
@@ -210,7 +213,7 @@ impl Worker {
         self.perform(key, Call::Get).await
     }
 
-    /// Sets a register, on a condition made of what was seen of it last.
+    /// Sets a register, with a condition derived from its last seen state.
     async fn set(&mut self, condition: impl Fn(Option<(Bytes, Index)>) -> Condition) {
         let key = self.draw_key(Kind::Register);
         let condition = condition(self.seen.get(&key).cloned());
@@ -223,7 +226,7 @@ impl Worker {
         self.perform(key, Call::Delete { condition: Condition::Any }).await;
     }
 
-    async fn count(&mut self) {
+    async fn increment(&mut self) {
         let key = self.draw_key(Kind::Counter);
         let (value, condition) = match self.perform(key.clone(), Call::Get).await {
             Some(Outcome::Value { value, revision }) => {
@@ -247,65 +250,72 @@ impl Worker {
         self.perform(key, Call::Set { value, condition }).await;
     }
 
-    async fn fill(&mut self) {
+    async fn write_blob(&mut self) {
         let key = self.draw_key(Kind::Blob);
         let value = value::large(&self.new_name());
         self.perform(key, Call::Set { value, condition: Condition::Any }).await;
     }
 
-    /// A key of its own that nobody writes again.
-    async fn keep(&mut self) {
+    /// Writes a unique key that is never written again, so that the audit detects its loss.
+    async fn write_unique(&mut self) {
         let name = self.new_name();
         let key = Bytes::from([b"kept-", &name[..]].concat());
         self.perform(key.clone(), Call::Set { value: name, condition: Condition::Absent }).await;
-        self.shared.book.borrow_mut().give_up(&key);
+        self.shared.history.borrow_mut().retire(&key);
     }
 
-    /// Sets a register and sends the same again, through another node: it takes effect once, and both
-    /// answers are the same.
+    /// Sets a register, then resends the request through another node. Sessions make the write
+    /// idempotent, so both responses must be equal.
     async fn set_twice(&mut self) {
         let key = self.draw_key(Kind::Register);
         let condition = self.seen.get(&key).cloned().map_or(Condition::Absent, is_value);
         let call = Call::Set { value: self.draw_value(), condition };
         self.session.sequence = self.session.sequence.next();
         let request = request(&key, &call, Some(self.session));
-        if !self.shared.book.borrow_mut().begin(&key) {
+        if !self.shared.history.borrow_mut().begin(&key) {
             return;
         }
         let invoked = self.shared.now();
         let first = self.client.request(request.clone()).await;
         let second = self.second.request(request).await;
-        let (first, second) = (self.known(first), self.known(second));
+        let (first, second) = (self.classify(first), self.classify(second));
         if let (Ok(Some(first)), Ok(Some(second))) = (&first, &second)
             && first != second
         {
-            let complaint = format!("a write was answered {first:?}, and its retry {second:?}");
-            self.shared.complaints.borrow_mut().push(complaint);
+            let anomaly = format!("a write returned {first:?}, but its retry {second:?}");
+            self.shared.anomalies.borrow_mut().push(anomaly);
         }
-        let known = match (first, second) {
+        let result = match (first, second) {
             (Ok(Some(outcome)), _) | (_, Ok(Some(outcome))) => Ok(Some(outcome)),
             (Ok(None), Ok(None)) => Ok(None),
             _ => Err(()),
         };
-        self.note(key, call, invoked, known);
+        self.record(key, call, invoked, result);
     }
 
-    /// Carries a call out and notes how it went. `None` if that is not known or nothing was done.
+    /// Executes and records a call. Returns `None` if it was not executed or its outcome is
+    /// unknown.
     async fn perform(&mut self, key: Bytes, call: Call) -> Option<Outcome> {
-        if !self.shared.book.borrow_mut().begin(&key) {
+        if !self.shared.history.borrow_mut().begin(&key) {
             return None;
         }
         let invoked = self.shared.now();
-        let answer = self.client.request(request(&key, &call, None)).await;
-        let known = self.known(answer);
-        self.note(key, call, invoked, known)
+        let response = self.client.request(request(&key, &call, None)).await;
+        let result = self.classify(response);
+        self.record(key, call, invoked, result)
     }
 
-    fn note(&mut self, key: Bytes, call: Call, invoked: u64, known: Known) -> Option<Outcome> {
-        let returned = known.is_ok().then(|| self.shared.now());
-        let result = known.unwrap_or_default();
+    fn record(
+        &mut self,
+        key: Bytes,
+        call: Call,
+        invoked: u64,
+        result: Classified,
+    ) -> Option<Outcome> {
+        let returned = result.is_ok().then(|| self.shared.now());
+        let result = result.unwrap_or_default();
         if matches!(result, Some(Outcome::Written { .. })) {
-            self.shared.served();
+            self.shared.record_write();
         }
         match (&result, &call) {
             (Some(Outcome::Value { value, revision }), _)
@@ -315,24 +325,26 @@ impl Worker {
             _ => drop(self.seen.remove(&key)),
         }
         if self.seen.len() > 100 {
-            // Most of these keys have been given up.
+            // Most of these keys have been retired.
             self.seen.clear();
         }
         let client = self.id;
         let operation = Operation { client, key, call, invoked, returned, result: result.clone() };
-        self.shared.book.borrow_mut().end(operation);
+        self.shared.history.borrow_mut().end(operation);
         result
     }
 
-    /// What an answer says of the request.
-    fn known(&self, answer: Result<Reply, Failure>) -> Known {
-        match answer {
+    /// Classifies a response as executed, not executed or unknown.
+    fn classify(&self, response: Result<Reply, Failure>) -> Classified {
+        match response {
             Ok(Reply::Written { revision, existed, .. }) => {
                 Ok(Some(Outcome::Written { revision, existed }))
             }
             Ok(Reply::Item(item)) => match item.value.as_ref().and_then(value::short) {
                 Some(value) => Ok(Some(Outcome::Value { value, revision: item.modified })),
-                None => self.complain(&format!("a value that nobody wrote: {item:?}")),
+                None => {
+                    self.report_anomaly(&format!("read a value that no client wrote: {item:?}"))
+                }
             },
             Err(Failure::Refused(Error::NotFound)) => Ok(Some(Outcome::NotFound)),
             Err(Failure::Refused(Error::ConditionFailed { revision })) => {
@@ -341,12 +353,12 @@ impl Worker {
             Err(Failure::Refused(Error::OutcomeUnknown)) => Err(()),
             Err(Failure::Unreachable { .. } | Failure::Refused(Error::DiskFull)) => Ok(None),
             Err(Failure::Refused(error)) if error.is_retriable() => Ok(None),
-            other => self.complain(&format!("what no client should be told: {other:?}")),
+            other => self.report_anomaly(&format!("unexpected response: {other:?}")),
         }
     }
 
-    fn complain(&self, complaint: &str) -> Known {
-        self.shared.complaints.borrow_mut().push(complaint.to_owned());
+    fn report_anomaly(&self, anomaly: &str) -> Classified {
+        self.shared.anomalies.borrow_mut().push(anomaly.to_owned());
         Err(())
     }
 
@@ -356,8 +368,8 @@ impl Worker {
     }
 
     fn draw_key(&mut self, kind: Kind) -> Bytes {
-        let place = self.random.below(kind.name().1);
-        self.shared.key(kind, place)
+        let slot = self.random.below(kind.name().1);
+        self.shared.key(kind, slot)
     }
 
     fn draw_value(&mut self) -> Bytes {

@@ -1,5 +1,5 @@
-//! What this machine lets a test do. The run moves into namespaces of its own, so that names, links,
-//! mounts and processes are gone with it, and then tries each thing out before it relies on it.
+//! Probes which faults this machine supports. The run first moves into its own Linux namespaces, so
+//! that its addresses, mounts and processes disappear with it, and then tests each capability.
 
 use crate::volume::{Kind, Volume};
 use std::fmt::Write as _;
@@ -9,27 +9,27 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 use std::{env, fs};
 
-/// Set for the process inside.
+/// Environment variable that marks the process inside the namespaces.
 const ISOLATED: &str = "RAFT_CHAOS_ISOLATED";
 
-/// How long a tracer is watched before it is said to work.
-const TRACER_LOOK: Duration = Duration::from_millis(300);
+/// How long strace must stay attached for the probe to succeed.
+const TRACER_PROBE_TIME: Duration = Duration::from_millis(300);
 
-/// What can be done here.
+/// The fault-injection capabilities of this machine.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Machine {
-    /// Each node can be shown other addresses for the same names, and so be led through the proxies.
+    /// Each node can have its own `/etc/hosts`, which routes its traffic through the proxies.
     pub(crate) has_links: bool,
-    /// Each node can have a clock that shows another time than the others'.
+    /// Each node can have its own clock offset.
     pub(crate) has_clocks: bool,
-    /// The best kind of volume for a data directory.
+    /// The most capable kind of volume available.
     pub(crate) volumes: Kind,
-    /// System calls of a running node can be made to fail and to wait.
+    /// strace can delay and fail the system calls of a running node.
     pub(crate) can_trace: bool,
 }
 
-/// Starts this program again in its own network, mounts and processes, and does not return if it can.
-/// Returns inside, or where that is not allowed.
+/// Re-executes this program in new network, mount and PID namespaces. Returns only if the process
+/// is already inside them, or if they are not available.
 pub(crate) fn isolate() {
     if env::var_os(ISOLATED).is_some() {
         return;
@@ -52,51 +52,43 @@ pub(crate) fn isolate() {
 }
 
 impl Machine {
-    /// Tries everything out in `dir`, and says in lines what works.
+    /// Tests each capability in `dir`. Also returns a report with one line per capability.
     pub(crate) fn probe(dir: &Path) -> (Self, String) {
         let mut lines = String::new();
-        let mut tell = |what: &str, result: &Result<(), String>| {
+        let mut report = |what: &str, result: &Result<(), String>| {
             let _ = match result {
                 Ok(()) => writeln!(lines, "  yes  {what}"),
                 Err(why) => writeln!(lines, "  no   {what}: {why}"),
             };
             result.is_ok()
         };
-        tell("kill -9, SIGSTOP and SIGCONT", &Ok(()));
-        let has_links = tell("a faulty proxy on every link", &isolate_names(dir));
-        let clocks =
-            if has_links { try_clock() } else { Err("needs namespaces of its own".to_owned()) };
-        let has_clocks = tell("a clock of its own for every start of a node", &clocks);
-        let image = if has_links {
-            try_power_cut(dir)
-        } else {
-            Err("needs namespaces of its own".to_owned())
-        };
-        let has_images = tell("power cuts (ext4 on a loop image)", &image);
-        let tmpfs = if has_links {
-            try_full_disk(dir)
-        } else {
-            Err("needs namespaces of its own".to_owned())
-        };
-        let has_tmpfs = tell("full disks", &tmpfs);
-        let can_trace = tell("failing and slow syncs (strace)", &try_tracer());
+        report("kill -9, SIGSTOP and SIGCONT", &Ok(()));
+        let has_links = report("a faulty proxy on every link", &isolate_names(dir));
+        let clocks = if has_links { try_clock() } else { Err("needs namespaces".to_owned()) };
+        let has_clocks = report("a different clock offset for every node start", &clocks);
+        let image = if has_links { try_power_cut(dir) } else { Err("needs namespaces".to_owned()) };
+        let has_images = report("power cuts (ext4 on a loop image)", &image);
+        let tmpfs = if has_links { try_full_disk(dir) } else { Err("needs namespaces".to_owned()) };
+        let has_tmpfs = report("full disks", &tmpfs);
+        let can_trace = report("failing and slow fsyncs (strace)", &try_tracer());
         let volumes = match (has_images, has_tmpfs) {
             (true, _) => Kind::Image,
             (false, true) => Kind::Memory,
-            (false, false) => Kind::Folder,
+            (false, false) => Kind::Directory,
         };
-        let wall = "there is one for the whole machine; no node looks at it";
-        tell("jumps of the wall clock", &Err(wall.to_owned()));
+        let wall = "it is shared by the whole machine, and nodes do not use it";
+        report("jumps of the wall clock", &Err(wall.to_owned()));
         (Self { has_links, has_clocks, volumes, can_trace }, lines)
     }
 }
 
-/// Makes mounts of this process known to those it starts, and its own names for the nodes.
+/// Shares mounts with child namespaces, enables loopback, and tests that `/etc/hosts` can be
+/// replaced.
 fn isolate_names(dir: &Path) -> Result<(), String> {
     if env::var_os(ISOLATED).is_none() {
         return Err("needs root, or user namespaces, and unshare(1)".to_owned());
     }
-    // A volume that is unmounted here must not live on in the namespace of another node.
+    // Unmounting a volume here must also unmount it in every node's namespace.
     run(Command::new("mount").args(["--make-rshared", "/"]))?;
     run(Command::new("ip").args(["link", "set", "lo", "up"]))?;
     let hosts = dir.join("hosts");
@@ -105,7 +97,7 @@ fn isolate_names(dir: &Path) -> Result<(), String> {
     run(Command::new("umount").arg("/etc/hosts"))
 }
 
-/// What was synced survives a power cut, and what was not does not.
+/// Tests that synced data survives a power cut and that unsynced data does not.
 fn try_power_cut(dir: &Path) -> Result<(), String> {
     let volume = Volume::create(dir, "probe", Kind::Image)?;
     let (kept, lost) = (volume.path().join("kept"), volume.path().join("lost"));
@@ -130,19 +122,19 @@ fn try_power_cut(dir: &Path) -> Result<(), String> {
 
 fn try_clock() -> Result<(), String> {
     const SECONDS: u64 = 1_000_000_000;
-    let words = at_time(SECONDS);
-    let shown = Command::new(&words[0]).args(&words[1..]).args(["cat", "/proc/uptime"]).output();
-    let shown = String::from_utf8(shown.map_err(|error| error.to_string())?.stdout);
-    let seconds = shown.ok().and_then(|text| text.split('.').next()?.parse::<u64>().ok());
+    let argv = clock_offset_prefix(SECONDS);
+    let uptime = Command::new(&argv[0]).args(&argv[1..]).args(["cat", "/proc/uptime"]).output();
+    let uptime = String::from_utf8(uptime.map_err(|error| error.to_string())?.stdout);
+    let seconds = uptime.ok().and_then(|text| text.split('.').next()?.parse::<u64>().ok());
     if seconds.is_some_and(|seconds| seconds >= SECONDS) {
         Ok(())
     } else {
-        Err("needs a kernel that changes clocks at exec, and time namespaces".to_owned())
+        Err("needs time namespaces that take effect at exec".to_owned())
     }
 }
 
-/// Words before a command: it is shown a clock that is so many seconds ahead of the machine's.
-pub(crate) fn at_time(seconds: u64) -> [String; 6] {
+/// Returns a command prefix that runs a program with its monotonic clocks advanced by `seconds`.
+pub(crate) fn clock_offset_prefix(seconds: u64) -> [String; 6] {
     let seconds = seconds.to_string();
     ["unshare", "--time", "--boottime", &seconds, "--monotonic", &seconds].map(str::to_owned)
 }
@@ -150,9 +142,9 @@ pub(crate) fn at_time(seconds: u64) -> [String; 6] {
 fn try_full_disk(dir: &Path) -> Result<(), String> {
     let volume = Volume::create(dir, "probe", Kind::Memory)?;
     let full = volume.fill(0);
-    let refused = fs::write(volume.path().join("more"), [1; 8 << 10]).is_err();
+    let rejected = fs::write(volume.path().join("more"), [1; 8 << 10]).is_err();
     volume.remove();
-    if full.map(|()| refused)? { Ok(()) } else { Err("a full volume takes more".to_owned()) }
+    if full.map(|()| rejected)? { Ok(()) } else { Err("a full volume accepted a write".to_owned()) }
 }
 
 fn try_tracer() -> Result<(), String> {
@@ -160,7 +152,7 @@ fn try_tracer() -> Result<(), String> {
     let mut sleeping = sleeping.map_err(|error| error.to_string())?;
     let tracer = tracer(sleeping.id(), "fdatasync:error=EIO").spawn();
     let works = tracer.map_err(|error| format!("strace: {error}")).and_then(|mut tracer| {
-        std::thread::sleep(TRACER_LOOK);
+        std::thread::sleep(TRACER_PROBE_TIME);
         let ended = tracer.try_wait().ok().flatten();
         let _ = tracer.kill();
         let _ = tracer.wait();
@@ -171,7 +163,7 @@ fn try_tracer() -> Result<(), String> {
     works
 }
 
-/// The command that tampers with system calls of a process, as strace's `inject` says.
+/// Returns the strace command that applies an `inject` expression to a running process.
 pub(crate) fn tracer(pid: u32, inject: &str) -> Command {
     let calls = inject.split(':').next().unwrap_or_default();
     let mut command = Command::new("strace");
@@ -181,7 +173,7 @@ pub(crate) fn tracer(pid: u32, inject: &str) -> Command {
     command
 }
 
-/// Runs a command to its end; an error is what it said.
+/// Runs a command to completion. On failure, returns the first line of its standard error.
 pub(crate) fn run(command: &mut Command) -> Result<(), String> {
     let name = command.get_program().to_string_lossy().into_owned();
     let output = command.stdin(Stdio::null()).output();
@@ -189,8 +181,8 @@ pub(crate) fn run(command: &mut Command) -> Result<(), String> {
     if output.status.success() {
         Ok(())
     } else {
-        let said = String::from_utf8_lossy(&output.stderr);
-        Err(format!("{name}: {}", said.lines().next().unwrap_or("failed")))
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        Err(format!("{name}: {}", stderr.lines().next().unwrap_or("failed")))
     }
 }
 

@@ -1,14 +1,16 @@
-//! Real nodes under real faults, judged by what their clients were told: `cargo xtask chaos`.
+//! Chaos test: real nodes under real faults, checked against the responses that their clients got.
+//! Run it with `cargo xtask chaos`.
 //!
-//! In reading order: [`machine`] says what can be done here, [`episode`] plays one cluster, [`faults`]
-//! are done to it through [`cluster`], [`links`] and [`volume`], [`load`] keeps it busy, [`book`] holds
-//! what clients were told, and [`balance`] compares that with what there is in the end.
+//! In reading order: [`machine`] probes which faults the host supports, and [`episode`] tests one
+//! cluster. [`faults`] are injected through [`cluster`], [`links`] and [`volume`]. [`load`] runs
+//! the clients, [`history`] records and checks their operations, and [`audit`] compares the
+//! acknowledged writes with the final state.
 
 mod audit;
-mod history;
 mod cluster;
 mod episode;
 mod faults;
+mod history;
 mod links;
 mod load;
 mod machine;
@@ -18,9 +20,9 @@ mod random;
 mod value;
 mod volume;
 
-use crate::history::Counts;
 use crate::episode::Outcome;
 use crate::faults::Fault;
+use crate::history::Counts;
 use crate::machine::Machine;
 use crate::random::Random;
 use std::collections::BTreeMap;
@@ -32,16 +34,16 @@ use tokio::signal::ctrl_c;
 use tokio::task::LocalSet;
 use tokio::time::Instant;
 
-const USAGE: &str = "usage: chaos --minutes M [--seed S] [--nodes 3|5] [--only WORDS]";
+const USAGE: &str = "usage: chaos --minutes M [--seed S] [--nodes 3|5] [--only TEXT]";
 
-/// A cluster is used for so long: long enough for snapshots, short enough for many balances.
+/// Maximum time spent on one cluster: long enough for snapshots, short enough for frequent audits.
 const EPISODE: Duration = Duration::from_secs(120);
 
 struct Options {
     duration: Duration,
     seed: u64,
     nodes: Option<usize>,
-    /// Only faults with this in their names.
+    /// Restricts the run to faults whose names contain this text.
     only: String,
 }
 
@@ -73,24 +75,24 @@ impl Options {
         };
         for pair in arguments.chunks(2) {
             let [flag, value] = pair else { return Err(format!("{} has no value", pair[0])) };
-            let wrong = || format!("{flag} {value} makes no sense");
+            let invalid = || format!("invalid value for {flag}: {value}");
             match flag.as_str() {
                 "--minutes" => {
-                    let minutes: f64 = value.parse().map_err(|_| wrong())?;
+                    let minutes: f64 = value.parse().map_err(|_| invalid())?;
                     options.duration =
-                        Duration::try_from_secs_f64(minutes * 60.0).map_err(|_| wrong())?;
+                        Duration::try_from_secs_f64(minutes * 60.0).map_err(|_| invalid())?;
                 }
-                "--seed" => options.seed = value.parse().map_err(|_| wrong())?,
+                "--seed" => options.seed = value.parse().map_err(|_| invalid())?,
                 "--nodes" => {
                     let nodes = value.parse().ok().filter(|nodes| [3, 5].contains(nodes));
-                    options.nodes = Some(nodes.ok_or_else(wrong)?);
+                    options.nodes = Some(nodes.ok_or_else(invalid)?);
                 }
                 "--only" => options.only = value.clone(),
-                _ => return Err(format!("{flag} is unknown")),
+                _ => return Err(format!("unknown flag {flag}")),
             }
         }
         if options.duration.is_zero() {
-            Err("give it some minutes".to_owned())
+            Err("--minutes is required and must be positive".to_owned())
         } else {
             Ok(options)
         }
@@ -99,15 +101,15 @@ impl Options {
 
 fn run(options: &Options) -> Result<(), String> {
     let dir = run_dir(options.seed)?;
-    let (machine, abilities) = Machine::probe(&dir);
-    println!("Seed {}. What this machine allows:\n{abilities}", options.seed);
+    let (machine, capabilities) = Machine::probe(&dir);
+    println!("Seed {}. Faults that this machine supports:\n{capabilities}", options.seed);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
 
     let mut faults = Fault::possible(&machine);
     faults.retain(|fault| fault.to_string().contains(&options.only));
     if faults.is_empty() {
-        return Err(format!("no fault that is possible here is called `{}`", options.only));
+        return Err(format!("no fault supported on this machine matches `{}`", options.only));
     }
     let (mut random, mut deck) = (Random::new(options.seed), Vec::new());
     let mut total = Total { lost: Some(0), ..Total::default() };
@@ -120,12 +122,13 @@ fn run(options: &Options) -> Result<(), String> {
         let dir = dir.join(format!("cluster-{number}"));
         fs::create_dir_all(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
         let end = begin + options.duration * number / episodes;
-        // Dropping the set ends what an episode has left running.
+        // Dropping the set cancels any tasks that the episode left running.
         let tasks = LocalSet::new();
+        let play = episode::play(&dir, nodes, &machine, &mut random, &faults, &mut deck, end);
         let episode = async {
             tokio::select! {
-                played = episode::play(&dir, nodes, &machine, &mut random, &faults, &mut deck, end) => played,
-                _ = ctrl_c() => Err("interrupted, and nothing can be said".to_owned()),
+                outcome = play => outcome,
+                _ = ctrl_c() => Err("interrupted; the result is inconclusive".to_owned()),
             }
         };
         total.add(runtime.block_on(tasks.run_until(episode))?);
@@ -134,12 +137,14 @@ fn run(options: &Options) -> Result<(), String> {
         }
     }
     total.report(begin.elapsed(), options.seed);
-    total.verdict(&dir)
+    total.finish(&dir)
 }
 
-/// Where everything is kept that the run leaves behind, beside the directory of this program.
+/// Creates the directory for the run's volumes, node output and histories:
+/// `target/chaos/seed-<seed>`.
 fn run_dir(seed: u64) -> Result<PathBuf, String> {
-    let this = env::current_exe().map_err(|error| format!("cannot find myself: {error}"))?;
+    let this =
+        env::current_exe().map_err(|error| format!("cannot locate this executable: {error}"))?;
     let target = this.ancestors().nth(2).ok_or("not in a target directory")?;
     let dir = target.join("chaos").join(format!("seed-{seed}"));
     let _ = fs::remove_dir_all(&dir);
@@ -147,13 +152,13 @@ fn run_dir(seed: u64) -> Result<PathBuf, String> {
     Ok(dir)
 }
 
-/// What came of all episodes.
+/// The combined outcome of all episodes.
 #[derive(Default)]
 struct Total {
     clusters: u64,
     counts: Counts,
     faults: BTreeMap<Fault, (u64, Option<Duration>)>,
-    /// `None` once an episode has not come to a count.
+    /// Acknowledged writes lost. `None` if an episode failed before its audit could count them.
     lost: Option<u64>,
     violations: Vec<String>,
 }
@@ -163,7 +168,7 @@ impl Total {
         self.clusters += 1;
         self.counts.acknowledged += outcome.counts.acknowledged;
         self.counts.written += outcome.counts.written;
-        self.counts.refused += outcome.counts.refused;
+        self.counts.rejected += outcome.counts.rejected;
         self.counts.unknown += outcome.counts.unknown;
         for (fault, (times, longest)) in outcome.faults {
             let total = self.faults.entry(fault).or_default();
@@ -177,7 +182,7 @@ impl Total {
     fn report(&self, elapsed: Duration, seed: u64) {
         println!("\n{:>6}  {:>8}  fault", "times", "longest");
         for (fault, (times, longest)) in &self.faults {
-            let after = if fault.leaves_a_quorum() { "" } else { " (from its end)" };
+            let after = if fault.leaves_a_quorum() { "" } else { " (measured from healing)" };
             let longest = longest.map(|longest| format!("{:.2} s", longest.as_secs_f64()));
             println!("{times:>6}  {:>8}  {fault}{after}", longest.as_deref().unwrap_or("-"));
         }
@@ -187,12 +192,12 @@ impl Total {
         let cuts: u64 = cuts.map(|(_, (times, _))| times).sum();
         let single = all().filter(|(fault, _)| fault.leaves_a_quorum());
         let longest = single.filter_map(|(_, (_, longest))| *longest).max().unwrap_or_default();
-        let Counts { acknowledged, written, refused, unknown } = self.counts;
+        let Counts { acknowledged, written, rejected, unknown } = self.counts;
         println!(
             "\n{:.1} min, {} clusters: {acknowledged} operations acknowledged ({written} writes), \
-             {refused} refused, {unknown} of unknown outcome; {faults} faults, {cuts} power cuts; {} \
-             acknowledged writes lost, longest unavailability after a single fault {:.2} s, {} violations; \
-             seed {seed}",
+             {rejected} rejected, {unknown} of unknown outcome; {faults} faults, {cuts} power \
+             cuts; {} acknowledged writes lost, longest unavailability after a single fault \
+             {:.2} s, {} violations; seed {seed}",
             elapsed.as_secs_f64() / 60.0,
             self.clusters,
             self.lost.map_or("unknown".to_owned(), |lost| lost.to_string()),
@@ -201,7 +206,8 @@ impl Total {
         );
     }
 
-    fn verdict(&self, dir: &Path) -> Result<(), String> {
+    /// Prints the violations and fails if there are any. Removes `dir` if the run passed.
+    fn finish(&self, dir: &Path) -> Result<(), String> {
         for violation in &self.violations {
             eprintln!("violation: {violation}");
         }
@@ -210,9 +216,9 @@ impl Total {
                 let _ = fs::remove_dir_all(dir);
                 Ok(())
             }
-            (0, true) => Err("nothing was tested; give it more minutes".to_owned()),
+            (0, true) => Err("nothing was tested; increase --minutes".to_owned()),
             (count, _) => {
-                Err(format!("{count} violations; what was seen is kept in {}", dir.display()))
+                Err(format!("{count} violations; logs and data are kept in {}", dir.display()))
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Nodes that come and go, as an administrator has them do.
+//! Membership changes and leadership transfers, requested as an operator would.
 
 use crate::cluster::Cluster;
 use raft_core::id::NodeId;
@@ -8,60 +8,61 @@ use raft_native::client::{self, Client};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long a change may take before it is tried again later. It may take effect all the same.
+/// Timeout of a change request. A change that times out may still take effect.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a node that is started may take to answer.
+/// How long a newly started node may take to respond.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Cluster {
-    /// Adds a node if there are as many as the founders, or else removes `old`; says whom it was about.
+    /// Adds a node if the cluster has its initial size, or else removes `old`. Returns the affected
+    /// node.
     pub(crate) async fn resize(&mut self, old: usize) -> Result<usize, String> {
-        if self.members.len() > self.founders {
+        if self.members.len() > self.initial_size {
             self.members.remove(&old);
-            self.node_mut(old).may_end = true;
+            self.node_mut(old).may_exit = true;
             self.change(Change::Remove(node_id(old))).await;
             return Ok(old);
         }
         let new = self.start_spare()?;
-        if let Some(member) = self.introduce(new).await {
+        if let Some(member) = self.identify(new).await {
             self.change(Change::Add { member, goal: Goal::Vote }).await;
         }
         Ok(new)
     }
 
-    /// Puts a new node in the place of `old`, and says which.
+    /// Replaces `old` with a new node, and returns the new node.
     pub(crate) async fn replace(&mut self, old: usize) -> Result<usize, String> {
         let new = self.start_spare()?;
         self.members.remove(&old);
-        self.node_mut(old).may_end = true;
-        if let Some(by) = self.introduce(new).await {
+        self.node_mut(old).may_exit = true;
+        if let Some(by) = self.identify(new).await {
             self.change(Change::Replace { node: node_id(old), by }).await;
         }
         Ok(new)
     }
 
-    /// Hands leadership over.
+    /// Asks the leader to transfer its leadership.
     pub(crate) async fn transfer(&self) {
-        self.ask(Request::Transfer { to: None }).await;
+        self.send(Request::Transfer { to: None }).await;
     }
 
-    /// Whether the members are not those that are wanted.
-    pub(crate) fn lacks(&self, configuration: &Configuration) -> bool {
+    /// Returns whether `configuration` differs from the desired membership or is still changing.
+    pub(crate) fn needs_reconciling(&self, configuration: &Configuration) -> bool {
         let voters = configuration.voters.iter().map(|node| node.0 as usize);
         !voters.eq(self.members.iter().copied())
             || configuration.is_joint()
             || !configuration.learners.is_empty()
     }
 
-    /// Takes a step towards the members that are wanted, if none is being taken.
-    pub(crate) async fn change_members(&mut self, configuration: &Configuration) {
+    /// Requests one change towards the desired membership. Removals wait until no learners remain.
+    pub(crate) async fn reconcile_membership(&mut self, configuration: &Configuration) {
         let is_known = |id: &usize| configuration.members.contains_key(&node_id(*id));
         let missing = self.members.iter().copied().find(|id| !is_known(id));
         let voters = configuration.voters.iter().map(|node| node.0 as usize);
         let extra = voters.into_iter().find(|id| !self.members.contains(id));
         if let Some(new) = missing {
-            if let Some(member) = self.introduce(new).await {
+            if let Some(member) = self.identify(new).await {
                 self.change(Change::Add { member, goal: Goal::Vote }).await;
             }
         } else if let (Some(old), true) = (extra, configuration.learners.is_empty()) {
@@ -69,20 +70,20 @@ impl Cluster {
         }
     }
 
-    /// Starts a node that is no member, and wants it to be one.
+    /// Starts a spare node and adds it to the desired membership.
     fn start_spare(&mut self) -> Result<usize, String> {
         let new = (1..).find(|id| !self.members.contains(id)).unwrap_or_default();
         if !self.is_running(new) {
             self.start(new)?;
         }
-        // With another fault going on there may be nobody to join, and then it says so and ends.
-        self.node_mut(new).may_end = true;
+        // During another fault the node may find no cluster to join, and then it exits.
+        self.node_mut(new).may_exit = true;
         self.members.insert(new);
         Ok(new)
     }
 
-    /// A node as the cluster is to know it, once it is up.
-    async fn introduce(&self, id: usize) -> Option<Member> {
+    /// Waits for a node to respond, and returns its address and incarnation.
+    async fn identify(&self, id: usize) -> Option<Member> {
         let deadline = Instant::now() + START_TIMEOUT;
         while Instant::now() < deadline {
             if let Ok(welcome) = client::welcome(self.address(id), CHANGE_TIMEOUT).await {
@@ -94,12 +95,12 @@ impl Cluster {
         None
     }
 
-    /// Asks for a change. If it is refused, or nobody knows, the next look shows what is to be done.
+    /// Requests a change and ignores the result. [`Cluster::await_recovery`] retries if necessary.
     async fn change(&self, change: Change) {
-        self.ask(Request::Change { change, dry_run: false }).await;
+        self.send(Request::Change { change, dry_run: false }).await;
     }
 
-    async fn ask(&self, request: Request) {
+    async fn send(&self, request: Request) {
         let members = self.members.iter().map(|id| self.address(*id).to_owned()).collect();
         let _ = Client::new(members, CHANGE_TIMEOUT).request(request).await;
     }

@@ -1,6 +1,6 @@
-//! One real node: its process, its volume, and what it prints.
+//! One real node: its process, volume and console output.
 
-use crate::machine::{Machine, at_time, run};
+use crate::machine::{Machine, clock_offset_prefix, run};
 use crate::random::Random;
 use crate::volume::Volume;
 use rustix::process::{Pid, Signal, kill_process};
@@ -13,51 +13,51 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long a process may take to end that was told to.
-pub(crate) const END_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a process may take to exit after SIGTERM.
+pub(crate) const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The end of the log, in bytes, that no damage is done to: what was written just before a crash cannot be
-/// told from what was being written, which docs/formats.md says and nobody is promised.
+/// Bytes at the end of a log segment that are never corrupted. Corruption there cannot be told from
+/// a torn write, so detecting it is not guaranteed (docs/formats.md).
 const LOG_END_BYTES: u64 = 256 << 10;
 
-/// By how many percent clocks may be fast or slow, as nodes that answer reads by leases are told. Those of
-/// one machine run at one speed.
+/// The clock drift bound passed to `--lease-reads`. Clocks on one machine do not actually drift.
 const LEASE_DRIFT_PERCENT: &str = "10";
 
-/// What a clock shows at most when a node starts, in seconds since a boot: some years.
+/// Maximum offset of a node's monotonic clock, in seconds: about 3 years.
 const CLOCK_SECONDS_MAX: u64 = 100_000_000;
 
 pub(crate) struct Node {
     pub(crate) id: usize,
     pub(crate) volume: Volume,
     pub(crate) process: Option<Child>,
-    /// Something has been done to it of which a node may end.
-    pub(crate) may_end: bool,
+    /// An injected fault allows the node to exit.
+    pub(crate) may_exit: bool,
     pub(crate) is_without_power: bool,
-    /// How to start it, but for how it finds its cluster.
+    /// The command line, without the bootstrap or join flags.
     command: Vec<OsString>,
-    /// Draws what its clock shows at each start; `None` if all nodes share the machine's.
+    /// Generates the clock offset for each start. `None` if all nodes share the machine's clock.
     clocks: Option<Random>,
-    /// How its last process ended, if it ended by itself.
-    end: Option<ExitStatus>,
-    /// The flags of a founder, and those of a node that joins.
-    founds: [String; 2],
-    joins: [String; 4],
-    /// It was not there when the cluster was founded, or has been removed from it.
-    is_newcomer: bool,
-    /// Everything it has printed.
+    /// The exit status of the last process, if it exited without being killed.
+    exit: Option<ExitStatus>,
+    /// The flags for starting as an initial member, and for joining an existing cluster.
+    bootstrap_flags: [String; 2],
+    join_flags: [String; 4],
+    /// The node is not an initial member, or has been removed since, so it must join.
+    must_join: bool,
+    /// The file that collects its standard output and standard error.
     output: PathBuf,
 }
 
 impl Node {
-    /// A node with an empty volume in `dir`, of a cluster founded by the first `founders` of `addresses`.
+    /// Creates a node with an empty volume in `dir`. The first `initial_size` addresses are those
+    /// of the cluster's initial members.
     pub(crate) fn create(
         dir: &Path,
         id: usize,
         addresses: &[String],
-        founders: usize,
+        initial_size: usize,
         machine: &Machine,
         has_leases: bool,
         random: &mut Random,
@@ -65,7 +65,7 @@ impl Node {
         let volume = Volume::create(dir, &format!("node-{id}"), machine.volumes)?;
         let mut command: Vec<OsString> = Vec::new();
         if machine.has_links {
-            // Names are files: in mounts of its own, a node reads its own.
+            // Give the node its own /etc/hosts, in a private mount namespace.
             let script = "mount --bind \"$0\" /etc/hosts && exec \"$@\"";
             let unshare = ["unshare", "--mount", "--propagation", "slave", "sh", "-c", script];
             command.extend(unshare.map(OsString::from));
@@ -83,14 +83,14 @@ impl Node {
             id,
             volume,
             process: None,
-            may_end: false,
+            may_exit: false,
             is_without_power: false,
             command,
             clocks: machine.has_clocks.then(|| random.fork()),
-            end: None,
-            founds: ["--cluster".to_owned(), addresses[..founders].join(",")],
-            joins: ["--join".to_owned(), others.join(","), "--listen".to_owned(), own],
-            is_newcomer: id > founders,
+            exit: None,
+            bootstrap_flags: ["--cluster".to_owned(), addresses[..initial_size].join(",")],
+            join_flags: ["--join".to_owned(), others.join(","), "--listen".to_owned(), own],
+            must_join: id > initial_size,
             output: dir.join(format!("node-{id}.txt")),
         })
     }
@@ -102,24 +102,25 @@ impl Node {
     pub(crate) fn start(&mut self) -> Result<(), String> {
         let output = File::options().create(true).append(true).open(&self.output);
         let output = output.map_err(|error| format!("{}: {error}", self.output.display()))?;
-        let copy = output.try_clone().map_err(|error| error.to_string())?;
-        let clock = self.clocks.as_mut().map(|random| at_time(random.below(CLOCK_SECONDS_MAX)));
-        let words =
+        let stderr = output.try_clone().map_err(|error| error.to_string())?;
+        let clock =
+            self.clocks.as_mut().map(|random| clock_offset_prefix(random.below(CLOCK_SECONDS_MAX)));
+        let argv =
             clock.iter().flatten().map(OsStr::new).chain(self.command.iter().map(OsStr::new));
-        let words: Vec<&OsStr> = words.collect();
-        let mut command = Command::new(words[0]);
-        let place = if self.is_newcomer { &self.joins[..] } else { &self.founds[..] };
-        command.args(&words[1..]).args(place);
-        command.stdin(Stdio::null()).stdout(output).stderr(copy);
-        // Ctrl-C is for this program: it ends the run, and then the nodes.
+        let argv: Vec<&OsStr> = argv.collect();
+        let mut command = Command::new(argv[0]);
+        let flags = if self.must_join { &self.join_flags[..] } else { &self.bootstrap_flags[..] };
+        command.args(&argv[1..]).args(flags);
+        command.stdin(Stdio::null()).stdout(output).stderr(stderr);
+        // A separate process group keeps Ctrl-C from the node. This program stops the nodes itself.
         let process = command.process_group(0).spawn();
         self.process = Some(process.map_err(|error| format!("cannot start a node: {error}"))?);
         Ok(())
     }
 
-    /// `kill -9`, and it is gone when this returns.
+    /// Sends SIGKILL and waits for the process to exit.
     pub(crate) fn kill(&mut self) {
-        self.end = None;
+        self.exit = None;
         if let Some(mut process) = self.process.take() {
             let _ = process.kill();
             let _ = process.wait();
@@ -132,58 +133,59 @@ impl Node {
         }
     }
 
-    /// How the process ended, if it did by itself.
-    pub(crate) fn ended(&mut self) -> Option<ExitStatus> {
+    /// Returns the exit status if the process has exited without being killed.
+    pub(crate) fn exit_status(&mut self) -> Option<ExitStatus> {
         if let Some(process) = &mut self.process {
-            self.end = process.try_wait().ok().flatten();
+            self.exit = process.try_wait().ok().flatten();
         }
-        self.end
+        self.exit
     }
 
-    /// Whether its last process has said that.
-    pub(crate) fn has_said(&self, words: &str) -> bool {
+    /// Returns whether the node has printed `text` since its last start.
+    pub(crate) fn has_printed(&self, text: &str) -> bool {
         let output = fs::read(&self.output).unwrap_or_default();
         let output = String::from_utf8_lossy(&output);
         let mut last = output.lines().rev().take_while(|line| !line.ends_with(" starting..."));
-        last.any(|line| line.contains(words))
+        last.any(|line| line.contains(text))
     }
 
-    pub(crate) fn last_words(&self) -> String {
+    pub(crate) fn last_output_line(&self) -> String {
         let output = fs::read(&self.output).unwrap_or_default();
         let output = String::from_utf8_lossy(&output);
-        output.lines().last().unwrap_or("it said nothing").to_owned()
+        output.lines().last().unwrap_or("no output").to_owned()
     }
 
-    /// Ends the node, which is no member any more: it begins anew when it is added again.
+    /// Kills and wipes a removed node, so that it can later join as a new incarnation.
     pub(crate) fn retire(&mut self) -> Result<(), String> {
         self.kill();
-        self.is_newcomer = true;
+        self.must_join = true;
         self.wipe()
     }
 
-    /// Loses everything the node has on disk. It must not run.
+    /// Deletes the data directory. The node must not be running.
     pub(crate) fn wipe(&self) -> Result<(), String> {
         fs::remove_dir_all(self.data_dir()).map_err(|error| format!("wipe: {error}"))
     }
 
-    /// Keeps a copy of what the node has on disk. It must not run.
-    pub(crate) fn copy_data(&self) -> Result<(), String> {
-        let _ = fs::remove_dir_all(self.copy());
-        run(Command::new("cp").arg("-r").arg(self.data_dir()).arg(self.copy()))
+    /// Backs up the data directory. The node must not be running.
+    pub(crate) fn back_up(&self) -> Result<(), String> {
+        let _ = fs::remove_dir_all(self.backup_dir());
+        run(Command::new("cp").arg("-r").arg(self.data_dir()).arg(self.backup_dir()))
     }
 
-    /// Puts the copy in the place of what the node has on disk. It must not run.
-    pub(crate) fn put_copy_back(&self) -> Result<(), String> {
+    /// Replaces the data directory with the backup. The node must not be running.
+    pub(crate) fn restore_backup(&self) -> Result<(), String> {
         self.wipe()?;
-        fs::rename(self.copy(), self.data_dir()).map_err(|error| format!("copy: {error}"))
+        fs::rename(self.backup_dir(), self.data_dir()).map_err(|error| format!("restore: {error}"))
     }
 
-    fn copy(&self) -> PathBuf {
+    fn backup_dir(&self) -> PathBuf {
         self.volume.path().join("copy")
     }
 
-    /// Flips bits in what the node has on disk, but for the last it has written. It must not run.
-    pub(crate) fn damage(&self, random: &mut Random) -> Result<(), String> {
+    /// Flips bits in the node's files, sparing the ends of log segments. The node must not be
+    /// running.
+    pub(crate) fn corrupt(&self, random: &mut Random) -> Result<(), String> {
         let mut files = Vec::new();
         let listed = fs::read_dir(self.data_dir()).map_err(|error| error.to_string())?;
         for entry in listed.flatten() {
@@ -212,39 +214,41 @@ impl Drop for Node {
     }
 }
 
-/// A file system of its own is not empty when it is new, so the directory is one inside.
+/// Returns a subdirectory of the volume, because a new file system's root is not empty
+/// (`lost+found`).
 fn data_dir(volume: &Volume) -> PathBuf {
     volume.path().join("data")
 }
 
-/// Flips one bit of what was written into a file, but for the last `end_bytes`.
+/// Flips one bit in the written part of a file, sparing the last `end_bytes` of that part.
 fn flip(path: &Path, end_bytes: u64, random: &mut Random) -> std::io::Result<()> {
     let bytes = fs::read(path)?;
     let written = bytes.iter().rposition(|byte| *byte != 0).unwrap_or_default() as u64;
-    let place = random.below(written.saturating_sub(end_bytes).max(1));
-    let flipped = bytes.get(place as usize).map_or(1, |byte| byte ^ (1 << random.below(8)));
+    let offset = random.below(written.saturating_sub(end_bytes).max(1));
+    let flipped = bytes.get(offset as usize).map_or(1, |byte| byte ^ (1 << random.below(8)));
     let file = File::options().write(true).open(path)?;
-    file.write_all_at(&[flipped], place)?;
+    file.write_all_at(&[flipped], offset)?;
     file.sync_all()
 }
 
-/// Waits for a process that was told to end; it is killed if it does not.
-pub(crate) async fn wait_for_end(process: &mut Child) -> Option<ExitStatus> {
-    let deadline = Instant::now() + END_TIMEOUT;
+/// Waits for a process to exit. Kills it and returns `None` on timeout.
+pub(crate) async fn wait_for_exit(process: &mut Child) -> Option<ExitStatus> {
+    let deadline = Instant::now() + EXIT_TIMEOUT;
     while Instant::now() < deadline {
         if let Ok(Some(status)) = process.try_wait() {
             return Some(status);
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
     let _ = process.kill();
     let _ = process.wait();
     None
 }
 
-/// The node that was built together with this program.
+/// Returns the path of the `raft-kv` binary next to this executable.
 fn node_binary() -> Result<PathBuf, String> {
-    let this = std::env::current_exe().map_err(|error| format!("cannot find myself: {error}"))?;
+    let this = std::env::current_exe()
+        .map_err(|error| format!("cannot locate this executable: {error}"))?;
     let path = this.with_file_name("raft-kv");
     if path.exists() {
         Ok(path)

@@ -1,5 +1,5 @@
-//! Seeded draws: the same seed plans the same faults and the same requests. When exactly they meet is up
-//! to the machine.
+//! Seeded random numbers. A seed determines the sequence of faults and of requests, but not how
+//! they interleave in real time.
 
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
@@ -13,17 +13,18 @@ impl Random {
         Self(Pcg32::seed_from_u64(seed))
     }
 
-    /// A generator of its own for a part of the run, so that one draw more here changes nothing there.
+    /// Returns an independent generator, so that extra draws in one component do not affect
+    /// another.
     pub(crate) fn fork(&mut self) -> Self {
         Self::new(self.0.next_u64())
     }
 
-    /// A number from 0 to `bound` - 1; 0 if the bound is 0.
+    /// Returns a number in `0..bound`, or 0 if `bound` is 0.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         ((u128::from(self.0.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// True `percent` times in a hundred.
+    /// Returns `true` with a probability of `percent` in 100.
     pub(crate) fn chance(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }
@@ -33,7 +34,7 @@ impl Random {
         Duration::from_micros(micros(min) + self.below(micros(max.saturating_sub(min)) + 1))
     }
 
-    /// One of `choices`, which must not be empty.
+    /// Returns a random element of `choices`, which must not be empty.
     pub(crate) fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.below(choices.len() as u64) as usize]
     }

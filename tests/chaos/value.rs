@@ -1,20 +1,20 @@
-//! Large values under short names: the history notes the name, and the value follows from it.
+//! Large values derived from short names, so that the history needs to store only the names.
 
 use raft_core::bytes::Bytes;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// What a short name of a large value begins with.
+/// The first byte of a name that stands for a large value.
 const LARGE: u8 = b'#';
 
-/// The largest value in bytes: with a few of these a second, a log of some minutes is shortened.
+/// Maximum value size. At a few such values per second, the log is compacted within minutes.
 const BYTES_MAX: u64 = 32 << 10;
 
-/// The short name of a large value.
+/// Returns a name that stands for a large value.
 pub(crate) fn large(name: &[u8]) -> Bytes {
     [&[LARGE], name].concat().into()
 }
 
-/// What is sent for a short name: the name itself, or the large value.
+/// Returns the value to send: the large value that `short` stands for, or else `short` itself.
 pub(crate) fn full(short: &Bytes) -> Bytes {
     if short.first() != Some(&LARGE) {
         return short.clone();
@@ -29,7 +29,7 @@ pub(crate) fn full(short: &Bytes) -> Bytes {
     value.into()
 }
 
-/// The short name of what was received; `None` if it is not the value of any.
+/// The inverse of [`full`]. Returns `None` if a large value does not match its name.
 pub(crate) fn short(full_value: &Bytes) -> Option<Bytes> {
     if full_value.first() != Some(&LARGE) {
         return Some(full_value.clone());
@@ -44,20 +44,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_has_the_name_it_was_made_from() {
+    fn short_is_the_inverse_of_full() {
         for name in [Bytes::from("value 3"), large(b"7.12"), large(b"16.99")] {
             assert_eq!(short(&full(&name)), Some(name));
         }
     }
 
     #[test]
-    fn a_large_value_with_a_byte_changed_or_lost_has_none() {
+    fn corrupt_or_truncated_large_value_is_detected() {
         let value = full(&large(b"7.12")).to_vec();
         assert!(value.len() > 100);
-        for place in [3, 50, value.len() - 1] {
+        for offset in [3, 50, value.len() - 1] {
             let mut changed = value.clone();
-            changed[place] ^= 1;
-            assert_eq!(short(&changed.into()), None, "{place}");
+            changed[offset] ^= 1;
+            assert_eq!(short(&changed.into()), None, "{offset}");
         }
         assert_eq!(short(&Bytes::from(value[..value.len() - 1].to_vec())), None);
     }

@@ -1,5 +1,5 @@
-//! Where a node keeps its data: a file system of its own where the machine allows it, so that it can be
-//! full and can lose power without the others.
+//! A node's storage. Where the machine allows it, each node has its own file system, which can fill
+//! up or lose power independently of the others.
 
 use crate::machine::run;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
@@ -8,19 +8,19 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The size of a volume in bytes: the log of a run between two snapshots, two snapshots, and the segments
-/// held ready, several times over. Only what is used of it takes up space.
+/// Volume size: several times the log between two snapshots, two snapshots and the preallocated
+/// segments. Volumes are sparse, so only the used part takes space.
 const VOLUME_BYTES: u64 = 1 << 30;
 
-/// What a data directory stands on.
+/// The file system that backs a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// ext4 in a file.
+    /// ext4 on a loop image. Supports full disks and power cuts.
     Image,
-    /// tmpfs.
+    /// tmpfs. Supports full disks.
     Memory,
-    /// A folder like any other.
-    Folder,
+    /// A plain directory. Supports neither.
+    Directory,
 }
 
 #[derive(Clone, Debug)]
@@ -32,7 +32,7 @@ pub(crate) struct Volume {
 }
 
 impl Volume {
-    /// An empty volume with this name in `dir`, mounted.
+    /// Creates and mounts an empty volume named `name` in `dir`.
     pub(crate) fn create(dir: &Path, name: &str, kind: Kind) -> Result<Self, String> {
         let (path, image) = (dir.join(name), dir.join(format!("{name}.img")));
         fs::create_dir_all(&path).map_err(|error| format!("{}: {error}", path.display()))?;
@@ -49,7 +49,7 @@ impl Volume {
                 let mut mount = Command::new("mount");
                 run(mount.args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(&volume.path))?;
             }
-            Kind::Folder => {}
+            Kind::Directory => {}
         }
         Ok(volume)
     }
@@ -58,13 +58,13 @@ impl Volume {
         &self.path
     }
 
-    /// Cuts the power: what is not on the disk at this moment never will be, and all later writes fail.
+    /// Simulates a power cut: unsynced data is lost, and all later writes fail.
     pub(crate) fn cut_power(&self) -> Result<(), String> {
         let file = File::open(&self.path).map_err(|error| format!("open: {error}"))?;
         shut_down(&file).map_err(|error| format!("shutdown: {error}"))
     }
 
-    /// Mounts the image; after a power cut nobody may use it any more when this is called.
+    /// Mounts the image, first unmounting it if necessary. No process may be using the volume.
     pub(crate) fn power_up(&self) -> Result<(), String> {
         if self.is_mounted() {
             run(Command::new("umount").arg(&self.path))?;
@@ -78,20 +78,21 @@ impl Volume {
         mounts.lines().any(|line| line.split(' ').nth(1) == Some(&path))
     }
 
-    /// Takes all space but `left` bytes.
+    /// Fills the volume with a ballast file, leaving about `left` bytes free.
     pub(crate) fn fill(&self, left: u64) -> Result<(), String> {
         let space = statvfs(&self.path).map_err(|error| format!("statvfs: {error}"))?;
         let mut bytes = (space.f_bavail * space.f_frsize).saturating_sub(left);
         let file = File::create(self.ballast()).map_err(|error| format!("ballast: {error}"))?;
-        // The file system needs some of its space to say where the rest is.
+        // The file system needs some of the space for metadata, so back off until the call
+        // succeeds.
         while bytes > 0 && fallocate(&file, FallocateFlags::empty(), 0, bytes).is_err() {
             bytes = bytes.saturating_sub(64 << 10);
         }
         Ok(())
     }
 
-    /// Gives the space back.
-    pub(crate) fn empty(&self) {
+    /// Frees the space taken by [`Self::fill`].
+    pub(crate) fn free_space(&self) {
         let _ = fs::remove_file(self.ballast());
     }
 
@@ -99,9 +100,9 @@ impl Volume {
         self.path.join("ballast")
     }
 
-    /// Unmounts it and removes what was in it.
+    /// Unmounts the volume and deletes its contents.
     pub(crate) fn remove(&self) {
-        if self.kind != Kind::Folder {
+        if self.kind != Kind::Directory {
             let _ = run(Command::new("umount").arg(&self.path));
         }
         let _ = fs::remove_file(&self.image);
@@ -109,8 +110,8 @@ impl Volume {
     }
 }
 
-/// The ioctl `EXT4_IOC_SHUTDOWN` of Linux with the flag `NOLOGFLUSH`: the file system stops at once, and
-/// what is in memory only is thrown away, its journal included.
+/// Calls Linux's `EXT4_IOC_SHUTDOWN` with `NOLOGFLUSH`. The file system stops immediately and
+/// discards everything that is only in memory, including its journal.
 #[expect(unsafe_code, reason = "an ioctl has no safe form; this one reads an integer")]
 fn shut_down(file: &File) -> rustix::io::Result<()> {
     const EXT4_IOC_SHUTDOWN: ioctl::Opcode = ioctl::opcode::read::<u32>(b'X', 125);
