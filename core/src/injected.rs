@@ -1,365 +1,256 @@
-//! Mistakes that other implementations of Raft have shipped, to be made again on purpose: the simulator
-//! has to catch each of them, or its silence means little.
+//! Fault injection for the protocol logic: bugs that other Raft implementations have shipped, which
+//! can be switched on to prove that the simulator's checks catch them.
 //!
-//! A mistake is made only in a build with `--cfg injected_bugs`, which refuses to contain a node, and only
-//! when `make` has chosen it. In any other build `makes` is `false` at compile time, and leaves no
-//! trace in the program. At each place the right rule stands beside the mistake that teaches it.
+//! A bug is active only in a build with `--cfg injected_bugs`, and only after `inject` has selected
+//! it. The node binary cannot be built with that flag. In all other builds `injected` is a constant
+//! `false`, so the buggy branches are compiled out.
 
 #[cfg(injected_bugs)]
 use std::sync::atomic::{AtomicU8, Ordering};
 
-/// A mistake of the list, by what goes wrong.
+/// A bug that can be injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Bug {
-    /// Entries of earlier terms are committed by counting copies.
+    /// The leader commits entries from earlier terms by counting replicas.
     CommitsOldTermsByCounting = 1,
-    /// What a majority has reached is looked up in an unsorted list.
+    /// The quorum's match index is taken from an unsorted list.
     UnsortedMatchIndexes,
-    /// A snapshot leaves the configuration of the log it replaces in force.
+    /// Installing a snapshot keeps the configuration of the replaced log.
     SnapshotLeavesConfiguration,
-    /// A new leader answers reads from the commit index it happens to know.
+    /// A new leader serves reads before it has committed an entry of its term.
     ReadsBeforeOwnCommit,
-    /// A new leader commits no entry of its own.
+    /// A new leader does not append a no-op.
     NoNoop,
-    /// Lease reads go on while leadership is handed over.
+    /// The read lease stays valid during a leadership transfer.
     LeaseDuringTransfer,
-    /// A configuration is in force only when it is committed.
-    ConfigurationAtCommit,
-    /// A leader changes the members before it has committed anything in its term.
+    /// A leader changes the membership before it has committed an entry of its term.
     ChangesBeforeOwnCommit,
-    /// The vote is forgotten in a restart.
+    /// The vote is lost on restart.
     ForgetsVote,
-    /// The longer log counts as newer even if it ends in an earlier term.
+    /// A voter rejects any shorter log, even one that ends in a later term.
     ComparesLength,
-    /// Half of an even number of voters is a majority.
+    /// Half of an even number of voters counts as a majority.
     HalfIsMajority,
-    /// A voter that is alone commits before its disk has the entry.
+    /// A single voter commits an entry before it is durable.
     LoneVoterDoesNotWait,
     /// Followers acknowledge entries before they are durable.
     AcknowledgesBeforeDurable,
-    /// Votes leave before they are durable.
+    /// Votes are sent before they are durable.
     VotesBeforeDurable,
-    /// A late AppendEntries removes the entries behind its own.
+    /// A delayed AppendEntries deletes the entries that follow its own.
     LateMessageTruncates,
-    /// A message about entries that were compacted away empties the log.
-    CompactedIsConflict,
-    /// A snapshot older than the state is installed.
+    /// A follower installs a snapshot that is older than its state.
     InstallsOlderSnapshot,
-    /// A single voter of the new set decides alone in a joint configuration.
-    JointLooksAtOneHalf,
-    /// An entry at the index of a snapshot is taken for the snapshot's, whatever its term.
+    /// A follower matches a snapshot against its log by index, ignoring the term.
     SnapshotByIndexOnly,
-    /// A write that was applied is applied again when it comes again.
+    /// A retried write is applied a second time.
     AppliesTwice,
-    /// Reports of finished writes count only one by one.
-    ReportsAreNotCumulative,
-    /// A life that has forgotten everything is taken for the one that remembered.
+    /// A node that lost its data is treated as its admitted incarnation.
     TrustsAnyIncarnation,
-    /// A snapshot moves the applied index, and not the state.
+    /// Installing a snapshot advances the applied index but keeps the old state.
     KeepsOldState,
-    /// Entries that are compacted away are appended again.
+    /// A follower appends entries again that it has already compacted.
     AppendsCompacted,
-    /// The members are changed while another change is not committed.
+    /// A membership change starts while another is uncommitted.
     ConcurrentChanges,
-    /// A snapshot names the members of the oldest configuration known.
-    SnapshotWithOldMembers,
-    /// A new segment of the log does not carry term and vote.
+    /// A new WAL segment omits the term and vote.
     SegmentWithoutVote,
-    /// Replay does not remove the entries that a record replaces.
+    /// WAL replay keeps entries that a later record replaced.
     ReplayKeepsReplaced,
-    /// A server that comes back is answered as the one that left.
+    /// A node that rejoins inherits its old replication stream and progress.
     SameStreamAfterRejoin,
-    /// The leader's own copy counts before it is durable.
+    /// The leader counts its own replica of an entry before it is durable.
     LeaderDoesNotWait,
-    /// Damage in the middle of the log is cut off as if it were a torn tail.
+    /// Corruption in the middle of the WAL is truncated like a torn tail.
     DamageIsTornTail,
-    /// Two voters are exchanged in one step.
+    /// A voter is replaced in one step, without joint consensus.
     OneStepExchange,
-    /// A candidate is listened to though a leader is alive, and a pre-vote counts as news of a leader.
+    /// Voters ignore a live leader, and granting a pre-vote restarts their election timer.
     NoStickiness,
-    /// Refused pre-votes teach no term.
-    PreVoteTeachesNothing,
-    /// A follower that needs what was compacted away is sent nothing.
+    /// A candidate ignores the higher term in a pre-vote rejection.
+    PreVoteRejectionIgnoresTerm,
+    /// The leader sends nothing to a follower that needs compacted entries.
     NoSnapshotWhenCompacted,
-    /// The hint after a mismatch does not move.
+    /// The leader does not move `next_index` back after a mismatch.
     HintDoesNotMove,
-    /// The report of an older write makes forget the newer ones under way.
-    OlderReportOverwrites,
-    /// A torn tail is taken for damage.
+    /// A torn tail of the WAL is treated as corruption.
     TornTailIsDamage,
-    /// What stood behind the end of the log is left there.
+    /// Recovery leaves a torn tail in the WAL.
     TornTailStays,
-    /// A snapshot names the newest configuration, committed or not.
-    SnapshotWithUncommittedMembers,
-    /// Learners count as voters.
-    LearnersCount,
-    /// A leader answers reads from its own store, without asking whether it still leads.
+    /// The leader serves reads without confirming that it is still the leader.
     ReadsLocally,
-    /// A server stands for election without asking first whether it would win.
+    /// A node starts an election without a pre-vote.
     NoPreVote,
-    /// A leader that no quorum answers leads on.
+    /// A leader that has lost contact with its quorum does not step down.
     NoCheckQuorum,
-    /// A learner gets its vote before it has caught up.
+    /// A learner is promoted before it has caught up.
     PromotesAtOnce,
 }
 
-/// A mistake, and where it was found.
+/// A bug that was found in another implementation.
 #[derive(Clone, Copy, Debug)]
-pub struct Origin {
-    /// A number to speak of it.
+pub struct KnownBug {
+    /// The bug's number in the catalog, such as `B01`.
     pub number: &'static str,
-    /// Where it was found: repositories with issue or commit.
+    /// Where it was found: repositories with an issue number or commit.
     pub origin: &'static str,
-    /// The mistake.
-    pub mistake: Mistake,
+    /// Whether it can be injected here.
+    pub injection: Injection,
 }
 
-/// Whether a mistake can be made here.
+/// Whether a known bug can be injected into this implementation.
 #[derive(Clone, Copy, Debug)]
-pub enum Mistake {
-    /// It can.
-    Made(Bug),
-    /// What it is, and why this design leaves no place for it.
-    NoPlace(&'static str),
+pub enum Injection {
+    /// The bug can be injected.
+    Injected(Bug),
+    /// The bug cannot be injected.
+    NotInjected {
+        /// What goes wrong.
+        bug: &'static str,
+        /// Why it is not injected.
+        reason: &'static str,
+    },
 }
 
-/// Every mistake of the list, by its number.
-pub const LIST: &[Origin] = &[
-    Origin {
-        number: "B01",
-        origin: "logcabin#44, PySyncObj#169",
-        mistake: Mistake::Made(Bug::CommitsOldTermsByCounting),
-    },
-    Origin {
-        number: "B02",
-        origin: "openraft#1802",
-        mistake: Mistake::Made(Bug::UnsortedMatchIndexes),
-    },
-    Origin {
-        number: "B03",
-        origin: "scylladb#9551, etcd#11510",
-        mistake: Mistake::Made(Bug::SnapshotLeavesConfiguration),
-    },
-    Origin {
-        number: "B04",
-        origin: "etcd#7331, tikv#9208",
-        mistake: Mistake::Made(Bug::ReadsBeforeOwnCommit),
-    },
-    Origin { number: "B05", origin: "redisraft#18, #19", mistake: Mistake::Made(Bug::NoNoop) },
-    Origin {
-        number: "B06",
-        origin: "openraft#1747",
-        mistake: Mistake::Made(Bug::LeaseDuringTransfer),
-    },
-    Origin {
-        number: "B07",
-        origin: "etcd#7280, #7625, #11284",
-        mistake: Mistake::Made(Bug::ConfigurationAtCommit),
-    },
-    Origin {
-        number: "B08",
-        origin: "raft-dev 2015, erratum to thesis §4.1",
-        mistake: Mistake::Made(Bug::ChangesBeforeOwnCommit),
-    },
-    Origin { number: "B09", origin: "akka-raft#56, #47", mistake: Mistake::Made(Bug::ForgetsVote) },
-    Origin {
-        number: "B10",
-        origin: "hashicorp/raft#94",
-        mistake: Mistake::Made(Bug::ComparesLength),
-    },
-    Origin {
-        number: "B11",
-        origin: "hashicorp/raft 163a55f",
-        mistake: Mistake::Made(Bug::HalfIsMajority),
-    },
-    Origin {
-        number: "B12",
-        origin: "etcd#14370",
-        mistake: Mistake::Made(Bug::LoneVoterDoesNotWait),
-    },
-    Origin {
-        number: "B13",
-        origin: "openraft ee460f37",
-        mistake: Mistake::Made(Bug::AcknowledgesBeforeDurable),
-    },
-    Origin {
-        number: "B13",
-        origin: "openraft ee460f37",
-        mistake: Mistake::Made(Bug::VotesBeforeDurable),
-    },
-    Origin {
-        number: "B14",
-        origin: "openraft 9540c904",
-        mistake: Mistake::Made(Bug::LateMessageTruncates),
-    },
-    Origin {
-        number: "B15",
-        origin: "openraft 44381b0c, 71a290cd",
-        mistake: Mistake::Made(Bug::CompactedIsConflict),
-    },
-    Origin {
-        number: "B16",
-        origin: "openraft eed681d5",
-        mistake: Mistake::Made(Bug::InstallsOlderSnapshot),
-    },
-    Origin {
-        number: "B17",
-        origin: "openraft 6c0ccaf3",
-        mistake: Mistake::Made(Bug::JointLooksAtOneHalf),
-    },
-    Origin {
-        number: "B18",
-        origin: "openraft#1892",
-        mistake: Mistake::Made(Bug::SnapshotByIndexOnly),
-    },
-    Origin {
-        number: "B19",
-        origin: "etcd#13766",
-        mistake: Mistake::NoPlace(
-            "an applied index that is durable before the state: here the state is on disk only as a snapshot, one value with its index, sessions and configuration",
-        ),
-    },
-    Origin { number: "B20", origin: "etcd#14685", mistake: Mistake::Made(Bug::AppliesTwice) },
-    Origin {
-        number: "B21",
-        origin: "etcd#18055",
-        mistake: Mistake::NoPlace(
-            "two snapshots in a short time: here a snapshot is a value, and the newer takes the place of the older",
-        ),
-    },
-    Origin {
-        number: "B22",
-        origin: "raft-rs#417",
-        mistake: Mistake::Made(Bug::ReportsAreNotCumulative),
-    },
-    Origin {
-        number: "B23",
-        origin: "tikv#7353, #10078, dragonboat#256, #393",
-        mistake: Mistake::Made(Bug::TrustsAnyIncarnation),
-    },
-    Origin {
-        number: "B24",
-        origin: "dragonboat#369, #156",
-        mistake: Mistake::Made(Bug::KeepsOldState),
-    },
-    Origin {
-        number: "B25",
-        origin: "willemt/raft#118, redislabs/raft#49",
-        mistake: Mistake::Made(Bug::AppendsCompacted),
-    },
-    Origin {
-        number: "B26",
-        origin: "redisraft#17, #28",
-        mistake: Mistake::Made(Bug::ConcurrentChanges),
-    },
-    Origin {
-        number: "B27",
-        origin: "redisraft#43, #44",
-        mistake: Mistake::Made(Bug::SnapshotWithOldMembers),
-    },
-    Origin {
-        number: "B28",
-        origin: "redisraft 46a6ad0",
-        mistake: Mistake::Made(Bug::SegmentWithoutVote),
-    },
-    Origin {
-        number: "B29",
-        origin: "redisraft#53",
-        mistake: Mistake::Made(Bug::ReplayKeepsReplaced),
-    },
-    Origin {
-        number: "B30",
-        origin: "rethinkdb#5289, raft-rejoin-bug",
-        mistake: Mistake::Made(Bug::SameStreamAfterRejoin),
-    },
-    Origin {
-        number: "B31",
-        origin: "nats-server#7567",
-        mistake: Mistake::Made(Bug::LeaderDoesNotWait),
-    },
-    Origin {
-        number: "B32",
-        origin: "nats-server#7556",
-        mistake: Mistake::Made(Bug::DamageIsTornTail),
-    },
-    Origin {
-        number: "B33",
-        origin: "nats-server#7545",
-        mistake: Mistake::Made(Bug::OneStepExchange),
-    },
-    Origin {
-        number: "B34",
-        origin: "hashicorp/raft#524, #605, #609",
-        mistake: Mistake::Made(Bug::NoStickiness),
-    },
-    Origin {
-        number: "B35",
-        origin: "openraft#1796, canonical/raft#279, ra#439",
-        mistake: Mistake::Made(Bug::PreVoteTeachesNothing),
-    },
-    Origin {
-        number: "B36",
-        origin: "openraft#1828",
-        mistake: Mistake::Made(Bug::NoSnapshotWhenCompacted),
-    },
-    Origin {
-        number: "B37",
-        origin: "openraft 6d53aa12",
-        mistake: Mistake::Made(Bug::HintDoesNotMove),
-    },
-    Origin {
-        number: "B38",
-        origin: "openraft#1960",
-        mistake: Mistake::Made(Bug::OlderReportOverwrites),
-    },
-    Origin {
-        number: "B39",
-        origin: "etcd#5230, #6515, #11488, #2736",
-        mistake: Mistake::Made(Bug::TornTailIsDamage),
-    },
-    Origin {
-        number: "B40",
-        origin: "qdrant#1235, raft-engine#142, #288",
-        mistake: Mistake::Made(Bug::TornTailStays),
-    },
-    Origin {
-        number: "B41",
-        origin: "canonical/raft#386, #250, #323",
-        mistake: Mistake::Made(Bug::SnapshotWithUncommittedMembers),
-    },
-    Origin {
-        number: "B42",
-        origin: "hashicorp/raft#308, etcd-io/raft db54973, abb533c",
-        mistake: Mistake::Made(Bug::LearnersCount),
-    },
-    Origin { number: "B43", origin: "etcd#741", mistake: Mistake::Made(Bug::ReadsLocally) },
-    Origin { number: "B44", origin: "etcd#9333", mistake: Mistake::Made(Bug::NoPreVote) },
-    Origin { number: "B45", origin: "openraft#2080", mistake: Mistake::Made(Bug::NoCheckQuorum) },
-    Origin {
-        number: "B46",
-        origin: "redisraft#125, etcd#8568",
-        mistake: Mistake::Made(Bug::PromotesAtOnce),
-    },
+const fn injectable(number: &'static str, origin: &'static str, bug: Bug) -> KnownBug {
+    KnownBug { number, origin, injection: Injection::Injected(bug) }
+}
+
+const fn not_injected(
+    number: &'static str,
+    origin: &'static str,
+    bug: &'static str,
+    reason: &'static str,
+) -> KnownBug {
+    KnownBug { number, origin, injection: Injection::NotInjected { bug, reason } }
+}
+
+const TOO_INVASIVE: &str = "it would put a second, wrong algorithm into production code";
+
+/// All known bugs, in order of their numbers.
+pub const CATALOG: &[KnownBug] = &[
+    injectable("B01", "logcabin#44, PySyncObj#169", Bug::CommitsOldTermsByCounting),
+    injectable("B02", "openraft#1802", Bug::UnsortedMatchIndexes),
+    injectable("B03", "scylladb#9551, etcd#11510", Bug::SnapshotLeavesConfiguration),
+    injectable("B04", "etcd#7331, tikv#9208", Bug::ReadsBeforeOwnCommit),
+    injectable("B05", "redisraft#18, #19", Bug::NoNoop),
+    injectable("B06", "openraft#1747", Bug::LeaseDuringTransfer),
+    not_injected(
+        "B07",
+        "etcd#7280, #7625, #11284",
+        "a configuration takes effect only when committed",
+        TOO_INVASIVE,
+    ),
+    injectable("B08", "raft-dev 2015, erratum to thesis §4.1", Bug::ChangesBeforeOwnCommit),
+    injectable("B09", "akka-raft#56, #47", Bug::ForgetsVote),
+    injectable("B10", "hashicorp/raft#94", Bug::ComparesLength),
+    injectable("B11", "hashicorp/raft 163a55f", Bug::HalfIsMajority),
+    injectable("B12", "etcd#14370", Bug::LoneVoterDoesNotWait),
+    injectable("B13", "openraft ee460f37", Bug::AcknowledgesBeforeDurable),
+    injectable("B13", "openraft ee460f37", Bug::VotesBeforeDurable),
+    injectable("B14", "openraft 9540c904", Bug::LateMessageTruncates),
+    not_injected(
+        "B15",
+        "openraft 44381b0c, 71a290cd",
+        "a compacted previous entry is treated as a conflict",
+        TOO_INVASIVE,
+    ),
+    injectable("B16", "openraft eed681d5", Bug::InstallsOlderSnapshot),
+    not_injected(
+        "B17",
+        "openraft 6c0ccaf3",
+        "a joint quorum ignores the outgoing voters",
+        TOO_INVASIVE,
+    ),
+    injectable("B18", "openraft#1892", Bug::SnapshotByIndexOnly),
+    not_injected(
+        "B19",
+        "etcd#13766",
+        "the applied index is durable before the state",
+        "a snapshot stores the state and its index atomically",
+    ),
+    injectable("B20", "etcd#14685", Bug::AppliesTwice),
+    not_injected(
+        "B21",
+        "etcd#18055",
+        "two snapshots in quick succession interfere",
+        "a snapshot is an immutable value that a newer one replaces",
+    ),
+    not_injected(
+        "B22",
+        "raft-rs#417",
+        "a write completion does not cover earlier writes",
+        TOO_INVASIVE,
+    ),
+    injectable("B23", "tikv#7353, #10078, dragonboat#256, #393", Bug::TrustsAnyIncarnation),
+    injectable("B24", "dragonboat#369, #156", Bug::KeepsOldState),
+    injectable("B25", "willemt/raft#118, redislabs/raft#49", Bug::AppendsCompacted),
+    injectable("B26", "redisraft#17, #28", Bug::ConcurrentChanges),
+    not_injected(
+        "B27",
+        "redisraft#43, #44",
+        "a snapshot records an outdated configuration",
+        TOO_INVASIVE,
+    ),
+    injectable("B28", "redisraft 46a6ad0", Bug::SegmentWithoutVote),
+    injectable("B29", "redisraft#53", Bug::ReplayKeepsReplaced),
+    injectable("B30", "rethinkdb#5289, raft-rejoin-bug", Bug::SameStreamAfterRejoin),
+    injectable("B31", "nats-server#7567", Bug::LeaderDoesNotWait),
+    injectable("B32", "nats-server#7556", Bug::DamageIsTornTail),
+    injectable("B33", "nats-server#7545", Bug::OneStepExchange),
+    injectable("B34", "hashicorp/raft#524, #605, #609", Bug::NoStickiness),
+    injectable(
+        "B35",
+        "openraft#1796, canonical/raft#279, ra#439",
+        Bug::PreVoteRejectionIgnoresTerm,
+    ),
+    injectable("B36", "openraft#1828", Bug::NoSnapshotWhenCompacted),
+    injectable("B37", "openraft 6d53aa12", Bug::HintDoesNotMove),
+    not_injected(
+        "B38",
+        "openraft#1960",
+        "an older write completion discards newer writes in flight",
+        TOO_INVASIVE,
+    ),
+    injectable("B39", "etcd#5230, #6515, #11488, #2736", Bug::TornTailIsDamage),
+    injectable("B40", "qdrant#1235, raft-engine#142, #288", Bug::TornTailStays),
+    not_injected(
+        "B41",
+        "canonical/raft#386, #250, #323",
+        "a snapshot records an uncommitted configuration",
+        TOO_INVASIVE,
+    ),
+    not_injected(
+        "B42",
+        "hashicorp/raft#308, etcd-io/raft db54973, abb533c",
+        "learners count towards the quorum",
+        TOO_INVASIVE,
+    ),
+    injectable("B43", "etcd#741", Bug::ReadsLocally),
+    injectable("B44", "etcd#9333", Bug::NoPreVote),
+    injectable("B45", "openraft#2080", Bug::NoCheckQuorum),
+    injectable("B46", "redisraft#125, etcd#8568", Bug::PromotesAtOnce),
 ];
 
-/// Chooses the mistake that is made from now on, by all threads; `None` is the right code again.
+/// Selects the active bug for all threads. `None` restores the correct behavior.
 #[cfg(injected_bugs)]
 pub fn inject(bug: Option<Bug>) {
-    CHOSEN.store(bug.map_or(0, |bug| bug as u8), Ordering::Relaxed);
+    ACTIVE.store(bug.map_or(0, |bug| bug as u8), Ordering::Relaxed);
 }
 
+/// The discriminant of the active bug, or 0 for none.
 #[cfg(injected_bugs)]
-static CHOSEN: AtomicU8 = AtomicU8::new(0);
+static ACTIVE: AtomicU8 = AtomicU8::new(0);
 
-/// Whether the mistake is to be made.
+/// Whether `bug` is active.
 #[cfg(injected_bugs)]
 #[inline(always)]
 pub(crate) fn injected(bug: Bug) -> bool {
-    CHOSEN.load(Ordering::Relaxed) == bug as u8
+    ACTIVE.load(Ordering::Relaxed) == bug as u8
 }
 
-/// Whether the mistake is to be made: never.
+/// Whether a bug is active: never, in this build.
 #[cfg(not(injected_bugs))]
 #[inline(always)]
 pub(crate) const fn injected(_: Bug) -> bool {

@@ -1,13 +1,28 @@
-//! Consensus (the paper's §5 to §8). Carries opaque bytes, and knows nothing of what they mean.
+//! The Raft consensus algorithm (§5 to §8 of the paper). Commands are opaque bytes at this level.
 //!
-//! [`Raft`] takes messages, proposals, reads, finished writes and the passing of time, and collects what
-//! follows from them until [`Raft::output`] and [`Raft::take_messages`]. One rule runs through all of it:
-//! **a message leaves only once the term it speaks in, and the vote cast in it, are durable** ([`outbox`]), and an
-//! acknowledgement covers only what is durable ([`log`]).
+//! [`Raft`] is a state machine without I/O. Its inputs are messages, proposals, reads, completed
+//! disk writes and the passage of time. Their effects accumulate until the caller collects them
+//! with [`Raft::output`] and [`Raft::take_messages`].
 //!
-//! Where to look: who may lead is in [`election`] and [`transfer`], how entries travel and commit in
-//! [`replication`] (a leader's side) and [`following`], reads in [`reads`], the short cut for those far
-//! behind in [`snapshot`], who belongs to the cluster in [`membership`], [`change`] and [`incarnation`].
+//! Disk writes are asynchronous, so two rules keep a node from promising what a crash could undo:
+//!
+//! - A message is sent only after the sender's term and vote are durable ([`outbox`]).
+//! - An acknowledgement covers only durable entries ([`log`]).
+//!
+//! | Topic | Modules |
+//! |---|---|
+//! | Elections, pre-vote, leadership transfer | [`election`], [`transfer`] |
+//! | Log replication and commit, leader side | [`replication`], [`progress`], [`quorum`] |
+//! | Log replication, follower side | [`following`] |
+//! | Linearizable reads | [`reads`] |
+//! | Log compaction and InstallSnapshot | [`snapshot`] |
+//! | Membership changes | [`membership`], [`change`] |
+//! | Nodes that lost their data | [`incarnation`] |
+//! | Disk writes, full and stalled disks | [`disk`] |
+//!
+//! A bare "§" cites the extended Raft paper (Ongaro and Ousterhout, 2014), and "thesis §" cites
+//! Ongaro's dissertation. Calls to `injected(..)` are always `false` in a real node and can be
+//! skipped when reading; see [`crate::injected`].
 
 pub mod change;
 pub mod disk;
@@ -32,17 +47,17 @@ use crate::config::Config;
 use crate::id::{EntryId, Incarnation, Index, NodeId, Term};
 use crate::injected::{Bug, injected};
 use crate::raft::disk::{Disk, Durable, WriteOut};
-use crate::raft::election::Ballot;
+use crate::raft::election::VoteRequest;
 use crate::raft::event::{Event, RoleName, WhyFollower};
-use crate::raft::incarnation::Incarnations;
-use crate::raft::invariants::Facts;
+use crate::raft::incarnation::{Incarnations, Sender};
+use crate::raft::invariants::StateSummary;
 use crate::raft::log::Log;
 use crate::raft::membership::{Configuration, Configurations};
 use crate::raft::message::{Body, Entry, Message, SnapshotMeta, VoteRefusal};
 use crate::raft::outbox::Outbox;
-use crate::raft::reads::ConfirmedRead;
+use crate::raft::reads::{ConfirmedRead, FollowerReads};
 use crate::raft::replication::Leader;
-use crate::raft::snapshot::{Chunk, ChunkWanted, Incoming};
+use crate::raft::snapshot::{Chunk, ChunkWanted, IncomingSnapshot};
 use crate::time::{Instant, micros};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
@@ -50,20 +65,20 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How far a message may be ahead of this server in terms and entries: more than any cluster gets through
-/// in a lifetime. Beyond it a sender is out of its mind, and one such message must not use up all terms.
-const LEAP_MAX: u64 = 1 << 40;
+/// How far a message's term or index may be ahead of this node's. No real cluster gets this far, so
+/// the sender must be faulty, and accepting its message could exhaust the range of terms.
+const JUMP_MAX: u64 = 1 << 40;
 
-/// The state of Figure 2 that every server must remember besides its log.
+/// The persistent state of Figure 2, apart from the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HardState {
-    /// The latest term the server has seen.
+    /// The latest term this node has seen (`currentTerm`).
     pub term: Term,
-    /// The candidate that got its vote in that term.
+    /// The candidate that received this node's vote in that term (`votedFor`).
     pub vote: Option<NodeId>,
 }
 
-/// One server's consensus state.
+/// The consensus state of one node.
 #[derive(Clone, Debug)]
 pub struct Raft {
     config: Config,
@@ -73,215 +88,236 @@ pub struct Raft {
     log: Log,
     commit: Index,
     configurations: Configurations,
-    /// The newest snapshot, ours or our leader's.
+    /// The latest snapshot, taken locally or installed from a leader.
     snapshot: Option<SnapshotMeta>,
     role: Role,
     outbox: Outbox,
     disk: Disk,
-    lives: Incarnations,
-    /// When a leader was last heard from, in whatever term; at first, when the server started.
+    incarnations: Incarnations,
+    /// When a leader of any term was last heard from. Initially the node's start time.
     leader_heard_at: Instant,
-    /// Whether another server has led since this one started.
+    /// Whether this node has followed a leader since it started.
     has_followed: bool,
-    /// Whether the state that its snapshot holds is still being read.
+    /// Whether the state machine is still being loaded from the snapshot on disk.
     is_loading: bool,
-    /// The number of the next ReadIndex.
+    /// The request number for the next ReadIndex.
     next_read_index: u64,
-    /// How much of a leader's snapshot has arrived.
-    incoming: Option<Incoming>,
-    /// The chunk of it that has just arrived.
-    received: Option<Chunk>,
+    /// The progress of the snapshot being received, if any.
+    incoming_snapshot: Option<IncomingSnapshot>,
+    /// The chunk waiting for [`Raft::take_received_chunk`].
+    received_chunk: Option<Chunk>,
     output: Output,
 }
 
-/// What a server does, with what has meaning only meanwhile. Only the `become_` functions assign it, as a whole.
+/// A node's role and the volatile state that belongs to it. The `become_*` functions replace the
+/// whole value, so no state leaks from one role or term into the next.
 #[derive(Clone, Debug)]
 pub enum Role {
-    /// Follows a leader or waits for one.
+    /// Follows a leader, or waits for one.
     Follower(Follower),
-    /// Stands for election, or asks whether it would win.
+    /// Campaigns in an election or a pre-vote.
     Candidate(Candidate),
-    /// Leads.
+    /// Accepts proposals and replicates the log.
     Leader(Leader),
 }
 
 /// A follower's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Follower {
-    /// Who leads this term, if that is known.
+    /// The leader of the current term, if known.
     pub leader: Option<NodeId>,
-    /// When to stand for election unless a leader is heard from.
+    /// When to campaign unless a leader is heard from first.
     pub election_due: Instant,
     /// When the leader was last heard from.
     heard_at: Instant,
-    /// What the leader is owed an answer for.
+    /// The state of the next AppendEntries reply.
     acknowledgement: following::Acknowledgement,
-    /// What the leader has said that is committed, be it here or not.
-    named_commit: Index,
-    /// Set while the follower is behind what was committed when it learned of its leader.
+    /// The highest commit index the leader has announced. It may be beyond the local log.
+    leader_commit: Index,
+    /// The leader's commit index at first contact, until this follower has caught up with it.
     catching_up_to: Option<Index>,
-    /// Reads that wait for the leader's word.
-    reads: reads::Asking,
+    /// Reads waiting for a read index from the leader.
+    reads: FollowerReads,
 }
 
 /// A candidate's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// The term it stands for: its own, or the next while it only asks (thesis §9.6).
+    /// The term being campaigned for: the current term, or the next one in a pre-vote.
     pub campaign: Term,
-    /// Whether it only asks.
+    /// Whether this is a pre-vote (thesis §9.6).
     pub pre_vote: bool,
-    /// Whether the leader told it to stand (thesis §3.10).
+    /// Whether the campaign was started by a leadership transfer (thesis §3.10).
     pub transfer: bool,
-    /// The answers: `true` is a vote.
+    /// The responses so far; `true` means granted.
     pub votes: BTreeMap<NodeId, bool>,
-    /// When to try again.
+    /// When this campaign times out and the next one starts.
     pub election_due: Instant,
 }
 
-/// What follows from the steps since the last [`Raft::output`], besides [messages](Raft::take_messages).
+/// The effects accumulated since the last [`Raft::output`], except [messages](Raft::take_messages).
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct Output {
-    /// To make durable.
+    /// The next disk write. Report its completion with [`Raft::persisted`].
     pub write: Option<WriteOut>,
-    /// Reads that are confirmed: each can be answered once the state is applied so far.
+    /// Confirmed reads. Each can be served once its index is applied.
     pub reads: Vec<ConfirmedRead>,
-    /// Pieces of the snapshot to hand to [`Raft::send_chunk`].
+    /// Snapshot chunks that the caller must produce and pass to [`Raft::send_chunk`].
     pub chunks: Vec<ChunkWanted>,
-    /// Entries that the log holds no more since a snapshot includes them.
+    /// Entries removed by compaction, returned so that the caller can free them on another thread.
     pub forgotten: Vec<ChunkedVec<Entry>>,
-    /// What happened.
+    /// Events for logs, traces and observers.
     pub events: Vec<Event>,
 }
 
 impl Raft {
-    /// The server as its disk remembers it: a follower that waits for a leader (§5.2).
+    /// Restores a node from its durable state. Every node starts as a follower (§5.2).
     pub fn restore(config: Config, durable: Durable, now: Instant) -> Self {
         let Durable { hard_state, snapshot, entries, commit } = durable;
         let base = snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
         let log = Log::restore(base, entries);
-        let founding = || Configuration::founding(&config.members);
-        let first = snapshot.as_ref().map_or_else(founding, |meta| meta.configuration.clone());
+        let initial = || Configuration::founding(&config.members);
+        let first = snapshot.as_ref().map_or_else(initial, |meta| meta.configuration.clone());
         let mut raft = Self {
             rng: Pcg32::seed_from_u64(config.seed ^ config.id.0.rotate_left(32)),
             now,
-            hard_state: if injected(Bug::ForgetsVote) {
-                HardState { vote: None, ..hard_state }
-            } else {
-                hard_state
-            },
+            hard_state,
             configurations: Configurations(vec![(base.index, first)]),
             commit: commit.clamp(base.index, log.last_index()),
             log,
             is_loading: snapshot.is_some(),
             snapshot,
-            role: Role::Follower(Follower::waiting(now, now)),
+            role: Role::Follower(Follower::without_leader(now, now)),
             outbox: Outbox::default(),
             disk: Disk::default(),
-            lives: Incarnations::default(),
+            incarnations: Incarnations::default(),
             leader_heard_at: now,
             has_followed: false,
             next_read_index: 0,
-            incoming: None,
-            received: None,
+            incoming_snapshot: None,
+            received_chunk: None,
             output: Output::default(),
             config,
         };
         raft.adopt_configurations(base.index.next());
         raft.output.events.clear();
-        raft.look_whether_admitted();
-        // Random, so that an answer to the process before this one answers no question of ours.
+        raft.restore_admission();
+        // Start at random, so that a reply to a request from before the restart matches nothing.
         raft.next_read_index = raft.rng.next_u64() >> 1;
-        let election_due = raft.random_election_due();
-        raft.role = Role::Follower(Follower::waiting(now, election_due));
+        let deadline = raft.random_election_deadline();
+        raft.role = Role::Follower(Follower::without_leader(now, deadline));
+        if injected(Bug::ForgetsVote) {
+            raft.hard_state.vote = None;
+        }
         raft
     }
 
-    /// The state that the server's snapshot holds has been read.
+    /// Reports that the state machine has been loaded from the snapshot on disk.
     pub fn loaded(&mut self) {
         self.is_loading = false;
     }
 
-    /// Takes in a message from another server (Figure 2, "Rules for Servers"), which speaks as `life`.
-    pub fn step(&mut self, now: Instant, from: NodeId, life: Incarnation, message: Message) {
-        let before = self.begin(now);
-        let term = message.term;
-        if from == self.id() || self.is_absurd(&message) {
-            // Nobody else speaks in our name: a misdelivered message, or another life of ours.
+    /// Handles a message from the given incarnation of node `from` (Figure 2, "Rules for Servers").
+    pub fn step(&mut self, now: Instant, from: NodeId, incarnation: Incarnation, message: Message) {
+        let before = self.begin_step(now);
+        // A message with our own id was misdelivered, or comes from another incarnation of us.
+        if from == self.id() || self.is_implausible(&message) {
             return;
         }
         let is_foreign = self.is_foreign(message.founder);
-        if is_foreign && message.body.is_a_leaders() && self.leads_others(from, &message) {
+        if is_foreign && message.body.is_from_leader() && self.ignore_foreign_leader(from, &message)
+        {
             return;
         }
-        let is_stranger = self.meet(from, life, &message);
-        if let Body::RequestVote { campaign, pre_vote, transfer, last } = message.body {
-            // A candidate may be turned away without regard to its term (thesis §4.2.3).
-            let ballot = Ballot { life, is_foreign, campaign, pre_vote, transfer, last };
-            self.on_request_vote(from, is_stranger, ballot);
+        let is_unadmitted = self.record_incarnation(from, incarnation, &message);
+        let sender = Sender { id: from, incarnation, is_unadmitted, is_foreign };
+
+        if let Body::RequestVote { campaign: election_term, pre_vote, transfer, last } =
+            message.body
+        {
+            // Bypasses the term rule below: a disruptive candidate must not raise our term (thesis
+            // §4.2.3).
+            self.on_request_vote(VoteRequest { sender, election_term, pre_vote, transfer, last });
         } else {
-            let is_refused_pre_vote = matches!(
-                message.body,
-                Body::RequestVoteReply { pre_vote: true, refused: Some(_), .. }
-            );
-            let unteachable = is_refused_pre_vote && injected(Bug::PreVoteTeachesNothing);
-            if term > self.term() && !unteachable {
-                // §5.1: whoever hears of a later term follows in it.
-                self.become_follower(term, WhyFollower::LaterTerm { from });
+            // §5.1: a node that sees a higher term adopts it and becomes a follower.
+            if message.term > self.term()
+                && !(injected(Bug::PreVoteRejectionIgnoresTerm)
+                    && message.body.is_pre_vote_rejection())
+            {
+                self.become_follower(message.term, WhyFollower::LaterTerm { from });
             }
-            match message.body {
-                Body::RequestVoteReply { life, .. } if life != self.config.incarnation => {}
-                Body::RequestVoteReply {
-                    refused: Some(VoteRefusal::NotAdmitted { configuration }),
-                    ..
-                } if !is_stranger && !is_foreign => self.turn_away(from, configuration),
-                // What a forgetful life says of its log and its vote counts for nothing.
-                Body::RequestVoteReply { campaign, refused, .. } if is_stranger => {
-                    // What was asked in an earlier term may have been answered by an earlier life.
-                    if campaign > self.term() {
-                        self.note_answer(from, refused);
-                    }
-                }
-                Body::AppendEntriesReply { .. } | Body::InstallSnapshotReply { .. }
-                    if is_stranger => {}
-                body if term == self.term() => self.on_current(from, life, body),
-                body => self.on_stale(from, body),
-            }
+            self.dispatch(sender, message);
         }
         before.check(self);
     }
 
-    fn is_absurd(&self, message: &Message) -> bool {
+    /// Whether the message is more than [`JUMP_MAX`] terms or entries ahead of this node.
+    fn is_implausible(&self, message: &Message) -> bool {
         let (term, last) = (self.term().0, self.log.last_index().0);
-        let (of_term, of_index) = match &message.body {
-            Body::RequestVote { campaign, .. } => (campaign.0, 0),
+        let (body_term, body_index) = match &message.body {
+            Body::RequestVote { campaign: election_term, .. } => (election_term.0, 0),
             Body::InstallSnapshot { meta, .. } => (meta.last.term.0, meta.last.index.0),
             _ => (0, 0),
         };
-        let leaps = |to: u64, from: u64| to.saturating_sub(from) > LEAP_MAX;
-        leaps(message.term.0, term) || leaps(of_term, term) || leaps(of_index, last)
+        let too_far = |theirs: u64, ours: u64| theirs.saturating_sub(ours) > JUMP_MAX;
+        too_far(message.term.0, term) || too_far(body_term, term) || too_far(body_index, last)
     }
 
-    /// A message of this server's own term.
-    fn on_current(&mut self, from: NodeId, life: Incarnation, body: Body) {
+    /// Applies the admission rules of [`incarnation`] to a message, then routes it by its term.
+    fn dispatch(&mut self, sender: Sender, message: Message) {
+        match message.body {
+            // This reply is for an earlier incarnation of this node.
+            Body::RequestVoteReply { life: incarnation, .. }
+                if incarnation != self.config.incarnation => {}
+            Body::RequestVoteReply {
+                refused: Some(VoteRefusal::NotAdmitted { configuration }),
+                ..
+            } if !sender.is_unadmitted && !sender.is_foreign => {
+                self.on_not_admitted(sender.id, configuration);
+            }
+            // Votes and acknowledgements from an unadmitted incarnation do not count.
+            Body::RequestVoteReply { campaign: election_term, refused: rejection, .. }
+                if sender.is_unadmitted =>
+            {
+                // A reply to an older campaign may come from an incarnation that no longer exists.
+                if election_term > self.term() {
+                    self.on_unadmitted_vote_reply(sender.id, rejection);
+                }
+            }
+            Body::AppendEntriesReply { .. } | Body::InstallSnapshotReply { .. }
+                if sender.is_unadmitted => {}
+            body if message.term == self.term() => {
+                self.on_current_term(sender.id, sender.incarnation, body);
+            }
+            body => self.on_stale_term(sender.id, body),
+        }
+    }
+
+    /// Handles a message from the current term.
+    fn on_current_term(&mut self, from: NodeId, incarnation: Incarnation, body: Body) {
         match body {
-            Body::RequestVote { .. } => unreachable!("handled before the term is looked at"),
-            Body::RequestVoteReply { campaign, pre_vote, refused, .. } => {
-                self.on_vote_reply(from, campaign, pre_vote, refused);
+            Body::RequestVote { .. } => unreachable!("`step` handles RequestVote"),
+            Body::RequestVoteReply {
+                campaign: election_term,
+                pre_vote,
+                refused: rejection,
+                ..
+            } => {
+                self.on_vote_reply(from, election_term, pre_vote, rejection);
             }
             Body::AppendEntries { stream, round, prev, commit, entries } => {
                 self.on_append_entries(from, stream, round, prev, commit, entries);
             }
             Body::AppendEntriesReply { stream, round, result } => {
-                self.on_append_reply(from, life, stream, round, result);
+                self.on_append_reply(from, incarnation, stream, round, result);
             }
             Body::InstallSnapshot { stream, round, meta, offset, data, done } => {
                 let chunk = Chunk { meta: *meta, offset, data, done };
                 self.on_install_snapshot(from, stream, round, chunk);
             }
             Body::InstallSnapshotReply { stream, round, last, next_offset } => {
-                self.on_snapshot_reply(from, life, stream, round, last, next_offset);
+                self.on_snapshot_reply(from, incarnation, stream, round, last, next_offset);
             }
             Body::TimeoutNow => self.on_timeout_now(from),
             Body::ReadIndex { number } => self.on_read_index(from, number),
@@ -289,17 +325,23 @@ impl Raft {
         }
     }
 
-    /// A message of an earlier term: its sender learns of the later one by the answer (§5.1).
-    fn on_stale(&mut self, from: NodeId, body: Body) {
+    /// Handles a message from an earlier term. A stale leader learns our term from the reply
+    /// (§5.1).
+    fn on_stale_term(&mut self, from: NodeId, body: Body) {
         match body {
             Body::AppendEntries { stream, round, .. }
             | Body::InstallSnapshot { stream, round, .. } => {
                 let result = message::AppendResult::StaleTerm;
                 self.send(from, Body::AppendEntriesReply { stream, round, result });
             }
-            // Someone who would vote for us is allowed to be in an earlier term.
-            Body::RequestVoteReply { campaign, pre_vote: true, refused: None, .. } => {
-                self.on_vote_reply(from, campaign, true, None);
+            // A pre-vote does not update the voter's term, so a grant may carry an earlier one.
+            Body::RequestVoteReply {
+                campaign: election_term,
+                pre_vote: true,
+                refused: None,
+                ..
+            } => {
+                self.on_vote_reply(from, election_term, true, None);
             }
             Body::RequestVote { .. }
             | Body::RequestVoteReply { .. }
@@ -311,13 +353,13 @@ impl Raft {
         }
     }
 
-    /// Time has passed.
+    /// Advances the clock and runs expired timers: the election timeout or the heartbeat.
     pub fn wake(&mut self, now: Instant) {
-        let before = self.begin(now);
+        let before = self.begin_step(now);
         match &self.role {
-            Role::Follower(Follower { election_due, .. })
-            | Role::Candidate(Candidate { election_due, .. }) => {
-                if now >= *election_due {
+            Role::Follower(Follower { election_due: election_deadline, .. })
+            | Role::Candidate(Candidate { election_due: election_deadline, .. }) => {
+                if now >= *election_deadline {
                     self.on_election_timeout();
                 }
             }
@@ -326,24 +368,24 @@ impl Raft {
         before.check(self);
     }
 
-    /// When [`Raft::wake`] has something to do.
+    /// When the next timer expires. The caller must call [`Raft::wake`] then.
     pub fn deadline(&self) -> Instant {
         match &self.role {
             Role::Follower(follower) => follower.election_due,
             Role::Candidate(candidate) => candidate.election_due,
             Role::Leader(leader) => {
                 let (last, followers) = (self.log.last_index(), leader.followers.values());
-                let due =
-                    followers.filter_map(|progress| progress.gathers_until(last, &self.config));
-                due.fold(leader.heartbeat_due, Instant::min)
+                let batches =
+                    followers.filter_map(|progress| progress.batch_deadline(last, &self.config));
+                batches.fold(leader.heartbeat_deadline, Instant::min)
             }
         }
     }
 
-    /// Takes all that follows from the steps since the last call.
+    /// Flushes batched work and returns the effects accumulated since the last call.
     pub fn output(&mut self) -> Output {
-        self.go_on_with_transfer();
-        self.read_by_lease();
+        self.advance_transfer();
+        self.confirm_reads_by_lease();
         self.send_entries();
         self.confirm_reads();
         self.send_acknowledgement();
@@ -352,92 +394,96 @@ impl Raft {
         std::mem::take(&mut self.output)
     }
 
-    /// Takes the messages that may go, after [`Raft::output`] and [`Raft::send_chunk`].
+    /// Takes the messages that are ready to send. Call after [`Raft::output`] and
+    /// [`Raft::send_chunk`].
     pub fn take_messages(&mut self) -> impl Iterator<Item = (NodeId, Message)> {
         self.outbox.take()
     }
 
-    /// §5.1: enters a term, or gives a role up within it.
-    fn become_follower(&mut self, term: Term, why: WhyFollower) {
+    /// Becomes a follower, either in a higher term (§5.1) or by stepping down in the current one.
+    fn become_follower(&mut self, term: Term, reason: WhyFollower) {
         let was_follower = matches!(self.role, Role::Follower(_));
         if term > self.term() {
             self.set_hard_state(HardState { term, vote: None });
         }
-        // A follower's clock runs on: a later term alone is no sign of a leader.
-        let election_due = match &self.role {
+        // A follower keeps its election timer: a higher term does not prove that there is a leader.
+        let deadline = match &self.role {
             Role::Follower(follower) => follower.election_due,
-            Role::Candidate(_) | Role::Leader(_) => self.random_election_due(),
+            Role::Candidate(_) | Role::Leader(_) => self.random_election_deadline(),
         };
-        self.role = Role::Follower(Follower::waiting(self.now, election_due));
+        self.role = Role::Follower(Follower::without_leader(self.now, deadline));
         if !was_follower {
-            self.output.events.push(Event::BecameFollower { term, why });
+            self.output.events.push(Event::BecameFollower { term, why: reason });
         }
     }
 
+    /// Changes the term or vote, and holds back further messages until the change is durable.
     fn set_hard_state(&mut self, hard_state: HardState) {
         self.hard_state = hard_state;
         self.disk.hard_state_changed = true;
-        self.outbox.hold_until(self.disk.given.next());
+        self.outbox.hold_until(self.disk.submitted.next());
     }
 
     fn send(&mut self, to: NodeId, body: Body) {
-        let (term, founder) = (self.hard_state.term, self.configuration().founder);
-        self.outbox.send(to, Message { term, founder, body });
+        let (term, cluster_incarnation) = (self.hard_state.term, self.configuration().founder);
+        self.outbox.send(to, Message { term, founder: cluster_incarnation, body });
     }
 
-    fn begin(&mut self, now: Instant) -> Facts {
+    /// Advances the clock and records the state that the invariant check compares against.
+    fn begin_step(&mut self, now: Instant) -> StateSummary {
         self.now = self.now.max(now);
-        Facts::of(self)
+        StateSummary::of(self)
     }
 
-    fn random_election_due(&mut self) -> Instant {
+    /// Draws a randomized election timeout, which makes repeated split votes unlikely (§5.2).
+    fn random_election_deadline(&mut self) -> Instant {
         let timing = &self.config.timing;
-        // One that could take no writes stands later than others.
-        let last = if self.disk.is_full { timing.election_timeout_max } else { Duration::ZERO };
+        // A node with a full disk could not accept writes as leader, so it lets others go first.
+        let penalty = if self.disk.is_full { timing.election_timeout_max } else { Duration::ZERO };
         let spread = timing.election_timeout_max.saturating_sub(timing.election_timeout_min);
         let spread_us = micros(spread).max(1);
-        let extra = Duration::from_micros(self.rng.next_u64() % spread_us);
-        self.now + self.config.timing.election_timeout_min + last + extra
+        let jitter = Duration::from_micros(self.rng.next_u64() % spread_us);
+        self.now + timing.election_timeout_min + penalty + jitter
     }
 }
 
 impl Follower {
-    fn waiting(now: Instant, election_due: Instant) -> Self {
+    fn without_leader(now: Instant, election_deadline: Instant) -> Self {
         Self {
             leader: None,
-            election_due,
+            election_due: election_deadline,
             heard_at: now,
             acknowledgement: following::Acknowledgement::default(),
-            named_commit: Index(0),
+            leader_commit: Index(0),
             catching_up_to: None,
-            reads: reads::Asking::default(),
+            reads: FollowerReads::default(),
         }
     }
 }
 
-/// What others may see of a server.
+/// Read-only accessors.
 impl Raft {
-    /// This server.
+    /// This node's id.
     pub fn id(&self) -> NodeId {
         self.config.id
     }
 
-    /// Its term.
+    /// The current term.
     pub fn term(&self) -> Term {
         self.hard_state.term
     }
 
-    /// Who got its vote in its term.
+    /// The candidate this node voted for in the current term.
     pub fn vote(&self) -> Option<NodeId> {
         self.hard_state.vote
     }
 
-    /// What it does.
+    /// The current role and its state.
     pub fn role(&self) -> &Role {
         &self.role
     }
 
-    /// What it does, in a word.
+    /// The current role without its state.
     pub fn role_name(&self) -> RoleName {
         match &self.role {
             Role::Follower(_) => RoleName::Follower,
@@ -447,7 +493,7 @@ impl Raft {
         }
     }
 
-    /// Who leads its term, as far as it knows.
+    /// The leader of the current term, if known.
     pub fn leader(&self) -> Option<NodeId> {
         match &self.role {
             Role::Follower(follower) => follower.leader,
@@ -456,12 +502,12 @@ impl Raft {
         }
     }
 
-    /// Whether the state that its snapshot holds is still being read.
+    /// Whether the state machine is still being loaded from the snapshot on disk.
     pub fn is_loading(&self) -> bool {
         self.is_loading
     }
 
-    /// When its election timeout passes, unless it leads. It stands then only if it [may](Self::may_stand).
+    /// When the election timeout expires; `None` for a leader. See also [`Raft::can_campaign`].
     pub fn election_due(&self) -> Option<Instant> {
         match &self.role {
             Role::Follower(follower) => Some(follower.election_due),
@@ -470,27 +516,27 @@ impl Raft {
         }
     }
 
-    /// Its log.
+    /// The log.
     pub fn log(&self) -> &Log {
         &self.log
     }
 
-    /// Entries up to here are committed (§5.3).
+    /// The highest index in the local log that is known to be committed (§5.3).
     pub fn commit_index(&self) -> Index {
         self.commit
     }
 
-    /// The configuration it acts by: the latest in its log (§6).
+    /// The active configuration: the latest one in the log, committed or not (§6).
     pub fn configuration(&self) -> &Configuration {
-        &self.configurations.newest().1
+        &self.configurations.latest().1
     }
 
-    /// Its newest snapshot.
+    /// The metadata of the latest snapshot.
     pub fn snapshot(&self) -> Option<&SnapshotMeta> {
         self.snapshot.as_ref()
     }
 
-    /// The last entry in its newest snapshot.
+    /// The last entry included in the latest snapshot, or the zero id if there is no snapshot.
     pub fn snapshot_last(&self) -> EntryId {
         self.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default()
     }

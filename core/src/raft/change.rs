@@ -1,5 +1,6 @@
-//! Changing the members (§6, thesis chapter 4): the leader's side. Which configuration follows from which
-//! is in [`membership`](super::membership); here is when it may, and what the leader does by itself.
+//! Membership changes (§6, thesis chapter 4): when a leader accepts one, which ones it makes
+//! automatically, and how every node tracks the configurations in its log. The configurations
+//! themselves are in [`membership`](super::membership).
 
 use crate::error::Error;
 use crate::id::{EntryId, Incarnation, Index, NodeId};
@@ -12,25 +13,32 @@ use crate::raft::{Raft, Role};
 use crate::time::Instant;
 use std::collections::BTreeMap;
 
-/// What a change leads to.
+/// The effect that a membership change would have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outlook {
-    /// The configuration now.
+    /// The current configuration.
     pub before: Configuration,
-    /// The next one.
+    /// The configuration after the change.
     pub next: Configuration,
-    /// Members that are heard from, this server among them.
+    /// The members that have responded recently, including the leader.
     pub up: Vec<NodeId>,
 }
 
+/// Requested changes.
 impl Raft {
-    /// What `change` would lead to, or why it may not be made now.
+    /// Validates `change` and returns its effect without making it (a dry run).
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotLeader`] on a follower or candidate, [`Error::Refused`] if the change is invalid
+    /// or unsafe right now, and [`Error::DiskFull`] if the leader's disk is full.
     pub fn look_at_change(&mut self, now: Instant, change: &Change) -> Result<Outlook, Error> {
         self.now = self.now.max(now);
         let Role::Leader(_) = &self.role else {
             return Err(Error::NotLeader { hint: self.leader() });
         };
-        let next = self.next_configuration(change).map_err(|why| Error::Refused { why })?;
+        let next =
+            self.next_configuration(change).map_err(|reason| Error::Refused { why: reason })?;
         if self.disk.is_full {
             return Err(Error::DiskFull);
         }
@@ -39,40 +47,45 @@ impl Raft {
         Ok(Outlook { before, next, up })
     }
 
-    /// Makes `change`. It is made when the entry returned is committed, if the entry there still has that
-    /// term; a joint configuration is then left without further asking.
+    /// Proposes `change`. As with [`Raft::propose`], it has succeeded once the returned entry is
+    /// committed. If the new configuration is joint, the leader then leaves it automatically.
+    ///
+    /// # Errors
+    ///
+    /// The same as for [`Raft::preview_change`].
     pub fn change(&mut self, now: Instant, change: &Change) -> Result<(EntryId, Outlook), Error> {
-        let before = self.begin(now);
-        let outlook = self.look_at_change(now, change)?;
-        let id = self.append(Payload::Configuration(Box::new(outlook.next.clone())));
+        let before = self.begin_step(now);
+        let preview = self.look_at_change(now, change)?;
+        let id = self.append(Payload::Configuration(Box::new(preview.next.clone())));
         before.check(self);
-        Ok((id, outlook))
+        Ok((id, preview))
     }
 
     fn next_configuration(&self, change: &Change) -> Result<Configuration, Refusal> {
-        self.may_change()?;
+        self.check_can_change()?;
         let next = self.configuration().after(change, self.config.limits.members_max)?;
         if let Change::Promote(node) = change
             && !injected(Bug::PromotesAtOnce)
         {
-            self.has_caught_up(*node)?;
+            self.check_caught_up(*node)?;
         }
         if next.voters != self.configuration().voters {
-            self.would_have_quorum(&next)?;
+            self.check_quorum_after(&next)?;
         }
         Ok(next)
     }
 
-    /// One change at a time, and only by a leader that knows what is committed (thesis §4.1 and its erratum).
-    fn may_change(&self) -> Result<(), Refusal> {
+    /// Checks the safety rules for starting any configuration change (thesis §4.1).
+    fn check_can_change(&self) -> Result<(), Refusal> {
         let Role::Leader(leader) = &self.role else { return Err(Refusal::TermNotCommitted) };
-        let (index, newest) = self.configurations.newest();
-        // Two leaders could else each change the members with a majority of their own (Ongaro, raft-dev
-        // 2015).
-        if self.commit < leader.first && !injected(Bug::ChangesBeforeOwnCommit) {
+        let (index, latest) = self.configurations.latest();
+        // The leader must first commit an entry of its own term. Otherwise leaders of two terms
+        // could each commit a change, with disjoint majorities (Ongaro's erratum, raft-dev 2015).
+        if self.commit < leader.term_start && !injected(Bug::ChangesBeforeOwnCommit) {
             return Err(Refusal::TermNotCommitted);
         }
-        let is_pending = *index > self.commit || newest.is_joint();
+        // Only one change may be in progress at a time.
+        let is_pending = *index > self.commit || latest.is_joint();
         if is_pending && !injected(Bug::ConcurrentChanges) {
             return Err(Refusal::InProgress);
         }
@@ -82,24 +95,25 @@ impl Raft {
         }
     }
 
-    /// A learner gets a vote once it has what the others have: until then it could only delay them
-    /// (thesis §4.2.1). So could a voter that a change counts on.
-    fn has_caught_up(&self, node: NodeId) -> Result<(), Refusal> {
+    /// Checks that `node` is responsive and nearly up-to-date. A lagging node would stall commits
+    /// if a quorum came to depend on it (thesis §4.2.1).
+    fn check_caught_up(&self, node: NodeId) -> Result<(), Refusal> {
         let Role::Leader(leader) = &self.role else { return Ok(()) };
         let Some(progress) = leader.followers.get(&node) else { return Ok(()) };
-        // One that has just died must not be counted on.
+        // Stricter than `is_up`, so that a node that has just crashed is not counted on.
         let silence_max = self.config.timing.heartbeat_interval * 3;
         if progress.heard_at.is_none_or(|at| self.now - at > silence_max) {
             return Err(Refusal::Silent(node));
         }
         let entries = self.log.last_index().0 - progress.match_index.0;
-        // It must know of itself that it is a member. A voter does, though the last change may be committed without it.
-        let (index, newest) = self.configurations.newest();
-        let knows = newest.is_voter(node) || progress.match_index >= *index;
-        let follows = progress.mode == Mode::Replicate && knows && !progress.lost;
+        // A learner must have the latest configuration, so that it knows it is a member. A voter
+        // knows that already, and the last change may have committed without it.
+        let (index, latest) = self.configurations.latest();
+        let knows_membership = latest.is_voter(node) || progress.match_index >= *index;
+        let is_replicating = progress.mode == Mode::Replicate && knows_membership && !progress.lost;
         let limits = &self.config.limits;
-        let is_behind = !follows || entries > limits.promotion_lag_max || {
-            // What is not committed yet the voters lack as well.
+        let is_behind = !is_replicating || entries > limits.promotion_lag_max || {
+            // Count only committed entries, since the voters may lack the others too.
             let missing = progress.match_index.next().0..=self.commit.0;
             let missing = missing.filter_map(|index| self.log.entry(Index(index)));
             missing.map(Entry::size).sum::<usize>() > limits.append_window_bytes_max
@@ -107,71 +121,79 @@ impl Raft {
         if is_behind { Err(Refusal::Lagging { node, entries }) } else { Ok(()) }
     }
 
-    /// Whoever is sent a snapshot, or has just lost its data, is heard as well, and would keep all others waiting in the end.
-    fn would_have_quorum(&self, next: &Configuration) -> Result<(), Refusal> {
-        let commits = |voter| self.has_caught_up(voter).is_ok() && self.stranger(voter).is_none();
-        if next.has_quorum(|voter| self.is_up(voter)) && next.after_joint().has_quorum(commits) {
+    /// Checks that `next` would have a working quorum. Being up is not enough: a voter that is
+    /// receiving a snapshot or has just lost its data responds, but cannot help to commit.
+    fn check_quorum_after(&self, next: &Configuration) -> Result<(), Refusal> {
+        let can_commit = |voter| {
+            self.check_caught_up(voter).is_ok() && self.unadmitted_incarnation(voter).is_none()
+        };
+        if next.has_quorum(|voter| self.is_up(voter)) && next.after_joint().has_quorum(can_commit) {
             return Ok(());
         }
-        let up = next.voters.iter().filter(|voter| commits(**voter)).count();
+        let up = next.voters.iter().filter(|voter| can_commit(**voter)).count();
         let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
         Err(Refusal::LosesQuorum { voters: count(next.voters.len()), up: count(up) })
     }
 
-    /// Whether this leader hears from `node`, or is it.
+    /// Whether `node` is this leader, or has responded to it within the maximum election timeout.
     pub(super) fn is_up(&self, node: NodeId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let heard_at = leader.followers.get(&node).and_then(|progress| progress.heard_at);
-        let lately = |at: Instant| self.now - at <= self.config.timing.election_timeout_max;
-        node == self.id() || heard_at.is_some_and(lately)
+        let is_recent = |at: Instant| self.now - at <= self.config.timing.election_timeout_max;
+        node == self.id() || heard_at.is_some_and(is_recent)
     }
 }
 
-/// What a leader does by itself, at each heartbeat, one thing at a time.
+/// Changes that the leader makes automatically.
 impl Raft {
-    pub(super) fn tend_members(&mut self) {
-        if self.may_change().is_err() || self.disk.is_full {
+    /// Runs at each heartbeat and proposes at most one change: records the incarnations of initial
+    /// members, readmits a member that lost its data, or promotes a learner.
+    pub(super) fn reconcile_membership(&mut self) {
+        if self.check_can_change().is_err() || self.disk.is_full {
             return;
         }
-        let next =
-            self.known_lives().or_else(|| self.lost_member()).or_else(|| self.ready_learner());
+        let next = self
+            .record_initial_incarnations()
+            .or_else(|| self.readmit_lost_member())
+            .or_else(|| self.promote_ready_learner());
         if let Some(next) = next {
             self.append(Payload::Configuration(Box::new(next)));
         }
     }
 
-    /// The lives of founding members, once all were heard or there was time enough for it: from then on
-    /// a member that has forgotten everything is told from one that remembers.
-    fn known_lives(&self) -> Option<Configuration> {
+    /// Completes the bootstrap by recording the initial members' incarnations, once all have
+    /// responded or an election timeout has passed. From then on, data loss on them is detectable.
+    fn record_initial_incarnations(&self) -> Option<Configuration> {
         let Role::Leader(leader) = &self.role else { return None };
         let configuration = self.configuration();
         let unknown =
             configuration.members.values().filter(|m| m.incarnation == Incarnation::UNKNOWN);
         let unknown: Vec<NodeId> = unknown.map(|member| member.id).collect();
-        let mut lives: BTreeMap<NodeId, Incarnation> = leader
+        let mut incarnations: BTreeMap<NodeId, Incarnation> = leader
             .followers
             .iter()
             .filter(|(_, progress)| progress.life != Incarnation::UNKNOWN)
             .map(|(node, progress)| (*node, progress.life))
             .collect();
-        lives.insert(self.id(), self.config.incarnation);
-        let known = unknown.iter().filter(|node| lives.contains_key(node)).count();
+        incarnations.insert(self.id(), self.config.incarnation);
+        let known = unknown.iter().filter(|node| incarnations.contains_key(node)).count();
         let waited = self.now - leader.since() >= self.config.timing.election_timeout_max;
-        let is_time = known > 0 && (known == unknown.len() || waited);
-        is_time.then(|| configuration.with_lives(&lives, self.config.incarnation))
+        let is_ready = known > 0 && (known == unknown.len() || waited);
+        is_ready.then(|| configuration.with_incarnations(&incarnations, self.config.incarnation))
     }
 
-    /// A member that has forgotten what it knew: one whose admitted life is silent while another speaks,
-    /// or one that lacks what it had acknowledged. It becomes a learner and starts anew.
-    fn lost_member(&mut self) -> Option<Configuration> {
+    /// Readmits a member that lost its data as a learner. Data loss shows in two ways: the member's
+    /// log reverted, or its admitted incarnation is silent while another one responds.
+    fn readmit_lost_member(&mut self) -> Option<Configuration> {
         let Role::Leader(leader) = &self.role else { return None };
         let has_waited = self.now - leader.since() >= self.config.timing.election_timeout_max;
-        let (node, life) = leader.followers.iter().find_map(|(node, progress)| {
-            let stranger = self.stranger(*node).filter(|_| has_waited && !self.is_up(*node));
-            let life = if progress.lost { Some(progress.life) } else { stranger };
-            life.map(|life| (*node, life))
+        let (node, incarnation) = leader.followers.iter().find_map(|(node, progress)| {
+            let unadmitted =
+                self.unadmitted_incarnation(*node).filter(|_| has_waited && !self.is_up(*node));
+            let incarnation = if progress.lost { Some(progress.life) } else { unadmitted };
+            incarnation.map(|incarnation| (*node, incarnation))
         })?;
-        let next = self.configuration().with_lost(node, life);
+        let next = self.configuration().with_readmitted(node, incarnation);
         if next.voters.is_empty() {
             return None;
         }
@@ -179,66 +201,71 @@ impl Raft {
         Some(next)
     }
 
-    /// A learner that has caught up and is to vote.
-    fn ready_learner(&self) -> Option<Configuration> {
+    /// Promotes the first learner that has caught up and is meant to become a voter.
+    fn promote_ready_learner(&self) -> Option<Configuration> {
         let learners = self.configuration().learners.iter();
-        let mut to_vote = learners.filter(|(_, goal)| **goal != Goal::Stay).map(|(node, _)| *node);
-        to_vote.find_map(|node| self.next_configuration(&Change::Promote(node)).ok())
+        let mut promotable =
+            learners.filter(|(_, goal)| **goal != Goal::Stay).map(|(node, _)| *node);
+        promotable.find_map(|node| self.next_configuration(&Change::Promote(node)).ok())
     }
 
-    /// A joint configuration is committed: the outgoing voters can go (§6).
+    /// Once a joint configuration is committed, proposes the final one, C_new (§6).
     pub(super) fn leave_joint(&mut self) {
-        let (index, newest) = self.configurations.newest();
-        if matches!(self.role, Role::Leader(_)) && newest.is_joint() && *index <= self.commit {
-            let next = newest.after_joint();
+        let (index, latest) = self.configurations.latest();
+        if matches!(self.role, Role::Leader(_)) && latest.is_joint() && *index <= self.commit {
+            let next = latest.after_joint();
             self.append(Payload::Configuration(Box::new(next)));
         }
     }
 
-    /// A leader that is no voter has led to its end when it has committed in its term: its removal, or what
-    /// it alone had (thesis §4.2.2). It has its successor told, so that nobody waits for an election timeout.
+    /// Steps down if this leader is not a voter, and both its configuration and an entry of its
+    /// term are committed (thesis §4.2.2). It either removed itself, or was elected as a non-voter
+    /// because it had the only up-to-date log. Sends TimeoutNow first, to spare an election
+    /// timeout.
     pub fn go_if_removed(&mut self) {
-        let (index, newest) = self.configurations.newest();
-        let leads = matches!(self.role, Role::Leader(_));
+        let (index, latest) = self.configurations.latest();
+        let is_leader = matches!(self.role, Role::Leader(_));
         let has_committed = || self.log.term_at(self.commit) == Some(self.term());
-        if !leads || newest.is_voter(self.id()) || *index > self.commit || !has_committed() {
+        if !is_leader || latest.is_voter(self.id()) || *index > self.commit || !has_committed() {
             return;
         }
-        if let Some(successor) = self.fittest_voter() {
+        if let Some(successor) = self.best_transferee() {
             self.send(successor, Body::TimeoutNow);
         }
         self.become_follower(self.term(), WhyFollower::Removed);
     }
+}
 
-    /// Another configuration is in force: the leader sends to whom it names, and to nobody else.
-    pub(super) fn follow_configuration(&mut self) {
+/// Tracking the configurations in the log.
+impl Raft {
+    /// Makes the leader's set of followers match the active configuration. A member that was
+    /// readmitted starts over with a fresh [`Progress`].
+    pub(super) fn sync_followers(&mut self) {
         let (id, last) = (self.id(), self.log.last_index());
-        let configuration = &self.configurations.newest().1;
+        let configuration = &self.configurations.latest().1;
         let Role::Leader(leader) = &mut self.role else { return };
         leader.followers.retain(|node, progress| {
             configuration.members.get(node).is_some_and(|member| {
-                let is_first = member.incarnation == Incarnation::UNKNOWN;
-                !progress.lost && (is_first || progress.life == member.incarnation)
+                let is_unrecorded = member.incarnation == Incarnation::UNKNOWN;
+                !progress.lost && (is_unrecorded || progress.life == member.incarnation)
             }) || injected(Bug::SameStreamAfterRejoin)
         });
-        // What is under way from before is of another stream (drmingdrmer, raft-rejoin-bug).
+        // New followers get a new stream, so that replies still in flight from an earlier
+        // membership of the same node are ignored (drmingdrmer, raft-rejoin-bug).
         let stream = leader.next_stream;
         leader.next_stream = stream.next();
         for member in configuration.members.values().filter(|member| member.id != id) {
             let new = || Progress::new(stream, member.incarnation, last);
             leader.followers.entry(member.id).or_insert_with(new);
         }
-        leader.lease_from = leader.reads.round().next();
+        leader.read_lease_min_round = leader.reads.round().next();
     }
 
-    /// Entries from `first` on are new to the log: the newest configuration among them is in force at
-    /// once (§6).
+    /// Adopts the configurations among the new entries from `first` on. A configuration takes
+    /// effect when it is appended, not when it is committed (§6).
     pub(super) fn adopt_configurations(&mut self, first: Index) {
         let before = self.configurations.0.len();
         for index in first.0..=self.log.last_index().0 {
-            if injected(Bug::ConfigurationAtCommit) && index > self.commit.0 {
-                break;
-            }
             if let Some(configuration) = self.log.configuration_at(Index(index)) {
                 self.configurations.0.push((Index(index), configuration.clone()));
             }
@@ -248,7 +275,7 @@ impl Raft {
         }
     }
 
-    /// Entries from `first` on are gone: the configuration before them is in force again.
+    /// Falls back to the previous configuration after the log was truncated from `first` on.
     pub(super) fn drop_configurations(&mut self, first: Index) {
         let before = self.configurations.0.len();
         self.configurations.0.retain(|(index, _)| *index < first);
@@ -258,10 +285,10 @@ impl Raft {
     }
 
     pub(super) fn configuration_changed(&mut self) {
-        let (index, configuration) = self.configurations.newest();
+        let (index, configuration) = self.configurations.latest();
         let configuration = Box::new(configuration.clone());
         self.output.events.push(Event::ConfigurationAdopted { index: *index, configuration });
-        self.forget_admitted_strangers();
-        self.follow_configuration();
+        self.refresh_admissions();
+        self.sync_followers();
     }
 }

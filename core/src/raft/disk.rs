@@ -1,4 +1,5 @@
-//! What this server's disk has been given, has finished, and has room for.
+//! The interface to the disk: batching changes into writes, tracking the writes in flight, and
+//! handling a full or stalled disk. The caller performs the actual I/O.
 
 use crate::collections::queue::Queue;
 use crate::error::Error;
@@ -10,53 +11,55 @@ use crate::raft::{HardState, Raft, Role};
 use crate::time::Instant;
 use serde::{Deserialize, Serialize};
 
-/// All that a server remembers when it starts, but for the state that its snapshot holds.
+/// The state that a node recovers from disk at startup, except for the snapshot's data.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Durable {
-    /// Term and vote.
+    /// The term and vote.
     pub hard_state: HardState,
-    /// What the newest snapshot stands for.
+    /// The metadata of the latest snapshot.
     pub snapshot: Option<SnapshotMeta>,
     /// The entries after the snapshot, without a gap.
     pub entries: Vec<Entry>,
-    /// Entries up to here were known to be committed. Raft would learn that again, but only from a leader.
+    /// The last persisted commit index. Raft does not require it, but with it a restarted node can
+    /// apply its log without waiting for a leader.
     pub commit: Index,
 }
 
-/// What changed since the last write.
+/// One disk write: a batch of the changes since the previous write.
 #[derive(Clone, Debug)]
 pub struct WriteOut {
-    /// The write's number.
+    /// The sequence number to pass to [`Raft::persisted`] once the write is durable.
     pub seq: WriteSeq,
-    /// Term and vote, if they changed.
+    /// The term and vote, if they changed.
     pub hard_state: Option<HardState>,
-    /// Whether the newest snapshot is new to the disk.
+    /// Whether the latest snapshot must be written too.
     pub snapshot: bool,
-    /// Whether a leader's snapshot has taken the place of the log.
+    /// Whether that snapshot came from a leader and replaces the whole log.
     pub replaces_log: bool,
     /// The index of the first of `entries`.
     pub first: Index,
-    /// The log from `first` on.
+    /// Entries that replace whatever the log on disk has from `first` on.
     pub entries: Vec<Entry>,
-    /// The [commit index](Raft::durable_commit) to remember.
+    /// The [commit index](Raft::durable_commit) to persist.
     pub commit: Index,
 }
 
-/// Whether a server's disk stores what it is given.
+/// The condition of a node's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DiskHealth {
-    /// Nothing is known against it. That it hangs shows only once it has something to write.
+    /// No problem is known. A hung disk is detected only once it has something to write.
     #[default]
     Well,
-    /// It has no room for commands.
+    /// The disk has no free space for commands.
     Full,
-    /// It has room, and a write has waited for the longest election timeout. A leader's snapshot may take any time.
+    /// A write has been in flight for the maximum election timeout. Writing a leader's snapshot is
+    /// exempt, since it can take arbitrarily long.
     Hung,
 }
 
 impl DiskHealth {
-    /// What to say of a server whose disk has become so, after its name.
+    /// Describes a change to this condition, as a phrase that follows the node's name.
     pub fn news(self) -> &'static str {
         match self {
             Self::Well => "has a working disk again",
@@ -66,31 +69,34 @@ impl DiskHealth {
     }
 }
 
-/// How far the disk is.
+/// The state of this node's disk writes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Disk {
-    /// The newest write given.
-    pub(super) given: WriteSeq,
-    /// Writes that are not finished, oldest first, with the moment they were given.
-    under_way: Queue<WriteSeq, Instant>,
-    /// Term or vote changed since the newest write.
+    /// The sequence number of the latest submitted write.
+    pub(super) submitted: WriteSeq,
+    /// The submission time of each write in flight, oldest first.
+    in_flight: Queue<WriteSeq, Instant>,
+    /// The term or vote changed since the latest write.
     pub(super) hard_state_changed: bool,
-    /// The snapshot changed since the newest write.
+    /// The latest snapshot has not been submitted yet.
     pub(super) snapshot_changed: bool,
-    /// A leader's snapshot took the place of the log since the newest write.
+    /// A leader's snapshot replaced the log since the latest write.
     pub(super) log_replaced: bool,
-    /// The write of such a snapshot, until that is finished and none that waited behind it is late.
+    /// The write that installs a leader's snapshot. Cleared once it has completed and the writes
+    /// queued behind it are no longer overdue.
     installing: Option<WriteSeq>,
-    /// No commands can be taken in; what is small can.
+    /// The disk has no space for commands. A reserve remains for the hard state, no-ops and
+    /// configurations.
     pub(super) is_full: bool,
 }
 
 impl Raft {
-    /// Every write up to `seq` is durable: what waited for it can happen.
+    /// Reports that all writes up to `seq` are durable. This releases held messages, and may win an
+    /// election or advance the commit index.
     pub fn persisted(&mut self, now: Instant, seq: WriteSeq) {
-        let before = self.begin(now);
-        let seq = seq.min(self.disk.given);
-        while self.disk.under_way.take_up_to(seq).is_some() {}
+        let before = self.begin_step(now);
+        let seq = seq.min(self.disk.submitted);
+        while self.disk.in_flight.take_up_to(seq).is_some() {}
         if self.disk.installing.is_some_and(|write| write <= seq) && !self.disk_is_stalled() {
             self.disk.installing = None;
         }
@@ -98,69 +104,70 @@ impl Raft {
         let was_open = self.outbox.is_open();
         self.outbox.persisted(seq);
         if !was_open {
-            self.wait_for_votes();
+            self.extend_campaign_after_fsync();
         }
         self.tally_votes();
-        // A leader's own disk is one more follower (thesis §10.2.1).
+        // The leader's own disk counts towards the quorum like a follower's (thesis §10.2.1).
         self.advance_commit();
         before.check(self);
     }
 
-    /// The disk has no room for commands, or has room again.
+    /// Reports whether the disk is out of space for commands.
     pub fn disk_full(&mut self, now: Instant, is_full: bool) {
-        let before = self.begin(now);
+        let before = self.begin_step(now);
         if is_full != self.disk.is_full {
             self.disk.is_full = is_full;
             self.output.events.push(Event::DiskFull { is_full });
-            self.make_way_if_full();
+            self.transfer_if_disk_full();
         }
         before.check(self);
     }
 
-    /// Before it stands for election, a server forgets the commands that its disk had no room for: behind them the first
-    /// entry of a leader would not be written either, and nothing be committed. It has acknowledged none of them.
-    pub(super) fn forget_unwritable(&mut self) {
-        let kept = self.log.handed_out().max(self.commit);
+    /// Before campaigning with a full disk, discards the uncommitted commands that could not be
+    /// written. Otherwise the new leader's no-op would be stuck behind them. This is as safe as a
+    /// crash, because they were never acknowledged.
+    pub(super) fn discard_unwritable_entries(&mut self) {
+        let kept = self.log.submitted().max(self.commit);
         if self.disk.is_full && !self.log.has_unwritten(true) && kept < self.log.last_index() {
-            self.log.cut_after(kept);
+            self.log.truncate_after(kept);
             self.drop_configurations(kept.next());
         }
     }
 
-    /// Refuses commands that could not be committed: no quorum of disks has room for them, or none that is up.
-    pub(super) fn look_for_room(&self) -> Result<(), Error> {
+    /// Checks that the leader and a responsive quorum have the disk space to commit a command.
+    pub(super) fn check_disk_space(&self) -> Result<(), Error> {
         let Role::Leader(leader) = &self.role else { return Ok(()) };
         if self.disk.is_full {
             return Err(Error::DiskFull);
         }
-        // Nearly always nobody is full, and then there is nothing to count.
+        // Fast path: no disk is full.
         if !leader.followers.values().any(|progress| progress.is_full) {
             return Ok(());
         }
-        let has_room = |voter| !leader.followers.get(&voter).is_some_and(|p| p.is_full);
+        let has_space = |voter| !leader.followers.get(&voter).is_some_and(|p| p.is_full);
         let configuration = self.configuration();
-        if !configuration.has_quorum(has_room) {
+        if !configuration.has_quorum(has_space) {
             return Err(Error::DiskFull);
         }
-        if configuration.has_quorum(|voter| has_room(voter) && !self.is_silent(voter)) {
+        if configuration.has_quorum(|voter| has_space(voter) && !self.is_silent(voter)) {
             Ok(())
         } else {
             Err(Error::NoQuorum)
         }
     }
 
-    /// The last entry that is known to be committed and on this server's disk: what is there beyond it may be what a leader
-    /// has replaced since.
+    /// The highest index that is both committed and durable on this node. Beyond it, the disk may
+    /// still hold entries that a leader has since replaced.
     pub fn durable_commit(&self) -> Index {
         self.commit.min(self.log.durable())
     }
 
-    /// Whether the disk takes no commands.
+    /// Whether the disk is out of space for commands.
     pub fn disk_is_full(&self) -> bool {
         self.disk.is_full
     }
 
-    /// How the disk was at the last step, which is at most an election timeout ago.
+    /// The disk's condition as of the last step, which was at most an election timeout ago.
     pub fn disk_health(&self) -> DiskHealth {
         match (self.disk.is_full, self.disk_is_stalled() && self.disk.installing.is_none()) {
             (true, _) => DiskHealth::Full,
@@ -169,33 +176,36 @@ impl Raft {
         }
     }
 
-    /// Whether the newest snapshot is still to be handed out.
+    /// Whether the latest snapshot has yet to be submitted to the disk.
     pub fn has_snapshot_to_write(&self) -> bool {
         self.disk.snapshot_changed
     }
 
+    /// Batches pending changes into the next write (group commit). Returns `None` if there is
+    /// nothing to write or too many writes are in flight.
     pub(super) fn next_write(&mut self) -> Option<WriteOut> {
-        let in_snapshot = self.snapshot_last().index;
+        let snapshot_index = self.snapshot_last().index;
         let (disk, limits) = (&mut self.disk, &self.config.limits);
-        // A snapshot of the server's own goes with, or after, the last entry that it includes.
-        let is_covered = |log: &Log| log.handed_out() >= in_snapshot;
-        let is_due = disk.hard_state_changed
+        // A local snapshot is written together with or after the last entry it includes.
+        let is_covered = |log: &Log| log.submitted() >= snapshot_index;
+        let has_work = disk.hard_state_changed
             || self.log.has_unwritten(disk.is_full)
             || (disk.snapshot_changed && (disk.log_replaced || is_covered(&self.log)));
-        if !is_due || disk.under_way.0.len() >= limits.writes_max {
+        if !has_work || disk.in_flight.0.len() >= limits.writes_max {
             return None;
         }
-        disk.given = disk.given.next();
-        disk.under_way.push(disk.given, self.now);
-        let (first, entries) = self.log.hand_out(disk.given, limits.write_bytes_max, disk.is_full);
+        disk.submitted = disk.submitted.next();
+        disk.in_flight.push(disk.submitted, self.now);
+        let (first, entries) =
+            self.log.take_unstable(disk.submitted, limits.write_bytes_max, disk.is_full);
         if disk.log_replaced {
-            disk.installing = Some(disk.given);
+            disk.installing = Some(disk.submitted);
         }
-        let is_whole = disk.log_replaced || is_covered(&self.log);
+        let snapshot_is_ready = disk.log_replaced || is_covered(&self.log);
         Some(WriteOut {
-            seq: disk.given,
+            seq: disk.submitted,
             hard_state: std::mem::take(&mut disk.hard_state_changed).then_some(self.hard_state),
-            snapshot: is_whole && std::mem::take(&mut disk.snapshot_changed),
+            snapshot: snapshot_is_ready && std::mem::take(&mut disk.snapshot_changed),
             replaces_log: std::mem::take(&mut disk.log_replaced),
             first,
             entries,
@@ -203,10 +213,10 @@ impl Raft {
         })
     }
 
-    /// Whether the disk has finished nothing for an election timeout: such a node must not lead.
+    /// Whether a write has been in flight for the maximum election timeout. A node in that state
+    /// steps down and does not campaign.
     pub(super) fn disk_is_stalled(&self) -> bool {
-        let oldest = self.disk.under_way.0.front();
-        oldest
-            .is_some_and(|(_, given)| self.now - *given >= self.config.timing.election_timeout_max)
+        let oldest = self.disk.in_flight.0.front();
+        oldest.is_some_and(|(_, at)| self.now - *at >= self.config.timing.election_timeout_max)
     }
 }

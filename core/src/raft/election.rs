@@ -1,277 +1,362 @@
-//! Who may lead: elections (§5.2), the voting rule (§5.4.1), pre-votes (thesis §9.6) and the protection
-//! of a working leader from candidates that cannot hear it (thesis §4.2.3).
+//! Leader election (§5.2), the election restriction (§5.4.1), pre-vote (thesis §9.6), and leader
+//! stickiness, which protects a working leader from disruptive candidates (thesis §4.2.3).
+//!
+//! A node whose election timeout expires first campaigns in a pre-vote, which changes no persistent
+//! state. It increments its term and starts the real election only if a quorum would vote for it.
+//! The voter's rules are in `Raft::check_vote`.
 
-use crate::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
+use crate::id::{EntryId, Index, NodeId, Round, StreamId, Term};
 use crate::injected::{Bug, injected};
 use crate::raft::event::{Event, WhyFollower};
+use crate::raft::incarnation::Sender;
 use crate::raft::message::{Body, Entry, Payload, VoteRefusal};
-use crate::raft::reads::Reads;
+use crate::raft::reads::LeaderReads;
 use crate::raft::replication::Leader;
 use crate::raft::{Candidate, HardState, Raft, Role};
 use std::collections::BTreeMap;
 
-/// What a candidate asks for.
+/// The fields of a [`Body::RequestVote`], and the candidate that sent it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Ballot {
-    pub(super) life: Incarnation,
-    pub(super) is_foreign: bool,
-    pub(super) campaign: Term,
+pub(super) struct VoteRequest {
+    pub(super) sender: Sender,
+    pub(super) election_term: Term,
     pub(super) pre_vote: bool,
     pub(super) transfer: bool,
     pub(super) last: EntryId,
 }
 
+/// The kind of campaign to start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Campaign {
+    /// Polls the voters without incrementing the term (thesis §9.6).
+    PreVote,
+    /// An ordinary election (§5.2).
+    Election,
+    /// An election that the leader requested with TimeoutNow (thesis §3.10).
+    Transfer,
+}
+
+/// The candidate's side.
 impl Raft {
-    /// No leader was heard from for an election timeout: ask before standing (thesis §9.6).
+    /// Starts a campaign, because no leader was heard from for an election timeout.
     pub(super) fn on_election_timeout(&mut self) {
-        // What it has said last, a vote or that it stands, may still wait for its disk.
-        let is_held = !self.outbox.is_open();
-        if !self.can_campaign() || is_held || self.disk_is_stalled() || self.is_bound_by_lease() {
-            return self.wait_for_a_leader();
+        // While the previous term or vote is not durable, a new campaign could not send anything.
+        let awaits_disk = !self.outbox.is_open() || self.disk_is_stalled();
+        if !self.can_campaign() || awaits_disk || self.is_bound_by_read_lease() {
+            return self.restart_election_timer();
         }
-        self.forget_unwritable();
-        if self.is_newborn() && self.has_votes() {
-            // Nobody else has answered, so nobody who is up remembers.
-            return self.become_candidate(self.term().next(), false, false);
+        self.discard_unwritable_entries();
+        // An uninitialized node with a pre-vote quorum has now waited long enough for the other
+        // members to object (see `tally_votes`).
+        let has_won_pre_vote = self.is_uninitialized() && self.has_vote_quorum();
+        if has_won_pre_vote || injected(Bug::NoPreVote) {
+            self.become_candidate(Campaign::Election);
+        } else {
+            self.become_candidate(Campaign::PreVote);
         }
-        let campaign = self.term().next();
-        let asks_first = !injected(Bug::NoPreVote);
-        if asks_first {
-            self.output.events.push(Event::PreVoteStarted { campaign });
-        }
-        self.become_candidate(campaign, asks_first, false);
     }
 
-    /// Whether this life may stand for election: it has a vote, and nobody has said that it has not. A
-    /// removal that is not committed does not count: it may be that nobody else can be elected, for want of
-    /// the entry that removes this server. For the same reason a learner may stand whose vote others miss
-    /// (thesis §4.2.2).
+    /// Whether this node may campaign: it is an admitted voter.
+    ///
+    /// Two kinds of non-voter may campaign too, because they may have the only log that can win
+    /// (thesis §4.2.2): a node whose removal is not committed yet, and a learner that had to reject
+    /// a candidate with an older log.
     pub fn can_campaign(&self) -> bool {
-        let id = self.id();
-        let mut known = self.configurations.since(self.commit).iter();
-        (known.any(|(_, configuration)| configuration.is_voter(id)) || self.lives.asked_in_vain)
-            && !self.is_stranger_here()
-            && !self.is_turned_away()
-            && !self.leaves_it_to_others()
+        let mut configurations = self.configurations.since(self.commit).iter();
+        let is_voter = configurations.any(|(_, configuration)| configuration.is_voter(self.id()));
+        (is_voter || self.incarnations.may_be_only_electable)
+            && !self.is_listed_as_other_incarnation()
+            && !self.incarnations.not_admitted
+            && !self.defers_while_loading()
     }
 
-    /// A server that is still reading its state could lead but answer nobody. It stands only if it has heard no leader since
-    /// its start, since then all may have started together, or if nobody else can win.
-    fn leaves_it_to_others(&self) -> bool {
-        self.is_loading && self.has_followed && !self.lives.asked_in_vain
+    /// Whether to leave the election to others, because a leader that is still loading its snapshot
+    /// cannot serve clients. A loading node does campaign if it has seen no leader since it started
+    /// (all nodes may be loading), or if possibly no other node can win.
+    fn defers_while_loading(&self) -> bool {
+        self.is_loading && self.has_followed && !self.incarnations.may_be_only_electable
     }
 
-    /// One without a vote, or without a disk to keep one on, can only wait.
-    fn wait_for_a_leader(&mut self) {
-        let due = self.random_election_due();
+    /// Waits another election timeout without campaigning. A follower also drops its leader.
+    fn restart_election_timer(&mut self) {
+        let deadline = self.random_election_deadline();
         match &mut self.role {
             Role::Follower(follower) => {
                 follower.leader = None;
-                follower.election_due = due;
+                follower.election_due = deadline;
             }
-            Role::Candidate(candidate) => candidate.election_due = due,
+            Role::Candidate(candidate) => candidate.election_due = deadline,
             Role::Leader(_) => {}
         }
     }
 
-    /// What a candidate asks leaves only once its own vote is durable. If its disk took long, others may have as slow a
-    /// one, and so have their time from now on.
-    pub(super) fn wait_for_votes(&mut self) {
-        let shortest = self.now + self.config.timing.election_timeout_min;
-        if self.election_due().is_some_and(|due| due < shortest)
-            && matches!(self.role, Role::Candidate(_))
-        {
-            self.wait_for_a_leader();
+    /// Vote requests are sent only after the candidate's own vote is durable. If that fsync left
+    /// less than the minimum election timeout, restarts the timer, so that the voters have time to
+    /// persist their votes.
+    pub(super) fn extend_campaign_after_fsync(&mut self) {
+        let earliest = self.now + self.config.timing.election_timeout_min;
+        if matches!(&self.role, Role::Candidate(candidate) if candidate.election_due < earliest) {
+            self.restart_election_timer();
         }
     }
 
-    /// The leader has told this server to stand: it asks nobody first (thesis §3.10).
-    pub(super) fn stand_as_told(&mut self) {
-        self.become_candidate(self.term().next(), false, true);
-    }
-
-    /// Stands for election in its own term (§5.2), or asks about the next one.
-    fn become_candidate(&mut self, campaign: Term, pre_vote: bool, transfer: bool) {
-        if !pre_vote {
-            self.set_hard_state(HardState { term: campaign, vote: Some(self.id()) });
-            self.output.events.push(Event::ElectionStarted { term: campaign });
+    /// Campaigns for the next term: votes for itself and requests votes from all other voters
+    /// (§5.2). A pre-vote does the same without changing the term or the vote.
+    pub(super) fn become_candidate(&mut self, kind: Campaign) {
+        let (id, election_term) = (self.id(), self.term().next());
+        let (pre_vote, transfer) = (kind == Campaign::PreVote, kind == Campaign::Transfer);
+        if pre_vote {
+            self.output.events.push(Event::PreVoteStarted { campaign: election_term });
+        } else {
+            self.set_hard_state(HardState { term: election_term, vote: Some(id) });
+            self.output.events.push(Event::ElectionStarted { term: election_term });
         }
-        let votes = BTreeMap::from([(self.id(), true)]);
-        let election_due = self.random_election_due();
-        self.role =
-            Role::Candidate(Candidate { campaign, pre_vote, transfer, votes, election_due });
+        self.role = Role::Candidate(Candidate {
+            campaign: election_term,
+            pre_vote,
+            transfer,
+            votes: BTreeMap::from([(id, true)]),
+            election_due: self.random_election_deadline(),
+        });
         let last = self.log.last();
-        let id = self.id();
         let others: Vec<NodeId> = self.configuration().all_voters().filter(|v| *v != id).collect();
         for voter in others {
-            self.send(voter, Body::RequestVote { campaign, pre_vote, transfer, last });
+            self.send(
+                voter,
+                Body::RequestVote { campaign: election_term, pre_vote, transfer, last },
+            );
         }
+        // A single voter is its own quorum.
         self.tally_votes();
     }
 
-    /// RequestVote, receiver implementation (Figure 2), and the same as a question.
-    pub(super) fn on_request_vote(&mut self, from: NodeId, is_stranger: bool, ballot: Ballot) {
-        let Ballot { life, is_foreign, campaign, pre_vote, transfer, last } = ballot;
-        // A transfer is the leader's own will.
-        let disturbs = injected(Bug::NoStickiness);
-        let leader_alive = self.live_leader().filter(|_| !transfer && !disturbs);
-        let lease = self.is_bound_by_lease() && !transfer;
-        let must_stay_out = self.must_stay_out(from, is_stranger, last) && !disturbs;
-        if campaign > self.term() && !pre_vote && leader_alive.is_none() && !must_stay_out {
-            // §5.1. A pre-vote changes nothing, and one who hears a leader is not disturbed.
-            self.become_follower(campaign, WhyFollower::LaterTerm { from });
+    /// Records a voter's response, if it belongs to the current campaign.
+    pub(super) fn on_vote_reply(
+        &mut self,
+        from: NodeId,
+        election_term: Term,
+        pre_vote: bool,
+        rejection: Option<VoteRefusal>,
+    ) {
+        if let Role::Candidate(candidate) = &mut self.role
+            && (candidate.campaign, candidate.pre_vote) == (election_term, pre_vote)
+        {
+            candidate.votes.insert(from, rejection.is_none());
+            self.tally_votes();
         }
-        let is_behind = if injected(Bug::ComparesLength) {
-            last.index < self.log.last_index() || last.term < self.log.last().term
-        } else {
-            last < self.log.last()
+    }
+
+    /// Once a quorum has granted its votes, moves from pre-vote to election, or from election to
+    /// leadership.
+    pub(super) fn tally_votes(&mut self) {
+        let Role::Candidate(candidate) = &self.role else { return };
+        if !self.has_vote_quorum() {
+            return;
+        }
+        if candidate.pre_vote {
+            // An uninitialized node may be a wiped member of an existing cluster. Before it
+            // bootstraps, it waits for all voters (or a timeout), so that one can tell it so.
+            let all_responded = candidate.votes.len() == self.configuration().all_voters().count();
+            if all_responded || !self.is_uninitialized() {
+                self.become_candidate(Campaign::Election);
+            }
+        } else if self.outbox.is_open() {
+            // Like any other vote, the candidate's own counts only once it is durable.
+            self.become_leader();
+        }
+    }
+
+    fn has_vote_quorum(&self) -> bool {
+        let Role::Candidate(Candidate { votes, .. }) = &self.role else { return false };
+        self.configuration().has_quorum(|voter| votes.get(&voter) == Some(&true))
+    }
+
+    /// Becomes leader after winning an election, and sends the first heartbeat (§5.2).
+    fn become_leader(&mut self) {
+        let last = self.log.last_index();
+        let uncommitted = (self.commit.next().0..=last.0).filter_map(|i| self.log.entry(Index(i)));
+        // The cluster clock resumes from the last entry, so it never goes backwards.
+        let entry_time = self.log.entry(last).map(|entry| entry.time);
+        let snapshot_time = self.snapshot.as_ref().map(|meta| meta.time);
+        self.role = Role::Leader(Leader {
+            followers: BTreeMap::new(),
+            reads: LeaderReads::new(self.now),
+            heartbeat_deadline: self.now,
+            term_start: last.next(),
+            transfer: None,
+            read_lease_revoked: false,
+            read_lease_min_round: Round(1),
+            next_stream: StreamId(1),
+            uncommitted_bytes: uncommitted.map(Entry::size).sum(),
+            elected_at: self.now,
+            cluster_time_at_election: entry_time.or(snapshot_time).unwrap_or_default(),
+        });
+        self.sync_followers();
+        self.output.events.push(Event::BecameLeader { term: self.term() });
+        // §8: a new leader learns the commit index by committing an entry of its own term.
+        if !injected(Bug::NoNoop) {
+            self.append(Payload::Noop);
+        }
+        self.on_leader_wake();
+    }
+}
+
+/// The voter's side.
+impl Raft {
+    /// Handles RequestVote (Figure 2), for both votes and pre-votes.
+    pub(super) fn on_request_vote(&mut self, request: VoteRequest) {
+        let VoteRequest { sender, election_term, pre_vote, .. } = request;
+        let candidate = sender.id;
+
+        // §5.1: adopt a higher term, unless this is a pre-vote or the candidate is disruptive.
+        let is_disruptive =
+            self.is_known_non_member(request) || self.live_leader(request).is_some();
+        if election_term > self.term() && !pre_vote && !is_disruptive {
+            self.become_follower(election_term, WhyFollower::LaterTerm { from: candidate });
+        }
+
+        let rejection = self.check_vote(request).err();
+        match rejection {
+            None => self.grant_vote(request),
+            Some(reason) => self.reject_vote(request, reason),
+        }
+        let reply = Body::RequestVoteReply {
+            campaign: election_term,
+            pre_vote,
+            life: sender.incarnation,
+            refused: rejection,
         };
-        let refused = match (leader_alive, self.vote()) {
-            _ if must_stay_out => {
-                let configuration = self.configurations.newest().0;
-                Some(VoteRefusal::NotAdmitted { configuration })
-            }
-            _ if campaign < self.term() || (pre_vote && campaign == self.term()) => {
-                Some(VoteRefusal::StaleTerm)
-            }
-            (Some(leader), _) => Some(VoteRefusal::LeaderAlive { leader }),
-            _ if lease => Some(VoteRefusal::LeaseMayLast),
-            _ if self.is_turned_away() => Some(VoteRefusal::TurnedAway),
-            (None, Some(candidate)) if campaign == self.term() && candidate != from => {
-                Some(VoteRefusal::AlreadyVoted { candidate })
-            }
-            // Else the candidate would think that the newer log may admit this life, and not say that the quorum is lost.
-            _ if is_behind && self.is_stranger_here() => Some(VoteRefusal::TurnedAway),
-            // §5.4.1: the log that ends in the later term, or is longer in the same, is newer.
-            _ if is_behind => Some(VoteRefusal::LogBehind { voter_last: self.log.last() }),
-            _ if is_foreign => Some(VoteRefusal::LacksCommitted),
-            _ => None,
-        };
-        match refused {
-            None => {
-                self.output.events.push(Event::VoteGranted { candidate: from, campaign, pre_vote });
-                if !pre_vote {
-                    self.grant_vote(from);
-                } else if disturbs {
-                    self.wait_for_a_leader();
-                }
-            }
-            Some(why) => {
-                if matches!(why, VoteRefusal::LogBehind { .. }) {
-                    self.note_asked_in_vain();
-                }
-                let event = Event::VoteRefused { candidate: from, campaign, pre_vote, why };
-                self.output.events.push(event);
-            }
-        }
-        self.send(from, Body::RequestVoteReply { campaign, pre_vote, life, refused });
+        self.send(candidate, reply);
     }
 
-    /// Whether this server knows that the candidate does not belong to the cluster, and should say so. A
-    /// voter's own configuration may be old, so it is no reason to refuse a vote (camunda #57386): only a
-    /// leader knows, and anybody who remembers, of a newborn that takes the cluster for unfounded.
-    fn must_stay_out(&self, candidate: NodeId, is_stranger: bool, last: EntryId) -> bool {
-        let (index, configuration) = self.configurations.newest();
-        let is_no_member = !configuration.members.contains_key(&candidate) || is_stranger;
-        let leads = matches!(self.role, Role::Leader(_)) && *index <= self.commit;
-        (leads && is_no_member) || (is_stranger && last == EntryId::default())
+    /// The voting rules. Returns the first reason to reject the request, if there is one.
+    fn check_vote(&self, request: VoteRequest) -> Result<(), VoteRefusal> {
+        let VoteRequest { sender, election_term, pre_vote, transfer, last } = request;
+
+        // Tell a removed or wiped node that it is not a member, whatever its term.
+        if self.is_known_non_member(request) {
+            let configuration = self.configurations.latest().0;
+            return Err(VoteRefusal::NotAdmitted { configuration });
+        }
+
+        // §5.1: reject a stale term. A pre-vote must be for a term that has not started yet.
+        if election_term < self.term() || (pre_vote && election_term == self.term()) {
+            return Err(VoteRefusal::StaleTerm);
+        }
+
+        // Thesis §4.2.3 and §6.4.1: do not help depose a leader that is alive or may hold a read
+        // lease, unless that leader asked for this election.
+        if let Some(leader) = self.live_leader(request) {
+            return Err(VoteRefusal::LeaderAlive { leader });
+        }
+        if self.is_bound_by_read_lease() && !transfer {
+            return Err(VoteRefusal::LeaseMayLast);
+        }
+
+        // A node that is not admitted has no vote.
+        if self.incarnations.not_admitted {
+            return Err(VoteRefusal::TurnedAway);
+        }
+
+        // §5.2: at most one vote per term.
+        if election_term == self.term()
+            && let Some(candidate) = self.vote()
+            && candidate != sender.id
+        {
+            return Err(VoteRefusal::AlreadyVoted { candidate });
+        }
+
+        // §5.4.1: the candidate's log must be at least as up-to-date as ours. `EntryId` compares
+        // by term first, then by index.
+        let voter_last = self.log.last();
+        if last < voter_last || (injected(Bug::ComparesLength) && last.index < voter_last.index) {
+            // On `LogBehind`, the candidate would assume that our newer log may admit us, and
+            // would fail to report a lost quorum.
+            if self.is_listed_as_other_incarnation() {
+                return Err(VoteRefusal::TurnedAway);
+            }
+            return Err(VoteRefusal::LogBehind { voter_last });
+        }
+
+        // §5.4.3: a log from another cluster lacks our committed entries, however recent it looks.
+        if sender.is_foreign {
+            return Err(VoteRefusal::LacksCommitted);
+        }
+        Ok(())
     }
 
-    fn grant_vote(&mut self, candidate: NodeId) {
-        if self.vote().is_none() {
-            self.set_hard_state(HardState { term: self.term(), vote: Some(candidate) });
-        }
-        // Figure 2: who grants a vote waits an election timeout for its effect.
-        let due = self.random_election_due();
-        if let Role::Follower(follower) = &mut self.role {
-            follower.election_due = due;
+    /// Records a granted vote and restarts the election timer (Figure 2). Granting a pre-vote
+    /// changes no state.
+    fn grant_vote(&mut self, request: VoteRequest) {
+        let VoteRequest { sender: Sender { id: candidate, .. }, election_term, pre_vote, .. } =
+            request;
+        self.output.events.push(Event::VoteGranted {
+            candidate,
+            campaign: election_term,
+            pre_vote,
+        });
+        if !pre_vote {
+            if self.vote().is_none() {
+                self.set_hard_state(HardState { term: self.term(), vote: Some(candidate) });
+            }
+            let deadline = self.random_election_deadline();
+            if let Role::Follower(follower) = &mut self.role {
+                follower.election_due = deadline;
+            }
+        } else if injected(Bug::NoStickiness) {
+            self.restart_election_timer();
         }
     }
 
-    /// The leader, if it is so lately heard from that no candidate can be right (thesis §4.2.3).
-    fn live_leader(&self) -> Option<NodeId> {
-        match &self.role {
+    /// Records a rejection. After `LogBehind`, this node may be the only one that can win.
+    fn reject_vote(&mut self, request: VoteRequest, reason: VoteRefusal) {
+        if matches!(reason, VoteRefusal::LogBehind { .. }) {
+            self.incarnations.may_be_only_electable =
+                self.configuration().members.contains_key(&self.id());
+        }
+        self.output.events.push(Event::VoteRefused {
+            candidate: request.sender.id,
+            campaign: request.election_term,
+            pre_vote: request.pre_vote,
+            why: reason,
+        });
+    }
+
+    /// Whether this node knows for certain that the candidate is not a member.
+    ///
+    /// A voter's configuration may be outdated, so in general it is no reason to reject a vote
+    /// (camunda #57386). Two cases are certain: this node is the leader and its configuration is
+    /// committed, or the candidate is an unadmitted incarnation with an empty log, which is about
+    /// to bootstrap a cluster that already exists.
+    fn is_known_non_member(&self, request: VoteRequest) -> bool {
+        let Sender { id, is_unadmitted, .. } = request.sender;
+        let (index, configuration) = self.configurations.latest();
+        let is_member = configuration.members.contains_key(&id) && !is_unadmitted;
+        let is_authoritative = matches!(self.role, Role::Leader(_)) && *index <= self.commit;
+        let is_wiped = is_unadmitted && request.last == EntryId::default();
+        ((is_authoritative && !is_member) || is_wiped) && !injected(Bug::NoStickiness)
+    }
+
+    /// The leader that `request` would disrupt: this node, or one heard from within the minimum
+    /// election timeout (thesis §4.2.3). A transfer disrupts no leader, since the leader started
+    /// it.
+    fn live_leader(&self, request: VoteRequest) -> Option<NodeId> {
+        let leader = match &self.role {
             Role::Leader(_) => Some(self.id()),
             Role::Candidate(_) => None,
             Role::Follower(follower) => {
                 let silence = self.now - follower.heard_at;
                 follower.leader.filter(|_| silence < self.config.timing.election_timeout_min)
             }
-        }
+        };
+        leader.filter(|_| !request.transfer && !injected(Bug::NoStickiness))
     }
 
-    /// An answer to this server's campaign.
-    pub(super) fn on_vote_reply(
-        &mut self,
-        from: NodeId,
-        campaign: Term,
-        pre_vote: bool,
-        refused: Option<VoteRefusal>,
-    ) {
-        if let Role::Candidate(candidate) = &mut self.role
-            && (candidate.campaign, candidate.pre_vote) == (campaign, pre_vote)
-        {
-            candidate.votes.insert(from, refused.is_none());
-            self.tally_votes();
-        }
-    }
-
-    /// Whether this server may have acknowledged a leader whose lease still lasts (thesis §6.4.1). What it
-    /// heard before it started it does not remember.
-    fn is_bound_by_lease(&self) -> bool {
+    /// Whether a leader may still hold a read lease that relies on this node (thesis §6.4.1). After
+    /// a restart, the node assumes that it acknowledged a leader just before it started.
+    fn is_bound_by_read_lease(&self) -> bool {
         let timing = &self.config.timing;
         timing.lease_drift_percent.is_some()
             && self.now - self.leader_heard_at < timing.election_timeout_min
-    }
-
-    /// Goes on once a quorum has said yes. A candidate's own vote counts when it is durable, as any. One
-    /// that takes the cluster for new hears all members out first, or waits an election timeout for them:
-    /// if it is wrong, one of them can say so.
-    pub(super) fn tally_votes(&mut self) {
-        let Role::Candidate(Candidate { campaign, pre_vote, votes, .. }) = &self.role else {
-            return;
-        };
-        let (campaign, pre_vote) = (*campaign, *pre_vote);
-        let all_answered = votes.len() == self.configuration().all_voters().count();
-        if !self.has_votes() || (pre_vote && self.is_newborn() && !all_answered) {
-            return;
-        }
-        if pre_vote {
-            self.become_candidate(campaign, false, false);
-        } else if self.outbox.is_open() {
-            self.become_leader();
-        }
-    }
-
-    fn has_votes(&self) -> bool {
-        let Role::Candidate(Candidate { votes, .. }) = &self.role else { return false };
-        self.configuration().has_quorum(|voter| votes.get(&voter) == Some(&true))
-    }
-
-    /// §5.2: the votes of a quorum are there.
-    fn become_leader(&mut self) {
-        let last = self.log.last_index();
-        let uncommitted = (self.commit.next().0..=last.0).filter_map(|i| self.log.entry(Index(i)));
-        let newest = self.log.entry(last).map(|entry| entry.time);
-        let time = newest.or(self.snapshot.as_ref().map(|meta| meta.time)).unwrap_or_default();
-        self.role = Role::Leader(Leader {
-            followers: BTreeMap::new(),
-            reads: Reads::new(self.now),
-            heartbeat_due: self.now,
-            first: last.next(),
-            transfer: None,
-            lease_is_void: false,
-            lease_from: Round(1),
-            next_stream: StreamId(1),
-            uncommitted_bytes: uncommitted.map(Entry::size).sum(),
-            clock: (self.now, time),
-        });
-        self.follow_configuration();
-        self.output.events.push(Event::BecameLeader { term: self.term() });
-        // §8: only an entry of its own term tells a leader what is committed.
-        if !injected(Bug::NoNoop) {
-            self.append(Payload::Noop);
-        }
-        self.on_leader_wake();
     }
 }

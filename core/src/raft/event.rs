@@ -1,5 +1,5 @@
-//! What happened and why, as data: the core never logs. One definition feeds a node's own output, the
-//! golden scripts, the simulator's checks and the page.
+//! Typed events that describe what a node did and why. The core never logs; these events feed the
+//! node's console, the golden scripts, the simulator's checks and the web page.
 
 use crate::id::{EntryId, Index, NodeId, Term};
 use crate::raft::membership::Configuration;
@@ -7,182 +7,183 @@ use crate::raft::message::VoteRefusal;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A role, without its data.
+/// A node's role, without the role's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RoleName {
     /// Follows a leader, or waits for one (§5.2).
     Follower,
-    /// Asks whether it would win an election (thesis §9.6).
+    /// Campaigns in a pre-vote (thesis §9.6).
     PreCandidate,
-    /// Stands for election (§5.2).
+    /// Campaigns in an election (§5.2).
     Candidate,
-    /// Leads (§5.3).
+    /// Accepts proposals and replicates the log (§5.3).
     Leader,
 }
 
-/// Something that happened in one node. New variants go to the end: formats are frozen.
+/// An event on one node. `Display` gives a phrase that follows the node's name. Add variants at the
+/// end: their order is the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Event {
-    /// The election timeout passed: the node asks whether it would win (thesis §9.6).
+    /// The election timeout expired and the node started a pre-vote (thesis §9.6).
     PreVoteStarted {
-        /// The term it would stand for.
+        /// The term it would campaign for.
         campaign: Term,
     },
-    /// The node stands for election.
+    /// The node incremented its term and started an election (§5.2).
     ElectionStarted {
-        /// In this term.
+        /// The new term.
         term: Term,
     },
-    /// The node gave its vote. For a pre-vote, said that it would.
+    /// The node granted a vote or pre-vote.
     VoteGranted {
-        /// To this candidate.
+        /// The candidate that requested it.
         candidate: NodeId,
-        /// In this term.
+        /// The term being campaigned for.
         campaign: Term,
-        /// Whether it was only a question.
+        /// Whether it was a pre-vote.
         pre_vote: bool,
     },
-    /// The node refused its vote.
+    /// The node rejected a request for a vote or pre-vote.
     VoteRefused {
-        /// To this candidate.
+        /// The candidate that requested it.
         candidate: NodeId,
-        /// In this term.
+        /// The term being campaigned for.
         campaign: Term,
-        /// Whether it was only a question.
+        /// Whether it was a pre-vote.
         pre_vote: bool,
-        /// Why.
+        /// The rule that the request failed.
         why: VoteRefusal,
     },
-    /// The node leads: it has the votes of a quorum, durable its own.
+    /// The node won an election.
     BecameLeader {
-        /// In this term.
+        /// The term it leads.
         term: Term,
     },
-    /// A leader or a candidate became a follower. A follower that enters a later term just goes on.
+    /// A leader or candidate stepped down. Not emitted when a follower merely adopts a higher term.
     BecameFollower {
-        /// In this term.
+        /// The node's term afterwards.
         term: Term,
-        /// Why.
+        /// Why it stepped down.
         why: WhyFollower,
     },
-    /// A follower learned who leads its term.
+    /// A follower learned the leader of its term.
     LeaderKnown {
         /// The leader.
         leader: NodeId,
-        /// Of this term.
+        /// The current term.
         term: Term,
-        /// How many committed entries the follower lacks at that moment, at least: some of its own may be others.
+        /// A lower bound on the committed entries the follower lacks; some of its own may conflict.
         behind: u64,
     },
-    /// A follower that was behind when it learned of its leader has all that was committed then.
+    /// A lagging follower reached the commit index that its leader had at first contact.
     CaughtUp {
         /// The leader.
         leader: NodeId,
     },
-    /// Entries from here on contradicted the leader's and were removed (§5.3).
+    /// The node deleted entries that conflicted with the leader's log (§5.3).
     Truncated {
         /// The first entry removed.
         from: Index,
         /// The last entry removed.
         last: Index,
     },
-    /// The commit index moved.
+    /// The commit index advanced.
     Committed {
-        /// To this entry.
+        /// The last committed entry.
         to: EntryId,
     },
-    /// A snapshot was taken of the applied state (§7).
+    /// The node took a snapshot of its applied state (§7).
     SnapshotTaken {
         /// The last entry it includes.
         last: EntryId,
     },
-    /// The leader's snapshot replaced log and state (§7).
+    /// The leader's snapshot replaced the node's log and state (§7).
     SnapshotInstalled {
         /// The last entry it includes.
         last: EntryId,
     },
-    /// The leader's snapshot could not be read, and was dropped.
+    /// The leader's snapshot could not be decoded and was discarded.
     SnapshotRejected {
         /// The last entry it includes.
         last: EntryId,
     },
-    /// Another configuration is in force: a new one is in the log, or a snapshot brought it, or one that
-    /// was not committed went with the end of the log (§6).
+    /// The active configuration changed, through a new entry, a snapshot or a log truncation (§6).
     ConfigurationAdopted {
-        /// Its entry.
+        /// The configuration's log index.
         index: Index,
-        /// What it says.
+        /// The configuration that is now active.
         configuration: Box<Configuration>,
     },
-    /// A leader begins to hand over (thesis §3.10).
+    /// The leader started a leadership transfer (thesis §3.10).
     TransferStarted {
-        /// To this node.
+        /// The transferee.
         to: NodeId,
     },
-    /// The node did not take over in time: the leader leads on.
+    /// The leader aborted a transfer because the transferee was not elected in time.
     TransferTimedOut {
-        /// The node.
+        /// The transferee.
         to: NodeId,
     },
-    /// The leader told this node to stand for election at once (thesis §3.10).
+    /// The node received TimeoutNow and campaigns immediately (thesis §3.10).
     ToldToStand {
         /// The leader.
         leader: NodeId,
     },
-    /// The node learned that it was removed, or that its life is not the one that was admitted. It does
-    /// not vote until it is admitted.
+    /// The node learned that it was removed or is not the admitted incarnation. It neither votes
+    /// nor campaigns until it is admitted.
     NotAdmitted {
-        /// From this node.
+        /// The node that reported it.
         by: NodeId,
     },
-    /// A member has forgotten what it had acknowledged, or all it knew.
+    /// The leader found that a member lost some or all of its data, and readmits it as a learner.
     MemberLost {
         /// The member.
         node: NodeId,
     },
-    /// So many voters have lost what they knew that no quorum of those who remember is left. Nothing can
-    /// be decided: only an operator can say what is to be believed.
+    /// The voters that still have their data are not a quorum. The cluster cannot make progress
+    /// without an operator.
     QuorumLost {
-        /// Voters that came back as another life.
+        /// The voters that came back with a new incarnation.
         lost: Vec<NodeId>,
     },
-    /// The disk is full, or has space again.
+    /// The disk became full, or has free space again.
     DiskFull {
         /// Whether it is full.
         is_full: bool,
     },
-    /// A node leads another cluster that was founded under the same name. It is not followed.
+    /// The node ignores the leader of another cluster that was bootstrapped with the same
+    /// addresses.
     ForeignLeader {
-        /// The node.
+        /// The foreign leader.
         node: NodeId,
     },
 }
 
-/// Why a node became a follower.
+/// Why a leader or candidate became a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WhyFollower {
-    /// It heard of a later term (§5.1).
+    /// It saw a higher term (§5.1).
     LaterTerm {
-        /// From this node.
+        /// The sender of the message with that term.
         from: NodeId,
     },
-    /// It stood for election, or asked to, and heard that another leads its term (§5.2).
+    /// The candidate heard from the leader of its term (§5.2).
     LeaderHeard {
-        /// This one.
+        /// That leader.
         leader: NodeId,
     },
-    /// It led, and heard from no quorum for an election timeout (thesis §6.2).
+    /// The leader heard from no quorum for an election timeout (CheckQuorum, thesis §6.2).
     NoQuorum,
-    /// It led, and its own disk finished no write for an election timeout.
+    /// A write to the leader's disk did not complete within an election timeout.
     DiskStalled,
-    /// It led, and its removal is committed (thesis §4.2.2).
+    /// The leader is not a voter in the committed configuration (thesis §4.2.2).
     Removed,
-    /// It stood for election, or asked to, and heard that it is not admitted.
+    /// It learned that it is not admitted.
     NotAdmitted {
-        /// From this node.
+        /// The node that reported it.
         by: NodeId,
     },
 }
@@ -201,38 +202,42 @@ impl fmt::Display for RoleName {
 impl fmt::Display for WhyFollower {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::LaterTerm { from } => write!(f, "node {from} is in a later term (§5.1)"),
+            Self::LaterTerm { from } => write!(f, "node {from} has a higher term (§5.1)"),
             Self::LeaderHeard { leader } => write!(f, "node {leader} leads this term (§5.2)"),
-            Self::NoQuorum => write!(f, "no quorum answered for an election timeout (thesis §6.2)"),
-            Self::DiskStalled => write!(f, "the disk finished no write for an election timeout"),
-            Self::NotAdmitted { by } => write!(f, "node {by} says that it is not admitted"),
-            Self::Removed => write!(f, "it is no voter any more (thesis §4.2.2)"),
+            Self::NoQuorum => {
+                write!(f, "no quorum responded within an election timeout (thesis §6.2)")
+            }
+            Self::DiskStalled => write!(f, "its disk stalled for an election timeout"),
+            Self::NotAdmitted { by } => write!(f, "node {by} reports that it is not admitted"),
+            Self::Removed => write!(f, "it is no longer a voter (thesis §4.2.2)"),
         }
     }
 }
 
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let pre = |pre_vote: &bool| if *pre_vote { "pre-vote" } else { "vote" };
+        let kind = |pre_vote: &bool| if *pre_vote { "pre-vote" } else { "vote" };
         match self {
-            Self::PreVoteStarted { campaign } => {
-                write!(f, "asks for pre-votes for term {campaign} (thesis §9.6)")
+            Self::PreVoteStarted { campaign: election_term } => {
+                write!(f, "requests pre-votes for term {election_term} (thesis §9.6)")
             }
             Self::ElectionStarted { term } => {
-                write!(f, "stands for election in term {term} (§5.2)")
+                write!(f, "starts an election for term {term} (§5.2)")
             }
-            Self::VoteGranted { candidate, campaign, pre_vote } => {
-                write!(f, "grants node {candidate} its {} for term {campaign}", pre(pre_vote))
+            Self::VoteGranted { candidate, campaign: election_term, pre_vote } => {
+                write!(f, "grants node {candidate} its {} for term {election_term}", kind(pre_vote))
             }
-            Self::VoteRefused { candidate, campaign, pre_vote, why } => {
+            Self::VoteRefused { candidate, campaign: election_term, pre_vote, why: reason } => {
                 write!(
                     f,
-                    "refuses node {candidate} its {} for term {campaign}: {why}",
-                    pre(pre_vote)
+                    "rejects node {candidate}'s {} request for term {election_term}: {reason}",
+                    kind(pre_vote)
                 )
             }
             Self::BecameLeader { term } => write!(f, "leads term {term} (§5.2)"),
-            Self::BecameFollower { term, why } => write!(f, "follows in term {term}: {why}"),
+            Self::BecameFollower { term, why: reason } => {
+                write!(f, "becomes a follower in term {term}: {reason}")
+            }
             Self::LeaderKnown { leader, term, behind: 0 } => {
                 write!(f, "follows leader {leader} of term {term}")
             }
@@ -244,42 +249,47 @@ impl fmt::Display for Event {
             }
             Self::CaughtUp { leader } => write!(f, "has caught up with leader {leader}"),
             Self::Truncated { from, last } if from == last => {
-                write!(f, "removes entry {from}, which contradicts the leader's (§5.3)")
+                write!(f, "removes entry {from}, which conflicts with the leader's log (§5.3)")
             }
             Self::Truncated { from, last } => {
-                write!(f, "removes entries {from} to {last}, which contradict the leader's (§5.3)")
+                write!(
+                    f,
+                    "removes entries {from} to {last}, which conflict with the leader's log (§5.3)"
+                )
             }
             Self::Committed { to } => write!(f, "commits up to {to}"),
             Self::SnapshotTaken { last } => write!(f, "takes a snapshot up to {last} (§7)"),
             Self::SnapshotInstalled { last } => write!(f, "installs a snapshot up to {last} (§7)"),
             Self::SnapshotRejected { last } => {
-                write!(f, "drops an unreadable snapshot up to {last}")
+                write!(f, "discards an unreadable snapshot up to {last}")
             }
             Self::ConfigurationAdopted { index, configuration } => {
-                write!(f, "acts by configuration {index}: {configuration} (§6)")
+                write!(f, "adopts configuration {index}: {configuration} (§6)")
             }
-            Self::TransferStarted { to } => write!(f, "hands over to node {to} (thesis §3.10)"),
+            Self::TransferStarted { to } => {
+                write!(f, "transfers leadership to node {to} (thesis §3.10)")
+            }
             Self::TransferTimedOut { to } => {
-                write!(f, "leads on: node {to} did not take over in time (thesis §3.10)")
+                write!(f, "remains leader: the transfer to node {to} timed out (thesis §3.10)")
             }
             Self::ToldToStand { leader } => {
-                write!(f, "is told by leader {leader} to stand for election (thesis §3.10)")
+                write!(f, "receives TimeoutNow from leader {leader} (thesis §3.10)")
             }
             Self::NotAdmitted { by } => write!(f, "learns from node {by} that it is not admitted"),
             Self::MemberLost { node } => {
-                write!(f, "finds that node {node} has lost what it knew")
+                write!(f, "detects that node {node} has lost its data")
             }
             Self::QuorumLost { lost } => {
                 let lost: Vec<String> = lost.iter().map(ToString::to_string).collect();
                 let lost = lost.join(", ");
-                write!(f, "cannot go on: too few voters remember, those that do not are {lost}")
+                write!(f, "has no quorum: too many voters lost their data ({lost})")
             }
             Self::DiskFull { is_full: true } => write!(f, "has a full disk and takes no writes"),
-            Self::DiskFull { is_full: false } => write!(f, "has space on its disk again"),
+            Self::DiskFull { is_full: false } => write!(f, "has free disk space again"),
             Self::ForeignLeader { node } => {
                 write!(
                     f,
-                    "does not follow node {node}, which leads another cluster of the same name"
+                    "ignores node {node}, which leads another cluster with the same addresses"
                 )
             }
         }

@@ -1,4 +1,5 @@
-//! The follower's side of AppendEntries (§5.3): whom to follow, what to take over, and what to acknowledge.
+//! Log replication, follower side: the AppendEntries consistency check (§5.3) and acknowledgements.
+//! The leader's side is in [`replication`](super::replication).
 
 use crate::id::{EntryId, Index, NodeId, Round, StreamId};
 use crate::injected::{Bug, injected};
@@ -6,30 +7,31 @@ use crate::raft::event::{Event, WhyFollower};
 use crate::raft::message::{AppendResult, Body, Entry};
 use crate::raft::{Raft, Role};
 
-/// What a follower owes its leader an answer for. One answer covers all that arrived since the last,
-/// and another follows when the disk has caught up.
+/// The state of a follower's next AppendEntries reply. One reply covers all messages received since
+/// the previous one, and another follows when more entries become durable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Acknowledgement {
     stream: StreamId,
     round: Round,
-    /// The log equals the leader's up to here.
+    /// The log is known to match the leader's up to this index, durable or not.
     pub(super) verified: Index,
-    /// What the last answer said of it.
+    /// The match index in the previous reply.
     acknowledged: Index,
-    due: bool,
+    /// Whether to reply even if the match index has not advanced.
+    must_reply: bool,
 }
 
 impl Raft {
-    /// The last entry that is known to be committed, though the log may not reach it.
+    /// The highest index known to be committed. It may be beyond the end of the local log.
     pub fn known_commit(&self) -> Index {
         match &self.role {
-            Role::Follower(follower) => self.commit.max(follower.named_commit),
+            Role::Follower(follower) => self.commit.max(follower.leader_commit),
             Role::Candidate(_) | Role::Leader(_) => self.commit,
         }
     }
 
-    /// Tells of it once, be it by entries or by a snapshot.
-    pub(super) fn tell_if_caught_up(&mut self) {
+    /// Emits [`Event::CaughtUp`] once, when entries or a snapshot bring the follower up to date.
+    pub(super) fn report_if_caught_up(&mut self) {
         if let Role::Follower(follower) = &mut self.role
             && let Some(leader) = follower.leader
             && follower.catching_up_to.take_if(|target| *target <= self.commit).is_some()
@@ -38,39 +40,40 @@ impl Raft {
         }
     }
 
-    /// AppendEntries, receiver implementation (Figure 2).
+    /// Handles AppendEntries from the leader of the current term (Figure 2).
     pub(super) fn on_append_entries(
         &mut self,
         from: NodeId,
         stream: StreamId,
         round: Round,
         prev: EntryId,
-        commit: Index,
+        leader_commit: Index,
         entries: Vec<Entry>,
     ) {
-        if !self.follow(from, stream, round, commit) {
+        if !self.follow(from, stream, round, leader_commit) {
             return;
         }
-        let known = prev.index < self.log.base().index;
-        if known && injected(Bug::CompactedIsConflict) {
-            self.log.cut_after(self.log.base().index);
-        }
-        if !known && self.log.term_at(prev.index) != Some(prev.term) {
-            // The consistency check (§5.3).
+
+        // §5.3, the consistency check: the log must contain the entry that precedes the new ones.
+        // Compacted entries are committed, so they match the leader's.
+        let is_compacted = prev.index < self.log.base().index;
+        if !is_compacted && self.log.term_at(prev.index) != Some(prev.term) {
             let hint = self.log.conflict_hint(prev);
             let result = AppendResult::Mismatch { refused: prev.index, hint };
-            self.answered(round);
+            self.mark_round_replied(round);
             return self.send(from, Body::AppendEntriesReply { stream, round, result });
         }
-        let only_asks = entries.is_empty();
-        let entries = self.log.admissible(prev.index, entries, self.disk.is_full);
-        let verified = Index(prev.index.0.saturating_add(entries.len() as u64));
-        let before = self.log.last_index();
-        if let Some((first, last)) = self.log.take_over(prev.index, entries) {
+
+        // §5.3: delete conflicting entries and append the missing ones.
+        let is_heartbeat = entries.is_empty();
+        let entries = self.log.storable_prefix(prev.index, entries, self.disk.is_full);
+        let last_new = Index(prev.index.0.saturating_add(entries.len() as u64));
+        let old_last = self.log.last_index();
+        if let Some((first, last)) = self.log.append_from_leader(prev.index, entries) {
             assert!(
                 first > self.commit,
-                "Leader Completeness is broken: leader {from} of term {} contradicts entry {first}, \
-                 which is committed up to {}",
+                "Leader Completeness is broken: leader {from} of term {} overwrites entry {first}, \
+                 but the commit index is {}",
                 self.term(),
                 self.commit
             );
@@ -78,15 +81,17 @@ impl Raft {
             self.drop_configurations(first);
             self.adopt_configurations(first);
         } else {
-            self.adopt_configurations(before.next());
+            self.adopt_configurations(old_last.next());
         }
-        self.verify(verified, only_asks);
-        // Only up to what this very message has shown to agree (§5.3).
-        self.commit_to(commit.min(verified).min(self.log.last_index()));
+        self.mark_verified(last_new, is_heartbeat);
+
+        // Figure 2: commitIndex = min(leaderCommit, index of last new entry). Entries beyond that
+        // may still differ from the leader's.
+        self.commit_to(leader_commit.min(last_new).min(self.log.last_index()));
     }
 
-    /// Follows `leader`, from whom a message of this term came (§5.2). `false` if the message is of a stream
-    /// that was since begun anew.
+    /// Accepts `leader` as the leader of the current term and restarts the election timer (§5.2).
+    /// Returns `false` if its message belongs to an outdated stream and must be ignored.
     pub(super) fn follow(
         &mut self,
         leader: NodeId,
@@ -98,13 +103,13 @@ impl Raft {
         if matches!(self.role, Role::Candidate(_)) {
             self.become_follower(term, WhyFollower::LeaderHeard { leader });
         }
-        self.believe_own_log();
-        let (now, election_due) = (self.now, self.random_election_due());
+        self.refresh_own_admission();
+        let (now, deadline) = (self.now, self.random_election_deadline());
         let Role::Follower(follower) = &mut self.role else {
-            panic!("Election Safety is broken: node {leader} leads term {term}, and so do I");
+            panic!("Election Safety is broken: node {leader} and this node both lead term {term}");
         };
-        (follower.heard_at, follower.election_due) = (now, election_due);
-        follower.named_commit = follower.named_commit.max(commit);
+        (follower.heard_at, follower.election_due) = (now, deadline);
+        follower.leader_commit = follower.leader_commit.max(commit);
         (self.leader_heard_at, self.has_followed) = (now, true);
         match follower.leader {
             None => {
@@ -125,40 +130,42 @@ impl Raft {
         }
         if round > acknowledgement.round {
             acknowledgement.round = round;
-            acknowledgement.due = true;
+            acknowledgement.must_reply = true;
         }
         stream == acknowledgement.stream
     }
 
-    /// The log equals the leader's up to `index`. A question is answered at once, even with old news;
-    /// what must first reach the disk is answered when it has.
-    pub(super) fn verify(&mut self, index: Index, answer_now: bool) {
+    /// Records that the log matches the leader's up to `index`. The reply is sent when more of the
+    /// log is durable, or with the next output if `reply_now` is set.
+    pub(super) fn mark_verified(&mut self, index: Index, reply_now: bool) {
         if let Role::Follower(follower) = &mut self.role {
             let acknowledgement = &mut follower.acknowledgement;
             acknowledgement.verified = acknowledgement.verified.max(index);
-            acknowledgement.due |= answer_now;
+            acknowledgement.must_reply |= reply_now;
         }
     }
 
-    /// Another answer than an acknowledgement goes out: it answers its round, too, unless there is a newer one.
-    pub(super) fn answered(&mut self, round: Round) {
+    /// Records that another kind of reply echoes `round`, so that round needs no acknowledgement.
+    pub(super) fn mark_round_replied(&mut self, round: Round) {
         if let Role::Follower(follower) = &mut self.role {
-            follower.acknowledgement.due &= round < follower.acknowledgement.round;
+            follower.acknowledgement.must_reply &= round < follower.acknowledgement.round;
         }
     }
 
-    /// A follower's answer to all that came since the last.
+    /// Sends one reply for all AppendEntries received since the previous reply, if one is needed.
     pub(super) fn send_acknowledgement(&mut self) {
-        let (durable, last) = (self.log.durable(), self.log.last_index());
         let Role::Follower(follower) = &mut self.role else { return };
         let Some(leader) = follower.leader else { return };
         let acknowledgement = &mut follower.acknowledgement;
-        let too_early = injected(Bug::AcknowledgesBeforeDurable);
-        let match_index = if too_early { last } else { durable }.min(acknowledgement.verified);
-        if !acknowledgement.due && match_index <= acknowledgement.acknowledged {
+        // Acknowledge only entries that match the leader's and are durable.
+        let mut match_index = acknowledgement.verified.min(self.log.durable());
+        if injected(Bug::AcknowledgesBeforeDurable) {
+            match_index = acknowledgement.verified.min(self.log.last_index());
+        }
+        if !acknowledgement.must_reply && match_index <= acknowledgement.acknowledged {
             return;
         }
-        acknowledgement.due = false;
+        acknowledgement.must_reply = false;
         acknowledgement.acknowledged = match_index;
         let (stream, round) = (acknowledgement.stream, acknowledgement.round);
         let result = if self.disk.is_full {

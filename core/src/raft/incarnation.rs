@@ -1,12 +1,19 @@
-//! The lives of data directories: telling a server that remembers from one that has forgotten.
+//! Incarnations: detecting nodes that lost their data, and admitting them again.
 //!
-//! Raft counts on every voter to remember its votes and its acknowledgements. A directory that was wiped,
-//! or lost to damage, begins a new life under a new [`Incarnation`], and knows nothing. The configuration
-//! names the life of each member that was admitted; what another life says of its vote and its log counts
-//! for nothing. When the admitted life is silent and another is heard, the leader makes the member a
-//! learner of that life, which refills and is promoted as any other ([`change`](super::change)). Since
-//! that takes one voter away, it needs the votes of those who remember: if too few are left, nothing can
-//! be decided, and that is right.
+//! Raft assumes that a voter never loses its vote or the entries it acknowledged. A wiped or
+//! corrupt data directory breaks that assumption, so every new directory gets a random
+//! [`Incarnation`], and the configuration records the *admitted* incarnation of each member. Votes
+//! and acknowledgements from any other, *unadmitted* incarnation do not count.
+//!
+//! When a member's admitted incarnation is silent and another one responds, the leader demotes the
+//! member to a learner with the new incarnation. It then catches up and is promoted like any other
+//! learner (see [`change`](super::change)). The demotion is a configuration change, so it needs a
+//! quorum of voters that still have their data. Without one the cluster halts, because committed
+//! entries may be lost.
+//!
+//! Clusters have an incarnation too: that of the leader that bootstrapped them. It distinguishes
+//! two clusters that were bootstrapped with the same addresses. A node of the other one is
+//! *foreign*.
 
 use crate::id::{EntryId, Incarnation, Index, NodeId, StreamId, Term};
 use crate::injected::{Bug, injected};
@@ -16,206 +23,244 @@ use crate::raft::{Raft, Role};
 use crate::time::Instant;
 use std::collections::BTreeMap;
 
-/// Which lives this server has heard of.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Incarnations {
-    /// Members that speak as another life than the admitted one.
-    strangers: BTreeMap<NodeId, Stranger>,
-    /// This server's own life is not admitted: it was founded by nobody and added by nobody yet, or
-    /// someone who must know has said so.
-    turned_away: bool,
-    /// A candidate has asked for the vote of this server and cannot have it: the log here is newer, so it may be
-    /// the only one that can win.
-    pub(super) asked_in_vain: bool,
-    /// The strangers are so many that no quorum is left.
-    quorum_lost: bool,
-    /// The founder of another cluster whose leader was heard.
-    foreign: Incarnation,
+/// The sender of a message, and its admission status as the receiver sees it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sender {
+    pub(super) id: NodeId,
+    pub(super) incarnation: Incarnation,
+    /// The sender has a member's id but is not that member's admitted incarnation.
+    pub(super) is_unadmitted: bool,
+    /// The sender's log lacks the cluster incarnation that is committed here.
+    pub(super) is_foreign: bool,
 }
 
-/// A life that was not admitted, as it was last heard.
+/// A node's volatile knowledge about its own admission and that of its peers.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Incarnations {
+    /// Members whose messages come from an unadmitted incarnation.
+    unadmitted: BTreeMap<NodeId, Unadmitted>,
+    /// This node is not admitted, so it neither votes nor campaigns. Either no configuration in its
+    /// log lists it, or a peer rejected it with [`VoteRejection::NotAdmitted`].
+    pub(super) not_admitted: bool,
+    /// This node rejected a candidate with an older log, so it may be the only node that can win.
+    /// It may then campaign even as a learner (thesis §4.2.2).
+    pub(super) may_be_only_electable: bool,
+    /// Whether [`Event::QuorumLost`] has been emitted for the current outage.
+    quorum_lost: bool,
+    /// The cluster incarnation of the last foreign leader that was reported.
+    foreign_cluster: Incarnation,
+}
+
+/// The last contact with an unadmitted incarnation.
 #[derive(Clone, Copy, Debug)]
-struct Stranger {
-    life: Incarnation,
+struct Unadmitted {
+    incarnation: Incarnation,
     term: Term,
     heard_at: Instant,
-    /// It has no vote, as it said last, or knows nothing that this server does not: nobody has admitted it. That is
-    /// believed until then, whatever else is heard of it, which may be late.
+    /// Set when a vote reply showed that no newer configuration admits this incarnation. The member
+    /// counts as lost until this time. Its other messages do not reset it, as they may be delayed.
     lost_until: Option<Instant>,
 }
 
+/// The admission of peers.
 impl Raft {
-    /// Hears from `life` of `node`. Returns whether that is not the life that was admitted.
-    pub(super) fn meet(&mut self, node: NodeId, life: Incarnation, message: &Message) -> bool {
+    /// Records which incarnation of `node` sent `message`. Returns whether it is unadmitted.
+    pub(super) fn record_incarnation(
+        &mut self,
+        node: NodeId,
+        incarnation: Incarnation,
+        message: &Message,
+    ) -> bool {
         let progress = match &self.role {
             Role::Leader(leader) => leader.followers.get(&node),
             Role::Follower(_) | Role::Candidate(_) => None,
         };
-        let is_stranger = match progress {
-            // Of a founding member, the first life that this leader heard of is the one.
-            Some(known) => known.life != Incarnation::UNKNOWN && known.life != life,
-            None => self.configuration().is_stranger(node, life),
+        let is_unadmitted = match progress {
+            // Until the log records an initial member's incarnation, the first to respond counts.
+            Some(progress) => progress.life != Incarnation::UNKNOWN && progress.life != incarnation,
+            None => self.configuration().is_stranger(node, incarnation),
         };
         if injected(Bug::TrustsAnyIncarnation) {
             return false;
         }
-        if is_stranger {
-            // A stream begins when a life is admitted: what does not answer it may be late, from a life before.
-            if progress.is_some_and(|progress| !answers(&message.body, progress.stream)) {
+        if is_unadmitted {
+            // Each admission starts a new stream. A message outside the current stream may be a
+            // delayed one from an earlier incarnation, so it is no evidence of data loss.
+            if progress.is_some_and(|progress| !is_reply_in_stream(&message.body, progress.stream))
+            {
                 return true;
             }
-            let term = message.term;
-            let known = self.lives.strangers.get(&node).filter(|known| known.life == life);
-            let lost_until = known.and_then(|known| known.lost_until);
-            self.lives
-                .strangers
-                .insert(node, Stranger { life, term, heard_at: self.now, lost_until });
-            self.look_for_a_quorum();
-        } else if self.lives.strangers.remove(&node).is_some() {
-            self.lives.quorum_lost = false;
+            let unadmitted = &mut self.incarnations.unadmitted;
+            let previous = unadmitted.get(&node).filter(|peer| peer.incarnation == incarnation);
+            let lost_until = previous.and_then(|peer| peer.lost_until);
+            let (term, heard_at) = (message.term, self.now);
+            unadmitted.insert(node, Unadmitted { incarnation, term, heard_at, lost_until });
+            self.report_if_quorum_lost();
+        } else if self.incarnations.unadmitted.remove(&node).is_some() {
+            self.incarnations.quorum_lost = false;
         }
-        is_stranger
+        is_unadmitted
     }
 
-    /// The life that speaks as the member `node` now and is not the admitted one. A life of now answers the
-    /// leader in its term: what was said in an earlier one may be late, from a life that was lost long ago,
-    /// and no reason to take the vote from the one that was admitted since.
-    pub(super) fn stranger(&self, node: NodeId) -> Option<Incarnation> {
-        let Stranger { life, term, heard_at, .. } = *self.lives.strangers.get(&node)?;
-        let is_of_now = self.now - heard_at <= self.config.timing.election_timeout_max;
-        (is_of_now && term >= self.term()).then_some(life)
+    /// The unadmitted incarnation that is currently running as `node`, if any.
+    ///
+    /// It must have been heard from recently and in the current term. An older message may come
+    /// from an incarnation that is long gone, and must not get the admitted one demoted.
+    pub(super) fn unadmitted_incarnation(&self, node: NodeId) -> Option<Incarnation> {
+        let peer = self.incarnations.unadmitted.get(&node)?;
+        let is_recent = self.now - peer.heard_at <= self.config.timing.election_timeout_max;
+        (is_recent && peer.term >= self.term()).then_some(peer.incarnation)
     }
 
-    /// Says so when too few voters remember for anything to be decided. A leader knows who has forgotten. Who was away
-    /// may not know of the lives that were admitted since, and goes by what they answer.
-    fn look_for_a_quorum(&mut self) {
-        let leads = matches!(self.role, Role::Leader(_));
-        let is_of_now = |known: &Stranger| known.lost_until >= Some(self.now);
+    /// Emits [`Event::QuorumLost`] once if the voters that still have their data are not a quorum.
+    ///
+    /// A leader knows which incarnations are admitted. Any other node may have missed admissions
+    /// while it was down, so it relies on the vote replies of those incarnations instead.
+    fn report_if_quorum_lost(&mut self) {
+        let is_leader = matches!(self.role, Role::Leader(_));
         let is_lost = |voter: NodeId| {
-            if leads {
-                !self.is_up(voter) && self.stranger(voter).is_some()
+            if is_leader {
+                !self.is_up(voter) && self.unadmitted_incarnation(voter).is_some()
             } else {
-                self.lives.strangers.get(&voter).is_some_and(is_of_now)
+                let peer = self.incarnations.unadmitted.get(&voter);
+                peer.is_some_and(|peer| peer.lost_until >= Some(self.now))
             }
         };
         let configuration = self.configuration();
         let has_quorum = configuration.has_quorum(|voter| !is_lost(voter));
-        // Whoever has a leader knows that enough remember, whatever became of those that it knew.
-        let follows = !leads && self.leader().is_some();
-        if !has_quorum && !self.is_stranger_here() && !follows && !self.lives.quorum_lost {
-            let lost = configuration.all_voters().filter(|voter| is_lost(*voter));
-            let event = Event::QuorumLost { lost: lost.collect() };
-            self.output.events.push(event);
-            self.lives.quorum_lost = true;
+        // A leader's existence proves that there is a quorum, whatever our configuration suggests.
+        let has_leader = !is_leader && self.leader().is_some();
+        if !has_quorum
+            && !has_leader
+            && !self.is_listed_as_other_incarnation()
+            && !self.incarnations.quorum_lost
+        {
+            let lost = configuration.all_voters().filter(|voter| is_lost(*voter)).collect();
+            self.output.events.push(Event::QuorumLost { lost });
+            self.incarnations.quorum_lost = true;
         }
     }
 
-    /// A stranger has answered. One that would give its vote has no newer log, and so no newer configuration.
-    pub(super) fn note_answer(&mut self, node: NodeId, refused: Option<VoteRefusal>) {
-        let is_lost = matches!(refused, None | Some(VoteRefusal::TurnedAway));
-        if let Some(stranger) = self.lives.strangers.get_mut(&node) {
-            stranger.lost_until =
-                is_lost.then_some(self.now + self.config.timing.election_timeout_max);
-            self.look_for_a_quorum();
+    /// Handles a vote reply from an unadmitted incarnation. The vote does not count, but the reply
+    /// can confirm data loss: the peer either says that it is not admitted, or grants the vote and
+    /// therefore has no newer configuration that could admit it.
+    pub(super) fn on_unadmitted_vote_reply(
+        &mut self,
+        node: NodeId,
+        rejection: Option<VoteRefusal>,
+    ) {
+        let is_lost = matches!(rejection, None | Some(VoteRefusal::TurnedAway));
+        if let Some(peer) = self.incarnations.unadmitted.get_mut(&node) {
+            peer.lost_until = is_lost.then_some(self.now + self.config.timing.election_timeout_max);
+            self.report_if_quorum_lost();
         }
     }
 
-    /// Whether a log that knows `founder` is of another cluster, or lacks what is committed here. Where nodes were removed and
-    /// their machines wiped, a second cluster can be founded under the name of the first: its leaders must find no followers
-    /// here. Those of the first have in their logs what is committed (§5.4.3), its founder above all.
-    pub(super) fn is_foreign(&self, founder: Incarnation) -> bool {
+    /// Updates the admission state of this node and its peers after a configuration change.
+    pub(super) fn refresh_admissions(&mut self) {
+        self.refresh_own_admission();
+        let configuration = &self.configurations.latest().1;
+        let unadmitted = &mut self.incarnations.unadmitted;
+        unadmitted.retain(|node, peer| configuration.is_stranger(*node, peer.incarnation));
+    }
+}
+
+/// Foreign clusters.
+impl Raft {
+    /// Whether a log with the given cluster incarnation lacks the one that is committed here.
+    ///
+    /// Wiped machines can bootstrap a second cluster with the addresses of the first, and its
+    /// leaders must find no followers in the first. By Leader Completeness (§5.4.3), every later
+    /// leader of this cluster has the committed entry that names the cluster incarnation.
+    pub(super) fn is_foreign(&self, cluster_incarnation: Incarnation) -> bool {
         let committed = self.configurations.0.iter().rfind(|(index, _)| *index <= self.commit);
-        let own = committed.map_or(Incarnation::UNKNOWN, |(_, known)| known.founder);
-        own != Incarnation::UNKNOWN && own != founder
+        let own = committed.map_or(Incarnation::UNKNOWN, |(_, committed)| committed.founder);
+        own != Incarnation::UNKNOWN && own != cluster_incarnation
     }
 
-    /// Whether a foreign leader is not to be answered, and tells once of one that leads another cluster. In an earlier term it
-    /// may be one of our own that was deposed before it had founded anything, so it hears of the later term. Who leads on in
-    /// that one is another cluster's, and from then on hears nothing: the two would depose each other's leaders for ever.
-    pub(super) fn leads_others(&mut self, node: NodeId, message: &Message) -> bool {
-        let (founder, is_of_now) = (message.founder, message.term >= self.term());
-        let is_told = founder != Incarnation::UNKNOWN && founder == self.lives.foreign;
-        if is_of_now && !is_told && founder != Incarnation::UNKNOWN {
-            self.lives.foreign = founder;
+    /// Returns whether to drop a foreign leader's message, and emits [`Event::ForeignLeader`] once.
+    ///
+    /// A sender in an earlier term may be a leader of this cluster that was deposed before its
+    /// bootstrap entry committed, so it gets the usual stale-term reply. A sender in our term or a
+    /// later one leads another cluster. That cluster is ignored from then on, or the two would
+    /// depose each other's leaders forever.
+    pub(super) fn ignore_foreign_leader(&mut self, node: NodeId, message: &Message) -> bool {
+        let cluster = message.founder;
+        let is_current = message.term >= self.term();
+        let is_bootstrapped = cluster != Incarnation::UNKNOWN;
+        let is_reported = is_bootstrapped && cluster == self.incarnations.foreign_cluster;
+        if is_current && is_bootstrapped && !is_reported {
+            self.incarnations.foreign_cluster = cluster;
             self.output.events.push(Event::ForeignLeader { node });
         }
-        is_told || is_of_now
+        is_reported || is_current
+    }
+}
+
+/// This node's own admission.
+impl Raft {
+    /// Sets `not_admitted` at startup, unless some configuration known to this node admits it.
+    pub(super) fn restore_admission(&mut self) {
+        let (id, incarnation) = (self.id(), self.config.incarnation);
+        let is_admitted = self.configurations.0.iter().any(|(_, configuration)| {
+            configuration.members.contains_key(&id) && !configuration.is_stranger(id, incarnation)
+        });
+        self.incarnations.not_admitted = !is_admitted;
     }
 
-    /// Someone who must know says that the configuration at `index` does not admit this life: it stands in
-    /// no election and votes in none until a newer one does. In whatever term it was said.
-    pub(super) fn turn_away(&mut self, by: NodeId, index: Index) {
-        let (own, configuration) = self.configurations.newest();
-        // A leader that removed itself has that very configuration.
-        let is_news =
-            index > *own || (index == *own && !configuration.members.contains_key(&self.id()));
-        if !is_news || self.lives.turned_away {
+    /// Handles a peer's report, from any term, that the configuration at `index` does not admit
+    /// this node. The node stops voting and campaigning until its own log admits it.
+    pub(super) fn on_not_admitted(&mut self, by: NodeId, index: Index) {
+        let (own_index, configuration) = self.configurations.latest();
+        // Ignore a report that is older than our configuration. The indexes are equal if this node
+        // was the leader and removed itself.
+        let is_member = configuration.members.contains_key(&self.id());
+        let is_credible = index > *own_index || (index == *own_index && !is_member);
+        if !is_credible || self.incarnations.not_admitted {
             return;
         }
-        self.lives.turned_away = true;
+        self.incarnations.not_admitted = true;
         self.output.events.push(Event::NotAdmitted { by });
-        // A follower stays what it is: it may have asked its leader something.
+        // A follower keeps its state, because it may have requests in flight to its leader.
         if !matches!(self.role, Role::Follower(_)) {
             self.become_follower(self.term(), WhyFollower::NotAdmitted { by });
         }
     }
 
-    /// Whether this server takes its cluster for new: it has nothing, and knows nobody's life. It may be
-    /// wrong, if its directory was wiped.
-    pub(super) fn is_newborn(&self) -> bool {
-        let (index, configuration) = self.configurations.newest();
+    /// Called on contact with a leader and on a configuration change. Resets what was inferred
+    /// while there was no leader, and clears `not_admitted` if the latest configuration lists this
+    /// incarnation. A leader contacts only members, so the earlier rejection is stale.
+    pub(super) fn refresh_own_admission(&mut self) {
+        self.incarnations.may_be_only_electable = false;
+        self.incarnations.quorum_lost = false;
+        if self.incarnations.not_admitted {
+            let (index, configuration) = self.configurations.latest();
+            let own = configuration.members.get(&self.config.id);
+            let is_listed = own.is_some_and(|own| own.incarnation == self.config.incarnation);
+            // Index 0 is the initial configuration, which comes from the settings, not a leader.
+            self.incarnations.not_admitted = *index == Index(0) || !is_listed;
+        }
+    }
+
+    /// Whether this node has an empty log and only the initial configuration, so that it would
+    /// bootstrap a new cluster. A wiped member of an existing cluster looks the same.
+    pub(super) fn is_uninitialized(&self) -> bool {
+        let (index, configuration) = self.configurations.latest();
         let mut members = configuration.members.values();
         *index == Index(0)
             && self.log.last() == EntryId::default()
             && members.any(|member| member.incarnation == Incarnation::UNKNOWN)
     }
 
-    /// Whether this server's own configuration names another life of it.
-    pub(super) fn is_stranger_here(&self) -> bool {
+    /// Whether this node's own configuration lists a different incarnation under its id.
+    pub(super) fn is_listed_as_other_incarnation(&self) -> bool {
         self.configuration().is_stranger(self.id(), self.config.incarnation)
-    }
-
-    /// Whether this life is not admitted, as far as it knows.
-    pub(super) fn is_turned_away(&self) -> bool {
-        self.lives.turned_away
-    }
-
-    /// A server that starts votes only if it was there at the founding, or its log has ever admitted it.
-    pub(super) fn look_whether_admitted(&mut self) {
-        let (id, life) = (self.id(), self.config.incarnation);
-        let mut known = self.configurations.0.iter().map(|(_, configuration)| configuration);
-        self.lives.turned_away =
-            !known.any(|known| known.members.contains_key(&id) && !known.is_stranger(id, life));
-    }
-
-    /// A candidate was refused its vote because of this server's log.
-    pub(super) fn note_asked_in_vain(&mut self) {
-        self.lives.asked_in_vain = self.configuration().members.contains_key(&self.id());
-    }
-
-    /// A configuration is in force that may name this life, or admit who was a stranger.
-    pub(super) fn forget_admitted_strangers(&mut self) {
-        self.believe_own_log();
-        let configuration = &self.configurations.newest().1;
-        let strangers = &mut self.lives.strangers;
-        strangers.retain(|node, stranger| configuration.is_stranger(*node, stranger.life));
-    }
-
-    /// A leader speaks to its members only: one that its own log admits was turned away for nothing, or
-    /// long ago.
-    pub(super) fn believe_own_log(&mut self) {
-        (self.lives.asked_in_vain, self.lives.quorum_lost) = (false, false);
-        if self.lives.turned_away {
-            let (index, configuration) = self.configurations.newest();
-            let own = configuration.members.get(&self.config.id);
-            let is_admitted = own.is_some_and(|own| own.incarnation == self.config.incarnation);
-            self.lives.turned_away = *index == Index(0) || !is_admitted;
-        }
     }
 }
 
-/// Whether this answers what a leader sent in stream `current`. The epoch that comes back with a stale term is one of that term.
-fn answers(body: &Body, current: StreamId) -> bool {
+/// Whether `body` is a reply in the stream `current`. A stale-term reply never is: it echoes a
+/// stream id from an earlier term.
+fn is_reply_in_stream(body: &Body, current: StreamId) -> bool {
     match body {
         Body::AppendEntriesReply { result: AppendResult::StaleTerm, .. } => false,
         Body::AppendEntriesReply { stream, .. } | Body::InstallSnapshotReply { stream, .. } => {

@@ -1,12 +1,12 @@
-//! What must hold of one server from step to step. Broken safety stops the process: serving on would
-//! spread the damage. Checked always, since it costs a few comparisons.
+//! Safety invariants that one node can check after each step. A violation panics, because
+//! continuing could spread corruption. The checks are cheap, so release builds run them too.
 
 use crate::id::{Index, NodeId, Term};
 use crate::raft::Raft;
 use crate::raft::event::RoleName;
 
-/// What is compared before and after a step.
-pub(super) struct Facts {
+/// The values that are compared before and after a step.
+pub(super) struct StateSummary {
     term: Term,
     vote: Option<NodeId>,
     commit: Index,
@@ -14,7 +14,7 @@ pub(super) struct Facts {
     role: RoleName,
 }
 
-impl Facts {
+impl StateSummary {
     pub(super) fn of(raft: &Raft) -> Self {
         Self {
             term: raft.term(),
@@ -25,35 +25,42 @@ impl Facts {
         }
     }
 
-    /// Panics, naming the invariant, if the step from these facts to the present ones broke one.
+    /// Compares this summary with the current state of `raft`, and panics if an invariant is
+    /// broken.
     pub(super) fn check(&self, raft: &Raft) {
         let now = Self::of(raft);
         let same_term = self.term == now.term;
-        assert!(now.term >= self.term, "terms never fall: {} after {}", now.term, self.term);
+        assert!(now.term >= self.term, "the term decreased: {} after {}", now.term, self.term);
         assert!(
             !same_term || self.vote.is_none() || self.vote == now.vote,
-            "one vote in a term: {:?} after {:?} in term {}",
+            "the vote changed within a term: {:?} after {:?} in term {}",
             now.vote,
             self.vote,
             self.term
         );
         assert!(
             now.commit >= self.commit,
-            "commits never fall: {} after {}",
+            "the commit index decreased: {} after {}",
             now.commit,
             self.commit
         );
-        assert!(now.commit <= now.last, "committed entries exist: {} of {}", now.commit, now.last);
+        assert!(
+            now.commit <= now.last,
+            "the commit index is beyond the log: {} > {}",
+            now.commit,
+            now.last
+        );
         assert!(
             raft.log().base().index <= now.commit,
-            "only committed entries are compacted: {} beyond {}",
+            "uncommitted entries were compacted: the log base {} is beyond commit index {}",
             raft.log().base(),
             now.commit
         );
-        let led_on = same_term && self.role == RoleName::Leader && now.role == RoleName::Leader;
+        let stayed_leader =
+            same_term && self.role == RoleName::Leader && now.role == RoleName::Leader;
         assert!(
-            !led_on || now.last >= self.last,
-            "Leader Append-Only: the log ends at {} after {}",
+            !stayed_leader || now.last >= self.last,
+            "Leader Append-Only is broken: the log ends at {} after {}",
             now.last,
             self.last
         );

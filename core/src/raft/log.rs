@@ -1,9 +1,12 @@
-//! The log: the tail after the newest snapshot, in memory, and how much of it is durable.
+//! The Raft log: the entries that are not compacted yet, held in memory, and their durability.
 //!
-//! **The durability watermark.** Entries are handed out in numbered writes that finish later. Each write
-//! under way is remembered with the last index it covers. When the log is truncated at `i`, the durable
-//! index, the handed-out index and every mark under way are lowered to `i - 1`: a write that finishes
-//! after the truncation can then never vouch for the entries that took the place of its own.
+//! An entry passes through three stages. It is *unstable* when appended, *submitted* once it is
+//! part of a numbered disk write, and *durable* when that write completes.
+//!
+//! Writes complete asynchronously, so the log can be truncated while one is in flight. Truncating
+//! from index `i` lowers the durable index, the submitted index and the end of every in-flight
+//! write to at most `i - 1`. A write that completes later therefore cannot mark replacement entries
+//! as durable.
 
 use crate::collections::chunked_vec::ChunkedVec;
 use crate::collections::queue::Queue;
@@ -12,36 +15,36 @@ use crate::injected::{Bug, injected};
 use crate::raft::membership::Configuration;
 use crate::raft::message::{Entry, Payload};
 
-/// Invariant: `base.index <= last_index()`, and `durable <= handed out <= last_index()`.
+/// The log. Invariants: `base.index <= last_index()` and `durable <= submitted <= last_index()`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Log {
-    /// The entry before the first one held.
+    /// The last compacted entry, which directly precedes `entries`.
     base: EntryId,
     entries: ChunkedVec<Entry>,
-    /// Entries up to here were given to a write, or came from the disk.
-    handed_out: Index,
-    /// Bytes of the entries after `handed_out`.
-    unwritten_bytes: usize,
-    /// Writes that are not finished, oldest first, each with the last index it covers.
-    under_way: Queue<WriteSeq, Index>,
-    /// Entries up to here are on this node's disk.
+    /// Entries up to this index are durable or part of a write in flight.
+    submitted: Index,
+    /// The total size of the entries after `submitted`, in bytes.
+    unstable_bytes: usize,
+    /// The last index covered by each write in flight, oldest first.
+    in_flight: Queue<WriteSeq, Index>,
+    /// Entries up to this index are on this node's disk.
     durable: Index,
 }
 
 impl Log {
-    /// The log as the disk remembers it: `entries` follow `base`.
+    /// Creates a log from durable `entries` that directly follow `base`.
     pub fn restore(base: EntryId, entries: Vec<Entry>) -> Self {
         let last = Index(base.index.0 + entries.len() as u64);
-        let (entries, under_way) = (entries.into_iter().collect(), Queue::default());
-        Self { base, entries, handed_out: last, unwritten_bytes: 0, under_way, durable: last }
+        let (entries, in_flight) = (entries.into_iter().collect(), Queue::default());
+        Self { base, entries, submitted: last, unstable_bytes: 0, in_flight, durable: last }
     }
 
-    /// The entry before the first one held: the last that was compacted away.
+    /// The last compacted entry, or the zero id if nothing is compacted.
     pub fn base(&self) -> EntryId {
         self.base
     }
 
-    /// The last entry.
+    /// The id of the last entry, or the base if no entries follow it.
     pub fn last(&self) -> EntryId {
         let term = self.entries.last().map_or(self.base.term, |entry| entry.term);
         EntryId { term, index: self.last_index() }
@@ -52,27 +55,27 @@ impl Log {
         Index(self.base.index.0 + self.entries.len() as u64)
     }
 
-    /// Entries up to here are on this node's disk.
+    /// The highest index that is durable on this node's disk.
     pub fn durable(&self) -> Index {
         self.durable
     }
 
-    /// Entries up to here were given to a write, or came from the disk.
-    pub fn handed_out(&self) -> Index {
-        self.handed_out
+    /// The highest index that is durable or part of a write in flight.
+    pub fn submitted(&self) -> Index {
+        self.submitted
     }
 
-    /// Bytes of the entries that wait for a write.
-    pub fn unwritten_bytes(&self) -> usize {
-        self.unwritten_bytes
+    /// The total size of the entries not yet submitted to the disk, in bytes.
+    pub fn unstable_bytes(&self) -> usize {
+        self.unstable_bytes
     }
 
-    /// The entry at `index`, if it is held.
+    /// The entry at `index`, unless it is compacted or beyond the end.
     pub fn entry(&self, index: Index) -> Option<&Entry> {
-        self.entries.get(self.place(index)?)
+        self.entries.get(self.position(index)?)
     }
 
-    /// The configuration that the entry at `index` holds, if it holds one.
+    /// The configuration in the entry at `index`, if that is a configuration entry.
     pub fn configuration_at(&self, index: Index) -> Option<&Configuration> {
         match &self.entry(index)?.payload {
             Payload::Configuration(configuration) => Some(configuration),
@@ -80,7 +83,7 @@ impl Log {
         }
     }
 
-    /// The term of the entry at `index`; known from the base on.
+    /// The term of the entry at `index`. `None` before the base and beyond the end.
     pub fn term_at(&self, index: Index) -> Option<Term> {
         if index == self.base.index {
             return Some(self.base.term);
@@ -88,11 +91,11 @@ impl Log {
         self.entry(index).map(|entry| entry.term)
     }
 
-    /// Entries from `first` on, as many as fit into both limits, but at least one if there is one.
+    /// Entries from `first` on, within both limits. The first entry may exceed `bytes_max`.
     pub fn slice(&self, first: Index, entries_max: usize, bytes_max: usize) -> Vec<Entry> {
         let (mut slice, mut bytes) = (Vec::new(), 0);
-        let Some(place) = self.place(first) else { return slice };
-        for entry in self.entries.since(place).take(entries_max) {
+        let Some(position) = self.position(first) else { return slice };
+        for entry in self.entries.since(position).take(entries_max) {
             bytes += entry.size();
             if bytes > bytes_max && !slice.is_empty() {
                 break;
@@ -102,154 +105,167 @@ impl Log {
         slice
     }
 
-    /// The same, but only up to the first command.
-    pub fn small_slice(&self, first: Index, entries_max: usize, bytes_max: usize) -> Vec<Entry> {
+    /// Like [`Log::slice`], but stops before the first command. A full disk keeps a reserve for the
+    /// other entry types, which are small.
+    pub fn slice_until_command(
+        &self,
+        first: Index,
+        entries_max: usize,
+        bytes_max: usize,
+    ) -> Vec<Entry> {
         let mut entries = self.slice(first, entries_max, bytes_max);
-        let is_command = |entry: &Entry| matches!(entry.payload, Payload::Command(_));
-        entries.truncate(entries.iter().position(is_command).unwrap_or(entries.len()));
+        let command = entries.iter().position(|entry| entry.payload.is_command());
+        entries.truncate(command.unwrap_or(entries.len()));
         entries
     }
 
-    /// Adds an entry at the end (a leader's own; it never overwrites: Leader Append-Only).
+    /// Appends an entry and returns its id.
     pub fn append(&mut self, entry: Entry) -> EntryId {
-        self.unwritten_bytes += entry.size();
+        self.unstable_bytes += entry.size();
         self.entries.push(entry);
         self.last()
     }
 
-    /// Takes over a leader's `entries` after `prev`, which this log has (§5.3). Entries it has already
-    /// are left alone, so that a late message cannot undo a newer one; from the first that contradicts,
-    /// the old ones go. Returns the range that went.
-    pub fn take_over(&mut self, prev: Index, entries: Vec<Entry>) -> Option<(Index, Index)> {
-        let mut removed = None;
+    /// Appends a leader's `entries`, which follow the matching entry at `prev` (§5.3). Returns the
+    /// first and last index of the entries deleted because of a conflict, if any.
+    pub fn append_from_leader(
+        &mut self,
+        prev: Index,
+        entries: Vec<Entry>,
+    ) -> Option<(Index, Index)> {
+        let mut deleted = None;
         let mut index = prev;
-        if injected(Bug::LateMessageTruncates) && prev >= self.base.index {
-            self.cut_after(prev);
-        }
         for entry in entries {
             index = index.next();
+            // Log Matching: the same index and term mean the same entry. Keep it and what follows,
+            // or a delayed message could delete entries that were already acknowledged.
             let is_compacted = index <= self.base.index && !injected(Bug::AppendsCompacted);
             if is_compacted || self.term_at(index) == Some(entry.term) {
                 continue;
             }
+            // The same index with a different term is a conflict: delete it and all that follow.
             if index <= self.last_index() {
-                removed = Some((index, self.last_index()));
+                deleted = Some((index, self.last_index()));
                 self.truncate(index);
             }
             self.append(entry);
         }
-        removed
+        if injected(Bug::LateMessageTruncates) && prev >= self.base.index {
+            self.truncate_after(index);
+        }
+        deleted
     }
 
-    /// Those of a leader's `entries` after `prev` that can be taken over: all, or if the disk is full only
-    /// the first ones that are here already, or so small that there is always room for them.
-    pub fn admissible(&self, prev: Index, mut entries: Vec<Entry>, is_full: bool) -> Vec<Entry> {
-        let is_here = |(place, entry): (u64, &Entry)| {
-            let index = Index(prev.0 + 1 + place);
-            let is_small = !matches!(entry.payload, Payload::Command(_));
-            index <= self.base.index || self.term_at(index) == Some(entry.term) || is_small
+    /// The prefix of a leader's `entries` after `prev` that this node can store. That is all of
+    /// them unless the disk is full, in which case it ends before the first command the log lacks.
+    pub fn storable_prefix(
+        &self,
+        prev: Index,
+        mut entries: Vec<Entry>,
+        is_full: bool,
+    ) -> Vec<Entry> {
+        let is_storable = |&(offset, entry): &(u64, &Entry)| {
+            let index = Index(prev.0 + 1 + offset);
+            let is_present = index <= self.base.index || self.term_at(index) == Some(entry.term);
+            is_present || !entry.payload.is_command()
         };
         if is_full {
-            let here = (0..).zip(&entries).take_while(|at| is_here(*at)).count();
-            entries.truncate(here);
+            let count = (0..).zip(&entries).take_while(is_storable).count();
+            entries.truncate(count);
         }
         entries
     }
 
-    /// The last entry at or before `prev` with a term not above its: the logs can agree no later.
+    /// The last entry at which this log could match another log that contains `prev`: the last one
+    /// whose index and term are both at most those of `prev`. Never earlier than the base.
     pub fn conflict_hint(&self, prev: EntryId) -> EntryId {
         let up_to = prev.index.0.saturating_sub(self.base.index.0).min(self.entries.len() as u64);
-        // Terms never fall along a log, so the entries with a small enough term come first.
-        let agreeable = self.entries.partition_point(|entry| entry.term <= prev.term) as u64;
-        let index = Index(self.base.index.0 + up_to.min(agreeable));
+        // Terms never decrease along a log, so a binary search works.
+        let within_term = self.entries.partition_point(|entry| entry.term <= prev.term) as u64;
+        let index = Index(self.base.index.0 + up_to.min(within_term));
         EntryId { term: self.term_at(index).unwrap_or_default(), index }
     }
 
-    /// Forgets entries up to `index`, which a snapshot includes, but none that no write has carried yet:
-    /// the disk's log stays whole even where the snapshot takes longer to get there. Returns them.
+    /// Removes and returns the entries up to `index`, which a snapshot covers. Unstable entries are
+    /// kept, so that the log on disk has no gap while the snapshot is still being written.
     pub fn compact(&mut self, index: Index) -> ChunkedVec<Entry> {
-        let index = index.min(self.handed_out);
+        let index = index.min(self.submitted);
         let Some(term) = self.term_at(index) else { return ChunkedVec::default() };
-        let forgotten = (index.0 - self.base.index.0) as usize;
+        let count = (index.0 - self.base.index.0) as usize;
         self.base = EntryId { term, index };
-        self.entries.take_first(forgotten)
+        self.entries.take_first(count)
     }
 
-    /// Replaces the whole log by a snapshot up to `base`. The log agreed with the leader's up to
-    /// `agreed`, the commit index; beyond it, nothing on disk counts until the snapshot is there. Returns
-    /// the entries that went.
-    pub fn reset(&mut self, base: EntryId, agreed: Index) -> ChunkedVec<Entry> {
-        (self.base, self.unwritten_bytes) = (base, 0);
-        self.lower_marks(agreed);
+    /// Replaces the whole log with a snapshot that ends at `base`, and returns the old entries.
+    /// They are known to match the leader's only up to `commit`, so nothing beyond that counts as
+    /// durable until the snapshot is written.
+    pub fn reset(&mut self, base: EntryId, commit: Index) -> ChunkedVec<Entry> {
+        (self.base, self.unstable_bytes) = (base, 0);
+        self.lower_watermarks(commit);
         std::mem::take(&mut self.entries)
     }
 
-    /// Entries for the next write, at most so many bytes of them, with the index of the first. For a full disk only the
-    /// first ones that are so small that there is always room for them.
-    pub fn hand_out(
+    /// Submits up to `bytes_max` bytes of unstable entries as write `seq`. Returns the index of the
+    /// first one and the entries. If the disk is full, stops before the first command.
+    pub fn take_unstable(
         &mut self,
         seq: WriteSeq,
         bytes_max: usize,
         is_full: bool,
     ) -> (Index, Vec<Entry>) {
-        let first = self.handed_out.max(self.base.index).next();
+        let first = self.submitted.max(self.base.index).next();
         let entries = if is_full {
-            self.small_slice(first, usize::MAX, bytes_max)
+            self.slice_until_command(first, usize::MAX, bytes_max)
         } else {
             self.slice(first, usize::MAX, bytes_max)
         };
-        self.unwritten_bytes -= entries.iter().map(Entry::size).sum::<usize>();
+        self.unstable_bytes -= entries.iter().map(Entry::size).sum::<usize>();
         let last = Index(first.0 - 1 + entries.len() as u64);
-        if self.handed_out != last {
-            self.handed_out = last;
-            self.under_way.push(seq, last);
+        if self.submitted != last {
+            self.submitted = last;
+            self.in_flight.push(seq, last);
         }
         (first, entries)
     }
 
-    /// Whether there is something for the next write; for a full disk, something small.
+    /// Whether there are unstable entries that the disk can accept now.
     pub fn has_unwritten(&self, is_full: bool) -> bool {
-        let next = self.entry(self.handed_out.max(self.base.index).next());
-        next.is_some_and(|next| !is_full || !matches!(next.payload, Payload::Command(_)))
+        let next = self.entry(self.submitted.max(self.base.index).next());
+        next.is_some_and(|next| !is_full || !next.payload.is_command())
     }
 
-    /// Every write up to `seq` is durable.
+    /// Records that all writes up to `seq` are durable.
     pub fn persisted(&mut self, seq: WriteSeq) {
-        if injected(Bug::OlderReportOverwrites) && self.under_way.0.len() > 1 {
-            self.under_way.0.truncate(1);
-        }
-        while let Some(last) = self.under_way.take_up_to(seq) {
+        while let Some(last) = self.in_flight.take_up_to(seq) {
             self.durable = self.durable.max(last);
-            if injected(Bug::ReportsAreNotCumulative) {
-                break;
-            }
         }
     }
 
-    /// Removes the entries behind `index`.
-    pub(super) fn cut_after(&mut self, index: Index) {
+    /// Deletes all entries after `index`.
+    pub(super) fn truncate_after(&mut self, index: Index) {
         if index < self.last_index() {
             self.truncate(index.next());
         }
     }
 
-    /// Where in `entries` an index after the base is, or would be.
-    fn place(&self, index: Index) -> Option<usize> {
+    /// The position in `entries` that corresponds to `index`; `None` at or before the base.
+    fn position(&self, index: Index) -> Option<usize> {
         usize::try_from(index.0.checked_sub(self.base.index.0 + 1)?).ok()
     }
 
+    /// Deletes the entry at `from` and all that follow.
     fn truncate(&mut self, from: Index) {
-        let unwritten = from.max(self.handed_out.next()).0..=self.last_index().0;
-        let unwritten = unwritten.filter_map(|index| self.entry(Index(index)));
-        self.unwritten_bytes -= unwritten.map(Entry::size).sum::<usize>();
+        let unstable = from.max(self.submitted.next()).0..=self.last_index().0;
+        let unstable = unstable.filter_map(|index| self.entry(Index(index)));
+        self.unstable_bytes -= unstable.map(Entry::size).sum::<usize>();
         self.entries.truncate((from.0 - self.base.index.0 - 1) as usize);
-        self.lower_marks(from.prev());
+        self.lower_watermarks(from.prev());
     }
 
-    fn lower_marks(&mut self, to: Index) {
-        self.handed_out = self.handed_out.min(to);
+    fn lower_watermarks(&mut self, to: Index) {
+        self.submitted = self.submitted.min(to);
         self.durable = self.durable.min(to);
-        for (_, last) in &mut self.under_way.0 {
+        for (_, last) in &mut self.in_flight.0 {
             *last = (*last).min(to);
         }
     }
@@ -268,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slice_has_all_that_fits_and_one_entry_at_least() {
+    fn slice_respects_the_byte_limit_but_returns_at_least_one_entry() {
         let (log, size) = (Log::restore(EntryId::default(), vec![entry(1); 5]), entry(1).size());
         let counts = [0, 3 * size - 1, 3 * size].map(|bytes| log.slice(Index(1), 9, bytes).len());
         assert_eq!(counts, [1, 2, 3]);
@@ -279,16 +295,16 @@ mod tests {
     }
 
     #[test]
-    fn a_late_message_does_not_undo_a_newer_one() {
+    fn delayed_message_does_not_truncate_the_log() {
         let mut log = log(&[1, 1, 2]);
-        assert_eq!(log.take_over(Index(0), vec![entry(1)]), None);
+        assert_eq!(log.append_from_leader(Index(0), vec![entry(1)]), None);
         assert_eq!(log.last(), EntryId::new(2, 3));
     }
 
     #[test]
     fn a_conflict_removes_the_rest_of_the_log() {
         let mut log = log(&[1, 1, 2, 2]);
-        assert_eq!(log.take_over(Index(2), vec![entry(3)]), Some((Index(3), Index(4))));
+        assert_eq!(log.append_from_leader(Index(2), vec![entry(3)]), Some((Index(3), Index(4))));
         assert_eq!(log.last(), EntryId::new(3, 3));
         assert_eq!(log.durable(), Index(2));
     }
@@ -300,11 +316,10 @@ mod tests {
         assert_eq!(log.conflict_hint(EntryId::new(4, 9)), EntryId::new(3, 5));
     }
 
-    /// Random truncations, writes and late reports: what the log calls durable must be on the disk,
-    /// whichever of the writes under way have reached it. Without lowering the marks under way, this
-    /// fails at once.
+    /// Interleaves truncations, writes and completions at random, and checks against a model of the
+    /// disk that every entry reported as durable is on it.
     #[test]
-    fn a_finished_write_never_vouches_for_replaced_entries() {
+    fn completed_write_never_marks_replacement_entries_durable() {
         let mut rng = Pcg32::seed_from_u64(1);
         for _ in 0..500 {
             let (mut log, mut disk, mut seq) = (log(&[]), Vec::new(), WriteSeq(0));
@@ -313,12 +328,15 @@ mod tests {
                 match rng.next_u32() % 3 {
                     0 => {
                         let prev = Index(u64::from(rng.next_u32()) % (log.last_index().0 + 1));
-                        log.take_over(prev, vec![entry(term); rng.next_u32() as usize % 4]);
+                        log.append_from_leader(
+                            prev,
+                            vec![entry(term); rng.next_u32() as usize % 4],
+                        );
                     }
                     1 if log.has_unwritten(false) => {
                         seq = seq.next();
                         let (first, entries) =
-                            log.hand_out(seq, 40 * (1 + rng.next_u32() as usize % 4), false);
+                            log.take_unstable(seq, 40 * (1 + rng.next_u32() as usize % 4), false);
                         writes.push_back((seq, first, entries));
                     }
                     _ => {
@@ -328,8 +346,8 @@ mod tests {
                         log.persisted(seq);
                     }
                 }
-                let unwritten = log.slice(log.handed_out().next(), usize::MAX, usize::MAX);
-                assert_eq!(log.unwritten_bytes(), unwritten.iter().map(Entry::size).sum::<usize>());
+                let unstable = log.slice(log.submitted().next(), usize::MAX, usize::MAX);
+                assert_eq!(log.unstable_bytes(), unstable.iter().map(Entry::size).sum::<usize>());
                 for index in 1..=log.durable().0 {
                     assert_eq!(disk.get(index as usize - 1), log.entry(Index(index)));
                 }

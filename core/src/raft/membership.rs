@@ -1,10 +1,12 @@
-//! Who belongs to the cluster (§6, thesis chapter 4): configurations, and how one follows from another.
+//! Cluster configurations and the transitions between them (§6, thesis chapter 4). This module is
+//! pure data; [`change`](super::change) decides when a leader may make a transition.
 //!
-//! A change that adds or removes one voter is one entry, since any majority before it overlaps any
-//! majority after it (thesis §4.1). A change of more goes through a joint configuration, in which every
-//! decision needs a majority of both sets (§6). A member is a server *and* the life of its data directory:
-//! a life that was not admitted is a stranger under a known name, whose votes and acknowledgements count
-//! for nothing (see [`incarnation`](super::lives)).
+//! Adding or removing one voter takes a single entry, because any majority of the old voters
+//! overlaps any majority of the new ones (thesis §4.1). Replacing a voter uses joint consensus, in
+//! which every decision needs a majority of both sets (§6).
+//!
+//! A member is identified by its node id *and* the [`incarnation`](super::incarnation) of its data
+//! directory.
 
 use crate::id::{Incarnation, Index, NodeId};
 use crate::injected::{Bug, injected};
@@ -13,144 +15,144 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// One server and how to reach it.
+/// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Member {
-    /// The server.
+    /// The node's id.
     pub id: NodeId,
-    /// `host:port`.
+    /// The node's address, as `host:port`.
     pub address: String,
-    /// The life of its data directory that was admitted; [`Incarnation::UNKNOWN`] for a founding member
-    /// of which no leader has heard yet.
+    /// The admitted incarnation of its data directory. [`Incarnation::UNKNOWN`] for an initial
+    /// member until a leader has recorded it.
     pub incarnation: Incarnation,
 }
 
-/// The configurations in a server's log, oldest first, each with the index of its entry. The newest is in force, committed
-/// or not (§6).
+/// The configurations known to a node, oldest first, each with its log index. The first comes from
+/// a snapshot, a compacted entry or the initial members. Never empty.
 #[derive(Clone, Debug)]
 pub(super) struct Configurations(pub(super) Vec<(Index, Configuration)>);
 
 impl Configurations {
-    /// The one in force.
-    pub(super) fn newest(&self) -> &(Index, Configuration) {
-        self.0.last().expect("the founding one stays until another is committed")
+    /// The active configuration: the latest one, committed or not (§6).
+    pub(super) fn latest(&self) -> &(Index, Configuration) {
+        self.0.last().expect("there is always a configuration")
     }
 
-    /// Those from the one on that was in force at `index`.
+    /// The configuration that was active at `index`, and all later ones.
     pub(super) fn since(&self, index: Index) -> &[(Index, Configuration)] {
-        let known_then = self.0.partition_point(|(known, _)| *known <= index);
-        &self.0[known_then.saturating_sub(1)..]
+        let count = self.0.partition_point(|(at, _)| *at <= index);
+        &self.0[count.saturating_sub(1)..]
     }
 }
 
-/// What a learner is to become when it has caught up.
+/// What happens to a learner once it has caught up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Goal {
-    /// A learner still.
+    /// It remains a learner.
     Stay,
-    /// A voter.
+    /// It is promoted to voter.
     #[default]
     Vote,
-    /// The voter that takes the place of this one.
+    /// It is promoted to voter and replaces the given voter.
     Replace(NodeId),
 }
 
-/// A configuration of the cluster. In force as soon as it is in the log (§6).
+/// A cluster configuration. It takes effect as soon as it is appended to the log (§6).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Configuration {
-    /// The voters; of a joint configuration, the voters to come.
+    /// The voters. In a joint configuration, the new set (C_new).
     pub voters: BTreeSet<NodeId>,
-    /// The voters of before, while a joint configuration is in force; else empty.
+    /// The old set of voters (C_old) in a joint configuration; otherwise empty.
     pub outgoing: BTreeSet<NodeId>,
-    /// Servers that receive the log and have no vote.
+    /// The non-voting members, which only receive the log.
     pub learners: BTreeMap<NodeId, Goal>,
-    /// How to reach each of them.
+    /// The address and incarnation of every voter and learner.
     pub members: BTreeMap<NodeId, Member>,
-    /// The life that led when the lives of the founding members were written down, and for ever after;
-    /// [`Incarnation::UNKNOWN`] until then. Two clusters that were founded under one name differ in it.
+    /// The incarnation of the leader that bootstrapped the cluster by first recording its members'
+    /// incarnations; [`Incarnation::UNKNOWN`] until then. It never changes afterwards, and
+    /// distinguishes clusters that were bootstrapped with the same addresses.
     pub founder: Incarnation,
 }
 
-/// A change of the members, as it is asked for.
+/// A requested membership change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
-    /// A new server becomes a learner.
+    /// Adds a node as a learner.
     Add {
-        /// The server, and the life of its data directory.
+        /// The new node.
         member: Member,
-        /// What becomes of it when it has caught up.
+        /// What happens once it has caught up.
         #[serde(default)]
         goal: Goal,
     },
-    /// A learner that has caught up becomes a voter, whatever its goal was.
+    /// Promotes a learner that has caught up, even if its goal is [`Goal::Stay`].
     Promote(NodeId),
-    /// A server goes: a voter or a learner, and be it the leader.
+    /// Removes a voter or learner. The leader may remove itself.
     Remove(NodeId),
-    /// A new server becomes a learner, and takes a voter's place when it has caught up.
+    /// Adds a node as a learner that replaces a voter once it has caught up.
     Replace {
-        /// The voter.
+        /// The voter to replace.
         node: NodeId,
-        /// The new server.
+        /// The new node.
         by: Member,
     },
 }
 
-/// Why the members cannot be changed so, or leadership not be handed over, now. `Display` says what is to
-/// be done.
+/// Why a membership change or leadership transfer failed. The `Display` text suggests a remedy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Refusal {
-    /// One change at a time (§6).
+    /// Another change is in progress; only one is allowed at a time (§6).
     InProgress,
     /// The leader has not committed an entry of its own term yet (Ongaro's erratum to thesis §4.1).
     TermNotCommitted,
-    /// The server belongs to the cluster already.
+    /// The node is already a member.
     AlreadyAMember(NodeId),
-    /// Another server has that address.
+    /// Another member has the same address.
     AddressTaken {
-        /// The other.
+        /// That member.
         by: NodeId,
     },
-    /// No such server in the cluster.
+    /// The node is not a member.
     NotAMember(NodeId),
-    /// It has a vote already.
+    /// The node is already a voter.
     AlreadyAVoter(NodeId),
-    /// It has no vote.
+    /// The node is not a voter.
     NotAVoter(NodeId),
-    /// The server is not heard from.
+    /// The node has not responded recently.
     Silent(NodeId),
     /// The learner has not caught up (thesis §4.2.1).
     Lagging {
         /// The learner.
         node: NodeId,
-        /// By so many entries.
+        /// The number of entries it lacks.
         entries: u64,
     },
-    /// Too few of the voters that would be left are up and have what the others have.
+    /// Too few of the resulting voters are up and caught up to form a quorum.
     LosesQuorum {
-        /// Voters that would be left.
+        /// The number of voters after the change.
         voters: u32,
-        /// Those of them that are heard from and not behind.
+        /// How many of them are up and caught up.
         up: u32,
     },
-    /// The last voter stays.
+    /// The last voter cannot be removed.
     LastVoter,
-    /// There are as many members as there can be.
+    /// The cluster has the maximum number of members.
     Full,
-    /// No other voter is heard from.
+    /// No other voter is up to take over leadership.
     NobodyElse,
-    /// It leads already.
+    /// The transferee is already the leader.
     AlreadyLeads(NodeId),
-    /// Leadership is being handed over.
+    /// A leadership transfer is in progress.
     TransferInProgress,
-    /// The target did not take over within an election timeout; the leader leads on.
+    /// The transferee was not elected within an election timeout, so the transfer was aborted.
     TransferTimedOut(NodeId),
 }
 
 impl Configuration {
-    /// The configuration a cluster is founded with: every member votes.
+    /// The configuration that a cluster bootstraps with: all `members` are voters.
     pub fn founding(members: &[Member]) -> Self {
         Self {
             voters: members.iter().map(|member| member.id).collect(),
@@ -159,48 +161,36 @@ impl Configuration {
         }
     }
 
-    /// Whether `node` has a vote.
+    /// Whether `node` is a voter, in either set of a joint configuration.
     pub fn is_voter(&self, node: NodeId) -> bool {
         self.voters.contains(&node) || self.outgoing.contains(&node)
     }
 
-    /// Whether two sets of voters decide together.
+    /// Whether this is a joint configuration (C_old,new).
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
 
-    /// Whether `life` is another life of the member `node` than the one that was admitted.
-    pub fn is_stranger(&self, node: NodeId, life: Incarnation) -> bool {
+    /// Whether `node` is a member whose admitted incarnation is known and is not `incarnation`.
+    pub fn is_stranger(&self, node: NodeId, incarnation: Incarnation) -> bool {
         let admitted = self.members.get(&node).map(|member| member.incarnation);
-        admitted.is_some_and(|admitted| admitted != Incarnation::UNKNOWN && admitted != life)
+        admitted.is_some_and(|admitted| admitted != Incarnation::UNKNOWN && admitted != incarnation)
     }
 
-    /// Every voter, of both sets if the configuration is joint, once and in order.
+    /// The voters of both sets, without duplicates, in ascending order.
     pub fn all_voters(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.voters.union(&self.outgoing).copied()
     }
 
-    /// Whether those for which `yes` holds decide: a majority of the voters and, if the configuration
-    /// is joint, also of the outgoing ones.
-    pub fn has_quorum(&self, yes: impl Fn(NodeId) -> bool) -> bool {
-        if injected(Bug::LearnersCount) {
-            return quorum::has_majority(&self.members.keys().copied().collect(), &yes);
-        }
-        if injected(Bug::JointLooksAtOneHalf) && self.voters.len() == 1 {
-            return quorum::has_majority(&self.voters, &yes);
-        }
-        quorum::has_majority(&self.voters, &yes) && quorum::has_majority(&self.outgoing, &yes)
+    /// Whether `agrees` holds for a quorum: a majority of the voters and, in a joint configuration,
+    /// also a majority of the outgoing voters (§6).
+    pub fn has_quorum(&self, agrees: impl Fn(NodeId) -> bool) -> bool {
+        quorum::has_majority(&self.voters, &agrees) && quorum::has_majority(&self.outgoing, &agrees)
     }
 
     /// The largest value that a quorum has reached, when each voter has reached `value(voter)`.
     pub fn quorum_value<T: Ord + Copy>(&self, value: impl Fn(NodeId) -> T) -> Option<T> {
-        if injected(Bug::LearnersCount) {
-            return quorum::majority_value(&self.members.keys().copied().collect(), &value);
-        }
         let incoming = quorum::majority_value(&self.voters, &value);
-        if injected(Bug::JointLooksAtOneHalf) && self.voters.len() == 1 {
-            return incoming;
-        }
         let outgoing = quorum::majority_value(&self.outgoing, &value);
         match (incoming, outgoing) {
             (Some(a), Some(b)) => Some(a.min(b)),
@@ -209,9 +199,14 @@ impl Configuration {
     }
 }
 
-/// How one configuration follows from another. Pure: whether it may, now, is the leader's to say.
+/// Transitions. Each function returns a new configuration and leaves `self` unchanged.
 impl Configuration {
-    /// The configuration after `change`; joint, if more than one voter comes or goes.
+    /// The configuration that results from `change`. It is joint if a voter is being replaced.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the change does not fit the current members, would remove the last voter, or would
+    /// exceed `members_max`.
     pub fn after(&self, change: &Change, members_max: usize) -> Result<Self, Refusal> {
         let mut next = self.clone();
         match change {
@@ -229,14 +224,14 @@ impl Configuration {
                 };
                 next.voters.insert(*node);
                 if let Goal::Replace(old) = goal {
-                    match next.voters.remove(&old) {
-                        true if injected(Bug::OneStepExchange) => {}
-                        true => next.outgoing.clone_from(&self.voters),
-                        // It lost its vote meanwhile, and needs none any more.
-                        false if next.learners.remove(&old).is_some() => {
-                            next.members.remove(&old);
+                    if next.voters.remove(&old) {
+                        // Two voters change at once, which requires joint consensus (§6).
+                        if !injected(Bug::OneStepExchange) {
+                            next.outgoing.clone_from(&self.voters);
                         }
-                        false => {}
+                    } else if next.learners.remove(&old).is_some() {
+                        // The old voter was demoted in the meantime, so it can simply be removed.
+                        next.members.remove(&old);
                     }
                 }
             }
@@ -246,8 +241,9 @@ impl Configuration {
                 }
                 next.learners.remove(node);
                 next.voters.remove(node);
-                // Who was to replace it does, and nobody who comes back under that number later.
-                next.settle(*node, Goal::Vote);
+                // Its replacement becomes an ordinary voter, and must not displace a node that is
+                // later added with the same id.
+                next.cancel_replacement(*node, Goal::Vote);
                 if next.voters.is_empty() {
                     return Err(Refusal::LastVoter);
                 }
@@ -256,50 +252,61 @@ impl Configuration {
         Ok(next)
     }
 
-    /// The configuration after a joint one: the outgoing voters are gone.
+    /// The configuration that follows a joint one (C_new), without the departing voters.
     pub fn after_joint(&self) -> Self {
         let mut next = self.clone();
-        let gone = std::mem::take(&mut next.outgoing);
-        next.members.retain(|node, _| !gone.contains(node) || next.voters.contains(node));
+        let outgoing = std::mem::take(&mut next.outgoing);
+        next.members.retain(|node, _| !outgoing.contains(node) || next.voters.contains(node));
         next
     }
 
-    /// Gives another goal to the learner that was to replace a voter, if there is one.
-    fn settle(&mut self, voter: NodeId, goal: Goal) {
-        for known in self.learners.values_mut().filter(|known| **known == Goal::Replace(voter)) {
-            *known = goal;
+    /// Sets the goal of the learner that was going to replace `voter`, if there is one.
+    fn cancel_replacement(&mut self, voter: NodeId, new_goal: Goal) {
+        for goal in self.learners.values_mut().filter(|goal| **goal == Goal::Replace(voter)) {
+            *goal = new_goal;
         }
     }
 
-    /// The configuration in which the lives of founding members are known, as `leader` knows them.
-    pub fn with_lives(&self, lives: &BTreeMap<NodeId, Incarnation>, leader: Incarnation) -> Self {
+    /// Fills in unknown member incarnations from `incarnations`. If the cluster incarnation is
+    /// still unknown, sets it to `leader`.
+    pub fn with_incarnations(
+        &self,
+        incarnations: &BTreeMap<NodeId, Incarnation>,
+        leader: Incarnation,
+    ) -> Self {
         let mut next = self.clone();
         if next.founder == Incarnation::UNKNOWN {
             next.founder = leader;
         }
         for member in next.members.values_mut() {
-            if let (Incarnation::UNKNOWN, Some(life)) = (member.incarnation, lives.get(&member.id))
+            if member.incarnation == Incarnation::UNKNOWN
+                && let Some(incarnation) = incarnations.get(&member.id)
             {
-                member.incarnation = *life;
+                member.incarnation = *incarnation;
             }
         }
         next
     }
 
-    /// The configuration in which a member has lost what it knew: `life` is what it is now, a learner
-    /// that is to vote again, or to be what it was to be.
-    pub fn with_lost(&self, node: NodeId, life: Incarnation) -> Self {
+    /// Admits `incarnation` for a member that lost its data. A voter is demoted to a learner until
+    /// it has caught up; a learner keeps its goal.
+    pub fn with_readmitted(&self, node: NodeId, incarnation: Incarnation) -> Self {
         let mut next = self.clone();
         if next.voters.remove(&node) {
             next.learners.insert(node, Goal::Vote);
         }
         if let Some(member) = next.members.get_mut(&node) {
-            member.incarnation = life;
+            member.incarnation = incarnation;
         }
         next
     }
 
-    fn add_learner(&mut self, member: &Member, goal: Goal, most: usize) -> Result<(), Refusal> {
+    fn add_learner(
+        &mut self,
+        member: &Member,
+        goal: Goal,
+        members_max: usize,
+    ) -> Result<(), Refusal> {
         if let Goal::Replace(old) = goal
             && !self.voters.contains(&old)
         {
@@ -315,12 +322,12 @@ impl Configuration {
         if let Some(other) = self.members.values().find(|other| other.address == member.address) {
             return Err(Refusal::AddressTaken { by: other.id });
         }
-        if self.members.len() >= most {
+        if self.members.len() >= members_max {
             return Err(Refusal::Full);
         }
         if let Goal::Replace(old) = goal {
-            // Whoever is asked for last takes the place.
-            self.settle(old, Goal::Stay);
+            // The latest replacement request wins.
+            self.cancel_replacement(old, Goal::Stay);
         }
         self.learners.insert(member.id, goal);
         self.members.insert(member.id, member.clone());
@@ -329,7 +336,7 @@ impl Configuration {
 }
 
 impl fmt::Display for Configuration {
-    /// Voters, then learners, as in `voters 1 2 3, learners 4`; a joint configuration as `1 2 3 -> 1 2 4`.
+    /// Formats as `voters 1 2 3, learners 4`, or as `voters 1 2 3 -> 1 2 4` if joint.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let list = |nodes: &mut dyn Iterator<Item = &NodeId>| {
             nodes.map(ToString::to_string).collect::<Vec<_>>().join(" ")
@@ -351,48 +358,52 @@ impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::InProgress => {
-                write!(f, "another change of the members is in progress; try again when it is done")
+                write!(f, "another membership change is in progress; retry when it has finished")
             }
             Self::TermNotCommitted => {
-                write!(f, "the leader is new and has committed nothing yet; try again in a moment")
+                write!(f, "the new leader has not committed an entry yet; retry in a moment")
             }
             Self::AlreadyAMember(node) => {
-                write!(f, "node {node} is a member already; see `member list`")
+                write!(f, "node {node} is already a member; see `member list`")
             }
             Self::AddressTaken { by } => {
-                write!(f, "node {by} has that address; give the new node another")
+                write!(f, "node {by} already has that address; choose a different one")
             }
-            Self::NotAMember(node) => write!(f, "node {node} is no member; see `member list`"),
+            Self::NotAMember(node) => write!(f, "node {node} is not a member; see `member list`"),
             Self::AlreadyAVoter(node) => {
-                write!(f, "node {node} is a voter already; nothing is to be done")
+                write!(f, "node {node} is already a voter; no action is needed")
             }
             Self::NotAVoter(node) => {
-                write!(f, "node {node} is no voter; name one, or promote it first")
+                write!(f, "node {node} is not a voter; choose a voter, or promote it first")
             }
             Self::Silent(node) => {
-                write!(f, "node {node} is not heard from; start it, and see that it can be reached")
+                write!(f, "node {node} is not responding; check that it is running and reachable")
             }
             Self::Lagging { node, entries } => {
                 let entries = if *entries == 1 { "1 entry" } else { &format!("{entries} entries") };
-                write!(f, "node {node} is lagging by {entries}; try again when it has caught up")
+                write!(f, "node {node} is lagging by {entries}; retry when it has caught up")
             }
             Self::LosesQuorum { voters, up } => write!(
                 f,
-                "it would lose the quorum, of {voters} voters left only {up} would be up and not behind; \
-                 start or wait for the others first"
+                "the cluster would lose its quorum, since of {voters} remaining voters only {up} \
+                 would be up and caught up; start the others or wait for them first"
             ),
-            Self::LastVoter => write!(f, "the last voter cannot go; add another first"),
-            Self::Full => write!(f, "there are as many members as there can be; remove one first"),
+            Self::LastVoter => {
+                write!(f, "the last voter cannot be removed; add another voter first")
+            }
+            Self::Full => {
+                write!(f, "the cluster has the maximum number of members; remove one first")
+            }
             Self::NobodyElse => write!(f, "no other voter is up; start one first"),
             Self::AlreadyLeads(node) => {
-                write!(f, "node {node} leads already; nothing is to be done")
+                write!(f, "node {node} is already the leader; no action is needed")
             }
             Self::TransferInProgress => {
-                write!(f, "leadership is being handed over; try again in a moment")
+                write!(f, "a leadership transfer is in progress; retry in a moment")
             }
             Self::TransferTimedOut(node) => write!(
                 f,
-                "node {node} did not take over in time, the leader leads on; see that it is up and try again"
+                "the leadership transfer to node {node} timed out; check that it is up and retry"
             ),
         }
     }

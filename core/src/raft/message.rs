@@ -1,4 +1,4 @@
-//! What servers say to each other, in the paper's words (§5, §7, Figures 2 and 13).
+//! Log entries and the messages that nodes exchange (§5, §7, Figures 2 and 13).
 
 use crate::bytes::Bytes;
 use crate::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
@@ -7,21 +7,21 @@ use crate::time::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// One entry of the log. Its index is its place: the log and every message hold entries in a row.
+/// A log entry. Its index is implied by its position in the log or in a message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Entry {
     /// The term of the leader that created it.
     pub term: Term,
-    /// The cluster's clock when it was created.
+    /// The cluster clock when the entry was created.
     pub time: ClusterTime,
-    /// What it says.
+    /// The entry's content.
     pub payload: Payload,
 }
 
-/// What an entry says.
+/// The content of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Payload {
-    /// Nothing. A new leader commits one to learn what is committed (§8).
+    /// A no-op. A new leader commits one to learn the commit index (§8).
     Noop,
     /// A command for the state machine, opaque to consensus.
     Command(Bytes),
@@ -29,15 +29,23 @@ pub enum Payload {
     Configuration(Box<Configuration>),
 }
 
+impl Payload {
+    /// Whether this is a client command, as opposed to an entry that Raft itself creates.
+    pub(super) fn is_command(&self) -> bool {
+        matches!(self, Self::Command(_))
+    }
+}
+
 impl Entry {
-    /// Looks at both ends of a command, so that they are at hand when it is read: between them lies its value.
+    /// Prefetches both ends of a command into the CPU cache. Its value lies between them and is not
+    /// needed for decoding.
     pub(crate) fn touch(&self) {
         if let Payload::Command(bytes) = &self.payload {
             std::hint::black_box((bytes.first().copied(), bytes.last().copied()));
         }
     }
 
-    /// What the entry counts for in windows and limits, in bytes: its payload and a little for itself.
+    /// The entry's approximate size in bytes, for flow control and limits.
     pub fn size(&self) -> usize {
         32 + match &self.payload {
             Payload::Noop => 0,
@@ -47,120 +55,121 @@ impl Entry {
     }
 }
 
-/// What a snapshot stands for; the state itself travels beside it.
+/// A snapshot's metadata. The state machine's data is stored and sent separately.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotMeta {
     /// The last entry the snapshot includes.
     pub last: EntryId,
-    /// The cluster's clock at that entry.
+    /// The cluster clock at that entry.
     pub time: ClusterTime,
-    /// The configuration in force at that entry.
+    /// The configuration as of that entry.
     pub configuration: Configuration,
 }
 
-/// A message, the term its sender is in (§5.1), and the cluster.
+/// A message between nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message {
-    /// The sender's term.
+    /// The sender's current term (§5.1).
     pub term: Term,
-    /// The [founder](Configuration::founder) of the sender's cluster, as its log knows it.
+    /// The [`Configuration::cluster_incarnation`] in the sender's latest configuration.
     pub founder: Incarnation,
-    /// What it says.
+    /// The request or reply.
     pub body: Body,
 }
 
-/// The remote procedure calls of the paper, each way. New variants go to the end: formats are frozen.
+/// The Raft RPCs and their replies. Add variants at the end: their order is the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Body {
-    /// A candidate asks for a vote (§5.2), or whether it would get one (thesis §9.6).
+    /// A candidate requests a vote (§5.2) or a pre-vote (thesis §9.6).
     RequestVote {
-        /// The term the candidate stands for: the sender's own, or for a pre-vote the next.
+        /// The term being campaigned for: the sender's term, or the next one in a pre-vote.
         campaign: Term,
-        /// Only a question: no vote is cast and no term changes.
+        /// Whether this is a pre-vote, which changes neither the voter's term nor its vote.
         pre_vote: bool,
-        /// The leader has told the candidate to stand, and so gives itself up (thesis §3.10).
+        /// Whether the leader requested this election, which overrides leader stickiness (thesis
+        /// §3.10).
         transfer: bool,
-        /// The candidate's last entry, for §5.4.1.
+        /// The candidate's last log entry, for the election restriction (§5.4.1).
         last: EntryId,
     },
-    /// The answer.
+    /// The reply to RequestVote.
     RequestVoteReply {
-        /// The campaign that is answered.
+        /// Copied from the request.
         campaign: Term,
-        /// As in the question.
+        /// Copied from the request.
         pre_vote: bool,
-        /// The life that asked: a later one must not count a vote that was not given to it.
+        /// The candidate's incarnation, so that a later one does not count this vote.
         life: Incarnation,
-        /// `None` is a vote; anything else says why not.
+        /// Why the vote was rejected, or `None` if it was granted.
         refused: Option<VoteRefusal>,
     },
-    /// The leader's entries, or none as a heartbeat (§5.3).
+    /// The leader replicates entries. Without entries, this is a heartbeat or a probe (§5.3).
     AppendEntries {
-        /// The stream this belongs to.
+        /// The replication stream to this follower.
         stream: StreamId,
-        /// The leader's newest round.
+        /// The leader's current round (see [`reads`](super::reads)).
         round: Round,
-        /// The entry before the first of `entries`.
+        /// The entry that precedes `entries` (`prevLogIndex` and `prevLogTerm`).
         prev: EntryId,
         /// The leader's commit index.
         commit: Index,
         /// The entries after `prev`.
         entries: Vec<Entry>,
     },
-    /// The answer.
+    /// The reply to one or more AppendEntries.
     AppendEntriesReply {
-        /// The stream that is answered.
+        /// The stream of the requests.
         stream: StreamId,
-        /// The round that is answered.
+        /// The round being echoed.
         round: Round,
-        /// How it went.
+        /// The outcome.
         result: AppendResult,
     },
-    /// A piece of the leader's snapshot, for a follower that needs entries the log no longer has (§7).
+    /// A chunk of the leader's snapshot, for a follower that needs compacted entries (§7).
     InstallSnapshot {
-        /// The stream this belongs to.
+        /// The replication stream to this follower.
         stream: StreamId,
-        /// The leader's newest round.
+        /// The leader's current round.
         round: Round,
-        /// Which snapshot. Boxed, since every message takes the room of the largest.
+        /// The snapshot's metadata. Boxed to keep this enum small.
         meta: Box<SnapshotMeta>,
-        /// Where `data` starts in it, in bytes.
+        /// The byte offset of `data` in the snapshot.
         offset: u64,
-        /// The piece.
+        /// The chunk's bytes.
         data: Bytes,
-        /// Whether it is the last.
+        /// Whether this is the last chunk.
         done: bool,
     },
-    /// The answer.
+    /// The reply to InstallSnapshot. A complete snapshot is acknowledged with AppendEntriesReply.
     InstallSnapshotReply {
-        /// The stream that is answered.
+        /// Copied from the request.
         stream: StreamId,
-        /// The round that is answered.
+        /// Copied from the request.
         round: Round,
-        /// Which snapshot.
+        /// The snapshot's last entry, which identifies it.
         last: EntryId,
-        /// Where the follower wants to go on, in bytes.
+        /// The byte offset of the chunk that the follower expects next.
         next_offset: u64,
     },
-    /// The leader tells a follower to stand for election at once (thesis §3.10).
+    /// The leader tells a follower to campaign immediately (thesis §3.10).
     TimeoutNow,
-    /// A follower asks how far it must apply the log to answer the reads that wait for it (thesis §6.4).
+    /// A follower requests the index it must apply before serving its pending reads (thesis §6.4).
     ReadIndex {
-        /// The follower's own number for the question, used once.
+        /// A unique request number, chosen by the follower.
         number: u64,
     },
-    /// The leader's answer, once it has shown that it still led after the question came.
+    /// The reply to ReadIndex, sent after the leader has confirmed its leadership.
     ReadIndexReply {
-        /// The question.
+        /// Copied from the request.
         number: u64,
-        /// Applied so far, the state covers every write acknowledged before the question came.
+        /// The read index. It covers every write acknowledged before the request arrived.
         index: Index,
     },
 }
 
 impl Body {
-    /// Whether only leaders say so.
-    pub(super) fn is_a_leaders(&self) -> bool {
+    /// Whether only a leader sends this kind of message.
+    pub(super) fn is_from_leader(&self) -> bool {
         matches!(
             self,
             Self::AppendEntries { .. }
@@ -169,65 +178,70 @@ impl Body {
                 | Self::ReadIndexReply { .. }
         )
     }
+
+    /// Whether this is a reply that rejects a pre-vote.
+    pub(super) fn is_pre_vote_rejection(&self) -> bool {
+        matches!(self, Self::RequestVoteReply { pre_vote: true, refused: Some(_), .. })
+    }
 }
 
-/// Why a vote is refused.
+/// Why a voter rejected a vote or pre-vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum VoteRefusal {
     /// The voter is in a later term (§5.1).
     StaleTerm,
-    /// The voter has voted for another in this term (§5.2).
+    /// The voter already voted for another candidate in this term (§5.2).
     AlreadyVoted {
-        /// For whom.
+        /// The candidate that got the vote.
         candidate: NodeId,
     },
-    /// The voter's log is more up to date (§5.4.1).
+    /// The voter's log is more up-to-date than the candidate's (§5.4.1).
     LogBehind {
         /// The voter's last entry.
         voter_last: EntryId,
     },
-    /// The voter hears from a leader (thesis §4.2.3).
+    /// The voter has recently heard from a leader (thesis §4.2.3).
     LeaderAlive {
-        /// From whom.
+        /// That leader.
         leader: NodeId,
     },
-    /// The candidate was removed, or the life of its data directory is not the one that was admitted.
+    /// The candidate was removed, or is not the admitted incarnation of its node.
     NotAdmitted {
-        /// The entry that says so. Who knows a newer configuration need not believe it.
+        /// The index of the voter's configuration. A candidate with a newer one ignores this.
         configuration: Index,
     },
-    /// The voter followed a leader lately, or may have before it started, and its lease may last (thesis
-    /// §6.4.1).
+    /// A leader may still hold a read lease that relies on the voter (thesis §6.4.1).
     LeaseMayLast,
-    /// The voter has been told that it is not admitted itself.
+    /// The voter itself is not admitted, so it has no vote.
     TurnedAway,
-    /// The candidate's log does not hold what is committed here, whatever its last entry says: it is of another cluster.
+    /// The candidate's log lacks the voter's committed cluster incarnation, although it looks
+    /// up-to-date: it belongs to another cluster.
     LacksCommitted,
 }
 
-/// How an AppendEntries went.
+/// The outcome of AppendEntries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AppendResult {
-    /// The follower's log equals the leader's up to `match_index`, and is durable so far.
+    /// The consistency check passed.
     Matched {
-        /// The last index for which both hold.
+        /// The highest index that matches the leader's log and is durable on the follower.
         match_index: Index,
     },
-    /// The follower has no entry equal to `prev` (§5.3).
+    /// The consistency check failed: the follower's log does not contain `prev` (§5.3).
     Mismatch {
-        /// The index of the `prev` that is refused.
+        /// The index of the rejected `prev`.
         refused: Index,
-        /// The follower's last entry at or before it with a term not above its: the logs can agree no
-        /// later than here.
+        /// The follower's last entry that could still match; see
+        /// [`Log::conflict_hint`](super::log::Log::conflict_hint).
         hint: EntryId,
     },
     /// The follower is in a later term (§5.1).
     StaleTerm,
-    /// The same as `Matched`, from a follower whose disk has no room for commands: until it says otherwise, it is sent only
-    /// what is small.
+    /// Like `Matched`, but the follower's disk is full. The leader sends it no commands until it
+    /// replies with `Matched` again.
     Full {
-        /// The last index up to which its log equals the leader's and is durable.
+        /// The highest index that matches the leader's log and is durable on the follower.
         match_index: Index,
     },
 }
@@ -235,39 +249,46 @@ pub enum AppendResult {
 impl fmt::Display for VoteRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::StaleTerm => write!(f, "I am in a later term (§5.1)"),
+            Self::StaleTerm => write!(f, "the candidate's term is stale (§5.1)"),
             Self::AlreadyVoted { candidate } => {
-                write!(f, "I voted for node {candidate} in this term (§5.2)")
+                write!(f, "already voted for node {candidate} in this term (§5.2)")
             }
             Self::LogBehind { voter_last } => {
-                write!(f, "my log ends at {voter_last}, which is more up to date (§5.4.1)")
+                write!(f, "the voter's log ends at {voter_last} and is more up-to-date (§5.4.1)")
             }
             Self::LeaderAlive { leader } => {
-                write!(f, "I hear from leader {leader} (thesis §4.2.3)")
+                write!(f, "leader {leader} is still active (thesis §4.2.3)")
             }
-            Self::NotAdmitted { .. } => write!(f, "you are not admitted to this cluster"),
-            Self::LeaseMayLast => write!(f, "a leader's lease may last (thesis §6.4.1)"),
-            Self::TurnedAway => write!(f, "I am not admitted to this cluster"),
-            Self::LacksCommitted => write!(f, "your log lacks what is committed here (§5.4.3)"),
+            Self::NotAdmitted { .. } => write!(f, "the candidate is not admitted to this cluster"),
+            Self::LeaseMayLast => write!(f, "a read lease may still be active (thesis §6.4.1)"),
+            Self::TurnedAway => write!(f, "the voter is not admitted to this cluster"),
+            Self::LacksCommitted => {
+                write!(f, "the candidate's log lacks committed entries (§5.4.3)")
+            }
         }
     }
 }
 
 impl fmt::Display for Message {
-    /// One line, as traces and the page show it.
+    /// Formats the message as one line, for traces and the web page.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let term = self.term;
         match &self.body {
-            Body::RequestVote { campaign, pre_vote, transfer, last } => {
+            Body::RequestVote { campaign: election_term, pre_vote, transfer, last } => {
                 let name = if *pre_vote { "PreVote" } else { "RequestVote" };
-                let told = if *transfer { " told to" } else { "" };
-                write!(f, "{name} t{campaign} last={last}{told}")
+                let suffix = if *transfer { " transfer" } else { "" };
+                write!(f, "{name} t{election_term} last={last}{suffix}")
             }
-            Body::RequestVoteReply { campaign, pre_vote, refused, .. } => {
+            Body::RequestVoteReply {
+                campaign: election_term,
+                pre_vote,
+                refused: rejection,
+                ..
+            } => {
                 let name = if *pre_vote { "PreVoteReply" } else { "RequestVoteReply" };
-                match refused {
-                    None => write!(f, "{name} t{campaign} granted"),
-                    Some(why) => write!(f, "{name} t{campaign} refused: {why}"),
+                match rejection {
+                    None => write!(f, "{name} t{election_term} granted"),
+                    Some(reason) => write!(f, "{name} t{election_term} rejected: {reason}"),
                 }
             }
             Body::AppendEntries { prev, commit, entries, .. } => {
@@ -281,8 +302,8 @@ impl fmt::Display for Message {
                 AppendResult::Matched { match_index } => {
                     write!(f, "AppendEntriesReply t{term} match={match_index}")
                 }
-                AppendResult::Mismatch { refused, hint } => {
-                    write!(f, "AppendEntriesReply t{term} mismatch at {refused} hint={hint}")
+                AppendResult::Mismatch { refused: rejected, hint } => {
+                    write!(f, "AppendEntriesReply t{term} mismatch at {rejected} hint={hint}")
                 }
                 AppendResult::StaleTerm => write!(f, "AppendEntriesReply t{term} stale term"),
                 AppendResult::Full { match_index } => {

@@ -1,49 +1,50 @@
-//! Messages on their way out.
+//! Outgoing messages, held back until the term and vote they depend on are durable.
 //!
-//! A message speaks in its sender's term, and may carry its vote. A server that forgot either after a
-//! crash could vote twice or follow two leaders of one term. So what is said after term or vote changed
-//! waits until that change is durable. Everything a server said before, it may say at once.
+//! Every message carries its sender's term and may carry its vote. A node that lost either in a
+//! crash could vote twice in one term or accept a deposed leader. Messages sent after a change of
+//! term or vote therefore wait for the fsync of that change. Earlier messages are not delayed.
 
 use crate::collections::queue::Queue;
 use crate::id::{NodeId, WriteSeq};
 use crate::injected::{Bug, injected};
 use crate::raft::message::Message;
 
-/// Most messages held: a disk that hangs must not fill the memory with answers to those who ask again and
-/// again. What is not held is lost, as in any network, and asked for again.
+/// The maximum number of held messages, which bounds memory use while the disk hangs. Further
+/// messages are dropped. Raft tolerates that like any message loss: peers retry.
 const HELD_MAX: usize = 1024;
 
-/// Messages that may go, and messages that wait for the disk.
+/// Messages that are ready to send, and messages that wait for a disk write.
 #[derive(Clone, Debug, Default)]
 pub struct Outbox {
     ready: Vec<(NodeId, Message)>,
     held: Queue<WriteSeq, (NodeId, Message)>,
-    /// The write that carries the latest change of term or vote.
-    needs: WriteSeq,
+    /// The write that contains the latest change of term or vote.
+    required: WriteSeq,
+    /// The latest completed write.
     durable: WriteSeq,
 }
 
 impl Outbox {
-    /// Term or vote changed; write `seq` will carry the change.
+    /// Holds all further messages until write `seq` is durable.
     pub fn hold_until(&mut self, seq: WriteSeq) {
-        self.needs = seq;
+        self.required = seq;
     }
 
-    /// Whether term and vote are durable as they are.
+    /// Whether the current term and vote are durable, so that messages are sent without delay.
     pub fn is_open(&self) -> bool {
-        self.durable >= self.needs
+        self.durable >= self.required
     }
 
-    /// Sends, now or when it may.
+    /// Queues a message: as ready if the outbox is open, otherwise as held.
     pub fn send(&mut self, to: NodeId, message: Message) {
         if self.is_open() || injected(Bug::VotesBeforeDurable) {
             self.ready.push((to, message));
         } else if self.held.0.len() < HELD_MAX {
-            self.held.push(self.needs, (to, message));
+            self.held.push(self.required, (to, message));
         }
     }
 
-    /// Every write up to `seq` is durable.
+    /// Releases the messages that were waiting for writes up to `seq`.
     pub fn persisted(&mut self, seq: WriteSeq) {
         self.durable = self.durable.max(seq);
         while let Some(message) = self.held.take_up_to(seq) {
@@ -51,7 +52,7 @@ impl Outbox {
         }
     }
 
-    /// The messages that may go.
+    /// Takes the messages that are ready to send.
     pub fn take(&mut self) -> impl Iterator<Item = (NodeId, Message)> {
         self.ready.drain(..)
     }
@@ -64,12 +65,13 @@ mod tests {
     use crate::raft::message::Body;
 
     #[test]
-    fn a_disk_that_hangs_does_not_fill_the_memory() {
+    fn held_messages_are_bounded_while_the_disk_hangs() {
         let mut outbox = Outbox::default();
         outbox.hold_until(WriteSeq(1));
         for _ in 0..2 * HELD_MAX {
-            let (term, founder, body) = (Term(1), Incarnation(1), Body::TimeoutNow);
-            outbox.send(NodeId(2), Message { term, founder, body });
+            let message =
+                Message { term: Term(1), founder: Incarnation(1), body: Body::TimeoutNow };
+            outbox.send(NodeId(2), message);
         }
         assert!(outbox.take().next().is_none());
         outbox.persisted(WriteSeq(1));

@@ -1,8 +1,9 @@
-//! One follower as its leader sees it (the thesis's `nextIndex` and `matchIndex`, and what is under way).
+//! The leader's view of one follower: `nextIndex` and `matchIndex` (Figure 2), and flow control for
+//! the messages in flight.
 
 mod chunks;
 
-pub use chunks::Chunks;
+pub use chunks::ChunkWindow;
 
 use crate::collections::queue::Queue;
 use crate::config::{Config, Limits};
@@ -10,95 +11,99 @@ use crate::id::{EntryId, Incarnation, Index, Round, StreamId};
 use crate::time::Instant;
 use std::time::Duration;
 
-/// How many entries gather at most for a follower that no commit waits for.
-const GATHERED_ENTRIES_MAX: u64 = 512;
+/// A straggler's batch is sent early once it has this many entries.
+const BATCH_ENTRIES_MAX: u64 = 512;
 
-/// Entries under way may hold a heartbeat up if they are more than one in so many parts of the longest message: 64 KiB, which
-/// take a link of 2 Mbit/s an election timeout.
-const CLOGGING_PARTS: usize = 16;
+/// A follower is backlogged when more than `append_bytes_max / BACKLOG_DIVISOR` bytes are in
+/// flight. By default that is 64 KiB, which takes about one election timeout at 2 Mbit/s.
+const BACKLOG_DIVISOR: usize = 16;
 
-/// Invariant: `match_index < next_index`.
+/// The replication state of one follower. Invariant: `match_index < next_index`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// The stream of this follower. Replies of another are ignored.
+    /// The current replication stream. Replies from other streams are ignored.
     pub stream: StreamId,
-    /// The life of the follower that answers; [`Incarnation::UNKNOWN`] until a founding member has.
+    /// The follower's incarnation. [`Incarnation::UNKNOWN`] until an initial member first responds.
     pub life: Incarnation,
-    /// The follower lacks what it had acknowledged.
+    /// Whether the follower has lost entries that it had acknowledged.
     pub lost: bool,
-    /// The follower's disk has no room for commands, as it said last.
+    /// Whether the follower's last reply reported a full disk.
     pub is_full: bool,
-    /// The follower's log equals the leader's up to here, and is durable so far.
+    /// The highest index known to match the leader's log and to be durable on the follower.
     pub match_index: Index,
-    /// The round of the answer that said so.
-    matched_in: Round,
-    /// The next entry to send.
+    /// The round of the reply that set `match_index`.
+    match_round: Round,
+    /// The index of the next entry to send.
     pub next_index: Index,
-    /// How to send it.
+    /// How the leader currently replicates to this follower.
     pub mode: Mode,
-    /// The newest round the follower has answered.
+    /// The latest round the follower has echoed.
     pub round: Round,
-    /// When it was last heard from in this term.
+    /// When the follower last responded in this term.
     pub heard_at: Option<Instant>,
-    /// Its last acknowledgement came after the commit: others are faster, and no commit waits for it.
-    pub is_late: bool,
-    /// Set from the start of a snapshot's transfer until the follower was sent all that came since: the log must not go on
-    /// without it. How many bytes of the snapshot it has got.
+    /// Whether the follower's last acknowledgement covered only entries that were already
+    /// committed. Commits do not wait for such a follower, so its entries can be delayed and
+    /// batched.
+    pub is_straggler: bool,
+    /// How many bytes of a snapshot the follower has received. Set from the start of the transfer
+    /// until all later entries have been sent too; compaction retains those entries meanwhile.
     pub snapshot_bytes: Option<u64>,
-    /// When it was last sent all there was. Entries gather from then on, so what a full window held back goes at once.
+    /// When the follower was last sent the end of the log. The batch delay counts from here, so
+    /// entries that flow control held back are not delayed a second time.
     pub sent_all_at: Instant,
-    /// AppendEntries that are not acknowledged, oldest first: the last index and the bytes of each.
-    window: Queue<Index, usize>,
-    window_bytes: usize,
-    /// When it last acknowledged something in the window, or was last heard before that began to fill.
-    moved_at: Option<Instant>,
+    /// The last index and size in bytes of each unacknowledged AppendEntries, oldest first.
+    inflights: Queue<Index, usize>,
+    inflight_bytes: usize,
+    /// When an in-flight message was last acknowledged, or else when the follower last responded
+    /// before these messages were sent.
+    advanced_at: Option<Instant>,
 }
 
-/// How a leader sends to a follower.
+/// How the leader replicates to a follower. The modes are those of etcd's raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// It is not known where the logs agree: one question at a time.
+    /// The point where the logs match is unknown. The leader searches with one probe at a time.
     Probe {
-        /// A question is under way; the next heartbeat asks again.
+        /// Whether a probe is in flight. If so, the next one waits for a reply or a heartbeat.
         asked: bool,
     },
-    /// The logs agree before `next_index`: entries go out without waiting (thesis §10.2.2).
+    /// The logs match, so entries are pipelined without waiting for replies (thesis §10.2.2).
     Replicate,
-    /// The entries are compacted away: the snapshot goes out chunk by chunk (§7).
+    /// The entries the follower needs are compacted, so it is sent a snapshot in chunks (§7).
     Snapshot {
-        /// Which snapshot.
+        /// The last entry included in the snapshot.
         last: EntryId,
-        /// How much of it has arrived, and is under way.
-        chunks: Chunks,
+        /// Which chunks are acknowledged and which are in flight.
+        chunks: ChunkWindow,
     },
 }
 
 impl Progress {
-    /// A follower of which nothing is known: its log may agree with the leader's up to the end.
-    pub fn new(stream: StreamId, life: Incarnation, last: Index) -> Self {
+    /// The progress of a new follower. Probing starts at `last`, the end of the leader's log.
+    pub fn new(stream: StreamId, incarnation: Incarnation, last: Index) -> Self {
         Self {
             stream,
-            life,
+            life: incarnation,
             lost: false,
             is_full: false,
-            matched_in: Round(0),
+            match_round: Round(0),
             match_index: Index(0),
             next_index: last.next(),
             mode: Mode::Probe { asked: false },
             round: Round(0),
             heard_at: None,
-            is_late: false,
+            is_straggler: false,
             snapshot_bytes: None,
             sent_all_at: Instant::default(),
-            window: Queue::default(),
-            window_bytes: 0,
-            moved_at: None,
+            inflights: Queue::default(),
+            inflight_bytes: 0,
+            advanced_at: None,
         }
     }
 
-    /// It has answered. What was sent while it was silent is lost.
-    pub fn heard(&mut self, now: Instant, patience: Duration) {
-        let was_silent = self.heard_at.is_none_or(|at| now - at > patience);
+    /// Records a reply. After a silence longer than `timeout`, chunks in flight are presumed lost.
+    pub fn on_reply(&mut self, now: Instant, timeout: Duration) {
+        let was_silent = self.heard_at.is_none_or(|at| now - at > timeout);
         self.heard_at = Some(now);
         if let Mode::Snapshot { chunks, .. } = &mut self.mode
             && was_silent
@@ -107,59 +112,61 @@ impl Progress {
         }
     }
 
-    /// Whether another AppendEntries with entries may go out now.
+    /// Whether the mode and the in-flight limits allow sending more entries.
     pub fn has_room(&self, limits: &Limits) -> bool {
         self.mode == Mode::Replicate
-            && self.window.0.len() < limits.append_messages_max
-            && self.window_bytes < limits.append_window_bytes_max
+            && self.inflights.0.len() < limits.append_messages_max
+            && self.inflight_bytes < limits.append_window_bytes_max
     }
 
-    /// Whether a heartbeat may wait long behind the entries that are under way. If none of them has arrived in the time that a
-    /// request has, the way is not slow but broken, and another leader may have a better one.
-    pub fn is_clogged(&self, now: Instant, config: &Config) -> bool {
-        self.window_bytes > config.limits.append_bytes_max / CLOGGING_PARTS
-            && self.moved_at.is_some_and(|at| now - at < config.timing.request_timeout)
+    /// Whether a heartbeat could be delayed for long behind the entries in flight. Returns `false`
+    /// once nothing has been acknowledged for a request timeout: the link is then broken rather
+    /// than slow, and another leader might have a better one.
+    pub fn is_backlogged(&self, now: Instant, config: &Config) -> bool {
+        self.inflight_bytes > config.limits.append_bytes_max / BACKLOG_DIVISOR
+            && self.advanced_at.is_some_and(|at| now - at < config.timing.request_timeout)
     }
 
-    /// Until when entries gather for it, `last` being the newest; `None` if they do not. No commit waits for one
-    /// that is late, and should one come to, it waits no longer than this.
-    pub fn gathers_until(&self, last: Index, config: &Config) -> Option<Instant> {
-        let gathered = last.next().0.saturating_sub(self.next_index.0);
-        let gathers = self.is_late && (1..GATHERED_ENTRIES_MAX).contains(&gathered);
-        let due = || self.sent_all_at + config.timing.gathering_max;
-        (gathers && self.has_room(&config.limits)).then(due)
+    /// When the batch for a straggler must be sent, or `None` if no entries are being delayed.
+    /// `last` is the end of the leader's log. The deadline bounds the added latency in case a
+    /// commit comes to depend on this follower.
+    pub fn batch_deadline(&self, last: Index, config: &Config) -> Option<Instant> {
+        let unsent = last.next().0.saturating_sub(self.next_index.0);
+        let is_batching = self.is_straggler && (1..BATCH_ENTRIES_MAX).contains(&unsent);
+        let deadline = || self.sent_all_at + config.timing.gathering_max;
+        (is_batching && self.has_room(&config.limits)).then(deadline)
     }
 
-    /// Entries up to `last` were sent.
-    pub fn sent(&mut self, last: Index, bytes: usize) {
+    /// Records a sent AppendEntries with `bytes` bytes of entries that end at index `last`.
+    pub fn on_sent(&mut self, last: Index, bytes: usize) {
         self.next_index = last.next();
-        if self.window_bytes == 0 {
-            self.moved_at = self.heard_at;
+        if self.inflight_bytes == 0 {
+            self.advanced_at = self.heard_at;
         }
-        self.window.push(last, bytes);
-        self.window_bytes += bytes;
+        self.inflights.push(last, bytes);
+        self.inflight_bytes += bytes;
     }
 
-    /// It was sent all there is.
-    pub fn sent_all(&mut self, now: Instant) {
+    /// Records that the follower has been sent the whole log.
+    pub fn on_sent_all(&mut self, now: Instant) {
         (self.sent_all_at, self.snapshot_bytes) = (now, None);
     }
 
-    /// The follower has the log up to `match_index`, durably, as it says in `round`. Returns whether that is
-    /// news.
-    pub fn matched(&mut self, match_index: Index, round: Round) -> bool {
-        while let Some(bytes) = self.window.take_up_to(match_index) {
-            self.window_bytes -= bytes;
-            self.moved_at = self.heard_at;
+    /// Records an acknowledgement up to `match_index`, made in `round`. Returns whether the match
+    /// index advanced.
+    pub fn on_matched(&mut self, match_index: Index, round: Round) -> bool {
+        while let Some(bytes) = self.inflights.take_up_to(match_index) {
+            self.inflight_bytes -= bytes;
+            self.advanced_at = self.heard_at;
         }
         self.next_index = self.next_index.max(match_index.next());
-        let news = match_index > self.match_index;
-        if news {
-            self.matched_in = round;
+        let advanced = match_index > self.match_index;
+        if advanced {
+            self.match_round = round;
         }
         self.match_index = self.match_index.max(match_index);
         match self.mode {
-            // Less than what was asked about is an answer to something else, or not on disk yet.
+            // A lower index responds to an older message, or the probed entry is not durable yet.
             Mode::Probe { .. } if match_index >= self.next_index.prev() => {
                 self.mode = Mode::Replicate;
             }
@@ -169,89 +176,91 @@ impl Progress {
             }
             Mode::Probe { .. } | Mode::Snapshot { .. } | Mode::Replicate => {}
         }
-        news
+        advanced
     }
 
-    /// Whether an answer in `round`, by which the follower has no more than `index`, takes back what it
-    /// acknowledged before: its directory is an older copy (dragonboat #256, rethinkdb #5289).
-    pub fn takes_back(&self, index: Index, round: Round) -> bool {
-        index < self.match_index && round > self.matched_in
+    /// Whether a reply in `round`, which shows that the follower matches at most up to `index`,
+    /// contradicts an earlier acknowledgement. If so, its data directory was restored from an older
+    /// copy (dragonboat #256, rethinkdb #5289).
+    pub fn is_log_reversion(&self, index: Index, round: Round) -> bool {
+        index < self.match_index && round > self.match_round
     }
 
-    /// The follower has forgotten what it acknowledged: nothing of it counts any more.
-    pub fn forget_all(&mut self) {
+    /// Records a log reversion. The follower's acknowledgements no longer count.
+    pub fn on_log_reverted(&mut self) {
         self.lost = true;
         self.match_index = Index(0);
     }
 
-    /// The logs do not agree where the follower was asked: go on after `index`.
+    /// Returns to probing, with `index` (but at least `match_index`) as the previous entry.
     pub fn back_off(&mut self, index: Index) {
         self.next_index = index.max(self.match_index).next();
         self.mode = Mode::Probe { asked: false };
-        self.window.0.clear();
-        self.window_bytes = 0;
+        self.inflights.0.clear();
+        self.inflight_bytes = 0;
     }
 
-    /// The follower can take no commands: ask at each heartbeat, and send only what is small until it can.
-    pub fn has_no_room(&mut self) {
+    /// Records that the follower's disk is full. Until it has free space, it is only probed at each
+    /// heartbeat, and is sent no commands or chunks.
+    pub fn on_disk_full(&mut self) {
         self.is_full = true;
         match &mut self.mode {
             Mode::Replicate => {
                 self.back_off(self.match_index);
                 self.mode = Mode::Probe { asked: true };
             }
-            // It has thrown the chunk away, and wants it when it has room.
-            Mode::Snapshot { chunks, .. } => chunks.go_back(),
+            // The follower discarded the chunk, so resend it once there is free space.
+            Mode::Snapshot { chunks, .. } => chunks.rewind(),
             Mode::Probe { .. } => {}
         }
     }
 
-    /// The entry before `next_index` is compacted away: send the snapshot up to `snapshot`, or go on if
-    /// that is under way.
-    pub fn send_snapshot(&mut self, snapshot: EntryId, since: Round) {
+    /// Starts sending the snapshot that ends at `snapshot`, unless that transfer is already in
+    /// progress. `round` is the leader's current round.
+    pub fn become_snapshot(&mut self, snapshot: EntryId, round: Round) {
         if !matches!(self.mode, Mode::Snapshot { last, .. } if last == snapshot) {
-            self.mode = Mode::Snapshot { last: snapshot, chunks: Chunks::new(since) };
-            self.window.0.clear();
-            (self.window_bytes, self.snapshot_bytes) = (0, Some(0));
+            self.mode = Mode::Snapshot { last: snapshot, chunks: ChunkWindow::new(round) };
+            self.inflights.0.clear();
+            (self.inflight_bytes, self.snapshot_bytes) = (0, Some(0));
         }
     }
 
-    /// The place of the snapshot's chunk that is due, if one is.
-    pub fn due_chunk(&mut self, now: Instant, config: &Config) -> Option<u64> {
-        let ahead_max = config.limits.append_window_bytes_max as u64;
+    /// The byte offset of the next chunk to send, if one may be sent now.
+    pub fn next_chunk(&mut self, now: Instant, config: &Config) -> Option<u64> {
+        let window_max = config.limits.append_window_bytes_max as u64;
         match &mut self.mode {
-            // A full disk keeps no chunk: none goes there until an answer says that it has room.
+            // A follower with a full disk would discard the chunk.
             Mode::Snapshot { chunks, .. } if !self.is_full => {
-                chunks.due(now, config.timing.election_timeout_max, ahead_max)
+                chunks.next_to_send(now, config.timing.election_timeout_max, window_max)
             }
             Mode::Snapshot { .. } | Mode::Probe { .. } | Mode::Replicate => None,
         }
     }
 
-    /// The chunk at `offset` was sent, and another follows it at `end`.
-    pub fn sent_chunk(&mut self, offset: u64, end: u64) {
+    /// Records that the chunk `offset..end` was sent and is not the last one.
+    pub fn on_chunk_sent(&mut self, offset: u64, end: u64) {
         if let Mode::Snapshot { chunks, .. } = &mut self.mode {
-            chunks.sent(offset, end);
+            chunks.on_sent(offset, end);
         }
     }
 
-    /// The follower wants to go on with `snapshot` at `next_offset`, as it says in `round`; the newest is `newest`.
-    pub fn wants_chunk(
+    /// Records that the follower, in `round`, expects the chunk of `snapshot` at `next_offset`.
+    pub fn on_chunk_reply(
         &mut self,
         snapshot: EntryId,
         next_offset: u64,
         round: Round,
-        newest: Round,
+        current_round: Round,
     ) {
         if let Mode::Snapshot { last, chunks } = &mut self.mode
             && *last == snapshot
         {
-            chunks.answered(next_offset, round, newest);
+            chunks.on_reply(next_offset, round, current_round);
             self.snapshot_bytes = Some(chunks.arrived);
         }
     }
 
-    /// Whether the snapshot is on its way.
+    /// Whether a snapshot transfer is in progress.
     pub fn is_in_snapshot(&self) -> bool {
         matches!(self.mode, Mode::Snapshot { .. })
     }
@@ -262,28 +271,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn follower_that_was_silent_is_sent_its_chunk_again_at_once() {
-        let patience = Duration::from_micros(100);
+    fn chunk_is_resent_immediately_when_a_silent_follower_responds() {
+        let timeout = Duration::from_micros(100);
         let mut progress = Progress::new(StreamId::default(), Incarnation(1), Index(0));
-        progress.send_snapshot(EntryId::default(), Round::default());
-        for (at, due) in [(0, Some(0)), (100, None), (201, Some(0))] {
-            progress.heard(Instant(at), patience);
+        progress.become_snapshot(EntryId::default(), Round::default());
+        for (at, expected) in [(0, Some(0)), (100, None), (201, Some(0))] {
+            progress.on_reply(Instant(at), timeout);
             let Mode::Snapshot { chunks, .. } = &mut progress.mode else { panic!("no snapshot") };
-            assert_eq!(chunks.due(Instant(at), Duration::from_secs(1), 0), due, "at {at}");
+            let offset = chunks.next_to_send(Instant(at), Duration::from_secs(1), 0);
+            assert_eq!(offset, expected, "at {at}");
         }
     }
 
     #[test]
-    fn what_is_acknowledged_makes_room_for_as_many_bytes_as_it_had() {
+    fn acknowledgement_frees_its_bytes_of_the_inflight_limit() {
         let limits = Limits { append_window_bytes_max: 100, ..Limits::default() };
         let mut progress = Progress::new(StreamId::default(), Incarnation(1), Index(0));
-        progress.matched(Index(0), Round::default());
-        progress.sent(Index(1), 60);
-        progress.sent(Index(2), 60);
+        progress.on_matched(Index(0), Round::default());
+        progress.on_sent(Index(1), 60);
+        progress.on_sent(Index(2), 60);
         assert!(!progress.has_room(&limits));
-        progress.matched(Index(1), Round::default());
+        progress.on_matched(Index(1), Round::default());
         assert!(progress.has_room(&limits));
-        progress.sent(Index(3), 60);
+        progress.on_sent(Index(3), 60);
         assert!(!progress.has_room(&limits));
     }
 }

@@ -1,22 +1,24 @@
-//! Pure arithmetic over sets of voters.
+//! Majority arithmetic over a set of voters.
 
 use crate::id::NodeId;
 use crate::injected::{Bug, injected};
 use std::collections::BTreeSet;
 
-/// How many of so many voters are a majority: more than half.
+/// The size of a majority among `voters` nodes: more than half.
 pub fn majority(voters: usize) -> usize {
-    if injected(Bug::HalfIsMajority) { voters.div_ceil(2) } else { voters / 2 + 1 }
+    let majority = voters / 2 + 1;
+    if injected(Bug::HalfIsMajority) { voters.div_ceil(2) } else { majority }
 }
 
-/// Whether more than half of `voters` say yes. An empty set agrees to everything: it is the outgoing
-/// half of a configuration that is not joint.
-pub fn has_majority(voters: &BTreeSet<NodeId>, yes: impl Fn(NodeId) -> bool) -> bool {
-    let count = voters.iter().filter(|voter| yes(**voter)).count();
+/// Whether `agrees` holds for a majority of `voters`. True for the empty set, so that the empty
+/// outgoing set of a non-joint configuration never blocks a decision.
+pub fn has_majority(voters: &BTreeSet<NodeId>, agrees: impl Fn(NodeId) -> bool) -> bool {
+    let count = voters.iter().filter(|voter| agrees(**voter)).count();
     voters.is_empty() || count >= majority(voters.len())
 }
 
-/// The largest value that more than half of `voters` have reached; `None` for an empty set.
+/// The largest value that a majority of `voters` has reached, or `None` for the empty set. Given
+/// match indexes, this is the highest index stored on a majority.
 pub fn majority_value<T: Ord + Copy>(
     voters: &BTreeSet<NodeId>,
     value: impl Fn(NodeId) -> T,
@@ -25,11 +27,10 @@ pub fn majority_value<T: Ord + Copy>(
     if !injected(Bug::UnsortedMatchIndexes) {
         values.sort_unstable();
     }
-    if injected(Bug::HalfIsMajority) {
-        return values.get(values.len() / 2).copied();
-    }
-    // Of n values in rising order, the one with n/2 at or above it besides itself.
-    values.get((values.len().max(1) - 1) / 2).copied()
+    // In ascending order, the last `majority` values are all at least as large as the first of
+    // them.
+    let position = values.len().checked_sub(majority(values.len()))?;
+    values.get(position).copied()
 }
 
 #[cfg(test)]
@@ -53,7 +54,7 @@ mod tests {
     #[test]
     fn majority_value_is_what_a_majority_has_reached() {
         for size in 1..=7 {
-            // Voter n has reached n, so the (size/2 + 1)-th from the top is reached by a majority.
+            // Voter n has reached the value n.
             let reached = majority_value(&voters(size), |node| node.0).unwrap();
             assert!(has_majority(&voters(size), |node| node.0 >= reached));
             assert!(!has_majority(&voters(size), |node| node.0 > reached));

@@ -1,12 +1,17 @@
-//! Linearizable reads without an entry of their own (ReadIndex, thesis §6.4), and the rounds that they
-//! share with CheckQuorum (thesis §6.2).
+//! Linearizable reads without a log entry (ReadIndex, thesis §6.4), and the heartbeat rounds that
+//! they share with CheckQuorum (thesis §6.2).
 //!
-//! A leader numbers its broadcasts. Followers echo the number, so an echo of round `r` shows that the
-//! follower still followed when, or after, `r` began. A read that waits for a quorum of echoes of a
-//! round begun after it was asked knows that no later leader had been elected by then, so that the commit
-//! index of that moment covers every write acknowledged before. The numbers are the leader's own and are
-//! never used twice. A follower answers reads, too: it asks the leader how far to apply the log. Leases,
-//! if they are asked for, save the round and trust clocks instead (thesis §6.4.1).
+//! The leader numbers its broadcasts, called *rounds*, and followers echo the number. An echo of
+//! round `r` proves that the follower still accepted this leader after `r` began. A read goes
+//! through three steps:
+//!
+//! 1. The leader records its commit index as the read index.
+//! 2. It waits for a quorum to echo a round that began after the read arrived. No newer leader can
+//!    then have existed when it arrived, so the read index covers all writes acknowledged before.
+//! 3. The caller serves the read once the read index is applied.
+//!
+//! Followers serve reads too, by requesting a read index from the leader. The optional read lease
+//! skips step 2 and relies on bounded clock drift instead (thesis §6.4.1).
 
 use crate::collections::queue::Queue;
 use crate::error::Error;
@@ -20,71 +25,82 @@ use crate::time::Instant;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The caller's name for a read.
+/// The caller's identifier for a read.
 pub type ReadToken = u64;
 
-/// A read that may be answered.
+/// A read whose read index is confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConfirmedRead {
-    /// Which read.
+    /// The token passed to [`Raft::read`].
     pub token: ReadToken,
-    /// The state must be applied so far.
+    /// The read can be served once this index is applied.
     pub index: Index,
 }
 
-/// A leader's rounds, and the reads that wait for them.
+/// A leader's rounds and the reads waiting for them.
 #[derive(Clone, Debug)]
-pub(super) struct Reads {
+pub(super) struct LeaderReads {
+    /// The current round.
     round: Round,
-    /// A round has begun and was not sent yet.
+    /// Whether the current round has yet to be sent.
     unsent: bool,
-    /// When each round began that no quorum has answered yet.
-    begun: Queue<Round, Instant>,
+    /// The start time of each round that no quorum has echoed yet.
+    unconfirmed: Queue<Round, Instant>,
+    /// The latest round that a quorum has echoed.
     quorum_round: Round,
+    /// When that round began. Initially the time of the election.
     quorum_at: Instant,
-    /// Reads with the round they wait for, oldest first.
-    waiting: Queue<Round, Pending>,
-    /// Reads that came since the newest round began.
-    new: Vec<Pending>,
+    /// Reads keyed by the round they wait for, oldest first.
+    waiting: Queue<Round, PendingRead>,
+    /// Reads that arrived after the current round began, and need the next one.
+    new: Vec<PendingRead>,
 }
 
-/// A read, and how far the log must be applied for it.
+/// An unconfirmed read and its read index.
 #[derive(Clone, Copy, Debug)]
-struct Pending {
+struct PendingRead {
     reader: Reader,
     index: Index,
 }
 
-/// Who waits for a read.
+/// The origin of a read.
 #[derive(Clone, Copy, Debug)]
 enum Reader {
-    /// A caller of this server.
-    Own(ReadToken),
-    /// A follower, for all reads behind its question of that number.
+    /// A caller on this node.
+    Local(ReadToken),
+    /// A follower's ReadIndex request with the given number.
     Follower(NodeId, u64),
 }
 
-/// A follower's reads. One question is under way at a time; it covers all reads that came before it.
+/// A follower's reads. They are batched: one ReadIndex request is in flight at a time, and it
+/// covers all reads that arrived before it was first sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Asking {
+pub(super) struct FollowerReads {
+    /// Reads waiting for the next request.
     new: Vec<ReadToken>,
-    asked: Option<Asked>,
+    in_flight: Option<ReadIndexRequest>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Asked {
+struct ReadIndexRequest {
     number: u64,
-    at: Instant,
+    sent_at: Instant,
     tokens: Vec<ReadToken>,
 }
 
 impl Raft {
-    /// Takes a read in. It comes back as a [`ConfirmedRead`], unless this server stops leading, or
-    /// following its leader, first: then it never does. At most `requests_max` can wait ([`Limits`](crate::config::Limits)).
+    /// Starts a linearizable read, which later appears as a [`ConfirmedRead`] in the output.
+    ///
+    /// The read is silently dropped if leadership changes first. It may also be dropped if more
+    /// than [`requests_max`](crate::config::Limits::requests_max) reads are waiting.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotLeader`] if this node knows no leader.
     pub fn read(&mut self, now: Instant, token: ReadToken) -> Result<(), Error> {
-        let before = self.begin(now);
+        let before = self.begin_step(now);
         match &mut self.role {
-            Role::Leader(_) => self.take_read(Reader::Own(token)),
+            Role::Leader(_) => self.enqueue_read(Reader::Local(token)),
             Role::Follower(follower) if follower.leader.is_some() => {
                 follower.reads.add(token, self.config.limits.requests_max);
             }
@@ -94,38 +110,38 @@ impl Raft {
         Ok(())
     }
 
-    /// Whether this server leads, and has reads that wait for a round to show that it still does (thesis §6.4).
+    /// Whether this node is the leader and has reads waiting for a quorum to echo a round.
     pub fn is_confirming_reads(&self) -> bool {
         matches!(&self.role, Role::Leader(leader) if !leader.reads.waiting.0.is_empty())
     }
 
-    fn take_read(&mut self, reader: Reader) {
+    fn enqueue_read(&mut self, reader: Reader) {
         if let Role::Leader(leader) = &mut self.role {
-            // Until an entry of its own term is committed, a leader does not know what is (§8).
-            let forgets = injected(Bug::ReadsBeforeOwnCommit) || injected(Bug::NoNoop);
-            let index = if forgets { self.commit } else { self.commit.max(leader.first) };
-            leader.reads.add(Pending { reader, index }, self.config.limits.requests_max);
+            // §8: a new leader's commit index may be outdated until its no-op is committed.
+            let index =
+                if waits_for_noop() { self.commit.max(leader.term_start) } else { self.commit };
+            leader.reads.add(PendingRead { reader, index }, self.config.limits.requests_max);
         }
     }
 
-    /// A follower's reads: asks the leader how far to apply, or asks again if no answer came.
+    /// On a follower, sends a ReadIndex request for new reads, or retries the one in flight.
     pub(super) fn send_read_index(&mut self) {
-        let patience = || self.config.timing.heartbeat_interval * 2;
+        let retry_after = || self.config.timing.heartbeat_interval * 2;
         let Role::Follower(Follower { leader: Some(leader), reads, .. }) = &mut self.role else {
             return;
         };
         let leader = *leader;
-        let number = match &mut reads.asked {
-            // The same number again: an answer to either is an answer to both.
-            Some(asked) if self.now - asked.at >= patience() => {
-                asked.at = self.now;
-                asked.number
+        let number = match &mut reads.in_flight {
+            // A retry reuses the number, so that a reply to either attempt is accepted.
+            Some(request) if self.now - request.sent_at >= retry_after() => {
+                request.sent_at = self.now;
+                request.number
             }
             None if !reads.new.is_empty() => {
                 let number = self.next_read_index;
                 self.next_read_index = number.wrapping_add(1);
                 let tokens = std::mem::take(&mut reads.new);
-                reads.asked = Some(Asked { number, at: self.now, tokens });
+                reads.in_flight = Some(ReadIndexRequest { number, sent_at: self.now, tokens });
                 number
             }
             _ => return,
@@ -133,30 +149,31 @@ impl Raft {
         self.send(leader, Body::ReadIndex { number });
     }
 
-    /// ReadIndex, the leader's side.
+    /// Handles a follower's ReadIndex request like a local read.
     pub(super) fn on_read_index(&mut self, from: NodeId, number: u64) {
         if let Some(progress) = self.follower(from) {
-            // Someone waits there for what is committed here.
-            progress.is_late = false;
+            // A client is now waiting for this follower's log, so stop delaying its entries.
+            progress.is_straggler = false;
         }
-        self.take_read(Reader::Follower(from, number));
+        self.enqueue_read(Reader::Follower(from, number));
     }
 
-    /// The leader has shown that it led after the question was asked.
+    /// Handles the leader's reply, which confirms all reads covered by the request.
     pub(super) fn on_read_index_reply(&mut self, number: u64, index: Index) {
         let Role::Follower(follower) = &mut self.role else { return };
-        if let Some(asked) = follower.reads.asked.take_if(|asked| asked.number == number) {
-            let confirmed = asked.tokens.into_iter().map(|token| ConfirmedRead { token, index });
+        if let Some(request) = follower.reads.in_flight.take_if(|request| request.number == number)
+        {
+            let confirmed = request.tokens.into_iter().map(|token| ConfirmedRead { token, index });
             self.output.reads.extend(confirmed);
-            // The leader says that it is committed, and so is what is known to equal its log.
+            // The read index is committed, so commit as much of it as is known to match.
             let verified = follower.acknowledgement.verified.min(self.log.last_index());
             self.commit_to(index.min(verified));
         }
     }
 
-    /// Reads for which no round is needed: while the lease lasts, no other leader can have been elected
-    /// (thesis §6.4.1).
-    pub(super) fn read_by_lease(&mut self) {
+    /// Confirms new reads without a round while the read lease is valid, since no other leader can
+    /// have been elected (thesis §6.4.1).
+    pub(super) fn confirm_reads_by_lease(&mut self) {
         if self.lease_left(self.now).is_zero() {
             return;
         }
@@ -166,34 +183,39 @@ impl Raft {
         }
     }
 
-    /// For how long after `now`, by this clock, a quorum has promised to elect nobody; zero without a lease
-    /// (thesis §6.4.1). The promise begins when a round is heard, which is not before it began; so this counts
-    /// from its beginning, and by how much this clock may be slow and another fast.
+    /// How long the leader's read lease lasts from `now`; zero if it has none (thesis §6.4.1).
+    ///
+    /// A follower that receives a round neither votes nor campaigns for the minimum election
+    /// timeout. The read lease therefore runs for that long from the start of the latest round that
+    /// a quorum has echoed, shortened to allow for a slow clock here and a fast one there.
     pub fn lease_left(&self, now: Instant) -> Duration {
         let timing = &self.config.timing;
-        let lies = injected(Bug::ReadsLocally);
-        let drift = timing.lease_drift_percent.or(lies.then_some(0));
+        let drift = timing.lease_drift_percent.or(injected(Bug::ReadsLocally).then_some(0));
         let (Role::Leader(leader), Some(drift)) = (&self.role, drift) else {
             return Duration::ZERO;
         };
-        let drift = drift.min(100);
-        let lease = timing.election_timeout_min * (100 - drift) / (100 + drift);
-        let asked_today = leader.reads.quorum_round >= leader.lease_from;
-        // With a transfer under way a successor may be elected at any moment.
-        let is_handed_over = leader.lease_is_void || leader.transfer.is_some();
-        let is_sure = !is_handed_over || injected(Bug::LeaseDuringTransfer);
-        match is_sure && self.commit >= leader.first {
-            true if lies => lease,
-            true if asked_today => lease.saturating_sub(now - leader.reads.quorum_at),
-            _ => Duration::ZERO,
+        // During a transfer, the transferee can be elected at any time.
+        let is_transferring = leader.read_lease_revoked || leader.transfer.is_some();
+        if self.commit < leader.term_start
+            || (is_transferring && !injected(Bug::LeaseDuringTransfer))
+        {
+            return Duration::ZERO;
         }
+        let drift = drift.min(100);
+        let duration = timing.election_timeout_min * (100 - drift) / (100 + drift);
+        let remaining = if leader.reads.quorum_round >= leader.read_lease_min_round {
+            duration.saturating_sub(now - leader.reads.quorum_at)
+        } else {
+            Duration::ZERO
+        };
+        if injected(Bug::ReadsLocally) { duration } else { remaining }
     }
 
+    /// Confirms the reads whose round a quorum has echoed, once the leader's no-op is committed.
     pub(super) fn confirm_reads(&mut self) {
         let mut confirmed = Vec::new();
-        let forgets = injected(Bug::ReadsBeforeOwnCommit) || injected(Bug::NoNoop);
         if let Role::Leader(leader) = &mut self.role
-            && (self.commit >= leader.first || forgets)
+            && (self.commit >= leader.term_start || !waits_for_noop())
         {
             let reads = &mut leader.reads;
             let quorum_round = reads.quorum_round;
@@ -204,9 +226,9 @@ impl Raft {
         confirmed.into_iter().for_each(|read| self.confirm(read));
     }
 
-    fn confirm(&mut self, Pending { reader, index }: Pending) {
+    fn confirm(&mut self, PendingRead { reader, index }: PendingRead) {
         match reader {
-            Reader::Own(token) => self.output.reads.push(ConfirmedRead { token, index }),
+            Reader::Local(token) => self.output.reads.push(ConfirmedRead { token, index }),
             Reader::Follower(node, number) => {
                 self.send(node, Body::ReadIndexReply { number, index });
             }
@@ -214,9 +236,14 @@ impl Raft {
     }
 }
 
-impl Asking {
-    /// A leader that is heard and cannot be reached answers no question: of more reads than can wait the oldest were
-    /// given up.
+/// Whether reads wait for the new leader's no-op to commit (§8). Always true in a real node.
+fn waits_for_noop() -> bool {
+    !injected(Bug::ReadsBeforeOwnCommit) && !injected(Bug::NoNoop)
+}
+
+impl FollowerReads {
+    /// Queues a read. The queue is bounded in case the leader is heard but cannot be reached. The
+    /// caller keeps at most `requests_max` reads waiting, so it has given up on the dropped ones.
     fn add(&mut self, token: ReadToken, requests_max: usize) {
         if self.new.len() >= 2 * requests_max {
             self.new.drain(..requests_max);
@@ -225,13 +252,13 @@ impl Asking {
     }
 }
 
-impl Reads {
-    /// A leader's term begins.
+impl LeaderReads {
+    /// The state at the start of a leader's term.
     pub(super) fn new(now: Instant) -> Self {
         Self {
             round: Round(0),
             unsent: false,
-            begun: Queue::default(),
+            unconfirmed: Queue::default(),
             quorum_round: Round(0),
             quorum_at: now,
             waiting: Queue::default(),
@@ -239,56 +266,58 @@ impl Reads {
         }
     }
 
-    /// The newest round.
+    /// The current round.
     pub(super) fn round(&self) -> Round {
         self.round
     }
 
-    /// Whether no quorum has answered for so long that the leader had better give up (thesis §6.2): while
-    /// others hear it they elect nobody (openraft #2080).
-    pub(super) fn is_unanswered(&self, now: Instant, patience: Duration) -> bool {
-        now - self.quorum_at > patience && !injected(Bug::NoCheckQuorum)
+    /// Whether the latest round that a quorum has echoed began more than `timeout` ago.
+    pub(super) fn quorum_timed_out(&self, now: Instant, timeout: Duration) -> bool {
+        now - self.quorum_at > timeout
     }
 
-    /// While a leader can commit nothing reads wait. Of more than can wait the oldest were given up, or are asked again.
-    fn add(&mut self, read: Pending, requests_max: usize) {
+    /// Queues a read. The queue is bounded in case the leader cannot commit. The oldest reads are
+    /// dropped: their callers have given up, or will retry.
+    fn add(&mut self, read: PendingRead, requests_max: usize) {
         if self.waiting.0.len() >= 2 * requests_max {
             self.waiting.0.drain(..requests_max);
         }
         self.new.push(read);
     }
 
+    /// Begins a new round, and assigns all new reads to it.
     pub(super) fn begin_round(&mut self, now: Instant) {
         self.round = self.round.next();
-        self.begun.push(self.round, now);
+        self.unconfirmed.push(self.round, now);
         self.unsent = true;
         let round = self.round;
         self.waiting.0.extend(self.new.drain(..).map(|read| (round, read)));
     }
 
-    /// Begins a round for the reads that came since the last, if there are any. Returns whether there
-    /// is a round to send.
-    pub(super) fn begin_due_round(&mut self, now: Instant) -> bool {
+    /// Begins a round if new reads need one. Returns whether the current round has yet to be sent,
+    /// and marks it as sent.
+    pub(super) fn take_unsent_round(&mut self, now: Instant) -> bool {
         if !self.new.is_empty() {
             self.begin_round(now);
         }
         std::mem::take(&mut self.unsent)
     }
 
-    /// Looks which round a quorum has answered; the leader answers itself.
-    pub(super) fn count(
+    /// Recomputes the latest round that a quorum has echoed. The leader, `id`, counts as having
+    /// echoed the current round.
+    pub(super) fn update_quorum_round(
         &mut self,
         configuration: &Configuration,
         id: NodeId,
         followers: &BTreeMap<NodeId, Progress>,
     ) {
-        let answered = configuration.quorum_value(|voter| match followers.get(&voter) {
+        let echoed = configuration.quorum_value(|voter| match followers.get(&voter) {
             Some(progress) => progress.round,
             None if voter == id => self.round,
             None => Round(0),
         });
-        self.quorum_round = self.quorum_round.max(answered.unwrap_or_default());
-        while let Some(at) = self.begun.take_up_to(self.quorum_round) {
+        self.quorum_round = self.quorum_round.max(echoed.unwrap_or_default());
+        while let Some(at) = self.unconfirmed.take_up_to(self.quorum_round) {
             self.quorum_at = at;
         }
     }
@@ -299,22 +328,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_that_nobody_answers_do_not_pile_up() {
-        let mut asking = Asking::default();
+    fn follower_read_queue_is_bounded() {
+        let mut reads = FollowerReads::default();
         for token in 0..1_000 {
-            asking.add(token, 10);
-            assert!(asking.new.len() <= 20);
-            assert!(asking.new.ends_with(&Vec::from_iter(token.saturating_sub(9)..=token)));
+            reads.add(token, 10);
+            assert!(reads.new.len() <= 20);
+            assert!(reads.new.ends_with(&Vec::from_iter(token.saturating_sub(9)..=token)));
         }
     }
 
     #[test]
-    fn a_leader_keeps_as_many_reads_as_may_wait_and_at_most_twice_that() {
-        let mut reads = Reads::new(Instant(0));
-        for asked in 1..100 {
-            reads.add(Pending { reader: Reader::Own(asked), index: Index(1) }, 10);
+    fn leader_read_queue_keeps_the_limit_and_at_most_twice_as_many() {
+        let mut reads = LeaderReads::new(Instant(0));
+        for token in 1..100 {
+            reads.add(PendingRead { reader: Reader::Local(token), index: Index(1) }, 10);
             reads.begin_round(Instant(0));
-            assert!((asked.min(10)..=20).contains(&(reads.waiting.0.len() as u64)));
+            assert!((token.min(10)..=20).contains(&(reads.waiting.0.len() as u64)));
         }
     }
 }

@@ -1,8 +1,9 @@
-//! How entries travel and commit: the leader's side of AppendEntries (§5.3), the commit rule (§5.4.2), heartbeats and
-//! CheckQuorum (thesis §6.2). The other side is in [`following`](super::following).
+//! Log replication, leader side: proposals, AppendEntries (§5.3), the commit rule (§5.4.2),
+//! heartbeats and CheckQuorum (thesis §6.2). The follower's side is in
+//! [`following`](super::following).
 //!
-//! Nothing is sent in the middle of a step. What is new goes out when the output is taken, so that all
-//! that arrived together travels in one message.
+//! Proposals only append to the log. Entries are sent when the caller takes the output, so
+//! proposals that arrive together are batched into one message.
 
 use crate::error::Error;
 use crate::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId};
@@ -10,56 +11,57 @@ use crate::injected::{Bug, injected};
 use crate::raft::event::{Event, WhyFollower};
 use crate::raft::message::{AppendResult, Body, Entry, Message, Payload};
 use crate::raft::progress::{Mode, Progress};
-use crate::raft::reads::Reads;
+use crate::raft::reads::LeaderReads;
 use crate::raft::snapshot::ChunkWanted;
 use crate::raft::transfer::Transfer;
 use crate::raft::{Raft, Role};
 use crate::time::{ClusterTime, Instant, micros};
 use std::collections::BTreeMap;
 
-/// The answer to a command that would wait too long.
+/// The backpressure error for a proposal that would wait too long.
 const OVERLOADED: Error = Error::Overloaded { retry_after_ms: 100 };
 
 /// A leader's state.
 #[derive(Clone, Debug)]
 pub struct Leader {
-    /// The other servers as this leader sees them.
+    /// The replication progress of every other member, learners included.
     pub followers: BTreeMap<NodeId, Progress>,
-    /// Rounds, and reads that wait for them.
-    pub(super) reads: Reads,
-    /// When to speak even if there is nothing to say.
-    pub(super) heartbeat_due: Instant,
-    /// The first entry of this leader's term: a no-op (§8).
-    pub(super) first: Index,
-    /// A transfer under way.
+    /// Heartbeat rounds and the reads waiting for them.
+    pub(super) reads: LeaderReads,
+    /// When the next heartbeat is sent.
+    pub(super) heartbeat_deadline: Instant,
+    /// The index of the first entry of this leader's term, its no-op (§8).
+    pub(super) term_start: Index,
+    /// The leadership transfer in progress, if any.
     pub(super) transfer: Option<Transfer>,
-    /// A successor was told to stand: nobody's promise to follow holds for the rest of the term.
-    pub(super) lease_is_void: bool,
-    /// Only rounds from here on have asked the voters of today.
-    pub(super) lease_from: Round,
-    /// The stream of the next follower that is new.
+    /// Set for the rest of the term once a transfer has sent TimeoutNow: the transferee can then be
+    /// elected at any time, regardless of the read lease.
+    pub(super) read_lease_revoked: bool,
+    /// The first round sent under the current configuration. Earlier rounds grant no read lease.
+    pub(super) read_lease_min_round: Round,
+    /// The stream id for the next followers to be added.
     pub(super) next_stream: StreamId,
-    /// Bytes of entries that are not committed.
+    /// The total size of the uncommitted entries, in bytes.
     pub(super) uncommitted_bytes: usize,
-    /// When this leader's term began, and the cluster's clock then.
-    pub(super) clock: (Instant, ClusterTime),
+    pub(super) elected_at: Instant,
+    /// The cluster clock at `elected_at`.
+    pub(super) cluster_time_at_election: ClusterTime,
 }
 
 impl Leader {
-    /// When this leader's term began.
+    /// When this leader was elected.
     pub fn since(&self) -> Instant {
-        self.clock.0
+        self.elected_at
     }
 
-    /// The cluster's clock.
-    fn time(&self, now: Instant) -> ClusterTime {
-        let (since, time) = self.clock;
-        ClusterTime(time.0.saturating_add(micros(now - since)))
+    /// The cluster clock, which is stamped on new entries.
+    fn cluster_time(&self, now: Instant) -> ClusterTime {
+        ClusterTime(self.cluster_time_at_election.0.saturating_add(micros(now - self.elected_at)))
     }
 }
 
 impl Raft {
-    /// The other servers as this one sees them, if it leads.
+    /// The replication progress of every other member. Empty unless this node is the leader.
     pub fn followers(&self) -> std::collections::btree_map::Iter<'_, NodeId, Progress> {
         match &self.role {
             Role::Leader(leader) => leader.followers.iter(),
@@ -67,20 +69,25 @@ impl Raft {
         }
     }
 
-    /// Takes a command in (§5.3). It is committed when the commit index reaches the entry returned, if
-    /// the entry there still has that term.
+    /// Appends `payload` to the leader's log (§5.3) and returns the new entry's id. The proposal
+    /// has succeeded once that index is committed and the entry there still has the returned term.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::NotLeader`] on a follower or candidate.
+    /// - [`Error::Overloaded`] as backpressure, and during a leadership transfer.
+    /// - [`Error::DiskFull`] or [`Error::NoQuorum`] if full disks would prevent the commit.
     pub fn propose(&mut self, now: Instant, payload: Payload) -> Result<EntryId, Error> {
-        let before = self.begin(now);
+        let before = self.begin_step(now);
         let Role::Leader(leader) = &self.role else {
             return Err(Error::NotLeader { hint: self.leader() });
         };
-        // A quorum may be faster than this disk.
-        let waiting_bytes = leader.uncommitted_bytes.max(self.log.unwritten_bytes());
-        let is_too_much = waiting_bytes > self.config.limits.uncommitted_bytes_max;
-        if is_too_much || leader.transfer.is_some() {
+        // A quorum can commit without the leader's disk, so bound that backlog as well.
+        let backlog_bytes = leader.uncommitted_bytes.max(self.log.unstable_bytes());
+        if backlog_bytes > self.config.limits.uncommitted_bytes_max || leader.transfer.is_some() {
             return Err(OVERLOADED);
         }
-        self.look_for_room()?;
+        self.check_disk_space()?;
         if self.is_congested(leader) {
             return Err(OVERLOADED);
         }
@@ -89,98 +96,104 @@ impl Raft {
         Ok(id)
     }
 
-    /// Whether an entry of this term has waited for half of the time that a request has. One behind it would be given up and
-    /// sent again, and the copies alone can keep the wait that long for ever.
+    /// Whether an entry of this term has been uncommitted for over half the request timeout. A new
+    /// proposal would probably time out and be retried, and the retries alone can sustain the
+    /// overload.
     fn is_congested(&self, leader: &Leader) -> bool {
-        let patience_us = micros(self.config.timing.request_timeout) / 2;
-        let oldest = self.log.entry(self.commit.next().max(leader.first));
-        oldest.is_some_and(|entry| leader.time(self.now).0 - entry.time.0 > patience_us)
+        let delay_max_us = micros(self.config.timing.request_timeout) / 2;
+        let oldest = self.log.entry(self.commit.next().max(leader.term_start));
+        oldest.is_some_and(|entry| leader.cluster_time(self.now).0 - entry.time.0 > delay_max_us)
     }
 
-    /// Adds an entry of this leader's term.
+    /// Appends an entry with the current term to the leader's log.
     pub(super) fn append(&mut self, payload: Payload) -> EntryId {
         let (now, term) = (self.now, self.term());
         let Role::Leader(leader) = &mut self.role else { unreachable!("only leaders append") };
-        let entry = Entry { term, time: leader.time(now), payload };
+        let entry = Entry { term, time: leader.cluster_time(now), payload };
         leader.uncommitted_bytes += entry.size();
         let id = self.log.append(entry);
         self.adopt_configurations(id.index);
         id
     }
 
-    /// The heartbeat is due (§5.2): gives up if leading makes no sense any more, and else starts a round.
+    /// Runs the leader's timers: steps down if it can no longer lead, and otherwise starts a
+    /// heartbeat round when the interval has elapsed (§5.2).
     pub(super) fn on_leader_wake(&mut self) {
-        let stalled = self.disk_is_stalled();
-        let (id, configuration) = (self.id(), &self.configurations.newest().1);
-        let has_quorum = configuration.has_quorum(|voter| self.is_answered_by(voter));
+        let is_stalled = self.disk_is_stalled();
+        let (id, configuration) = (self.id(), &self.configurations.latest().1);
+        let has_active_quorum = configuration.has_quorum(|voter| self.is_active(voter));
         let Role::Leader(leader) = &mut self.role else { return };
-        leader.reads.count(configuration, id, &leader.followers);
-        let patience = self.config.timing.election_timeout_max;
-        let is_unanswered = leader.reads.is_unanswered(self.now, patience);
-        let why = if stalled {
-            // Others commit without this disk, but nobody can tell for how long (hashicorp/raft #503).
-            WhyFollower::DiskStalled
-        } else if is_unanswered && !has_quorum {
-            // Thesis §6.2. The answers may be old ones: behind much that is under way a round takes long.
-            WhyFollower::NoQuorum
-        } else if self.now >= leader.heartbeat_due {
-            leader.heartbeat_due = self.now + self.config.timing.heartbeat_interval;
+        leader.reads.update_quorum_round(configuration, id, &leader.followers);
+        let timeout = self.config.timing.election_timeout_max;
+        let round_timed_out = leader.reads.quorum_timed_out(self.now, timeout);
+
+        if is_stalled {
+            // The followers can commit without this disk, but the stall may never end
+            // (hashicorp/raft #503).
+            self.become_follower(self.term(), WhyFollower::DiskStalled);
+        } else if round_timed_out && !has_active_quorum && !injected(Bug::NoCheckQuorum) {
+            // CheckQuorum (thesis §6.2): followers that still hear this leader would never elect
+            // another (openraft #2080). A round can be queued behind many entries, so recent
+            // replies to older rounds count too.
+            self.become_follower(self.term(), WhyFollower::NoQuorum);
+        } else if self.now >= leader.heartbeat_deadline {
+            leader.heartbeat_deadline = self.now + self.config.timing.heartbeat_interval;
             leader.reads.begin_round(self.now);
-            self.hand_over_if_better();
-            return self.tend_members();
-        } else {
-            return;
-        };
-        self.become_follower(self.term(), why);
+            self.maybe_transfer_leadership();
+            self.reconcile_membership();
+        }
     }
 
-    /// Whether a voter that has its state has answered lately, or is this leader.
-    fn is_answered_by(&self, voter: NodeId) -> bool {
+    /// Whether `voter` is this leader, or has responded recently and has not lost its log.
+    fn is_active(&self, voter: NodeId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         self.is_up(voter) && leader.followers.get(&voter).is_none_or(|progress| !progress.lost)
     }
 
-    /// A leader's messages: what is new for each follower, or the round alone.
+    /// Sends each follower what its [`Mode`] calls for: a probe, new entries or a snapshot chunk.
+    /// If a round has begun, also sends heartbeats.
     pub(super) fn send_entries(&mut self) {
-        let (id, term, founder) = (self.id(), self.term(), self.configuration().founder);
+        let (id, term) = (self.id(), self.term());
+        let cluster_incarnation = self.configuration().founder;
         let (limits, log, commit) = (&self.config.limits, &self.log, self.commit);
         let Role::Leader(leader) = &mut self.role else { return };
-        let announce = leader.reads.begin_due_round(self.now);
+        let is_new_round = leader.reads.take_unsent_round(self.now);
         let round = leader.reads.round();
         for (node, progress) in leader.followers.iter_mut() {
-            let compacted = progress.next_index <= log.base().index;
-            if compacted || progress.is_in_snapshot() {
-                // A transfer under way goes on, unless a newer snapshot has taken the place of its own.
+            let is_compacted = progress.next_index <= log.base().index;
+            if is_compacted || progress.is_in_snapshot() {
                 if injected(Bug::NoSnapshotWhenCompacted) {
                     continue;
                 }
-                let newest = self.snapshot.as_ref().expect("the log was compacted").last;
-                progress.send_snapshot(newest, round);
+                // §7: the entries this follower needs are gone, so it gets the latest snapshot.
+                let snapshot = self.snapshot.as_ref().expect("a compacted log has a snapshot");
+                progress.become_snapshot(snapshot.last, round);
             }
             let stream = progress.stream;
             let mut send = |prev: EntryId, entries: Vec<Entry>| {
                 let body = Body::AppendEntries { stream, round, prev, commit, entries };
-                self.outbox.send(*node, Message { term, founder, body });
+                self.outbox.send(*node, Message { term, founder: cluster_incarnation, body });
             };
-            let before = |next: Index| {
+            let prev_of = |next: Index| {
                 let index = next.prev();
-                EntryId { term: log.term_at(index).expect("looked up before"), index }
+                EntryId { term: log.term_at(index).expect("the entry is not compacted"), index }
             };
-            if announce
-                && (progress.is_in_snapshot() || progress.is_clogged(self.now, &self.config))
+            if is_new_round
+                && (progress.is_in_snapshot() || progress.is_backlogged(self.now, &self.config))
             {
-                // However long a chunk or entries are on their way, this heartbeat may overtake them. It asks for nothing:
-                // before its first entry every log is like every other.
+                // This extra heartbeat may overtake the chunks or entries in flight. Its `prev` is
+                // index 0, which matches every log, so it cannot cause a mismatch.
                 send(EntryId::default(), Vec::new());
             }
             match &mut progress.mode {
-                // What was asked may be lost: every round asks again.
-                Mode::Probe { asked: true } if !announce => {}
-                Mode::Probe { asked } => {
-                    *asked = true;
-                    // A full disk has room for what is small, and else its owner could commit nothing.
-                    let small = if progress.is_full {
-                        log.small_slice(
+                // A probe is in flight. It may be lost, so the next round sends another.
+                Mode::Probe { asked: true } if !is_new_round => {}
+                Mode::Probe { asked: sent } => {
+                    *sent = true;
+                    // A follower with a full disk stays in this mode. It can still store no-ops and
+                    // configurations, which a new leader may need it to acknowledge.
+                    let entries = if progress.is_full {
+                        log.slice_until_command(
                             progress.next_index,
                             limits.append_entries_max,
                             limits.append_bytes_max,
@@ -188,54 +201,58 @@ impl Raft {
                     } else {
                         Vec::new()
                     };
-                    send(before(progress.next_index), small);
+                    send(prev_of(progress.next_index), entries);
                 }
                 Mode::Snapshot { last, .. } => {
                     let last = *last;
-                    let due = progress.due_chunk(self.now, &self.config);
-                    let chunk = due.map(|offset| ChunkWanted { to: *node, last, offset });
+                    let offset = progress.next_chunk(self.now, &self.config);
+                    let chunk = offset.map(|offset| ChunkWanted { to: *node, last, offset });
                     self.output.chunks.extend(chunk);
                 }
                 Mode::Replicate => {
                     let (first, last) = (progress.next_index, log.last_index());
-                    let gathers = progress
-                        .gathers_until(last, &self.config)
-                        .is_some_and(|due| self.now < due);
-                    while !gathers && progress.has_room(limits) && progress.next_index <= last {
-                        let (most, bytes) = (limits.append_entries_max, limits.append_bytes_max);
-                        let entries = log.slice(progress.next_index, most, bytes);
+                    let is_batching = progress
+                        .batch_deadline(last, &self.config)
+                        .is_some_and(|deadline| self.now < deadline);
+                    while !is_batching && progress.has_room(limits) && progress.next_index <= last {
+                        let next = progress.next_index;
+                        let entries =
+                            log.slice(next, limits.append_entries_max, limits.append_bytes_max);
                         let bytes = entries.iter().map(Entry::size).sum();
-                        let last = Index(progress.next_index.0 + entries.len() as u64 - 1);
-                        send(before(progress.next_index), entries);
-                        progress.sent(last, bytes);
+                        let last_sent = Index(next.0 + entries.len() as u64 - 1);
+                        send(prev_of(next), entries);
+                        progress.on_sent(last_sent, bytes);
                     }
                     if progress.next_index > first.max(last) {
-                        progress.sent_all(self.now);
+                        progress.on_sent_all(self.now);
                     }
-                    if announce && progress.next_index == first {
-                        send(before(first), Vec::new());
+                    // If no entries carried the new round, send a heartbeat.
+                    if is_new_round && progress.next_index == first {
+                        send(prev_of(first), Vec::new());
                     }
                 }
             }
         }
-        if announce {
-            let configuration = &self.configurations.newest().1;
-            leader.reads.count(configuration, id, &leader.followers);
+        if is_new_round {
+            // A single voter confirms its own round.
+            let configuration = &self.configurations.latest().1;
+            leader.reads.update_quorum_round(configuration, id, &leader.followers);
         }
     }
 
-    /// A follower's answer (Figure 2, "Rules for Servers", leaders).
+    /// Handles an AppendEntries reply (Figure 2, "Rules for Servers", leaders).
     pub(super) fn on_append_reply(
         &mut self,
         from: NodeId,
-        life: Incarnation,
+        incarnation: Incarnation,
         stream: StreamId,
         round: Round,
         result: AppendResult,
     ) {
-        // It may answer a message of an earlier term. If that was ours, too, its round was one of then, and must not confirm
-        // a read of today.
-        if result == AppendResult::StaleTerm || !self.heard_from(from, life, stream, round) {
+        // A stale-term reply responds to a message from an earlier term. Rounds restart in every
+        // term, so its round must not confirm a current read.
+        if result == AppendResult::StaleTerm || !self.record_reply(from, incarnation, stream, round)
+        {
             return;
         }
         match result {
@@ -243,56 +260,57 @@ impl Raft {
                 self.on_match(from, round, match_index, false);
             }
             AppendResult::Full { match_index } => self.on_match(from, round, match_index, true),
-            AppendResult::Mismatch { refused, hint } => {
-                self.on_mismatch(from, round, refused, hint);
+            AppendResult::Mismatch { refused: rejected, hint } => {
+                self.on_mismatch(from, round, rejected, hint);
             }
             AppendResult::StaleTerm => {}
         }
     }
 
-    /// The follower has the log up to `match_index` on its disk, which may be full.
+    /// Handles a successful reply: the follower has durably stored the log up to `match_index`.
     fn on_match(&mut self, from: NodeId, round: Round, match_index: Index, is_full: bool) {
         let (last, commit) = (self.log.last_index(), self.commit);
         let Some(progress) = self.follower(from) else { return };
-        let is_news = match_index <= last && progress.matched(match_index, round);
+        let advanced = match_index <= last && progress.on_matched(match_index, round);
         if is_full {
-            progress.has_no_room();
+            progress.on_disk_full();
         } else {
             progress.is_full = false;
-            if is_news {
-                progress.is_late = match_index <= commit;
+            if advanced {
+                progress.is_straggler = match_index <= commit;
             }
         }
-        if is_news {
+        if advanced {
             self.advance_commit();
         }
     }
 
-    /// The follower lacks the entry at `refused`, or has another there; up to `hint` the logs may agree (§5.3).
-    fn on_mismatch(&mut self, from: NodeId, round: Round, refused: Index, hint: EntryId) {
-        let agreed = if injected(Bug::HintDoesNotMove) {
-            refused
-        } else {
-            self.log.conflict_hint(hint).index.min(refused.prev())
-        };
-        let Some(progress) = self.follower(from) else { return };
-        // The hint may be the refused place itself, with an entry of another term.
-        if progress.takes_back(hint.index.min(refused.prev()), round) {
-            return progress.forget_all();
+    /// Handles a failed consistency check at index `rejected` by moving `next_index` back (§5.3).
+    /// The follower's `hint` lets the leader skip a whole term at a time.
+    fn on_mismatch(&mut self, from: NodeId, round: Round, rejected: Index, hint: EntryId) {
+        let mut probe_at = self.log.conflict_hint(hint).index.min(rejected.prev());
+        if injected(Bug::HintDoesNotMove) {
+            probe_at = rejected;
         }
-        // Only the answer to the newest question counts; a late one says nothing new.
-        let is_late = match progress.mode {
-            Mode::Probe { .. } => refused != progress.next_index.prev(),
+        let Some(progress) = self.follower(from) else { return };
+        // The hint can point at the rejected index itself, if the entry there has an earlier term.
+        if progress.is_log_reversion(hint.index.min(rejected.prev()), round) {
+            return progress.on_log_reverted();
+        }
+        // Ignore rejections of anything but the latest probe.
+        let is_stale = match progress.mode {
+            Mode::Probe { .. } => rejected != progress.next_index.prev(),
             Mode::Replicate => false,
             Mode::Snapshot { .. } => true,
         };
-        // There is no going back behind what was acknowledged: the same question would get the same answer, at once and again.
-        if !is_late && refused > progress.match_index {
-            progress.back_off(agreed);
+        // The leader never backs off below `match_index`. Reacting to a rejection at or below it
+        // would resend the same probe in a tight loop.
+        if !is_stale && rejected > progress.match_index {
+            progress.back_off(probe_at);
         }
     }
 
-    /// Another server as this one sees it, if it leads.
+    /// The progress of `node`, if this node is the leader and `node` is another member.
     pub(super) fn follower(&mut self, node: NodeId) -> Option<&mut Progress> {
         match &mut self.role {
             Role::Leader(leader) => leader.followers.get_mut(&node),
@@ -300,73 +318,82 @@ impl Raft {
         }
     }
 
-    /// Notes that a follower answered. Returns whether the answer counts: this server leads, and it is of today's stream.
-    pub(super) fn heard_from(
+    /// Records a follower's reply for failure detection and read confirmation. Returns whether to
+    /// process the reply: it belongs to the current stream, and the follower has not lost its log.
+    pub(super) fn record_reply(
         &mut self,
         from: NodeId,
-        life: Incarnation,
+        incarnation: Incarnation,
         stream: StreamId,
         round: Round,
     ) -> bool {
         let id = self.id();
         let Role::Leader(leader) = &mut self.role else { return false };
-        let known = leader.followers.get_mut(&from).filter(|known| known.stream == stream);
-        let Some(progress) = known else { return false };
-        progress.life = life;
-        progress.heard(self.now, self.config.timing.election_timeout_max);
+        let current = leader.followers.get_mut(&from).filter(|progress| progress.stream == stream);
+        let Some(progress) = current else { return false };
+        progress.life = incarnation;
+        progress.on_reply(self.now, self.config.timing.election_timeout_max);
         if progress.lost {
             return false;
         }
-        // A round that has not begun yet is nothing that anyone could have heard of in this term.
+        // A round that has not begun yet cannot have been echoed in this term.
         if round > progress.round && round <= leader.reads.round() {
             progress.round = round;
-            let configuration = &self.configurations.newest().1;
-            leader.reads.count(configuration, id, &leader.followers);
+            let configuration = &self.configurations.latest().1;
+            leader.reads.update_quorum_round(configuration, id, &leader.followers);
         }
         true
     }
 
-    /// §5.3 and §5.4.2: an entry is committed once a quorum has it on disk, the leader's own disk being
-    /// one of them, and only an entry of the leader's own term is committed by counting.
+    /// The commit rule (§5.3, §5.4.2): commits the highest index that a quorum has durably stored,
+    /// provided that the entry there is from the current term.
     pub(super) fn advance_commit(&mut self) {
-        let (id, mut durable) = (self.id(), self.log.durable());
-        let is_alone = || self.configuration().all_voters().eq([id]);
-        if injected(Bug::LeaderDoesNotWait) || (injected(Bug::LoneVoterDoesNotWait) && is_alone()) {
-            durable = self.log.last_index();
-        }
         let Role::Leader(leader) = &self.role else { return };
-        let reached =
-            self.configuration().quorum_value(|voter| match leader.followers.get(&voter) {
-                Some(progress) => progress.match_index,
-                None if voter == id => durable,
-                None => Index(0),
-            });
-        let Some(reached) = reached.filter(|reached| *reached > self.commit) else { return };
-        let is_own_term = self.log.term_at(reached) == Some(self.term());
-        if !is_own_term && !injected(Bug::CommitsOldTermsByCounting) {
+        let match_index = |voter| match leader.followers.get(&voter) {
+            Some(progress) => progress.match_index,
+            None if voter == self.id() => self.own_match_index(),
+            None => Index(0),
+        };
+        let Some(quorum_index) = self.configuration().quorum_value(match_index) else { return };
+        if quorum_index <= self.commit {
             return;
         }
-        let newly = (self.commit.next().0..=reached.0).filter_map(|i| self.log.entry(Index(i)));
-        let bytes: usize = newly.map(Entry::size).sum();
+
+        // §5.4.2, Figure 8: an entry from an earlier term can be overwritten even after a quorum
+        // has stored it. It commits only indirectly, with a later entry from the current term.
+        let is_current_term = self.log.term_at(quorum_index) == Some(self.term());
+        if !is_current_term && !injected(Bug::CommitsOldTermsByCounting) {
+            return;
+        }
+
+        let indexes = self.commit.next().0..=quorum_index.0;
+        let bytes: usize = indexes.filter_map(|i| self.log.entry(Index(i))).map(Entry::size).sum();
         if let Role::Leader(leader) = &mut self.role {
             leader.uncommitted_bytes = leader.uncommitted_bytes.saturating_sub(bytes);
         }
-        self.commit_to(reached);
+        self.commit_to(quorum_index);
         self.leave_joint();
     }
 
+    /// The leader's own contribution to the commit quorum. It writes to its disk in parallel with
+    /// replication, so only its durable entries count (thesis §10.2.1).
+    fn own_match_index(&self) -> Index {
+        let counts_unstable = injected(Bug::LeaderDoesNotWait)
+            || (injected(Bug::LoneVoterDoesNotWait)
+                && self.configuration().all_voters().eq([self.id()]));
+        if !counts_unstable { self.log.durable() } else { self.log.last_index() }
+    }
+
+    /// Raises the commit index to `index`, in any role. Never lowers it.
     pub(super) fn commit_to(&mut self, index: Index) {
         if index <= self.commit {
             return;
         }
-        let before = std::mem::replace(&mut self.commit, index);
-        // The entries have come another way.
-        self.incoming.take_if(|incoming| incoming.last.index <= index);
-        if injected(Bug::ConfigurationAtCommit) {
-            self.adopt_configurations(before.next());
-        }
-        let term = self.log.term_at(index).expect("only entries of the log are committed");
+        self.commit = index;
+        // A partly received snapshot is obsolete once the log has committed all that it covers.
+        self.incoming_snapshot.take_if(|incoming| incoming.last.index <= index);
+        let term = self.log.term_at(index).expect("a committed entry is in the log");
         self.output.events.push(Event::Committed { to: EntryId { term, index } });
-        self.tell_if_caught_up();
+        self.report_if_caught_up();
     }
 }

@@ -1,7 +1,7 @@
-//! Compaction, and InstallSnapshot for followers that need what was compacted away (§7).
+//! Log compaction, and InstallSnapshot for followers that need compacted entries (§7).
 //!
-//! Consensus says which piece of which snapshot goes where; the bytes come from the one who knows the
-//! state.
+//! This module handles only snapshot metadata and decides which chunk goes to which follower. The
+//! caller owns the state machine, and encodes and decodes the chunks.
 
 use crate::bytes::Bytes;
 use crate::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId};
@@ -13,144 +13,146 @@ use crate::raft::progress::Progress;
 use crate::raft::{Raft, Role};
 use crate::time::Instant;
 
-/// A follower that has said nothing for so many election timeouts, two minutes as a rule, is away. It may be for
-/// days, and the leader does not let its log grow and keep a snapshot all the while. A shorter silence is that of a
-/// bad link or a busy disk, and a transfer is left to end.
-const AWAY_TIMEOUTS: u32 = 200;
+/// After this many election timeouts of silence (2 minutes by default), the leader stops retaining
+/// a snapshot and a growing log for a follower, which may be down for days. A shorter silence may
+/// just be a bad link or a busy disk.
+const ABANDON_AFTER_TIMEOUTS: u32 = 200;
 
-/// A piece of the newest snapshot that a follower waits for.
+/// A request to the caller for a chunk of the latest snapshot; see [`Raft::send_chunk`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChunkWanted {
-    /// Who waits.
+    /// The follower that needs the chunk.
     pub to: NodeId,
-    /// Which snapshot.
+    /// The snapshot's last entry, which identifies it.
     pub last: EntryId,
-    /// From which byte on.
+    /// The chunk's byte offset in the snapshot.
     pub offset: u64,
 }
 
-/// A piece of a leader's snapshot that has arrived. They come in a row, from the start on.
+/// A received chunk of a leader's snapshot. Chunks reach the caller in order, from offset 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
-    /// Of which snapshot.
+    /// The snapshot's metadata.
     pub meta: SnapshotMeta,
-    /// From which byte on.
+    /// The chunk's byte offset in the snapshot.
     pub offset: u64,
-    /// The piece.
+    /// The chunk's bytes.
     pub data: Bytes,
-    /// Whether it is the last.
+    /// Whether this is the last chunk.
     pub done: bool,
 }
 
-/// How much of a leader's snapshot has arrived. It is the same bytes from every leader, so another can
-/// go on with it.
+/// The progress of a snapshot being received. All nodes encode the same bytes for a given index, so
+/// a new leader can resume the transfer.
 #[derive(Clone, Debug)]
-pub(super) struct Incoming {
+pub(super) struct IncomingSnapshot {
     pub(super) last: EntryId,
-    /// The next chunk's place in it, in bytes.
+    /// The byte offset of the next expected chunk.
     offset: u64,
 }
 
 impl Raft {
-    /// The state up to `applied` is kept as a snapshot: describes it, and forgets the log up to there
-    /// but for what followers may need. `None` if there is nothing to keep.
+    /// Records a snapshot of the state at index `applied` and returns its metadata. Compacts the
+    /// log up to there, except for entries that followers may still need. Returns `None` if no
+    /// snapshot can be taken at that index, for example because the latest one already covers it.
     pub fn compact(&mut self, now: Instant, applied: Index) -> Option<SnapshotMeta> {
-        let before = self.begin(now);
+        let before = self.begin_step(now);
         if applied <= self.snapshot_last().index || applied > self.commit {
             return None;
         }
         let Entry { term, time, .. } = self.log.entry(applied)?;
-        let mut in_force = self.configurations.0.iter().rfind(|(index, _)| *index <= applied)?;
-        if injected(Bug::SnapshotWithOldMembers) {
-            in_force = self.configurations.0.first()?;
-        } else if injected(Bug::SnapshotWithUncommittedMembers) {
-            in_force = self.configurations.0.last()?;
-        }
-        if in_force.1.members.is_empty() {
-            // A new node does not know yet who belonged to the cluster at that entry.
+        // The snapshot gets the configuration as of its last entry, not the latest one (§7).
+        let (_, configuration) = self.configurations.0.iter().rfind(|(at, _)| *at <= applied)?;
+        if configuration.members.is_empty() {
+            // A joining node does not know the members until it receives a configuration entry.
             return None;
         }
         let last = EntryId { term: *term, index: applied };
-        let meta = SnapshotMeta { last, time: *time, configuration: in_force.1.clone() };
+        let meta = SnapshotMeta { last, time: *time, configuration: configuration.clone() };
         self.snapshot = Some(meta.clone());
         self.disk.snapshot_changed = true;
         self.output.events.push(Event::SnapshotTaken { last });
-        let forgotten = self.log.compact(self.needless_up_to(applied));
-        self.output.forgotten.push(forgotten);
+        let compacted = self.log.compact(self.compaction_index(applied));
+        self.output.forgotten.push(compacted);
         self.configurations.0 = self.configurations.since(self.log.base().index).to_vec();
         before.check(self);
         Some(meta)
     }
 
-    /// Up to which entry nobody needs the log once a snapshot has all up to `applied`. The newest are kept for a follower
-    /// that falls behind a little. Many more are for one that has got a snapshot and not yet what came meanwhile: with the
-    /// next one it would begin anew, and come to no end while clients write.
-    fn needless_up_to(&self, applied: Index) -> Index {
+    /// The index up to which the log can be compacted after a snapshot at `applied`.
+    ///
+    /// A tail of recent entries is retained for followers that are slightly behind. More is
+    /// retained for a follower that is catching up after a snapshot: under constant writes it would
+    /// otherwise need one snapshot after another and never finish.
+    fn compaction_index(&self, applied: Index) -> Index {
         let limits = &self.config.limits;
-        let catches_up = |&(node, p): &(&NodeId, &Progress)| {
+        let is_catching_up = |&(node, p): &(&NodeId, &Progress)| {
             p.snapshot_bytes.is_some() && !p.is_in_snapshot() && !p.is_full && self.is_up(*node)
         };
-        let catching_up = self.followers().filter(catches_up);
+        let catching_up = self.followers().filter(is_catching_up);
         let slowest = catching_up.map(|(_, progress)| progress.match_index).min();
-        let (mut needless, mut entries, mut bytes) = (applied, 0, 0);
-        while let Some(entry) = self.log.entry(needless) {
+        let (mut index, mut entries, mut bytes) = (applied, 0, 0);
+        while let Some(entry) = self.log.entry(index) {
             (entries, bytes) = (entries + 1, bytes + entry.size());
-            let is_newest = entries <= limits.log_keep_entries && bytes <= limits.log_keep_bytes;
-            let is_awaited = slowest.is_some_and(|matched| needless > matched);
-            if !is_newest && (!is_awaited || self.is_too_long(entries, bytes)) {
+            let is_recent = entries <= limits.log_keep_entries && bytes <= limits.log_keep_bytes;
+            let is_needed = slowest.is_some_and(|matched| index > matched);
+            if !is_recent && (!is_needed || self.is_too_long(entries, bytes)) {
                 break;
             }
-            needless = needless.prev();
+            index = index.prev();
         }
-        needless
+        index
     }
 
-    /// Whether a log is so long that no follower is waited for any more: four times as long as it is when a snapshot is taken.
-    /// One that has got a large snapshot would get it once more, so the log may become as long as that.
+    /// Whether a log of this size is too long to retain for a slow follower. The limit is four
+    /// times the snapshot threshold, but at least as many bytes as a follower has received of a
+    /// snapshot, since resending that would cost more. Always `true` unless this node is the
+    /// leader.
     pub fn is_too_long(&self, entries: u64, bytes: usize) -> bool {
         let Role::Leader(leader) = &self.role else { return true };
         let limits = &self.config.limits;
-        let is_far_beyond = entries >= limits.snapshot_log_entries.saturating_mul(4)
+        let is_over_limit = entries >= limits.snapshot_log_entries.saturating_mul(4)
             || bytes >= limits.snapshot_log_bytes.saturating_mul(4);
-        let got = || leader.followers.values().filter_map(|progress| progress.snapshot_bytes).max();
-        is_far_beyond && bytes as u64 >= got().unwrap_or_default()
+        let received = leader.followers.values().filter_map(|progress| progress.snapshot_bytes);
+        is_over_limit && bytes as u64 >= received.max().unwrap_or_default()
     }
 
-    /// Whether some follower needs the newest snapshot: its next entry is compacted away, or the snapshot is
-    /// on its way. One that is away needs none until it is back, nor one that has no room.
+    /// Whether a follower needs the latest snapshot or is receiving it. Followers with a full disk,
+    /// and those that have been silent for long, do not count.
     pub fn is_sending_snapshot(&self) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let away = || self.config.timing.election_timeout_max * AWAY_TIMEOUTS;
-        let is_in_need = |follower: &Progress| {
+        let silence_max = || self.config.timing.election_timeout_max * ABANDON_AFTER_TIMEOUTS;
+        let needs_snapshot = |follower: &Progress| {
             (follower.is_in_snapshot() || follower.next_index <= self.log.base().index)
-                && follower.heard_at.is_some_and(|at| self.now - at <= away())
+                && follower.heard_at.is_some_and(|at| self.now - at <= silence_max())
                 && !follower.is_full
         };
-        leader.followers.values().any(is_in_need)
+        leader.followers.values().any(needs_snapshot)
     }
 
-    /// Sends the piece that a [`ChunkWanted`] asked for. Returns the next, if that need not wait for an answer.
+    /// Sends `data` as the chunk for `request`; `done` marks the last chunk. Returns the next
+    /// request if flow control allows another chunk now.
     pub fn send_chunk(
         &mut self,
-        wanted: ChunkWanted,
+        request: ChunkWanted,
         data: Bytes,
         done: bool,
     ) -> Option<ChunkWanted> {
-        let ChunkWanted { to, last, offset } = wanted;
+        let ChunkWanted { to, last, offset } = request;
         let Role::Leader(leader) = &mut self.role else { return None };
         let progress = leader.followers.get_mut(&to)?;
         let meta = self.snapshot.clone().filter(|meta| meta.last == last)?;
         if !done {
-            progress.sent_chunk(offset, offset + data.len() as u64);
+            progress.on_chunk_sent(offset, offset + data.len() as u64);
         }
-        let next = progress.due_chunk(self.now, &self.config);
+        let next = progress.next_chunk(self.now, &self.config);
         let (stream, round) = (progress.stream, leader.reads.round());
         let meta = Box::new(meta);
         self.send(to, Body::InstallSnapshot { stream, round, meta, offset, data, done });
-        next.map(|offset| ChunkWanted { offset, ..wanted })
+        next.map(|offset| ChunkWanted { offset, ..request })
     }
 
-    /// InstallSnapshot, receiver implementation (Figure 13).
+    /// Handles InstallSnapshot from the leader of the current term (Figure 13).
     pub(super) fn on_install_snapshot(
         &mut self,
         from: NodeId,
@@ -162,53 +164,54 @@ impl Raft {
         if !self.follow(from, stream, round, last.index) {
             return;
         }
-        let term_there = self.log.term_at(last.index);
-        let has_it = term_there == Some(last.term)
-            || (injected(Bug::SnapshotByIndexOnly) && term_there.is_some());
-        let is_old = last.index <= self.commit && !injected(Bug::InstallsOlderSnapshot);
-        if is_old || has_it {
-            // The log has it all: the leader need not send more.
-            self.incoming = None;
-            return self.verify(last.index, true);
+        let local_term = self.log.term_at(last.index);
+        let is_in_log = local_term == Some(last.term)
+            || (injected(Bug::SnapshotByIndexOnly) && local_term.is_some());
+        let is_committed = last.index <= self.commit && !injected(Bug::InstallsOlderSnapshot);
+        if is_committed || is_in_log {
+            // This node already has all that the snapshot covers. Acknowledge to end the transfer.
+            self.incoming_snapshot = None;
+            return self.mark_verified(last.index, true);
         }
         if self.disk.is_full {
-            // As if it were lost: the leader sends it again.
+            // Drop the chunk. The leader resends it later.
             return;
         }
-        let known = self.incoming.take().filter(|incoming| incoming.last == last);
-        let incoming = self.incoming.insert(known.unwrap_or(Incoming { last, offset: 0 }));
+        let resumed = self.incoming_snapshot.take().filter(|incoming| incoming.last == last);
+        let incoming =
+            self.incoming_snapshot.insert(resumed.unwrap_or(IncomingSnapshot { last, offset: 0 }));
         if chunk.offset == incoming.offset {
             incoming.offset = chunk.offset.saturating_add(chunk.data.len() as u64);
             let is_last = chunk.done;
-            self.received = Some(chunk);
+            self.received_chunk = Some(chunk);
             if is_last {
-                // Answered as any entries are: once it is durable.
-                self.incoming = None;
+                // The snapshot is acknowledged like entries are, once it is durable.
+                self.incoming_snapshot = None;
                 return;
             }
         }
         let next_offset = incoming.offset;
-        self.answered(round);
+        self.mark_round_replied(round);
         self.send(from, Body::InstallSnapshotReply { stream, round, last, next_offset });
     }
 
-    /// The chunk that has just arrived: to be read, and if it is the last, to be installed. If it cannot
-    /// be read, the snapshot is to be rejected.
+    /// Takes the chunk received in the last step, for the caller to decode. The caller then calls
+    /// [`Raft::install_snapshot`] after the last chunk, or [`Raft::reject_snapshot`] on an error.
     pub fn take_received(&mut self) -> Option<Chunk> {
-        self.received.take()
+        self.received_chunk.take()
     }
 
-    /// Whether some of a leader's snapshot has arrived and the rest is awaited.
+    /// Whether a leader's snapshot has been partly received.
     pub fn is_receiving_snapshot(&self) -> bool {
-        self.incoming.is_some()
+        self.incoming_snapshot.is_some()
     }
 
-    /// The snapshot was read: it takes the place of the log.
+    /// Replaces the log and the configuration with a fully received and decoded snapshot.
     pub fn install(&mut self, now: Instant, meta: SnapshotMeta) {
-        let before = self.begin(now);
+        let before = self.begin_step(now);
         let last = meta.last;
-        let forgotten = self.log.reset(last, self.commit);
-        self.output.forgotten.push(forgotten);
+        let compacted = self.log.reset(last, self.commit);
+        self.output.forgotten.push(compacted);
         self.commit = last.index;
         let configuration = self.configuration().clone();
         if !injected(Bug::SnapshotLeavesConfiguration) {
@@ -222,34 +225,34 @@ impl Raft {
         self.disk.snapshot_changed = true;
         self.disk.log_replaced = true;
         self.output.events.push(Event::SnapshotInstalled { last });
-        self.tell_if_caught_up();
-        self.verify(last.index, false);
+        self.report_if_caught_up();
+        self.mark_verified(last.index, false);
         before.check(self);
     }
 
-    /// The snapshot could not be read: as if it had not come.
+    /// Abandons a snapshot that could not be decoded. The transfer restarts from the beginning.
     pub fn reject(&mut self, meta: &SnapshotMeta) {
-        self.incoming = None;
+        self.incoming_snapshot = None;
         self.output.events.push(Event::SnapshotRejected { last: meta.last });
     }
 
-    /// The follower wants to go on at `next_offset`.
+    /// Handles an InstallSnapshot reply, in which the follower requests the chunk at `next_offset`.
     pub(super) fn on_snapshot_reply(
         &mut self,
         from: NodeId,
-        life: Incarnation,
+        incarnation: Incarnation,
         stream: StreamId,
         round: Round,
         snapshot: EntryId,
         next_offset: u64,
     ) {
-        if !self.heard_from(from, life, stream, round) {
+        if !self.record_reply(from, incarnation, stream, round) {
             return;
         }
         let Role::Leader(leader) = &mut self.role else { return };
-        let newest = leader.reads.round();
+        let current_round = leader.reads.round();
         if let Some(progress) = self.follower(from) {
-            progress.wants_chunk(snapshot, next_offset, round, newest);
+            progress.on_chunk_reply(snapshot, next_offset, round, current_round);
         }
     }
 }

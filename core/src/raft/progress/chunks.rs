@@ -1,94 +1,110 @@
-//! Which chunks of a snapshot are under way to a follower (§7).
+//! Flow control and retransmission for the chunks of a snapshot transfer (§7).
 //!
-//! A follower takes chunks only in a row, so all that is behind a lost one is sent in vain. A transfer therefore begins with
-//! one at a time, and has more under way the more has arrived without trouble. With one for each round trip, clients could
-//! write faster than a follower far away is filled.
+//! A follower accepts chunks only in order, so a lost chunk wastes all that were sent after it
+//! (go-back-N). Like TCP slow start, a transfer begins with one chunk in flight and widens its
+//! window as chunks arrive without loss. With only one chunk per round trip, clients could write
+//! faster than a distant follower catches up.
 
 use crate::id::Round;
 use crate::time::Instant;
 use std::time::Duration;
 
-/// For so many bytes that have arrived without trouble, one may be sent ahead.
-const ARRIVED_FOR_ONE_AHEAD: u64 = 4;
+/// The window grows by one byte for this many bytes acknowledged without loss.
+const WINDOW_DIVISOR: u64 = 4;
 
-/// How often the wait for a reply is doubled at most.
-const DOUBLED_MAX: u32 = 3;
+/// The maximum number of times the retransmission timeout is doubled.
+const BACKOFF_MAX: u32 = 3;
 
-/// A transfer. All places are bytes from the snapshot's start.
+/// The sender's state for one snapshot transfer. Offsets are in bytes from the snapshot's start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Chunks {
-    /// The follower has all before this place.
+pub struct ChunkWindow {
+    /// The follower has acknowledged everything before this offset.
     pub arrived: u64,
-    /// The leader's round when it heard so. Answers to older chunks carry no later one.
-    since: Round,
-    /// What had arrived when the leader last went back.
-    calm_from: u64,
-    /// Where the chunk begins that was due last.
-    newest: u64,
-    /// Where the next begins; `None` until the newest is made, and if that is the last.
+    /// The leader's round when `acked` was set. Replies to older chunks cannot carry a later round.
+    acked_round: Round,
+    /// The value of `acked` at the last rewind. The window grows with the bytes acknowledged since.
+    rewound_at: u64,
+    /// The offset of the chunk most recently returned by `next_to_send`.
+    latest: u64,
+    /// The offset of the next chunk. `None` until the latest one is sent, and after the last chunk.
     next: Option<u64>,
-    /// When to go back if no reply has come; `None` if the wait is yet to begin.
-    due: Option<Instant>,
-    /// How often that wait is doubled: each wait adds one, and each reply takes two away.
-    doubled: u32,
+    /// When to retransmit if no reply arrives; `None` while the timer is not running.
+    deadline: Option<Instant>,
+    /// The exponent of the timeout's backoff. Starting the timer adds 1, and progress subtracts 2.
+    backoff: u32,
 }
 
-impl Chunks {
-    /// Nothing is sent yet, in this round.
-    pub(super) fn new(since: Round) -> Self {
-        Self { arrived: 0, since, calm_from: 0, newest: 0, next: Some(0), due: None, doubled: 0 }
+impl ChunkWindow {
+    /// A transfer that starts in `round`.
+    pub(super) fn new(round: Round) -> Self {
+        Self {
+            arrived: 0,
+            acked_round: round,
+            rewound_at: 0,
+            latest: 0,
+            next: Some(0),
+            deadline: None,
+            backoff: 0,
+        }
     }
 
-    /// The place of the chunk that is due, if one is: at most `ahead_max` bytes ahead of what has arrived. One that may be lost
-    /// is sent again after `patience`, and later if the way there is long. Copies would only make it longer.
-    pub(super) fn due(&mut self, now: Instant, patience: Duration, ahead_max: u64) -> Option<u64> {
-        if self.due.is_some_and(|due| now >= due) {
-            self.go_back();
+    /// The offset of the next chunk to send, if the window allows one. The window is at most
+    /// `window_max` bytes. An unacknowledged chunk is resent after `timeout`, with exponential
+    /// backoff, because duplicates would make a slow link even slower.
+    pub(super) fn next_to_send(
+        &mut self,
+        now: Instant,
+        timeout: Duration,
+        window_max: u64,
+    ) -> Option<u64> {
+        if self.deadline.is_some_and(|deadline| now >= deadline) {
+            self.rewind();
         }
-        if self.due.is_none() {
-            self.due = Some(now + patience * (1 << self.doubled));
-            self.doubled = (self.doubled + 1).min(DOUBLED_MAX);
+        if self.deadline.is_none() {
+            self.deadline = Some(now + timeout * (1 << self.backoff));
+            self.backoff = (self.backoff + 1).min(BACKOFF_MAX);
         }
-        let ahead = ahead_max.min((self.arrived - self.calm_from) / ARRIVED_FOR_ONE_AHEAD);
-        self.newest = self.next.take_if(|next| *next - self.arrived <= ahead)?;
-        Some(self.newest)
+        let window = window_max.min((self.arrived - self.rewound_at) / WINDOW_DIVISOR);
+        self.latest = self.next.take_if(|next| *next - self.arrived <= window)?;
+        Some(self.latest)
     }
 
-    /// The chunk at `offset` is on its way, and another follows it at `end`.
-    pub(super) fn sent(&mut self, offset: u64, end: u64) {
-        if offset == self.newest {
+    /// Records that the chunk `offset..end` was sent and is not the last one.
+    pub(super) fn on_sent(&mut self, offset: u64, end: u64) {
+        if offset == self.latest {
             self.next.get_or_insert(end);
         }
     }
 
-    /// The follower wants to go on at `offset`, as it says in `round`; the leader's is `newest_round`.
-    pub(super) fn answered(&mut self, offset: u64, round: Round, newest_round: Round) {
-        // Who asks for less than is known to be there is believed if the answer is newer: it has lost what it had.
-        let has_lost = offset < self.arrived && round > self.since;
-        if offset > self.arrived || has_lost {
-            (self.arrived, self.since, self.due) = (offset, newest_round, None);
-            self.doubled = self.doubled.saturating_sub(2);
-            if has_lost {
-                self.go_back();
-            } else if offset > self.newest {
+    /// Records that the follower, in `round`, expects the chunk at `offset`.
+    pub(super) fn on_reply(&mut self, offset: u64, round: Round, current_round: Round) {
+        // A lower offset in a newer round is not a delayed reply: the follower lost its progress.
+        let lost_progress = offset < self.arrived && round > self.acked_round;
+        if offset > self.arrived || lost_progress {
+            (self.arrived, self.acked_round, self.deadline) = (offset, current_round, None);
+            self.backoff = self.backoff.saturating_sub(2);
+            if lost_progress {
+                self.rewind();
+            } else if offset > self.latest {
                 self.next = Some(offset);
             }
-        } else if offset == self.arrived && self.newest > offset {
-            // A chunk has come out of turn. Only one is under way afterwards, so a doubled answer starts no second row.
-            self.go_back();
+        } else if offset == self.arrived && self.latest > offset {
+            // A chunk arrived out of order. After the rewind only one chunk is in flight, so a
+            // duplicate of this reply does not cause a second retransmission.
+            self.rewind();
         }
     }
 
-    /// What is under way is lost: go on behind what has arrived, with one chunk.
-    pub(super) fn go_back(&mut self) {
-        (self.calm_from, self.newest) = (self.arrived, self.arrived);
-        (self.next, self.due) = (Some(self.arrived), None);
+    /// Treats all chunks in flight as lost, and restarts from `acked` with a window of one chunk.
+    pub(super) fn rewind(&mut self) {
+        (self.rewound_at, self.latest) = (self.arrived, self.arrived);
+        (self.next, self.deadline) = (Some(self.arrived), None);
     }
 
-    /// The same for a follower that was silent, which says nothing of how long the way to it is.
+    /// Rewinds and resets the backoff after an outage, which says nothing about the link's latency.
     pub(super) fn resume(&mut self) {
-        self.doubled = 0;
-        self.go_back();
+        self.backoff = 0;
+        self.rewind();
     }
 }
 
@@ -96,34 +112,34 @@ impl Chunks {
 mod tests {
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_micros(10);
+    const TIMEOUT: Duration = Duration::from_micros(10);
 
-    /// The microseconds at which a chunk is sent that nobody answers.
-    fn repeated(chunks: &mut Chunks, during: std::ops::Range<u64>) -> Vec<u64> {
-        during.filter(|at| chunks.due(Instant(*at), PATIENCE, 0).is_some()).collect()
+    /// The times, in microseconds, at which an unacknowledged chunk is sent.
+    fn send_times(chunks: &mut ChunkWindow, during: std::ops::Range<u64>) -> Vec<u64> {
+        during.filter(|at| chunks.next_to_send(Instant(*at), TIMEOUT, 0).is_some()).collect()
     }
 
     #[test]
-    fn wait_for_an_answer_is_doubled_three_times_and_short_again_after_a_silence() {
-        let mut chunks = Chunks::new(Round(0));
-        assert_eq!(repeated(&mut chunks, 0..240), [0, 10, 30, 70, 150, 230]);
+    fn timeout_doubles_three_times_and_resets_on_resume() {
+        let mut chunks = ChunkWindow::new(Round(0));
+        assert_eq!(send_times(&mut chunks, 0..240), [0, 10, 30, 70, 150, 230]);
         chunks.resume();
-        assert_eq!(repeated(&mut chunks, 240..280), [240, 250, 270]);
+        assert_eq!(send_times(&mut chunks, 240..280), [240, 250, 270]);
     }
 
     #[test]
-    fn answer_that_asks_for_the_chunk_under_way_makes_no_copy_of_it() {
-        let mut chunks = Chunks::new(Round(0));
-        let due = |chunks: &mut Chunks| chunks.due(Instant(0), PATIENCE, 100);
-        assert_eq!(due(&mut chunks), Some(0));
-        chunks.answered(0, Round(1), Round(1));
-        assert_eq!(due(&mut chunks), None, "nothing was lost");
+    fn reply_that_expects_the_chunk_in_flight_causes_no_retransmission() {
+        let mut chunks = ChunkWindow::new(Round(0));
+        let next = |chunks: &mut ChunkWindow| chunks.next_to_send(Instant(0), TIMEOUT, 100);
+        assert_eq!(next(&mut chunks), Some(0));
+        chunks.on_reply(0, Round(1), Round(1));
+        assert_eq!(next(&mut chunks), None, "nothing was lost");
 
-        chunks.answered(40, Round(1), Round(1));
-        assert_eq!(due(&mut chunks), Some(40));
-        chunks.sent(40, 50);
-        assert_eq!(due(&mut chunks), Some(50));
-        chunks.answered(50, Round(1), Round(1));
-        assert_eq!(due(&mut chunks), None, "the last was sent ahead");
+        chunks.on_reply(40, Round(1), Round(1));
+        assert_eq!(next(&mut chunks), Some(40));
+        chunks.on_sent(40, 50);
+        assert_eq!(next(&mut chunks), Some(50));
+        chunks.on_reply(50, Round(1), Round(1));
+        assert_eq!(next(&mut chunks), None, "the last chunk is already in flight");
     }
 }
