@@ -236,15 +236,12 @@ impl Raft {
         if let Body::RequestVote { campaign: election_term, pre_vote, transfer, last } =
             message.body
         {
-            // Bypasses the term rule below: a disruptive candidate must not raise our term (thesis
-            // §4.2.3).
+            // Thesis §4.2.3: a disruptive candidate must not raise our term, so RequestVote has
+            // its own version of the term rule below.
             self.on_request_vote(VoteRequest { sender, election_term, pre_vote, transfer, last });
         } else {
             // §5.1: a node that sees a higher term adopts it and becomes a follower.
-            if message.term > self.term()
-                && !(injected(Bug::PreVoteRejectionIgnoresTerm)
-                    && message.body.is_pre_vote_rejection())
-            {
+            if message.term > self.term() && !injected_ignores_term(&message.body) {
                 self.become_follower(message.term, WhyFollower::LaterTerm { from });
             }
             self.dispatch(sender, message);
@@ -252,7 +249,7 @@ impl Raft {
         before.check(self);
     }
 
-    /// Whether the message is more than [`JUMP_MAX`] terms or entries ahead of this node.
+    /// Whether the message is more than `JUMP_MAX` terms or entries ahead of this node.
     fn is_implausible(&self, message: &Message) -> bool {
         let (term, last) = (self.term().0, self.log.last_index().0);
         let (body_term, body_index) = match &message.body {
@@ -445,6 +442,12 @@ impl Raft {
         let jitter = Duration::from_micros(self.rng.next_u64() % spread_us);
         self.now + timing.election_timeout_min + penalty + jitter
     }
+}
+
+/// Whether an injected bug skips the term rule for this message. Always false in a real node.
+fn injected_ignores_term(body: &Body) -> bool {
+    injected(Bug::PreVoteRejectionIgnoresTerm)
+        && matches!(body, Body::RequestVoteReply { pre_vote: true, refused: Some(_), .. })
 }
 
 impl Follower {

@@ -144,7 +144,7 @@ pub fn named(name: &str) -> Option<&'static WhatIf> {
 /// Makes this mistake from now on, or none. Without `--cfg injected_bugs` the code has none to make.
 pub fn make(what_if: Option<&WhatIf>) {
     #[cfg(injected_bugs)]
-    raft_core::injected::make(what_if.map(|what_if| what_if.bug));
+    raft_core::injected::inject(what_if.map(|what_if| what_if.bug));
     #[cfg(not(injected_bugs))]
     let _ = what_if;
 }

@@ -121,11 +121,11 @@ fn sentence_counts_as_the_mistaken_code_does() {
 #[test]
 #[cfg(injected_bugs)]
 fn link_to_a_run_in_which_a_node_stops_opens_one_event_before() {
-    use raft_core::injected::{Bug, make};
+    use raft_core::injected::{Bug, inject};
     use raft_sim::replay::{Failure, Replay};
 
     let _turn = turn();
-    make(Some(Bug::LateMessageTruncates));
+    inject(Some(Bug::LateMessageTruncates));
     let stops = |replay: &Replay| matches!(replay.play().failure, Some(Failure::Stopped(_)));
     let replay =
         (0..100).map(Replay::of_seed).find(stops).expect("a node finds its commits cut off");

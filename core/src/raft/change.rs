@@ -147,7 +147,8 @@ impl Raft {
 /// Changes that the leader makes automatically.
 impl Raft {
     /// Runs at each heartbeat and proposes at most one change: records the incarnations of initial
-    /// members, readmits a member that lost its data, or promotes a learner.
+    /// members, readmits a member that lost its data, or promotes a learner. Each of the three
+    /// helpers returns the configuration to propose, if it has one.
     pub(super) fn reconcile_membership(&mut self) {
         if self.check_can_change().is_err() || self.disk.is_full {
             return;
@@ -182,7 +183,7 @@ impl Raft {
         is_ready.then(|| configuration.with_incarnations(&incarnations, self.config.incarnation))
     }
 
-    /// Readmits a member that lost its data as a learner. Data loss shows in two ways: the member's
+    /// Demotes a member that lost its data to learner. Data loss shows in two ways: the member's
     /// log reverted, or its admitted incarnation is silent while another one responds.
     fn readmit_lost_member(&mut self) -> Option<Configuration> {
         let Role::Leader(leader) = &self.role else { return None };
@@ -220,8 +221,8 @@ impl Raft {
 
     /// Steps down if this leader is not a voter, and both its configuration and an entry of its
     /// term are committed (thesis §4.2.2). It either removed itself, or was elected as a non-voter
-    /// because it had the only up-to-date log. Sends TimeoutNow first, to spare an election
-    /// timeout.
+    /// because it had the only up-to-date log. Sends TimeoutNow first, so that the cluster does
+    /// not wait for an election timeout.
     pub fn go_if_removed(&mut self) {
         let (index, latest) = self.configurations.latest();
         let is_leader = matches!(self.role, Role::Leader(_));

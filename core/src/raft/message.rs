@@ -178,11 +178,6 @@ impl Body {
                 | Self::ReadIndexReply { .. }
         )
     }
-
-    /// Whether this is a reply that rejects a pre-vote.
-    pub(super) fn is_pre_vote_rejection(&self) -> bool {
-        matches!(self, Self::RequestVoteReply { pre_vote: true, refused: Some(_), .. })
-    }
 }
 
 /// Why a voter rejected a vote or pre-vote.

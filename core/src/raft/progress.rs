@@ -166,7 +166,8 @@ impl Progress {
         }
         self.match_index = self.match_index.max(match_index);
         match self.mode {
-            // A lower index responds to an older message, or the probed entry is not durable yet.
+            // The probe succeeded. A lower index would acknowledge an older message, or mean that
+            // the probed entry is not durable yet.
             Mode::Probe { .. } if match_index >= self.next_index.prev() => {
                 self.mode = Mode::Replicate;
             }

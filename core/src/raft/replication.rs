@@ -378,10 +378,11 @@ impl Raft {
     /// The leader's own contribution to the commit quorum. It writes to its disk in parallel with
     /// replication, so only its durable entries count (thesis §10.2.1).
     fn own_match_index(&self) -> Index {
-        let counts_unstable = injected(Bug::LeaderDoesNotWait)
+        let durable = self.log.durable();
+        let skips_fsync = injected(Bug::LeaderDoesNotWait)
             || (injected(Bug::LoneVoterDoesNotWait)
                 && self.configuration().all_voters().eq([self.id()]));
-        if !counts_unstable { self.log.durable() } else { self.log.last_index() }
+        if skips_fsync { self.log.last_index() } else { durable }
     }
 
     /// Raises the commit index to `index`, in any role. Never lowers it.

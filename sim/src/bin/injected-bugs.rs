@@ -44,7 +44,7 @@ fn main() -> ExitCode {
 
 #[cfg(injected_bugs)]
 mod table {
-    use raft_core::injected::{self, Bug, LIST, Mistake};
+    use raft_core::injected::{self, Bug, CATALOG, Injection};
     use raft_sim::{Options, Sim};
     use std::cell::RefCell;
     use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -76,7 +76,7 @@ mod table {
                 unknown => return Err(format!("unknown argument '{unknown}'")),
             }
         }
-        let is_known = |number: &String| LIST.iter().any(|origin| origin.number == number);
+        let is_known = |number: &String| CATALOG.iter().any(|origin| origin.number == number);
         match args.only.iter().find(|number| !is_known(number)) {
             Some(number) => Err(format!("unknown bug {number}")),
             None => Ok(Some(args)),
@@ -99,14 +99,16 @@ mod table {
             "| bug | origin | name | caught by | seeds | seconds |\n|---|---|---|---|---|---|"
         );
         let (mut needed, mut missed) = (Vec::new(), 0);
-        for row in LIST {
+        for row in CATALOG {
             if !args.only.is_empty() && !args.only.iter().any(|number| number == row.number) {
                 continue;
             }
             let (number, origin) = (row.number, row.origin);
-            match row.mistake {
-                Mistake::NoPlace(why) => println!("| {number} | {origin} | {why} | | | |"),
-                Mistake::Made(bug) => {
+            match row.injection {
+                Injection::NotInjected { bug, reason } => {
+                    println!("| {number} | {origin} | {bug}; not injected: {reason} | | | |");
+                }
+                Injection::Injected(bug) => {
                     let started = Instant::now();
                     let caught = seeds_until_caught(bug, args.seeds);
                     let elapsed = started.elapsed().as_secs_f64();
