@@ -1,4 +1,5 @@
-//! Puts the page into the program: every file of `web/dist`, or a line that says how to build it.
+//! Embeds the web page in the binary: every file of `web/dist`, or a placeholder if it is not
+//! built.
 
 use std::path::Path;
 use std::{env, fs, io};
@@ -8,7 +9,8 @@ const PLACEHOLDER: &str = "\
 <html lang=\"en\">
 <meta charset=\"utf-8\">
 <title>raft-kv</title>
-<p>This raft-kv was built without its page. Run <code>cargo xtask web</code>, then build it again.</p>
+<p>This raft-kv was built without its page.
+Run <code>cargo xtask web</code>, then build it again.</p>
 </html>
 ";
 
@@ -17,9 +19,9 @@ fn main() -> io::Result<()> {
     let out = env::var("OUT_DIR").map_err(io::Error::other)?;
     let (web, out) = (Path::new(&root).join("../web"), Path::new(&out));
     let dist = web.join("dist");
-    // Watching a folder that is missing would build this anew each time.
-    let watched = if dist.exists() { &dist } else { &web };
-    println!("cargo::rerun-if-changed={}", watched.display());
+    // Cargo reruns the script on every build if the path does not exist.
+    let tracked = if dist.exists() { &dist } else { &web };
+    println!("cargo::rerun-if-changed={}", tracked.display());
 
     let mut files = match fs::read_dir(&dist) {
         Ok(entries) => {

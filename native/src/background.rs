@@ -1,31 +1,31 @@
-//! Threads that nobody waits for. They have the processor when those have enough that answer clients: a
-//! snapshot is a tenth of a second of work, and it must not be a tenth of a second of silence.
+//! Low-priority threads for work that no request waits for. Writing a snapshot takes about
+//! 100 ms of CPU time, which must not become 100 ms of latency for clients.
 
 use std::io;
 use std::thread::{Builder, JoinHandle};
 
-/// How far behind the others such a thread stands (nice(2)). On a busy machine it gets a third of the time
-/// that one of them does, so that it still comes to its end.
+/// The niceness of a background thread (nice(2)). On a busy machine it gets a third of the CPU
+/// time of a normal thread, so it still finishes.
 #[cfg(target_os = "linux")]
 const NICE: i32 = 5;
 
-/// Starts one.
+/// Spawns a low-priority thread.
 ///
 /// # Errors
-/// The system has no room for another thread.
+/// The operating system cannot create another thread.
 pub fn spawn<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
     Builder::new().name(name.to_owned()).spawn(move || {
-        give_way();
+        lower_priority();
         work()
     })
 }
 
-/// Makes the thread that calls this one of them. Where that cannot be had its work is done as well.
-pub fn give_way() {
-    // On Linux that is the thread and not the process.
+/// Lowers the priority of the calling thread. Best effort; does nothing outside Linux.
+pub fn lower_priority() {
+    // On Linux, setpriority(2) affects the calling thread and not the whole process.
     #[cfg(target_os = "linux")]
     let _ = rustix::process::setpriority_process(None, NICE);
 }

@@ -1,8 +1,8 @@
-//! Why a node does not start.
+//! Startup errors and their exit codes.
 
 use std::fmt;
 
-/// Exit code for anything that has no code of its own.
+/// Exit code for errors without a more specific code.
 pub const EXIT_OTHER: u8 = 1;
 
 /// Exit code for an unknown flag or a bad value.
@@ -11,44 +11,44 @@ pub const EXIT_USAGE: u8 = 2;
 /// Exit code for a wrong cluster, node identity or version.
 pub const EXIT_IDENTITY: u8 = 9;
 
-/// Why a node does not start, or not go on: one sentence, and the exit code of its kind. A refused start has changed
-/// nothing on disk.
+/// An error that keeps a program from starting or ends a node. A rejected start changes nothing
+/// on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     /// The exit code of the process.
     pub exit: u8,
-    /// What happened; what to do.
+    /// One line of the form `problem happened; problem to do`.
     pub sentence: String,
 }
 
 impl Refusal {
-    /// A refusal with [`EXIT_OTHER`].
-    pub fn other(sentence: String) -> Self {
-        Self { exit: EXIT_OTHER, sentence }
+    /// An error with exit code [`EXIT_OTHER`].
+    pub fn other(message: String) -> Self {
+        Self { exit: EXIT_OTHER, sentence: message }
     }
 
-    /// A refusal with [`EXIT_USAGE`].
-    pub fn usage(sentence: String) -> Self {
-        Self { exit: EXIT_USAGE, sentence }
+    /// An error with exit code [`EXIT_USAGE`].
+    pub fn usage(message: String) -> Self {
+        Self { exit: EXIT_USAGE, sentence: message }
     }
 
-    /// What is wrong with the arguments of `program`, in one line, and clap's tip if it has one.
+    /// Condenses clap's error into one line, with clap's tip or a pointer to `program --help`.
     pub fn of_arguments(error: &clap::Error, program: &str) -> Self {
         let text = error.to_string();
         let mut paragraphs = text.split("\n\n").map(str::trim);
-        let what = paragraphs.next().unwrap_or_default().trim_start_matches("error: ");
-        let what = what.split_whitespace().collect::<Vec<&str>>().join(" ");
+        let problem = paragraphs.next().unwrap_or_default().trim_start_matches("error: ");
+        let problem = problem.split_whitespace().collect::<Vec<&str>>().join(" ");
         let tip = paragraphs.find_map(|paragraph| paragraph.strip_prefix("tip: "));
         Self::usage(match tip {
-            _ if what.contains("; ") => what,
-            Some(tip) => format!("{what}; {}", tip.lines().next().unwrap_or_default()),
-            None => format!("{what}; see {program} --help"),
+            _ if problem.contains("; ") => problem,
+            Some(tip) => format!("{problem}; {}", tip.lines().next().unwrap_or_default()),
+            None => format!("{problem}; see {program} --help"),
         })
     }
 
-    /// A refusal with [`EXIT_IDENTITY`].
-    pub fn identity(sentence: String) -> Self {
-        Self { exit: EXIT_IDENTITY, sentence }
+    /// An error with exit code [`EXIT_IDENTITY`].
+    pub fn identity(message: String) -> Self {
+        Self { exit: EXIT_IDENTITY, sentence: message }
     }
 }
 

@@ -1,10 +1,22 @@
-//! The core on a real machine: the node `raft-kv` ([`node`]), the command-line client `raft-cli` ([`cli`]), the client library
-//! ([`client`]) and a generator of load ([`mod@bench`]).
+//! Runs the Raft core on a real machine.
+//!
+//! The node, `raft-kv`. No module depends on one listed above it:
+//!
+//! | module | purpose |
+//! |---|---|
+//! | [`node`] | flags, bootstrap, the driver loop around the replica, shutdown |
+//! | [`api`] | the client-facing HTTP and WebSocket API, and the web page |
+//! | [`transport`] | connections between nodes |
+//! | [`inbox`] | the driver's input queue |
+//! | [`storage`] | the data directory: recovery and the writer thread |
+//! | [`net`] | addresses, the listener, connection limits, WebSocket framing |
+//! | [`console`], [`background`], [`error`] | output, low-priority threads, startup errors |
+//!
+//! The client side: the library [`client`], the command-line client `raft-cli` ([`cli`]) and a
+//! load generator ([`mod@bench`]).
 
 #[cfg(injected_bugs)]
-compile_error!(
-    "a node cannot be built with `--cfg injected_bugs`: it would make the mistakes of others"
-);
+compile_error!("a real node must not be built with `--cfg injected_bugs`");
 
 pub mod api;
 pub mod background;
@@ -13,6 +25,7 @@ pub mod cli;
 pub mod client;
 pub mod console;
 pub mod error;
+pub mod inbox;
 pub mod net;
 pub mod node;
 pub mod storage;

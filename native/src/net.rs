@@ -1,5 +1,6 @@
-//! Networking shared by the node and its clients.
+//! Networking building blocks for the peer transport, the client API and the client library.
 
 pub mod address;
+pub mod limits;
 pub mod listener;
 pub mod websocket;

@@ -1,283 +1,279 @@
-//! One node: everything in its place, in the order in which a start may still be refused. One task owns the replica, one thread
-//! the files; the rest is sockets.
+//! The `raft-kv` process: wires up the parts of a node, and shuts them down.
 //!
-//! In the order in which things pass through it: [`start`] settles who it is, [`listener`] accepts, [`http`] answers or hands a
-//! connection on to [`peers`] or [`clients`], [`server`] is the loop around the core, [`disk`] makes its writes durable,
-//! [`loading`] brings it its state, [`console`] says what happened. [`args`], [`datadir`], [`identity`] and [`names`] are what
-//! it checks before.
+//! Startup parses the [`options`], binds the port and runs the [`mod@bootstrap`]. The [`driver`]
+//! task then owns the replica, the [writer] thread owns the files, and every connection is a task
+//! that talks to the driver through the [inbox](crate::inbox). All tasks share one thread.
 
 pub mod bootstrap;
 pub mod clock;
 pub mod driver;
 pub mod loader;
 pub mod options;
+pub mod transcript;
 
-use crate::api::hosts::Names;
-use crate::api::observers::Watchers;
-use crate::console::{Console, Transcript, last_word};
+use crate::api::Api;
+use crate::console::{Console, print_fatal};
 use crate::error::Refusal;
+use crate::inbox::Inbox;
 use crate::net::address::{host_and_port, is_loopback};
-use crate::net::listener::{Budget, Port};
-use crate::node::bootstrap::{Settled, random, settle};
-use crate::node::clock::Clock;
-use crate::node::driver::{Inbox, Server};
-use crate::node::loader::Loading;
-use crate::node::options::{Asked, Orders};
-use crate::storage::datadir::Opened;
+use crate::net::listener::Listener;
 use crate::storage::identity::Identity;
-use crate::storage::writer::{Disk, DiskState};
-use crate::transport::registry::Seats;
+use crate::storage::recovery::Opened;
+use crate::storage::writer::{self, DiskState, WriterHandle};
+use crate::transport::LocalNode;
+use bootstrap::{Bootstrapped, bootstrap, random};
+use clock::Clock;
+use driver::Driver;
+use loader::SnapshotLoader;
+use options::{Asked, NodeOptions};
 use raft_core::config::{Config, Limits, Timing};
-use raft_core::id::{Incarnation, NodeId, Start};
-use raft_core::raft::membership::Member;
+use raft_core::id::{Incarnation, NodeId};
+use raft_core::raft::membership::{Configuration, Member};
 use raft_core::replica::Replica;
 use raft_core::request::Request;
 use raft_core::wal::{SEGMENT_BYTES, Wal};
 use std::io;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::thread::JoinHandle;
 use tokio::runtime::{self, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::{SetOnce, watch};
+use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
+use tracing::warn;
 
-/// What all connections of a node share.
-#[derive(Debug)]
-pub struct Node {
-    /// Who the node is.
-    pub identity: Identity,
-    /// This process, among the starts of its directory.
-    pub start: Start,
-    /// Where it can be dialled.
-    pub address: String,
-    /// The names it is known by, and the pages it answers.
-    pub names: Names,
-    /// The way to its replica.
-    pub inbox: Inbox,
-    /// Which other nodes are connected to it.
-    pub seats: Seats,
-    /// How many connections it may have.
-    pub budget: Budget,
-    /// Where its lines are printed.
-    pub console: Console,
-    /// Who watches it.
-    pub watchers: Watchers,
-    /// The last entry that is known to be committed, though the log may not reach it: sessions begin there.
-    pub known_commit: AtomicU64,
-    /// Why the data directory cannot be relied on, if that turns out: another life has to begin.
-    pub lost: SetOnce<String>,
-}
-
-/// How the life of a node ended in this process.
-enum End {
-    /// It was told to stop.
-    Told,
-    /// It was told so twice: whoever does that does not want to wait.
-    ToldTwice,
-    /// Its data directory cannot be relied on, and this is why: another life has to begin.
-    Lost(String),
+/// The reason why an incarnation stopped running.
+enum Exit {
+    /// A signal arrived, and the node shut down gracefully.
+    Graceful,
+    /// A second signal arrived during shutdown, so the process exits without waiting.
+    Forced,
+    /// The data directory is stale or corrupt, so the node restarts as a new incarnation.
+    DataLoss(String),
 }
 
 /// Runs `raft-kv` with the arguments of the process.
 pub fn main() -> ExitCode {
     let result = match options::parse(std::env::args_os()) {
         Ok(Asked::Print(text)) => {
-            // Whoever reads it may have closed the pipe.
+            // The reader may have closed the pipe.
             let _ = text.print();
             Ok(())
         }
-        Ok(Asked::Node(orders)) => run(&orders),
-        Err(refusal) => Err(refusal),
+        Ok(Asked::Node(options)) => run(&options),
+        Err(error) => Err(error),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(refusal) => {
-            last_word(format!("error: {refusal}"));
-            ExitCode::from(refusal.exit)
+        Err(error) => {
+            print_fatal(format!("error: {error}"));
+            ExitCode::from(error.exit)
         }
     }
 }
 
-/// Runs a node until it is told to stop. It has the port before it looks at the disk, and has checked
-/// everything before it changes anything.
-fn run(orders: &Orders) -> Result<(), Refusal> {
+/// Runs a node until a signal stops it. The port is bound before the disk is touched, so that a
+/// port conflict changes nothing.
+fn run(options: &NodeOptions) -> Result<(), Refusal> {
     let clock = Clock::start();
-    let mut port = Port::take(&orders.bind)?;
+    let mut listener = Listener::bind(&options.bind)?;
     let console = Console::start().map_err(cannot_start)?;
-    let mut begin_anew = None;
+    let mut data_loss = None;
     loop {
         let runtime = new_runtime()?;
-        let mut disk = None;
-        let life = live(orders, &mut port, clock, &console, begin_anew.as_deref(), &mut disk);
-        let ended = runtime.block_on(life);
-        // That drops the server and with it the queue to the disk, which is then emptied; and waits for no name that is
-        // still being looked up.
+        let mut writer_thread = None;
+        let exit = runtime.block_on(run_incarnation(
+            options,
+            &mut listener,
+            clock,
+            &console,
+            data_loss.as_deref(),
+            &mut writer_thread,
+        ));
+        // This drops the driver, which tells the writer to finish its queue and exit. It does not
+        // wait for DNS lookups in progress.
         runtime.shutdown_background();
-        let is_told =
-            matches!(ended, Ok(End::ToldTwice)) || disk.is_some_and(is_told_to_stop_before_end_of);
+        let is_interrupted =
+            matches!(exit, Ok(Exit::Forced)) || writer_thread.is_some_and(join_or_interrupt);
         console.flush();
-        match ended? {
-            End::Lost(why) if !is_told => begin_anew = Some(why),
+        match exit? {
+            Exit::DataLoss(reason) if !is_interrupted => data_loss = Some(reason),
             _ => return Ok(()),
         }
     }
 }
 
-/// One life of the node, from its start on. Leaves the disk thread in `disk`, to be waited for.
-async fn live(
-    orders: &Orders,
-    port: &mut Port,
+/// Runs one incarnation, from bootstrap to shutdown.
+///
+/// `data_loss` is set if the previous incarnation in this process ended with [`Exit::DataLoss`].
+/// The writer thread is left in `writer_thread` for the caller to join.
+async fn run_incarnation(
+    options: &NodeOptions,
+    listener: &mut Listener,
     clock: Clock,
     console: &Console,
-    begin_anew: Option<&str>,
-    disk: &mut Option<JoinHandle<()>>,
-) -> Result<End, Refusal> {
+    data_loss: Option<&str>,
+    writer_thread: &mut Option<JoinHandle<()>>,
+) -> Result<Exit, Refusal> {
     let mut signals = Signals::new().map_err(cannot_start)?;
-    let settled = tokio::select! {
-        () = signals.received() => return Ok(End::Told),
-        settled = settle(orders, begin_anew) => settled?,
+    let Bootstrapped { mut opened, start, addresses, warning } = tokio::select! {
+        () = signals.received() => return Ok(Exit::Graceful),
+        bootstrapped = bootstrap(options, data_loss) => bootstrapped?,
     };
-    let Settled { mut opened, start, addresses, notice } = settled;
-    let (inbox, arrivals) = Inbox::new();
-    let node = Arc::new(Node {
-        identity: opened.identity.clone(),
-        start,
-        address: orders.address.clone(),
-        names: Names::of(&orders.address, &addresses),
-        inbox,
-        seats: Seats::default(),
-        budget: Budget::default(),
-        console: console.clone(),
-        watchers: Watchers::default(),
-        known_commit: AtomicU64::new(0),
-        lost: SetOnce::new(),
-    });
-    let has_set_aside = opened.has_set_aside;
+    let (inbox, inbound) = Inbox::new();
+    let identity = opened.identity.clone();
+    let node = Arc::new(LocalNode::new(identity, start, options.address.clone(), inbox));
+    let api = Arc::new(Api::new(node.clone(), &addresses));
+    let has_quarantined_files = opened.has_quarantined_files;
     let snapshot = opened.snapshot.take();
-    let (replica, queue, state, thread) = restore(orders, opened, clock)?;
-    *disk = Some(thread);
-    let transcript = Transcript::begin(&node.identity, replica.raft().configuration());
-    if begin_anew.is_none() {
-        Transcript::greeting(node.identity.node, &addresses)
-            .into_iter()
-            .for_each(|line| console.say(line));
+    let (replica, writer, disk_state, thread) = restore(options, opened, clock)?;
+    *writer_thread = Some(thread);
+
+    if data_loss.is_none() {
+        transcript::banner(options.id, &addresses).into_iter().for_each(|line| console.print(line));
     }
-    if let Some(notice) = notice {
-        console.diagnostic(notice);
+    if let Some(warning) = warning {
+        warn!("{warning}");
     }
-    let (host, number) = host_and_port(&orders.bind);
-    if begin_anew.is_none() && port.is_local() && !is_loopback(host) {
-        console.diagnostic(format!(
-            "{host} leads to this machine alone, as /etc/hosts may say; for other machines to reach this node, \
-             add --bind 0.0.0.0:{number}"
-        ));
+    if data_loss.is_none() {
+        warn_if_unreachable(options, listener);
     }
-    let known = replica.raft().configuration().members.get(&node.identity.node);
-    if let Some(known) = known.filter(|known| known.address != node.address) {
-        console.diagnostic(format!(
-            "when this node last heard, the cluster knew node {} at {}, not at {}, and clients are sent there; listen \
-             there, or, if it was removed since, add it at the new address",
-            known.id, known.address, node.address
-        ));
-    }
-    let load = |snapshot| Loading::start(snapshot, node.inbox.clone(), console.clone());
-    let loading = snapshot.map(load).transpose().map_err(cannot_start)?;
-    port.serve(&node)?;
-    // Whoever reads this may dial.
-    console.say(transcript.waiting());
-    let server = Server::new(&node, replica, clock, queue, transcript, has_set_aside, random()?);
-    let server = server.awaiting(loading);
-    // A task like all others: it gets its turn after those that read what has arrived.
-    let server = tokio::spawn(server.run(arrivals, state));
+    warn_if_moved(options, replica.raft().configuration());
+
+    let load = |snapshot| SnapshotLoader::start(snapshot, node.inbox.clone());
+    let loader = snapshot.map(load).transpose().map_err(cannot_start)?;
+    api.serve(listener)?;
+    let driver = Driver::new(
+        api.clone(),
+        replica,
+        clock,
+        writer,
+        console.clone(),
+        has_quarantined_files,
+        random()?,
+    );
+    // As a spawned task, the driver is scheduled after the connection tasks that are ready, and
+    // so sees their input as one batch.
+    let driver = tokio::spawn(driver.with_loader(loader).run(inbound, disk_state));
     tokio::select! {
         () = signals.received() => {}
-        why = node.lost.wait() => return Ok(End::Lost(why.clone())),
-        // The thread that ended, or the assertion that failed, has said why.
-        _ = server => return Err(Refusal::other("the node has stopped; see the lines above".to_owned())),
+        reason = node.data_loss.wait() => return Ok(Exit::DataLoss(reason.clone())),
+        // A panic in the driver or the writer has already printed its cause.
+        _ = driver => {
+            return Err(Refusal::other("the node has stopped; see the lines above".to_owned()));
+        }
     }
-    let depart = async {
-        hand_over(&node).await;
-        port.close(&node).await;
+
+    let shut_down = async {
+        transfer_leadership(&node).await;
+        listener.close(&api.limits).await;
     };
     tokio::select! {
-        () = depart => Ok(End::Told),
-        () = signals.received() => Ok(End::ToldTwice),
+        () = shut_down => Ok(Exit::Graceful),
+        () = signals.received() => Ok(Exit::Forced),
     }
 }
 
-/// Waits until a node's disk thread has ended, which may have a large snapshot to store. A signal ends that, too:
-/// what was promised is durable.
-fn is_told_to_stop_before_end_of(disk: JoinHandle<()>) -> bool {
-    let Ok(runtime) = new_runtime() else { return disk.join().is_err() };
-    let is_told = runtime.block_on(async {
+/// Warns if a host name that looks public resolves only to loopback addresses.
+fn warn_if_unreachable(options: &NodeOptions, listener: &Listener) {
+    let (host, port) = host_and_port(&options.bind);
+    if listener.is_loopback_only() && !is_loopback(host) {
+        warn!(
+            "{host} resolves only to loopback addresses (see /etc/hosts); for other machines to \
+             reach this node, add --bind 0.0.0.0:{port}"
+        );
+    }
+}
+
+/// Warns if the stored configuration lists this node at another address.
+fn warn_if_moved(options: &NodeOptions, configuration: &Configuration) {
+    let NodeOptions { id, address, .. } = options;
+    if let Some(member) = configuration.members.get(id)
+        && member.address != *address
+    {
+        warn!(
+            "the last known configuration lists node {id} at {}, not at {address}, and clients are \
+             sent there; listen there or, if the node has been removed since, add it at its new \
+             address",
+            member.address
+        );
+    }
+}
+
+/// Waits for the writer thread, which may still be saving a large snapshot. Returns `true` if a
+/// signal cut the wait short, which is safe because everything acknowledged is already durable.
+fn join_or_interrupt(writer: JoinHandle<()>) -> bool {
+    let Ok(runtime) = new_runtime() else { return writer.join().is_err() };
+    let is_interrupted = runtime.block_on(async {
         let Ok(mut signals) = Signals::new() else { return false };
         tokio::select! {
-            _ = spawn_blocking(|| disk.join()) => false,
+            _ = spawn_blocking(|| writer.join()) => false,
             () = signals.received() => true,
         }
     });
     runtime.shutdown_background();
-    is_told
+    is_interrupted
 }
 
-/// A leader hands over before it goes, so that the others need not first miss it.
-async fn hand_over(node: &Node) {
-    let transfer = node.inbox.ask(Request::Transfer { to: None });
+/// Transfers leadership before shutdown (thesis §3.10), which spares the cluster an election
+/// timeout.
+async fn transfer_leadership(node: &LocalNode) {
+    let transfer = node.inbox.call(Request::Transfer { to: None });
     let _ = timeout(Timing::default().election_timeout_max, transfer).await;
 }
 
-/// In how many different moments the nodes of a cluster take snapshots. Of five nodes, numbered as usual, two
-/// share one; more turns would leave less time between two of them.
-const SNAPSHOT_TURNS: u64 = 4;
+/// The number of distinct snapshot thresholds in a cluster. With 5 consecutive node ids, two nodes
+/// share one. More thresholds would lie closer together.
+const SNAPSHOT_SLOTS: u64 = 4;
 
-/// The usual limits, but for when snapshots are taken. All nodes apply the same log, and with the same limits
-/// all would take them in the same moment; so they take turns, all in the second half of the usual stretch: none
-/// takes twice as many as another.
+/// The default limits, with the snapshot thresholds staggered by node id.
+///
+/// All nodes apply the same log, so with equal thresholds they would all take a snapshot at the
+/// same moment. Every threshold stays above half of the default, so that no node takes twice as
+/// many snapshots as another.
 fn limits(node: NodeId) -> Limits {
     let Limits { snapshot_log_bytes: bytes, snapshot_log_entries: entries, .. } = Limits::default();
-    let (turn, turns) = (node.0 % SNAPSHOT_TURNS, 2 * SNAPSHOT_TURNS);
+    let (slot, steps) = (node.0 % SNAPSHOT_SLOTS, 2 * SNAPSHOT_SLOTS);
     Limits {
-        snapshot_log_bytes: bytes - bytes / turns as usize * turn as usize,
-        snapshot_log_entries: entries - entries / turns * turn,
+        snapshot_log_bytes: bytes - bytes / steps as usize * slot as usize,
+        snapshot_log_entries: entries - entries / steps * slot,
         ..Limits::default()
     }
 }
 
-/// The replica as the disk remembers it, and the thread that will write for it.
+/// Restores the replica from the recovered state, and starts its writer thread.
 #[allow(clippy::type_complexity)]
 fn restore(
-    orders: &Orders,
+    options: &NodeOptions,
     opened: Opened,
     clock: Clock,
-) -> Result<(Replica, Disk, watch::Receiver<DiskState>, JoinHandle<()>), Refusal> {
+) -> Result<(Replica, WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>), Refusal> {
     let Opened { dir, identity, durable, replayed, spares, .. } = opened;
     let Identity { node, incarnation, .. } = identity;
     let limits = limits(node);
     let wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &replayed);
     let current = replayed.tail.segments.last().map(|(number, _)| *number);
-    let (disk, state, thread) =
-        crate::storage::writer::start(dir, wal, current, spares, limits.writes_max)
-            .map_err(cannot_start)?;
-    let founders = identity.founders().map(|(id, address)| Member {
+    let (writer, disk_state, thread) =
+        writer::start(dir, wal, current, spares, limits.writes_max).map_err(cannot_start)?;
+    let initial_members = identity.initial_members().map(|(id, address)| Member {
         id,
         address: address.to_owned(),
         incarnation: Incarnation::UNKNOWN,
     });
-    let timing = Timing { lease_drift_percent: orders.lease_drift_percent, ..Timing::default() };
+    let timing =
+        Timing { lease_drift_percent: options.read_lease_drift_percent, ..Timing::default() };
     let config = Config {
         id: node,
         incarnation,
-        members: founders.collect(),
+        members: initial_members.collect(),
         carries_once: true,
         seed: random()?,
         timing,
         limits,
     };
-    let silent_since = config.timing.silent_since(durable.hard_state.term, clock.now());
-    Ok((Replica::restore(config, durable, silent_since), disk, state, thread))
+    let timer_start = config.timing.silent_since(durable.hard_state.term, clock.now());
+    Ok((Replica::restore(config, durable, timer_start), writer, disk_state, thread))
 }
 
 fn new_runtime() -> Result<Runtime, Refusal> {

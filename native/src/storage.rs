@@ -1,6 +1,11 @@
-//! The data directory and the thread that writes to it.
+//! The data directory. No other part of a node touches files.
+//!
+//! At startup, [`recovery`] reads the directory, detects corruption and repairs the effects of a
+//! crash. The [`writer`] thread then owns it, with segments supplied by `preallocate`. [`datadir`]
+//! defines the file names and durable file operations, and [`identity`] the identity file.
 
 pub mod datadir;
 pub mod identity;
-pub mod preallocate;
+mod preallocate;
+pub mod recovery;
 pub mod writer;

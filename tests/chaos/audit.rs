@@ -14,7 +14,7 @@ use raft_core::kv::store::Store;
 use raft_core::raft::message::Payload;
 use raft_core::request::{Consistency, Reply, Request};
 use raft_native::client::Client;
-use raft_native::storage::datadir::{self, Content};
+use raft_native::storage::recovery::{self, Content};
 use raft_sim::linearizability::{self, Call, Operation};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -170,7 +170,7 @@ fn last_read(key: &Bytes, found: KeyState) -> Operation {
 
 /// Rebuilds the store from a stopped node's data directory, up to and including entry `commit`.
 fn read_store_from_disk(cluster: &Cluster, id: usize, commit: Index) -> Result<Store, String> {
-    let found = datadir::look(&cluster.data_dir(id)).map_err(|error| error.to_string())?;
+    let found = recovery::inspect(&cluster.data_dir(id)).map_err(|error| error.to_string())?;
     let (durable, snapshot) = match found.content {
         Content::Whole(memory) => (memory.durable, memory.snapshot),
         Content::Nothing => return Err(format!("the disk of node {id} is empty")),

@@ -5,8 +5,8 @@ use crate::directory::{Directory, Name};
 use crate::recording::{OWNER, SALT};
 use raft_core::raft::disk::Durable;
 use raft_core::wal::SEGMENT_BYTES;
-use raft_native::storage::datadir::{self, Content, StoredSnapshot, Unfit};
 use raft_native::storage::identity::{Identity, Origin};
+use raft_native::storage::recovery::{self, Content, StoredSnapshot, Unfit};
 use std::fs::{self, File};
 use std::path::Path;
 use tempfile::TempDir;
@@ -72,7 +72,7 @@ fn snapshot(term: u64, index: u64) -> String {
 
 /// Returns what a starting node would find in `directory`, without modifying it.
 pub(crate) fn inspect(directory: &Path) -> Outcome {
-    let found = match datadir::look(directory) {
+    let found = match recovery::inspect(directory) {
         Ok(found) => found,
         Err(error) => return Outcome::Rejected(error.to_string()),
     };
@@ -89,7 +89,7 @@ pub(crate) fn inspect(directory: &Path) -> Outcome {
 /// Opens `directory` as a starting node does. Returns the recovered state, and whether a torn tail
 /// was repaired.
 pub(crate) fn open(directory: &Path) -> (cluster::Memory, bool) {
-    let found = datadir::look(directory).expect("the directory is readable");
+    let found = recovery::inspect(directory).expect("the directory is readable");
     let opened = found.open(identity()).expect("the directory is intact");
     let was_torn = opened.repair.is_some();
     (read(opened.durable, opened.snapshot).expect("the snapshot is intact"), was_torn)

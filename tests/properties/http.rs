@@ -11,13 +11,11 @@ use raft_core::raft::membership::Member;
 use raft_core::replica::{Input, Replica};
 use raft_core::time::Instant;
 use raft_core::wire::{Frame, Hello, VERSION};
-use raft_native::api::hosts::Names;
-use raft_native::console::Console;
-use raft_native::net::listener::{Budget, Port};
-use raft_native::node::Node;
-use raft_native::node::driver::{Arrival, Inbox, Replies};
+use raft_native::api::Api;
+use raft_native::inbox::{Inbound, Inbox, Replies};
+use raft_native::net::listener::Listener;
 use raft_native::storage::identity::{Identity, Origin};
-use raft_native::transport::registry::Seats;
+use raft_native::transport::LocalNode;
 use std::collections::HashMap;
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -193,24 +191,13 @@ fn run(started: &mpsc::Sender<u16>) {
             segment: 0,
             origin: Origin::Founded(vec![ADDRESS.to_owned()]),
         };
-        let node = Arc::new(Node {
-            identity,
-            start: Start::new(1, 1),
-            address: ADDRESS.to_owned(),
-            names: Names::of(ADDRESS, [ADDRESS]),
-            inbox,
-            seats: Seats::default(),
-            budget: Budget::default(),
-            console: Console::start().expect("a console can be started"),
-            watchers: Default::default(),
-            known_commit: Default::default(),
-            lost: Default::default(),
-        });
+        let node = LocalNode::new(identity, Start::new(1, 1), ADDRESS.to_owned(), inbox);
+        let api = Arc::new(Api::new(Arc::new(node), &[ADDRESS.to_owned()]));
         let free = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
         let port = free.expect("a port is free").port();
         let mut listening =
-            Port::take(&format!("127.0.0.1:{port}")).expect("it was free a moment ago");
-        listening.serve(&node).expect("it can be listened at");
+            Listener::bind(&format!("127.0.0.1:{port}")).expect("it was free a moment ago");
+        api.serve(&mut listening).expect("it can be listened at");
         started.send(port).expect("the test waits");
         loop {
             answer(replica(), &mut arrivals).await;
@@ -219,7 +206,7 @@ fn run(started: &mpsc::Sender<u16>) {
 }
 
 /// The node's loop, with a disk that is never late.
-async fn answer(mut replica: Replica, arrivals: &mut tokio::sync::mpsc::Receiver<Arrival>) {
+async fn answer(mut replica: Replica, arrivals: &mut tokio::sync::mpsc::Receiver<Inbound>) {
     let mut waiting: HashMap<Ticket, (u64, Replies)> = HashMap::new();
     let mut now = Instant(0);
     for next in 1..REQUESTS_MAX {
@@ -236,7 +223,7 @@ async fn answer(mut replica: Replica, arrivals: &mut tokio::sync::mpsc::Receiver
             let Some(write) = effects.write else { break };
             replica.step(now, Input::Persisted(write.seq));
         }
-        if let Some(Arrival::Client { requests, replies }) = arrivals.recv().await {
+        if let Some(Inbound::Client { requests, replies }) = arrivals.recv().await {
             for (number, (id, request)) in (0..).zip(requests) {
                 let ticket = Ticket(next << 32 | number);
                 waiting.insert(ticket, (id, replies.clone()));

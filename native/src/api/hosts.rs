@@ -1,88 +1,97 @@
-//! Which web pages may speak to a node. A browser lets any page dial any address and says who asks, so
-//! `Origin` must be one of the cluster's own, or this node as it was asked for. A page can make its own host name point here
-//! (DNS rebinding), so `Host` must be a name that this node is known by, or a number: nobody can make those point elsewhere.
+//! Protects a node from foreign web pages by checking the `Origin` and `Host` headers.
+//!
+//! A browser lets any page connect to any address, but names the page in `Origin`. The origin must
+//! therefore be a node of this cluster, or the requested host itself. A page can also point its own
+//! host name at this node (DNS rebinding), so `Host` must be one of this node's names or an IP
+//! address, which an attacker cannot rebind.
 
-use crate::net::address::{host_and_port, is_loopback, is_number};
+use crate::net::address::{host_and_port, is_ip_address, is_loopback};
 use hyper::HeaderMap;
 use hyper::header::{HOST, HeaderName, ORIGIN};
 use raft_core::error::Error;
 use std::collections::BTreeSet;
 use std::sync::{PoisonError, RwLock};
 
-/// The names this node answers to, and the pages it answers.
+/// The accepted values of the `Host` and `Origin` headers.
 #[derive(Debug)]
-pub struct Names {
+pub struct AllowedHosts {
     own: String,
     hosts: BTreeSet<String>,
-    /// The cluster's own pages, such as `http://localhost:8001`.
+    /// The origins of the cluster's nodes, such as `http://localhost:8001`.
     origins: RwLock<BTreeSet<String>>,
 }
 
-impl Names {
-    /// The names of the node at `own`, in the cluster at `addresses`.
-    pub fn of<A: AsRef<str>>(own: &str, addresses: impl IntoIterator<Item = A>) -> Self {
-        let hosts = names(own).into_iter().collect();
-        let names = Self { own: own.to_owned(), hosts, origins: RwLock::default() };
-        names.follow(addresses);
-        names
+impl AllowedHosts {
+    /// Allows the node at `own` as a host, and it and the members at `addresses` as origins.
+    pub fn new<A: AsRef<str>>(own: &str, addresses: impl IntoIterator<Item = A>) -> Self {
+        let hosts = aliases(own).into_iter().collect();
+        let allowed = Self { own: own.to_owned(), hosts, origins: RwLock::default() };
+        allowed.set_members(addresses);
+        allowed
     }
 
-    /// The cluster is now at `addresses`.
-    pub fn follow<A: AsRef<str>>(&self, addresses: impl IntoIterator<Item = A>) {
-        let others = addresses.into_iter().flat_map(|address| names(address.as_ref()));
-        let all = names(&self.own).into_iter().chain(others);
+    /// Replaces the allowed origins after a membership change.
+    pub fn set_members<A: AsRef<str>>(&self, addresses: impl IntoIterator<Item = A>) {
+        let others = addresses.into_iter().flat_map(|address| aliases(address.as_ref()));
+        let all = aliases(&self.own).into_iter().chain(others);
         let origins = all.map(|name| format!("http://{name}")).collect();
         *self.origins.write().unwrap_or_else(PoisonError::into_inner) = origins;
     }
 
-    /// Refuses a request from a page, or for a host, that is none of ours. A request without an origin
-    /// is from no page.
+    /// Checks a request's headers. `Origin` may be absent, as it is for clients other than pages.
+    ///
+    /// # Errors
+    /// [`Error::Denied`] if the host or the origin is not allowed.
     pub fn check(&self, headers: &HeaderMap) -> Result<(), Error> {
         let host =
-            single(headers, HOST)?.ok_or_else(|| denied("there is no Host header; send one"))?;
-        if !self.hosts.contains(&host) && !is_number(host_and_port(&host).0) && !is_number(&host) {
+            single(headers, HOST)?.ok_or_else(|| denied("the Host header is missing; send one"))?;
+        if !self.hosts.contains(&host)
+            && !is_ip_address(host_and_port(&host).0)
+            && !is_ip_address(&host)
+        {
             let known: Vec<&str> = self.hosts.iter().map(String::as_str).collect();
             return Err(denied(&format!(
-                "host {host} is not this node; ask for {}",
+                "host {host} is not a name of this node; use {}",
                 known.join(" or ")
             )));
         }
         match single(headers, ORIGIN)? {
             None => Ok(()),
-            Some(origin) if origin == format!("http://{host}") || self.is_own_page(&origin) => {
+            Some(origin)
+                if origin == format!("http://{host}") || self.is_cluster_origin(&origin) =>
+            {
                 Ok(())
             }
             Some(origin) => Err(denied(&format!(
-                "pages of {origin} may not ask; use the page of a node of this cluster"
+                "origin {origin} is not allowed; use the page served by a node of this cluster"
             ))),
         }
     }
 
-    /// Whether a page is served by a node of the cluster, as `http://localhost:8001` may be.
-    fn is_own_page(&self, origin: &str) -> bool {
+    fn is_cluster_origin(&self, origin: &str) -> bool {
         self.origins.read().unwrap_or_else(PoisonError::into_inner).contains(origin)
     }
 }
 
-/// All ways to write an address in a browser: a loopback host has three, and port 80 goes unsaid.
-fn names(address: &str) -> Vec<String> {
+/// The ways to write `address` in a URL: loopback has three usual names, and port 80 is optional.
+fn aliases(address: &str) -> Vec<String> {
     let (host, port) = host_and_port(address);
     let hosts =
         if is_loopback(host) { vec![host, "localhost", "127.0.0.1", "[::1]"] } else { vec![host] };
-    let unsaid = hosts.iter().filter(|_| port == 80).map(|host| (*host).to_owned());
-    let said = hosts.iter().map(|host| format!("{host}:{port}"));
-    said.chain(unsaid).collect()
+    let without_port = hosts.iter().filter(|_| port == 80).map(|host| (*host).to_owned());
+    let with_port = hosts.iter().map(|host| format!("{host}:{port}"));
+    with_port.chain(without_port).collect()
 }
 
-/// A header that may be there once, in lower case.
+/// The lowercased value of a header that may occur at most once.
 fn single(headers: &HeaderMap, name: HeaderName) -> Result<Option<String>, Error> {
     let mut values = headers.get_all(&name).iter();
     let value = values.next();
     if values.next().is_some() {
-        return Err(denied(&format!("there are two {name} headers; send one")));
+        return Err(denied(&format!("duplicate {name} header; send only one")));
     }
     let text = value.map(|value| value.to_str().map(str::to_ascii_lowercase));
-    text.transpose().map_err(|_| denied(&format!("the {name} header is no text; send a plain one")))
+    text.transpose().map_err(|_| denied(&format!("invalid {name} header; send ASCII text")))
 }
 
 fn denied(reason: &str) -> Error {
@@ -101,11 +110,11 @@ mod tests {
         if let Some(origin) = origin {
             headers.insert(ORIGIN, HeaderValue::from_str(origin).unwrap());
         }
-        Names::of(own, addresses).check(&headers).is_ok()
+        AllowedHosts::new(own, addresses).check(&headers).is_ok()
     }
 
     #[test]
-    fn a_node_answers_to_its_own_name_and_on_loopback_to_the_usual_ones() {
+    fn own_name_and_loopback_aliases_are_allowed_hosts() {
         for host in ["localhost:8001", "LOCALHOST:8001", "127.0.0.1:8001", "[::1]:8001"] {
             assert!(allows("localhost:8001", host, None), "{host}");
         }
@@ -117,17 +126,17 @@ mod tests {
     }
 
     #[test]
-    fn a_number_is_no_name_that_leads_elsewhere_and_the_page_there_may_ask() {
+    fn ip_address_is_allowed_as_host_and_as_its_own_origin() {
         for host in ["10.0.0.1:8003", "[fe80::1]:8003", "10.0.0.1", "[fe80::1]"] {
             assert!(allows("db.example:8003", host, None), "{host}");
             assert!(allows("db.example:8003", host, Some(&format!("http://{host}"))), "{host}");
             assert!(!allows("db.example:8003", host, Some("http://evil.example")), "{host}");
         }
-        assert!(!allows("db.example:8003", "127.1:8003", None), "browsers do not write them so");
+        assert!(!allows("db.example:8003", "127.1:8003", None), "browsers normalize this form");
     }
 
     #[test]
-    fn only_the_cluster_s_own_pages_may_ask() {
+    fn only_cluster_origins_are_allowed() {
         for origin in ["http://localhost:8001", "http://127.0.0.1:8002", "http://db.example:8003"] {
             assert!(allows("localhost:8001", "localhost:8001", Some(origin)), "{origin}");
         }
@@ -139,37 +148,37 @@ mod tests {
     }
 
     #[test]
-    fn pages_of_a_node_that_is_added_may_ask_and_of_one_that_is_removed_may_not() {
-        let names = Names::of("localhost:8001", ["localhost:8001", "localhost:8002"]);
-        let may_ask = |origin: &'static str| {
+    fn allowed_origins_follow_membership_changes() {
+        let allowed = AllowedHosts::new("localhost:8001", ["localhost:8001", "localhost:8002"]);
+        let is_allowed = |origin: &'static str| {
             let mut headers = HeaderMap::new();
             headers.insert(HOST, HeaderValue::from_static("localhost:8001"));
             headers.insert(ORIGIN, HeaderValue::from_static(origin));
-            names.check(&headers).is_ok()
+            allowed.check(&headers).is_ok()
         };
-        assert!(may_ask("http://localhost:8002") && !may_ask("http://localhost:8004"));
-        names.follow(["localhost:8004"]);
-        assert!(!may_ask("http://localhost:8002") && may_ask("http://localhost:8004"));
-        assert!(may_ask("http://localhost:8001"), "its own");
+        assert!(is_allowed("http://localhost:8002") && !is_allowed("http://localhost:8004"));
+        allowed.set_members(["localhost:8004"]);
+        assert!(!is_allowed("http://localhost:8002") && is_allowed("http://localhost:8004"));
+        assert!(is_allowed("http://localhost:8001"), "the node's own origin stays allowed");
     }
 
     #[test]
-    fn a_request_without_a_host_or_with_two_is_refused() {
-        let names = Names::of("localhost:8001", ["localhost:8001"]);
+    fn missing_or_duplicate_host_is_rejected() {
+        let allowed = AllowedHosts::new("localhost:8001", ["localhost:8001"]);
         let mut headers = HeaderMap::new();
-        assert!(names.check(&headers).is_err());
+        assert!(allowed.check(&headers).is_err());
         headers.append(HOST, HeaderValue::from_static("localhost:8001"));
-        assert!(names.check(&headers).is_ok());
+        assert!(allowed.check(&headers).is_ok());
         headers.append(HOST, HeaderValue::from_static("localhost:8001"));
-        assert!(names.check(&headers).is_err());
+        assert!(allowed.check(&headers).is_err());
     }
 
     #[test]
-    fn port_80_may_go_unsaid() {
-        let names = Names::of("db.example:80", ["db.example:80"]);
+    fn port_80_may_be_omitted() {
+        let allowed = AllowedHosts::new("db.example:80", ["db.example:80"]);
         let mut headers = HeaderMap::new();
         headers.insert(HOST, HeaderValue::from_static("db.example"));
         headers.insert(ORIGIN, HeaderValue::from_static("http://db.example"));
-        assert!(names.check(&headers).is_ok());
+        assert!(allowed.check(&headers).is_ok());
     }
 }

@@ -1,5 +1,6 @@
-//! Those who watch the node: each is shown the same sightings, a few times a second, and one that is too slow
-//! misses some. The loop never waits for any of them.
+//! Broadcasts status reports to observers, such as the live page and `raft-cli events`.
+//!
+//! The driver never waits for an observer. A slow one misses reports and is told how many.
 
 use raft_core::error::Error;
 use raft_core::replica::Effects;
@@ -11,99 +12,101 @@ use std::time::Duration;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::broadcast::{Receiver, Sender, channel};
 
-/// The least time between two sightings: an eye sees no more, and a busy node has better things to do.
-const SIGHTING_INTERVAL: Duration = Duration::from_millis(50);
+/// Minimum time between reports. A display needs no more, and each one costs the driver time.
+const REPORT_INTERVAL_MIN: Duration = Duration::from_millis(50);
 
-/// The most time between two, however quiet the node is: who hears nothing takes it for dead.
-const QUIET_MAX: Duration = Duration::from_millis(250);
+/// Maximum time between reports, even on an idle node. Observers treat silence as a failure.
+const REPORT_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
-/// Most watchers of a node; each is sent twenty sightings a second of one or two kilobytes.
-const WATCHERS_MAX: usize = 16;
+/// Maximum number of observers. Each receives up to 20 reports of 1 to 2 KB per second.
+const OBSERVERS_MAX: usize = 16;
 
-/// Most sightings that wait for a slow watcher: those of some seconds.
-const SIGHTINGS_MAX: usize = 64;
+/// Maximum number of reports buffered for a slow observer: a few seconds' worth.
+const BUFFERED_REPORTS_MAX: usize = 64;
 
-/// Where watchers are shown the node.
+/// The broadcast channel for status reports.
 #[derive(Debug)]
-pub struct Watchers(Sender<Arc<StatusReport>>);
+pub struct Observers(Sender<Arc<StatusReport>>);
 
-/// What they are yet to be shown.
+/// The driver's progress towards the next report.
 #[derive(Debug, Default)]
-pub struct Shown {
-    collected: Collected,
-    /// When they were last shown something.
-    at: Option<Instant>,
+pub struct PendingReport {
+    collector: Collected,
+    /// When the last report was published. `None` while there are no observers.
+    last_published: Option<Instant>,
 }
 
-/// What one watcher is shown.
+/// One observer's stream of reports.
 #[derive(Debug)]
-pub struct Sightings {
+pub struct Subscription {
     receiver: Receiver<Arc<StatusReport>>,
-    /// How many were lost since the last that was not.
+    /// The number of reports missed since the last one delivered.
     missed: u64,
 }
 
-impl Default for Watchers {
+impl Default for Observers {
     fn default() -> Self {
-        Self(channel(SIGHTINGS_MAX).0)
+        Self(channel(BUFFERED_REPORTS_MAX).0)
     }
 }
 
-impl Watchers {
-    /// Shows what is new, if anybody watches and enough time has passed since the last time.
-    pub fn show(
+impl Observers {
+    /// Collects `effects`, and publishes a report if 50 ms have passed since the last one. Does
+    /// nothing while there are no observers.
+    pub fn publish(
         &self,
-        shown: &mut Shown,
+        next: &mut PendingReport,
         effects: &Effects,
         now: Instant,
-        sight: impl FnOnce(&mut Collected) -> StatusReport,
+        build_report: impl FnOnce(&mut Collected) -> StatusReport,
     ) {
         if self.0.receiver_count() == 0 {
-            if shown.at.is_some() {
-                *shown = Shown::default();
+            if next.last_published.is_some() {
+                *next = PendingReport::default();
             }
             return;
         }
-        shown.collected.add(effects);
-        if shown.at.is_none_or(|at| now - at >= SIGHTING_INTERVAL) {
-            shown.at = Some(now);
-            // The last of them may have left a moment ago.
-            let _ = self.0.send(Arc::new(sight(&mut shown.collected)));
+        next.collector.add(effects);
+        if next.last_published.is_none_or(|at| now - at >= REPORT_INTERVAL_MIN) {
+            next.last_published = Some(now);
+            // Sending fails only if the last observer has just left.
+            let _ = self.0.send(Arc::new(build_report(&mut next.collector)));
         }
     }
 
-    /// When something is to be shown even if nothing happens; never while nobody watches.
-    pub fn due(&self, shown: &Shown) -> Instant {
-        shown.at.map_or(Instant::MAX, |at| at + QUIET_MAX)
+    /// When the next report must be published even if the node is idle. [`Instant::MAX`] while
+    /// there are no observers.
+    pub fn deadline(&self, next: &PendingReport) -> Instant {
+        next.last_published.map_or(Instant::MAX, |at| at + REPORT_INTERVAL_MAX)
     }
 
-    /// What is shown from now on.
+    /// Subscribes to future reports.
     ///
     /// # Errors
-    /// If enough watch already.
-    pub fn subscribe(&self) -> Result<Sightings, Error> {
-        if self.0.receiver_count() >= WATCHERS_MAX {
+    /// [`Error::Denied`] if the node already has the maximum number of observers.
+    pub fn subscribe(&self) -> Result<Subscription, Error> {
+        if self.0.receiver_count() >= OBSERVERS_MAX {
             let reason = format!(
-                "{WATCHERS_MAX} watch this node already; close a page or end a raft-cli events"
+                "too many observers (limit {OBSERVERS_MAX}); close a page or stop raft-cli events"
             );
             return Err(Error::Denied { reason });
         }
-        Ok(Sightings { receiver: self.0.subscribe(), missed: 0 })
+        Ok(Subscription { receiver: self.0.subscribe(), missed: 0 })
     }
 }
 
-/// The next sighting, for whoever watches; for all others there is none.
-pub async fn next(sightings: &mut Option<Sightings>) -> StatusReport {
+/// Waits for the next report. Never resolves without a subscription.
+pub async fn next_report(subscription: &mut Option<Subscription>) -> StatusReport {
     loop {
-        let Some(Sightings { receiver, missed }) = sightings else { return pending().await };
+        let Some(Subscription { receiver, missed }) = subscription else { return pending().await };
         match receiver.recv().await {
-            Ok(sighting) => {
+            Ok(report) => {
                 let missed = std::mem::take(missed);
-                return StatusReport { missed, ..StatusReport::clone(&sighting) };
+                return StatusReport { missed, ..StatusReport::clone(&report) };
             }
             Err(RecvError::Lagged(count)) => *missed += count,
-            // The loop has ended, and this life of the node with it.
-            Err(RecvError::Closed) => *sightings = None,
+            // The node is shutting down.
+            Err(RecvError::Closed) => *subscription = None,
         }
     }
 }
@@ -117,7 +120,7 @@ mod tests {
     use raft_core::raft::membership::Configuration;
     use raft_core::request::Status;
 
-    fn sighting(at: Instant) -> StatusReport {
+    fn report(at: Instant) -> StatusReport {
         let status = Status {
             node: NodeId(1),
             role: RoleName::Follower,
@@ -138,42 +141,42 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_watcher_that_is_too_slow_misses_the_oldest_and_is_told_how_many() {
-        let (watchers, mut shown) = (Watchers::default(), Shown::default());
-        let mut slow = watchers.subscribe().ok();
-        let shows = SIGHTINGS_MAX as u64 + 7;
-        for number in 0..shows {
-            let now = Instant(0) + SIGHTING_INTERVAL * number as u32;
-            // The second is too early to be shown.
-            for now in [now, now + SIGHTING_INTERVAL / 2] {
-                watchers.show(&mut shown, &Effects::default(), now, |_| sighting(now));
+    async fn slow_observer_misses_the_oldest_reports_and_learns_how_many() {
+        let (observers, mut next) = (Observers::default(), PendingReport::default());
+        let mut slow = observers.subscribe().ok();
+        let published = BUFFERED_REPORTS_MAX as u64 + 7;
+        for number in 0..published {
+            let now = Instant(0) + REPORT_INTERVAL_MIN * number as u32;
+            // The second call comes too early to publish a report.
+            for now in [now, now + REPORT_INTERVAL_MIN / 2] {
+                observers.publish(&mut next, &Effects::default(), now, |_| report(now));
             }
         }
-        let first = next(&mut slow).await;
-        assert_eq!((first.missed, first.at), (7, Instant(0) + SIGHTING_INTERVAL * 7));
-        assert_eq!(next(&mut slow).await.missed, 0);
+        let first = next_report(&mut slow).await;
+        assert_eq!((first.missed, first.at), (7, Instant(0) + REPORT_INTERVAL_MIN * 7));
+        assert_eq!(next_report(&mut slow).await.missed, 0);
     }
 
     #[test]
-    fn a_quiet_node_is_shown_while_somebody_watches_and_not_else() {
-        let (watchers, mut shown) = (Watchers::default(), Shown::default());
-        let mut show = |now| {
-            watchers.show(&mut shown, &Effects::default(), now, |_| sighting(now));
-            watchers.due(&shown)
+    fn idle_node_reports_only_while_observed() {
+        let (observers, mut next) = (Observers::default(), PendingReport::default());
+        let mut publish = |now| {
+            observers.publish(&mut next, &Effects::default(), now, |_| report(now));
+            observers.deadline(&next)
         };
-        assert_eq!(show(Instant(1)), Instant::MAX);
-        let watching = watchers.subscribe();
-        assert_eq!(show(Instant(2)), Instant(2) + QUIET_MAX);
-        drop(watching);
-        assert_eq!(show(Instant(3)), Instant::MAX);
+        assert_eq!(publish(Instant(1)), Instant::MAX);
+        let subscription = observers.subscribe();
+        assert_eq!(publish(Instant(2)), Instant(2) + REPORT_INTERVAL_MAX);
+        drop(subscription);
+        assert_eq!(publish(Instant(3)), Instant::MAX);
     }
 
     #[test]
-    fn only_so_many_watch_at_a_time() {
-        let watchers = Watchers::default();
-        let mut watching: Vec<_> = (0..WATCHERS_MAX).map(|_| watchers.subscribe()).collect();
-        assert!(watching.iter().all(Result::is_ok) && watchers.subscribe().is_err());
-        watching.pop();
-        assert!(watchers.subscribe().is_ok());
+    fn number_of_observers_is_limited() {
+        let observers = Observers::default();
+        let mut subscriptions: Vec<_> = (0..OBSERVERS_MAX).map(|_| observers.subscribe()).collect();
+        assert!(subscriptions.iter().all(Result::is_ok) && observers.subscribe().is_err());
+        subscriptions.pop();
+        assert!(observers.subscribe().is_ok());
     }
 }

@@ -1,29 +1,31 @@
-//! The page, as it was in `web/dist` when this was built: the node needs no files besides itself.
+//! The web page, embedded from `web/dist` at build time, so that the binary needs no other files.
 
 use hyper::body::Bytes;
 use std::sync::LazyLock;
 
 include!(concat!(env!("OUT_DIR"), "/page.rs"));
 
-/// What a page begins with, and what it begins with when a node serves it: it then shows the node's cluster
-/// unless its address says otherwise.
-const BEGINNINGS: (&str, &str) = ("<html lang=\"en\">", "<html lang=\"en\" data-served-by-node>");
+/// The opening tag of `index.html`, and its replacement. The attribute tells the page that a node
+/// is serving it, so that it shows the live cluster by default.
+const HTML_TAG: &str = "<html lang=\"en\">";
+const SERVED_HTML_TAG: &str = "<html lang=\"en\" data-served-by-node>";
 
 /// A file of the page.
 #[derive(Debug, PartialEq, Eq)]
 pub struct File {
-    /// Its content type.
+    /// The value of the `Content-Type` header.
     pub content_type: &'static str,
-    /// Its content.
+    /// The response body.
     pub bytes: Bytes,
-    /// Whether the content is compressed. It was when the page was built.
+    /// Whether `bytes` is gzipped. Compression happens when the page is built.
     pub is_gzipped: bool,
 }
 
-/// A file of the page by its path; `/` is `index.html`. Compressed, if the reader takes that and it is so kept.
-pub fn file(path: &str, takes_gzip: bool) -> Option<File> {
+/// Looks up a file by URL path; `/` is `index.html`. Returns the gzipped variant if there is one
+/// and the client accepts it.
+pub fn file(path: &str, accepts_gzip: bool) -> Option<File> {
     let name = if path == "/" { "index.html" } else { path.strip_prefix('/')? };
-    let plain = stored(name)?;
+    let plain = embedded(name)?;
     let content_type = match name.rsplit_once('.')?.1 {
         "html" => "text/html; charset=utf-8",
         "css" => "text/css; charset=utf-8",
@@ -33,22 +35,22 @@ pub fn file(path: &str, takes_gzip: bool) -> Option<File> {
         "gz" => return None,
         _ => "application/octet-stream",
     };
-    // The index is changed before it is served, and small.
+    // The index is patched at run time, so its gzipped variant is unusable. It is small anyway.
     if name == "index.html" {
         return Some(File { content_type, bytes: INDEX.clone(), is_gzipped: false });
     }
-    let gzipped = stored(&format!("{name}.gz")).filter(|_| takes_gzip);
+    let gzipped = embedded(&format!("{name}.gz")).filter(|_| accepts_gzip);
     let bytes = Bytes::from_static(gzipped.unwrap_or(plain));
     Some(File { content_type, bytes, is_gzipped: gzipped.is_some() })
 }
 
-fn stored(name: &str) -> Option<&'static [u8]> {
+fn embedded(name: &str) -> Option<&'static [u8]> {
     FILES.iter().find(|(file, _)| *file == name).map(|(_, bytes)| *bytes)
 }
 
 static INDEX: LazyLock<Bytes> = LazyLock::new(|| {
-    let index = String::from_utf8_lossy(stored("index.html").unwrap_or_default());
-    index.replacen(BEGINNINGS.0, BEGINNINGS.1, 1).into()
+    let index = String::from_utf8_lossy(embedded("index.html").unwrap_or_default());
+    index.replacen(HTML_TAG, SERVED_HTML_TAG, 1).into()
 });
 
 #[cfg(test)]
@@ -56,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_root_is_the_index_and_there_is_always_one() {
+    fn root_serves_the_index() {
         let index = file("/", true).unwrap();
         assert_eq!(index.content_type, "text/html; charset=utf-8");
         assert!(index.bytes.starts_with(b"<!doctype html>"));
@@ -64,30 +66,32 @@ mod tests {
     }
 
     #[test]
-    fn a_page_that_a_node_serves_knows_it() {
+    fn index_is_marked_as_served_by_a_node() {
         let index = file("/", false).unwrap();
-        assert!(String::from_utf8_lossy(&index.bytes).contains(BEGINNINGS.1));
+        assert!(String::from_utf8_lossy(&index.bytes).contains(SERVED_HTML_TAG));
     }
 
     #[test]
-    fn what_is_kept_compressed_is_for_those_who_take_it() {
-        // Without a page there is nothing to look at; tests/e2e has one.
+    fn gzipped_files_are_served_only_if_accepted() {
+        // This checks nothing if the page is not built; tests/e2e covers that case.
         for (name, bytes) in FILES {
             let Some(plain) = name.strip_suffix(".gz").filter(|plain| *plain != "index.html")
             else {
                 continue;
             };
-            let of = |takes_gzip| file(&format!("/{plain}"), takes_gzip).unwrap();
+            let fetch = |accepts_gzip| file(&format!("/{plain}"), accepts_gzip).unwrap();
             assert!(
-                of(true).is_gzipped && of(true).bytes == bytes && bytes.starts_with(&[0x1f, 0x8b])
+                fetch(true).is_gzipped
+                    && fetch(true).bytes == bytes
+                    && bytes.starts_with(&[0x1f, 0x8b])
             );
-            assert!(!of(false).is_gzipped && of(false).bytes == stored(plain).unwrap());
-            assert_eq!(of(true).content_type, of(false).content_type);
+            assert!(!fetch(false).is_gzipped && fetch(false).bytes == embedded(plain).unwrap());
+            assert_eq!(fetch(true).content_type, fetch(false).content_type);
         }
     }
 
     #[test]
-    fn only_files_of_the_page_are_there() {
+    fn other_paths_are_not_found() {
         for path in
             ["", "//", "/../Cargo.toml", "/index", "index.html", "/nothing.js", "/boot.js.gz"]
         {

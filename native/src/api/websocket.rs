@@ -1,9 +1,13 @@
-//! Clients' connections: requests in, answers out, many at a time and in any order.
+//! The WebSocket client protocol: pipelined requests, with responses in any order.
+//!
+//! The limits on requests in flight apply backpressure: at a limit, the connection is not read
+//! until responses have been sent.
 
-use crate::api::observers::{Sightings, next};
-use crate::net::websocket::{self, Fault, Form, Pings, Socket, in_time, invalid};
-use crate::node::Node;
-use crate::node::driver::Arrival;
+use crate::api::Api;
+use crate::api::observers::{Subscription, next_report};
+use crate::inbox::{Inbound, Replies};
+use crate::net::websocket::{self, Fault, Form, PingLimiter, Socket, invalid, with_send_timeout};
+use crate::transport::PEER_PATH;
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use hashbrown::HashMap;
 use raft_core::config::Limits;
@@ -17,137 +21,147 @@ use tokio::sync::mpsc;
 use tokio::time::interval_at;
 use tokio_tungstenite::tungstenite::{self, Message};
 
-/// Most requests of one connection under way; beyond it nothing more is read, so the client waits.
-const REQUESTS_MAX: usize = 1_024;
+/// Maximum number of requests in flight per connection.
+const IN_FLIGHT_MAX: usize = 1_024;
 
-/// Most bytes of requests of one connection under way, as they came and with the pages of keys asked for; the first always
-/// may be.
-const REQUESTS_BYTES_MAX: usize = 4 << 20;
+/// Maximum bytes in flight per connection, counting the requests and the largest possible responses
+/// to list requests. The request that crosses the limit is still accepted.
+const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 
-/// Most requests handed to the loop in one piece, so that one client keeps it from others only briefly.
+/// Maximum number of requests sent to the driver at once, so that one client cannot monopolize it.
 const BATCH_MAX: usize = 256;
 
-/// For so many there is room from the start.
-const BATCH_USUAL: usize = 16;
+/// The initial capacity of a batch.
+const BATCH_CAPACITY: usize = 16;
 
-/// A client that says nothing for this long is pinged.
+/// How often a client is pinged, and its read limit renewed.
 const PING_INTERVAL: Duration = Duration::from_secs(15);
 
-/// A client that says nothing for this long is gone.
-const SILENCE_MAX: Duration = Duration::from_secs(45);
+/// A client that is silent for this long, with no requests in flight, is disconnected.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// Most bytes that are read from a watcher within [`PING_INTERVAL`]: it has nothing to say but that it is there.
-const WATCHER_BYTES_MAX: u64 = 16 << 10;
+/// The read limit of an observer per [`PING_INTERVAL`]. It only needs to send pings and pongs.
+const OBSERVER_READ_LIMIT: u64 = 16 << 10;
 
-/// The same for any other client, not counting its requests once they are whole: the longest one, and room to spare.
-const UNFINISHED_BYTES_MAX: u64 = CLIENT_FRAME_BYTES_MAX as u64 + (1 << 20);
+/// The read limit of other clients per [`PING_INTERVAL`]: the largest request plus a margin.
+/// Complete requests are refunded and do not count.
+const CLIENT_READ_LIMIT: u64 = CLIENT_FRAME_BYTES_MAX as u64 + (1 << 20);
 
-/// How long a client may take to make room for one answer.
+/// The timeout for sending one response to a client that has stopped reading.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The read buffer of a client's connection in bytes: small, since there can be many, and it is zeroed for
-/// every read.
-pub const READ_BUFFER_BYTES: usize = 8 << 10;
+/// The read buffer size of a client connection. It is small because there can be many connections,
+/// and because it is zeroed before every read.
+pub const CLIENT_READ_BUFFER_BYTES: usize = 8 << 10;
 
-/// Serves a client from its hello on, until the connection ends.
-pub async fn serve(node: Arc<Node>, mut socket: Socket) {
-    let (fault, form) = match greet(&node, &mut socket).await {
-        Ok(form) => (Session::new(&node, form).run(&mut socket).await, form),
-        Err(fault) => (fault, Form::Binary),
+/// Serves a client connection, from the handshake until it closes.
+pub async fn serve_client(api: Arc<Api>, mut socket: Socket) {
+    let (error, encoding) = match handshake(&api, &mut socket).await {
+        Ok(encoding) => (Connection::new(&api, encoding).run(&mut socket).await, encoding),
+        Err(error) => (error, Form::Binary),
     };
-    match fault {
-        Fault::Foul(error) => websocket::say_goodbye(socket, form, error).await,
-        Fault::Gone(_) => websocket::answer_close(socket).await,
+    match error {
+        Fault::Foul(error) => websocket::close_with_error(socket, encoding, error).await,
+        Fault::Gone(_) => websocket::acknowledge_close(socket).await,
     }
 }
 
-async fn greet(node: &Node, socket: &mut Socket) -> Result<Form, Fault> {
-    let (hello, form) = node.receive_hello(socket).await?;
+async fn handshake(api: &Api, socket: &mut Socket) -> Result<Form, Fault> {
+    let (hello, encoding) = api.node.receive_hello(socket).await?;
     if hello.peer.is_some() {
-        let reason =
-            format!("this is for clients; nodes connect to {}", crate::transport::PEER_PATH);
+        let reason = format!("this endpoint is for clients; peers connect to {PEER_PATH}");
         return Err(Fault::Foul(Error::Denied { reason }));
     }
-    node.send_welcome(socket, form).await.map(|()| form)
+    api.node.send_welcome(socket, encoding).await.map(|()| encoding)
 }
 
-/// A welcomed client.
-struct Session<'a> {
-    node: &'a Node,
-    /// The form of the hello, in which everything is answered.
-    form: Form,
-    /// The requests under way, each with its length.
-    under_way: HashMap<u64, usize>,
-    under_way_bytes: usize,
-    replies: mpsc::Sender<(u64, Response)>,
-    answers: mpsc::Receiver<(u64, Response)>,
-    /// What the node shows, if the client asked for that.
-    sightings: Option<Sightings>,
-    pings: Pings,
+/// A client connection after the handshake.
+struct Connection<'a> {
+    api: &'a Api,
+    /// The encoding of the client's hello, used for all responses.
+    encoding: Form,
+    /// The requests in flight, by id, with the bytes that each counts for.
+    in_flight: HashMap<u64, usize>,
+    in_flight_bytes: usize,
+    replies: Replies,
+    responses: mpsc::Receiver<(u64, Response)>,
+    /// Set once the client has become an observer.
+    subscription: Option<Subscription>,
+    pings: PingLimiter,
 }
 
-impl<'a> Session<'a> {
-    fn new(node: &'a Node, form: Form) -> Self {
-        let (replies, answers) = mpsc::channel(REQUESTS_MAX);
-        let (under_way, under_way_bytes) = (HashMap::new(), 0);
-        let (sightings, pings) = (None, Pings::default());
-        Self { node, form, under_way, under_way_bytes, replies, answers, sightings, pings }
+impl<'a> Connection<'a> {
+    fn new(api: &'a Api, encoding: Form) -> Self {
+        let (replies, responses) = mpsc::channel(IN_FLIGHT_MAX);
+        Self {
+            api,
+            encoding,
+            in_flight: HashMap::new(),
+            in_flight_bytes: 0,
+            replies,
+            responses,
+            subscription: None,
+            pings: PingLimiter::default(),
+        }
     }
 
     async fn run(mut self, socket: &mut Socket) -> Fault {
-        let mut answered = Vec::new();
-        let mut heard = Instant::now();
-        let mut ping = interval_at(tokio::time::Instant::now() + PING_INTERVAL, PING_INTERVAL);
-        self.renew_ration(socket);
+        let mut ready = Vec::new();
+        let mut last_received = Instant::now();
+        let mut keepalive = interval_at(tokio::time::Instant::now() + PING_INTERVAL, PING_INTERVAL);
+        self.renew_read_limit(socket);
         loop {
             let sent = tokio::select! {
                 biased;
-                _ = self.answers.recv_many(&mut answered, REQUESTS_MAX) => {
-                    self.send_answers(socket, &mut answered).await
+                _ = self.responses.recv_many(&mut ready, IN_FLIGHT_MAX) => {
+                    self.send_responses(socket, &mut ready).await
                 }
-                () = self.node.budget.ends(), if self.under_way.is_empty() => {
-                    websocket::part(socket).await;
-                    return Fault::Gone("this node stops".to_owned());
+                () = self.api.limits.shutting_down(), if self.in_flight.is_empty() => {
+                    websocket::close_for_shutdown(socket).await;
+                    return Fault::Gone("node is shutting down".to_owned());
                 }
-                received = socket.next(), if self.has_room() && !self.node.budget.has_ended() => {
-                    heard = Instant::now();
-                    if let Err(fault) = self.take_requests(socket, received).await {
-                        return fault;
+                received = socket.next(), if self.may_read() => {
+                    last_received = Instant::now();
+                    if let Err(error) = self.read_requests(socket, received).await {
+                        return error;
                     }
                     continue;
                 }
-                sighting = next(&mut self.sightings) => {
-                    let frame = websocket::encode(&Frame::StatusReport(Box::new(sighting)), self.form);
-                    in_time(SEND_TIMEOUT, socket.send(frame)).await
+                report = next_report(&mut self.subscription) => {
+                    let frame = Frame::StatusReport(Box::new(report));
+                    let message = websocket::encode(&frame, self.encoding);
+                    with_send_timeout(SEND_TIMEOUT, socket.send(message)).await
                 }
-                _ = ping.tick() => {
-                    // While answers are owed it is for us to speak.
-                    if self.under_way.is_empty() && heard.elapsed() > SILENCE_MAX {
-                        return Fault::Gone("silence".to_owned());
+                _ = keepalive.tick() => {
+                    // A client that is waiting for responses has no reason to send anything.
+                    if self.in_flight.is_empty() && last_received.elapsed() > SILENCE_TIMEOUT {
+                        return Fault::Gone("keepalive timed out".to_owned());
                     }
-                    self.renew_ration(socket);
-                    in_time(SEND_TIMEOUT, socket.send(Message::Ping(Vec::new().into()))).await
+                    self.renew_read_limit(socket);
+                    let ping = Message::Ping(Vec::new().into());
+                    with_send_timeout(SEND_TIMEOUT, socket.send(ping)).await
                 }
             };
-            if let Err(fault) = sent {
-                return fault;
+            if let Err(error) = sent {
+                return error;
             }
         }
     }
 
-    /// Hands the requests that have arrived to the loop, beginning with `received`.
-    async fn take_requests(
+    /// Sends `received`, and any further requests that are already readable, to the driver as one
+    /// batch.
+    async fn read_requests(
         &mut self,
         socket: &mut Socket,
         mut received: Option<Result<Message, tungstenite::Error>>,
     ) -> Result<(), Fault> {
-        let mut requests = Vec::with_capacity(BATCH_USUAL);
+        let mut requests = Vec::with_capacity(BATCH_CAPACITY);
         let result = loop {
-            match self.take_request(socket, received) {
+            match self.read_request(socket, received) {
                 Ok(request) => requests.extend(request),
-                Err(fault) => break Err(fault),
+                Err(error) => break Err(error),
             }
-            if !self.has_room() || requests.len() == BATCH_MAX {
+            if !self.has_capacity() || requests.len() == BATCH_MAX {
                 break Ok(());
             }
             match socket.next().now_or_never() {
@@ -155,14 +169,16 @@ impl<'a> Session<'a> {
                 None => break Ok(()),
             }
         };
-        // What came before a fault was in order. A loop that sleeps is woken for who begins to watch.
-        if !requests.is_empty() || self.sightings.is_some() {
-            self.node.inbox.put(Arrival::Client { requests, replies: self.replies.clone() }).await;
+        // Requests before an error are still valid. For a new observer, an empty batch wakes the
+        // driver so that it publishes the first report.
+        if !requests.is_empty() || self.subscription.is_some() {
+            let replies = self.replies.clone();
+            self.api.node.inbox.send(Inbound::Client { requests, replies }).await;
         }
         result
     }
 
-    fn take_request(
+    fn read_request(
         &mut self,
         socket: &mut Socket,
         received: Option<Result<Message, tungstenite::Error>>,
@@ -171,57 +187,61 @@ impl<'a> Session<'a> {
             received.as_ref().and_then(|message| message.as_ref().ok()).map_or(0, Message::len);
         match websocket::decode(received)? {
             Some((Frame::Goodbye(error), _)) => Err(Fault::Gone(error.to_string())),
-            Some(_) if self.sightings.is_some() => {
-                Err(Fault::Foul(invalid("who watches only listens; ask on another connection")))
+            Some(_) if self.subscription.is_some() => {
+                Err(Fault::Foul(invalid("an observer cannot send frames; use another connection")))
             }
             Some((Frame::Request { id, request }, _)) => {
                 websocket::refund(socket, bytes);
                 let bytes = bytes + page_bytes_max(&request);
-                if self.under_way.insert(id, bytes).is_some() {
-                    let reason = format!("request {id} is under way already; number each anew");
+                if self.in_flight.insert(id, bytes).is_some() {
+                    let reason = format!("request id {id} is already in flight; use unique ids");
                     return Err(Fault::Foul(Error::Invalid { reason }));
                 }
-                self.under_way_bytes += bytes;
+                self.in_flight_bytes += bytes;
                 Ok(Some((id, request)))
             }
             Some((Frame::Observe, _)) => {
-                self.sightings = Some(self.node.watchers.subscribe().map_err(Fault::Foul)?);
-                self.renew_ration(socket);
+                self.subscription = Some(self.api.observers.subscribe().map_err(Fault::Foul)?);
+                self.renew_read_limit(socket);
                 Ok(None)
             }
             Some(_) => {
-                Err(Fault::Foul(invalid("a client sends requests, or wants to watch, and no more")))
+                Err(Fault::Foul(invalid("unexpected frame; send a request or an observe frame")))
             }
             None => self.pings.count().map(|()| None),
         }
     }
 
-    /// Sends answers with one flush.
-    async fn send_answers(
+    /// Sends the responses with a single flush.
+    async fn send_responses(
         &mut self,
         socket: &mut Socket,
-        answered: &mut Vec<(u64, Response)>,
+        ready: &mut Vec<(u64, Response)>,
     ) -> Result<(), Fault> {
-        for (id, response) in answered.drain(..) {
-            self.under_way_bytes -= self.under_way.remove(&id).unwrap_or_default();
-            let frame = websocket::encode(&Frame::Response { id, response }, self.form);
-            in_time(SEND_TIMEOUT, socket.feed(frame)).await?;
+        for (id, response) in ready.drain(..) {
+            self.in_flight_bytes -= self.in_flight.remove(&id).unwrap_or_default();
+            let frame = websocket::encode(&Frame::Response { id, response }, self.encoding);
+            with_send_timeout(SEND_TIMEOUT, socket.feed(frame)).await?;
         }
-        in_time(SEND_TIMEOUT, socket.flush()).await
+        with_send_timeout(SEND_TIMEOUT, socket.flush()).await
     }
 
-    fn renew_ration(&self, socket: &mut Socket) {
-        let watches = self.sightings.is_some();
-        let bytes = if watches { WATCHER_BYTES_MAX } else { UNFINISHED_BYTES_MAX };
-        websocket::ration(socket, Some(bytes));
+    fn renew_read_limit(&self, socket: &mut Socket) {
+        let is_observer = self.subscription.is_some();
+        let bytes = if is_observer { OBSERVER_READ_LIMIT } else { CLIENT_READ_LIMIT };
+        websocket::set_read_limit(socket, Some(bytes));
     }
 
-    fn has_room(&self) -> bool {
-        self.under_way.len() < REQUESTS_MAX && self.under_way_bytes < REQUESTS_BYTES_MAX
+    fn may_read(&self) -> bool {
+        self.has_capacity() && !self.api.limits.is_shutting_down()
+    }
+
+    fn has_capacity(&self) -> bool {
+        self.in_flight.len() < IN_FLIGHT_MAX && self.in_flight_bytes < IN_FLIGHT_BYTES_MAX
     }
 }
 
-/// How much more than the request its answer may take: a page of keys is long, however short the question.
+/// The response size to reserve for a request. A small list request can return a large page.
 fn page_bytes_max(request: &Request) -> usize {
     match request {
         Request::Read { read: Read::List { .. }, .. } => Limits::default().list_bytes_max,

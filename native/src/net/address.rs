@@ -1,27 +1,27 @@
-//! Addresses `host:port` and lists of them, as the flags give them.
+//! Parsing and validation of `host:port` addresses in command-line flags.
 
 use raft_core::config::MEMBERS_MAX;
 use std::net::{IpAddr, Ipv6Addr};
 use std::str::FromStr;
 
-/// The addresses of a cluster, each `host:port` in lower case, none twice. A node's id is its place in
-/// the list, from 1.
+/// The addresses of a cluster: lowercase `host:port`, without duplicates. A node's id is its
+/// 1-based position in the list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Addresses(pub Vec<String>);
 
-/// One address, as in an [`Addresses`].
+/// A lowercase `host:port` that other machines can dial, so not a wildcard such as `0.0.0.0`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address(pub String);
 
 impl FromStr for Address {
     type Err = String;
 
-    /// The error says how to write it.
     fn from_str(text: &str) -> Result<Self, String> {
-        let address = to_listen_at(text)?;
-        if number(host_and_port(&address).0).is_some_and(|ip| ip.is_unspecified()) {
+        let address = parse_bind_address(text)?;
+        if parse_ip(host_and_port(&address).0).is_some_and(|ip| ip.is_unspecified()) {
             Err(format!(
-                "'{address}' means every machine to itself; give the address at which others reach it"
+                "'{address}' is a wildcard address; give the address at which other nodes reach \
+                 this one"
             ))
         } else {
             Ok(Self(address))
@@ -29,75 +29,79 @@ impl FromStr for Address {
     }
 }
 
-/// An address to listen at, which may also mean all networks of this machine. The error says how to write it.
-pub fn to_listen_at(text: &str) -> Result<String, String> {
+/// Parses an address to listen on. Unlike an [`Address`], it may be a wildcard.
+///
+/// # Errors
+/// A message that names the problem and shows the expected format.
+pub fn parse_bind_address(text: &str) -> Result<String, String> {
     let address = text.trim().to_ascii_lowercase();
-    check(&address).map(|()| address)
+    validate(&address).map(|()| address)
 }
 
 impl FromStr for Addresses {
     type Err = String;
 
-    /// Addresses separated by commas. The error says which one is wrong, and how to write it.
+    /// Parses a comma-separated list.
     fn from_str(text: &str) -> Result<Self, String> {
         let mut addresses: Vec<String> = Vec::new();
         for address in text.split(',') {
             let Address(address) = address.parse()?;
             if addresses.contains(&address) {
-                return Err(format!("{address} stands there twice; give each node its own"));
+                return Err(format!("{address} is listed twice; give each node its own address"));
             }
             addresses.push(address);
         }
         if addresses.len() > MEMBERS_MAX {
-            Err(format!("{} addresses; give at most {MEMBERS_MAX}", addresses.len()))
+            Err(format!("too many addresses ({}); give at most {MEMBERS_MAX}", addresses.len()))
         } else {
             Ok(Self(addresses))
         }
     }
 }
 
-/// The host and the port of an address that is in an [`Addresses`]. An IPv6 host keeps its brackets.
+/// Splits a validated address into host and port. An IPv6 host keeps its brackets.
 pub fn host_and_port(address: &str) -> (&str, u16) {
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
     (host, port.parse().unwrap_or_default())
 }
 
-/// Whether a host, as in an address, means this machine and no other.
+/// Whether `host` is `localhost` or a loopback IP address.
 pub fn is_loopback(host: &str) -> bool {
-    host == "localhost" || number(host).is_some_and(|ip| ip.is_loopback())
+    host == "localhost" || parse_ip(host).is_some_and(|ip| ip.is_loopback())
 }
 
-/// Whether a host is an IP address and no name.
-pub fn is_number(host: &str) -> bool {
-    number(host).is_some()
+/// Whether `host` is an IP address rather than a name.
+pub fn is_ip_address(host: &str) -> bool {
+    parse_ip(host).is_some()
 }
 
-fn number(host: &str) -> Option<IpAddr> {
+fn parse_ip(host: &str) -> Option<IpAddr> {
     host.trim_start_matches('[').trim_end_matches(']').parse().ok()
 }
 
-fn check(address: &str) -> Result<(), String> {
-    let wrong = |what: &str| {
+fn validate(address: &str) -> Result<(), String> {
+    let invalid = |what: &str| {
         Err(format!("'{address}' {what}; write it as host:port, such as localhost:8001"))
     };
-    let Some((host, port)) = address.rsplit_once(':') else { return wrong("has no port") };
+    let Some((host, port)) = address.rsplit_once(':') else { return invalid("has no port") };
     if !port.bytes().all(|byte| byte.is_ascii_digit())
         || !port.parse().is_ok_and(|port: u16| port > 0)
     {
-        return wrong("has no port from 1 to 65535");
+        return invalid("has no port from 1 to 65535");
     }
     if let Some(bare) = host.strip_prefix('[') {
         return if bare.strip_suffix(']').is_some_and(|ip| ip.parse::<Ipv6Addr>().is_ok()) {
             Ok(())
         } else {
-            wrong("has no IPv6 address between its brackets")
+            invalid("has no IPv6 address between its brackets")
         };
     }
-    let is_name = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_');
-    if !host.is_empty() && host.bytes().all(is_name) {
+    let is_name_byte =
+        |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_');
+    if !host.is_empty() && host.bytes().all(is_name_byte) {
         Ok(())
     } else {
-        wrong("has no host name or IP address")
+        invalid("has no host name or IP address")
     }
 }
 
@@ -106,13 +110,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_trimmed_and_in_lower_case() {
+    fn addresses_are_trimmed_and_lowercased() {
         let Addresses(addresses) = "LocalHost:8001, 10.0.0.2:8002,[::1]:8003".parse().unwrap();
         assert_eq!(addresses, ["localhost:8001", "10.0.0.2:8002", "[::1]:8003"]);
     }
 
     #[test]
-    fn malformed_addresses_are_refused_with_the_address_in_words() {
+    fn malformed_addresses_are_rejected_with_a_hint() {
         let malformed = [
             "",
             "localhost",
@@ -140,13 +144,13 @@ mod tests {
     }
 
     #[test]
-    fn an_address_stands_in_the_list_once_whatever_its_case() {
+    fn duplicates_are_rejected_regardless_of_case() {
         let error = "node:1,NODE:1".parse::<Addresses>().unwrap_err();
-        assert!(error.contains("node:1 stands there twice"), "{error}");
+        assert!(error.contains("node:1 is listed twice"), "{error}");
     }
 
     #[test]
-    fn loopback_is_told_by_name_and_by_number() {
+    fn loopback_is_recognized_by_name_and_by_ip() {
         for host in ["localhost", "127.0.0.1", "127.3.2.1", "[::1]"] {
             assert!(is_loopback(host), "{host}");
         }

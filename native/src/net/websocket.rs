@@ -1,4 +1,5 @@
-//! What peers' and clients' connections have in common: WebSocket messages as frames, in two forms.
+//! WebSocket framing shared by peer and client connections: encoding, read limits, timeouts and
+//! the closing handshake.
 
 mod reader;
 
@@ -19,66 +20,67 @@ use tokio_tungstenite::tungstenite::error::{CapacityError, ProtocolError};
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Message, WebSocketConfig};
 
-/// A connection after the upgrade.
+/// An established WebSocket connection.
 pub type Socket = WebSocketStream<Stream>;
 
-/// Its bytes: those that come can be [rationed](ration).
+/// The TCP stream under a [`Socket`]. It supports a [read limit](set_read_limit).
 pub type Stream = Join<Reader, OwnedWriteHalf>;
 
-/// How long each step of a handshake may take.
+/// The timeout for each step of a handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a side that was told goodbye has to read it.
+/// How long the remote side has to read a goodbye or close frame.
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Most pings and pongs within so long: also those of one a second that waited for a quarter of an hour.
+/// Maximum number of pings and pongs per [`PING_WINDOW`]. It allows for one ping per second that
+/// was queued for 15 minutes.
 const PINGS_MAX: u32 = 1_000;
-const PINGS_WITHIN: Duration = Duration::from_secs(15);
+const PING_WINDOW: Duration = Duration::from_secs(15);
 
-/// The longest header of a fragment (RFC 6455 §5.2).
+/// Maximum size of a fragment header (RFC 6455 §5.2).
 const HEADER_BYTES_MAX: usize = 14;
 
-/// Fragments of so many bytes are worth their headers.
+/// The smallest fragment size for which header bytes are [refunded](refund).
 const FRAGMENT_BYTES_MIN: usize = 125;
 
-/// A close frame holds 125 bytes, two of which are its code.
+/// A close frame holds 125 bytes, of which 2 are the status code.
 const CLOSE_REASON_BYTES_MAX: usize = 123;
 
-/// The form of a frame in a message.
+/// The encoding of a frame in a WebSocket message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
-    /// A version byte and postcard.
+    /// A version byte followed by postcard.
     Binary,
     /// JSON.
     Text,
 }
 
-/// Why no more frames come.
+/// The reason why a connection yields no more frames.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// The connection ended; why, for people.
+    /// The connection was closed or lost. Holds a human-readable reason.
     Gone(String),
-    /// What came is not acceptable: the other side is told, and the connection closed.
+    /// The remote side violated the protocol. It is sent this error and disconnected.
     Foul(Error),
 }
 
-/// The pings and pongs of a connection. They are six bytes each and wait for no answer of the loop, so nothing else holds
-/// back who floods a node with them.
+/// A rate limit for pings and pongs. They are 6 bytes each and bypass the driver, so no other
+/// backpressure applies to a flood of them.
 #[derive(Debug, Default)]
-pub struct Pings {
-    /// When the first of those came that are counted.
-    since: Option<Instant>,
+pub struct PingLimiter {
+    /// The start of the current window.
+    window_start: Option<Instant>,
     count: u32,
 }
 
-impl Pings {
-    /// Counts one more.
+impl PingLimiter {
+    /// Counts one ping or pong.
     ///
     /// # Errors
-    /// If that is more than any connection needs to be kept alive.
+    /// The rate is far above what a keepalive needs.
     pub fn count(&mut self) -> Result<(), Fault> {
-        if self.since.is_none_or(|since| since.elapsed() > PINGS_WITHIN) {
-            *self = Self { since: Some(Instant::now()), count: 0 };
+        if self.window_start.is_none_or(|window_start| window_start.elapsed() > PING_WINDOW) {
+            *self = Self { window_start: Some(Instant::now()), count: 0 };
         }
         self.count += 1;
         if self.count > PINGS_MAX {
@@ -89,55 +91,60 @@ impl Pings {
     }
 }
 
-/// What a [`Socket`] is made of, with no ration yet.
+/// Wraps a TCP connection for use in a [`Socket`], without a read limit.
 pub fn stream(connection: TcpStream) -> Stream {
     let (reader, writer) = connection.into_split();
     join(Reader::new(reader), writer)
 }
 
-/// Reads at most `bytes` from now on, a little at a time; with more the connection ends. `None` lifts that.
-pub fn ration(socket: &mut Socket, bytes: Option<u64>) {
-    socket.get_mut().reader_mut().ration(bytes);
+/// Limits the connection to `bytes` more bytes, after which it reads as closed. While a limit is
+/// set, reading also yields to other tasks regularly. `None` removes the limit.
+pub fn set_read_limit(socket: &mut Socket, bytes: Option<u64>) {
+    socket.get_mut().reader_mut().set_limit(bytes);
 }
 
-/// Gives back to the ration what a message of so many `bytes` has taken: then only what carries nothing uses it up.
+/// Credits a valid message of `bytes` bytes, and its fragment headers, back to the read limit.
+/// Only traffic that carries no requests then uses up the limit.
 pub fn refund(socket: &mut Socket, bytes: usize) {
     let headers = HEADER_BYTES_MAX * (1 + bytes / FRAGMENT_BYTES_MIN);
     socket.get_mut().reader_mut().refund(bytes + headers);
 }
 
-/// Buffers for a connection: frames up to `frame_bytes_max` are read, and `read_buffer_bytes` at a time.
+/// The WebSocket configuration for the given maximum frame size and read buffer size.
 pub fn config(frame_bytes_max: usize, read_buffer_bytes: usize) -> WebSocketConfig {
     WebSocketConfig::default()
         .read_buffer_size(read_buffer_bytes)
-        // A batch of small frames goes out in few system calls.
+        // Lets a batch of small frames go out in few system calls.
         .write_buffer_size(64 << 10)
-        // One frame waits at a time. JSON may need six bytes for one.
+        // At most one frame is queued at a time. JSON escaping can take 6 bytes per byte.
         .max_write_buffer_size(2 * frame_bytes_max + (64 << 10))
         .max_message_size(Some(frame_bytes_max))
         .max_frame_size(Some(frame_bytes_max))
 }
 
-/// Sends something, unless the other side makes no room for it in `patience`: then it is gone.
-pub async fn in_time(
-    patience: Duration,
+/// Runs a send operation with a timeout.
+///
+/// # Errors
+/// [`ConnectionError::Closed`] if it fails, or if the remote side stops reading for `limit`.
+pub async fn with_send_timeout(
+    limit: Duration,
     sending: impl Future<Output = Result<(), tungstenite::Error>>,
 ) -> Result<(), Fault> {
     let mut sending = pin!(sending);
-    // Most of it only goes into a buffer, and is not worth a look at the clock.
+    // Most sends only fill a buffer and complete at once, so avoid the cost of a timer.
     let sent = match poll_immediate(&mut sending).await {
         Some(sent) => Ok(sent),
-        None => timeout(patience, sending).await,
+        None => timeout(limit, sending).await,
     };
     match sent {
         Ok(sent) => sent.map_err(|error| Fault::Gone(error.to_string())),
-        Err(_) => Err(Fault::Gone("it takes nothing in".to_owned())),
+        Err(_) => Err(Fault::Gone("send timed out".to_owned())),
     }
 }
 
-/// A frame as a message.
-pub fn encode(frame: &Frame, form: Form) -> Message {
-    match form {
+/// Encodes a frame as a WebSocket message.
+pub fn encode(frame: &Frame, encoding: Form) -> Message {
+    match encoding {
         Form::Binary => Message::Binary(frame.encode().into()),
         Form::Text => {
             Message::Text(serde_json::to_string(frame).expect("frames always encode").into())
@@ -145,7 +152,10 @@ pub fn encode(frame: &Frame, form: Form) -> Message {
     }
 }
 
-/// A frame from what a socket gave; `None` for pings and pongs.
+/// Decodes an item read from a socket. Returns `None` for pings and pongs.
+///
+/// # Errors
+/// The connection has ended, or the message is not a valid frame.
 pub fn decode(
     received: Option<Result<Message, tungstenite::Error>>,
 ) -> Result<Option<(Frame, Form)>, Fault> {
@@ -160,33 +170,34 @@ pub fn decode(
         Some(Ok(Message::Text(text))) => match serde_json::from_str(&text) {
             Ok(frame) => Ok(Some((frame, Form::Text))),
             Err(error) => Err(Fault::Foul(invalid(&format!(
-                "no frame in JSON ({error}); see docs/formats.md"
+                "invalid JSON frame ({error}); see docs/formats.md"
             )))),
         },
         Some(Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_))) => Ok(None),
         Some(Ok(Message::Close(Some(close)))) => {
-            Err(Fault::Gone(format!("it closed: {}", close.reason)))
+            Err(Fault::Gone(format!("connection closed: {}", close.reason)))
         }
-        Some(Ok(Message::Close(None))) | None => {
-            Err(Fault::Gone("it closed the connection".to_owned()))
-        }
+        Some(Ok(Message::Close(None))) | None => Err(Fault::Gone("connection closed".to_owned())),
         Some(Err(tungstenite::Error::Capacity(CapacityError::MessageTooLong {
             size,
             max_size,
         }))) => Err(Fault::Foul(Error::TooLarge { limit: max_size as u64, actual: size as u64 })),
         Some(Err(tungstenite::Error::Io(error))) => Err(Fault::Gone(error.to_string())),
         Some(Err(tungstenite::Error::Protocol(ProtocolError::ResetWithoutClosingHandshake))) => {
-            Err(Fault::Gone("it closed the connection".to_owned()))
+            Err(Fault::Gone("connection closed".to_owned()))
         }
         Some(Err(error)) => {
-            Err(Fault::Foul(invalid(&format!("{error}; speak WebSocket (RFC 6455)"))))
+            Err(Fault::Foul(invalid(&format!("{error}; use the WebSocket protocol (RFC 6455)"))))
         }
     }
 }
 
-/// The next frame; pings and pongs are passed over, unless they are a flood.
+/// Reads the next frame, skipping pings and pongs.
+///
+/// # Errors
+/// As for [`decode`], or the remote side floods the connection with pings.
 pub async fn next_frame(socket: &mut Socket) -> Result<(Frame, Form), Fault> {
-    let mut pings = Pings::default();
+    let mut pings = PingLimiter::default();
     loop {
         match decode(socket.next().await)? {
             Some(frame) => return Ok(frame),
@@ -195,36 +206,44 @@ pub async fn next_frame(socket: &mut Socket) -> Result<(Frame, Form), Fault> {
     }
 }
 
-/// What a node answers to our hello. One of another version says goodbye in that, of which we can read the first byte.
+/// Reads a node's response to our hello.
+///
+/// A node of another version responds in its own format, of which only the version byte is
+/// readable. That case is returned as the goodbye that the node must have sent.
+///
+/// # Errors
+/// As for [`next_frame`].
 pub async fn answer_to_hello(socket: &mut Socket) -> Result<Frame, Fault> {
     match next_frame(socket).await {
-        Err(Fault::Foul(Error::VersionMismatch { have: ours, want: its })) => {
-            Ok(Frame::Goodbye(Error::VersionMismatch { have: its, want: ours }))
+        Err(Fault::Foul(Error::VersionMismatch { have: ours, want: theirs })) => {
+            Ok(Frame::Goodbye(Error::VersionMismatch { have: theirs, want: ours }))
         }
-        answer => answer.map(|(frame, _)| frame),
+        response => response.map(|(frame, _)| frame),
     }
 }
 
-/// Says why, closes, and lets the other side read it: a socket that is dropped with bytes unread is
-/// reset, and a reset overtakes the reason.
-pub async fn say_goodbye(mut socket: Socket, form: Form, error: Error) {
-    let close = CloseFrame { code: close_code(&error), reason: shorten(error.to_string()).into() };
-    let goodbye = encode(&Frame::Goodbye(error), form);
+/// Sends `error` in a goodbye frame and closes the connection.
+pub async fn close_with_error(mut socket: Socket, encoding: Form, error: Error) {
+    let close =
+        CloseFrame { code: close_code(&error), reason: truncate_reason(error.to_string()).into() };
+    let goodbye = encode(&Frame::Goodbye(error), encoding);
     if matches!(timeout(GOODBYE_TIMEOUT, socket.feed(goodbye)).await, Ok(Ok(()))) {
-        end(&mut socket, close).await;
+        send_close(&mut socket, close).await;
     }
 }
 
-/// Closes since this node stops: nothing is wrong with the other side.
-pub async fn part(socket: &mut Socket) {
-    let reason = "this node stops; ask another".into();
-    end(socket, CloseFrame { code: CloseCode::Away, reason }).await;
+/// Closes the connection because this node is shutting down.
+pub async fn close_for_shutdown(socket: &mut Socket) {
+    let reason = "node is shutting down; use another node".into();
+    send_close(socket, CloseFrame { code: CloseCode::Away, reason }).await;
 }
 
-async fn end(socket: &mut Socket, close: CloseFrame) {
-    // What is still on its way is only thrown away.
-    ration(socket, None);
-    let farewell = async {
+/// Sends a close frame and drains the socket. Dropping a socket with unread data would send a TCP
+/// reset, which can discard our last frames before the remote side reads them.
+async fn send_close(socket: &mut Socket, close: CloseFrame) {
+    // The remaining input is discarded, so it needs no limit.
+    set_read_limit(socket, None);
+    let closing = async {
         socket.send(Message::Close(Some(close))).await?;
         let stream = socket.get_mut();
         stream.shutdown().await?;
@@ -232,15 +251,16 @@ async fn end(socket: &mut Socket, close: CloseFrame) {
         while stream.read(&mut rest).await? > 0 {}
         Ok::<(), tungstenite::Error>(())
     };
-    let _ = timeout(GOODBYE_TIMEOUT, farewell).await;
+    let _ = timeout(GOODBYE_TIMEOUT, closing).await;
 }
 
-/// Lets the answer to the other side's close leave, if it has closed: browsers report one that is missing.
-pub async fn answer_close(mut socket: Socket) {
+/// Flushes the reply to the remote side's close frame, if any. Browsers report an error if it is
+/// missing.
+pub async fn acknowledge_close(mut socket: Socket) {
     let _ = timeout(GOODBYE_TIMEOUT, socket.flush()).await;
 }
 
-/// An [`Error::Invalid`].
+/// Shorthand for [`Error::Invalid`].
 pub fn invalid(reason: &str) -> Error {
     Error::Invalid { reason: reason.to_owned() }
 }
@@ -254,7 +274,7 @@ fn close_code(error: &Error) -> CloseCode {
     }
 }
 
-fn shorten(mut reason: String) -> String {
+fn truncate_reason(mut reason: String) -> String {
     let end = (0..=CLOSE_REASON_BYTES_MAX.min(reason.len()))
         .rev()
         .find(|end| reason.is_char_boundary(*end));
@@ -267,24 +287,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_forms_decode_to_the_frame_they_came_from() {
+    fn both_encodings_round_trip() {
         let frame = Frame::Goodbye(Error::NotFound);
-        for form in [Form::Binary, Form::Text] {
-            let message = encode(&frame, form);
-            assert_eq!(decode(Some(Ok(message))), Ok(Some((frame.clone(), form))));
+        for encoding in [Form::Binary, Form::Text] {
+            let message = encode(&frame, encoding);
+            assert_eq!(decode(Some(Ok(message))), Ok(Some((frame.clone(), encoding))));
         }
     }
 
     #[test]
-    fn what_is_no_frame_is_answered_with_a_reason() {
+    fn invalid_frames_are_protocol_errors() {
         let messages = [
             Message::Binary(vec![].into()),
             Message::Binary(vec![VERSION, 255].into()),
             Message::text("{}"),
         ];
         for message in messages {
-            let fault = decode(Some(Ok(message)));
-            assert!(matches!(fault, Err(Fault::Foul(Error::Invalid { .. }))), "{fault:?}");
+            let error = decode(Some(Ok(message)));
+            assert!(matches!(error, Err(Fault::Foul(Error::Invalid { .. }))), "{error:?}");
         }
         let newer = decode(Some(Ok(Message::Binary(vec![VERSION + 1].into()))));
         let mismatch = Error::VersionMismatch { have: VERSION, want: VERSION + 1 };
@@ -292,9 +312,9 @@ mod tests {
     }
 
     #[test]
-    fn a_close_reason_is_cut_between_characters() {
-        assert_eq!(shorten("short".to_owned()), "short");
-        let long = shorten("§".repeat(100));
+    fn close_reason_is_truncated_at_a_character_boundary() {
+        assert_eq!(truncate_reason("short".to_owned()), "short");
+        let long = truncate_reason("§".repeat(100));
         assert_eq!(long, "§".repeat(61));
     }
 }

@@ -1,14 +1,23 @@
-//! What is settled before a node takes part: whose directory it is, which life of it begins or goes on,
-//! and that no other node has its id. Until all that is settled nothing is written.
+//! Bootstrap: decides at startup which cluster and incarnation this process runs as.
+//!
+//! | data directory | result |
+//! |---|---|
+//! | empty, with `--cluster` | an initial member of that cluster |
+//! | empty, with `--join` | a new incarnation that waits to be added |
+//! | intact | the stored incarnation continues |
+//! | corrupt or stale | its files are quarantined, and a new incarnation waits to be admitted |
+//!
+//! Nothing is written until all checks have passed, including a [probe](crate::transport::probe) of
+//! the peers.
 
 use crate::client;
 use crate::error::Refusal;
-use crate::node::options::{Orders, Place};
-use crate::storage::datadir::{self, Content, Found, Opened};
+use crate::node::options::{NodeOptions, Place};
 use crate::storage::identity::{Identity, Origin};
-use crate::transport::SILENCE_MAX;
+use crate::storage::recovery::{self, Content, Inspected, Opened};
+use crate::transport::SILENCE_TIMEOUT;
 use crate::transport::handshake::hello;
-use crate::transport::probe::{GREETING_TIMEOUT, greet};
+use crate::transport::probe::{PROBE_TIMEOUT, probe_peers};
 use futures_util::future::join_all;
 use raft_core::error::Error;
 use raft_core::id::{ClusterId, Incarnation, NodeId, Process, Start};
@@ -16,85 +25,94 @@ use raft_core::raft::membership::Configuration;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long a node that is asked for its cluster may take.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+/// The timeout for each `--join` address when discovering the cluster.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Pause before peers are greeted again that say that another process with our id is alive: the one
-/// before ours may have been killed a moment ago.
-const GREETING_PAUSE: Duration = Duration::from_millis(200);
+/// The delay before probing again if a peer reports that this node's id is in use. The previous
+/// process may have been killed a moment ago.
+const PROBE_RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// A node that may begin.
+/// The result of a successful bootstrap.
 #[derive(Debug)]
-pub struct Settled {
-    /// Its directory.
+pub struct Bootstrapped {
+    /// The data directory and the recovered state.
     pub opened: Opened,
-    /// The number of this process, as its hello tells it.
+    /// Identifies this process in its hellos.
     pub start: Start,
-    /// Where the cluster is, as far as is known.
+    /// The known addresses of the cluster.
     pub addresses: Vec<String>,
-    /// What a person should know of its directory.
-    pub notice: Option<String>,
+    /// A message for the operator if the directory was repaired or quarantined.
+    pub warning: Option<String>,
 }
 
-/// The cluster as a node knows it before it begins.
-struct Known {
+/// What is known about the cluster before the node starts.
+struct KnownCluster {
     cluster: ClusterId,
     members: Vec<(NodeId, String)>,
-    /// What to show of it.
+    /// The addresses to print and to allow as origins.
     addresses: Vec<String>,
 }
 
-/// Settles it all. With `must_begin_anew` the directory's memory is not to be relied on, and that is why.
-pub async fn settle(orders: &Orders, must_begin_anew: Option<&str>) -> Result<Settled, Refusal> {
-    let found = datadir::look(&orders.data_dir)?;
-    let founded = match &orders.place {
+/// Checks the data directory against the flags and the peers, and opens it.
+///
+/// `data_loss` is the reason to quarantine a directory even though it looks intact.
+///
+/// # Errors
+/// The directory is unusable or belongs to another node or cluster, the node's id or address is in
+/// use, or no `--join` address responds.
+pub async fn bootstrap(
+    options: &NodeOptions,
+    data_loss: Option<&str>,
+) -> Result<Bootstrapped, Refusal> {
+    let inspected = recovery::inspect(&options.data_dir)?;
+    let expected_cluster = match &options.place {
         Place::Founder(addresses) => Some(ClusterId::of(addresses)),
-        Place::Joins(_) => None,
+        Place::Join(_) => None,
     };
-    found.check_owner(orders.id, founded)?;
-    let known = Known::of(orders, &found).await?;
-    found.check_owner(orders.id, Some(known.cluster))?;
-    if let (Content::Whole(_), Place::Joins(addresses)) = (&found.content, &orders.place) {
-        // Else the node would go back to the cluster that its directory knows.
-        let answering = clusters(addresses).await;
-        if !answering.contains(&known.cluster) {
-            found.check_owner(orders.id, answering.first().copied())?;
+    inspected.check_owner(options.id, expected_cluster)?;
+    let known = KnownCluster::discover(options, &inspected).await?;
+    inspected.check_owner(options.id, Some(known.cluster))?;
+    if let (Content::Whole(_), Place::Join(addresses)) = (&inspected.content, &options.place) {
+        // Reject a --join for another cluster, or the node would silently rejoin its old one.
+        let responding = cluster_ids(addresses).await;
+        if !responding.contains(&known.cluster) {
+            inspected.check_owner(options.id, responding.first().copied())?;
         }
     }
 
     let mut peers = known.members;
-    peers.retain(|(id, address)| *id != orders.id && *address != orders.address);
-    let mut lost = match &found.content {
-        Content::Damaged { why, .. } => Some(why.clone()),
-        Content::Whole(_) => must_begin_anew.map(str::to_owned),
+    peers.retain(|(id, address)| *id != options.id && *address != options.address);
+    let mut data_loss = match &inspected.content {
+        Content::Damaged { why: reason, .. } => Some(reason.clone()),
+        Content::Whole(_) => data_loss.map(str::to_owned),
         Content::Nothing => None,
     };
     let random_start = random()? as u32;
-    let deadline = Instant::now() + SILENCE_MAX;
+    let deadline = Instant::now() + SILENCE_TIMEOUT;
     let (identity, start) = loop {
-        let identity = identity(orders, known.cluster, &found, lost.as_deref())?;
+        let identity = identity(options, known.cluster, &inspected, data_loss.as_deref())?;
         let start = Start::new(identity.starts, random_start);
-        // Each peer is greeted by its own name.
-        let hello = hello(&identity, start, &orders.address, orders.id, false);
-        let answers = greet(&hello, &peers).await;
-        let is_welcome = answers.contains(&None);
-        let refusals: Vec<Error> = answers.into_iter().flatten().collect();
-        let is_older_copy = |error: &Error| matches!(error, Error::OlderCopy { .. });
+        // The recipient is a placeholder, which the probe replaces for each peer.
+        let hello = hello(&identity, start, &options.address, options.id, false);
+        let responses = probe_peers(&hello, &peers).await;
+        let is_welcome = responses.iter().any(Result::is_ok);
+        let rejections: Vec<Error> = responses.into_iter().filter_map(Result::err).collect();
+        let is_stale = |error: &Error| matches!(error, Error::OlderCopy { .. });
         let is_taken = |error: &&Error| matches!(error, Error::NodeTaken { .. });
-        // One of another version cannot say whether it remembers a cluster.
+        // A peer of another version cannot tell us whether a cluster already exists.
         let is_foreign = |error: &&Error| {
             matches!(error, Error::ClusterMismatch { .. } | Error::VersionMismatch { .. })
         };
-        if lost.is_none() && refusals.iter().any(is_older_copy) {
-            lost = Some(Process::OLDER_COPY.to_owned());
-        } else if let Some(taken) = refusals.iter().find(is_taken) {
+        if data_loss.is_none() && rejections.iter().any(is_stale) {
+            data_loss = Some(Process::OLDER_COPY.to_owned());
+        } else if let Some(taken) = rejections.iter().find(is_taken) {
             if Instant::now() >= deadline {
                 return Err(Refusal::identity(taken.to_string()));
             }
-            sleep(GREETING_PAUSE).await;
+            sleep(PROBE_RETRY_DELAY).await;
         } else if let (Content::Nothing, Place::Founder(_), Some(foreign)) =
-            (&found.content, &orders.place, refusals.iter().find(is_foreign))
-            // Where a member was that is dead another cluster may be by now.
+            (&inspected.content, &options.place, rejections.iter().find(is_foreign))
+            // One welcome is enough: another cluster may have taken over a dead member's address.
             && !is_welcome
         {
             return Err(Refusal::identity(foreign.to_string()));
@@ -102,68 +120,76 @@ pub async fn settle(orders: &Orders, must_begin_anew: Option<&str>) -> Result<Se
             break (identity, start);
         }
     };
-    let path = orders.data_dir.display().to_string();
-    let (opened, notice) = match lost {
-        None => (found.open(identity)?, None),
-        Some(why) => {
-            let notice = format!(
-                "data directory {path} cannot be relied on: {why}; its files are set aside as damaged-*, \
-                 and the other nodes fill it anew"
+    let path = options.data_dir.display().to_string();
+    let (opened, warning) = match data_loss {
+        None => (inspected.open(identity)?, None),
+        Some(reason) => {
+            let warning = format!(
+                "data directory {path} is unusable: {reason}; its files are quarantined as \
+                 damaged-*, and the node will catch up from the leader"
             );
-            (found.open_anew(identity)?, Some(notice))
+            (inspected.quarantine_and_open(identity)?, Some(warning))
         }
     };
-    let notice = notice.or_else(|| opened.repair.clone());
-    Ok(Settled { opened, start, addresses: known.addresses, notice })
+    let warning = warning.or_else(|| opened.repair.clone());
+    Ok(Bootstrapped { opened, start, addresses: known.addresses, warning })
 }
 
-impl Known {
-    async fn of(orders: &Orders, found: &Found) -> Result<Self, Refusal> {
-        if let Content::Whole(memory) = &found.content {
-            let cluster = memory.identity.cluster;
-            let configuration = memory.configuration().filter(|last| !last.members.is_empty());
+impl KnownCluster {
+    /// Takes the members from the data directory if it is intact, and otherwise from the flags or
+    /// from a `--join` address.
+    async fn discover(options: &NodeOptions, inspected: &Inspected) -> Result<Self, Refusal> {
+        if let Content::Whole(recovered) = &inspected.content {
+            let cluster = recovered.identity.cluster;
+            let configuration = recovered.configuration().filter(|last| !last.members.is_empty());
             let members: Vec<(NodeId, String)> = match configuration {
                 Some(configuration) => members_of(configuration),
-                None => memory.identity.founders().map(|(id, at)| (id, at.to_owned())).collect(),
+                None => recovered
+                    .identity
+                    .initial_members()
+                    .map(|(id, address)| (id, address.to_owned()))
+                    .collect(),
             };
-            let mut addresses: Vec<String> = members.iter().map(|(_, at)| at.clone()).collect();
-            if let (true, Place::Joins(join)) = (addresses.is_empty(), &orders.place) {
+            let mut addresses = addresses_of(&members);
+            if addresses.is_empty()
+                && let Place::Join(join) = &options.place
+            {
                 addresses.clone_from(join);
             }
             return Ok(Self { cluster, members, addresses });
         }
-        match &orders.place {
+        match &options.place {
             Place::Founder(addresses) => Ok(Self {
                 cluster: ClusterId::of(addresses),
                 members: (1..).map(NodeId).zip(addresses.iter().cloned()).collect(),
                 addresses: addresses.clone(),
             }),
-            Place::Joins(addresses) => {
-                let (cluster, configuration) = ask(addresses).await?;
-                check_place(orders, &configuration)?;
+            Place::Join(addresses) => {
+                let (cluster, configuration) = fetch_configuration(addresses).await?;
+                check_id_and_address(options, &configuration)?;
                 let members = members_of(&configuration);
-                let mut addresses: Vec<String> = members.iter().map(|(_, at)| at.clone()).collect();
-                addresses.retain(|address| *address != orders.address);
+                let mut addresses = addresses_of(&members);
+                addresses.retain(|address| *address != options.address);
                 Ok(Self { cluster, members, addresses })
             }
         }
     }
 }
 
-/// The clusters of those that answer, which a start does not wait for long.
-async fn clusters(addresses: &[String]) -> Vec<ClusterId> {
-    let statuses = addresses.iter().map(|address| client::status(address, GREETING_TIMEOUT));
-    join_all(statuses).await.into_iter().flatten().map(|(its, _)| its.cluster).collect()
+/// The cluster ids of the nodes at `addresses` that respond within the probe timeout.
+async fn cluster_ids(addresses: &[String]) -> Vec<ClusterId> {
+    let statuses = addresses.iter().map(|address| client::status(address, PROBE_TIMEOUT));
+    join_all(statuses).await.into_iter().flatten().map(|(welcome, _)| welcome.cluster).collect()
 }
 
-/// Asks for the cluster at each address, until one answers.
-async fn ask(addresses: &[String]) -> Result<(ClusterId, Configuration), Refusal> {
+/// Fetches the cluster id and configuration from the first address that responds.
+async fn fetch_configuration(addresses: &[String]) -> Result<(ClusterId, Configuration), Refusal> {
     let mut reason = "no address is given".to_owned();
     let mut mismatch = None;
     for address in addresses {
-        match client::status(address, ASK_TIMEOUT).await {
-            Ok((its, status)) => return Ok((its.cluster, status.configuration)),
-            Err(client::Failure::Unreachable { reason: why, .. }) => reason = why,
+        match client::status(address, JOIN_TIMEOUT).await {
+            Ok((welcome, status)) => return Ok((welcome.cluster, status.configuration)),
+            Err(client::Failure::Unreachable { reason: cause, .. }) => reason = cause,
             Err(client::Failure::Refused(error @ Error::VersionMismatch { .. })) => {
                 mismatch = Some(error);
             }
@@ -179,9 +205,12 @@ async fn ask(addresses: &[String]) -> Result<(ClusterId, Configuration), Refusal
     )))
 }
 
-/// Refuses an id or an address that another node of the cluster has.
-fn check_place(orders: &Orders, configuration: &Configuration) -> Result<(), Refusal> {
-    let Orders { id, address, .. } = orders;
+/// Rejects a node id or an address that belongs to another member.
+fn check_id_and_address(
+    options: &NodeOptions,
+    configuration: &Configuration,
+) -> Result<(), Refusal> {
+    let NodeOptions { id, address, .. } = options;
     for member in configuration.members.values() {
         if member.id == *id && member.address != *address {
             return Err(Refusal::identity(format!(
@@ -199,24 +228,24 @@ fn check_place(orders: &Orders, configuration: &Configuration) -> Result<(), Ref
     Ok(())
 }
 
-/// Who the node will be: the life that goes on, or a new one.
+/// The identity to run as: the stored one with this start counted, or a new incarnation.
 fn identity(
-    orders: &Orders,
+    options: &NodeOptions,
     cluster: ClusterId,
-    found: &Found,
-    lost: Option<&str>,
+    inspected: &Inspected,
+    data_loss: Option<&str>,
 ) -> Result<Identity, Refusal> {
-    let origin = match (&found.content, &orders.place, lost) {
-        (Content::Whole(memory), _, None) => return Ok(memory.identity.clone().started()),
-        (_, Place::Founder(addresses), Some(why)) if addresses.len() == 1 => {
-            return Err(found.lone_founder_lost(why));
+    let origin = match (&inspected.content, &options.place, data_loss) {
+        (Content::Whole(recovered), _, None) => return Ok(recovered.identity.clone().started()),
+        (_, Place::Founder(addresses), Some(reason)) if addresses.len() == 1 => {
+            return Err(inspected.sole_member_error(reason));
         }
         (Content::Nothing, Place::Founder(addresses), _) => Origin::Founded(addresses.clone()),
         _ => Origin::Joined,
     };
     Ok(Identity {
         cluster,
-        node: orders.id,
+        node: options.id,
         incarnation: Incarnation(random()?.max(1)),
         salt: random()? as u32,
         starts: 1,
@@ -229,9 +258,16 @@ fn members_of(configuration: &Configuration) -> Vec<(NodeId, String)> {
     configuration.members.values().map(|member| (member.id, member.address.clone())).collect()
 }
 
-/// A random number.
+fn addresses_of(members: &[(NodeId, String)]) -> Vec<String> {
+    members.iter().map(|(_, address)| address.clone()).collect()
+}
+
+/// A random number from the operating system.
+///
+/// # Errors
+/// The operating system provides none.
 pub fn random() -> Result<u64, Refusal> {
     getrandom::u64().map_err(|error| {
-        Refusal::other(format!("the system gives no random numbers ({error}); see getrandom(2)"))
+        Refusal::other(format!("cannot get random numbers ({error}); see getrandom(2)"))
     })
 }

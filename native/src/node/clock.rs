@@ -1,42 +1,42 @@
-//! The node's clock: the core's [`Instant`] against a time of the system that nobody can set, and that
-//! runs on while the machine is suspended: a lease must not outlast a sleep.
+//! The source of the core's [`Instant`]s: a monotonic clock that keeps running while the machine is
+//! suspended. A read lease must expire even if the leader sleeps through it.
 
 use raft_core::time::Instant;
 use rustix::time::{ClockId, clock_gettime};
 use std::time::Duration;
 
-/// Linux's monotonic clock stands still in a suspended machine; this one does not.
+/// On Linux, `CLOCK_MONOTONIC` stops during suspend, but `CLOCK_BOOTTIME` does not.
 #[cfg(target_os = "linux")]
 const CLOCK: ClockId = ClockId::Boottime;
 
-/// Elsewhere the monotonic clock is the one that counts sleep, as on macOS.
+/// Elsewhere, as on macOS, the monotonic clock includes suspend.
 #[cfg(not(target_os = "linux"))]
 const CLOCK: ClockId = ClockId::Monotonic;
 
-/// The longest sleep. Timers do not reach to [`Instant::MAX`], and a needless wake does no harm.
+/// The longest sleep. Timers cannot represent [`Instant::MAX`], and a spurious wakeup is harmless.
 const SLEEP_MAX: Duration = Duration::from_secs(3_600);
 
-/// What a clock shows when it is made, so that moments before that can be told as well.
+/// The clock's initial reading. It is above zero so that earlier instants can be represented.
 const START: Duration = Duration::from_secs(1);
 
-/// Counts microseconds; made at the start of the process.
+/// A clock with microsecond resolution, created once per process.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
-    made_at: Duration,
+    started_at: Duration,
 }
 
 impl Clock {
-    /// A clock that begins now, at one second.
+    /// Creates a clock that reads 1 s now.
     pub fn start() -> Self {
-        Self { made_at: since_boot() }
+        Self { started_at: since_boot() }
     }
 
-    /// What time it is.
+    /// The current time.
     pub fn now(&self) -> Instant {
-        Instant::default() + START + since_boot().saturating_sub(self.made_at)
+        Instant::default() + START + since_boot().saturating_sub(self.started_at)
     }
 
-    /// When to wake up for `deadline`, as a timer understands it.
+    /// Converts `deadline` to an instant for a tokio timer.
     pub fn timer(&self, deadline: Instant) -> tokio::time::Instant {
         let sleep = (deadline - self.now()).min(SLEEP_MAX);
         tokio::time::Instant::now() + sleep
@@ -44,7 +44,7 @@ impl Clock {
 }
 
 fn since_boot() -> Duration {
-    clock_gettime(CLOCK).try_into().expect("a clock that counts from the boot is never negative")
+    clock_gettime(CLOCK).try_into().expect("the time since boot is never negative")
 }
 
 #[cfg(test)]
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_clock_runs_and_never_goes_back() {
+    fn clock_advances_monotonically() {
         let clock = Clock::start();
         let mut before = clock.now();
         let start = std::time::Instant::now();

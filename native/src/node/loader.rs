@@ -1,57 +1,58 @@
-//! Reads the state that a node's snapshot holds. A large one takes seconds, in which the node votes, keeps what a leader
-//! sends and may lead itself; only clients must wait.
+//! Loads the node's snapshot in the background at startup.
+//!
+//! A large snapshot takes seconds. Meanwhile the node already votes, accepts entries and may even
+//! become the leader. Only clients have to wait.
 
 use crate::background;
-use crate::console::Console;
-use crate::node::driver::{Arrival, Inbox};
-use crate::storage::datadir::StoredSnapshot;
+use crate::inbox::{Inbound, Inbox};
+use crate::storage::recovery::StoredSnapshot;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::Builder;
+use tracing::info;
 
-/// The thread that reads a state and puts it into the node's inbox.
+/// A handle to the thread that loads the snapshot and sends it to the driver.
 #[derive(Debug)]
-pub struct Loading {
-    may_wait: Arc<AtomicBool>,
+pub struct SnapshotLoader {
+    is_low_priority: Arc<AtomicBool>,
 }
 
-impl Loading {
-    /// Begins. Says so if it will take a while.
+impl SnapshotLoader {
+    /// Starts the thread. Logs the start and the end if the snapshot has 1 MiB or more.
     ///
     /// # Errors
-    /// The system has no room for another thread.
-    pub fn start(snapshot: StoredSnapshot, inbox: Inbox, console: Console) -> io::Result<Self> {
-        let may_wait = Arc::new(AtomicBool::new(false));
-        let has_to_wait = may_wait.clone();
-        let give_way = move || {
-            if has_to_wait.load(Ordering::Relaxed) {
-                background::give_way();
+    /// The operating system cannot create another thread.
+    pub fn start(snapshot: StoredSnapshot, inbox: Inbox) -> io::Result<Self> {
+        let is_low_priority = Arc::new(AtomicBool::new(false));
+        let flag = is_low_priority.clone();
+        let adjust_priority = move || {
+            if flag.load(Ordering::Relaxed) {
+                background::lower_priority();
             }
         };
-        let mib = snapshot.mib();
-        if mib > 0 {
-            let line = format!("reading a snapshot of {mib} MiB; clients have to wait for that");
-            console.diagnostic(line);
+        let size_mib = snapshot.size_mib();
+        if size_mib > 0 {
+            info!(size_mib, "loading the snapshot; client requests wait until it is loaded");
         }
         Builder::new().name("load".to_owned()).spawn(move || {
-            match catch_unwind(AssertUnwindSafe(|| snapshot.read(give_way))) {
-                Ok(read) => {
-                    if mib > 0 && read.is_ok() {
-                        console.diagnostic("the snapshot is read".to_owned());
+            match catch_unwind(AssertUnwindSafe(|| snapshot.read(adjust_priority))) {
+                Ok(result) => {
+                    if size_mib > 0 && result.is_ok() {
+                        info!("snapshot loaded");
                     }
-                    inbox.put_from_thread(Arrival::Loaded(read.map(Box::new)));
+                    inbox.blocking_send(Inbound::SnapshotLoaded(result.map(Box::new)));
                 }
-                // It has said why, and without a state the node would keep its clients waiting for ever.
+                // The panic has been printed. Without its state, the node would hang its clients.
                 Err(_) => std::process::exit(1),
             }
         })?;
-        Ok(Self { may_wait })
+        Ok(Self { is_low_priority })
     }
 
-    /// Another node leads, which answers most clients: this thread goes on when others leave it the processor.
-    pub fn may_wait(&self) {
-        self.may_wait.store(true, Ordering::Relaxed);
+    /// Lowers the thread's priority. For when another node is the leader and serves most clients.
+    pub fn lower_priority(&self) {
+        self.is_low_priority.store(true, Ordering::Relaxed);
     }
 }

@@ -1,7 +1,7 @@
-//! The flags of `raft-kv`.
+//! The command-line flags of `raft-kv`.
 
 use crate::error::Refusal;
-use crate::net::address::{Address, Addresses, to_listen_at};
+use crate::net::address::{Address, Addresses, parse_bind_address};
 use clap::Parser;
 use clap::error::ErrorKind;
 use raft_core::id::NodeId;
@@ -10,101 +10,106 @@ use std::path::PathBuf;
 
 const EXAMPLES: &str = "\
 Examples:
-  A cluster of three on one machine, each in its own terminal:
+  Three nodes on one machine, each in its own terminal:
     raft-kv --id 1 --cluster localhost:8001,localhost:8002,localhost:8003
     raft-kv --id 2 --cluster localhost:8001,localhost:8002,localhost:8003
     raft-kv --id 3 --cluster localhost:8001,localhost:8002,localhost:8003
   Then:
     raft-cli set name Alice
-    http://localhost:8001/ shows the cluster live, and simulated ones to break
-  On several machines, the same on each with its own --id:
+    Open http://localhost:8001/ for a live view of the cluster and a simulator
+  On several machines, the same command on each, with its own --id:
     raft-kv --id 1 --cluster db1:8001,db2:8001,db3:8001 --bind 0.0.0.0:8001
-  A fourth node, which waits until it is added, and the command that adds it:
+  Start a fourth node, then add it to the cluster:
     raft-kv --id 4 --join localhost:8001 --listen localhost:8004
     raft-cli member add localhost:8004
 
-A node is started again with the same flags. If its data directory is lost or damaged it comes back
-empty, and the others fill it again before it votes.
+Restart a node with the same flags. If its data directory is lost or corrupt, the node
+rejoins empty and catches up from the leader before it votes again.
+
+Diagnostics go to standard error. RUST_LOG sets their level (default: info).
 
 Exit codes:
-  0  stopped by SIGINT or SIGTERM; a leader hands over before it ends
-  1  anything else: port in use, directory in use, damaged for good or unwritable, disk failed
+  0  stopped by SIGINT or SIGTERM; a leader transfers leadership first
+  1  other errors: port in use, disk failure, directory locked, unwritable or unrecoverable
   2  usage: unknown flag, bad value, id outside the list
-  9  the data directory is of another node, cluster or version, or another node has the same id";
+  9  data directory of another node, cluster or version, or node id already in use";
 
 /// One node of a raft-kv cluster: a replicated key-value store.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "raft-kv", version, after_help = EXAMPLES)]
 struct Args {
-    /// This node: its place in the list of addresses, from 1; with --join a number that is not taken
+    /// This node's id: its 1-based position in --cluster, or any unused id with --join
     #[arg(long, value_name = "N")]
     id: u64,
 
-    /// Every node the cluster is founded with, the same list on each; the N-th address is the node's own
+    /// The initial members, the same list on every node; the N-th address is node N's
     #[arg(long, value_name = "HOST:PORT,...")]
     #[arg(required_unless_present = "join", conflicts_with_all = ["join", "listen"])]
     cluster: Option<Addresses>,
 
-    /// Instead of --cluster: some nodes of a cluster that runs. This one waits to be added to it
+    /// Instead of --cluster: some nodes of a running cluster. This node then waits to be added
     #[arg(long, value_name = "HOST:PORT,...", requires = "listen")]
     join: Option<Addresses>,
 
-    /// With --join: the node's own address, at which the others reach it
+    /// With --join: the address at which other nodes reach this one
     #[arg(long, value_name = "HOST:PORT", requires = "join")]
     listen: Option<Address>,
 
-    /// Where to listen, if not at the node's own address: 0.0.0.0:8001 is port 8001 of every network
-    #[arg(long, value_name = "HOST:PORT", value_parser = to_listen_at)]
+    /// The address to listen on, if not the node's own; 0.0.0.0:8001 means all interfaces
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_bind_address)]
     bind: Option<String>,
 
-    /// Where the node keeps its log and snapshots [default: ./raft-data/node-N]
+    /// The directory for the log and snapshots [default: ./raft-data/node-N]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
 
-    /// A leader answers reads without asking the others, for as long as they cannot have elected
-    /// another. Safe only while no node's clock is faster or slower than true time by more than
-    /// PERCENT (1 to 50; suspended time counts), and only if all nodes are started with the same
-    /// PERCENT. Without the flag no clock is trusted
+    /// Let the leader serve reads under a read lease, without contacting a quorum. Safe only if no
+    /// node's clock drifts from real time by more than PERCENT (1 to 50, including time spent
+    /// suspended) and all nodes use the same PERCENT. Without this flag, reads do not rely on
+    /// clocks
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(1..=50))]
     lease_reads: Option<u32>,
 }
 
-/// What a command line asks for.
+/// A parsed command line.
 #[derive(Debug)]
 pub enum Asked {
     /// Run a node.
-    Node(Orders),
-    /// Print this: help or the version.
+    Node(NodeOptions),
+    /// Print the help text or the version.
     Print(clap::Error),
 }
 
-/// Which node to run, and how.
+/// The validated settings of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Orders {
-    /// The node.
+pub struct NodeOptions {
+    /// The node's id.
     pub id: NodeId,
-    /// Its own address, at which the others reach it.
+    /// The address at which other nodes reach this one.
     pub address: String,
-    /// Where it listens.
+    /// The address to listen on.
     pub bind: String,
-    /// How it finds its cluster.
+    /// How the node finds its cluster.
     pub place: Place,
     /// The data directory.
     pub data_dir: PathBuf,
-    /// The bound on the drift of clocks under which a leader's lease is trusted, if it is.
-    pub lease_drift_percent: Option<u32>,
+    /// The assumed bound on clock drift for read leases. `None` disables them.
+    pub read_lease_drift_percent: Option<u32>,
 }
 
 /// How a node finds its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// It is one of those with which the cluster is founded, at these addresses.
+    /// `--cluster`: the node is one of the initial members, which have these addresses.
     Founder(Vec<String>),
-    /// It asks at these addresses.
-    Joins(Vec<String>),
+    /// `--join`: the node discovers a running cluster through these addresses.
+    Join(Vec<String>),
 }
 
-/// Understands a command line, the program's name first. A refusal is one line, whatever clap makes of it.
+/// Parses a command line that starts with the program name.
+///
+/// # Errors
+/// A one-line usage error.
 pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Asked, Refusal> {
     let args = match Args::try_parse_from(command_line) {
         Ok(args) => args,
@@ -116,25 +121,33 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Asked, 
         Err(error) => return Err(Refusal::of_arguments(&error, "raft-kv")),
     };
     let Args { id, cluster, join, listen, bind, data_dir, lease_reads } = args;
-    let (place, address) = match (cluster, join, listen) {
+    let (mode, address) = match (cluster, join, listen) {
         (Some(Addresses(addresses)), ..) => {
             let nodes = addresses.len();
-            let Some(own) = id.checked_sub(1).and_then(|place| addresses.get(place as usize))
+            let Some(own) = id.checked_sub(1).and_then(|index| addresses.get(index as usize))
             else {
                 return Err(Refusal::usage(format!(
-                    "--id {id} is outside the list of {nodes} addresses; give a number from 1 to {nodes}"
+                    "--id {id} is outside the list of {nodes} addresses; give a number from 1 to \
+                     {nodes}"
                 )));
             };
             let own = own.clone();
             (Place::Founder(addresses), own)
         }
-        (None, Some(Addresses(join)), Some(Address(own))) if id > 0 => (Place::Joins(join), own),
-        _ => return Err(Refusal::usage("--id 0 is no node; give a number from 1 on".to_owned())),
+        (None, Some(Addresses(join)), Some(Address(own))) if id > 0 => (Place::Join(join), own),
+        _ => return Err(Refusal::usage("--id 0 is invalid; node ids start at 1".to_owned())),
     };
     let data_dir = data_dir.unwrap_or_else(|| format!("raft-data/node-{id}").into());
     let bind = bind.unwrap_or_else(|| address.clone());
-    let (id, lease_drift_percent) = (NodeId(id), lease_reads);
-    Ok(Asked::Node(Orders { id, address, bind, place, data_dir, lease_drift_percent }))
+    let (id, read_lease_drift_percent) = (NodeId(id), lease_reads);
+    Ok(Asked::Node(NodeOptions {
+        id,
+        address,
+        bind,
+        place: mode,
+        data_dir,
+        read_lease_drift_percent,
+    }))
 }
 
 #[cfg(test)]
@@ -145,38 +158,38 @@ mod tests {
     const THREE: &str = "localhost:8001,localhost:8002,localhost:8003";
     const ONE: &str = "localhost:8001";
 
-    fn parse_words(words: &[&str]) -> Result<Asked, Refusal> {
-        parse(std::iter::once("raft-kv").chain(words.iter().copied()).map(OsString::from))
+    fn parse_args(args: &[&str]) -> Result<Asked, Refusal> {
+        parse(std::iter::once("raft-kv").chain(args.iter().copied()).map(OsString::from))
     }
 
-    fn orders(words: &[&str]) -> Orders {
-        let Ok(Asked::Node(orders)) = parse_words(words) else { panic!("{words:?}") };
-        orders
+    fn options(args: &[&str]) -> NodeOptions {
+        let Ok(Asked::Node(options)) = parse_args(args) else { panic!("{args:?}") };
+        options
     }
 
     #[test]
-    fn the_data_directory_has_the_node_s_number_unless_it_is_given() {
-        for (words, expected) in [
+    fn default_data_directory_contains_the_node_id() {
+        for (args, expected) in [
             (vec!["--id", "2", "--cluster", THREE], "raft-data/node-2"),
             (vec!["--id", "2", "--cluster", THREE, "--data-dir", "/x"], "/x"),
             (vec!["--id", "2", "--join", ONE, "--listen", "localhost:8002"], "raft-data/node-2"),
         ] {
-            let orders = orders(&words);
-            assert_eq!((orders.id, orders.data_dir), (NodeId(2), PathBuf::from(expected)));
-            assert_eq!(orders.address, "localhost:8002");
+            let options = options(&args);
+            assert_eq!((options.id, options.data_dir), (NodeId(2), PathBuf::from(expected)));
+            assert_eq!(options.address, "localhost:8002");
         }
     }
 
     #[test]
-    fn clocks_are_trusted_only_if_that_is_asked_for() {
-        assert_eq!(orders(&["--id", "1", "--cluster", ONE]).lease_drift_percent, None);
-        let asked = orders(&["--id", "1", "--cluster", ONE, "--lease-reads", "5"]);
-        assert_eq!(asked.lease_drift_percent, Some(5));
+    fn read_leases_are_off_by_default() {
+        assert_eq!(options(&["--id", "1", "--cluster", ONE]).read_lease_drift_percent, None);
+        let enabled = options(&["--id", "1", "--cluster", ONE, "--lease-reads", "5"]);
+        assert_eq!(enabled.read_lease_drift_percent, Some(5));
     }
 
     #[test]
-    fn every_bad_command_line_is_one_line_and_the_usage_exit_code() {
-        for words in [
+    fn bad_command_lines_give_a_one_line_usage_error() {
+        for args in [
             vec![],
             vec!["--id", "1"],
             vec!["--cluster", THREE],
@@ -195,19 +208,19 @@ mod tests {
             vec!["--id", "1", "--cluster", THREE, "--lease-reads", "0"],
             vec!["--id", "1", "--cluster", THREE, "--lease-reads", "51"],
         ] {
-            let refusal = parse_words(&words).unwrap_err();
-            assert_eq!(refusal.exit, EXIT_USAGE, "{words:?}");
-            assert!(!refusal.sentence.contains('\n'), "{refusal}");
-            assert!(refusal.sentence.contains("; "), "{refusal}");
-            assert!(!refusal.sentence.starts_with("error"), "{refusal}");
+            let error = parse_args(&args).unwrap_err();
+            assert_eq!(error.exit, EXIT_USAGE, "{args:?}");
+            assert!(!error.sentence.contains('\n'), "{error}");
+            assert!(error.sentence.contains("; "), "{error}");
+            assert!(!error.sentence.starts_with("error"), "{error}");
         }
     }
 
     #[test]
-    fn help_and_version_are_printed_and_nothing_runs() {
-        let Ok(Asked::Print(help)) = parse_words(&["--help"]) else { panic!() };
+    fn help_and_version_do_not_start_a_node() {
+        let Ok(Asked::Print(help)) = parse_args(&["--help"]) else { panic!() };
         assert!(help.to_string().contains("Examples:"));
-        let Ok(Asked::Print(version)) = parse_words(&["--version"]) else { panic!() };
+        let Ok(Asked::Print(version)) = parse_args(&["--version"]) else { panic!() };
         assert!(version.to_string().starts_with("raft-kv "));
     }
 }

@@ -1,52 +1,52 @@
-//! Whose data directory it is: a small file of lines that a person can read.
+//! The identity file: a short, human-readable record of which node owns a data directory.
 
 use raft_core::id::{ClusterId, Incarnation, NodeId};
 use raft_core::wal::Owner;
 
-/// The version of the whole directory's layout, on the first line.
+/// The format version of the whole data directory, stored on the first line.
 const VERSION: &str = "4";
 
-/// What the `identity` file says.
+/// The content of the `identity` file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster.
+    /// The cluster that the node belongs to.
     pub cluster: ClusterId,
-    /// The node.
+    /// The node's id.
     pub node: NodeId,
-    /// The life of this directory.
+    /// Changes whenever the node starts over with an empty state.
     pub incarnation: Incarnation,
-    /// The salt of its log's checksums: random, and told to nobody.
+    /// The salt of the log's checksums. It is random and never leaves the node.
     pub salt: u32,
-    /// How often a node was started in this life, the present time included.
+    /// How many times this incarnation has been started, including the current start.
     pub starts: u32,
-    /// The newest segment of the log when the node was started last, or 1 if its log has begun since; 0 if it never has. A log
-    /// without that segment has lost its end.
+    /// The last log segment at the latest start, or 1 if the log was created since, or 0 if there
+    /// has never been a log. A log that lacks this segment has lost its end.
     pub segment: u64,
-    /// How this life came to the cluster.
+    /// How this incarnation entered the cluster.
     pub origin: Origin,
 }
 
-/// How the life of a directory came to its cluster.
+/// How an incarnation entered its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// With it: these are the addresses it was founded with, in the order of the nodes.
+    /// As an initial member. Holds the addresses of all initial members, ordered by node id.
     Founded(Vec<String>),
-    /// Later, or anew after the life before was lost. It waits for a leader to admit it.
+    /// By joining later, or by replacing a lost incarnation. A leader has to admit it.
     Joined,
 }
 
-/// Why a file says nothing about whose directory it is.
+/// The reason why an identity file cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IdentityError {
-    /// A layout of another version.
+    /// The directory has this other format version.
     Version(String),
-    /// Not what was written.
-    Damaged,
+    /// The checksum or the syntax is wrong.
+    Corrupt,
 }
 
 impl Identity {
-    /// The members the cluster was founded with, each with its address; none for a life that joined.
-    pub fn founders(&self) -> impl Iterator<Item = (NodeId, &str)> {
+    /// The cluster's initial members and their addresses. Empty for an incarnation that joined.
+    pub fn initial_members(&self) -> impl Iterator<Item = (NodeId, &str)> {
         let addresses = match &self.origin {
             Origin::Founded(addresses) => addresses.as_slice(),
             Origin::Joined => &[],
@@ -54,17 +54,17 @@ impl Identity {
         (1..).map(NodeId).zip(addresses.iter().map(String::as_str))
     }
 
-    /// Whose log it is.
+    /// The owner, as recorded in segment headers.
     pub fn owner(&self) -> Owner {
         Owner { cluster: self.cluster, node: self.node, incarnation: self.incarnation }
     }
 
-    /// The same life, started once more.
+    /// This identity with one more start counted.
     pub fn started(self) -> Self {
         Self { starts: self.starts.saturating_add(1), ..self }
     }
 
-    /// The file's content.
+    /// Encodes the file, with a checksum on the last line.
     pub fn encode(&self) -> String {
         let Self { cluster, node, incarnation, salt, starts, segment, origin } = self;
         let origin = match origin {
@@ -79,22 +79,25 @@ impl Identity {
     }
 
     /// The inverse of [`Identity::encode`].
+    ///
+    /// # Errors
+    /// The text is corrupt or has another format version.
     pub fn decode(text: &str) -> Result<Self, IdentityError> {
-        // Files of all versions end with their checksum, so damage is not taken for another version.
+        // Every version ends with the checksum, so corruption is not mistaken for another version.
         let (lines, crc) = text
             .split_at_checked(text.len().saturating_sub(CRC_LINE_BYTES))
-            .ok_or(IdentityError::Damaged)?;
+            .ok_or(IdentityError::Corrupt)?;
         if crc != crc_line(lines) {
-            return Err(IdentityError::Damaged);
+            return Err(IdentityError::Corrupt);
         }
         match lines.lines().next().and_then(|line| line.strip_prefix("raft-kv ")) {
-            Some(VERSION) => Self::read(lines).ok_or(IdentityError::Damaged),
+            Some(VERSION) => Self::parse_fields(lines).ok_or(IdentityError::Corrupt),
             Some(other) => Err(IdentityError::Version(other.to_owned())),
-            None => Err(IdentityError::Damaged),
+            None => Err(IdentityError::Corrupt),
         }
     }
 
-    fn read(lines: &str) -> Option<Self> {
+    fn parse_fields(lines: &str) -> Option<Self> {
         let mut lines = lines.lines().skip(1);
         let mut field = |name: &str| lines.next()?.strip_prefix(name)?.strip_prefix(' ');
         let hex = |text: &str| u64::from_str_radix(text, 16).ok();
@@ -115,7 +118,7 @@ impl Identity {
     }
 }
 
-/// The length of the last line: `crc32`, a space, eight digits and the line's end.
+/// The length of the last line: `crc32`, a space, 8 hex digits and a newline.
 const CRC_LINE_BYTES: usize = 15;
 
 fn crc_line(lines: &str) -> String {
@@ -140,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn identity_is_these_bytes() {
+    fn encoding_matches_the_documented_format() {
         let joined = Identity { origin: Origin::Joined, ..identity() };
         for (identity, last) in
             [(identity(), "founded-by localhost:8001,localhost:8002"), (joined, "joined")]
@@ -155,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_of_an_identity_is_noticed() {
+    fn every_bit_flip_is_detected() {
         let bytes = identity().encode().into_bytes();
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
@@ -167,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn every_truncated_identity_is_noticed() {
+    fn every_truncation_is_detected() {
         let text = identity().encode();
         for length in 0..text.len() {
             assert!(Identity::decode(&text[..length]).is_err(), "{length} bytes");
@@ -175,9 +178,9 @@ mod tests {
     }
 
     #[test]
-    fn another_version_is_told_from_damage() {
+    fn another_version_is_distinguished_from_corruption() {
         let text = identity().encode().replace("raft-kv 4", "raft-kv 5");
-        assert_eq!(Identity::decode(&text), Err(IdentityError::Damaged));
+        assert_eq!(Identity::decode(&text), Err(IdentityError::Corrupt));
         let (lines, _) = text.split_at(text.len() - CRC_LINE_BYTES);
         let newer = lines.to_owned() + &crc_line(lines);
         assert_eq!(Identity::decode(&newer), Err(IdentityError::Version("5".to_owned())));

@@ -1,5 +1,7 @@
-//! Files that are ready to become segments. They are made ahead of need, or were segments before, so that
-//! opening one does not wait, and so that a full disk is known while there still is a reserve.
+//! Preallocates and recycles log segments, and deletes obsolete files, on a background thread.
+//!
+//! A *spare* is a full-length file that is ready to become a segment. With spares, switching
+//! segments does not wait for allocation, and a full disk is detected while a reserve is left.
 
 use crate::storage::datadir::{DataDir, fill_with_zeros, is_full};
 use raft_core::id::EntryId;
@@ -14,75 +16,77 @@ use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// Spares that are wanted: one that becomes the next segment, and one for while the one after is made.
-/// While there are fewer, and no room for another, the disk counts as full: what was handed out before
-/// still fits into the one that is left, and terms and votes do.
-pub(super) const SPARES_MAX: usize = 2;
+/// The number of spares to keep ready: one for the next segment, and one for while its replacement
+/// is created.
+///
+/// The disk counts as full while there are fewer and no space for another. Writes in flight, terms
+/// and votes still fit into the remaining spare.
+pub(super) const SPARES_TARGET: usize = 2;
 
-/// Segments that are kept to be used again: about as many as fill up between two snapshots, so that a
-/// busy log neither gives files away nor has new ones made.
+/// Maximum number of spares kept for recycling. About this many segments fill up between two
+/// snapshots, so a busy log neither creates nor deletes files.
 pub(super) const SPARES_KEPT_MAX: usize = 10;
 
-/// How much of a file is made at a time, in bytes, and how much removed. A disk that has to take in or to give up a
-/// whole snapshot at once kept writes of clients waiting for up to 190 ms.
-const MADE_BYTES: u64 = 1 << 20;
-const REMOVED_BYTES: u64 = 4 << 20;
+/// How many bytes of a file are allocated, or deleted, per step. Allocating or deleting a whole
+/// snapshot's worth at once delayed client writes by up to 190 ms.
+const CREATE_CHUNK_BYTES: u64 = 1 << 20;
+const DELETE_CHUNK_BYTES: u64 = 4 << 20;
 
-/// How long to wait before looking for room again.
-const ROOM_LOOK: Duration = Duration::from_secs(1);
+/// The retry interval for creating a spare on a full disk.
+const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
 
-/// The spares, and the thread that makes them. Removing a large file takes as long as making one, so that
-/// is done there, too, when there is nothing else to do.
-pub(super) struct Spares {
+/// The pool of spares and its background thread. Deleting a large file is as slow as creating one,
+/// so the thread also does that, when it has no other task.
+pub(super) struct Preallocator {
     dir: Arc<DataDir>,
     ready: Vec<PathBuf>,
-    /// What the thread has to do, one thing at a time.
-    at_work: Option<Chore>,
-    /// What is to be retired next.
+    /// The task that the thread is running. There is at most one at a time.
+    running: Option<Task>,
+    /// The retirement to run next.
     retirement: Option<Retirement>,
-    /// Files to be removed, under names at which no start looks whether they are whole.
-    needless: Vec<PathBuf>,
-    /// Set while there is no room for another: when to look again.
-    look_again: Option<Instant>,
-    orders: SyncSender<Chore>,
-    done: Receiver<io::Result<Done>>,
+    /// Files to delete. Recovery does not require files with these names to be complete.
+    obsolete: Vec<PathBuf>,
+    /// Set while the disk is full: when to retry creating a spare.
+    retry_at: Option<Instant>,
+    tasks: SyncSender<Task>,
+    done: Receiver<io::Result<TaskOutput>>,
     thread: JoinHandle<()>,
 }
 
-/// Something for the thread to do.
+/// A task for the background thread.
 #[derive(Clone)]
-enum Chore {
-    Make(PathBuf),
+enum Task {
+    Create(PathBuf),
     Retire(Retirement),
-    /// To remove a piece of a file.
-    Shorten(PathBuf),
+    /// Deletes the last chunk of a file.
+    DeleteChunk(PathBuf),
 }
 
-/// What came of a chore.
+/// The files that a task produced.
 #[derive(Default)]
-struct Done {
+struct TaskOutput {
     spares: Vec<PathBuf>,
-    needless: Vec<PathBuf>,
+    obsolete: Vec<PathBuf>,
 }
 
-/// What the log needs no more: segments before the first that is needed, and snapshots before the one.
+/// Retires the segments before `first_needed` and the snapshots before `snapshot`.
 #[derive(Clone)]
 struct Retirement {
     first_needed: u64,
     snapshot: Option<EntryId>,
-    /// How many of the segments become spares.
+    /// How many of the segments to recycle as spares.
     keep: usize,
 }
 
-impl Spares {
-    /// Begins with the spares that are there, and orders what is missing.
+impl Preallocator {
+    /// Starts the thread with the existing spares, and begins to create any that are missing.
     pub(super) fn start(dir: &Arc<DataDir>, ready: Vec<PathBuf>) -> io::Result<Self> {
-        let (orders, ordered) = sync_channel(1);
+        let (tasks, task_receiver) = sync_channel(1);
         let (report, done) = sync_channel(1);
-        let folder = dir.clone();
+        let thread_dir = dir.clone();
         let thread = thread::Builder::new().name("spares".to_owned()).spawn(move || {
-            for chore in ordered {
-                if report.send(carry_out(&folder, chore)).is_err() {
+            for task in task_receiver {
+                if report.send(run_task(&thread_dir, task)).is_err() {
                     return;
                 }
             }
@@ -90,181 +94,190 @@ impl Spares {
         let mut spares = Self {
             dir: dir.clone(),
             ready,
-            at_work: None,
+            running: None,
             retirement: None,
-            needless: Vec::new(),
-            look_again: None,
-            orders,
+            obsolete: Vec::new(),
+            retry_at: None,
+            tasks,
             done,
             thread,
         };
-        spares.order();
+        spares.schedule();
         Ok(spares)
     }
 
-    /// Takes in what was done, and orders what is missing.
-    pub(super) fn look(&mut self) -> io::Result<()> {
-        if self.at_work.is_some() {
+    /// Collects the result of a finished task and schedules the next one. Never blocks.
+    pub(super) fn poll(&mut self) -> io::Result<()> {
+        if self.running.is_some() {
             match self.done.try_recv() {
-                Ok(done) => self.take_in(done)?,
+                Ok(done) => self.finish_task(done)?,
                 Err(TryRecvError::Empty) => {}
-                Err(TryRecvError::Disconnected) => return Err(thread_is_gone()),
+                Err(TryRecvError::Disconnected) => return Err(thread_died()),
             }
         }
-        self.order();
+        self.schedule();
         Ok(())
     }
 
-    /// A spare. Waits while another is made only if segments fill up faster than zeros can be written: the
-    /// last one goes when it is known whether there is room for more, so that a full disk is known in time.
-    /// Fails if there is none and no room for one.
+    /// Takes a spare.
+    ///
+    /// The last one is handed out only once it is known whether there is space for another, so that
+    /// a full disk is detected in time. This blocks only if segments fill up faster than zeros can
+    /// be written.
+    ///
+    /// # Errors
+    /// `StorageFull` if there is no spare and no space for one, or the error of a failed task.
     pub(super) fn take(&mut self) -> io::Result<PathBuf> {
         if self.ready.is_empty() {
-            self.look_again = self.look_again.map(|_| Instant::now());
-            self.order();
+            self.retry_at = self.retry_at.map(|_| Instant::now());
+            self.schedule();
         }
-        while self.ready.len() < SPARES_MAX && self.at_work.is_some() {
-            let done = self.done.recv().map_err(|_| thread_is_gone())?;
-            self.take_in(done)?;
-            self.order();
+        while self.ready.len() < SPARES_TARGET && self.running.is_some() {
+            let done = self.done.recv().map_err(|_| thread_died())?;
+            self.finish_task(done)?;
+            self.schedule();
         }
         let spare = self.ready.pop().ok_or(io::ErrorKind::StorageFull)?;
-        self.order();
+        self.schedule();
         Ok(spare)
     }
 
-    /// Whether there is less than the reserve and no room for more.
+    /// Whether the reserve is incomplete and there is no space to refill it.
     pub(super) fn is_full(&self) -> bool {
-        self.look_again.is_some()
+        self.retry_at.is_some()
     }
 
-    /// Whether something may have changed in a moment.
-    pub(super) fn want_a_look(&self) -> bool {
-        self.at_work.is_some() || !self.needless.is_empty() || self.is_full()
+    /// Whether there is outstanding work, so that [`Self::poll`] should be called again soon.
+    pub(super) fn needs_polling(&self) -> bool {
+        self.running.is_some() || !self.obsolete.is_empty() || self.is_full()
     }
 
-    /// Adds a file that was taken in vain.
-    pub(super) fn add(&mut self, spare: PathBuf) {
+    /// Returns a spare that was taken but not used.
+    pub(super) fn put_back(&mut self, spare: PathBuf) {
         self.ready.push(spare);
-        self.note_enough();
+        self.clear_full_if_refilled();
     }
 
-    /// Has the segments before `first_needed` removed, or made spares, and the snapshots before `snapshot`
-    /// removed. That nothing needs them must be durable.
+    /// Recycles or deletes the segments before `first_needed`, and deletes the snapshots before
+    /// `snapshot`. The log record that makes them obsolete must be durable.
     pub(super) fn retire(&mut self, first_needed: u64, snapshot: Option<EntryId>) {
-        // One that still waits named no more than this one.
+        // This covers everything that a still pending retirement would have removed.
         self.retirement = Some(Retirement { first_needed, snapshot, keep: 0 });
-        self.order();
+        self.schedule();
     }
 
-    /// Removes files, a piece at a time.
+    /// Schedules files for deletion.
     pub(super) fn remove(&mut self, files: Vec<PathBuf>) {
-        self.needless.extend(files);
-        self.order();
+        self.obsolete.extend(files);
+        self.schedule();
     }
 
-    /// Whether files are being removed.
-    pub(super) fn has_needless(&self) -> bool {
-        !self.needless.is_empty() || matches!(self.at_work, Some(Chore::Shorten(_)))
+    /// Whether files are being deleted.
+    pub(super) fn is_deleting(&self) -> bool {
+        !self.obsolete.is_empty() || matches!(self.running, Some(Task::DeleteChunk(_)))
     }
 
-    /// Lets the thread end what was ordered.
+    /// Finishes the running task and any pending retirement, and stops the thread.
     pub(super) fn stop(mut self) {
-        while self.at_work.is_some()
+        while self.running.is_some()
             && let Ok(done) = self.done.recv()
         {
-            self.at_work = None;
-            let Ok(Done { needless, .. }) = done else { break };
-            self.needless.extend(needless);
-            // After the end nothing needs to be made.
+            self.running = None;
+            let Ok(TaskOutput { obsolete, .. }) = done else { break };
+            self.obsolete.extend(obsolete);
+            // No more spares are needed, so only a retirement is scheduled.
             if let Some(retirement) = self.retirement.take() {
-                self.begin(Chore::Retire(retirement));
+                self.start_task(Task::Retire(retirement));
             }
         }
-        // Nor does anybody wait for the disk. What stays nevertheless goes at the next start.
-        for path in &self.needless {
+        // No write can be delayed now, so delete whole files. The next start cleans up failures.
+        for path in &self.obsolete {
             let _ = fs::remove_file(path);
         }
-        drop((self.orders, self.done));
+        drop((self.tasks, self.done));
         let _ = self.thread.join();
     }
 
-    fn take_in(&mut self, done: io::Result<Done>) -> io::Result<()> {
-        let is_making = matches!(self.at_work.take(), Some(Chore::Make(_)));
+    fn finish_task(&mut self, done: io::Result<TaskOutput>) -> io::Result<()> {
+        let is_creating = matches!(self.running.take(), Some(Task::Create(_)));
         match done {
-            Ok(Done { spares, needless }) => {
+            Ok(TaskOutput { spares, obsolete }) => {
                 self.ready.extend(spares);
-                self.needless.extend(needless);
+                self.obsolete.extend(obsolete);
             }
-            Err(error) if is_making && is_full(&error) => {
-                self.look_again = Some(Instant::now() + ROOM_LOOK);
+            Err(error) if is_creating && is_full(&error) => {
+                self.retry_at = Some(Instant::now() + DISK_FULL_RETRY);
             }
             Err(error) => return Err(error),
         }
-        self.note_enough();
+        self.clear_full_if_refilled();
         Ok(())
     }
 
-    fn note_enough(&mut self) {
-        if self.ready.len() >= SPARES_MAX {
-            self.look_again = None;
+    fn clear_full_if_refilled(&mut self) {
+        if self.ready.len() >= SPARES_TARGET {
+            self.retry_at = None;
         }
     }
 
-    fn begin(&mut self, chore: Chore) {
-        if self.orders.try_send(chore.clone()).is_ok() {
-            self.at_work = Some(chore);
+    fn start_task(&mut self, task: Task) {
+        if self.tasks.try_send(task.clone()).is_ok() {
+            self.running = Some(task);
         }
     }
 
-    fn order(&mut self) {
-        if self.at_work.is_some() {
+    /// Starts the most urgent task if the thread is idle: retire, then create, then delete.
+    fn schedule(&mut self) {
+        if self.running.is_some() {
             return;
         }
         if let Some(retirement) = self.retirement.take() {
             let keep = SPARES_KEPT_MAX.saturating_sub(self.ready.len());
-            return self.begin(Chore::Retire(Retirement { keep, ..retirement }));
+            return self.start_task(Task::Retire(Retirement { keep, ..retirement }));
         }
-        let is_due = self.look_again.is_none_or(|at| at <= Instant::now());
-        if self.ready.len() >= SPARES_MAX || !is_due {
-            if let Some(path) = self.needless.pop() {
-                self.begin(Chore::Shorten(path));
+        let may_create = self.retry_at.is_none_or(|at| at <= Instant::now());
+        if self.ready.len() >= SPARES_TARGET || !may_create {
+            if let Some(path) = self.obsolete.pop() {
+                self.start_task(Task::DeleteChunk(path));
             }
             return;
         }
-        // Segments count from 1 and never come to the last number: no recycled one has these names.
+        // Segment numbers start at 1 and never reach the maximum, so no recycled spare has these
+        // names.
         let path = [0, u64::MAX].map(|number| self.dir.spare(number));
         let free = path.into_iter().find(|path| !self.ready.contains(path));
         if let Some(path) = free {
-            self.begin(Chore::Make(path));
+            self.start_task(Task::Create(path));
         }
     }
 }
 
-fn carry_out(dir: &DataDir, chore: Chore) -> io::Result<Done> {
-    match chore {
-        Chore::Make(path) => {
-            make(&path)?;
-            Ok(Done { spares: vec![path], needless: Vec::new() })
+fn run_task(dir: &DataDir, task: Task) -> io::Result<TaskOutput> {
+    match task {
+        Task::Create(path) => {
+            create_spare(&path)?;
+            Ok(TaskOutput { spares: vec![path], obsolete: Vec::new() })
         }
-        Chore::Retire(retirement) => retire(dir, &retirement),
-        Chore::Shorten(path) => {
-            // What is a folder, or somebody else's, is no reason to end.
-            let has_more = shorten(&path).unwrap_or_else(|_| {
+        Task::Retire(retirement) => retire(dir, &retirement),
+        Task::DeleteChunk(path) => {
+            // A file that cannot be truncated, such as a directory, must not stop the node.
+            let has_more = delete_chunk(&path).unwrap_or_else(|_| {
                 let _ = fs::remove_file(&path);
                 false
             });
-            let needless = if has_more { vec![path] } else { Vec::new() };
-            Ok(Done { spares: Vec::new(), needless })
+            let obsolete = if has_more { vec![path] } else { Vec::new() };
+            Ok(TaskOutput { spares: Vec::new(), obsolete })
         }
     }
 }
 
-/// Sorts out what is needed no more: segments become spares, and all but some of those are needless. The names must
-/// be durable before a spare is written to, or shortened: an old name on new bytes, or on fewer, would be damage.
-fn retire(dir: &DataDir, retirement: &Retirement) -> io::Result<Done> {
+/// Renames obsolete segments to spares and obsolete snapshots to temporary files.
+///
+/// The renames must be durable before a file is overwritten or truncated. Otherwise recovery could
+/// find the old name with changed content, and report corruption.
+fn retire(dir: &DataDir, retirement: &Retirement) -> io::Result<TaskOutput> {
     let needed = retirement.snapshot.map(|last| dir.snapshot(last));
-    let (mut old, mut done) = (Vec::new(), Done::default());
+    let (mut old, mut done) = (Vec::new(), TaskOutput::default());
     for entry in fs::read_dir(dir.path())? {
         let path = entry?.path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
@@ -273,29 +286,30 @@ fn retire(dir: &DataDir, retirement: &Retirement) -> io::Result<Done> {
         if let Some(number) = number.and_then(|hex| u64::from_str_radix(hex, 16).ok()) {
             old.push(number);
         } else if is_snapshot && needed.as_ref().is_some_and(|needed| path < *needed) {
-            // Names sort as entries do. A later one is being stored aside, to be named next.
-            let needless = path.with_added_extension("tmp");
-            fs::rename(path, &needless)?;
-            done.needless.push(needless);
+            // Names sort by term and index. A later snapshot is one that is about to be logged.
+            let obsolete = path.with_added_extension("tmp");
+            fs::rename(path, &obsolete)?;
+            done.obsolete.push(obsolete);
         }
     }
     old.retain(|number| *number < retirement.first_needed);
-    // In rising order, so that a crash in between leaves no gap.
+    // Retire in ascending order, so that a crash in between leaves no gap.
     old.sort_unstable();
     for number in old {
         let spare = dir.spare(number);
         fs::rename(dir.segment(number), &spare)?;
         let is_kept = done.spares.len() < retirement.keep;
-        if is_kept { &mut done.spares } else { &mut done.needless }.push(spare);
+        if is_kept { &mut done.spares } else { &mut done.obsolete }.push(spare);
     }
     dir.sync()?;
     Ok(done)
 }
 
-/// Removes the last piece of a file, and the file with its first. Returns whether something is left.
-fn shorten(path: &Path) -> io::Result<bool> {
+/// Truncates a file by one chunk, or deletes it if only one is left. Returns whether it still
+/// exists.
+fn delete_chunk(path: &Path) -> io::Result<bool> {
     let file = File::options().write(true).open(path)?;
-    let length = file.metadata()?.len().saturating_sub(REMOVED_BYTES);
+    let length = file.metadata()?.len().saturating_sub(DELETE_CHUNK_BYTES);
     if length == 0 {
         return fs::remove_file(path).map(|()| false);
     }
@@ -303,25 +317,25 @@ fn shorten(path: &Path) -> io::Result<bool> {
     file.sync_all().map(|()| true)
 }
 
-/// Makes a spare, durably but for its name. Leaves nothing behind if it fails.
-fn make(path: &Path) -> io::Result<()> {
+/// Creates a spare whose content, but not yet its name, is durable. Cleans up on failure.
+fn create_spare(path: &Path) -> io::Result<()> {
     let temporary = path.with_added_extension("tmp");
-    let made = File::create(&temporary).and_then(|mut file| {
+    let created = File::create(&temporary).and_then(|mut file| {
         reserve(&file)?;
-        for piece in (0..SEGMENT_BYTES).step_by(MADE_BYTES as usize) {
-            fill_with_zeros(&mut file, piece, piece + MADE_BYTES)?;
+        for offset in (0..SEGMENT_BYTES).step_by(CREATE_CHUNK_BYTES as usize) {
+            fill_with_zeros(&mut file, offset, offset + CREATE_CHUNK_BYTES)?;
             file.sync_all()?;
         }
         fs::rename(&temporary, path)
     });
-    if made.is_err() {
+    if created.is_err() {
         let _ = fs::remove_file(&temporary);
     }
-    made
+    created
 }
 
-/// Takes all the room at once, or says that there is not enough, before anything is written. Not every
-/// file system can.
+/// Allocates a whole segment up front, so that a full disk fails before anything is written. Does
+/// nothing if the file system does not support it.
 fn reserve(file: &File) -> io::Result<()> {
     match retry_on_intr(|| fallocate(file, FallocateFlags::empty(), 0, SEGMENT_BYTES)) {
         Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
@@ -329,21 +343,21 @@ fn reserve(file: &File) -> io::Result<()> {
     }
 }
 
-fn thread_is_gone() -> io::Error {
-    io::Error::other("the thread that makes spares is gone")
+fn thread_died() -> io::Error {
+    io::Error::other("the preallocation thread has died")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::datadir;
     use crate::storage::identity::{Identity, Origin};
+    use crate::storage::recovery;
     use raft_core::id::{ClusterId, Incarnation, NodeId};
 
-    /// If it went before, writes could use up the reserve of a disk that nobody knows to be full.
+    /// Otherwise writes could use up the reserve before the disk is known to be full.
     #[test]
-    fn the_last_spare_goes_when_it_is_known_whether_there_is_room_for_another() {
-        let folder = tempfile::tempdir().unwrap();
+    fn last_spare_is_taken_only_after_trying_to_create_another() {
+        let directory = tempfile::tempdir().unwrap();
         let (node, incarnation, origin) = (NodeId(1), Incarnation(7), Origin::Joined);
         let identity = Identity {
             cluster: ClusterId(1),
@@ -354,26 +368,26 @@ mod tests {
             segment: 0,
             origin,
         };
-        let opened = datadir::look(folder.path()).unwrap().open(identity).unwrap();
+        let opened = recovery::inspect(directory.path()).unwrap().open(identity).unwrap();
         let dir = Arc::new(opened.dir);
-        make(&dir.spare(1)).unwrap();
-        let mut spares = Spares::start(&dir, vec![dir.spare(1)]).unwrap();
+        create_spare(&dir.spare(1)).unwrap();
+        let mut spares = Preallocator::start(&dir, vec![dir.spare(1)]).unwrap();
         spares.take().unwrap();
         assert_eq!(spares.ready.len(), 1);
         spares.stop();
     }
 
     #[test]
-    fn a_file_is_removed_a_piece_at_a_time() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("needless");
+    fn file_is_deleted_in_chunks() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("obsolete");
         let length = || path.metadata().map_or(0, |metadata| metadata.len());
-        File::create(&path).unwrap().set_len(2 * REMOVED_BYTES + 1).unwrap();
-        assert!(shorten(&path).unwrap());
-        assert_eq!(length(), REMOVED_BYTES + 1);
-        assert!(shorten(&path).unwrap());
+        File::create(&path).unwrap().set_len(2 * DELETE_CHUNK_BYTES + 1).unwrap();
+        assert!(delete_chunk(&path).unwrap());
+        assert_eq!(length(), DELETE_CHUNK_BYTES + 1);
+        assert!(delete_chunk(&path).unwrap());
         assert_eq!(length(), 1);
-        assert!(!shorten(&path).unwrap());
+        assert!(!delete_chunk(&path).unwrap());
         assert!(!path.exists());
     }
 }

@@ -1,14 +1,13 @@
-//! The disk: one thread that carries out writes in order, syncs once for all that wait, and reports how
-//! far the log is durable and whether the disk is full. Once the node runs nothing else touches a file, but that the
-//! snapshot is [read](crate::node::loader).
+//! The writer thread: executes writes in order, with one fsync for all that are queued (group
+//! commit), and reports how far the log is durable and whether the disk is full.
 //!
-//! A full disk is waited out. Any other error ends the process: what a failed sync left behind is not
-//! known, and a second try can lie.
+//! On a full disk the writer retries until there is free space. Any other I/O error terminates the
+//! process: the state after a failed fsync is unknown, and a retry can falsely succeed.
 
 use crate::background;
-use crate::console::last_word;
+use crate::console::print_fatal;
 use crate::storage::datadir::{DataDir, is_full};
-use crate::storage::preallocate::Spares;
+use crate::storage::preallocate::Preallocator;
 use raft_core::id::{EntryId, Index, WriteSeq};
 use raft_core::raft::message::SnapshotMeta;
 use raft_core::wal::snapshot::Encoder;
@@ -25,98 +24,107 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// How often to look after what goes on beside the writes. Also how long nothing must be written before
-/// the log's end is marked.
-const LOOK: Duration = Duration::from_millis(100);
+/// How often to poll background work. Also the idle time after which a sync marker is appended.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How often a write that finds no room is tried again.
-const ROOM_LOOK: Duration = Duration::from_secs(1);
+/// The retry interval for a write that failed on a full disk.
+const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
 
-/// When a snapshot of the node's own that found no room is tried again. The log is longer meanwhile.
+/// The retry interval for a local snapshot that failed on a full disk. The log grows meanwhile.
 const SNAPSHOT_RETRY: Duration = Duration::from_secs(10);
 
-/// How much of a snapshot is written between two syncs, in bytes: what a disk writes in a few milliseconds, for which
-/// writes of clients may have to wait.
-const SNAPSHOT_PIECE_BYTES: usize = 1 << 20;
+/// How much of a snapshot is written per fsync. It takes a disk a few milliseconds, which is how
+/// long a log fsync may be delayed.
+const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 
-/// What the system caches of a file in one piece, in bytes, on most machines.
+/// The size of a page in the page cache on most machines.
 const PAGE_BYTES: u64 = 4 << 10;
 
-/// How far the disk is.
+/// The writer's progress, as reported to the driver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskState {
     /// Every write up to this one is durable.
     pub durable: WriteSeq,
-    /// Whether only the reserve is left.
+    /// Whether the disk is full, so that only the preallocated reserve is left.
     pub is_full: bool,
 }
 
-/// The way to the disk thread.
+/// A handle to the writer thread.
 #[derive(Debug)]
-pub struct Disk {
+pub struct WriterHandle {
     queue: SyncSender<Job>,
-    /// The commit index to remember, for the mark at the end of the log.
+    /// The commit index for the next sync marker.
     commit: Arc<AtomicU64>,
 }
 
 #[derive(Debug)]
 enum Job {
     Write(Box<Write>),
-    RemoveSetAside,
+    RemoveQuarantined,
 }
 
-impl Disk {
-    /// Hands a write over. Never waits: the core hands out no more writes than the queue holds.
+impl WriterHandle {
+    /// Queues a write. Never blocks.
     ///
-    /// A snapshot of the node's own state only shortens the log. Until it is stored the log says the
-    /// same, so the write counts as durable without it, and no other waits for it. A leader's snapshot
-    /// says what the log does not, and is stored first.
+    /// A local snapshot only compacts the log, which holds the same information until then. It is
+    /// therefore saved in the background, and the write counts as durable without it. A snapshot
+    /// from the leader holds new state, and is saved before the write is reported as durable.
+    ///
+    /// # Panics
+    /// If the writer thread has died, or the core exceeds its limit on writes in flight.
     pub fn write(&self, write: Write) {
-        let handed = self.queue.try_send(Job::Write(Box::new(write)));
-        handed.expect("the disk thread lives, and the core keeps its bound on writes under way");
+        let queued = self.queue.try_send(Job::Write(Box::new(write)));
+        queued.expect("the writer thread is running, and the core limits the writes in flight");
     }
 
-    /// Notes up to where entries are committed and durable, for the mark at the log's end.
-    pub fn note_commit(&self, commit: Index) {
+    /// Sets the index up to which entries are committed and durable, for the next sync marker.
+    pub fn set_commit(&self, commit: Index) {
         self.commit.store(commit.0, Ordering::Relaxed);
     }
 
-    /// Removes what an earlier life left. To be called once.
-    pub fn remove_set_aside(&self) {
-        self.queue.try_send(Job::RemoveSetAside).expect("the queue has a place for this");
+    /// Deletes the quarantined files in the background. Must be called at most once.
+    pub fn remove_quarantined(&self) {
+        self.queue
+            .try_send(Job::RemoveQuarantined)
+            .expect("the queue has a slot reserved for this");
     }
 }
 
-/// Starts the thread. It takes at most `writes_max` writes that are not durable yet, and ends when the
-/// returned [`Disk`] is dropped and all of them are.
+/// Starts the writer thread, with `current` as the segment in which the log ends.
+///
+/// At most `writes_max` writes may be in flight. After the returned [`WriterHandle`] is dropped,
+/// the thread finishes the queued writes and exits.
+///
+/// # Errors
+/// The current segment cannot be opened, or a thread cannot be spawned.
 pub fn start(
     dir: DataDir,
     wal: Wal,
     current: Option<u64>,
     spares: Vec<PathBuf>,
     writes_max: usize,
-) -> io::Result<(Disk, watch::Receiver<DiskState>, JoinHandle<()>)> {
+) -> io::Result<(WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>)> {
     let (queue, jobs) = sync_channel(writes_max + 1);
     let (report, state) = watch::channel(DiskState::default());
     let (dir, commit) = (Arc::new(dir), Arc::new(AtomicU64::new(0)));
     let open = |number| File::options().write(true).open(dir.segment(number));
     let writer = Writer {
         segments: current.zip(current.map(open).transpose()?).into_iter().collect(),
-        spares: Spares::start(&dir, spares)?,
+        preallocator: Preallocator::start(&dir, spares)?,
         dir,
         wal,
         commit: commit.clone(),
         jobs,
-        waiting: VecDeque::new(),
+        deferred: VecDeque::new(),
         report,
-        aside: Aside::Nothing,
+        snapshot_save: SnapshotSave::Idle,
         is_marked: false,
         has_unsynced: false,
-        has_new_names: false,
+        is_dir_dirty: false,
         retire: None,
     };
     let thread = thread::Builder::new().name("disk".to_owned()).spawn(move || writer.run())?;
-    Ok((Disk { queue, commit }, state, thread))
+    Ok((WriterHandle { queue, commit }, state, thread))
 }
 
 struct Writer {
@@ -124,130 +132,133 @@ struct Writer {
     wal: Wal,
     commit: Arc<AtomicU64>,
     jobs: Receiver<Job>,
-    /// Jobs that arrived while one found no room.
-    waiting: VecDeque<Job>,
+    /// Jobs received while waiting for free space.
+    deferred: VecDeque<Job>,
     report: watch::Sender<DiskState>,
-    /// Open segments: the one that is written to, and until the next sync those before it.
+    /// The open segments: the current one, and its predecessors until the next fsync.
     segments: BTreeMap<u64, File>,
-    spares: Spares,
-    aside: Aside,
-    /// Whether the last record is marked as durable, so that damage to it can be told from a torn tail, and as committed.
+    preallocator: Preallocator,
+    snapshot_save: SnapshotSave,
+    /// Whether the log ends in a sync marker that covers all entries as committed. The marker lets
+    /// recovery tell corruption of the last record from a torn tail.
     is_marked: bool,
-    /// Whether something was written since the last sync.
+    /// Whether anything was written since the last fsync.
     has_unsynced: bool,
-    /// Whether the next sync has to make names durable, too.
-    has_new_names: bool,
-    /// To be done after the next sync: the first segment and the one snapshot still needed.
+    /// Whether the next fsync must include the directory.
+    is_dir_dirty: bool,
+    /// The first segment and the snapshot still needed. Older files are retired after the next
+    /// fsync.
     retire: Option<(u64, Option<EntryId>)>,
 }
 
-/// A snapshot of the node's own, which no write waits for.
-enum Aside {
-    Nothing,
-    /// A thread stores it.
-    Storing(JoinHandle<Stored>),
-    /// It found no room, and is tried again at this time.
-    NoRoom(Box<Snapshot>, Instant),
+/// The state of saving a local snapshot in the background.
+enum SnapshotSave {
+    Idle,
+    /// A background thread is writing the snapshot.
+    Running(JoinHandle<SaveResult>),
+    /// The disk was full. Retry at this time.
+    DiskFull(Box<Snapshot>, Instant),
 }
 
-/// What came of storing a snapshot.
-type Stored = Result<SnapshotMeta, Box<(Snapshot, Failure)>>;
+/// The result of the background thread. A failure returns the snapshot for a retry.
+type SaveResult = Result<SnapshotMeta, Box<(Snapshot, Failure)>>;
 
 impl Writer {
     fn run(mut self) {
         loop {
-            match self.turn() {
+            match self.run_batch() {
                 Ok(true) => {}
-                Ok(false) | Err(Failure::Ended) => return self.spares.stop(),
-                Err(Failure::Disk { path, error }) => end_the_process("write", &path, &error),
+                Ok(false) | Err(Failure::Shutdown) => return self.preallocator.stop(),
+                Err(Failure::Io { path, error }) => exit_on_disk_error("write", &path, &error),
             }
         }
     }
 
-    /// Waits for something to do, and does it. `false` when that was the last.
-    fn turn(&mut self) -> Result<bool, Failure> {
-        let (first, is_last, is_idle) = self.next_job();
-        self.look_at_spares()?;
-        self.look_after_snapshot(is_last)?;
-        let mut jobs: Vec<Job> = first.into_iter().chain(self.waiting.drain(..)).collect();
+    /// Waits for jobs and executes them as one batch. Returns `false` on shutdown.
+    fn run_batch(&mut self) -> Result<bool, Failure> {
+        let (first, is_shutdown, is_idle) = self.next_job();
+        self.poll_preallocator()?;
+        self.poll_snapshot_save(is_shutdown)?;
+        let mut jobs: Vec<Job> = first.into_iter().chain(self.deferred.drain(..)).collect();
         jobs.extend(self.jobs.try_iter());
         let mut durable = None;
         for job in jobs {
             match job {
                 Job::Write(write) => {
                     durable = Some(write.seq);
-                    self.carry_out(*write)?;
+                    self.append(*write)?;
                 }
-                Job::RemoveSetAside => {
-                    let files = self.dir.set_aside();
+                Job::RemoveQuarantined => {
+                    let files = self.dir.quarantined_files();
                     let files = files.map_err(|error| Failure::new(self.dir.path(), error))?;
-                    self.spares.remove(files);
+                    self.preallocator.remove(files);
                 }
             }
         }
         self.sync()?;
-        // The reserve is not for marks.
-        if (is_idle || is_last) && !self.spares.is_full() {
+        // A sync marker is optional, so it must not use up the reserve of a full disk.
+        if (is_idle || is_shutdown) && !self.preallocator.is_full() {
             let commit = Index(self.commit.load(Ordering::Relaxed));
             let ops = self.wal.mark(commit).unwrap_or_default();
-            self.perform(ops)?;
+            self.execute(ops)?;
             self.sync()?;
-            // A mark that comes before the news that all is committed is followed by another.
+            // If some entries are not yet known to be committed, another marker follows later.
             self.is_marked = self.wal.knows_all_committed();
         }
-        self.tell(durable, self.spares.is_full());
-        Ok(!is_last)
+        self.publish(durable, self.preallocator.is_full());
+        Ok(!is_shutdown)
     }
 
-    fn look_at_spares(&mut self) -> Result<(), Failure> {
-        self.spares.look().map_err(|error| Failure::new(self.dir.path(), error))
+    fn poll_preallocator(&mut self) -> Result<(), Failure> {
+        self.preallocator.poll().map_err(|error| Failure::new(self.dir.path(), error))
     }
 
-    /// The next job; whether it is the last; and whether there was none for a while.
+    /// Waits for the next job. Returns `(job, is_shutdown, is_idle)`.
     fn next_job(&mut self) -> (Option<Job>, bool, bool) {
-        if let Some(job) = self.waiting.pop_front() {
+        if let Some(job) = self.deferred.pop_front() {
             return (Some(job), false, false);
         }
-        let has_more = self.spares.want_a_look()
-            || !matches!(self.aside, Aside::Nothing)
-            || (!self.is_marked && !self.spares.is_full());
-        match self.jobs.recv_timeout(if has_more { LOOK } else { Duration::MAX }) {
+        let must_poll = self.preallocator.needs_polling()
+            || !matches!(self.snapshot_save, SnapshotSave::Idle)
+            || (!self.is_marked && !self.preallocator.is_full());
+        match self.jobs.recv_timeout(if must_poll { POLL_INTERVAL } else { Duration::MAX }) {
             Ok(job) => (Some(job), false, false),
             Err(RecvTimeoutError::Timeout) => (None, false, true),
             Err(RecvTimeoutError::Disconnected) => (None, true, false),
         }
     }
 
-    fn carry_out(&mut self, mut write: Write) -> Result<(), Failure> {
+    fn append(&mut self, mut write: Write) -> Result<(), Failure> {
         if write.replaces_log {
-            // What is stored aside is older than the leader's, so the log is told nothing of it.
-            if let Aside::Storing(thread) = std::mem::replace(&mut self.aside, Aside::Nothing)
-                && let Err((_, failure)) = stored(thread).map_err(|failed| *failed)
+            // A local snapshot in progress is older than the leader's, so it is never logged.
+            if let SnapshotSave::Running(thread) =
+                std::mem::replace(&mut self.snapshot_save, SnapshotSave::Idle)
+                && let Err((_, failure)) = join_snapshot(thread).map_err(|failed| *failed)
             {
-                failure.unless_full()?;
+                failure.ignore_if_full()?;
             }
         } else if let Some(snapshot) = write.snapshot.take() {
-            self.store_aside(*snapshot);
+            self.save_in_background(*snapshot);
         }
         let ops = self.wal.append(&write);
-        self.perform(ops)
+        self.execute(ops)
     }
 
-    fn perform(&mut self, ops: Vec<Op>) -> Result<(), Failure> {
+    fn execute(&mut self, ops: Vec<Op>) -> Result<(), Failure> {
         for op in ops {
             match op {
                 Op::StoreSnapshot(snapshot) => {
                     let dir = self.dir.clone();
-                    self.once_there_is_room(|_| store_snapshot(&dir, &snapshot))?;
+                    self.retry_while_full(|_| store_snapshot(&dir, &snapshot))?;
                 }
                 Op::OpenSegment { number, header, .. } => {
                     let header = padded(0, header);
-                    self.once_there_is_room(|writer| writer.open(number, &header))?;
+                    self.retry_while_full(|writer| writer.open(number, &header))?;
                 }
                 Op::Write { number, offset, bytes } => {
                     let bytes = padded(offset, bytes);
-                    // File systems that copy on write need room for this, too.
-                    self.once_there_is_room(|writer| writer.write(number, offset, &bytes))?;
+                    // Copy-on-write file systems need free space even for a preallocated segment.
+                    self.retry_while_full(|writer| writer.write(number, offset, &bytes))?;
                     (self.has_unsynced, self.is_marked) = (true, false);
                 }
                 Op::Retire { segment, snapshot } => self.retire = Some((segment, snapshot)),
@@ -262,22 +273,27 @@ impl Writer {
         written.map_err(|error| Failure::new(&self.dir.segment(number), error))
     }
 
-    /// Does something, again and again while the disk is full. Nobody was promised anything yet.
-    fn once_there_is_room(
+    /// Runs `operation`, and retries while the disk is full. Waiting is safe, because the write has
+    /// not been reported as durable.
+    fn retry_while_full(
         &mut self,
-        mut act: impl FnMut(&mut Self) -> Result<(), Failure>,
+        mut operation: impl FnMut(&mut Self) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         loop {
-            match act(self) {
+            match operation(self) {
                 Err(failure) if failure.is_full() => {
-                    self.tell(None, true);
-                    // What the log needs no more may be the room that is missing.
-                    self.look_at_spares()?;
-                    let pause = if self.spares.has_needless() { LOOK } else { ROOM_LOOK };
-                    match self.jobs.recv_timeout(pause) {
-                        Ok(job) => self.waiting.push_back(job),
+                    self.publish(None, true);
+                    // Deleting obsolete files may free enough space.
+                    self.poll_preallocator()?;
+                    let delay = if self.preallocator.is_deleting() {
+                        POLL_INTERVAL
+                    } else {
+                        DISK_FULL_RETRY
+                    };
+                    match self.jobs.recv_timeout(delay) {
+                        Ok(job) => self.deferred.push_back(job),
                         Err(RecvTimeoutError::Timeout) => {}
-                        Err(RecvTimeoutError::Disconnected) => return Err(Failure::Ended),
+                        Err(RecvTimeoutError::Disconnected) => return Err(Failure::Shutdown),
                     }
                 }
                 done => return done,
@@ -285,24 +301,24 @@ impl Writer {
         }
     }
 
-    /// Makes a spare the next segment. It is long enough for any write, since those have a limit
-    /// (`Limits::write_bytes_max`).
+    /// Turns a preallocated file into the next segment. Any single write fits into it, because
+    /// writes are bounded by `Limits::write_bytes_max`.
     fn open(&mut self, number: u64, header: &[u8]) -> Result<(), Failure> {
         let path = self.dir.segment(number);
         let mut open = || {
-            let spare = self.spares.take()?;
-            fs::rename(&spare, &path).inspect_err(|_| self.spares.add(spare))?;
+            let spare = self.preallocator.take()?;
+            fs::rename(&spare, &path).inspect_err(|_| self.preallocator.put_back(spare))?;
             let file = File::options().write(true).open(&path)?;
             file.write_all_at(header, 0)?;
             Ok(file)
         };
         let file = open().map_err(|error| Failure::new(&path, error))?;
         self.segments.insert(number, file);
-        self.has_new_names = true;
+        self.is_dir_dirty = true;
         Ok(())
     }
 
-    /// Makes all that was performed durable; only then removes what it made needless.
+    /// Fsyncs everything written so far, and only then retires the files that became obsolete.
     fn sync(&mut self) -> Result<(), Failure> {
         if !std::mem::take(&mut self.has_unsynced) {
             return Ok(());
@@ -310,11 +326,14 @@ impl Writer {
         for (number, file) in &self.segments {
             file.sync_data().map_err(|error| Failure::new(&self.dir.segment(*number), error))?;
         }
-        let folder = |error| Failure::new(self.dir.path(), error);
-        if std::mem::take(&mut self.has_new_names) {
-            self.dir.sync().map_err(folder)?;
+        let dir_error = |error| Failure::new(self.dir.path(), error);
+        if std::mem::take(&mut self.is_dir_dirty) {
+            self.dir.sync().map_err(dir_error)?;
             if self.segments.keys().eq([&1]) {
-                self.dir.note_log().map_err(folder).or_else(Failure::unless_full)?;
+                self.dir
+                    .record_log_created()
+                    .map_err(dir_error)
+                    .or_else(Failure::ignore_if_full)?;
             }
         }
         self.wal.synced();
@@ -322,12 +341,12 @@ impl Writer {
             self.segments.pop_first();
         }
         if let Some((segment, snapshot)) = self.retire.take() {
-            self.spares.retire(segment, snapshot);
+            self.preallocator.retire(segment, snapshot);
         }
         Ok(())
     }
 
-    fn tell(&self, durable: Option<WriteSeq>, is_full: bool) {
+    fn publish(&self, durable: Option<WriteSeq>, is_full: bool) {
         self.report.send_if_modified(|state| {
             let before = *state;
             *state = DiskState { durable: durable.unwrap_or(before.durable), is_full };
@@ -335,57 +354,60 @@ impl Writer {
         });
     }
 
-    /// Stores a snapshot in a thread of its own. While one is being stored the next is passed over: the
-    /// log is shortened a little later.
-    fn store_aside(&mut self, snapshot: Snapshot) {
-        if matches!(self.aside, Aside::Storing(_)) {
+    /// Saves a local snapshot on a background thread. If one is already in progress, this one is
+    /// skipped, which only postpones log compaction.
+    fn save_in_background(&mut self, snapshot: Snapshot) {
+        if matches!(self.snapshot_save, SnapshotSave::Running(_)) {
             return;
         }
         let dir = self.dir.clone();
         let store = move || {
             match store_snapshot(&dir, &snapshot) {
-                // Large, and freed here, where nothing waits for it.
+                // The snapshot is large, so it is dropped here, off the critical path.
                 Ok(()) => Ok(snapshot.meta),
                 Err(failure) => Err(Box::new((snapshot, failure))),
             }
         };
-        // Without a thread to be had this one is passed over, too.
+        // If no thread can be spawned, skip this snapshot too.
         if let Ok(thread) = background::spawn("snapshot", store) {
-            self.aside = Aside::Storing(thread);
+            self.snapshot_save = SnapshotSave::Running(thread);
         }
     }
 
-    /// Names a snapshot that was stored aside, or tries again. At the end it is waited for.
-    fn look_after_snapshot(&mut self, is_last: bool) -> Result<(), Failure> {
-        match std::mem::replace(&mut self.aside, Aside::Nothing) {
-            Aside::Storing(thread) if is_last || thread.is_finished() => {
-                match stored(thread).map_err(|failed| *failed) {
+    /// Logs a snapshot whose background save has finished, or retries a failed one. On shutdown,
+    /// waits for the save.
+    fn poll_snapshot_save(&mut self, is_shutdown: bool) -> Result<(), Failure> {
+        match std::mem::replace(&mut self.snapshot_save, SnapshotSave::Idle) {
+            SnapshotSave::Running(thread) if is_shutdown || thread.is_finished() => {
+                match join_snapshot(thread).map_err(|failed| *failed) {
                     Ok(meta) => {
                         let ops = self.wal.append_stored(meta);
-                        self.perform(ops)
+                        self.execute(ops)
                     }
                     Err((snapshot, failure)) if failure.is_full() => {
-                        self.aside =
-                            Aside::NoRoom(Box::new(snapshot), Instant::now() + SNAPSHOT_RETRY);
+                        self.snapshot_save = SnapshotSave::DiskFull(
+                            Box::new(snapshot),
+                            Instant::now() + SNAPSHOT_RETRY,
+                        );
                         Ok(())
                     }
                     Err((_, failure)) => Err(failure),
                 }
             }
-            Aside::NoRoom(snapshot, at) if at <= Instant::now() && !is_last => {
-                self.store_aside(*snapshot);
+            SnapshotSave::DiskFull(snapshot, at) if at <= Instant::now() && !is_shutdown => {
+                self.save_in_background(*snapshot);
                 Ok(())
             }
-            aside => {
-                self.aside = aside;
+            snapshot_save => {
+                self.snapshot_save = snapshot_save;
                 Ok(())
             }
         }
     }
 }
 
-/// What is to be written at `offset`, the end of the log, and zeros up to the end of its last page. Else the system first reads
-/// the rest of that page from the disk, if it has dropped the segment from its cache since it was filled.
+/// Pads a write at `offset`, the end of the log, with zeros up to a page boundary. A partial page
+/// would make the kernel read that page from disk first, if it has been evicted from the cache.
 fn padded(offset: u64, mut bytes: Vec<u8>) -> Vec<u8> {
     let end = (offset + bytes.len() as u64).next_multiple_of(PAGE_BYTES);
     let length = (end - offset) as usize;
@@ -394,8 +416,8 @@ fn padded(offset: u64, mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-fn stored(thread: JoinHandle<Stored>) -> Stored {
-    thread.join().expect("storing a snapshot does not panic")
+fn join_snapshot(thread: JoinHandle<SaveResult>) -> SaveResult {
+    thread.join().expect("the snapshot thread does not panic")
 }
 
 fn store_snapshot(dir: &DataDir, snapshot: &Snapshot) -> Result<(), Failure> {
@@ -404,51 +426,51 @@ fn store_snapshot(dir: &DataDir, snapshot: &Snapshot) -> Result<(), Failure> {
     stored.map_err(|error| Failure::new(&path, error))
 }
 
-/// Writes a snapshot a piece at a time, and syncs each: a large one is never all in memory, and a
-/// sync of the log, which clients wait for, waits for one piece at most.
+/// Writes and fsyncs a snapshot in chunks. The encoded snapshot is never in memory as a whole, and
+/// a log fsync, which clients wait for, is delayed by at most one chunk.
 fn write_snapshot(snapshot: &Snapshot, file: &mut File) -> io::Result<()> {
-    let mut encoder = Encoder::new(snapshot.clone(), SNAPSHOT_PIECE_BYTES);
+    let mut encoder = Encoder::new(snapshot.clone(), SNAPSHOT_CHUNK_BYTES);
     let mut offset = 0;
     loop {
-        let (piece, is_last) = encoder.piece(offset).expect("pieces in a row come at once");
-        file.write_all(&piece)?;
+        let (chunk, is_last) = encoder.piece(offset).expect("sequential chunks are always ready");
+        file.write_all(&chunk)?;
         file.sync_data()?;
-        offset += piece.len() as u64;
+        offset += chunk.len() as u64;
         if is_last {
             return Ok(());
         }
     }
 }
 
-/// Why the thread does not go on.
+/// The reason why an operation of the writer did not complete.
 #[derive(Debug)]
 enum Failure {
-    /// Something could not be done on the disk.
-    Disk { path: PathBuf, error: io::Error },
-    /// The node ended while a write waited for room.
-    Ended,
+    /// An I/O error.
+    Io { path: PathBuf, error: io::Error },
+    /// The node shut down while a write was waiting for free space.
+    Shutdown,
 }
 
 impl Failure {
     fn new(path: &Path, error: io::Error) -> Self {
-        Self::Disk { path: path.to_owned(), error }
+        Self::Io { path: path.to_owned(), error }
     }
 
     fn is_full(&self) -> bool {
-        matches!(self, Self::Disk { error, .. } if is_full(error))
+        matches!(self, Self::Io { error, .. } if is_full(error))
     }
 
-    fn unless_full(self) -> Result<(), Self> {
+    fn ignore_if_full(self) -> Result<(), Self> {
         if self.is_full() { Ok(()) } else { Err(self) }
     }
 }
 
-/// Says what the disk cannot do, in one sentence, and ends the process.
-pub fn end_the_process(verb: &str, path: &Path, error: &io::Error) -> ! {
+/// Reports a disk error on standard error and exits the process with code 1.
+pub fn exit_on_disk_error(verb: &str, path: &Path, error: &io::Error) -> ! {
     let path = path.display();
     let line =
         format!("error: cannot {verb} {path} ({error}); check the disk, then start the node again");
-    last_word(line);
+    print_fatal(line);
     std::process::exit(1);
 }
 

@@ -1,15 +1,14 @@
-//! The connections to one other node: dialled, kept, and restored when they are lost.
+//! Outbound connections to one peer: dialing, reconnecting with backoff, and sending batches.
 
-use crate::net::websocket::{self, Fault, Form, HANDSHAKE_TIMEOUT, Socket, in_time};
-use crate::node::Node;
-use crate::transport::links::is_long;
-use crate::transport::{PEER_PATH, PING_INTERVAL, SILENCE_MAX};
+use crate::net::websocket::{self, Fault, Form, HANDSHAKE_TIMEOUT, Socket, with_send_timeout};
+use crate::transport::{LocalNode, PEER_PATH, PING_INTERVAL, SILENCE_TIMEOUT};
 use futures_util::{SinkExt, StreamExt};
 use raft_core::config::Timing;
 use raft_core::error::Error;
 use raft_core::id::{NodeId, Process};
 use raft_core::raft::message::Body;
 use raft_core::replica::{Envelope, PeerBody};
+use raft_core::request::Request;
 use raft_core::wire::{Frame, Hello, PEER_FRAME_BYTES_MAX, VERSION, Welcome};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,263 +17,278 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{interval_at, timeout};
 use tokio_tungstenite::tungstenite::{self, Message};
+use tracing::{info, warn};
 
-/// How long a host may take to accept a connection.
+/// The timeout for establishing a TCP connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a node may take to make room for a message.
+/// The timeout for sending one message to a peer that has stopped reading.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Pauses between tries double from the first to the second of these, and vary by a half, so that nodes
-/// that lost each other do not dial in step.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Bounds of the exponential backoff between connection attempts. Each delay is jittered by 50%,
+/// so that nodes do not redial in lockstep.
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-/// The read buffer of a connection that this node has dialled, in bytes. Nothing but a welcome, pings and a
-/// goodbye comes back, and it is zeroed whenever there is something to send, since the socket is looked at first.
+/// The read buffer size of an outbound connection. It is small because only a welcome, pongs and a
+/// goodbye arrive here, and because it is zeroed on every poll, which precedes every send.
 const READ_BUFFER_BYTES: usize = 1 << 10;
 
-/// The longest header of a WebSocket message, in bytes. A batch is copied behind one, and lies as far into its own memory: a copy
-/// to a place a few bytes further into a page takes AMD's Zen 3 twenty times as long.
+/// Maximum size of a WebSocket header. A batch is encoded with this much headroom, so that it has
+/// about the same page offset as its copy behind the header. On AMD Zen 3, a copy whose destination
+/// is a few bytes further into a page than its source is 20 times slower.
 const HEADER_BYTES_MAX: usize = 14;
 
-/// Batches taken from the queue for one flush.
+/// Maximum number of batches per flush.
 const BATCHES_MAX: usize = 32;
 
-/// How long a connection for what is long is kept without any: a snapshot under way pauses less.
-const BULK_IDLE_MAX: Duration = Duration::from_secs(15);
+/// An idle bulk connection is closed after this time. Pauses in a snapshot transfer are shorter.
+const BULK_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Envelopes for one node, and when they were made.
+/// Forwarded writes with larger values use the bulk connection. On a slow link they would
+/// otherwise hold up this node's Raft responses, and the leader would consider it dead.
+const BULK_VALUE_BYTES: usize = 16 << 10;
+
+/// Envelopes for one peer, and the time at which they were queued.
 pub type Batch = (Vec<Envelope>, Instant);
 
-/// A message that waits for its turn on a connection.
+/// An encoded message that is waiting to be sent.
 #[derive(Debug)]
 struct Outgoing {
     message: Message,
-    /// Since when, if it holds nothing but clients' writes that are passed on.
-    passed_on_at: Option<Instant>,
+    /// When it was queued, if it contains only forwarded client requests.
+    forwarded_at: Option<Instant>,
 }
 
 impl Outgoing {
-    /// Whether half of a request's time is gone. If all were sent in their turn, a link that is too slow would carry only
-    /// writes that were given up, and those that clients send in their place would wait behind them.
+    /// Whether these are forwarded requests that have used up half of the request timeout. They are
+    /// dropped: otherwise an overloaded link would carry only requests that clients have abandoned,
+    /// while their retries queue up behind them.
     fn is_stale(&self, now: Instant) -> bool {
-        self.passed_on_at.is_some_and(|at| now - at > Timing::default().request_timeout / 2)
+        self.forwarded_at.is_some_and(|at| now - at > Timing::default().request_timeout / 2)
     }
 }
 
-/// Where a node is looked for.
+/// The addresses at which a peer may be reachable.
 #[derive(Clone, Debug)]
-pub struct Whereabouts {
-    /// Where it was when this node last heard.
+pub struct PeerAddress {
+    /// The address with which the link was created, normally from the configuration.
     pub address: String,
-    /// Where it says that it is.
-    pub said: watch::Receiver<String>,
-    /// Where it is connected, and by which name: what is long need not wait for that to be looked up.
-    pub reached: Arc<Mutex<Option<(SocketAddr, String)>>>,
+    /// The address that the peer advertised in its latest hello.
+    pub advertised: watch::Receiver<String>,
+    /// The socket address and name of the current main connection. The bulk connection reuses them
+    /// to skip the DNS lookup.
+    pub connected: Arc<Mutex<Option<(SocketAddr, String)>>>,
 }
 
-impl Whereabouts {
-    fn reached(&self) -> MutexGuard<'_, Option<(SocketAddr, String)>> {
-        self.reached.lock().unwrap_or_else(PoisonError::into_inner)
+impl PeerAddress {
+    fn connected(&self) -> MutexGuard<'_, Option<(SocketAddr, String)>> {
+        self.connected.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Dials `to` for ever and sends what is put into `queue`. Says when it finds and when it loses the node,
-/// once each time.
-pub async fn keep_connected(
-    node: Arc<Node>,
+/// Runs the main connection to peer `to`: sends the batches from `queue` and reconnects forever.
+/// Logs each connect and each outage once, rather than every failed attempt.
+pub async fn run_main(
+    node: Arc<LocalNode>,
     to: NodeId,
-    place: Whereabouts,
+    peer: PeerAddress,
     mut queue: mpsc::Receiver<Batch>,
 ) {
-    let arrival = node.seats.arrival(to);
-    let (mut said, mut pause) = (None, PAUSE_MIN);
+    let peer_is_up = node.peers.connect_signal(to);
+    let (mut logged, mut backoff) = (None, BACKOFF_MIN);
     loop {
-        let trouble = match find(&node, to, &place, false).await {
+        let failure = match connect(&node, to, &peer, false).await {
             Ok((mut socket, address)) => {
-                node.console.diagnostic(format!("connected to node {to} at {address}"));
-                (said, pause) = (None, PAUSE_MIN);
-                // What has waited while there was no connection is old by now.
+                info!(node = %to, %address, "connected to peer");
+                (logged, backoff) = (None, BACKOFF_MIN);
+                // Discard the batches that went stale during the outage.
                 while queue.try_recv().is_ok() {}
-                *place.reached() =
+                *peer.connected() =
                     socket.get_ref().writer().peer_addr().ok().map(|at| (at, address));
-                let trouble = send_batches(&mut socket, &mut queue, None).await;
-                *place.reached() = None;
-                trouble
+                let failure = send_batches(&mut socket, &mut queue, None).await;
+                *peer.connected() = None;
+                failure
             }
-            Err(trouble) => trouble,
+            Err(failure) => failure,
         };
-        if trouble.refusal == Some(Error::OlderCopy { node: node.identity.node }) {
-            let _ = node.lost.set(Process::OLDER_COPY.to_owned());
+        if failure.rejection == Some(Error::OlderCopy { node: node.identity.node }) {
+            let _ = node.data_loss.set(Process::OLDER_COPY.to_owned());
         }
-        if !said.as_ref().is_some_and(|said| trouble.is_old_news_after(said)) {
-            let (reason, address) = (&trouble.reason, &place.address);
-            node.console.diagnostic(format!(
-                "no connection to node {to} at {address}: {reason}; trying on"
-            ));
-            said = Some(trouble);
+        if !logged.as_ref().is_some_and(|logged| failure.is_repeat_of(logged)) {
+            let (reason, address) = (&failure.reason, &peer.address);
+            warn!(node = %to, %address, reason, "no connection to peer; retrying");
+            logged = Some(failure);
         }
-        let _ = timeout(vary(pause), arrival.notified()).await;
-        pause = PAUSE_MAX.min(pause * 2);
+        let _ = timeout(jitter(backoff), peer_is_up.notified()).await;
+        backoff = BACKOFF_MAX.min(backoff * 2);
     }
 }
 
-/// Sends what is put into `queue` over a connection that is there only while it is needed. What is lost
-/// with it the core sends again, or gives up.
-pub async fn carry_long(
-    node: Arc<Node>,
+/// Runs the bulk connection to peer `to`, which is opened on demand and closed when idle. If
+/// messages are lost, the core retransmits them or times out.
+pub async fn run_bulk(
+    node: Arc<LocalNode>,
     to: NodeId,
-    place: Whereabouts,
+    peer: PeerAddress,
     mut queue: mpsc::Receiver<Batch>,
 ) {
-    while let Some((first, made_at)) = queue.recv().await {
-        let Ok((mut socket, _)) = find(&node, to, &place, true).await else {
-            // What has waited meanwhile is old by now.
+    while let Some((first, queued_at)) = queue.recv().await {
+        let Ok((mut socket, _)) = connect(&node, to, &peer, true).await else {
+            // Discard the batches that went stale during the attempt.
             while queue.try_recv().is_ok() {}
-            tokio::time::sleep(vary(PAUSE_MIN)).await;
+            tokio::time::sleep(jitter(BACKOFF_MIN)).await;
             continue;
         };
         let mut messages = Vec::new();
-        encode_batch(first, made_at, &mut messages);
+        encode_batch(first, queued_at, &mut messages);
         if send_all(&mut socket, messages).await.is_ok() {
-            send_batches(&mut socket, &mut queue, Some(BULK_IDLE_MAX)).await;
+            send_batches(&mut socket, &mut queue, Some(BULK_IDLE_TIMEOUT)).await;
         }
     }
 }
 
-/// Why there is no connection.
+/// The reason why a connection failed or ended.
 #[derive(Debug, PartialEq, Eq)]
-struct Trouble {
-    /// Set if the node is there and wants none, so that a person has to do something.
-    refusal: Option<Error>,
-    /// For people.
+struct LinkError {
+    /// Set if the remote side is up but incompatible, which usually needs an operator.
+    rejection: Option<Error>,
+    /// A human-readable description.
     reason: String,
 }
 
-impl Trouble {
-    fn gone(reason: impl ToString) -> Self {
-        Self { refusal: None, reason: reason.to_string() }
+impl LinkError {
+    fn network(reason: impl ToString) -> Self {
+        Self { rejection: None, reason: reason.to_string() }
     }
 
-    fn refused(error: Error) -> Self {
-        Self { reason: error.to_string(), refusal: Some(error) }
+    fn rejected(error: Error) -> Self {
+        Self { reason: error.to_string(), rejection: Some(error) }
     }
 
-    fn wrong(reason: &str) -> Self {
+    fn unexpected(reason: &str) -> Self {
         let reason = reason.to_owned();
-        Self { refusal: Some(Error::Denied { reason: reason.clone() }), reason }
+        Self { rejection: Some(Error::Denied { reason: reason.clone() }), reason }
     }
 
-    /// A node that is gone can be gone in many ways; a refusal is told again if the reason is another.
-    fn is_old_news_after(&self, said: &Self) -> bool {
-        self == said || (self.refusal.is_none() && said.refusal.is_none())
+    /// Whether logging this failure would add nothing. All network errors count as the same outage,
+    /// but each distinct rejection is logged.
+    fn is_repeat_of(&self, logged: &Self) -> bool {
+        self == logged || (self.rejection.is_none() && logged.rejection.is_none())
     }
 }
 
-impl From<Fault> for Trouble {
-    fn from(fault: Fault) -> Self {
-        match fault {
-            Fault::Gone(reason) => Self::gone(reason),
-            Fault::Foul(error) => Self::refused(error),
+impl From<Fault> for LinkError {
+    fn from(error: Fault) -> Self {
+        match error {
+            Fault::Gone(reason) => Self::network(reason),
+            Fault::Foul(error) => Self::rejected(error),
         }
     }
 }
 
-/// A connection to the node where it is known to be, or else where it says that it is, and which of them that was.
-async fn find(
-    node: &Node,
+/// Connects to the peer's known address, or else to its advertised one. Returns the socket and the
+/// address that worked.
+async fn connect(
+    node: &LocalNode,
     to: NodeId,
-    place: &Whereabouts,
+    peer: &PeerAddress,
     bulk: bool,
-) -> Result<(Socket, String), Trouble> {
-    let reached = place.reached().clone().filter(|_| bulk);
-    if let Some((at, name)) = reached
-        && let Ok(socket) = dial_at(at, node, to, &name, bulk).await
+) -> Result<(Socket, String), LinkError> {
+    let connected = peer.connected().clone().filter(|_| bulk);
+    if let Some((target, name)) = connected
+        && let Ok(socket) = dial_at(target, node, to, &name, bulk).await
     {
         return Ok((socket, name));
     }
-    let trouble = match dial(node, to, &place.address, bulk).await {
-        Ok(socket) => return Ok((socket, place.address.clone())),
-        Err(trouble) => trouble,
+    let failure = match dial(node, to, &peer.address, bulk).await {
+        Ok(socket) => return Ok((socket, peer.address.clone())),
+        Err(failure) => failure,
     };
-    let said = place.said.borrow().clone();
-    if said == place.address {
-        return Err(trouble);
+    let advertised = peer.advertised.borrow().clone();
+    if advertised == peer.address {
+        return Err(failure);
     }
-    dial(node, to, &said, bulk).await.map(|socket| (socket, said)).map_err(|_| trouble)
+    dial(node, to, &advertised, bulk).await.map(|socket| (socket, advertised)).map_err(|_| failure)
 }
 
-/// A connection that is welcomed by the right node, at the first of a name's addresses where it answers: something else may
-/// listen at another. To look the name up takes as long as the system needs: it may have to ask a second server.
-async fn dial(node: &Node, to: NodeId, address: &str, bulk: bool) -> Result<Socket, Trouble> {
-    let mut trouble = Trouble::gone("its name has no address");
-    for found in lookup_host(address).await.map_err(Trouble::gone)? {
-        match dial_at(found, node, to, address, bulk).await {
-            Ok(socket) => return Ok(socket),
-            // What a person has to mend is news, also if nobody is at the next.
-            Err(next) if next.refusal.is_some() || trouble.refusal.is_none() => trouble = next,
-            Err(_) => {}
-        }
-    }
-    Err(trouble)
-}
-
-async fn dial_at(
-    at: SocketAddr,
-    node: &Node,
+/// Tries each resolved address until the expected peer responds, since another program may be
+/// listening on some of them. The DNS lookup has no timeout, because the resolver may need to fall
+/// back to a second name server.
+async fn dial(
+    node: &LocalNode,
     to: NodeId,
     address: &str,
     bulk: bool,
-) -> Result<Socket, Trouble> {
-    let stream = match timeout(CONNECT_TIMEOUT, TcpStream::connect(at)).await {
-        Ok(connected) => connected.map_err(Trouble::gone)?,
-        Err(_) => return Err(Trouble::gone("no answer")),
+) -> Result<Socket, LinkError> {
+    let mut failure = LinkError::network("the host name has no addresses");
+    for target in lookup_host(address).await.map_err(LinkError::network)? {
+        match dial_at(target, node, to, address, bulk).await {
+            Ok(socket) => return Ok(socket),
+            // Prefer reporting a rejection over a network error at another address.
+            Err(next) if next.rejection.is_some() || failure.rejection.is_none() => failure = next,
+            Err(_) => {}
+        }
+    }
+    Err(failure)
+}
+
+async fn dial_at(
+    target: SocketAddr,
+    node: &LocalNode,
+    to: NodeId,
+    address: &str,
+    bulk: bool,
+) -> Result<Socket, LinkError> {
+    let stream = match timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await {
+        Ok(connected) => connected.map_err(LinkError::network)?,
+        Err(_) => return Err(LinkError::network("connect timed out")),
     };
-    match timeout(HANDSHAKE_TIMEOUT, introduce(node.hello(to, bulk), address, stream)).await {
-        Err(_) => Err(Trouble::gone("it accepts and says nothing")),
-        Ok(Err(fault)) => Err(fault.into()),
-        Ok(Ok((_, Frame::Goodbye(error)))) => Err(Trouble::refused(error)),
-        Ok(Ok((socket, Frame::Welcome(Welcome { version, cluster, node: who, .. }))))
-            if (version, cluster, who) == (VERSION, node.identity.cluster, to) =>
+    match timeout(HANDSHAKE_TIMEOUT, send_hello(node.hello(to, bulk), address, stream)).await {
+        Err(_) => Err(LinkError::network("handshake timed out")),
+        Ok(Err(error)) => Err(error.into()),
+        Ok(Ok((_, Frame::Goodbye(error)))) => Err(LinkError::rejected(error)),
+        Ok(Ok((socket, Frame::Welcome(Welcome { version, cluster, node: responder, .. }))))
+            if (version, cluster, responder) == (VERSION, node.identity.cluster, to) =>
         {
             Ok(socket)
         }
-        Ok(Ok((_, Frame::Welcome(Welcome { node: who, .. })))) => {
-            Err(Trouble::wrong(&format!("node {who} answers there")))
+        Ok(Ok((_, Frame::Welcome(Welcome { node: responder, .. })))) => {
+            Err(LinkError::unexpected(&format!("the address belongs to node {responder}")))
         }
-        Ok(Ok(_)) => Err(Trouble::wrong("who answers there is no node")),
+        Ok(Ok(_)) => Err(LinkError::unexpected("unexpected response to the hello")),
     }
 }
 
-/// Upgrades the connection, says hello, and takes the first frame that comes back.
-pub(super) async fn introduce(
+/// Upgrades the connection to WebSocket, sends `hello` and returns the response.
+pub(super) async fn send_hello(
     hello: Hello,
     address: &str,
     stream: TcpStream,
 ) -> Result<(Socket, Frame), Fault> {
-    let gone = |error: tungstenite::Error| Fault::Gone(error.to_string());
-    // A batch is on its way as soon as it is flushed.
+    let closed = |error: tungstenite::Error| Fault::Gone(error.to_string());
+    // Batches are flushed explicitly, so Nagle's algorithm would only add latency.
     stream.set_nodelay(true).map_err(|error| Fault::Gone(error.to_string()))?;
     let url = format!("ws://{address}{PEER_PATH}");
     let config = websocket::config(PEER_FRAME_BYTES_MAX, READ_BUFFER_BYTES);
     let upgraded =
         tokio_tungstenite::client_async_with_config(url, websocket::stream(stream), Some(config))
             .await;
-    let (mut socket, _) = upgraded.map_err(gone)?;
-    socket.send(websocket::encode(&Frame::Hello(hello), Form::Binary)).await.map_err(gone)?;
+    let (mut socket, _) = upgraded.map_err(closed)?;
+    socket.send(websocket::encode(&Frame::Hello(hello), Form::Binary)).await.map_err(closed)?;
     let frame = websocket::answer_to_hello(&mut socket).await?;
     Ok((socket, frame))
 }
 
-/// Sends until the connection ends, or there was nothing to send for `idle_max`, and returns why.
+/// Sends batches until the connection fails or has been idle for `idle_timeout`. Returns the
+/// reason.
 async fn send_batches(
     socket: &mut Socket,
     queue: &mut mpsc::Receiver<Batch>,
-    idle_max: Option<Duration>,
-) -> Trouble {
+    idle_timeout: Option<Duration>,
+) -> LinkError {
     let mut batches = Vec::with_capacity(BATCHES_MAX);
-    let (mut heard, mut sent) = (Instant::now(), Instant::now());
+    let (mut last_received, mut last_sent) = (Instant::now(), Instant::now());
     let mut ping = interval_at(tokio::time::Instant::now() + PING_INTERVAL, PING_INTERVAL);
     loop {
         let mut messages = Vec::new();
@@ -282,76 +296,93 @@ async fn send_batches(
             biased;
             received = socket.next() => match websocket::decode(received) {
                 Ok(None) => {
-                    heard = Instant::now();
+                    last_received = Instant::now();
                     continue;
                 }
-                Ok(Some((Frame::Goodbye(error), _))) => return Trouble::refused(error),
-                Ok(Some(_)) => return Trouble::wrong("it sends what a node does not"),
-                Err(fault) => return fault.into(),
+                Ok(Some((Frame::Goodbye(error), _))) => return LinkError::rejected(error),
+                Ok(Some(_)) => return LinkError::unexpected("unexpected frame"),
+                Err(error) => return error.into(),
             },
             _ = ping.tick() => {
-                if heard.elapsed() > SILENCE_MAX {
-                    return Trouble::gone("it is silent");
+                if last_received.elapsed() > SILENCE_TIMEOUT {
+                    return LinkError::network("keepalive timed out");
                 }
-                if idle_max.is_some_and(|max| sent.elapsed() > max) {
-                    return Trouble::gone("it is not needed now");
+                if idle_timeout.is_some_and(|max| last_sent.elapsed() > max) {
+                    return LinkError::network("idle");
                 }
-                messages.push(Outgoing { message: Message::Ping(Vec::new().into()), passed_on_at: None });
+                let message = Message::Ping(Vec::new().into());
+                messages.push(Outgoing { message, forwarded_at: None });
             }
-            // After the ping, without which a node that always has something to take in would seem silent.
+            // Polled last, so that a busy queue cannot starve the pings, and with them the pongs.
             _ = queue.recv_many(&mut batches, BATCHES_MAX) => {
-                sent = Instant::now();
+                last_sent = Instant::now();
                 batches.drain(..).for_each(|(batch, at)| encode_batch(batch, at, &mut messages));
             }
         }
-        let began = Instant::now();
-        if let Err(trouble) = send_all(socket, messages).await {
-            return trouble;
+        let started = Instant::now();
+        if let Err(failure) = send_all(socket, messages).await {
+            return failure;
         }
-        if began.elapsed() > PING_INTERVAL {
-            // Who has made room for all that is there, and its pong waits behind it.
-            heard = Instant::now();
+        if started.elapsed() > PING_INTERVAL {
+            // The peer has read all of this, so it is alive. Our ping was stuck behind the data.
+            last_received = Instant::now();
         }
     }
 }
 
-/// All messages with one flush at the end. A slow link has its time for each of them.
-async fn send_all(socket: &mut Socket, messages: Vec<Outgoing>) -> Result<(), Trouble> {
+/// Sends the messages with a single flush. The timeout applies per message, to allow slow links.
+async fn send_all(socket: &mut Socket, messages: Vec<Outgoing>) -> Result<(), LinkError> {
     for outgoing in messages {
         if !outgoing.is_stale(Instant::now()) {
-            in_time(SEND_TIMEOUT, socket.feed(outgoing.message)).await?;
+            with_send_timeout(SEND_TIMEOUT, socket.feed(outgoing.message)).await?;
         }
     }
-    Ok(in_time(SEND_TIMEOUT, socket.flush()).await?)
+    Ok(with_send_timeout(SEND_TIMEOUT, socket.flush()).await?)
 }
 
-/// One frame for the batch, or one for each AppendEntries with entries and all else that is long, so that who receives them
-/// begins with the first while the others are on their way; and as many as it takes to keep each below the limit. An
-/// envelope that is above it alone is lost, as any may be.
-fn encode_batch(mut batch: Vec<Envelope>, made_at: Instant, messages: &mut Vec<Outgoing>) {
+/// Encodes a batch as one or more frames.
+///
+/// A frame ends after each envelope with entries or bulk data, so that the receiver can process it
+/// while the rest is in transit. Frames above the size limit are split. A single envelope above the
+/// limit is dropped, which Raft tolerates like any message loss.
+fn encode_batch(mut batch: Vec<Envelope>, queued_at: Instant, messages: &mut Vec<Outgoing>) {
     if let Some(first) =
-        batch.iter().position(|envelope| has_entries(envelope) || is_long(envelope))
+        batch.iter().position(|envelope| has_entries(envelope) || is_bulk(envelope))
         && first + 1 < batch.len()
     {
         let rest = batch.split_off(first + 1);
-        encode_batch(batch, made_at, messages);
-        return encode_batch(rest, made_at, messages);
+        encode_batch(batch, queued_at, messages);
+        return encode_batch(rest, queued_at, messages);
     }
-    let is_passed_on = |envelope: &Envelope| matches!(envelope.body, PeerBody::Forward { .. });
-    let passed_on_at = batch.iter().all(is_passed_on).then_some(made_at);
+    let is_forwarded = |envelope: &Envelope| matches!(envelope.body, PeerBody::Forward { .. });
+    let forwarded_at = batch.iter().all(is_forwarded).then_some(queued_at);
     let frame = Frame::Peer(batch);
     let bytes =
         tungstenite::Bytes::from(frame.encode_behind(HEADER_BYTES_MAX)).slice(HEADER_BYTES_MAX..);
     match frame {
         _ if bytes.len() <= PEER_FRAME_BYTES_MAX => {
-            messages.push(Outgoing { message: Message::Binary(bytes), passed_on_at });
+            messages.push(Outgoing { message: Message::Binary(bytes), forwarded_at });
         }
         Frame::Peer(mut batch) if batch.len() > 1 => {
             let rest = batch.split_off(batch.len() / 2);
-            encode_batch(batch, made_at, messages);
-            encode_batch(rest, made_at, messages);
+            encode_batch(batch, queued_at, messages);
+            encode_batch(rest, queued_at, messages);
         }
         _ => {}
+    }
+}
+
+/// Whether an envelope belongs on the bulk connection: a snapshot chunk or a large forwarded write.
+pub(super) fn is_bulk(envelope: &Envelope) -> bool {
+    match &envelope.body {
+        PeerBody::Raft(message) => matches!(message.body, Body::InstallSnapshot { .. }),
+        PeerBody::Forward { request, .. } => match &**request {
+            Request::Write { write, .. } => {
+                write.value().is_some_and(|value| value.len() > BULK_VALUE_BYTES)
+            }
+            _ => false,
+        },
+        PeerBody::Forwarded { .. } => false,
     }
 }
 
@@ -360,10 +391,10 @@ fn has_entries(envelope: &Envelope) -> bool {
     matches!(&message.body, Body::AppendEntries { entries, .. } if !entries.is_empty())
 }
 
-/// A duration between a half and three halves of `pause`.
-fn vary(pause: Duration) -> Duration {
+/// A random duration between 50% and 150% of `backoff`.
+fn jitter(backoff: Duration) -> Duration {
     let random = getrandom::u32().unwrap_or(u32::MAX / 2);
-    pause / 2 + pause.mul_f64(f64::from(random) / f64::from(u32::MAX))
+    backoff / 2 + backoff.mul_f64(f64::from(random) / f64::from(u32::MAX))
 }
 
 #[cfg(test)]
@@ -372,7 +403,6 @@ mod tests {
     use raft_core::id::{EntryId, Incarnation, Index, Round, StreamId, Term, Ticket};
     use raft_core::kv::command::{Condition, Write};
     use raft_core::raft::message::{Entry, Message as Raft, Payload};
-    use raft_core::request::Request;
     use raft_core::time::ClusterTime;
 
     fn forward(ticket: u64, value_bytes: usize) -> Envelope {
@@ -397,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn each_append_entries_of_many_is_a_frame_and_all_else_shares_one() {
+    fn frame_ends_after_each_append_with_entries() {
         let frames = |batch: Vec<Envelope>| {
             let mut messages = Vec::new();
             encode_batch(batch, Instant::now(), &mut messages);
@@ -408,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_over_the_frame_limit_goes_in_several_frames_in_order() {
+    fn oversized_batch_is_split_in_order() {
         let batch: Vec<Envelope> = (0..40).map(|ticket| forward(ticket, 1 << 20)).collect();
         let mut messages = Vec::new();
         encode_batch(batch.clone(), Instant::now(), &mut messages);
@@ -425,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn an_envelope_that_fits_no_frame_is_dropped_and_the_others_go() {
+    fn oversized_envelope_is_dropped_and_the_rest_is_sent() {
         let batch = vec![forward(1, 1), forward(2, PEER_FRAME_BYTES_MAX + 1), forward(3, 1)];
         let mut messages = Vec::new();
         encode_batch(batch, Instant::now(), &mut messages);
@@ -433,11 +463,11 @@ mod tests {
     }
 
     #[test]
-    fn only_writes_that_are_passed_on_go_stale() {
+    fn only_forwarded_requests_go_stale() {
         let is_stale = |batch, seconds| {
-            let (mut messages, made_at) = (Vec::new(), Instant::now());
-            encode_batch(batch, made_at, &mut messages);
-            messages[0].is_stale(made_at + Duration::from_secs(seconds))
+            let (mut messages, queued_at) = (Vec::new(), Instant::now());
+            encode_batch(batch, queued_at, &mut messages);
+            messages[0].is_stale(queued_at + Duration::from_secs(seconds))
         };
         assert!(!is_stale(vec![forward(1, 1)], 2));
         assert!(is_stale(vec![forward(1, 1)], 3));
@@ -445,10 +475,10 @@ mod tests {
     }
 
     #[test]
-    fn pauses_vary_by_a_half() {
-        let pause = Duration::from_millis(100);
+    fn jitter_stays_within_50_percent() {
+        let backoff = Duration::from_millis(100);
         for _ in 0..1_000 {
-            assert!((pause / 2..=pause * 3 / 2).contains(&vary(pause)));
+            assert!((backoff / 2..=backoff * 3 / 2).contains(&jitter(backoff)));
         }
     }
 }

@@ -1,8 +1,9 @@
-//! The first two frames of every connection: a node's own hello, and how it takes those of others.
+//! The handshake of peer and client connections: the dialing side sends a [`Hello`], and the node
+//! responds with a [`Welcome`].
 
 use crate::net::websocket::{self, Fault, Form, HANDSHAKE_TIMEOUT, Socket, invalid};
-use crate::node::Node;
 use crate::storage::identity::Identity;
+use crate::transport::LocalNode;
 use futures_util::SinkExt;
 use raft_core::error::Error;
 use raft_core::id::{Index, NodeId, Start};
@@ -11,35 +12,39 @@ use raft_core::wire::{Frame, Hello, PeerId, VERSION, Welcome};
 use std::sync::atomic::Ordering;
 use tokio::time::timeout;
 
-/// Most bytes that are read until the hello is whole; it takes a few hundred.
+/// The read limit until the hello is complete. A hello takes a few hundred bytes.
 const HELLO_BYTES_MAX: u64 = 16 << 10;
 
-/// The hello of the node that this is, or will be.
+/// Builds the hello that a node with this identity sends to peer `to`.
 pub fn hello(identity: &Identity, start: Start, address: &str, to: NodeId, bulk: bool) -> Hello {
     let Identity { cluster, node, incarnation, .. } = *identity;
     let peer = PeerId { node, to, incarnation, start, address: address.to_owned(), bulk };
     Hello { version: VERSION, cluster: Some(cluster), peer: Some(peer) }
 }
 
-impl Node {
-    /// The node's hello to another, for a connection of snapshots or for the usual one.
+impl LocalNode {
+    /// Builds this node's hello for its main or bulk connection to peer `to`.
     pub fn hello(&self, to: NodeId, bulk: bool) -> Hello {
         hello(&self.identity, self.start, &self.address, to, bulk)
     }
 
-    /// Waits for the hello of whoever dialled: of this version, and for this cluster if it names one.
+    /// Reads and validates the hello on an accepted connection.
+    ///
+    /// # Errors
+    /// No hello arrives in time, or it names another protocol version or cluster.
     pub async fn receive_hello(&self, socket: &mut Socket) -> Result<(Hello, Form), Fault> {
-        websocket::ration(socket, Some(HELLO_BYTES_MAX));
+        websocket::set_read_limit(socket, Some(HELLO_BYTES_MAX));
         let first = timeout(HANDSHAKE_TIMEOUT, websocket::next_frame(socket)).await;
-        websocket::ration(socket, None);
-        let (hello, form) = match first {
-            Ok(Ok((Frame::Hello(hello), form))) => (hello, form),
+        websocket::set_read_limit(socket, None);
+        let (hello, encoding) = match first {
+            Ok(Ok((Frame::Hello(hello), encoding))) => (hello, encoding),
             Ok(Ok(_)) => {
-                return Err(Fault::Foul(invalid("the first frame is no hello; say hello")));
+                return Err(Fault::Foul(invalid("unexpected first frame; send a hello first")));
             }
-            Ok(Err(fault)) => return Err(fault),
+            Ok(Err(error)) => return Err(error),
             Err(_) => {
-                return Err(Fault::Foul(invalid("no hello in time; say hello within 5 seconds")));
+                let reason = "handshake timed out; send a hello within 5 seconds";
+                return Err(Fault::Foul(invalid(reason)));
             }
         };
         if hello.version != VERSION {
@@ -50,13 +55,16 @@ impl Node {
             Some(want) if want != self.identity.cluster => {
                 Err(Fault::Foul(Error::ClusterMismatch { have: self.identity.cluster, want }))
             }
-            _ => Ok((hello, form)),
+            _ => Ok((hello, encoding)),
         }
     }
 
-    /// Says who answers and what it knows.
-    pub async fn send_welcome(&self, socket: &mut Socket, form: Form) -> Result<(), Fault> {
-        let status = match self.inbox.ask(Request::Status).await {
+    /// Sends this node's identity, term, leader and commit index.
+    ///
+    /// # Errors
+    /// The replica reports no status, or the send fails.
+    pub async fn send_welcome(&self, socket: &mut Socket, encoding: Form) -> Result<(), Fault> {
+        let status = match self.inbox.call(Request::Status).await {
             Ok(Reply::Status(status)) => status,
             Ok(_) => return Err(Fault::Foul(Error::OutcomeUnknown)),
             Err(error) => return Err(Fault::Foul(error)),
@@ -70,11 +78,7 @@ impl Node {
             leader: status.leader,
             commit_index: Index(self.known_commit.load(Ordering::Relaxed)).max(status.commit_index),
         });
-        let sent = timeout(HANDSHAKE_TIMEOUT, socket.send(websocket::encode(&welcome, form))).await;
-        match sent {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) => Err(Fault::Gone(error.to_string())),
-            Err(_) => Err(Fault::Gone("it takes nothing in".to_owned())),
-        }
+        let message = websocket::encode(&welcome, encoding);
+        websocket::with_send_timeout(HANDSHAKE_TIMEOUT, socket.send(message)).await
     }
 }

@@ -1,9 +1,10 @@
-//! What a node does before it begins: it greets its peers, so that they can refuse it while nothing is
-//! written yet. Another process with its id may be alive, its directory may be an older copy, or who
-//! answers may be of another cluster.
+//! The startup probe: a node sends its hello to its peers before it writes anything to disk.
+//!
+//! A peer rejects the hello if another process with the same id is running, if the data directory
+//! is a stale copy, or if the peer belongs to another cluster.
 
 use crate::net::websocket::Fault;
-use crate::transport::dial::introduce;
+use crate::transport::dial::send_hello;
 use futures_util::future::join_all;
 use raft_core::error::Error;
 use raft_core::id::NodeId;
@@ -13,30 +14,32 @@ use std::time::Duration;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-/// How long peers have to answer. Those that are up need milliseconds, and a start must not wait for
-/// those that are down.
-pub const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a peer has to respond. Running peers need milliseconds, and startup must not wait
+/// long for those that are down.
+pub const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Says `hello` to every peer at once, at all addresses of its name, and returns what each that answers has against it; `None`
-/// is a welcome. A peer forgets who only looked in.
-pub async fn greet(hello: &Hello, peers: &[(NodeId, String)]) -> Vec<Option<Error>> {
-    let answers = peers.iter().map(|(to, address)| async move {
+/// Sends `hello` concurrently to every resolved address of every peer.
+///
+/// Returns one item per response: `Ok` for a welcome, or the rejection. Unreachable addresses are
+/// left out. A probe leaves no trace in the peer's registry.
+pub async fn probe_peers(hello: &Hello, peers: &[(NodeId, String)]) -> Vec<Result<(), Error>> {
+    let per_peer = peers.iter().map(|(to, address)| async move {
         let peer = hello.peer.clone().map(|peer| PeerId { to: *to, ..peer });
         let hello = Hello { peer, ..hello.clone() };
-        let found = timeout(GREETING_TIMEOUT, lookup_host(address)).await;
-        let found = found.into_iter().flatten().flatten();
-        let greetings = found.map(|at| greet_at(at, address, hello.clone()));
-        join_all(greetings.map(|greeting| timeout(GREETING_TIMEOUT, greeting))).await
+        let resolved = timeout(PROBE_TIMEOUT, lookup_host(address)).await;
+        let resolved = resolved.into_iter().flatten().flatten();
+        let probes = resolved.map(|target| probe(target, address, hello.clone()));
+        join_all(probes.map(|probe| timeout(PROBE_TIMEOUT, probe))).await
     });
-    join_all(answers).await.into_iter().flatten().filter_map(|answer| answer.ok()?).collect()
+    join_all(per_peer).await.into_iter().flatten().filter_map(|response| response.ok()?).collect()
 }
 
-/// What is said there, if anything is.
-async fn greet_at(at: SocketAddr, address: &str, hello: Hello) -> Option<Option<Error>> {
-    let stream = TcpStream::connect(at).await.ok()?;
-    match introduce(hello, address, stream).await {
-        Ok((_, Frame::Goodbye(error))) | Err(Fault::Foul(error)) => Some(Some(error)),
-        Ok(_) => Some(None),
+/// Probes one socket address. Returns `None` if there is no response.
+async fn probe(target: SocketAddr, address: &str, hello: Hello) -> Option<Result<(), Error>> {
+    let stream = TcpStream::connect(target).await.ok()?;
+    match send_hello(hello, address, stream).await {
+        Ok((_, Frame::Goodbye(error))) | Err(Fault::Foul(error)) => Some(Err(error)),
+        Ok(_) => Some(Ok(())),
         Err(Fault::Gone(_)) => None,
     }
 }

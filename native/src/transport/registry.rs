@@ -1,8 +1,10 @@
-//! Seats for the other nodes: which process of each is connected to us. A node is a life of a data
-//! directory, and a process is one start of it. Two at a time must not pass for one node, and neither may
-//! a copy of the directory that is older than what was seen.
+//! Tracks which process of each peer is connected to this node.
+//!
+//! A process is one start of one incarnation of a data directory. Raft is unsafe if two processes
+//! act as the same node, or if a node runs from a stale copy of its directory, so the registry
+//! rejects both.
 
-use crate::transport::SILENCE_MAX;
+use crate::transport::SILENCE_TIMEOUT;
 use raft_core::error::Error;
 use raft_core::id::{NodeId, Process};
 use raft_core::wire::PeerId;
@@ -11,98 +13,106 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, oneshot};
 
-/// A process that was heard from within this time is alive: it pings more often.
-pub const ALIVE_MAX: Duration = SILENCE_MAX.checked_div(2).unwrap();
+/// A process that was active within this time counts as alive. Peers ping more often than this.
+pub const ALIVE_TIMEOUT: Duration = SILENCE_TIMEOUT.checked_div(2).unwrap();
 
-/// Most nodes of which something is remembered. Clusters are smaller; whoever else comes is refused.
-const NODES_MAX: usize = 64;
+/// Maximum number of peers tracked. It exceeds any cluster's size; further peers are rejected.
+const PEERS_MAX: usize = 64;
 
-/// The seats of a node. Only the tasks of connections use the lock, briefly.
+/// The registry of inbound peer connections. Its lock is only ever held briefly.
 #[derive(Debug, Default)]
-pub struct Seats {
+pub struct PeerRegistry {
     table: Arc<Mutex<Table>>,
 }
 
 #[derive(Debug, Default)]
 struct Table {
-    nodes: BTreeMap<NodeId, Known>,
-    /// Counts up, so that a connection that ends leaves its successor alone.
-    next_number: u64,
+    nodes: BTreeMap<NodeId, Peer>,
+    /// Numbers the connections, so that a closing one does not unregister its replacement.
+    next_connection_id: u64,
 }
 
-/// What is known of another node.
 #[derive(Debug, Default)]
-struct Known {
-    /// The process that spoke last, not only said hello.
-    last: Option<Process>,
-    /// Its connections: the usual one, and the one for what is long.
-    taken: [Option<Taken>; 2],
-    /// Woken when the node connects to us: then it is up and can be dialled.
-    arrived: Arc<Notify>,
+struct Peer {
+    /// The latest process that sent Raft messages, as opposed to only a hello.
+    last_process: Option<Process>,
+    /// The main connection and the bulk connection.
+    connections: [Option<Connection>; 2],
+    /// Notified when the peer connects, which means that it is up and worth dialing.
+    connected: Arc<Notify>,
 }
 
 #[derive(Debug)]
-struct Taken {
+struct Connection {
     process: Process,
-    number: u64,
-    heard_at: Instant,
-    /// Dropped when the seat is taken again, which ends the connection before.
-    _sitting: oneshot::Sender<()>,
+    id: u64,
+    last_active: Instant,
+    /// Dropped when the connection is replaced, which tells its task to stop.
+    _replaced: oneshot::Sender<()>,
 }
 
-/// A seat that is taken, until it is dropped.
+/// A connection's entry in the registry. Dropping it unregisters the connection.
 #[derive(Debug)]
-pub struct Seat {
+pub struct Registration {
     node: NodeId,
-    place: usize,
+    slot: usize,
     process: Process,
-    number: u64,
-    sitting: oneshot::Receiver<()>,
+    connection_id: u64,
+    replaced: oneshot::Receiver<()>,
     table: Arc<Mutex<Table>>,
 }
 
-impl Seats {
-    /// Takes a seat for who says hello. A new connection of the same process replaces the one before,
-    /// which may be dead without our knowing. Another process is refused while one is alive: two of
-    /// them must not pass for one node. So is one of a directory that is older than what was seen.
-    pub fn take(&self, peer: &PeerId) -> Result<Seat, Error> {
+impl PeerRegistry {
+    /// Registers a peer's connection. It replaces an earlier connection of the same process, which
+    /// may be dead without this node knowing.
+    ///
+    /// # Errors
+    /// - [`Error::NodeTaken`] if another process with that node id is alive.
+    /// - [`Error::OlderCopy`] if the peer runs from a stale copy of its data directory.
+    /// - [`Error::Overloaded`] if the registry is full.
+    pub fn register(&self, peer: &PeerId) -> Result<Registration, Error> {
         let PeerId { node, incarnation, start, .. } = *peer;
         let process = Process { incarnation, start };
         let mut table = self.lock();
-        if !table.nodes.contains_key(&node) && table.nodes.len() >= NODES_MAX {
-            // The first that is gone: nodes get new numbers as the years go by.
-            let gone = table.nodes.extract_if(.., |_, known| known.is_gone()).next();
-            gone.ok_or(Error::Overloaded { retry_after_ms: 1_000 })?;
+        if !table.nodes.contains_key(&node) && table.nodes.len() >= PEERS_MAX {
+            // Evict a departed peer: a long-lived cluster goes through many node ids.
+            let evicted = table.nodes.extract_if(.., |_, entry| entry.is_unused()).next();
+            evicted.ok_or(Error::Overloaded { retry_after_ms: 1_000 })?;
         }
-        table.next_number += 1;
-        let number = table.next_number;
-        let known = table.nodes.entry(node).or_default();
-        let is_other_alive =
-            |taken: &Taken| taken.process != process && taken.heard_at.elapsed() <= ALIVE_MAX;
-        if known.taken.iter().flatten().any(is_other_alive) {
+        table.next_connection_id += 1;
+        let connection_id = table.next_connection_id;
+        let entry = table.nodes.entry(node).or_default();
+        let is_other_alive = |connection: &Connection| {
+            connection.process != process && connection.last_active.elapsed() <= ALIVE_TIMEOUT
+        };
+        if entry.connections.iter().flatten().any(is_other_alive) {
             return Err(Error::NodeTaken { node });
         }
-        if known.last.is_some_and(|last| process.is_copy_from_before(last)) {
+        if entry.last_process.is_some_and(|last| process.is_copy_from_before(last)) {
             return Err(Error::OlderCopy { node });
         }
-        let (_sitting, sitting) = oneshot::channel();
-        let place = usize::from(peer.bulk);
-        let heard_at = Instant::now();
-        known.taken[place] = Some(Taken { process, number, heard_at, _sitting });
+        let (_replaced, replaced) = oneshot::channel();
+        let slot = usize::from(peer.bulk);
+        let last_active = Instant::now();
+        entry.connections[slot] =
+            Some(Connection { process, id: connection_id, last_active, _replaced });
         if !peer.bulk {
-            known.arrived.notify_one();
+            entry.connected.notify_one();
         }
-        Ok(Seat { node, place, process, number, sitting, table: self.table.clone() })
+        Ok(Registration { node, slot, process, connection_id, replaced, table: self.table.clone() })
     }
 
-    /// Whether the node is connected.
-    pub fn is_taken(&self, node: NodeId) -> bool {
-        self.lock().nodes.get(&node).is_some_and(|known| known.taken.iter().any(Option::is_some))
+    /// Whether `node` has a connection to this node.
+    pub fn is_connected(&self, node: NodeId) -> bool {
+        self.lock()
+            .nodes
+            .get(&node)
+            .is_some_and(|entry| entry.connections.iter().any(Option::is_some))
     }
 
-    /// What is woken when the node takes its seat.
-    pub fn arrival(&self, node: NodeId) -> Arc<Notify> {
-        self.lock().nodes.entry(node).or_default().arrived.clone()
+    /// Returns the signal that is notified when `node` opens its main connection.
+    pub fn connect_signal(&self, node: NodeId) -> Arc<Notify> {
+        self.lock().nodes.entry(node).or_default().connected.clone()
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Table> {
@@ -110,44 +120,44 @@ impl Seats {
     }
 }
 
-impl Known {
-    /// Whether it has no connection, and nobody waits for one.
-    fn is_gone(&self) -> bool {
-        self.taken.iter().all(Option::is_none) && Arc::strong_count(&self.arrived) == 1
+impl Peer {
+    /// Whether the peer has no connection and no link is waiting for one.
+    fn is_unused(&self) -> bool {
+        self.connections.iter().all(Option::is_none) && Arc::strong_count(&self.connected) == 1
     }
 }
 
-impl Seat {
-    /// Notes that the node was heard from, and whether it said more than hello.
-    pub fn heard(&self, has_spoken: bool) {
+impl Registration {
+    /// Records traffic on the connection. `has_messages` is false for a ping.
+    pub fn record_activity(&self, has_messages: bool) {
         let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(known) = table.nodes.get_mut(&self.node) else { return };
-        if let Some(taken) = &mut known.taken[self.place]
-            && taken.number == self.number
+        let Some(entry) = table.nodes.get_mut(&self.node) else { return };
+        if let Some(connection) = &mut entry.connections[self.slot]
+            && connection.id == self.connection_id
         {
-            taken.heard_at = Instant::now();
-            if has_spoken {
-                known.last = Some(self.process);
+            connection.last_active = Instant::now();
+            if has_messages {
+                entry.last_process = Some(self.process);
             }
         }
     }
 
-    /// Waits until another connection of the same node takes the seat.
+    /// Resolves when a newer connection of the same node replaces this one.
     pub async fn replaced(&mut self) {
-        let _ = (&mut self.sitting).await;
+        let _ = (&mut self.replaced).await;
     }
 }
 
-impl Drop for Seat {
+impl Drop for Registration {
     fn drop(&mut self) {
         let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(known) = table.nodes.get_mut(&self.node) else { return };
-        let taken = &mut known.taken[self.place];
-        if taken.as_ref().is_some_and(|taken| taken.number == self.number) {
-            *taken = None;
+        let Some(entry) = table.nodes.get_mut(&self.node) else { return };
+        let connection = &mut entry.connections[self.slot];
+        if connection.as_ref().is_some_and(|connection| connection.id == self.connection_id) {
+            *connection = None;
         }
-        // Who only looked in leaves nothing behind.
-        if known.last.is_none() && known.is_gone() {
+        // Forget a peer that never sent messages, such as a startup probe.
+        if entry.last_process.is_none() && entry.is_unused() {
             table.nodes.remove(&self.node);
         }
     }
@@ -161,9 +171,9 @@ mod tests {
 
     const NODE: NodeId = NodeId(2);
 
-    /// Process `random` of the `count`-th start of a life.
-    fn peer(life: u64, count: u32, random: u32) -> PeerId {
-        let (incarnation, start) = (Incarnation(life), Start::new(count, random));
+    /// The process of the `count`-th start of an incarnation, distinguished by `random`.
+    fn peer(incarnation: u64, count: u32, random: u32) -> PeerId {
+        let (incarnation, start) = (Incarnation(incarnation), Start::new(count, random));
         PeerId {
             node: NODE,
             to: NodeId(1),
@@ -175,52 +185,52 @@ mod tests {
     }
 
     #[test]
-    fn another_process_of_a_node_is_refused_while_one_is_connected_and_alive() {
-        let seats = Seats::default();
-        let seat = seats.take(&peer(1, 1, 0)).unwrap();
+    fn second_process_is_rejected_while_the_first_is_alive() {
+        let registry = PeerRegistry::default();
+        let registration = registry.register(&peer(1, 1, 0)).unwrap();
         for other in [peer(2, 1, 0), peer(1, 2, 0), PeerId { bulk: true, ..peer(2, 1, 0) }] {
-            assert_eq!(seats.take(&other).unwrap_err(), Error::NodeTaken { node: NODE });
+            assert_eq!(registry.register(&other).unwrap_err(), Error::NodeTaken { node: NODE });
         }
-        assert!(seats.take(&PeerId { node: NodeId(3), ..peer(2, 1, 0) }).is_ok());
-        let bulk = seats.take(&PeerId { bulk: true, ..peer(1, 1, 0) }).unwrap();
-        drop(seat);
-        assert!(seats.take(&peer(2, 1, 0)).is_err(), "its other connection is alive");
+        assert!(registry.register(&PeerId { node: NodeId(3), ..peer(2, 1, 0) }).is_ok());
+        let bulk = registry.register(&PeerId { bulk: true, ..peer(1, 1, 0) }).unwrap();
+        drop(registration);
+        assert!(registry.register(&peer(2, 1, 0)).is_err(), "its other connection is alive");
         drop(bulk);
-        assert!(seats.take(&peer(2, 1, 0)).is_ok());
+        assert!(registry.register(&peer(2, 1, 0)).is_ok());
     }
 
     #[test]
-    fn a_new_connection_of_the_same_process_ends_the_one_before() {
-        let seats = Seats::default();
-        let mut first = seats.take(&peer(1, 1, 0)).unwrap();
+    fn new_connection_of_the_same_process_replaces_the_old_one() {
+        let registry = PeerRegistry::default();
+        let mut first = registry.register(&peer(1, 1, 0)).unwrap();
         assert_eq!(first.replaced().now_or_never(), None);
-        let mut second = seats.take(&peer(1, 1, 0)).unwrap();
+        let mut second = registry.register(&peer(1, 1, 0)).unwrap();
         assert_eq!(first.replaced().now_or_never(), Some(()));
         drop(first);
         assert_eq!(second.replaced().now_or_never(), None);
-        // The first one's end has not freed the seat.
-        assert!(seats.take(&peer(2, 1, 0)).is_err());
+        // Dropping the first connection has not unregistered the second.
+        assert!(registry.register(&peer(2, 1, 0)).is_err());
     }
 
     #[test]
-    fn a_copy_of_the_directory_from_before_is_refused_and_a_restart_is_not() {
-        let seats = Seats::default();
-        let seen = seats.take(&peer(1, 5, 77)).unwrap();
-        seen.heard(true);
+    fn stale_copy_is_rejected_but_restart_is_accepted() {
+        let registry = PeerRegistry::default();
+        let seen = registry.register(&peer(1, 5, 77)).unwrap();
+        seen.record_activity(true);
         drop(seen);
-        for older in [peer(1, 4, 99), peer(1, 5, 99), peer(1, 5, 1)] {
-            assert_eq!(seats.take(&older).unwrap_err(), Error::OlderCopy { node: NODE });
+        for stale in [peer(1, 4, 99), peer(1, 5, 99), peer(1, 5, 1)] {
+            assert_eq!(registry.register(&stale).unwrap_err(), Error::OlderCopy { node: NODE });
         }
-        for fine in [peer(1, 5, 77), peer(1, 6, 0), peer(2, 1, 0)] {
-            assert!(seats.take(&fine).is_ok(), "{fine:?}");
+        for valid in [peer(1, 5, 77), peer(1, 6, 0), peer(2, 1, 0)] {
+            assert!(registry.register(&valid).is_ok(), "{valid:?}");
         }
     }
 
     #[test]
-    fn who_only_said_hello_is_not_remembered() {
-        let seats = Seats::default();
-        drop(seats.take(&peer(1, 5, 77)).unwrap());
-        assert!(seats.take(&peer(1, 5, 99)).is_ok());
-        assert!(seats.lock().nodes.is_empty());
+    fn peer_that_only_sent_a_hello_is_forgotten() {
+        let registry = PeerRegistry::default();
+        drop(registry.register(&peer(1, 5, 77)).unwrap());
+        assert!(registry.register(&peer(1, 5, 99)).is_ok());
+        assert!(registry.lock().nodes.is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! Keys in paths, and what stands behind the question mark.
+//! Query parameters and percent-decoding.
 
 use crate::net::websocket::invalid;
 use hyper::Uri;
@@ -8,13 +8,16 @@ use raft_core::id::Index;
 use raft_core::kv::command::Condition;
 use raft_core::request::Consistency;
 
-/// The parameters of a request, in their order.
+/// The query parameters of a request, in order.
 #[derive(Debug)]
 pub struct Query(Vec<(String, Bytes)>);
 
 impl Query {
-    /// The parameters of an address.
-    pub fn of(uri: &Uri) -> Result<Self, Error> {
+    /// Parses the query string of `uri`.
+    ///
+    /// # Errors
+    /// A value has invalid percent-encoding.
+    pub fn parse(uri: &Uri) -> Result<Self, Error> {
         let parts = uri.query().unwrap_or_default().split('&').filter(|part| !part.is_empty());
         let parameter = |part: &str| {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
@@ -23,34 +26,40 @@ impl Query {
         parts.map(parameter).collect::<Result<_, _>>().map(Self)
     }
 
-    /// `consistency=linearizable`, which needs not be said, or `consistency=local`.
+    /// The consistency of a read: `consistency=linearizable` (the default) or `consistency=local`.
+    ///
+    /// # Errors
+    /// Any other parameter or value is present.
     pub fn consistency(&self) -> Result<Consistency, Error> {
         match self.single()? {
             None | Some(("consistency", b"linearizable")) => Ok(Consistency::Linearizable),
             Some(("consistency", b"local")) => Ok(Consistency::Local),
             Some(("consistency", _)) => {
-                Err(invalid("consistency is linearizable or local; write one of them"))
+                Err(invalid("invalid consistency; use linearizable or local"))
             }
             Some((name, _)) => {
-                Err(invalid(&format!("reads know no parameter {name}; use consistency=local")))
+                Err(invalid(&format!("unknown parameter {name} for a read; use consistency=local")))
             }
         }
     }
 
-    /// `if_absent`, `if_value=V` or `if_revision=R`.
+    /// The condition of a write: none, `if_absent`, `if_value=V` or `if_revision=R`.
+    ///
+    /// # Errors
+    /// A parameter is unknown or malformed, or there is more than one.
     pub fn condition(&self) -> Result<Condition, Error> {
         match self.single()? {
             None => Ok(Condition::Any),
             Some(("if_absent", b"")) => Ok(Condition::Absent),
-            Some(("if_absent", _)) => Err(invalid("if_absent has no value; write it alone")),
+            Some(("if_absent", _)) => Err(invalid("if_absent takes no value; pass it alone")),
             Some(("if_value", value)) => Ok(Condition::Value(Bytes::copy_from_slice(value))),
             Some(("if_revision", revision)) => std::str::from_utf8(revision)
                 .ok()
                 .and_then(|text| text.parse().ok())
                 .map(|revision| Condition::Revision(Index(revision)))
-                .ok_or_else(|| invalid("if_revision is no number; give a revision, such as 17")),
+                .ok_or_else(|| invalid("if_revision is not a number; give a revision, such as 17")),
             Some((name, _)) => Err(invalid(&format!(
-                "writes know no parameter {name}; use if_absent, if_value=V or if_revision=R"
+                "unknown parameter {name} for a write; use if_absent, if_value=V or if_revision=R"
             ))),
         }
     }
@@ -59,12 +68,15 @@ impl Query {
         match self.0.as_slice() {
             [] => Ok(None),
             [(name, value)] => Ok(Some((name, value))),
-            _ => Err(invalid("there is more than one parameter; give one")),
+            _ => Err(invalid("too many parameters; give at most one")),
         }
     }
 }
 
-/// The bytes that percent-encoded text stands for (RFC 3986, §2.1). A plus is a plus.
+/// Decodes percent-encoded text (RFC 3986 §2.1). A `+` is not treated as a space.
+///
+/// # Errors
+/// A `%` is not followed by two hexadecimal digits.
 pub fn unescape(text: &str) -> Result<Bytes, Error> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.bytes();
@@ -75,7 +87,7 @@ pub fn unescape(text: &str) -> Result<Bytes, Error> {
         } else if let (Some(high), Some(low)) = (digit(rest.next()), digit(rest.next())) {
             bytes.push((high << 4 | low) as u8);
         } else {
-            return Err(invalid("a % stands before two hexadecimal digits; write % itself as %25"));
+            return Err(invalid("% must be followed by two hex digits; write a literal % as %25"));
         }
     }
     Ok(bytes.into())
@@ -86,11 +98,11 @@ mod tests {
     use super::*;
 
     fn query(text: &str) -> Result<Query, Error> {
-        Query::of(&format!("/v1/kv/key?{text}").parse().unwrap())
+        Query::parse(&format!("/v1/kv/key?{text}").parse().unwrap())
     }
 
     #[test]
-    fn escapes_stand_for_any_byte_and_plus_for_itself() {
+    fn escapes_decode_to_any_byte_and_plus_is_literal() {
         for (text, bytes) in [
             ("plain", &b"plain"[..]),
             ("a%2Fb/c", b"a/b/c"),
@@ -103,14 +115,14 @@ mod tests {
     }
 
     #[test]
-    fn broken_escapes_are_refused() {
+    fn malformed_escapes_are_rejected() {
         for text in ["%", "%2", "a%zz", "%+1", "%2%41"] {
             assert!(unescape(text).is_err(), "{text}");
         }
     }
 
     #[test]
-    fn a_read_is_linearizable_unless_it_says_local() {
+    fn reads_are_linearizable_by_default() {
         let consistency = |text| query(text).and_then(|query| query.consistency());
         assert_eq!(consistency(""), Ok(Consistency::Linearizable));
         assert_eq!(consistency("consistency=linearizable"), Ok(Consistency::Linearizable));

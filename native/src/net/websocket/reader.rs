@@ -1,7 +1,7 @@
-//! How much is read from a connection: in all, and before the others have their turn.
+//! A TCP reader with a byte limit and cooperative yielding.
 //!
-//! To count messages is not enough: one may come in empty fragments without end (RFC 6455 §5.4), and none of them is
-//! shown to us.
+//! Limiting messages is not enough: one message can consist of an endless stream of empty
+//! fragments (RFC 6455 §5.4), which the WebSocket library never surfaces.
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -10,36 +10,37 @@ use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf, Take};
 use tokio::net::tcp::OwnedReadHalf;
 use tokio::task::yield_now;
 
-/// Bytes of its ration that a connection uses up before it gives way. All sockets share the loop's thread, and tokio would let
-/// each read a megabyte: 64 that sent empty fragments kept a leader from its heartbeats.
+/// How many bytes of its limit a connection may use before it yields. All sockets share the
+/// driver's thread, and tokio alone would let each read 1 MB at a time: 64 connections sending
+/// empty fragments were enough to delay a leader's heartbeats.
 const TURN_BYTES: usize = 16 << 10;
 
-/// The bytes that come on a connection.
+/// The read half of a connection.
 #[derive(Debug)]
 pub struct Reader {
     bytes: Take<OwnedReadHalf>,
-    /// The whole ration, if there is one.
-    ration: Option<u64>,
-    /// How much of it was used since the connection last gave way.
+    /// The full read limit, if one is set. `bytes` tracks the remainder.
+    limit: Option<u64>,
+    /// Bytes of the limit used since the last yield.
     turn_bytes: usize,
 }
 
 impl Reader {
-    /// One without a ration.
+    /// Creates a reader without a limit.
     pub fn new(bytes: OwnedReadHalf) -> Self {
-        Self { bytes: bytes.take(u64::MAX), ration: None, turn_bytes: 0 }
+        Self { bytes: bytes.take(u64::MAX), limit: None, turn_bytes: 0 }
     }
 
-    /// Reads at most so many `bytes` from now on, in turn with other connections, and then ends. With `None` all that comes.
-    pub fn ration(&mut self, bytes: Option<u64>) {
+    /// Reports end of file after `bytes` more bytes. `None` removes the limit, and the yielding.
+    pub fn set_limit(&mut self, bytes: Option<u64>) {
         self.bytes.set_limit(bytes.unwrap_or(u64::MAX));
-        (self.ration, self.turn_bytes) = (bytes, 0);
+        (self.limit, self.turn_bytes) = (bytes, 0);
     }
 
-    /// Gives back `bytes` that were of use, up to the whole ration.
+    /// Credits `bytes` back, up to the full limit.
     pub fn refund(&mut self, bytes: usize) {
-        let Some(ration) = self.ration else { return };
-        self.bytes.set_limit(ration.min(self.bytes.limit() + bytes as u64));
+        let Some(limit) = self.limit else { return };
+        self.bytes.set_limit(limit.min(self.bytes.limit() + bytes as u64));
         self.turn_bytes = self.turn_bytes.saturating_sub(bytes);
     }
 }
@@ -52,12 +53,12 @@ impl AsyncRead for Reader {
     ) -> Poll<io::Result<()>> {
         if self.turn_bytes >= TURN_BYTES {
             self.turn_bytes = 0;
-            // A task that wakes itself would be back before the sockets and timers were looked at.
+            // Waking ourselves would poll this task again before the runtime polls I/O and timers.
             ready!(pin!(yield_now()).poll(context));
         }
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.bytes).poll_read(context, buffer))?;
-        if self.ration.is_some() {
+        if self.limit.is_some() {
             self.turn_bytes += buffer.filled().len() - before;
         }
         Poll::Ready(Ok(()))
@@ -70,8 +71,9 @@ mod tests {
     use tokio::io::AsyncWriteExt;
     use tokio::net::{TcpListener, TcpStream, UnixStream};
 
-    /// Reads more than two turns' bytes that are all there. Returns whether a byte on another socket was seen meanwhile.
-    async fn gives_way(ration: Option<u64>, is_of_use: bool) -> bool {
+    /// Reads more than two turns' worth of buffered bytes. Returns whether another socket was
+    /// served in the meantime.
+    async fn yields(limit: Option<u64>, is_refunded: bool) -> bool {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut sender = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (connection, _) = listener.accept().await.unwrap();
@@ -79,7 +81,7 @@ mod tests {
         sender.write_all(&bytes).await.unwrap();
         while connection.peek(&mut bytes).await.unwrap() < bytes.len() {}
         let mut reader = Reader::new(connection.into_split().0);
-        reader.ration(ration);
+        reader.set_limit(limit);
 
         let (mut near, mut far) = UnixStream::pair().unwrap();
         let other = tokio::spawn(async move { far.read_u8().await });
@@ -87,7 +89,7 @@ mod tests {
             near.write_u8(1).await.unwrap();
             for part in bytes.chunks_mut(TURN_BYTES / 4) {
                 let read = reader.read_exact(part).await.unwrap();
-                reader.refund(if is_of_use { read } else { 0 });
+                reader.refund(if is_refunded { read } else { 0 });
             }
             other.is_finished()
         });
@@ -95,13 +97,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_that_uses_up_its_ration_gives_way_to_other_sockets() {
-        assert!(gives_way(Some(1 << 20), false).await);
+    async fn limited_connection_yields_to_other_sockets() {
+        assert!(yields(Some(1 << 20), false).await);
     }
 
     #[tokio::test]
-    async fn short_requests_and_peers_are_read_in_one_go() {
-        assert!(!gives_way(Some(1 << 20), true).await);
-        assert!(!gives_way(None, false).await);
+    async fn refunded_and_unlimited_reads_do_not_yield() {
+        assert!(!yields(Some(1 << 20), true).await);
+        assert!(!yields(None, false).await);
     }
 }

@@ -1,105 +1,113 @@
-//! What clients ask, gathered for a moment. Who is answered together asks again together, while others are under
-//! way: such groups would never meet, and each would cost a round of messages of its own, and a sync.
+//! Delays requests by up to 1 ms to form larger batches, which raises throughput.
+//!
+//! Without it, closed-loop clients split into alternating groups: one sends its next requests while
+//! the other's are in flight. Each group then pays for its own round of messages and its own fsync.
 
-use super::Replies;
+use crate::inbox::Replies;
 use raft_core::request::{Consistency, Request};
 use raft_core::time::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The longest that a request waits for others: a timer knows nothing shorter.
-const GATHERING_MAX: Duration = Duration::from_millis(1);
+/// The longest that a request is delayed. Timers have no finer resolution.
+const BATCH_DELAY_MAX: Duration = Duration::from_millis(1);
 
-/// More than these together gain nothing: while other nodes and the disks have so many, the leader can begin with the
-/// next.
-const REQUESTS_MAX: usize = 512;
+/// The target batch size. Larger batches gain nothing: while the followers and the disks work on
+/// this many requests, the leader can prepare the next batch.
+const BATCH_SIZE: usize = 512;
 
-/// Most requests that wait here for those before them. Who comes when there are more is for the replica to refuse.
+/// Maximum number of requests queued here. The excess goes straight to the replica, which applies
+/// backpressure by rejecting requests when it is overloaded.
 const BACKLOG_MAX: usize = 4_096;
 
-/// Requests of one client, each with its number for it, and where the answers go.
-type Asked = (Vec<(u64, Request)>, Replies);
+/// Requests from one client, each with its id, and the channel for their responses.
+type ClientRequests = (Vec<(u64, Request)>, Replies);
 
-/// Requests wait until those before them are answered, and those who were answered have asked again. What a node
-/// answers by itself waits only behind others.
+/// Holds requests back until those in flight have completed and their clients have sent the next
+/// ones. A request that needs no quorum is delayed only if it is queued with one that does.
 #[derive(Debug, Default)]
-pub(super) struct Gathering {
-    asked: VecDeque<Asked>,
-    /// How many requests these are, and whether any takes a round of messages.
+pub(super) struct Batcher {
+    queue: VecDeque<ClientRequests>,
+    /// The number of requests in `queue`.
     count: usize,
-    takes_a_round: bool,
-    /// When the first of them came.
-    since: Instant,
-    /// How many went on and are not answered.
-    under_way: usize,
-    /// How many were answered and not followed by another.
-    awaited: usize,
-    answered_at: Instant,
+    /// Whether any queued request needs a round of messages.
+    needs_quorum: bool,
+    /// When the queue last became non-empty.
+    queued_at: Instant,
+    /// The number of requests released to the replica that have no response yet.
+    in_flight: usize,
+    /// The number of follow-up requests expected: responses not yet followed by a new request.
+    expected: usize,
+    last_response_at: Instant,
 }
 
-impl Gathering {
-    /// Takes requests in.
-    pub(super) fn add(&mut self, now: Instant, asked: Asked) {
-        if self.asked.is_empty() {
-            self.since = now;
+impl Batcher {
+    /// Queues a client's requests.
+    pub(super) fn add(&mut self, now: Instant, requests: ClientRequests) {
+        if self.queue.is_empty() {
+            self.queued_at = now;
         }
-        self.count += asked.0.len();
-        self.takes_a_round |= asked.0.iter().any(|(_, request)| takes_a_round(request));
-        self.awaited = match now <= self.answered_at + GATHERING_MAX {
-            true => self.awaited.saturating_sub(asked.0.len()),
-            // Whoever was answered has had enough.
-            false => 0,
+        self.count += requests.0.len();
+        self.needs_quorum |= requests.0.iter().any(|(_, request)| needs_quorum(request));
+        self.expected = if now <= self.last_response_at + BATCH_DELAY_MAX {
+            self.expected.saturating_sub(requests.0.len())
+        } else {
+            // The last responses are too old to expect follow-up requests.
+            0
         };
-        self.asked.push_back(asked);
+        self.queue.push_back(requests);
     }
 
-    /// When to look again.
-    pub(super) fn due(&self) -> Instant {
-        match self.asked.is_empty() {
-            true => Instant::MAX,
-            false if self.is_worth_waiting() => self.since + GATHERING_MAX,
-            false => self.since,
+    /// When [`Self::take`] will next release requests. [`Instant::MAX`] if none are queued.
+    pub(super) fn deadline(&self) -> Instant {
+        if self.queue.is_empty() {
+            Instant::MAX
+        } else if self.is_worth_waiting() {
+            self.queued_at + BATCH_DELAY_MAX
+        } else {
+            self.queued_at
         }
     }
 
-    /// Whether more may come that would go together with these.
+    /// Whether more requests are expected that would fit into this batch.
     fn is_worth_waiting(&self) -> bool {
-        self.takes_a_round
-            && (self.under_way > 0 || self.awaited > 0)
-            && self.count + self.under_way < REQUESTS_MAX
+        self.needs_quorum
+            && (self.in_flight > 0 || self.expected > 0)
+            && self.count + self.in_flight < BATCH_SIZE
     }
 
-    /// All there is, or as much as goes together, if it has waited long enough; and what is more than may wait.
-    pub(super) fn take(&mut self, now: Instant) -> Vec<Asked> {
-        if now < self.due() {
+    /// Releases the next batch, plus any excess backlog. Returns nothing before the deadline.
+    pub(super) fn take(&mut self, now: Instant) -> Vec<ClientRequests> {
+        if now < self.deadline() {
             return Vec::new();
         }
         if self.is_worth_waiting() {
-            // In vain: an answer may take long, and whoever has one may be content.
-            (self.under_way, self.awaited) = (0, 0);
+            // The wait timed out: a response is slow or a client is done. Do not wait for them
+            // again.
+            (self.in_flight, self.expected) = (0, 0);
         }
         let (mut taken, mut count) = (Vec::new(), 0);
-        while (count < REQUESTS_MAX || self.count - count > BACKLOG_MAX)
-            && let Some(asked) = self.asked.pop_front()
+        while (count < BATCH_SIZE || self.count - count > BACKLOG_MAX)
+            && let Some(requests) = self.queue.pop_front()
         {
-            count += asked.0.len();
-            taken.push(asked);
+            count += requests.0.len();
+            taken.push(requests);
         }
         self.count -= count;
-        self.under_way += count;
-        self.takes_a_round &= !self.asked.is_empty();
+        self.in_flight += count;
+        self.needs_quorum &= !self.queue.is_empty();
         taken
     }
 
-    /// So many were answered.
-    pub(super) fn answered(&mut self, now: Instant, count: usize) {
-        self.under_way = self.under_way.saturating_sub(count);
-        self.awaited += count;
-        self.answered_at = now;
+    /// Records that `count` responses were sent.
+    pub(super) fn on_responses(&mut self, now: Instant, count: usize) {
+        self.in_flight = self.in_flight.saturating_sub(count);
+        self.expected += count;
+        self.last_response_at = now;
     }
 }
 
-fn takes_a_round(request: &Request) -> bool {
+fn needs_quorum(request: &Request) -> bool {
     match request {
         Request::Write { .. } | Request::Change { .. } | Request::Transfer { .. } => true,
         Request::Read { consistency, .. } => *consistency == Consistency::Linearizable,
@@ -113,90 +121,90 @@ mod tests {
     use raft_core::kv::command::{Condition, Write};
     use tokio::sync::mpsc;
 
-    fn asked(count: u64) -> Asked {
+    fn writes(count: u64) -> ClientRequests {
         let write = Write::Delete { key: "k".into(), condition: Condition::default() };
         let request = Request::Write { session: None, write, count_copies: false };
         ((0..count).map(|id| (id, request.clone())).collect(), mpsc::channel(1).0)
     }
 
-    /// What gathers while so many are under way.
-    fn behind(count: u64) -> (Gathering, Instant) {
-        let (mut gathering, now) = (Gathering::default(), Instant(1_000_000));
-        gathering.add(now, asked(count));
-        assert_eq!(took(&mut gathering, now), count as usize);
-        (gathering, now)
+    /// A batcher with `count` requests in flight.
+    fn with_in_flight(count: u64) -> (Batcher, Instant) {
+        let (mut batcher, now) = (Batcher::default(), Instant(1_000_000));
+        batcher.add(now, writes(count));
+        assert_eq!(released(&mut batcher, now), count as usize);
+        (batcher, now)
     }
 
-    fn took(gathering: &mut Gathering, now: Instant) -> usize {
-        gathering.take(now).iter().map(|(requests, _)| requests.len()).sum()
+    fn released(batcher: &mut Batcher, now: Instant) -> usize {
+        batcher.take(now).iter().map(|(requests, _)| requests.len()).sum()
     }
 
     #[test]
-    fn who_asks_alone_never_waits() {
-        let (mut gathering, mut now) = (Gathering::default(), Instant(1_000_000));
+    fn single_client_is_never_delayed() {
+        let (mut batcher, mut now) = (Batcher::default(), Instant(1_000_000));
         for pause in [0, 100, 5_000] {
             now = now + Duration::from_micros(pause);
-            gathering.add(now, asked(1));
-            assert_eq!(took(&mut gathering, now), 1);
-            gathering.answered(now, 1);
+            batcher.add(now, writes(1));
+            assert_eq!(released(&mut batcher, now), 1);
+            batcher.on_responses(now, 1);
         }
     }
 
     #[test]
-    fn two_groups_become_one() {
-        let (mut gathering, now) = behind(30);
-        gathering.add(now, asked(20));
-        assert_eq!(took(&mut gathering, now), 0, "others are under way");
-        gathering.answered(now, 30);
-        assert_eq!(took(&mut gathering, now), 0, "those who were answered will ask again");
-        gathering.add(now, asked(29));
-        assert_eq!(took(&mut gathering, now), 0);
-        gathering.add(now, asked(1));
-        assert_eq!(took(&mut gathering, now), 50);
+    fn two_groups_merge_into_one_batch() {
+        let (mut batcher, now) = with_in_flight(30);
+        batcher.add(now, writes(20));
+        assert_eq!(released(&mut batcher, now), 0, "other requests are in flight");
+        batcher.on_responses(now, 30);
+        assert_eq!(released(&mut batcher, now), 0, "follow-up requests are expected");
+        batcher.add(now, writes(29));
+        assert_eq!(released(&mut batcher, now), 0);
+        batcher.add(now, writes(1));
+        assert_eq!(released(&mut batcher, now), 50);
     }
 
     #[test]
-    fn nobody_waits_for_long_nor_twice_for_the_same() {
-        let (mut gathering, now) = behind(1);
-        assert_eq!(gathering.due(), Instant::MAX);
-        gathering.add(now, asked(1));
-        assert_eq!((took(&mut gathering, now), gathering.due()), (0, now + GATHERING_MAX));
-        let later = now + GATHERING_MAX;
-        assert_eq!(took(&mut gathering, later), 1);
-        gathering.answered(later, 1);
-        gathering.add(later, asked(1));
-        assert_eq!(took(&mut gathering, later), 1, "the first has no answer yet");
+    fn delay_is_bounded_and_not_repeated_for_a_slow_request() {
+        let (mut batcher, now) = with_in_flight(1);
+        assert_eq!(batcher.deadline(), Instant::MAX);
+        batcher.add(now, writes(1));
+        assert_eq!((released(&mut batcher, now), batcher.deadline()), (0, now + BATCH_DELAY_MAX));
+        let later = now + BATCH_DELAY_MAX;
+        assert_eq!(released(&mut batcher, later), 1);
+        batcher.on_responses(later, 1);
+        batcher.add(later, writes(1));
+        assert_eq!(released(&mut batcher, later), 1, "the first request is no longer waited for");
     }
 
     #[test]
-    fn what_needs_nobody_waits_only_behind_others() {
-        let (mut gathering, now) = behind(1);
+    fn local_request_is_delayed_only_behind_others() {
+        let (mut batcher, now) = with_in_flight(1);
         let status = || (vec![(0, Request::Status)], mpsc::channel(1).0);
-        gathering.add(now, status());
-        assert_eq!(took(&mut gathering, now), 1);
-        gathering.add(now, asked(1));
-        gathering.add(now, status());
-        assert_eq!(took(&mut gathering, now), 0);
+        batcher.add(now, status());
+        assert_eq!(released(&mut batcher, now), 1);
+        batcher.add(now, writes(1));
+        batcher.add(now, status());
+        assert_eq!(released(&mut batcher, now), 0);
     }
 
     #[test]
-    fn many_do_not_wait_and_go_in_parts() {
-        let (mut gathering, now) = behind(500);
+    fn large_backlog_is_released_at_once_in_batches() {
+        let (mut batcher, now) = with_in_flight(500);
         for _ in 0..40 {
-            gathering.add(now, asked(16));
+            batcher.add(now, writes(16));
         }
-        assert!(gathering.due() <= now);
-        assert_eq!((took(&mut gathering, now), took(&mut gathering, now)), (512, 128));
-        assert_eq!(gathering.due(), Instant::MAX);
+        assert!(batcher.deadline() <= now);
+        assert_eq!((released(&mut batcher, now), released(&mut batcher, now)), (512, 128));
+        assert_eq!(batcher.deadline(), Instant::MAX);
     }
 
     #[test]
-    fn no_more_wait_here_than_may() {
-        let (mut gathering, now) = behind(500);
+    fn backlog_is_bounded() {
+        let (mut batcher, now) = with_in_flight(500);
         for _ in 0..100 {
-            gathering.add(now, asked(100));
+            batcher.add(now, writes(100));
         }
-        assert_eq!(took(&mut gathering, now), 6_000);
-        assert!(gathering.count <= BACKLOG_MAX);
+        assert_eq!(released(&mut batcher, now), 6_000);
+        assert!(batcher.count <= BACKLOG_MAX);
     }
 }

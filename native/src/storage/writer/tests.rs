@@ -1,7 +1,7 @@
 use super::*;
-use crate::storage::datadir;
 use crate::storage::identity::{Identity, Origin};
 use crate::storage::preallocate::SPARES_KEPT_MAX;
+use crate::storage::recovery;
 use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Term};
 use raft_core::kv::store::Store;
 use raft_core::raft::message::{Entry, Payload, SnapshotMeta};
@@ -10,28 +10,28 @@ use raft_core::wal::SEGMENT_BYTES;
 
 const VALUE_BYTES: usize = 1 << 20;
 
-fn open(path: &Path) -> datadir::Opened {
+fn open(path: &Path) -> recovery::Opened {
     let cluster = ClusterId::of(&["localhost:8001"]);
     let (node, incarnation, origin) = (NodeId(1), Incarnation(7), Origin::Joined);
     let identity = Identity { cluster, node, incarnation, salt: 7, starts: 1, segment: 0, origin };
-    datadir::look(path).unwrap().open(identity).unwrap()
+    recovery::inspect(path).unwrap().open(identity).unwrap()
 }
 
-/// The snapshot that a node finds there.
+/// The snapshot that recovery finds in the directory.
 fn snapshot_in(path: &Path) -> Option<Box<Snapshot>> {
     open(path).snapshot.map(|snapshot| Box::new(snapshot.read(|| ()).unwrap()))
 }
 
-/// A disk as a node has it, on a directory that outlives it.
+/// A running writer thread, on a directory that outlives it.
 struct Running {
-    disk: Disk,
+    disk: WriterHandle,
     state: watch::Receiver<DiskState>,
     thread: JoinHandle<()>,
 }
 
 impl Running {
     fn start(path: &Path) -> Self {
-        let datadir::Opened { dir, identity, replayed, spares, .. } = open(path);
+        let recovery::Opened { dir, identity, replayed, spares, .. } = open(path);
         let wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &replayed);
         let current = replayed.tail.segments.last().map(|(number, _)| *number);
         let (disk, state, thread) = start(dir, wal, current, spares, 4).unwrap();
@@ -49,7 +49,7 @@ impl Running {
     }
 }
 
-/// The write that appends one large entry, numbered as its index.
+/// A write that appends one large entry, with `index` as its sequence number and timestamp.
 fn append(index: u64) -> Write {
     let payload = Payload::Command(vec![index as u8; VALUE_BYTES].into());
     let entries = vec![Entry { term: Term(1), time: ClusterTime(index), payload }];
@@ -62,7 +62,7 @@ fn snapshot(index: u64) -> Option<Box<Snapshot>> {
     Some(Box::new(Snapshot { meta, store: Store::default() }))
 }
 
-/// The times of the entries that a directory holds: they are the indices they were made for.
+/// The indexes of the recovered entries, taken from their timestamps.
 fn entries(path: &Path) -> Vec<u64> {
     open(path).durable.entries.iter().map(|entry| entry.time.0).collect()
 }
@@ -76,7 +76,7 @@ fn names(path: &Path, prefix: &str) -> Vec<String> {
 }
 
 #[test]
-fn writes_over_several_segments_come_back_in_order_after_each_restart() {
+fn writes_across_segments_are_recovered_in_order() {
     let directory = tempfile::tempdir().unwrap();
     for start in [1, 21] {
         let mut running = Running::start(directory.path());
@@ -91,7 +91,7 @@ fn writes_over_several_segments_come_back_in_order_after_each_restart() {
 }
 
 #[test]
-fn segments_that_a_snapshot_covers_are_recycled_and_their_old_records_stay_dead() {
+fn compacted_segments_are_recycled_and_their_records_do_not_reappear() {
     let directory = tempfile::tempdir().unwrap();
     let mut running = Running::start(directory.path());
     for index in 1..=100 {
@@ -100,7 +100,7 @@ fn segments_that_a_snapshot_covers_are_recycled_and_their_old_records_stay_dead(
         let taken = if is_snapshot { snapshot(index - 1) } else { None };
         running.disk.write(Write { snapshot: taken, ..append(index) });
         running.wait_for(index);
-        // It is stored aside, then named, and then what it covers goes.
+        // The snapshot is saved in the background and logged, and then old segments are retired.
         let deadline = Instant::now() + Duration::from_secs(60);
         while is_snapshot && names(directory.path(), "segment-").first() == before.first() {
             assert!(Instant::now() < deadline, "the snapshot of {index} retires nothing");
@@ -109,7 +109,7 @@ fn segments_that_a_snapshot_covers_are_recycled_and_their_old_records_stay_dead(
     }
     running.stop();
 
-    // 40 MiB between two snapshots, and what one of them cannot retire yet.
+    // 40 MiB between two snapshots, plus the segments that cannot be retired yet.
     assert!(names(directory.path(), "segment-").len() <= 5);
     assert!((2..=SPARES_KEPT_MAX).contains(&names(directory.path(), "spare-").len()));
     assert_eq!(names(directory.path(), "snapshot-").len(), 1);
@@ -118,7 +118,7 @@ fn segments_that_a_snapshot_covers_are_recycled_and_their_old_records_stay_dead(
 }
 
 #[test]
-fn a_disk_that_stops_names_the_snapshot_it_is_storing() {
+fn shutdown_finishes_and_logs_a_snapshot_in_progress() {
     let directory = tempfile::tempdir().unwrap();
     let mut running = Running::start(directory.path());
     let write = Write { snapshot: snapshot(1), ..append(1) };
@@ -130,7 +130,7 @@ fn a_disk_that_stops_names_the_snapshot_it_is_storing() {
 }
 
 #[test]
-fn a_leader_s_snapshot_is_not_undone_by_an_older_one_of_the_node_s_own() {
+fn older_local_snapshot_does_not_override_the_leaders() {
     let directory = tempfile::tempdir().unwrap();
     let mut running = Running::start(directory.path());
     running.disk.write(Write { snapshot: snapshot(1), ..append(1) });
@@ -147,11 +147,11 @@ fn a_leader_s_snapshot_is_not_undone_by_an_older_one_of_the_node_s_own() {
 }
 
 #[test]
-fn a_snapshot_that_is_stored_and_not_yet_named_outlives_the_retirement_of_older_ones() {
+fn retirement_keeps_a_newer_snapshot_that_is_not_logged_yet() {
     let directory = tempfile::tempdir().unwrap();
-    let datadir::Opened { dir, spares, .. } = open(directory.path());
+    let recovery::Opened { dir, spares, .. } = open(directory.path());
     let dir = Arc::new(dir);
-    let mut spares = Spares::start(&dir, spares).unwrap();
+    let mut spares = Preallocator::start(&dir, spares).unwrap();
     let ids = [(1, 4), (2, 3), (2, 5), (2, 6)].map(|(term, index)| EntryId::new(term, index));
     ids.iter()
         .for_each(|id| dir.store(&dir.snapshot(*id), |file| file.write_all(b"bytes")).unwrap());
@@ -161,7 +161,7 @@ fn a_snapshot_that_is_stored_and_not_yet_named_outlives_the_retirement_of_older_
 }
 
 #[test]
-fn writes_handed_over_together_are_reported_once_all_are_durable() {
+fn batched_writes_are_reported_once_all_are_durable() {
     let directory = tempfile::tempdir().unwrap();
     let mut running = Running::start(directory.path());
     (1..=4).for_each(|index| running.disk.write(append(index)));

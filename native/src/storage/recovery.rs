@@ -1,0 +1,337 @@
+//! Crash recovery and corruption handling at startup, in two steps.
+//!
+//! 1. [`inspect`] locks and reads the directory and classifies it as empty, intact or corrupt. It
+//!    changes nothing, so the start can still be rejected.
+//! 2. [`Inspected::open`] continues the stored incarnation, after clearing what a crash left
+//!    behind. Corruption is never repaired in place: [`Inspected::quarantine_and_open`] starts an
+//!    empty incarnation, which catches up from the leader.
+
+mod listing;
+mod state;
+
+pub use state::{RecoveredState, StoredSnapshot, Unfit};
+
+use crate::error::Refusal;
+use crate::storage::datadir::{DataDir, IDENTITY, QUARANTINE_PREFIX, io_error, retry_if_full};
+use crate::storage::identity::{Identity, IdentityError};
+use listing::Listing;
+use raft_core::id::{ClusterId, NodeId};
+use raft_core::raft::disk::Durable;
+use raft_core::wal::{Replayed, SEGMENT_HEADER_BYTES, SegmentHeader};
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+/// The advice for a corrupt directory that the node cannot safely replace.
+const KEEP_FOR_REPAIR: &str = "keep it for repair and continue with the other nodes";
+
+/// A data directory that has been read but not modified.
+#[derive(Debug)]
+pub struct Inspected {
+    path: PathBuf,
+    /// `None` if the directory does not exist yet.
+    dir: Option<DataDir>,
+    listing: Listing,
+    /// The result of reading the directory.
+    pub content: Content,
+}
+
+/// The state of a data directory.
+#[derive(Debug)]
+pub enum Content {
+    /// The directory is missing or holds no node state.
+    Nothing,
+    /// Everything that the incarnation made durable is present.
+    Whole(Box<RecoveredState>),
+    /// Durable state is missing or corrupt.
+    Damaged {
+        /// The owner according to the readable files. At least one names it, and none disagrees.
+        owner: (ClusterId, NodeId),
+        /// A human-readable description of the corruption.
+        why: String,
+    },
+}
+
+/// A data directory that is ready for the writer, and the state recovered from it.
+#[derive(Debug)]
+pub struct Opened {
+    /// The locked directory.
+    pub dir: DataDir,
+    /// The identity, with this start counted.
+    pub identity: Identity,
+    /// The recovered Raft state.
+    pub durable: Durable,
+    /// The snapshot, which has not been loaded yet.
+    pub snapshot: Option<StoredSnapshot>,
+    /// The position at which the log continues. Its entries have been moved to `durable`.
+    pub replayed: Replayed,
+    /// The preallocated segments.
+    pub spares: Vec<PathBuf>,
+    /// Whether the directory holds quarantined files.
+    pub has_quarantined_files: bool,
+    /// A message for the operator if a torn tail was cleared.
+    pub repair: Option<String>,
+}
+
+/// Locks and reads a data directory without modifying it.
+///
+/// # Errors
+/// The directory is unreadable, locked, of another format version, or holds foreign files, or it is
+/// corrupt and its owner cannot be determined. Other corruption is reported as a [`Content`].
+pub fn inspect(path: &Path) -> Result<Inspected, Refusal> {
+    let is_missing =
+        path.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+    let (dir, listing) = if is_missing {
+        (None, Listing::default())
+    } else {
+        let dir = DataDir::lock(path)?;
+        let listing = Listing::read(path).map_err(|error| io_error("read", path, &error))?;
+        (Some(dir), listing)
+    };
+    let content = match &dir {
+        Some(dir) => Content::read(dir, &listing)?,
+        None => Content::Nothing,
+    };
+    Ok(Inspected { path: path.to_owned(), dir, listing, content })
+}
+
+impl Inspected {
+    /// Checks that the directory is empty or belongs to `node` and, if given, to `cluster`.
+    ///
+    /// # Errors
+    /// It belongs to another node or cluster.
+    pub fn check_owner(&self, node: NodeId, cluster: Option<ClusterId>) -> Result<(), Refusal> {
+        let owner = match &self.content {
+            Content::Nothing => return Ok(()),
+            Content::Whole(recovered) => (recovered.identity.cluster, recovered.identity.node),
+            Content::Damaged { owner, .. } => *owner,
+        };
+        let path = self.path.display();
+        if let Some(wanted) = cluster
+            && owner.0 != wanted
+        {
+            let initial_members = match &self.content {
+                Content::Whole(recovered) => {
+                    recovered.identity.initial_members().map(|(_, at)| at).collect()
+                }
+                Content::Nothing | Content::Damaged { .. } => Vec::new(),
+            };
+            let cluster = if initial_members.is_empty() {
+                owner.0.to_string()
+            } else {
+                initial_members.join(",")
+            };
+            return Err(Refusal::identity(format!(
+                "data directory {path} belongs to the cluster {cluster}; check --cluster or \
+                 --join, or choose another --data-dir"
+            )));
+        }
+        if owner.1 != node {
+            return Err(Refusal::identity(format!(
+                "data directory {path} belongs to node {}, not node {node}; check --id or choose \
+                 another --data-dir",
+                owner.1
+            )));
+        }
+        Ok(())
+    }
+
+    /// Initializes an empty directory, or recovers an intact one. `identity` must already count
+    /// this start.
+    ///
+    /// # Errors
+    /// The directory is corrupt or cannot be written.
+    pub fn open(self, identity: Identity) -> Result<Opened, Refusal> {
+        let Self { path, dir, listing, content } = self;
+        let failed = |error: io::Error| io_error("write to", &path, &error);
+        let dir = match dir {
+            Some(dir) => dir,
+            None => DataDir::create(&path)?,
+        };
+        let recovered = match content {
+            Content::Whole(recovered) => Some(recovered),
+            Content::Nothing => None,
+            Content::Damaged { why: reason, .. } => {
+                return Err(corruption_error(&path, &reason, KEEP_FOR_REPAIR));
+            }
+        };
+        remove(&listing.temporary).map_err(failed)?;
+        let (mut identity, mut spares) = (identity, listing.spares.clone());
+        if let Some(recovered) = &recovered {
+            let sync = || recovered.sync(&dir, &listing);
+            retry_if_full(&mut spares, sync).map_err(|error| io_error("sync", &path, &error))?;
+            identity.segment = recovered.last_segment();
+        } else {
+            // A recycled segment holds old records, which could pass as valid in a new log.
+            remove(&std::mem::take(&mut spares)).map_err(failed)?;
+        }
+        dir.write_identity(&identity, &mut spares).map_err(failed)?;
+        let mut opened = Opened {
+            dir,
+            identity,
+            durable: Durable::default(),
+            snapshot: None,
+            replayed: Replayed::default(),
+            spares,
+            has_quarantined_files: !listing.quarantined.is_empty(),
+            repair: None,
+        };
+        if let Some(recovered) = recovered {
+            opened.repair = recovered.repair(&opened.dir, &listing).map_err(failed)?;
+            (opened.durable, opened.replayed) = (recovered.durable, recovered.replayed);
+            opened.snapshot = recovered.snapshot;
+        }
+        Ok(opened)
+    }
+
+    /// Quarantines the old incarnation's files and starts an empty incarnation. A crash in between
+    /// leaves no identity file, so the next start quarantines again.
+    ///
+    /// # Errors
+    /// The directory cannot be written.
+    pub fn quarantine_and_open(self, identity: Identity) -> Result<Opened, Refusal> {
+        let Self { path, dir, listing, .. } = self;
+        let failed = |error: io::Error| io_error("write to", &path, &error);
+        let dir = match dir {
+            Some(dir) => dir,
+            None => DataDir::create(&path)?,
+        };
+        let (prefix, obsolete) = listing.quarantine_plan();
+        for files in [&obsolete, &listing.spares, &listing.temporary] {
+            remove(files).map_err(failed)?;
+        }
+        for file in listing.current_files() {
+            let quarantined = path.join(format!("{prefix}{}", listing::name(file)));
+            // The identity file's rename must be durable before any other file is moved.
+            fs::rename(file, quarantined).and_then(|()| dir.sync()).map_err(failed)?;
+        }
+        dir.write_identity(&identity, &mut Vec::new()).map_err(failed)?;
+        Ok(Opened {
+            dir,
+            identity,
+            durable: Durable::default(),
+            snapshot: None,
+            replayed: Replayed::default(),
+            spares: Vec::new(),
+            has_quarantined_files: true,
+            repair: None,
+        })
+    }
+
+    /// The error for a corrupt or stale directory of a node that was started as a one-node cluster.
+    /// The cluster may have grown since, but only the untrusted directory could tell where it is.
+    pub fn sole_member_error(&self, reason: &str) -> Refusal {
+        corruption_error(
+            &self.path,
+            reason,
+            "if other nodes have joined, start it with --join and the address of one",
+        )
+    }
+}
+
+impl Content {
+    fn read(dir: &DataDir, listing: &Listing) -> Result<Self, Refusal> {
+        let path = dir.path();
+        if listing.is_empty() {
+            return match listing.foreign.first() {
+                Some(name) => Err(Refusal::other(format!(
+                    "{} is not empty and is not a raft-kv data directory (it contains {}); choose \
+                     another --data-dir",
+                    path.display(),
+                    name.display()
+                ))),
+                None => Ok(Self::Nothing),
+            };
+        }
+        let Some(file) = &listing.identity else {
+            return Self::without_identity(path, listing, "its identity file is missing");
+        };
+        match read_identity(file)? {
+            Some(identity) => {
+                let owner = (identity.cluster, identity.node);
+                let is_foreign = |header: SegmentHeader| header.owner != identity.owner();
+                let mut segments = listing.segments.iter().map(|(_, file)| file);
+                if let Some(file) = segments.find(|file| read_header(file).is_some_and(is_foreign))
+                {
+                    return Err(Refusal::identity(format!(
+                        "{} belongs to another data directory; restore the original file",
+                        file.display()
+                    )));
+                }
+                match RecoveredState::read(dir, listing, identity) {
+                    Ok(recovered) => Ok(Self::Whole(Box::new(recovered))),
+                    Err(Unfit::Corrupt(reason)) => Ok(Self::Damaged { owner, why: reason }),
+                    Err(Unfit::Unreadable(file, error)) => Err(io_error("read", &file, &error)),
+                }
+            }
+            None => Self::without_identity(path, listing, "its identity file is corrupt"),
+        }
+    }
+
+    /// Classifies a directory whose identity file is lost. The owner is taken from the segment
+    /// headers and the quarantined files.
+    fn without_identity(path: &Path, listing: &Listing, reason: &str) -> Result<Self, Refusal> {
+        let quarantined = listing.quarantined.iter();
+        let mut owners = Vec::new();
+        for file in listing.segments.iter().map(|(_, file)| file).chain(quarantined) {
+            if listing::name(file).ends_with(&format!("{QUARANTINE_PREFIX}{IDENTITY}")) {
+                owners.extend(read_identity(file)?.map(|old| (old.cluster, old.node)));
+            } else {
+                let owner = read_header(file).map(|header| header.owner);
+                owners.extend(owner.map(|owner| (owner.cluster, owner.node)));
+            }
+        }
+        owners.dedup();
+        match owners[..] {
+            [owner] => Ok(Self::Damaged { owner, why: reason.to_owned() }),
+            [] => Err(corruption_error(
+                path,
+                &format!("{reason}, and no other file names its owner"),
+                KEEP_FOR_REPAIR,
+            )),
+            _ => Err(corruption_error(
+                path,
+                &format!("{reason}, and its other files belong to several nodes"),
+                KEEP_FOR_REPAIR,
+            )),
+        }
+    }
+}
+
+/// Reads an identity file. Returns `None` if it is corrupt.
+fn read_identity(file: &Path) -> Result<Option<Identity>, Refusal> {
+    let bytes = match fs::read(file) {
+        Err(error) if state::is_data_loss(&error) => return Ok(None),
+        read => read.map_err(|error| io_error("read", file, &error))?,
+    };
+    match std::str::from_utf8(&bytes).map_err(|_| IdentityError::Corrupt).and_then(Identity::decode)
+    {
+        Ok(identity) => Ok(Some(identity)),
+        Err(IdentityError::Corrupt) => Ok(None),
+        Err(IdentityError::Version(version)) => Err(Refusal::identity(format!(
+            "data directory {} has format {version}; use the version of raft-kv that created it",
+            file.parent().unwrap_or(file).display()
+        ))),
+    }
+}
+
+/// Reads a segment's header. Returns `None` if the file does not start with a valid one.
+fn read_header(file: &Path) -> Option<SegmentHeader> {
+    let mut bytes = [0; SEGMENT_HEADER_BYTES as usize];
+    File::open(file).and_then(|mut file| file.read_exact(&mut bytes)).ok()?;
+    SegmentHeader::decode(&bytes)
+}
+
+fn remove(files: &[PathBuf]) -> io::Result<()> {
+    files.iter().try_for_each(fs::remove_file)
+}
+
+fn corruption_error(path: &Path, reason: &str, advice: &str) -> Refusal {
+    Refusal::other(format!(
+        "data directory {} is corrupt: {reason}; nothing was removed; {advice}",
+        path.display()
+    ))
+}
+
+#[cfg(test)]
+mod tests;

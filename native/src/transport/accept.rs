@@ -1,0 +1,141 @@
+//! Inbound peer connections: validates the peer and passes its messages to the driver.
+
+use crate::client::CLIENT_PATH;
+use crate::inbox::Inbound;
+use crate::net::address::Address;
+use crate::net::websocket::{self, Fault, Form, Socket, invalid};
+use crate::transport::registry::Registration;
+use crate::transport::{LocalNode, PING_INTERVAL, SILENCE_TIMEOUT};
+use futures_util::StreamExt;
+use raft_core::error::Error;
+use raft_core::replica::Envelope;
+use raft_core::wire::{Frame, Hello, PeerId};
+use std::sync::Arc;
+use std::time::Instant;
+use tokio::task::yield_now;
+use tracing::debug;
+
+/// The read buffer size of an inbound peer connection. It is large enough to read a batch of
+/// entries in few calls, but no larger, because it is zeroed before every read.
+pub const READ_BUFFER_BYTES: usize = 64 << 10;
+
+/// After a frame of this size the task yields to the driver, so that the disk starts writing
+/// these entries while the next ones are still arriving.
+const LARGE_FRAME_BYTES: usize = 512 << 10;
+
+/// Serves an inbound peer connection, from the handshake until it closes. Calls `on_admitted` once
+/// the remote side has been accepted as a peer.
+pub async fn serve_peer(node: Arc<LocalNode>, mut socket: Socket, on_admitted: impl FnOnce()) {
+    let error = match node.receive_hello(&mut socket).await {
+        Ok((hello, Form::Binary)) => match admit(&node, hello) {
+            Ok((peer, registration)) => {
+                on_admitted();
+                receive_batches(&node, &mut socket, peer, registration).await
+            }
+            Err(error) => Fault::Foul(error),
+        },
+        Ok((_, Form::Text)) => Fault::Foul(invalid("peers cannot use JSON; send binary frames")),
+        Err(error) => error,
+    };
+
+    debug!(?error, "inbound peer connection ended");
+    if let Fault::Foul(error) = error {
+        websocket::close_with_error(socket, Form::Binary, error).await;
+    }
+}
+
+/// Validates a peer's hello and registers the connection.
+///
+/// The peer need not be in any configuration known here: a joining node has no configuration yet,
+/// and so cannot know the leader that adds it.
+fn admit(node: &LocalNode, hello: Hello) -> Result<(PeerId, Registration), Error> {
+    let denied = |reason: String| Error::Denied { reason };
+    let own_id = node.identity.node;
+    let Some(peer) = hello.peer else {
+        return Err(denied(format!(
+            "this endpoint is for peers; clients connect to {CLIENT_PATH}"
+        )));
+    };
+    if hello.cluster.is_none() {
+        return Err(denied("the hello has no cluster id; a peer must send one".to_owned()));
+    }
+    if peer.to != own_id {
+        return Err(denied(format!(
+            "this is node {own_id}, not node {}; check the addresses",
+            peer.to
+        )));
+    }
+    if peer.node == own_id {
+        return Err(denied(format!("node {own_id} is this node; give each node its own --id")));
+    }
+    if peer.address.parse::<Address>().is_err() {
+        return Err(denied("the hello has no valid address; a peer must send one".to_owned()));
+    }
+    let registration = node.peers.register(&peer)?;
+    Ok((peer, registration))
+}
+
+async fn receive_batches(
+    node: &LocalNode,
+    socket: &mut Socket,
+    peer: PeerId,
+    mut registration: Registration,
+) -> Fault {
+    if let Err(error) = node.send_welcome(socket, Form::Binary).await {
+        return error;
+    }
+    node.inbox
+        .send(Inbound::PeerConnected { node: peer.node, address: peer.address.clone() })
+        .await;
+    let mut last_received = Instant::now();
+    let mut keepalive = tokio::time::interval(PING_INTERVAL);
+    loop {
+        let received = tokio::select! {
+            biased;
+            () = registration.replaced() => {
+                return Fault::Gone("replaced by a newer connection".to_owned());
+            }
+            received = socket.next() => received,
+            _ = keepalive.tick() => {
+                if last_received.elapsed() > SILENCE_TIMEOUT {
+                    return Fault::Gone("keepalive timed out".to_owned());
+                }
+                continue;
+            }
+        };
+        last_received = Instant::now();
+        let is_large = matches!(&received, Some(Ok(message)) if message.len() >= LARGE_FRAME_BYTES);
+        let envelopes = match websocket::decode(received) {
+            Ok(Some((Frame::Peer(envelopes), _))) => envelopes,
+            Ok(Some((Frame::Goodbye(error), _))) => return Fault::Gone(error.to_string()),
+            Ok(Some(_)) => {
+                return Fault::Foul(invalid(
+                    "unexpected frame; a peer may only send message batches",
+                ));
+            }
+            Ok(None) => {
+                registration.record_activity(false);
+                continue;
+            }
+            Err(error) => return error,
+        };
+        let is_authentic = |envelope: &Envelope| {
+            (envelope.from, envelope.incarnation, envelope.to)
+                == (peer.node, peer.incarnation, node.identity.node)
+        };
+        if !envelopes.iter().all(is_authentic) {
+            return Fault::Foul(Error::Denied {
+                reason: format!(
+                    "wrong sender, incarnation or recipient; node {} may only send its own \
+                     messages to this node",
+                    peer.node
+                ),
+            });
+        }
+        registration.record_activity(true);
+        node.inbox.send(Inbound::Peer(envelopes)).await;
+        if is_large {
+            yield_now().await;
+        }
+    }
+}
