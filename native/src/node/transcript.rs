@@ -332,7 +332,7 @@ mod tests {
     fn new_incarnation_does_not_inherit_the_vote_of_the_old_one() {
         let old = Configuration::founding(&[member(1, 11), member(2, 2), member(3, 3)]);
         let unknown = Configuration::founding(&[member(1, 0), member(2, 0), member(3, 0)]);
-        let as_learner = old.with_lost(NodeId(1), Incarnation(1));
+        let as_learner = old.with_readmitted(NodeId(1), Incarnation(1));
         let lines = transcript_of(
             1,
             &Configuration::default(),
