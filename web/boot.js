@@ -10,9 +10,13 @@ const fail = (why, advice) => {
     document.getElementById(id).textContent = `The simulator stopped: ${why}. Reload the page; ${advice}.`;
   }
 };
-// A panic ends the module, and has no words there: the same run in a test or on the command line has them.
+// A panic aborts the module with a RuntimeError. The panic hook stores the message in `raftPanic`.
+const failOnPanic = () => {
+  const message = globalThis.raftPanic ? ` (${globalThis.raftPanic})` : "";
+  fail(`this is a bug${message}`, "its address says how to come here again");
+};
 addEventListener("error", ({ error }) => {
-  if (error instanceof WebAssembly.RuntimeError) fail("this is a bug", "its address says how to come here again");
+  if (error instanceof WebAssembly.RuntimeError) failOnPanic();
 });
 try {
   idle(true);
@@ -22,6 +26,7 @@ try {
   run();
   performance.mark("drawn");
 } catch (error) {
-  fail(error?.message ?? error, "it needs all its files, and a browser from 2022 or later");
+  if (globalThis.raftPanic) failOnPanic();
+  else fail(error?.message ?? error, "it needs all its files, and a browser from 2022 or later");
   throw error;
 }

@@ -6,6 +6,7 @@ onmessage = async ({ data }) => {
     await start();
     hunt(data, tell);
   } catch (error) {
-    tell(`stopped ${error?.message ?? error}`);
+    // After a panic, the panic hook has stored the message in `raftPanic`.
+    tell(`stopped ${globalThis.raftPanic ?? error?.message ?? error}`);
   }
 };

@@ -50,7 +50,8 @@ pub struct Difference {
     pub at: Instant,
     /// The fingerprint of everything that was played of each.
     pub hashes: (u64, u64),
-    /// The nodes whose roles and terms were not the same after that, up to where the shorter one ends.
+    /// The nodes whose roles and terms were not the same after that, up to where the shorter one
+    /// ends.
     pub nodes: Vec<NodeId>,
 }
 
@@ -88,8 +89,8 @@ impl Branches {
         &mut self.branches[self.current].run
     }
 
-    /// Does something now. If the branch has been played further, or has commands in store, this begins
-    /// another one. Returns the name of the branch that was forgotten for it, if one was.
+    /// Does something now. If the branch has been played further, or has commands in store, this
+    /// begins another one. Returns the name of the branch that was forgotten for it, if one was.
     pub fn act(&mut self, command: Command) -> Option<String> {
         self.run_mut().settle();
         // Nothing can be done to a run that a failed check has stopped; before that moment it can.
@@ -115,7 +116,8 @@ impl Branches {
         }
     }
 
-    /// How two branches differ up to the moment in view; `None` if they are the same or there is no such branch.
+    /// How two branches differ up to the moment in view; `None` if they are the same or there is no
+    /// such branch.
     pub fn difference(&self, a: usize, b: usize) -> Option<Difference> {
         let (one, other) = (self.branches.get(a)?, self.branches.get(b).filter(|_| a != b)?);
         let (one, other) = (one.run.record(), other.run.record());
@@ -172,7 +174,8 @@ impl Branches {
         forgotten
     }
 
-    /// Forgets the oldest branch that is not before the visitor. Every branch is whole without the others.
+    /// Forgets the oldest branch that is not before the visitor. Every branch is whole without the
+    /// others.
     fn forget_one(&mut self) -> String {
         let oldest = usize::from(self.current == 0);
         let forgotten = self.branches.remove(oldest);
@@ -190,8 +193,8 @@ pub fn name(number: usize) -> String {
     }
 }
 
-/// The place of the branch to compare this one with: the one that was looked at before it, so that any two can be
-/// compared; else the one it parted from, or the last one that parted from it.
+/// The place of the branch to compare this one with: the one that was looked at before it, so that
+/// any two can be compared; else the one it parted from, or the last one that parted from it.
 pub fn beside(branches: &Branches) -> Option<usize> {
     let current = &branches.branches[branches.current];
     let before = branches.left.or(current.fork.map(|fork| fork.from));

@@ -1,5 +1,5 @@
-//! What a visitor can do, as data. Every button, key and click becomes an [`Action`] here; there is no
-//! other way to act.
+//! What a visitor can do, as data. Every button, key and click becomes an [`Action`] here; there is
+//! no other way to act.
 
 use crate::lesson;
 use crate::scene::Scene;

@@ -1,6 +1,7 @@
-//! Marks that live on in a page: what was last written is remembered, and a new picture writes only what is
-//! different. What is new is given to the browser as text, all of it at once: the browser makes elements of it
-//! many times faster than it takes calls for each. Only what moves takes the element of one that has gone.
+//! Marks that live on in a page: what was last written is remembered, and a new picture writes only
+//! what is different. What is new is given to the browser as text, all of it at once: the browser
+//! makes elements of it many times faster than it takes calls for each. Only what moves takes the
+//! element of one that has gone.
 
 use crate::layout::Point;
 use crate::mark::{self, Mark};
@@ -22,7 +23,8 @@ pub struct Living {
 /// What every element is written with.
 struct Writer {
     document: Document,
-    /// The names of attributes, as the browser has them: to hand it a text takes as long as to set an attribute.
+    /// The names of attributes, as the browser has them: to hand it a text takes as long as to set
+    /// an attribute.
     names: RefCell<Vec<(&'static str, JsValue)>>,
 }
 
@@ -98,8 +100,8 @@ fn patch_all(
 ) -> Result<()> {
     let is_known =
         |live: &Live, mark: &Mark| live.mark.key == mark.0.key && live.mark.tag == mark.0.tag;
-    // Of another moment nothing may be there yet: elements then become others that are built alike, which is
-    // cheaper than new ones.
+    // Of another moment nothing may be there yet: elements then become others that are built alike,
+    // which is cheaper than new ones.
     let are_others = !live.iter().any(|live| marks.iter().any(|mark| is_known(live, mark)));
     let is_it = |live: &Live, mark: &Mark| {
         is_known(live, mark) || (are_others && is_built_alike(live, mark))
@@ -119,12 +121,15 @@ fn patch_all(
     }
     let mut old = std::mem::take(live);
     let mut new = String::new();
-    // What is new is added at the end. Usually it belongs there, and those before it stand as they did.
+    // What is new is added at the end. Usually it belongs there, and those before it stand as they
+    // did.
     let (mut stands, mut last) = (true, 0);
     for mark in marks {
-        // A few hundred siblings at most, nearly all in their old order: the first is nearly always it.
+        // A few hundred siblings at most, nearly all in their old order: the first is nearly always
+        // it.
         let known = old.iter().position(|live| is_it(live, &mark));
-        // What moves comes one at a time, and to change a spare takes less than to start the browser's parser.
+        // What moves comes one at a time, and to change a spare takes less than to start the
+        // browser's parser.
         let beside = live
             .last()
             .filter(|_| known.is_none() && new.is_empty())
@@ -179,7 +184,8 @@ fn is_built_alike(live: &Live, Mark(mark): &Mark) -> bool {
     live.mark.tag == mark.tag && inside.eq(mark.children.iter().map(|Mark(child)| child.tag))
 }
 
-/// Makes this the text of an element. Another text in the same node costs the browser less than another node.
+/// Makes this the text of an element. Another text in the same node costs the browser less than
+/// another node.
 pub fn write(element: &Element, text: &str) {
     match element.first_child().filter(|node| node.node_type() == Node::TEXT_NODE) {
         Some(node) if !text.is_empty() => node.set_node_value(Some(text)),

@@ -1,5 +1,6 @@
-//! From a scene to marks. Each channel has one meaning: hue and number are the term, the outline is the
-//! role, the shape is the kind of message, the fill of a log cell is commitment. Hue means nothing else.
+//! From a scene to marks. Each channel has one meaning: hue and number are the term, the outline is
+//! the role, the shape is the kind of message, the fill of a log cell is commitment. Hue means
+//! nothing else.
 
 pub mod checks;
 pub mod inside;
@@ -45,8 +46,8 @@ mod tests {
     use raft_core::time::Instant;
     use std::time::Duration;
 
-    /// Checks that what is only named stood in `before` as it stands in `now`, but for its origin. Returns
-    /// how much is only named.
+    /// Checks that what is only named stood in `before` as it stands in `now`, but for its origin.
+    /// Returns how much is only named.
     fn stays(named: &[Mark], before: &[Mark], now: &[Mark]) -> usize {
         assert_eq!(named.len(), now.len());
         let mut count = 0;

@@ -27,8 +27,8 @@ pub enum Theme {
 }
 
 impl Embed {
-    /// What a query says, with or without its question mark. What is not known is passed over, so that
-    /// a page of another version shows something.
+    /// What a query says, with or without its question mark. What is not known is passed over, so
+    /// that a page of another version shows something.
     pub fn read(query: &str) -> Self {
         let mut embed = Self::default();
         for field in query.trim_start_matches('?').split('&') {

@@ -1,5 +1,6 @@
-//! Finding a seed: clusters in trouble are played, one seed after the other, until one shows what is wanted.
-//! Then the run is made small. Plain Rust; the page lets it run in a worker, beside what is on the screen.
+//! Finding a seed: clusters in trouble are played, one seed after the other, until one shows what
+//! is wanted. Then the run is made small. Plain Rust; the page lets it run in a worker, beside what
+//! is on the screen.
 
 mod news;
 mod small;
@@ -100,8 +101,8 @@ impl Hunt {
     pub fn play_next(&mut self) -> Option<Found> {
         let Task { wanted, nodes, seed, what_if } = self.task;
         let seed = seed.wrapping_add(self.spent.runs);
-        // Without pre-votes all is safe, but leaders do not stay. That is judged after a healing, and only the
-        // simulator's own runs have one.
+        // Without pre-votes all is safe, but leaders do not stay. That is judged after a healing,
+        // and only the simulator's own runs have one.
         let needs_healing = what_if.is_some_and(|what_if| what_if.bug == Bug::NoPreVote);
         let session = if needs_healing && wanted.is_failure() {
             Session::new(seed, Cluster::Swarm)
@@ -112,7 +113,8 @@ impl Hunt {
     }
 }
 
-/// The first moment of a session that shows what is wanted, if it is no later than `by` and a link can name it.
+/// The first moment of a session that shows what is wanted, if it is no later than `by` and a link
+/// can name it.
 fn first(mut session: Session, wanted: &Wanted, by: Instant, spent: &mut Spent) -> Option<Found> {
     let (mut play, mut watch) = (Play::begin(&session), Watch::new(wanted));
     // Only a run that is found needs a fingerprint.

@@ -1,5 +1,5 @@
-//! Where things are on the stage: nodes on a ring, and between each two of them one lane per direction,
-//! so that what goes there never meets what comes back.
+//! Where things are on the stage: nodes on a ring, and between each two of them one lane per
+//! direction, so that what goes there never meets what comes back.
 
 use crate::mark::points;
 use raft_sim::options::PLAYGROUND_NODES_MAX;
@@ -50,8 +50,8 @@ pub struct Layout {
     pub height: f64,
     /// The radius of a node.
     pub radius: f64,
-    /// Whether it is for a narrow screen: words move into the nodes, and everything is larger relative
-    /// to the stage.
+    /// Whether it is for a narrow screen: words move into the nodes, and everything is larger
+    /// relative to the stage.
     pub narrow: bool,
     nodes: usize,
     /// How far from the top the middle of the ring is.
@@ -66,22 +66,26 @@ pub const NODES_MAX: usize = PLAYGROUND_NODES_MAX as usize;
 /// What of a node's surroundings its second ring and its timer take up.
 const HALO: f64 = 16.0;
 
-/// How far a lane is from the straight line between two nodes: a message on each side of it just has room.
+/// How far a lane is from the straight line between two nodes: a message on each side of it just
+/// has room.
 const LANE: f64 = 11.0;
 
 impl Layout {
     /// The stage for `nodes` nodes, in a frame so many times as high as wide.
     pub fn new(nodes: usize, narrow: bool, aspect: f64) -> Self {
+        // A hidden frame measures 0 by 0 pixels.
+        let aspect = if aspect.is_nan() { 0.0 } else { aspect };
         let crowded = (nodes as f64 - 5.0).max(0.0);
         let wide = 680.0 + 25.0 * crowded;
         let (width, height, radius) = match narrow {
             // The fewer there are, the less room they need, and the larger everything is drawn.
-            false => (wide, wide * within(aspect, 0.55, 0.9), 44.0 - 3.0 * crowded),
+            false => (wide, wide * aspect.clamp(0.55, 0.9), 44.0 - 3.0 * crowded),
             true => (390.0, 400.0, 36.0 - 3.0 * crowded),
         };
         let mut layout =
             Self { width, height, radius, narrow, nodes, middle: height / 2.0, reach: (0.0, 0.0) };
-        // The ring fills its box: room for words at the sides, for the crown above and a word below.
+        // The ring fills its box: room for words at the sides, for the crown above and a word
+        // below.
         let (side, top, bottom) = if narrow { (6.0, 22.0, 20.0) } else { (104.0, 22.0, 8.0) };
         let (left, top) = (radius + HALO + side, radius + HALO + top);
         let bottom = height - radius - HALO - bottom;
@@ -127,8 +131,8 @@ impl Layout {
         }
     }
 
-    /// The place on the stage that is drawn at a place of its frame, which is so wide and so high: the stage
-    /// fills it as far as its shape allows, and stands in its middle.
+    /// The place on the stage that is drawn at a place of its frame, which is so wide and so high:
+    /// the stage fills it as far as its shape allows, and stands in its middle.
     pub fn from_frame(&self, (wide, high): (f64, f64), at: Point) -> Point {
         let scale = (wide / self.width).min(high / self.height).max(0.001);
         Point {
@@ -177,12 +181,6 @@ impl Lane {
     }
 }
 
-/// `value`, or the nearest that is no less than `least` and no more than `most`, which wins. `f64::clamp` would
-/// do, but for the code to print a float, which it has for panics: fifteen thousand bytes of page.
-pub fn within(value: f64, least: f64, most: f64) -> f64 {
-    value.max(least).min(most)
-}
-
 /// Whether a place is inside a loop with these corners. What is left twice is outside.
 pub fn is_inside(corners: &[Point], at: Point) -> bool {
     let before = corners.iter().cycle().skip(corners.len().saturating_sub(1));
@@ -211,8 +209,8 @@ pub fn hull(points: &[Point]) -> Vec<Point> {
     around
 }
 
-/// The cosine and sine of one turn in a ring of 1, 2, 3 and more nodes. Written out because the page
-/// needs no others, and trigonometry in general is large.
+/// The cosine and sine of one turn in a ring of 1, 2, 3 and more nodes. Written out because the
+/// page needs no others, and trigonometry in general is large.
 const TURNS: [(f64, f64); 10] = [
     (1.0, 0.0),
     (-1.0, 0.0),

@@ -1,8 +1,9 @@
-//! Lessons: what one can learn here, step by step, each a file in `web/lessons` that is read at the start.
+//! Lessons: what one can learn here, step by step, each a file in `web/lessons` that is read at the
+//! start.
 //!
-//! A lesson is a run that is steered, not a film: the code is the real one, and what happens in a step is
-//! done by commands that a visitor could have given. So every step can also be done by oneself, or in
-//! another way, and a milestone, which looks at the run, tells when it is done.
+//! A lesson is a run that is steered, not a film: the code is the real one, and what happens in a
+//! step is done by commands that a visitor could have given. So every step can also be done by
+//! oneself, or in another way, and a milestone, which looks at the run, tells when it is done.
 
 pub mod course;
 pub mod guesses;
@@ -78,8 +79,9 @@ pub struct Task {
     pub says: String,
     /// What is so when it is done.
     pub goal: Vec<Milestone>,
-    /// What is so when the visitor has done something else, of which what is said afterwards would be false; and what
-    /// there is to say to that. Meanwhile it is not done. Of several the first is said.
+    /// What is so when the visitor has done something else, of which what is said afterwards would
+    /// be false; and what there is to say to that. Meanwhile it is not done. Of several the first
+    /// is said.
     pub astray: Vec<(Vec<Milestone>, String)>,
     /// How it is done for someone who only wants to see it. Then time runs to the goal.
     pub does: Vec<Do>,
@@ -92,8 +94,8 @@ pub struct Task {
 /// A part of doing a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Do {
-    /// Press what has this `data-act` in the page, or give a command in the letters of a link. `{leader}`
-    /// and the like stand for nodes.
+    /// Press what has this `data-act` in the page, or give a command in the letters of a link.
+    /// `{leader}` and the like stand for nodes.
     Press(String),
     /// A client sets a key.
     Write(String, String),

@@ -40,7 +40,7 @@ pub mod dom;
 #[cfg(target_arch = "wasm32")]
 pub mod page;
 
-/// Smaller than the usual allocator by 2 KB, and frames and searches are 4 % faster with it.
+/// Frames and searches are 4 % faster with this allocator than with the default one.
 #[cfg(target_arch = "wasm32")]
 #[global_allocator]
 static ALLOCATOR: talc::wasm::WasmDynamicTalc = talc::wasm::new_wasm_dynamic_allocator();
@@ -49,6 +49,7 @@ static ALLOCATOR: talc::wasm::WasmDynamicTalc = talc::wasm::new_wasm_dynamic_all
 #[cfg(target_arch = "wasm32")]
 #[wasm_bindgen::prelude::wasm_bindgen]
 pub fn run() -> Result<(), wasm_bindgen::JsValue> {
+    page::install_panic_hook();
     let body =
         web_sys::window().and_then(|window| window.document()?.body()).ok_or("no document")?;
     page::Page::mount(&body)?.begin()

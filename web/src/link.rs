@@ -1,5 +1,6 @@
-//! A link: a session, the moment in it that was seen, and the fingerprint that the run had there; or, of a
-//! session from its beginning, that of the simulator. A page that plays it differently can say so.
+//! A link: a session, the moment in it that was seen, and the fingerprint that the run had there;
+//! or, of a session from its beginning, that of the simulator. A page that plays it differently can
+//! say so.
 
 use crate::controls::Panel;
 use crate::lesson::{self, Lesson, Place};
@@ -21,7 +22,8 @@ pub(crate) const STEPS_MAX: u64 = 200_000;
 /// How much time a timeline may show.
 const SPANS: RangeInclusive<Duration> = Duration::from_micros(10)..=WINDOW_MAX;
 
-/// What stands before the branches. They come last: a link that is cut short there still has its moment.
+/// What stands before the branches. They come last: a link that is cut short there still has its
+/// moment.
 const BRANCHES: &str = ".branches=";
 
 /// What a link names.
@@ -29,14 +31,16 @@ const BRANCHES: &str = ".branches=";
 pub struct Link {
     /// The session.
     pub session: Session,
-    /// The lesson that is taken, and the number of the step from 0. Without a moment it begins with the
-    /// step, whatever the session is.
+    /// The lesson that is taken, and the number of the step from 0. Without a moment it begins with
+    /// the step, whatever the session is.
     pub lesson: Option<Place>,
     /// The moment; without one the session begins at its beginning.
     pub seen: Option<Seen>,
-    /// The simulator that the session was made with, see [`build`]. A moment has a fingerprint of its own.
+    /// The simulator that the session was made with, see [`build`]. A moment has a fingerprint of
+    /// its own.
     pub build: Option<u32>,
-    /// All branches, if the session is one of several, as [`Branches::from_link`](crate::branches::Branches::from_link) reads them.
+    /// All branches, if the session is one of several, as
+    /// [`Branches::from_link`](crate::branches::Branches::from_link) reads them.
     pub branches: Option<String>,
 }
 
@@ -66,8 +70,8 @@ pub struct Seen {
 /// What to say to a link that another simulator made.
 pub(crate) const FOREIGN: &str = "This link is damaged, or of another version of the simulator: the run may not be the one that was seen.";
 
-/// How this simulator plays, as a number: the fingerprints of a test run in which much happens, and of a playground,
-/// which has settings and a client of its own.
+/// How this simulator plays, as a number: the fingerprints of a test run in which much happens, and
+/// of a playground, which has settings and a client of its own.
 pub fn build() -> u32 {
     static BUILD: LazyLock<u32> = LazyLock::new(|| {
         let runs = ["v1.seed=1.run=swarm", "v1.seed=2.nodes=3.do=6000000-pause-1~6000000-set-x-1"];
@@ -150,7 +154,8 @@ impl Link {
     /// # Errors
     /// A sentence, if the link is damaged or from a later version of the page.
     pub fn read(link: &str) -> Result<Self, String> {
-        // Programs that pass addresses on may write a tilde by its number, and take the end of a sentence along.
+        // Programs that pass addresses on may write a tilde by its number, and take the end of a
+        // sentence along.
         let link = link.strip_prefix('#').unwrap_or(link).replace("%7E", "~").replace("%7e", "~");
         let link = link.trim_end_matches(['.', ',', ')']);
         let (link, branches) = match link.split_once(BRANCHES) {

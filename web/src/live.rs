@@ -1,8 +1,8 @@
-//! A real cluster, as its nodes show it to whoever watches: what was seen of each of them, over time. Nothing
-//! here can command anything.
+//! A real cluster, as its nodes show it to whoever watches: what was seen of each of them, over
+//! time. Nothing here can command anything.
 //!
-//! Moments are those at which sightings came, by the clock of who watches: the clocks of nodes have nothing to
-//! do with each other. Everything is bounded, and the oldest goes first.
+//! Moments are those at which sightings came, by the clock of who watches: the clocks of nodes have
+//! nothing to do with each other. Everything is bounded, and the oldest goes first.
 
 mod belief;
 mod door;
@@ -40,8 +40,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long a node may say nothing before it counts as not heard from. A watched node says something four
-/// times a second; beyond that comes what a busy browser holds up.
+/// How long a node may say nothing before it counts as not heard from. A watched node says
+/// something four times a second; beyond that comes what a busy browser holds up.
 pub const SILENCE_MAX: Duration = Duration::from_millis(750);
 
 /// How often time is to [pass](Live::pass) at least, whether anything is drawn and heard or not.
@@ -53,11 +53,12 @@ const HELD_UP: Duration = Duration::from_millis(500);
 /// A recording is first looked at when all nodes have had the time to answer.
 const OPENS_AT: Instant = Instant(50_000);
 
-/// If no time has passed for so long, the page has stood still. A hidden one has a tick in a second.
+/// If no time has passed for so long, the page has stood still. A hidden one has a tick in a
+/// second.
 const STANDSTILL: Duration = Duration::from_secs(2);
 
-/// How long to wait before a node is dialled again, in milliseconds, at first and at most: each time in vain
-/// doubles it.
+/// How long to wait before a node is dialled again, in milliseconds, at first and at most: each
+/// time in vain doubles it.
 pub(crate) const DIAL_INTERVAL_MS: (i32, i32) = (250, 1_000);
 
 /// Commits nearer to each other than this are told as one.
@@ -83,16 +84,19 @@ pub struct Live {
     samples: Samples,
     /// From when to when nobody listened; the last may not have ended.
     away: Vec<(Instant, Option<Instant>)>,
-    /// The node that was heard from first: the page is attached by it, and learns of the others from it.
+    /// The node that was heard from first: the page is attached by it, and learns of the others
+    /// from it.
     first: Option<NodeId>,
-    /// The [founder](raft_core::raft::membership::Configuration::founder) of the cluster that is watched.
+    /// The [founder](raft_core::raft::membership::Configuration::founder) of the cluster that is
+    /// watched.
     founder: Incarnation,
     /// How many there were: nodes that are wiped found another cluster at the same addresses.
     clusters: u32,
 }
 
 impl Live {
-    /// What was recorded of a cluster, from its beginning on. Where moments are far apart, the recorder stood still.
+    /// What was recorded of a cluster, from its beginning on. Where moments are far apart, the
+    /// recorder stood still.
     pub fn of_recording(moments: Moments) -> Self {
         let mut live = Self { is_recording: true, ..Self::default() };
         let mut moments = moments.into_iter();
@@ -104,8 +108,8 @@ impl Live {
             let id = sighting.status.node;
             // A trace with anything in it that cannot be was refused as a whole.
             let _ = live.take_in(at, sighting);
-            // A trace does not have the end of a connection, but it has what comes next. To wait for the silence would
-            // leave a dead leader in office beside its successor.
+            // A trace does not have the end of a connection, but it has what comes next. To wait
+            // for the silence would leave a dead leader in office beside its successor.
             let mut listened = at;
             for (then, next) in moments.as_slice() {
                 if *then > listened + HELD_UP {
@@ -179,8 +183,8 @@ impl Live {
         Ok(())
     }
 
-    /// The number of a node's cluster, if that is the one that is watched; else 0. Another one is watched from when it has
-    /// a leader, and the one before has none.
+    /// The number of a node's cluster, if that is the one that is watched; else 0. Another one is
+    /// watched from when it has a leader, and the one before has none.
     fn cluster_of(&mut self, status: &Status) -> u32 {
         let founder = status.configuration.founder;
         let is_led = |(id, node): (&NodeId, &Node)| {
@@ -211,7 +215,8 @@ impl Live {
         }
     }
 
-    /// Tells of a leader that is heard from for the first time since another was elected, and was `before` that.
+    /// Tells of a leader that is heard from for the first time since another was elected, and was
+    /// `before` that.
     fn doubt(&mut self, id: NodeId, term: Term, before: Option<Instant>) {
         let leads_since = |node: &Node| {
             let spell = node.spell();
@@ -231,7 +236,8 @@ impl Live {
     /// The connection to a node is gone.
     pub fn lose(&mut self, at: Instant, id: NodeId) {
         self.pass(at);
-        // Nodes hang up on a page that has not listened. One that is gone does not answer again in time.
+        // Nodes hang up on a page that has not listened. One that is gone does not answer again in
+        // time.
         if !self.was_away(self.now, quorum::DIALLED_WITHIN) {
             self.silence(id, "the connection to it ended");
         }
@@ -251,8 +257,8 @@ impl Live {
         }
     }
 
-    /// Time passes: who has said nothing for too long is not heard from any more. Of time that passes all at once, as
-    /// when a laptop wakes, nothing is known.
+    /// Time passes: who has said nothing for too long is not heard from any more. Of time that
+    /// passes all at once, as when a laptop wakes, nothing is known.
     pub fn pass(&mut self, at: Instant) {
         if at > self.now + HELD_UP {
             self.stand_still(at - self.now);
@@ -320,7 +326,8 @@ impl Live {
         self.turn_into(id, role, term);
     }
 
-    /// Adds to the story. Of commits in quick succession only the last stays: a busy cluster has twenty a second.
+    /// Adds to the story. Of commits in quick succession only the last stays: a busy cluster has
+    /// twenty a second.
     fn tell(&mut self, id: NodeId, term: Term, told: Told) {
         let is_commit = |happening: &Rc<Happening>| {
             (happening.node, happening.turn) == (Some(id), Turn::Committed)

@@ -73,7 +73,8 @@ impl View {
         }
     }
 
-    /// The indexes shown of logs of which the longest ends at `last`: the newest, or those round the picked one.
+    /// The indexes shown of logs of which the longest ends at `last`: the newest, or those round
+    /// the picked one.
     pub(crate) fn log_indexes(&self, last: Index) -> Vec<Index> {
         let columns = if self.narrow { 6 } else { 10 };
         // One column stays free: the next entry has a place to appear in.
@@ -143,15 +144,16 @@ fn started(sim: &Sim) -> impl Iterator<Item = &raft_sim::Node> {
     sim.nodes().filter(|node| node.has_started())
 }
 
-/// The members as the node sees them that knows best: the leader of the latest term, or who could be the next,
-/// unless a node that is down knows later ones to be committed.
+/// The members as the node sees them that knows best: the leader of the latest term, or who could
+/// be the next, unless a node that is down knows later ones to be committed.
 fn configuration(run: &Run) -> Option<&Configuration> {
     let sim = run.sim();
     if let Some(leader) = latest_leader(sim) {
         return Some(leader.raft().configuration());
     }
     let running = sim.nodes().filter_map(raft_sim::Node::replica).map(Replica::raft);
-    // A change that only a deposed leader has will be discarded. Who has just started for the first time knows nobody.
+    // A change that only a deposed leader has will be discarded. Who has just started for the first
+    // time knows nobody.
     let knows = |raft: &&Raft| {
         let knows_some = !raft.configuration().members.is_empty();
         (chance::could_win(sim, raft.id()), knows_some, raft.term(), raft.log().last())
@@ -319,8 +321,8 @@ pub(crate) fn joint(members: &Configuration) -> Option<[Vec<NodeId>; 2]> {
     members.is_joint().then(sets)
 }
 
-/// Microseconds until the node stands for election or, if it leads, until it steps down because it has
-/// heard from no quorum; none of one that will not stand. `now` is what its own clock shows.
+/// Microseconds until the node stands for election or, if it leads, until it steps down because it
+/// has heard from no quorum; none of one that will not stand. `now` is what its own clock shows.
 fn patience_us(sim: &Sim, raft: &Raft, now: Instant) -> Option<u64> {
     if let Some(due) = raft.election_due() {
         return raft.can_campaign().then(|| due.0.saturating_sub(now.0));
@@ -410,7 +412,8 @@ fn sides(sim: &Sim, members: Option<&Configuration>) -> Vec<Side> {
     let mut left: Vec<NodeId> =
         sim.nodes().filter(|node| node.is_up()).map(raft_sim::Node::id).collect();
     let mut sides = Vec::new();
-    // No vote is passed on: who neither votes nor leads joins no two sides, and is with the leader if it can be.
+    // No vote is passed on: who neither votes nor leads joins no two sides, and is with the leader
+    // if it can be.
     let leader = latest_leader(sim).map(|leader| leader.raft().id());
     let leads = |id: &NodeId| leader == Some(*id);
     let counts = |id: &NodeId| leads(id) || members.is_some_and(|members| members.is_voter(*id));
@@ -444,7 +447,8 @@ pub fn usual_flight_us(run: &Run) -> u64 {
     micros((network.delay_min + network.delay_max) / 2)
 }
 
-/// The speed, in simulated seconds a second, at which messages are under way long enough to be followed: 0.75 s.
+/// The speed, in simulated seconds a second, at which messages are under way long enough to be
+/// followed: 0.75 s.
 pub fn usual_speed(run: &Run) -> f64 {
     usual_flight_us(run) as f64 / 750_000.0
 }

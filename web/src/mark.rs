@@ -1,11 +1,11 @@
-//! A picture as a value: elements, attributes, text. Nothing here knows a browser, so a picture can be
-//! made, tested and printed anywhere; `dom` turns it into elements that live on.
+//! A picture as a value: elements, attributes, text. Nothing here knows a browser, so a picture can
+//! be made, tested and printed anywhere; `dom` turns it into elements that live on.
 
 use crate::layout::Point;
 use std::borrow::Cow;
 
-/// One element of a picture, with what is inside it. As small as a pointer: a picture is made by handing its
-/// elements on and on.
+/// One element of a picture, with what is inside it. As small as a pointer: a picture is made by
+/// handing its elements on and on.
 #[derive(Clone, Debug)]
 pub struct Mark(pub(crate) Box<Element>);
 
@@ -14,8 +14,8 @@ pub struct Mark(pub(crate) Box<Element>);
 pub(crate) struct Element {
     /// Its name in SVG or HTML.
     pub(crate) tag: &'static str,
-    /// Names the element among its siblings, so that it stays the same element, and keeps the focus,
-    /// when others come and go. Siblings have either all a key or none.
+    /// Names the element among its siblings, so that it stays the same element, and keeps the
+    /// focus, when others come and go. Siblings have either all a key or none.
     pub(crate) key: Option<u64>,
     /// Where its origin is, if it has one of its own: nothing changes as often.
     pub(crate) at: Option<Point>,
@@ -55,7 +55,8 @@ impl Mark {
         Self(Box::new(Element { tag, key, at, attributes, text, children, stays: false }))
     }
 
-    /// An element that was in the last picture, and of which nothing has changed but, at most, its origin.
+    /// An element that was in the last picture, and of which nothing has changed but, at most, its
+    /// origin.
     pub fn as_before(tag: &'static str, key: u64) -> Self {
         let mut mark = Self::new(tag).key(key);
         mark.0.stays = true;
@@ -67,12 +68,14 @@ impl Mark {
         Self::new(tag).set("class", class)
     }
 
-    /// A shape with these corners. Unlike a path's, they change without the browser working out its style again.
+    /// A shape with these corners. Unlike a path's, they change without the browser working out its
+    /// style again.
     pub fn polygon(class: impl Into<Cow<'static, str>>, corners: &[Point]) -> Self {
         Self::of("polygon", class).set("points", points(corners))
     }
 
-    /// A button that does what [`Action::of_element`](crate::controls::Action::of_element) reads in `act`.
+    /// A button that does what [`Action::of_element`](crate::controls::Action::of_element) reads in
+    /// `act`.
     pub fn button(act: impl Into<Cow<'static, str>>) -> Self {
         Self::new("button").set("type", "button").set("data-act", act)
     }
@@ -99,7 +102,8 @@ impl Mark {
         self.set(name, if is_so { "true" } else { "false" })
     }
 
-    /// The element with an attribute for each length, in units of the picture; a space stands between their names.
+    /// The element with an attribute for each length, in units of the picture; a space stands
+    /// between their names.
     pub fn place(mut self, names: &'static str, lengths: &[f64]) -> Self {
         self.0.attributes.reserve(lengths.len());
         for (name, value) in names.split_ascii_whitespace().zip(lengths) {
@@ -170,8 +174,8 @@ pub fn length(value: f64) -> String {
     decimal(value, 1)
 }
 
-/// A number with so many decimals, and no more than it needs. Written by hand because formatting floats
-/// in general costs more bytes of page than everything in this file.
+/// A number with so many decimals, and no more than it needs. Unlike `format!`, this omits
+/// trailing zeros and never writes `-0`.
 pub fn decimal(value: f64, places: u32) -> String {
     let mut out = String::new();
     push_decimal(value, places, &mut out);

@@ -1,4 +1,5 @@
-//! One sentence that says what is to be seen, and follows the state. Also what a screen reader says.
+//! One sentence that says what is to be seen, and follows the state. Also what a screen reader
+//! says.
 
 mod led;
 
@@ -16,7 +17,8 @@ pub const REFUSAL: &str = "The leader has refused";
 /// For so long, in simulated time, a change that was refused is the main thing to say.
 const REFUSAL_STAYS: Duration = Duration::from_millis(1_500);
 
-/// Messages that are so many milliseconds late take, there and back, half of the playground's shortest election timeout.
+/// Messages that are so many milliseconds late take, there and back, half of the playground's
+/// shortest election timeout.
 const SLOW_MS: u64 = 500;
 
 /// About so many letters are said at once; the story has all.
@@ -30,7 +32,8 @@ pub fn sentence(scene: &Scene) -> String {
     if scene.over {
         return "This run is over, and it ended well: every check held.".to_owned();
     }
-    // A button that was pressed would seem to have done nothing; but the next one is not refused for that.
+    // A button that was pressed would seem to have done nothing; but the next one is not refused
+    // for that.
     let lately = scene.story.iter().take_while(|told| scene.now < told.at + REFUSAL_STAYS);
     let mut lately = lately.take_while(|told| told.turn != Turn::Fault);
     if let Some(refused) = lately.find(|told| told.says == REFUSED && !told.why.is_empty()) {
@@ -80,8 +83,9 @@ pub fn sentence(scene: &Scene) -> String {
     }
 }
 
-/// For a screen reader: the last of what has happened since the happening numbered `said`, in its order. While time `runs`
-/// these are turning points and answers; to a visitor who `asks`, all of this very moment.
+/// For a screen reader: the last of what has happened since the happening numbered `said`, in its
+/// order. While time `runs` these are turning points and answers; to a visitor who `asks`, all of
+/// this very moment.
 pub fn news(scene: &Scene, said: u64, runs: bool, asks: bool) -> String {
     let tells = |told: &Happening| {
         (runs && (told.turn.is_turning_point() || told.by == "client"))
@@ -117,7 +121,8 @@ fn happening(told: &Happening) -> String {
     }
 }
 
-/// The sentence with its numbers tied to the words before them, so that no line begins with a number, `%` or `=`.
+/// The sentence with its numbers tied to the words before them, so that no line begins with a
+/// number, `%` or `=`.
 pub fn unbroken(sentence: &str) -> String {
     let mut unbroken = String::with_capacity(sentence.len() + 8);
     for (place, letter) in sentence.char_indices() {

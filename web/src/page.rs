@@ -43,8 +43,8 @@ struct Frames {
 type Result<T> = std::result::Result<T, JsValue>;
 
 impl Page {
-    /// Brings the page inside `root` to life, paused at the beginning of the session that the address
-    /// names. `root` holds what `<body>` of `index.html` holds.
+    /// Brings the page inside `root` to life, paused at the beginning of the session that the
+    /// address names. `root` holds what `<body>` of `index.html` holds.
     pub fn mount(root: &Element) -> Result<Self> {
         let window = web_sys::window().ok_or("no window")?;
         let document = window.document().ok_or("no document")?;
@@ -68,8 +68,9 @@ impl Page {
         self.ask_for_frame()
     }
 
-    /// Runs, unless the visitor's system asks for little motion, there is something to read first, the link
-    /// names a moment to look at, or the page is in a frame; there, and of a moment, if its address says so.
+    /// Runs, unless the visitor's system asks for little motion, there is something to read first,
+    /// the link names a moment to look at, or the page is in a frame; there, and of a moment, if
+    /// its address says so.
     pub fn begin(&self) -> Result<()> {
         let state = self.state.borrow();
         if state.attached.is_some() {
@@ -119,7 +120,8 @@ impl Page {
         for name in ["pointerdown", "pointermove", "pointerup", "pointercancel"] {
             self.on(&root, name, Self::on_pointer)?;
         }
-        // WebKit would select the words of the page that a pointer passes on its way along the timeline.
+        // WebKit would select the words of the page that a pointer passes on its way along the
+        // timeline.
         let scrub = state::find(&root, "#scrub")?;
         self.on(&scrub, "selectstart", |_, event| {
             event.prevent_default();
@@ -173,7 +175,8 @@ impl Page {
         if by_pointer { self.drop_focus() } else { Ok(()) }
     }
 
-    /// What a pointer has pressed keeps no focus: the space bar is for time, and not for pressing it again.
+    /// What a pointer has pressed keeps no focus: the space bar is for time, and not for pressing
+    /// it again.
     fn drop_focus(&self) -> Result<()> {
         let focused = self.state.borrow().document()?.active_element();
         match focused {
@@ -192,7 +195,8 @@ impl Page {
         state.close_sheets(target.closest(".drop")?.as_ref()).map(drop)
     }
 
-    /// A right click, a long press or the menu key on something that can be picked: what can be done with it.
+    /// A right click, a long press or the menu key on something that can be picked: what can be
+    /// done with it.
     fn on_menu(&self, event: Event) -> Result<()> {
         let Some(target) = target(&event) else { return Ok(()) };
         let by_pointer =
@@ -289,7 +293,8 @@ impl Page {
             return Ok(());
         }
         let key = match event.key() {
-            // A letter of another script, from Greek on, means what a Latin keyboard has in its place.
+            // A letter of another script, from Greek on, means what a Latin keyboard has in its
+            // place.
             other if matches!(other.chars().next(), Some('\u{370}'..'\u{1e00}')) => {
                 match &*event.code() {
                     "BracketLeft" => "[",
@@ -359,7 +364,8 @@ impl Page {
 
     fn on_change(&self, event: Event) -> Result<()> {
         if self.state.try_borrow_mut().is_err() {
-            // The page itself took the focus from a field, in the middle of something: that comes first.
+            // The page itself took the focus from a field, in the middle of something: that comes
+            // first.
             let (page, window) = (self.clone(), web_sys::window().ok_or("no window")?);
             let later = Closure::once_into_js(move || report(page.on_change(event)));
             let later = later.unchecked_ref();
@@ -412,8 +418,8 @@ impl Page {
         action.map_or(Ok(()), |action| self.act(action))
     }
 
-    /// Attaches to a cluster, if that is what the address is about, or goes back to what was watched there. Returns whether
-    /// it is.
+    /// Attaches to a cluster, if that is what the address is about, or goes back to what was
+    /// watched there. Returns whether it is.
     fn enter(&self) -> Result<bool> {
         let mut state = self.state.borrow_mut();
         let began_ms = state.window.history()?.state()?.as_f64();
@@ -448,7 +454,8 @@ impl Page {
         let mut state = self.state.borrow_mut();
         let link = state.window.location().hash()?;
         match Link::read(&link) {
-            // What is before the visitor stays as it is, whoever made the link to it, or comes out from behind a trace.
+            // What is before the visitor stays as it is, whoever made the link to it, or comes out
+            // from behind a trace.
             Ok(link) if state.has(&link) => state.detach().and_then(|()| state.complain("")),
             Ok(link) => {
                 drop(state);
@@ -491,4 +498,18 @@ fn report(result: Result<()>) {
     if let Err(error) = result {
         web_sys::console::error_1(&error);
     }
+}
+
+/// Makes panics print their message to the console and store it in the global `raftPanic`.
+///
+/// A panic aborts the module, and JavaScript sees only a `RuntimeError` without the message.
+/// `boot.js` and `hunt.js` read the global to show the message in their failure notices.
+pub(crate) fn install_panic_hook() {
+    use web_sys::js_sys::{Reflect, global};
+    std::panic::set_hook(Box::new(|info| {
+        let message = JsValue::from(info.to_string().replace('\n', " "));
+        web_sys::console::error_1(&message);
+        // If this fails, the console still has the message.
+        let _ = Reflect::set(&global(), &"raftPanic".into(), &message);
+    }));
 }

@@ -1,5 +1,5 @@
-//! A session as it goes on, one event or command after the other, and nothing besides: no way back, and no
-//! record of what was.
+//! A session as it goes on, one event or command after the other, and nothing besides: no way back,
+//! and no record of what was.
 
 use crate::session::Session;
 use crate::whatif;
@@ -54,7 +54,8 @@ impl Play {
 
     /// Lets the next thing happen. Returns false if nothing will.
     pub fn step(&mut self, session: &Session) -> bool {
-        // The mistake in the code is one for all that is played, and another session may be played as well.
+        // The mistake in the code is one for all that is played, and another session may be played
+        // as well.
         whatif::make(session.what_if);
         match self.next(session) {
             Some(Next::Event) => {

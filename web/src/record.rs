@@ -1,5 +1,5 @@
-//! What happened in a run, as far as it has ever been played: the roles of nodes over time, messages,
-//! clients' operations, and happenings in sentences. Going back does not shorten it.
+//! What happened in a run, as far as it has ever been played: the roles of nodes over time,
+//! messages, clients' operations, and happenings in sentences. Going back does not shorten it.
 
 mod arrows;
 mod suspects;
@@ -17,8 +17,8 @@ use raft_core::time::Instant;
 use raft_sim::{Sim, Violation};
 use std::rc::Rc;
 
-/// The most happenings, changes of a role and operations of clients kept, of each: some 2 MiB, and far
-/// more than one reads.
+/// The most happenings, changes of a role and operations of clients kept, of each: some 2 MiB, and
+/// far more than one reads.
 const HAPPENINGS_MAX: usize = 10_000;
 
 /// What happened in a run.
@@ -48,7 +48,8 @@ pub struct Lane {
     spells: Vec<Spell>,
 }
 
-/// A stretch of time in which a node's role and term stay the same, and whether it is frozen. It ends where the next begins.
+/// A stretch of time in which a node's role and term stay the same, and whether it is frozen. It
+/// ends where the next begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Spell {
     /// The step it begins with.
@@ -139,7 +140,8 @@ impl Record {
         &self.lanes
     }
 
-    /// Who leads at a moment, or at the last one played, how far is committed and which check fails, in words.
+    /// Who leads at a moment, or at the last one played, how far is committed and which check
+    /// fails, in words.
     pub fn state_at(&self, at: Instant) -> String {
         let at = at.min(self.end);
         let spells =
@@ -159,18 +161,20 @@ impl Record {
         state
     }
 
-    /// The messages that were under way in a stretch of time and have ended, in the order of arrival.
+    /// The messages that were under way in a stretch of time and have ended, in the order of
+    /// arrival.
     pub fn arrows(&self, from: Instant, until: Instant) -> impl Iterator<Item = &Arrow> {
         self.arrows.between(from, until)
     }
 
-    /// How many messages are kept of those that ended in each of as many equal parts of the whole run,
-    /// and since when they all are.
+    /// How many messages are kept of those that ended in each of as many equal parts of the whole
+    /// run, and since when they all are.
     pub fn density(&self, parts: usize) -> (Vec<u32>, Instant) {
         self.arrows.density(parts, self.end)
     }
 
-    /// The operations of clients that were under way in a stretch of time, of those that found a free row.
+    /// The operations of clients that were under way in a stretch of time, of those that found a
+    /// free row.
     pub fn bands(&self, from: Instant, until: Instant) -> impl Iterator<Item = &Band> {
         let reached = self.bands.partition_point(|band| band.from <= until);
         let lasts = move |band: &&Band| band.until.is_none_or(|(_, end)| end >= from);
@@ -358,7 +362,8 @@ pub(crate) fn newest(
     told.iter().rev().filter(|happening| is_it(happening)).take(most).cloned().collect()
 }
 
-/// Keeps `most` at most: of what is too much the oldest go, a tenth at a time, because all others move.
+/// Keeps `most` at most: of what is too much the oldest go, a tenth at a time, because all others
+/// move.
 pub(crate) fn bound<T>(newest: &mut Vec<T>, most: usize) {
     if newest.len() > most {
         newest.drain(..most / 10);

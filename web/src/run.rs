@@ -1,7 +1,8 @@
-//! A session as it is played: the cluster at one moment, what came before it, and what is still to come.
+//! A session as it is played: the cluster at one moment, what came before it, and what is still to
+//! come.
 //!
-//! Going to another moment is the nearest checkpoint before it, and playing on from there. What happened
-//! is recorded the first time only, and stays when one goes back.
+//! Going to another moment is the nearest checkpoint before it, and playing on from there. What
+//! happened is recorded the first time only, and stays when one goes back.
 
 use crate::play::{Next, Play};
 use crate::record::{Arrow, Record};
@@ -14,16 +15,17 @@ use raft_sim::{Command, Sim};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// The most checkpoints kept. One of nine nodes with 64 clients and a thousand entries each is some 250 KiB: logs,
-/// disks and histories are shared.
+/// The most checkpoints kept. One of nine nodes with 64 clients and a thousand entries each is some
+/// 250 KiB: logs, disks and histories are shared.
 const CHECKPOINTS_MAX: usize = 112;
 
-/// Steps between two checkpoints in a short run. Whenever there are too many checkpoints, every second
-/// one goes and the distance doubles.
+/// Steps between two checkpoints in a short run. Whenever there are too many checkpoints, every
+/// second one goes and the distance doubles.
 const CHECKPOINT_STEPS_MIN: u64 = 225;
 
-/// Steps between two checkpoints in a run of 100,000 steps, which take a browser some 5 milliseconds to play. In a longer
-/// one it stays so at the end, where one goes back most, and those further back stand further apart.
+/// Steps between two checkpoints in a run of 100,000 steps, which take a browser some 5
+/// milliseconds to play. In a longer one it stays so at the end, where one goes back most, and
+/// those further back stand further apart.
 const CHECKPOINT_STEPS_MAX: u64 = 4 * CHECKPOINT_STEPS_MIN;
 
 /// The most steps that looking for something interesting takes: a quiet cluster has none for ever.
@@ -94,8 +96,8 @@ impl Run {
         self.here.play.steps
     }
 
-    /// The furthest moment that was played and is known without playing, of those within so many steps: its steps, its
-    /// time and its fingerprint.
+    /// The furthest moment that was played and is known without playing, of those within so many
+    /// steps: its steps, its time and its fingerprint.
     pub fn furthest_within(&self, steps_max: u64) -> (u64, Instant, u64) {
         if self.record.steps() <= steps_max {
             return (self.record.steps(), self.record.end(), self.record.hash());
@@ -121,8 +123,8 @@ impl Run {
         self.here.play.next_at(&self.session)
     }
 
-    /// Goes on to a moment, or until `steps_max` things have happened, so that no call takes long, or
-    /// until what one waits for. Returns whether that has come.
+    /// Goes on to a moment, or until `steps_max` things have happened, so that no call takes long,
+    /// or until what one waits for. Returns whether that has come.
     pub fn advance(&mut self, until: Instant, steps_max: u64, pause: Option<PauseWhen>) -> bool {
         let last = self.here.play.steps.saturating_add(steps_max);
         while self.next_at().is_some_and(|at| at <= until) {
@@ -140,7 +142,8 @@ impl Run {
                 return true;
             }
         }
-        // Time stands still where nothing will ever happen: at a check that failed, and at the end of a test run.
+        // Time stands still where nothing will ever happen: at a check that failed, and at the end
+        // of a test run.
         if self.next_at().is_none() {
             return true;
         }
@@ -151,8 +154,8 @@ impl Run {
         false
     }
 
-    /// Lets the next thing happen: an event or, after all events of its moment, a command. Returns false
-    /// if nothing will.
+    /// Lets the next thing happen: an event or, after all events of its moment, a command. Returns
+    /// false if nothing will.
     pub fn step(&mut self) -> bool {
         let Some(next) = self.here.play.next(&self.session) else { return false };
         let is_new = self.here.play.steps == self.record.steps();
@@ -169,7 +172,8 @@ impl Run {
         true
     }
 
-    /// Goes one step on, or back. A link that is cut or healed both ways is one, as it is one sentence.
+    /// Goes one step on, or back. A link that is cut or healed both ways is one, as it is one
+    /// sentence.
     pub fn take_step(&mut self, on: bool) {
         loop {
             let steps = self.steps();
@@ -211,7 +215,8 @@ impl Run {
         self.advance(at, u64::MAX, None);
     }
 
-    /// Goes to the next thing of interest, playing on if it has not happened yet. Where none comes, it stays.
+    /// Goes to the next thing of interest, playing on if it has not happened yet. Where none comes,
+    /// it stays.
     pub fn seek_next_turn(&mut self) {
         let (before, steps) = (self.clone(), self.here.play.steps);
         let last = steps + LOOK_STEPS_MAX;
@@ -239,14 +244,15 @@ impl Run {
         self.settle();
     }
 
-    /// Puts commands in store, which are in order. The run must have no future. `None` if it is too late for them.
+    /// Puts commands in store, which are in order. The run must have no future. `None` if it is too
+    /// late for them.
     pub fn plan(&mut self, commands: &[(Instant, Command)]) -> Option<()> {
         let is_in_time = commands.first().is_none_or(|(at, _)| *at >= self.sim().now());
         is_in_time.then(|| self.session.commands.extend_from_slice(commands))
     }
 
-    /// Lets the events of this moment happen that have not: when a session is played again they come
-    /// before a command of the same moment.
+    /// Lets the events of this moment happen that have not: when a session is played again they
+    /// come before a command of the same moment.
     pub fn settle(&mut self) {
         let now = self.here.play.sim.now();
         while self.here.play.sim.next_event_at().is_some_and(|at| at <= now) {

@@ -1,5 +1,6 @@
-//! What there is to see, as plain data: who plays which role, what is under way, what the logs hold. A
-//! scene is made from a simulation and a moment; everything drawn, read aloud or tested comes from it.
+//! What there is to see, as plain data: who plays which role, what is under way, what the logs
+//! hold. A scene is made from a simulation and a moment; everything drawn, read aloud or tested
+//! comes from it.
 
 pub mod group;
 mod happening;
@@ -33,7 +34,8 @@ pub struct Scene {
     pub everywhere: Trouble,
     /// The sides of a partition; empty while every node that is up reaches every other.
     pub sides: Vec<Side>,
-    /// The old voters and the new while both count: whatever is decided needs a majority of each (§6).
+    /// The old voters and the new while both count: whatever is decided needs a majority of each
+    /// (§6).
     pub joint: Option<[Vec<NodeId>; 2]>,
     /// What can be said of the next election.
     pub outlook: Outlook,
@@ -41,7 +43,8 @@ pub struct Scene {
     pub messages: Vec<Message>,
     /// Whether time runs too fast to show messages one by one; lanes then show traffic.
     pub fast: bool,
-    /// Whether the messages are drawn as a crowd. It is for the page to say, which knows if time runs.
+    /// Whether the messages are drawn as a crowd. It is for the page to say, which knows if time
+    /// runs.
     pub crowd: Option<Crowd>,
     /// What the nodes' logs hold.
     pub logs: Logs,
@@ -74,7 +77,8 @@ pub enum Outlook {
     Open,
     /// With logs and links as they are, nobody could win.
     Deadlocked,
-    /// Nobody could win yet, but entries on their way may change whose log is newer (§5.4.1), or who is a member (§6).
+    /// Nobody could win yet, but entries on their way may change whose log is newer (§5.4.1), or
+    /// who is a member (§6).
     EntriesUnderWay,
 }
 
@@ -83,7 +87,8 @@ pub enum Outlook {
 pub enum Role {
     /// Crashed.
     Down,
-    /// Of a real cluster: not heard from. It may be crashed, stand still or be cut off from who watches.
+    /// Of a real cluster: not heard from. It may be crashed, stand still or be cut off from who
+    /// watches.
     Silent,
     /// Follows a leader, or waits for one (§5.2).
     Follower,
@@ -165,7 +170,8 @@ pub struct Node {
     pub applied: Index,
     /// What it is to the cluster.
     pub standing: Standing,
-    /// Whether its disk is not the one that the members know: it has no vote until a leader takes it back.
+    /// Whether its disk is not the one that the members know: it has no vote until a leader takes
+    /// it back.
     pub is_stranger: bool,
     /// What it waits for as a leader, other than commits.
     pub awaits: Option<Awaited>,
@@ -229,7 +235,8 @@ pub struct Link {
     pub selected: bool,
 }
 
-/// Nodes that reach each other, if need be through one that votes or leads. One that does neither joins no two sides.
+/// Nodes that reach each other, if need be through one that votes or leads. One that does neither
+/// joins no two sides.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Side {
     /// The nodes.
@@ -370,7 +377,8 @@ impl Scene {
         self.nodes.iter().find(|node| node.id == id)
     }
 
-    /// Whether something is not as it should be: a node, a link, a disk, a clock, a message that is held.
+    /// Whether something is not as it should be: a node, a link, a disk, a clock, a message that is
+    /// held.
     pub fn is_damaged(&self) -> bool {
         self.nodes.iter().any(|node| !node.role.is_up() || node.machine.is_damaged())
             || self.links.iter().any(Link::is_damaged)
@@ -385,7 +393,8 @@ impl Node {
         self.role.is_up() && !self.machine.frozen
     }
 
-    /// Whether its answers count, if it is a voter: it runs, and has the disk that the members know.
+    /// Whether its answers count, if it is a voter: it runs, and has the disk that the members
+    /// know.
     pub fn takes_part(&self) -> bool {
         self.runs() && !self.is_stranger
     }

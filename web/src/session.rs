@@ -1,5 +1,5 @@
-//! A session is data: what the cluster is, its seed, and what was done to it and when. Everything on the
-//! page follows from it, so a session is also a link, and going back is playing it again.
+//! A session is data: what the cluster is, its seed, and what was done to it and when. Everything
+//! on the page follows from it, so a session is also a link, and going back is playing it again.
 
 mod letters;
 
@@ -24,11 +24,11 @@ pub struct Session {
     pub cluster: Cluster,
     /// What was done to it, in order. A command comes after every event of its moment.
     pub commands: Vec<(Instant, Command)>,
-    /// A run that the simulator's tests found, whole, as the word that a [`Replay`] is printed as: it takes the
-    /// place of seed and cluster.
+    /// A run that the simulator's tests found, whole, as the word that a [`Replay`] is printed as:
+    /// it takes the place of seed and cluster.
     pub replay: Option<String>,
-    /// Leaders of a playground answer reads by lease, on the word that no clock is off by more than so many
-    /// percent (thesis §6.4.1).
+    /// Leaders of a playground answer reads by lease, on the word that no clock is off by more than
+    /// so many percent (thesis §6.4.1).
     pub lease: Option<u32>,
     /// The mistake that the code makes.
     pub what_if: Option<&'static WhatIf>,
@@ -90,11 +90,6 @@ impl Session {
             link.push_str(&format!(".do={commands}"));
         }
         link
-    }
-
-    /// Whether two sessions have one link. To compare each kind of command would make the page larger.
-    pub fn is_same(&self, other: &Self) -> bool {
-        self.to_link() == other.to_link()
     }
 
     /// The session of a link's fragment, with or without its `#`. An empty one is a first visit.
@@ -168,7 +163,8 @@ pub(crate) fn print_timed(commands: &[(Instant, Command)]) -> String {
     text
 }
 
-/// The commands of such letters without the first tilde; `None` if they are none, too many or not in order.
+/// The commands of such letters without the first tilde; `None` if they are none, too many or not
+/// in order.
 pub(crate) fn read_timed(text: &str) -> Option<Vec<(Instant, Command)>> {
     let commands = text.split('~').take(COMMANDS_MAX + 1).map(timed_command);
     let commands: Vec<(Instant, Command)> = commands.collect::<Option<_>>()?;

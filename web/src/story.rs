@@ -12,7 +12,8 @@ use raft_core::request::Response;
 use raft_sim::trace::{Line, TraceEvent};
 use raft_sim::{Cargo, Command, Place, Sim};
 
-/// Why a leader refuses its vote. The core says of it what it says of a follower: that it hears from the leader.
+/// Why a leader refuses its vote. The core says of it what it says of a follower: that it hears
+/// from the leader.
 pub(crate) const I_LEAD: &str = "I lead (thesis §4.2.3)";
 
 /// What a line of the trace tells, if it is worth telling. `seen` is how a node was before.
@@ -28,7 +29,8 @@ pub(crate) fn happening(
             let says = format!("starts in term {term} with a log up to {}", Worded(last));
             Told::of(&says, "", Turn::Started)
         }
-        // Without a workload, client 1 is the operator, who changes members and transfers leadership.
+        // Without a workload, client 1 is the operator, who changes members and transfers
+        // leadership.
         TraceEvent::Lost { from: Place::Client(1), .. } if sim.options().workload.is_none() => {
             let why = "nobody sends it again".to_owned();
             Told { why, ..Told::of("never gets what you asked of it as leader", "", Turn::Members) }
@@ -142,8 +144,8 @@ fn of_event(
 }
 
 impl Told {
-    /// What an event of a node tells. `before` is how the node was; `others` is how the others are. That
-    /// followers learn of a commit shows in their logs: only a leader's is worth telling.
+    /// What an event of a node tells. `before` is how the node was; `others` is how the others are.
+    /// That followers learn of a commit shows in their logs: only a leader's is worth telling.
     pub(crate) fn of_event(
         event: &Event,
         before: Option<Spell>,

@@ -1,5 +1,6 @@
-//! Traces: what nodes showed of themselves, as a file with a line of JSON for each time. The simulator writes
-//! them, and so does `raft-cli --json events`. A trace may come from anywhere, so that nothing in it is believed.
+//! Traces: what nodes showed of themselves, as a file with a line of JSON for each time. The
+//! simulator writes them, and so does `raft-cli --json events`. A trace may come from anywhere, so
+//! that nothing in it is believed.
 
 use crate::layout::NODES_MAX;
 use crate::link::{Link, Seen};
@@ -10,20 +11,20 @@ use raft_core::telemetry::StatusReport;
 use raft_core::time::Instant;
 use raft_sim::trace::{print_run, print_sighting, read_run, read_sighting};
 
-/// The longest trace that is read or written, in bytes: a run of some 20,000 sightings, and what a browser
-/// takes in within a second or two.
+/// The longest trace that is read or written, in bytes: a run of some 20,000 sightings, and what a
+/// browser takes in within a second or two.
 pub const BYTES_MAX: usize = 16 << 20;
 
-/// What was shown, and how long after the first line. All lines have the clock of who wrote them. With nothing
-/// shown, that one listened and heard nobody.
+/// What was shown, and how long after the first line. All lines have the clock of who wrote them.
+/// With nothing shown, that one listened and heard nobody.
 pub type Moments = Vec<(Instant, Option<StatusReport>)>;
 
-/// How long nothing is taken to have been recorded between a trace and one that was appended, in microseconds: so long that
-/// nothing is believed to have lasted through it.
+/// How long nothing is taken to have been recorded between a trace and one that was appended, in
+/// microseconds: so long that nothing is believed to have lasted through it.
 const APART_US: u64 = 3_000_000;
 
-/// The trace of a session up to so many steps, and whether that is all of it: a trace that would be too long
-/// ends before.
+/// The trace of a session up to so many steps, and whether that is all of it: a trace that would be
+/// too long ends before.
 pub fn print(session: &Session, steps: u64) -> (String, bool) {
     let (mut play, mut text) = (Play::begin(session), String::new());
     let mut add = |line: &str| {
@@ -56,7 +57,8 @@ pub fn run(text: &str) -> Option<Link> {
     ((play.steps, play.sim.trace_hash()) == (seen.steps, seen.hash)).then_some(link)
 }
 
-/// The lines before the last, if that was cut short: whoever wrote it was killed, or its disk was full.
+/// The lines before the last, if that was cut short: whoever wrote it was killed, or its disk was
+/// full.
 pub fn before_cut(text: &str) -> Option<&str> {
     let (before, last) = split_last(text);
     (!says_nothing(before) && !says_nothing(last) && moment(last).is_err()).then_some(before)
@@ -105,7 +107,8 @@ pub fn too_long() -> String {
     format!("A trace has at most {} MiB: take a part of it.", BYTES_MAX >> 20)
 }
 
-/// The time of a line, and its sighting if it has one, which a node could have shown and for whose cluster there is room.
+/// The time of a line, and its sighting if it has one, which a node could have shown and for whose
+/// cluster there is room.
 fn moment(line: &str) -> Result<(u64, Option<StatusReport>), String> {
     let alone = line.strip_prefix("{\"at\":").and_then(|rest| rest.strip_suffix("}"));
     if let Some(at) = alone.and_then(|at| at.parse().ok()) {

@@ -1,5 +1,5 @@
-//! What if the code were wrong: classic mistakes that a visitor can switch on, one at a time. They are the
-//! core's seeded mistakes, which only a build that no node can be part of can make.
+//! What if the code were wrong: classic mistakes that a visitor can switch on, one at a time. They
+//! are the core's seeded mistakes, which only a build that no node can be part of can make.
 
 use crate::session::Session;
 use raft_core::injected::Bug;
@@ -141,7 +141,8 @@ pub fn named(name: &str) -> Option<&'static WhatIf> {
     ALL.iter().find(|what_if| what_if.name == name)
 }
 
-/// Makes this mistake from now on, or none. Without `--cfg injected_bugs` the code has none to make.
+/// Makes this mistake from now on, or none. Without `--cfg injected_bugs` the code has none to
+/// make.
 pub fn make(what_if: Option<&WhatIf>) {
     #[cfg(injected_bugs)]
     raft_core::injected::inject(what_if.map(|what_if| what_if.bug));

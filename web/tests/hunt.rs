@@ -31,7 +31,8 @@ fn find(wanted: &Wanted) -> Found {
     panic!("{} in none of {:?}", wanted.name, hunt.spent);
 }
 
-/// Everything that the core said up to the moment, the cluster one step before it, and the cluster then.
+/// Everything that the core said up to the moment, the cluster one step before it, and the cluster
+/// then.
 struct Scene {
     lines: Vec<Line>,
     before: Sim,
@@ -85,7 +86,8 @@ fn leads(node: &Replica) -> bool {
     matches!(node.raft().role(), raft_core::raft::Role::Leader(_))
 }
 
-/// Whether the moment shows what it was found for, by what can be seen of the nodes and was said by them.
+/// Whether the moment shows what it was found for, by what can be seen of the nodes and was said by
+/// them.
 fn shows(name: &str, scene: &Scene) -> bool {
     let leaders = || running(&scene.then).filter(|node| leads(node));
     match name {

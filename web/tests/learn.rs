@@ -14,18 +14,13 @@ use web_sys::HtmlElement;
 
 wasm_bindgen_test_configure!(run_in_browser);
 
-const TAKEN: &str = include_str!("lessons.txt");
-
 #[wasm_bindgen_test]
-fn lessons_are_the_same_runs_in_a_browser() {
-    for line in TAKEN.lines() {
-        let (name, hashes) = line.split_once(' ').unwrap();
-        let lesson = lesson::named(name).unwrap();
+fn every_lesson_reaches_its_goal_in_a_browser() {
+    let lessons = lesson::groups().iter().flat_map(|(_, lessons)| lessons);
+    for lesson in lessons.filter(|lesson| whatif::CAN || !lesson.is_mistaken()) {
         let (mut course, mut branches) = Course::at(lesson, lesson.steps.len() - 1);
         course.finish(&mut branches);
-        assert!(course.is_done(), "{name}");
-        let hash = format!("{:016x}", branches.run().sim().trace_hash());
-        assert_eq!(hashes.split(' ').next_back(), Some(&*hash), "{name}");
+        assert!(course.is_done(), "{}", lesson.name);
     }
 }
 

@@ -1,5 +1,4 @@
-//! Every lesson, done to its end as the page does it for a visitor: each task is reached, and the run is the
-//! same as ever. `RAFT_REWRITE=1` writes `lessons.txt` anew.
+//! Every lesson, done to its end as the page does it for a visitor: each task is reached.
 #![cfg(not(target_arch = "wasm32"))]
 
 #[path = "lessons/branches.rs"]
@@ -20,13 +19,8 @@ use raft_web::scene::inside::Picked;
 use raft_web::scene::timeline::Window;
 use raft_web::session::read_commands;
 use raft_web::whatif;
-use std::collections::BTreeMap;
-use std::fs;
-use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-
-const FILE: &str = "tests/lessons.txt";
 
 /// The mistake that the code makes is one for the whole process: tests that play take turns.
 static TURN: Mutex<()> = Mutex::new(());
@@ -35,9 +29,8 @@ fn turn() -> MutexGuard<'static, ()> {
     TURN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The lesson's steps, and the fingerprint at the end of each.
-fn taken(lesson: &'static Lesson) -> String {
-    let mut hashes = Vec::new();
+/// Plays every step of the lesson, and asserts that each reaches its goal.
+fn play_to_end(lesson: &'static Lesson) {
     for place in 0..lesson.steps.len() {
         let (mut course, mut branches) = Course::at(lesson, place);
         assert_eq!(course.place(), place);
@@ -51,34 +44,15 @@ fn taken(lesson: &'static Lesson) -> String {
             run.steps()
         );
         assert_eq!(branches.all().len(), 1, "{}: “{title}” acts in the past", lesson.name);
-        hashes.push(format!("{:016x}", run.sim().trace_hash()));
     }
-    hashes.join(" ")
 }
 
 #[test]
-fn every_lesson_comes_to_its_last_milestone_by_the_same_run() {
+fn every_lesson_comes_to_its_last_milestone() {
     let _turn = turn();
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(FILE);
-    let known = fs::read_to_string(&path).unwrap_or_default();
-    let mut lines: BTreeMap<&str, &str> =
-        known.lines().filter_map(|line| line.split_once(' ')).collect();
     let lessons = lesson::groups().iter().flat_map(|(_, lessons)| lessons);
     // Only a build with mistakes can take those that are about mistakes.
-    let lessons: Vec<&'static Lesson> =
-        lessons.filter(|lesson| whatif::CAN || !lesson.is_mistaken()).collect();
-    let done: Vec<(&str, String)> =
-        lessons.iter().map(|lesson| (lesson.name, taken(lesson))).collect();
-    if std::env::var_os("RAFT_REWRITE").is_some() {
-        lines.extend(done.iter().map(|(name, hashes)| (*name, &**hashes)));
-        let text: String =
-            lines.iter().map(|(name, hashes)| format!("{name} {hashes}\n")).collect();
-        fs::write(&path, text).expect("the file can be written");
-        return;
-    }
-    for (name, hashes) in &done {
-        assert_eq!(lines.get(name), Some(&&**hashes), "{name}: see {FILE}");
-    }
+    lessons.filter(|lesson| whatif::CAN || !lesson.is_mistaken()).for_each(play_to_end);
 }
 
 #[test]

@@ -97,7 +97,8 @@ fn link_to_a_run_that_failed_opens_the_moment_at_which_it_failed() {
     assert_eq!(Link::read(&Replay::of_seed(1).link()).expect("a good link").seen, None);
 }
 
-/// A good link with a few letters changed, parts taken from elsewhere, or numbers that are not likely.
+/// A good link with a few letters changed, parts taken from elsewhere, or numbers that are not
+/// likely.
 fn broken(draw: &mut Draw) -> String {
     let mut link = GOOD[draw.below(GOOD.len())].to_owned();
     for _ in 0..=draw.below(3) {

@@ -279,7 +279,8 @@ fn history_is_bounded_however_long_and_busy() {
         liar.status.node = NodeId(10 + n);
         live.take_in(ms(n * 40), liar).unwrap();
     }
-    // Moments and roles of two nodes, the story, messages; and little of the seven that are only named.
+    // Moments and roles of two nodes, the story, messages; and little of the seven that are only
+    // named.
     let most = 2 * (4_000 + 10_000) + 10_000 + 20_000;
     let kept = live.kept();
     // The oldest of each go a tenth at a time.
@@ -345,7 +346,8 @@ fn fork_has_the_learners_and_who_is_behind_is_behind() {
     members.learners.insert(NodeId(4), Goal::Stay);
     members.members.insert(NodeId(4), learner);
     let mut live = Live::default();
-    // Node 1 has all, node 3 misses two entries, the learner far more than are played, and node 2 leads.
+    // Node 1 has all, node 3 misses two entries, the learner far more than are played, and node 2
+    // leads.
     for (node, last) in [(1, 40), (2, 40), (3, 38), (4, 5)] {
         let mut seen = sighting(node, 2, 3, last);
         seen.status.configuration = members.clone();

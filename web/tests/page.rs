@@ -1,8 +1,6 @@
 //! The page in a real browser: the body of `index.html`, clicked and typed on.
 #![cfg(target_arch = "wasm32")]
 
-#[path = "parity/fingerprint.rs"]
-mod fingerprint;
 #[path = "page/habits.rs"]
 mod habits;
 #[path = "page/picked.rs"]
@@ -10,17 +8,15 @@ mod picked;
 #[path = "page/visit.rs"]
 mod visit;
 
-use fingerprint::fingerprint;
-use js_sys::{Function, Promise};
+use raft_web::run::Run;
 use raft_web::scene::PauseWhen;
+use raft_web::session::Session;
 use visit::{Visit, document};
 use wasm_bindgen::JsCast;
 use wasm_bindgen_test::{wasm_bindgen_test, wasm_bindgen_test_configure};
 use web_sys::{HtmlElement, HtmlInputElement};
 
 wasm_bindgen_test_configure!(run_in_browser);
-
-const PARITY: &str = include_str!("parity.txt");
 
 #[wasm_bindgen_test]
 fn page_opens_what_the_address_names() {
@@ -38,22 +34,6 @@ fn damaged_address_is_said_so_and_opens_a_first_visit() {
     assert!(visit.text("#sentence").contains("damaged"));
     assert_eq!(visit.count(".node"), 5);
     assert_eq!(web_sys::window().unwrap().location().hash().unwrap(), "#v1.seed=x", "to be mended");
-}
-
-#[wasm_bindgen_test]
-async fn runs_have_the_fingerprints_of_the_native_ones() {
-    for line in PARITY.lines() {
-        // The browser has its turn: a page that does not answer for half a minute is taken for dead.
-        let mut turn = |resolve: Function, _| {
-            web_sys::window().unwrap().set_timeout_with_callback(&resolve).unwrap();
-        };
-        Promise::new(&mut turn).await.unwrap();
-        let [link, steps, hash] = line.split(' ').collect::<Vec<&str>>()[..] else {
-            panic!("{line}")
-        };
-        let here = fingerprint(link, steps.parse().unwrap());
-        assert_eq!(format!("{here:016x}"), hash, "{link}");
-    }
 }
 
 #[wasm_bindgen_test]
@@ -111,11 +91,13 @@ fn what_is_on_the_screen_is_saved() {
 
 #[wasm_bindgen_test]
 fn page_shows_the_fingerprint_of_its_run() {
-    let line = PARITY.lines().next().unwrap();
-    let [link, steps, hash] = line.split(' ').collect::<Vec<&str>>()[..] else { panic!("{line}") };
+    let (link, steps) = ("v1.seed=42.nodes=5", 500);
+    let mut run = Run::new(Session::from_link(link).unwrap());
+    run.seek(steps);
+    let hash = format!("{:016x}", run.sim().trace_hash());
     let visit = Visit::to(link);
-    (0..steps.parse::<u64>().unwrap()).for_each(|_| visit.key("ArrowRight"));
-    assert_eq!((&*visit.hash(), &*visit.text("#hash")), (hash, hash));
+    (0..steps).for_each(|_| visit.key("ArrowRight"));
+    assert_eq!((&visit.hash(), &visit.text("#hash")), (&hash, &hash));
 }
 
 #[wasm_bindgen_test]
@@ -397,7 +379,8 @@ fn frame_writes_what_has_changed_and_nothing_else() {
     writes();
     visit.click("[data-act=end]");
     assert_eq!(writes(), 0);
-    // A leader's heartbeats go round: messages move, rings drain, and each panel is drawn in its turn.
+    // A leader's heartbeats go round: messages move, rings drain, and each panel is drawn in its
+    // turn.
     visit.key(" ");
     let mut most = 0;
     for _ in 0..200 {

@@ -1,4 +1,5 @@
-//! Going through time: any way to a moment leads to the same moment, and no course of things is lost.
+//! Going through time: any way to a moment leads to the same moment, and no course of things is
+//! lost.
 #![cfg(not(target_arch = "wasm32"))]
 
 mod common;
@@ -343,7 +344,8 @@ fn run_pauses_at_what_one_waits_for_and_again_when_it_is_played_again() {
         let mut run = Run::new(Session::new(3, Cluster::Playground(5)));
         run.act(Command::Crash(NodeId(5)));
         run.seek(0);
-        // Three of five, of which two stand at once now and then: an election without a winner comes.
+        // Three of five, of which two stand at once now and then: an election without a winner
+        // comes.
         let mut stops = Vec::new();
         for round in 0..400 {
             let leader = run.sim().nodes().find(|node| {

@@ -1,4 +1,5 @@
-//! Traces are outside input: whatever they say, they are refused in a sentence or shown, and nothing stops.
+//! Traces are outside input: whatever they say, they are refused in a sentence or shown, and
+//! nothing stops.
 #![cfg(not(target_arch = "wasm32"))]
 
 #[path = "links/draw.rs"]

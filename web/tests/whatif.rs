@@ -1,5 +1,6 @@
-//! Every mistake that a visitor can switch on: in its scenario a check turns red, and with the right code
-//! none does. Only a build with `--cfg injected_bugs` can make them: `cargo xtask injected-bugs --slice`.
+//! Every mistake that a visitor can switch on: in its scenario a check turns red, and with the
+//! right code none does. Only a build with `--cfg injected_bugs` can make them: `cargo xtask
+//! injected-bugs --slice`.
 #![cfg(not(target_arch = "wasm32"))]
 
 use raft_web::hunt::{self, Hunt, Task};

@@ -31,8 +31,8 @@ fn at(link: &str, at_us: u64) -> Run {
     run
 }
 
-/// Five nodes, of which node 4 leads and has committed two entries. Then these commands, and so many seconds after
-/// each group of them.
+/// Five nodes, of which node 4 leads and has committed two entries. Then these commands, and so
+/// many seconds after each group of them.
 fn after(deeds: &[(&str, u64)]) -> Run {
     let mut run = at("v1.seed=42.nodes=5.do=5283600-set-x-1", 8_216_936);
     for (letters, seconds) in deeds {

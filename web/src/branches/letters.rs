@@ -1,10 +1,11 @@
-//! Branches in the letters of a link: the place of the one in view, how many there are, and the number of the one that was
-//! looked at before, if any; and then each.
+//! Branches in the letters of a link: the place of the one in view, how many there are, and the
+//! number of the one that was looked at before, if any; and then each.
 //!
 //! `1-2.branch=0-300-9000000-3735928559.branch=1-250-7000000-19088743-0-100-5000000~5000000-crash-2`
 //!
-//! A branch is its number; to which step and which microsecond it was played, and the lower half of its fingerprint there;
-//! from which branch it parted, if it did, after how many steps and when; and the commands that this other does not have.
+//! A branch is its number; to which step and which microsecond it was played, and the lower half of
+//! its fingerprint there; from which branch it parted, if it did, after how many steps and when;
+//! and the commands that this other does not have.
 
 use super::{BRANCHES_MAX, Branch, Branches, Fork};
 use crate::link::STEPS_MAX;
@@ -26,8 +27,8 @@ impl Branch {
 }
 
 impl Branches {
-    /// The branches, each as far as a link goes, without those that parted further in; `None` if the one in view is among
-    /// these, or alone.
+    /// The branches, each as far as a link goes, without those that parted further in; `None` if
+    /// the one in view is among these, or alone.
     pub fn to_link(&self) -> Option<String> {
         let (mut text, mut count, mut current) = (String::new(), 0, None);
         for (place, branch) in self.branches.iter().enumerate().filter(|(_, it)| it.is_near()) {
@@ -49,8 +50,8 @@ impl Branches {
         current.filter(|_| count > 1).map(|current| format!("{current}-{count}{left}{text}"))
     }
 
-    /// The branches of such letters, played again; each stands somewhere, and the one in view, which is `session`, at its
-    /// beginning. `None` if they are damaged, or play differently.
+    /// The branches of such letters, played again; each stands somewhere, and the one in view,
+    /// which is `session`, at its beginning. `None` if they are damaged, or play differently.
     pub fn from_link(session: &Session, text: &str) -> Option<Self> {
         let mut parts = text.split(BRANCH);
         let (current, count, left) = match numbers(parts.next()?)?[..] {
@@ -64,7 +65,7 @@ impl Branches {
             all.branches.push(branch);
         }
         all.branches.get_mut(all.current)?.run.seek(0);
-        (all.branches.len() as u64 == count && all.run().session().is_same(session)).then_some(all)
+        (all.branches.len() as u64 == count && all.run().session() == session).then_some(all)
     }
 
     /// The branch that comes after these.

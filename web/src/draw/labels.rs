@@ -1,21 +1,24 @@
-//! Words on the stage that have a ground of their own: what is the matter with links, and where there is room to say it.
+//! Words on the stage that have a ground of their own: what is the matter with links, and where
+//! there is room to say it.
 
 use crate::draw::sides;
 use crate::draw::stage::{RING, place, words_at};
-use crate::layout::{Point, within};
+use crate::layout::Point;
 use crate::mark::Mark;
 use crate::scene::{Link, Role, Scene, Trouble};
 
 /// How high a pill is.
 const HIGH: f64 = 18.0;
 
-/// How far beside its link a label stands, best first: beside the lanes, where fewer messages cover it; on the link; further off.
+/// How far beside its link a label stands, best first: beside the lanes, where fewer messages cover
+/// it; on the link; further off.
 const BESIDE: [f64; 8] = [32.0, -32.0, 0.0, 54.0, -54.0, -76.0, -98.0, -120.0];
 
 /// How far along its link, best first.
 const ALONG: [f64; 5] = [0.5, 0.4, 0.6, 0.3, 0.7];
 
-/// What something takes of the stage: a box round a middle, and so much more on every side, which rounds its corners.
+/// What something takes of the stage: a box round a middle, and so much more on every side, which
+/// rounds its corners.
 #[derive(Clone, Copy)]
 struct Room {
     at: Point,
@@ -39,8 +42,9 @@ impl Room {
     }
 }
 
-/// What is the matter with single links. A label names its nodes, so it can step aside; one for which there is no room is
-/// left out: its link is dashed all the same, and says the rest when it is picked.
+/// What is the matter with single links. A label names its nodes, so it can step aside; one for
+/// which there is no room is left out: its link is dashed all the same, and says the rest when it
+/// is picked.
 pub(super) fn links(scene: &Scene) -> Vec<Mark> {
     let (mut taken, mut marks) = (Vec::new(), Vec::new());
     for link in &scene.links {
@@ -145,13 +149,16 @@ fn free(scene: &Scene, link: &Link, words: &str, taken: &[Room]) -> Option<Room>
     let places = BESIDE.iter().flat_map(|beside| ALONG.iter().map(move |share| (*share, *beside)));
     let mut rooms = places.map(|(share, beside)| {
         let Point { x, y } = along(scene, link, share, beside);
-        let (x, y) = (within(x, half, layout.width - half), within(y, HIGH, layout.height - HIGH));
+        // Not `clamp`, which would panic for a label that is wider than the stage.
+        let x = x.max(half).min(layout.width - half);
+        let y = y.clamp(HIGH, layout.height - HIGH);
         Room::of_pill(Point { x, y }, words)
     });
     rooms.find(|room| !taken.iter().any(|taken| taken.meets(room)))
 }
 
-/// The place a share of the way along a link, and so far beside it: away from the middle of the stage, or towards it if negative.
+/// The place a share of the way along a link, and so far beside it: away from the middle of the
+/// stage, or towards it if negative.
 fn along(scene: &Scene, link: &Link, share: f64, beside: f64) -> Point {
     let (a, b) = (place(scene, link.pair.0), place(scene, link.pair.1));
     let (heading, center) = (a.towards(b), scene.layout.center());

@@ -1,4 +1,5 @@
-//! The messages on the stage: each an element of its own, or, in a crowd, one line for all that look alike.
+//! The messages on the stage: each an element of its own, or, in a crowd, one line for all that
+//! look alike.
 
 use crate::draw::stage::corners;
 use crate::draw::{shapes, term_class};
@@ -15,8 +16,9 @@ pub(super) fn draw(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
     let before = before.filter(|before| before.crowd == scene.crowd);
     let before = before.map_or(&[][..], |before| &before.messages);
     let mut alike: BTreeMap<u64, Vec<&Message>> = BTreeMap::new();
-    // Those of one shape are together, in the order of sending. So what is new comes last, and at another moment each
-    // element has another message of its shape to stand for: the browser neither moves nor styles it again.
+    // Those of one shape are together, in the order of sending. So what is new comes last, and at
+    // another moment each element has another message of its shape to stand for: the browser
+    // neither moves nor styles it again.
     let mut layers: BTreeMap<u64, Vec<Mark>> = BTreeMap::new();
     for message in &scene.messages {
         let stands_out = message.lost || message.held || message.late || message.selected;
@@ -44,7 +46,8 @@ pub(super) fn draw(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
     marks
 }
 
-/// The same number for messages that look alike: in the order of layers, and above those of all layers.
+/// The same number for messages that look alike: in the order of layers, and above those of all
+/// layers.
 fn look(message: &Message) -> u64 {
     let detail = match message.kind {
         Kind::Append(entries) if message.answer.is_none() => entries as u64,
@@ -59,8 +62,9 @@ fn look(message: &Message) -> u64 {
         | message.term.0 & 0xffff_ffff
 }
 
-/// Messages that look alike, as a shape at each corner of a line that is not drawn. A browser works out style and
-/// geometry for each element that moves: with 150 messages that is a third of a frame, and a fifth of a seek.
+/// Messages that look alike, as a shape at each corner of a line that is not drawn. A browser works
+/// out style and geometry for each element that moves: with 150 messages that is a third of a
+/// frame, and a fifth of a seek.
 fn many(look: u64, messages: &[&Message], has_tails: bool) -> Mark {
     let message = messages[0];
     let shape = Mark::of("marker", "message")
@@ -85,7 +89,8 @@ fn many(look: u64, messages: &[&Message], has_tails: bool) -> Mark {
     Mark::of("g", "crowd").key(look).with(tails).with(shape).with(line)
 }
 
-/// The corners of a tail. It points back to the sender, so that direction shows even when time stands still.
+/// The corners of a tail. It points back to the sender, so that direction shows even when time
+/// stands still.
 fn tail(at: Point, heading: Point) -> [Point; 3] {
     let left = Point { x: heading.y, y: -heading.x };
     [at.along(left, 4.5), at.along(heading, -34.0), at.along(left, -4.5)]

@@ -1,4 +1,5 @@
-//! The panels round the stage, in HTML: logs, story, requests, the table of nodes and what one can do.
+//! The panels round the stage, in HTML: logs, story, requests, the table of nodes and what one can
+//! do.
 
 use crate::draw::{shapes, term_class};
 use crate::hunt::{self, Wanted};
@@ -34,7 +35,8 @@ pub fn logs(scene: &Scene) -> Vec<Mark> {
             .text(short(*index));
         Mark::new("th").key(index.0).set("scope", "col").with(act)
     };
-    // An entry keeps its button, and the focus on it, while the log grows. Its cells are those of their places.
+    // An entry keeps its button, and the focus on it, while the log grows. Its cells are those of
+    // their places.
     let head = Mark::new("tr")
         .with(Mark::new("td").key(0))
         .with_all(scene.logs.indexes.iter().map(number));
@@ -57,7 +59,8 @@ pub fn logs(scene: &Scene) -> Vec<Mark> {
 
 /// The more certain an entry, the more solid: dashed rim until on disk, hatched until committed,
 /// underlined once applied. What the leader believes of a follower is a dot and an arrow. A bracket
-/// closes what is in the snapshot, a bar stands after the `commit` index, and dots go round the place of what was discarded.
+/// closes what is in the snapshot, a bar stands after the `commit` index, and dots go round the
+/// place of what was discarded.
 fn cell(
     cell: &Cell,
     index: Index,
@@ -234,7 +237,8 @@ pub fn dock(scene: &Scene) -> Vec<Mark> {
     let menu = if scene.menu.items.is_empty() { &scene.tries } else { &scene.menu };
     // The focus does not stay at a place where another kind of menu has another command.
     let first = menu.title.bytes().next().map_or(0, |kind| u64::from(kind) << 8);
-    // It takes the focus of a button that is gone: the first button would crash the leader at the next key.
+    // It takes the focus of a button that is gone: the first button would crash the leader at the
+    // next key.
     let name = Mark::of("span", "row-name").set("tabindex", "-1");
     let row = Mark::of("div", "row")
         .set("role", "group")

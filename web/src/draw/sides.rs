@@ -1,12 +1,13 @@
 //! Lines and areas round nodes: who reaches whom, and who votes while two sets of voters count.
 
 use crate::draw::stage::RING;
-use crate::layout::{Point, hull, within};
+use crate::layout::{Point, hull};
 use crate::mark::{Mark, length};
 use crate::scene::{Node, Role, Scene, Side};
 use raft_core::id::NodeId;
 
-/// How far outside the middle of its nodes a side has its words: the first where no node is in the way.
+/// How far outside the middle of its nodes a side has its words: the first where no node is in the
+/// way.
 const NAME_OUTWARDS: [f64; 6] = [22.0, 75.0, 0.0, -25.0, -50.0, -75.0];
 
 /// How wide these words are, about.
@@ -52,8 +53,8 @@ pub(super) fn name_at(scene: &Scene, side: &Side) -> Option<(Point, String)> {
     };
     let mean = |of: fn(&Point) -> f64| points.iter().map(of).sum::<f64>() / points.len() as f64;
     let mid = Point { x: mean(|point| point.x), y: mean(|point| point.y) };
-    // Outwards, where fewer lines cross and the other side has no words; or inwards, if no node is in the way;
-    // or where there is most room.
+    // Outwards, where fewer lines cross and the other side has no words; or inwards, if no node is
+    // in the way; or where there is most room.
     let outwards = scene.layout.center().towards(mid);
     let room = |at: &Point| {
         let apart = |node: &Node| {
@@ -70,8 +71,8 @@ pub(super) fn name_at(scene: &Scene, side: &Side) -> Option<(Point, String)> {
         scene.nodes.iter().map(apart).fold(f64::MAX, f64::min)
     };
     let on_stage = |at: Point| Point {
-        x: within(at.x, NAME_WIDE / 2.0, scene.layout.width - NAME_WIDE / 2.0),
-        y: within(at.y, 16.0, scene.layout.height - 6.0),
+        x: at.x.clamp(NAME_WIDE / 2.0, scene.layout.width - NAME_WIDE / 2.0),
+        y: at.y.clamp(16.0, scene.layout.height - 6.0),
     };
     let places = NAME_OUTWARDS.iter().map(|by| on_stage(mid.along(outwards, *by)));
     let is_free = |at: &Point| room(at) > scene.layout.radius + RING;

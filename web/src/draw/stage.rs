@@ -1,7 +1,7 @@
 //! The stage: the ring of nodes, the links between them and the messages on their way.
 
 use crate::draw::{is_striped, labels, messages, panels, sides, term_class};
-use crate::layout::{Layout, Point, within};
+use crate::layout::{Layout, Point};
 use crate::mark::{Mark, decimal, length};
 use crate::scene::{Ballot, BallotState, Crowd, Link, Node, Role, Scene, Standing, Trouble};
 use raft_core::id::{NodeId, Term};
@@ -16,8 +16,8 @@ const SECOND_RING: f64 = 6.0;
 /// How many letters of a request have room between the client and the highest node.
 const ASKS_MAX: usize = 20;
 
-/// Everything inside the stage's `<svg>`, from back to front. `before` is the scene that is there already: what
-/// looks the same is not drawn again.
+/// Everything inside the stage's `<svg>`, from back to front. `before` is the scene that is there
+/// already: what looks the same is not drawn again.
 pub fn draw(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
     let before = before.filter(|before| {
         // The layout says how many there are.
@@ -65,7 +65,8 @@ pub fn svg_string(scene: &Scene) -> String {
     svg.print()
 }
 
-/// What is laid over the hue of every second lap of terms. Upright: slanted is what is not committed.
+/// What is laid over the hue of every second lap of terms. Upright: slanted is what is not
+/// committed.
 fn stripes() -> Mark {
     let stripe = Mark::of("rect", "stripe").place("width height", &[3.0, 8.0]);
     let pattern = Mark::new("pattern")
@@ -89,7 +90,8 @@ fn links(scene: &Scene, before: Option<&Scene>) -> Vec<Mark> {
     scene.links.iter().enumerate().map(link).collect()
 }
 
-/// A link: a hairline where one may cut, a plain gap where one has, and dashed if something else is the matter.
+/// A link: a hairline where one may cut, a plain gap where one has, and dashed if something else is
+/// the matter.
 fn link(scene: &Scene, link: &Link) -> Mark {
     let (a, b) = (place(scene, link.pair.0), place(scene, link.pair.1));
     let (from, to) = (rim(&scene.layout, a, b), rim(&scene.layout, b, a));
@@ -175,7 +177,7 @@ fn client(scene: &Scene) -> Mark {
 /// The ring that drains round a node. It changes with every frame, and the node seldom.
 fn timer(scene: &Scene, node: &Node) -> Option<Mark> {
     let circle = |class| Mark::of("circle", class).place("r", &[scene.layout.radius + RING]);
-    let left = 100.0 * within(node.timer?, 0.0, 1.0);
+    let left = 100.0 * node.timer?.clamp(0.0, 1.0);
     let timer = circle(if left < 20.0 { "timer urgent" } else { "timer" })
         .set("pathLength", "100")
         .set("stroke-dasharray", format!("0 {} {}", length(100.0 - left), length(left)))
@@ -312,7 +314,8 @@ fn words(scene: &Scene, node: &Node) -> Vec<Mark> {
         ],
     };
     if scene.layout.narrow {
-        // Where a neighbour's crown would stand on the word, following goes without saying. A second mark takes its place.
+        // Where a neighbour's crown would stand on the word, following goes without saying. A
+        // second mark takes its place.
         let is_plain = r < 30.0 && node.role == Role::Follower && node.standing == Standing::Voter;
         if !is_plain && marks_of(scene, node).count() < 2 {
             words.push(word("role", 0.0, r + RING + 15.0, 12.5, node.role_word().to_owned()));
@@ -326,7 +329,8 @@ fn words(scene: &Scene, node: &Node) -> Vec<Mark> {
     words
 }
 
-/// Where the words beside a node begin, from its middle: outwards, clear of the corners that say it is picked.
+/// Where the words beside a node begin, from its middle: outwards, clear of the corners that say it
+/// is picked.
 pub(super) fn words_at(scene: &Scene, node: &Node) -> Point {
     let (Point { x: cos, y: sin }, reach) = (node.outwards, scene.layout.radius + RING + 13.0);
     let y = reach * if cos.abs() > 0.35 { sin * 0.8 } else { sin.signum() * 0.72 };
@@ -419,10 +423,8 @@ fn turn(heading: Point) -> String {
 }
 
 fn capital(word: &str) -> String {
-    let mut word = word.to_owned();
-    // The words are ours, and the letters of all languages are ten thousand bytes of page.
-    word.get_mut(..1).map(str::make_ascii_uppercase);
-    word
+    let mut letters = word.chars();
+    letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect()
 }
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
-//! The space-time diagram: time runs along, nodes stand across. On a narrow screen time runs down the
-//! page, elsewhere to the right; nothing else differs.
+//! The space-time diagram: time runs along, nodes stand across. On a narrow screen time runs down
+//! the page, elsewhere to the right; nothing else differs.
 
 mod frame;
 
 pub use frame::Frame;
 
 use crate::draw::{is_striped, term_class};
-use crate::layout::{Point, within};
+use crate::layout::Point;
 use crate::mark::{Mark, length};
 use crate::record::{Arrow, BAND_ROWS, Band, Spell};
 use crate::scene::timeline::{Flag, Lane, Timeline, Versus};
@@ -14,8 +14,8 @@ use crate::scene::{Role, Turn};
 use frame::{BANDS, GAP, GUTTER, OVERVIEW};
 use raft_core::time::{Instant, micros};
 
-/// Everything inside the timeline's `<svg>`, from back to front. `before` is what is there already, in the same
-/// frame: what looks the same is not drawn again.
+/// Everything inside the timeline's `<svg>`, from back to front. `before` is what is there already,
+/// in the same frame: what looks the same is not drawn again.
 pub fn draw(timeline: &Timeline, frame: &Frame, before: Option<&Timeline>) -> Vec<Mark> {
     let before = before.filter(|before| {
         let mut lanes = before.lanes.iter().zip(&timeline.lanes);
@@ -68,7 +68,8 @@ pub fn svg_string(timeline: &Timeline, frame: &Frame) -> String {
     svg.print()
 }
 
-/// A time in seconds, as on the clock, with as many decimals as tell it from one that is `step_us` later.
+/// A time in seconds, as on the clock, with as many decimals as tell it from one that is `step_us`
+/// later.
 fn tick(at: Instant, step_us: u64) -> String {
     let mut text = format!("{}.{:06}", at.0 / 1_000_000, at.0 % 1_000_000);
     let needless = step_us.ilog10() as usize;
@@ -132,7 +133,8 @@ fn lane(
         terms.extend(term(frame, spell, along, middle, height));
         self::spell(frame, spell, along, middle, height)
     }));
-    // The other branch, from where it parted and as far as it was played: close below a follower's bar, and within a leader's.
+    // The other branch, from where it parted and as far as it was played: close below a follower's
+    // bar, and within a leader's.
     let Some(Versus { at: parted, end, .. }) = timeline.difference else { return marks };
     let (edge, thick) = (middle + height * 0.22, (height / 6.0).min(4.0));
     for (spell, from, until) in stretches(&lane.beside, end.min(timeline.window.until())) {
@@ -228,8 +230,8 @@ fn stretch_at(lane: &Lane, at: Instant) -> Option<&Spell> {
     lane.spells.iter().rev().find(|spell| spell.from <= at)
 }
 
-/// From the sender when it was sent to the receiver when it arrived. What is lost ends half a lane before, on nobody's;
-/// a no ends in a dot. One that stays as it was is only named.
+/// From the sender when it was sent to the receiver when it arrived. What is lost ends half a lane
+/// before, on nobody's; a no ends in a dot. One that stays as it was is only named.
 fn arrow(timeline: &Timeline, frame: &Frame, arrow: &Arrow, stays: bool) -> Option<Mark> {
     let place = |node| timeline.lanes.iter().position(|lane| lane.node == node);
     let (from, to) = (place(arrow.from)?, place(arrow.to)?);
@@ -241,7 +243,7 @@ fn arrow(timeline: &Timeline, frame: &Frame, arrow: &Arrow, stays: bool) -> Opti
     let flown = timeline.now.0.saturating_sub(arrow.sent.0) as f64 / flight_us;
     let tip = if arrow.lost { 1.0 - 0.5 / from.abs_diff(to).max(1) as f64 } else { 1.0 };
     // One that is under way reaches as far as it has come.
-    let tip = if arrow.step == u64::MAX { within(flown, 0.0, tip) } else { tip };
+    let tip = if arrow.step == u64::MAX { flown.clamp(0.0, tip) } else { tip };
     // The names stand before the window's beginning.
     let tail = ((GUTTER - sent.0) / (heard.0 - sent.0).max(0.1)).max(0.0);
     if tail >= tip {
@@ -347,7 +349,8 @@ fn flag(timeline: &Timeline, frame: &Frame, flag: &Flag) -> Mark {
     }
 }
 
-/// Where the overview ends: a run that is shorter than the window stands below it, at the same places.
+/// Where the overview ends: a run that is shorter than the window stands below it, at the same
+/// places.
 fn overview_end(timeline: &Timeline) -> Instant {
     timeline.end.max(timeline.window.until())
 }
@@ -385,8 +388,8 @@ fn overview(timeline: &Timeline, frame: &Frame) -> Vec<Mark> {
 /// The present moment, where branches parted, and a veil over what is still to come.
 fn present(timeline: &Timeline, frame: &Frame) -> Vec<Mark> {
     let bottom = frame.across - OVERVIEW - GAP;
-    let now = within(frame.along(timeline, timeline.now), GUTTER, frame.along);
-    let end = within(frame.along(timeline, timeline.end), now, frame.along);
+    let now = frame.along(timeline, timeline.now).max(GUTTER).min(frame.along);
+    let end = frame.along(timeline, timeline.end).max(now).min(frame.along);
     let mut marks = vec![frame.rect("veil".to_owned(), (now, end), (frame.axis(), bottom))];
     marks.extend(forks(timeline, frame, bottom));
     let top = frame.axis() - 3.5;
@@ -396,7 +399,8 @@ fn present(timeline: &Timeline, frame: &Frame) -> Vec<Mark> {
     marks
 }
 
-/// Where branches parted. Those with no room between them share their words, which stand behind the last line.
+/// Where branches parted. Those with no room between them share their words, which stand behind the
+/// last line.
 fn forks(timeline: &Timeline, frame: &Frame, bottom: f64) -> Vec<Mark> {
     let mut forks: Vec<(f64, &str)> = Vec::new();
     for tab in &timeline.branches {

@@ -17,8 +17,9 @@ const RIVALS_MAX: usize = 6;
 /// How many events are played to make a run small: a few seconds of a browser.
 const EVENTS_MAX: u64 = 2_000_000;
 
-/// The smallest run that shows the same and is found before too much was played: by its nodes, then its commands,
-/// then its length, and never longer than what was found. `tell` hears how far it is after each run.
+/// The smallest run that shows the same and is found before too much was played: by its nodes, then
+/// its commands, then its length, and never longer than what was found. `tell` hears how far it is
+/// after each run.
 pub fn smaller(found: Found, wanted: &Wanted, tell: impl FnMut(&Spent)) -> Found {
     let Session { seed, what_if, cluster, .. } = found.session;
     let (by, mut search) = (found.at, Search { wanted, spent: Spent::default(), tell });
@@ -47,7 +48,8 @@ struct Search<'a, T> {
 }
 
 impl<T: FnMut(&Spent)> Search<'_, T> {
-    /// Where a session shows it, too, if that is no later than `by` and not too much was played already.
+    /// Where a session shows it, too, if that is no later than `by` and not too much was played
+    /// already.
     fn try_out(&mut self, session: Session, by: Instant) -> Option<Found> {
         if self.spent.events >= EVENTS_MAX {
             return None;
@@ -57,7 +59,8 @@ impl<T: FnMut(&Spent)> Search<'_, T> {
         found
     }
 
-    /// A run without the commands and the time that it does not need. Losing either may spare more of the other.
+    /// A run without the commands and the time that it does not need. Losing either may spare more
+    /// of the other.
     fn trim(&mut self, mut run: Found) -> Found {
         let by = run.at;
         loop {

@@ -1,5 +1,6 @@
-//! A cluster in trouble, drawn from a seed: the simulator's own plan of faults, at the pace of a playground,
-//! and a client that writes all the while, or writes and reads. What comes out is a session like any other.
+//! A cluster in trouble, drawn from a seed: the simulator's own plan of faults, at the pace of a
+//! playground, and a client that writes all the while, or writes and reads. What comes out is a
+//! session like any other.
 
 use crate::hunt::Wanted;
 use crate::session::{Cluster, Session};
@@ -16,18 +17,20 @@ pub const LASTING: Instant = Instant(60_000_000);
 /// How often the client asks: as soon as it has its answer, if all is well.
 const ASK_INTERVAL: Duration = Duration::from_millis(400);
 
-/// When every node takes a snapshot: late enough that the log is longer than what is kept of it, early enough
-/// that someone may need what is gone.
+/// When every node takes a snapshot: late enough that the log is longer than what is kept of it,
+/// early enough that someone may need what is gone.
 const SNAPSHOT_AT: Instant = Instant(35_000_000);
 
-/// The pace of the reader's node's clock, in millionths: cut off, it leads on for longer than an election takes.
+/// The pace of the reader's node's clock, in millionths: cut off, it leads on for longer than an
+/// election takes.
 const SLOW_PPM: u32 = 250_000;
 
 /// The session of a cluster that troubles of all kinds befall.
 ///
-/// Some mistakes show only if the client reads, or the members change. Where a check is to fail, the seed's last
-/// bits say whether they do: what is left out of a run leaves more room for the rest (Groce et al., “Swarm
-/// Testing”, 2012). Nothing else that is wanted needs either, and its run is plainer without them.
+/// Some mistakes show only if the client reads, or the members change. Where a check is to fail,
+/// the seed's last bits say whether they do: what is left out of a run leaves more room for the
+/// rest (Groce et al., “Swarm Testing”, 2012). Nothing else that is wanted needs either, and its
+/// run is plainer without them.
 pub fn in_trouble(seed: u64, nodes: u64, wanted: &Wanted) -> Session {
     let [reads, changes] = [1, 2].map(|bit| wanted.is_failure() && seed & bit != 0);
     let spares = u64::from(changes && nodes < PLAYGROUND_NODES_MAX);
@@ -40,7 +43,8 @@ pub fn in_trouble(seed: u64, nodes: u64, wanted: &Wanted) -> Session {
         add(Instant(0), Command::Restart(NodeId(nodes + 1)));
     }
     if reads {
-        // A first leader that, once it is cut off, leads on beside its successor, and is still asked.
+        // A first leader that, once it is cut off, leads on beside its successor, and is still
+        // asked.
         let node = NodeId(1);
         add(Instant(0), Command::SetClock { node, rate_ppm: SLOW_PPM });
         add(Instant(0), Command::FireTimer(node));

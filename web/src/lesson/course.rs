@@ -1,4 +1,5 @@
-//! A visitor on the way through a lesson: which step, whether its task is done, and doing it for them.
+//! A visitor on the way through a lesson: which step, whether its task is done, and doing it for
+//! them.
 
 use crate::branches::{BRANCHES_MAX, Branches};
 use crate::controls::Action;
@@ -15,7 +16,8 @@ use raft_core::time::Instant;
 use raft_sim::Command;
 use std::time::Duration;
 
-/// The longest that doing one task may take, in steps of the run: what has not come by then does not.
+/// The longest that doing one task may take, in steps of the run: what has not come by then does
+/// not.
 const STEPS_MAX: u64 = 20_000;
 
 /// A visitor's place in a lesson.
@@ -91,7 +93,8 @@ impl Course {
         (course, branches)
     }
 
-    /// A step of a run that is already there, one that was shared: after how many steps it began, and its task was done.
+    /// A step of a run that is already there, one that was shared: after how many steps it began,
+    /// and its task was done.
     pub fn in_run(
         lesson: &'static Lesson,
         place: usize,
@@ -206,9 +209,10 @@ impl Course {
         }
     }
 
-    /// The next step. If the task was done the run goes on as it is, however it was done; if not, or if the visitor went
-    /// back to before it was, it is `Some` run in which it was. What the visitor has only watched since then is to come
-    /// once more: it may be what the next step is about.
+    /// The next step. If the task was done the run goes on as it is, however it was done; if not,
+    /// or if the visitor went back to before it was, it is `Some` run in which it was. What the
+    /// visitor has only watched since then is to come once more: it may be what the next step is
+    /// about.
     pub fn next(&mut self, branches: &Branches) -> Option<Branches> {
         if self.is_last() {
             return None;
@@ -222,7 +226,8 @@ impl Course {
             let again = has_watched.then(|| {
                 let mut branches = branches.clone();
                 branches.run_mut().seek(done.steps);
-                // It is forgotten, so that acting begins no branch; but not if others may have parted from it.
+                // It is forgotten, so that acting begins no branch; but not if others may have
+                // parted from it.
                 if branches.all().len() == 1 {
                     *branches.run_mut() = branches.run().fork();
                 }
@@ -263,8 +268,9 @@ impl Course {
         Some(says)
     }
 
-    /// The step as it began, if the visitor has done something in it that may be in the way of doing it for them, or if
-    /// doing it from here leads nowhere: what is to come may have come before the step.
+    /// The step as it began, if the visitor has done something in it that may be in the way of
+    /// doing it for them, or if doing it from here leads nowhere: what is to come may have come
+    /// before the step.
     pub fn anew(&self, branches: &Branches) -> Option<(Self, Branches)> {
         let leads_on = || {
             let (mut tried, mut branches) = (self.clone(), branches.clone());
@@ -313,8 +319,8 @@ impl Course {
         Help::Acted
     }
 
-    /// Helps, if it is asked to, and lets one thing happen, or time pass `until` then. Returns whether to stop: the `pause`
-    /// has come, or the task is done and there is something to read.
+    /// Helps, if it is asked to, and lets one thing happen, or time pass `until` then. Returns
+    /// whether to stop: the `pause` has come, or the task is done and there is something to read.
     pub fn advance(
         &mut self,
         branches: &mut Branches,
@@ -348,8 +354,8 @@ impl Course {
         }
     }
 
-    /// As [`Course::notice`], where time may be moved. A message that was waited for is still on its sender's rim, in its
-    /// colour: it goes half of its way, to be seen and picked.
+    /// As [`Course::notice`], where time may be moved. A message that was waited for is still on
+    /// its sender's rim, in its colour: it goes half of its way, to be seen and picked.
     fn arrives(&mut self, run: &mut Run) -> bool {
         let is_met = self.notice(run);
         let goal = self.step().task.as_ref().and_then(|task| task.goal.last());
@@ -362,7 +368,8 @@ impl Course {
         is_met
     }
 
-    /// When the time is over that is waited for; time shall not run past it before what comes next is done.
+    /// When the time is over that is waited for; time shall not run past it before what comes next
+    /// is done.
     fn waits_until(&self) -> Option<Instant> {
         let (doing, task) = (self.doing?, self.step().task.as_ref()?);
         match task.does.get(doing.next)? {
@@ -396,7 +403,8 @@ fn has_passed(time: Duration, run: &Run, since: &Since) -> bool {
     Milestone::Time(time.as_millis() as u64).is_met(run, since)
 }
 
-/// The commands of what has this `data-act` in the page, as the run is now; or one in the letters of a link.
+/// The commands of what has this `data-act` in the page, as the run is now; or one in the letters
+/// of a link.
 fn pressed(act: &str, run: &Run) -> Vec<Command> {
     let window = Window { from: Instant(0), length: Duration::from_secs(1) };
     let view = View { fast: true, ..View::of(window) };

@@ -12,7 +12,8 @@ use raft_core::time::Instant;
 use raft_sim::linearizability::{Call, Operation};
 use raft_sim::{Cargo, Command, Flight};
 
-/// Something that can be so of a run. Those that name a happening are about what happened since then.
+/// Something that can be so of a run. Those that name a happening are about what happened since
+/// then.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Milestone {
     /// `leader`: a node leads that a majority can follow.
@@ -81,7 +82,8 @@ pub enum Milestone {
     Whole,
     /// `differ`: at one index two logs have different entries.
     Differ,
-    /// `mismatch`: a follower's answer is on its way, that it lacks the entry which its leader would go on from.
+    /// `mismatch`: a follower's answer is on its way, that it lacks the entry which its leader
+    /// would go on from.
     Mismatch,
     /// `chunk`: a piece of a snapshot is on its way.
     Chunk,

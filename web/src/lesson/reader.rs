@@ -1,5 +1,5 @@
-//! Reads a lesson's file: lines, each of which begins with a word and a colon. A line that does not is a
-//! paragraph of what came before it.
+//! Reads a lesson's file: lines, each of which begins with a word and a colon. A line that does not
+//! is a paragraph of what came before it.
 //!
 //! ```text
 //! lesson: First election              its title
@@ -28,9 +28,10 @@
 //! then: You have seen an election.    what is said afterwards
 //! ```
 //!
-//! A task may have several `astray` and `do`. In a `do` a node can be named by what it is then: `{leader}`; `{follower}`
-//! and `{another}`, the first two; `{unrestarted}`, a follower that was never started again; `{behind}`, the one with
-//! the shortest log; `{stale}`, a leader that has a successor; `{down}`. `{chunk}` is a message with a piece of a snapshot.
+//! A task may have several `astray` and `do`. In a `do` a node can be named by what it is then:
+//! `{leader}`; `{follower}` and `{another}`, the first two; `{unrestarted}`, a follower that was
+//! never started again; `{behind}`, the one with the shortest log; `{stale}`, a leader that has a
+//! successor; `{down}`. `{chunk}` is a message with a piece of a snapshot.
 
 use super::milestone::Milestone;
 use super::{Answer, Do, Lesson, Question, Step, Task};
@@ -142,7 +143,8 @@ fn of_step(step: &mut Step, key: &str, value: &str) -> Option<()> {
     Some(())
 }
 
-/// The most often that something is done in one line: enough to fill a log beyond what a leader keeps.
+/// The most often that something is done in one line: enough to fill a log beyond what a leader
+/// keeps.
 const TIMES_MAX: usize = 100;
 
 fn milestones(text: &str) -> Option<Vec<Milestone>> {

@@ -13,8 +13,8 @@ pub struct Door {
 const ADDRESS_BYTES_MAX: usize = 300;
 
 impl Door {
-    /// What a page's fragment says: `attach` names the server of the page itself, `attach=ws://host:port`
-    /// another. `None` if it says something else.
+    /// What a page's fragment says: `attach` names the server of the page itself,
+    /// `attach=ws://host:port` another. `None` if it says something else.
     ///
     /// # Errors
     /// A sentence, if what it names is no address.

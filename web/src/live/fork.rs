@@ -57,8 +57,8 @@ struct Sketch {
 }
 
 impl Live {
-    /// A session with the same members, the same one leading in the same term, the same ones down, and the same
-    /// ones behind, as far as commands of a session can bring that about.
+    /// A session with the same members, the same one leading in the same term, the same ones down,
+    /// and the same ones behind, as far as commands of a session can bring that about.
     pub fn fork(&self) -> Fork {
         let (here, shown) = (self.here(), self.shown(self.here()));
         let are = |standing| shown.iter().filter(move |id| self.standing(**id, here) == standing);
@@ -199,8 +199,8 @@ impl Plan {
         has
     }
 
-    /// Writes so many entries, of which those that are behind miss the last. Then who is down crashes, and disks fail. Returns
-    /// how many entries each node has.
+    /// Writes so many entries, of which those that are behind miss the last. Then who is down
+    /// crashes, and disks fail. Returns how many entries each node has.
     fn write(&self, run: &mut Run, entries: u64) -> Vec<u64> {
         let (mut apart, end) = (Vec::new(), last(run) + entries);
         // What goes to a node that is apart comes late, or never.
@@ -249,7 +249,8 @@ impl Plan {
         lasts
     }
 
-    /// How far a node can be left behind. The client waits for each answer: a majority lacks one entry at most.
+    /// How far a node can be left behind. The client waits for each answer: a majority lacks one
+    /// entry at most.
     fn behind(&self, node: &Sketch) -> u64 {
         let voters = &self.nodes[..self.voters as usize];
         let is_majority = |behind: &u64| {

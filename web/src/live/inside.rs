@@ -89,7 +89,8 @@ impl Live {
     }
 }
 
-/// What a node showed, which has stayed so for a while: all but how long it has not heard from others.
+/// What a node showed, which has stayed so for a while: all but how long it has not heard from
+/// others.
 fn facts_of(seen: &Seen, stayed: Duration) -> Vec<Fact> {
     let leader = seen.leader.map_or("none known".to_owned(), |leader| format!("node {leader}"));
     let up_to = |index: Index| format!("up to entry {index}");

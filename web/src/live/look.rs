@@ -1,4 +1,5 @@
-//! Looking at a cluster that is watched: from what was seen to a scene, as of a run of the simulator.
+//! Looking at a cluster that is watched: from what was seen to a scene, as of a run of the
+//! simulator.
 
 use super::sample::FLIGHT;
 use super::{Live, Seen, before, words};
@@ -177,7 +178,8 @@ impl Live {
     }
 
     fn logs(&self, view: &View, nodes: &[scene::Node]) -> Logs {
-        // Nodes are seen at different moments: in a busy cluster a follower may seem far ahead of its leader.
+        // Nodes are seen at different moments: in a busy cluster a follower may seem far ahead of
+        // its leader.
         let newest = nodes
             .iter()
             .max_by_key(|node| ((node.role == Role::Leader).then_some(node.term), node.last));
@@ -237,8 +239,9 @@ impl Live {
 }
 
 impl Seen {
-    /// One place of the log. What a node that is not heard from has applied nobody knows; committed stays committed.
-    /// Of a busy cluster it was seen earlier or later than the `leader` whose entries it has, who knows what it has `stored`.
+    /// One place of the log. What a node that is not heard from has applied nobody knows; committed
+    /// stays committed. Of a busy cluster it was seen earlier or later than the `leader` whose
+    /// entries it has, who knows what it has `stored`.
     fn cell(&self, index: Index, up: bool, leader: Option<&Self>, stored: Index) -> Cell {
         let term = self.term_at(index);
         let is_too_new = term.is_none() && leader.is_some_and(|leader| index > leader.last);

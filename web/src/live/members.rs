@@ -21,7 +21,8 @@ impl Live {
         members.filter(|id| !self.nodes.contains_key(id)).count()
     }
 
-    /// Gives a node a place, if there is one. Of those that are gone, who was heard from longest ago makes room.
+    /// Gives a node a place, if there is one. Of those that are gone, who was heard from longest
+    /// ago makes room.
     pub(super) fn make_room(&mut self, id: NodeId) {
         if self.nodes.len() == NODES_MAX && !self.nodes.contains_key(&id) {
             let is_gone = |&(id, node): &(&NodeId, &Node)| {
@@ -38,8 +39,8 @@ impl Live {
         self.nodes.entry(id).or_insert_with(|| Node::new(self.now));
     }
 
-    /// What the node showed at a moment that knows best who belongs to the cluster: the leader of the latest
-    /// term, or who was last led.
+    /// What the node showed at a moment that knows best who belongs to the cluster: the leader of
+    /// the latest term, or who was last led.
     pub(super) fn best(&self, at: Instant) -> Option<&Seen> {
         if self.is_forgotten(at) {
             return None;
@@ -47,7 +48,8 @@ impl Live {
         let all = self.nodes.iter().filter_map(|(id, node)| Some((*id, node.at(at)?)));
         let all: Vec<_> = all.filter(|(id, _)| !self.is_outdated(*id, at)).collect();
         let all = || all.iter().copied();
-        // One that was removed learns of later terms from those who turn it away, but not that it was removed.
+        // One that was removed learns of later terms from those who turn it away, but not that it
+        // was removed.
         let is_left_behind = |id: NodeId, seen: &Seen| {
             all().any(|(_, other)| {
                 (other.cluster == seen.cluster && other.commit > seen.last)
@@ -66,8 +68,9 @@ impl Live {
         })
     }
 
-    /// Whether another has begun to lead since a node fell silent. Then that one knows better, and be it in an earlier term
-    /// and with a shorter log: the cluster may have been restored from a backup.
+    /// Whether another has begun to lead since a node fell silent. Then that one knows better, and
+    /// be it in an earlier term and with a shorter log: the cluster may have been restored from a
+    /// backup.
     fn is_outdated(&self, id: NodeId, at: Instant) -> bool {
         let silent = self.nodes[&id].spell_at(at);
         let has_led = |node: &Node| {
@@ -77,7 +80,8 @@ impl Live {
         silent.role == Role::Silent && self.nodes.values().any(has_led)
     }
 
-    /// Whether a moment is too long ago. One that is kept of quiet nodes alone would look like an outage of the busy ones.
+    /// Whether a moment is too long ago. One that is kept of quiet nodes alone would look like an
+    /// outage of the busy ones.
     pub(super) fn is_forgotten(&self, at: Instant) -> bool {
         at < self.first_kept()
     }

@@ -7,8 +7,8 @@ use raft_core::id::Term;
 use raft_core::time::Instant;
 use std::time::Duration;
 
-/// The most moments kept of a node: at ten a second, which only a busy one has, those of nearly seven
-/// minutes, in about 2 MiB.
+/// The most moments kept of a node: at ten a second, which only a busy one has, those of nearly
+/// seven minutes, in about 2 MiB.
 const SEEN_MAX: usize = 4_000;
 
 /// Moments nearer to each other than this become one, unless a role or a term changes.

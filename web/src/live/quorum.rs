@@ -1,5 +1,5 @@
-//! Who of a cluster that is watched is there, by what the page hears and what the nodes say of each other. What is not
-//! known is nothing bad.
+//! Who of a cluster that is watched is there, by what the page hears and what the nodes say of each
+//! other. What is not known is nothing bad.
 
 use super::{DIAL_INTERVAL_MS, Live, Node, SILENCE_MAX, before};
 use crate::scene::{Kind, Role, Standing};
@@ -15,14 +15,17 @@ pub struct Quorum {
     pub heard: usize,
     /// All voters.
     pub voters: usize,
-    /// Whether those that are heard from can decide, with those of which nothing is known, and so nothing bad.
+    /// Whether those that are heard from can decide, with those of which nothing is known, and so
+    /// nothing bad.
     pub holds: bool,
 }
 
-/// How long it may take until a node that is up is heard from: the longest wait to be dialled, and time to answer.
+/// How long it may take until a node that is up is heard from: the longest wait to be dialled, and
+/// time to answer.
 pub(super) const DIALLED_WITHIN: Duration = Duration::from_millis(DIAL_INTERVAL_MS.1 as u64 + 500);
 
-/// For so long an answer to a leader shows that it is alive: longer than heartbeats are apart with any usual timing.
+/// For so long an answer to a leader shows that it is alive: longer than heartbeats are apart with
+/// any usual timing.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
 
 impl Live {
@@ -47,7 +50,8 @@ impl Live {
         Quorum { heard, voters: voters.len(), holds }
     }
 
-    /// Whether a node answers and knows nothing of its cluster, which has no leader to take it back.
+    /// Whether a node answers and knows nothing of its cluster, which has no leader to take it
+    /// back.
     pub(super) fn is_wiped(&self, id: NodeId, at: Instant) -> bool {
         let seen =
             self.nodes.get(&id).filter(|node| !node.is_silent(at)).and_then(|node| node.at(at));
@@ -69,8 +73,8 @@ impl Live {
             .any(|(left, back)| *left <= at && back.is_none_or(|back| at < back + since))
     }
 
-    /// The node that the page is attached by, if it is no member. Members keep the connections that its page has, and
-    /// take no new one: that they are not heard from says nothing of them.
+    /// The node that the page is attached by, if it is no member. Members keep the connections that
+    /// its page has, and take no new one: that they are not heard from says nothing of them.
     pub(super) fn outsider(&self, at: Instant) -> Option<NodeId> {
         self.first.filter(|id| !self.is_recording && self.standing(*id, at) == Standing::Outside)
     }
@@ -82,8 +86,9 @@ impl Live {
         members.map(move |(_, node)| !node.is_silent(at))
     }
 
-    /// Whether a node answers. Not every browser reaches every node: of one that is not heard from here its leader
-    /// knows, and while others follow a leader that is not heard from here nothing is known, and so nothing bad.
+    /// Whether a node answers. Not every browser reaches every node: of one that is not heard from
+    /// here its leader knows, and while others follow a leader that is not heard from here nothing
+    /// is known, and so nothing bad.
     pub(super) fn answers(&self, id: NodeId, at: Instant) -> Option<bool> {
         let is_dialled = |node: &Node| node.is_silent(at) && self.was_away(at, DIALLED_WITHIN);
         match self.nodes.get(&id) {
@@ -101,7 +106,8 @@ impl Live {
         }
     }
 
-    /// The first node that was heard from here a moment ago, and of which the others do not know yet whether it is gone.
+    /// The first node that was heard from here a moment ago, and of which the others do not know
+    /// yet whether it is gone.
     pub(super) fn just_silent(&self, at: Instant) -> Option<NodeId> {
         let is_it = |&(id, node): &(&NodeId, &Node)| {
             let spell = node.spell_at(at);
@@ -120,12 +126,14 @@ impl Live {
         Some((seen.leader?, seen.term))
     }
 
-    /// Whether the leader hears from a node, if there is a leader and it has had the time to find out.
+    /// Whether the leader hears from a node, if there is a leader and it has had the time to find
+    /// out.
     pub(super) fn is_heard_by_leader(&self, id: NodeId, at: Instant) -> Option<bool> {
         let leader = self.best(at)?.leader?;
         let node = self.nodes.get(&leader)?;
         let (spell, seen) = (node.spell_at(at), node.at(at)?);
-        // Answers can wait behind a vote for a hung disk: then silence says nothing of the node or its links.
+        // Answers can wait behind a vote for a hung disk: then silence says nothing of the node or
+        // its links.
         if spell.role != Role::Leader || self.disk(id, at) == DiskHealth::Hung {
             return None;
         }
@@ -148,7 +156,8 @@ impl Live {
         Some(self.nodes.get(&id)?.at(at)?.last < told)
     }
 
-    /// The leader, with its term, if it is not heard from here: not in that term, or no longer while others answer it.
+    /// The leader, with its term, if it is not heard from here: not in that term, or no longer
+    /// while others answer it.
     pub(super) fn led_unheard(&self, at: Instant) -> Option<(NodeId, Term)> {
         self.led(at).filter(|(id, term)| {
             let spell = self.nodes.get(id).map(|node| node.spell_at(at));

@@ -1,4 +1,5 @@
-//! Messages, as far as they are shown: of a kind that a node sends another again and again, one now and then.
+//! Messages, as far as they are shown: of a kind that a node sends another again and again, one now
+//! and then.
 
 use crate::record::{Arrow, bound};
 use crate::scene::Kind;

@@ -15,7 +15,8 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 pub(super) struct Seen {
     pub(super) at: Instant,
-    /// Of which of the clusters that were watched one after the other it is, from 1; 0 if not of that of its moment.
+    /// Of which of the clusters that were watched one after the other it is, from 1; 0 if not of
+    /// that of its moment.
     pub(super) cluster: u32,
     pub(super) role: RoleName,
     pub(super) term: Term,

@@ -1,4 +1,5 @@
-//! What is the matter with a cluster that is watched although a majority answers: its network, or its disks.
+//! What is the matter with a cluster that is watched although a majority answers: its network, or
+//! its disks.
 
 use super::{Live, Node, SILENCE_MAX, before};
 use crate::scene::{Role, Standing};
@@ -13,8 +14,8 @@ pub(super) const LAG_MAX: Duration = Duration::from_secs(1);
 const ELECTION_MAX: Duration = Duration::from_secs(5);
 
 impl Live {
-    /// Whether it is known that nothing can be written at the moment that is looked at, for want of a quorum or in spite
-    /// of one. An election of usual length is no outage.
+    /// Whether it is known that nothing can be written at the moment that is looked at, for want of
+    /// a quorum or in spite of one. An election of usual length is no outage.
     pub fn has_outage(&self) -> bool {
         let quorum = self.quorum();
         quorum.voters > 0 && (!quorum.holds || self.standstill().is_some() || self.lacks_disks())
@@ -42,7 +43,8 @@ impl Live {
         Some(words + &self.who_is_silent(false))
     }
 
-    /// What no node reports: it shows only in what they do not get done. The worst of it, if there is more.
+    /// What no node reports: it shows only in what they do not get done. The worst of it, if there
+    /// is more.
     pub(super) fn hidden_trouble(&self) -> Option<String> {
         self.standstill().filter(|_| !self.lacks_disks()).or_else(|| self.apart())
     }

@@ -153,7 +153,8 @@ impl Live {
         format!("Node {id} leads term {}.{}{but}", spell.term, self.lag(id))
     }
 
-    /// Who is not heard from, in sentences that follow another. If the rest `goes_on`, that is said too.
+    /// Who is not heard from, in sentences that follow another. If the rest `goes_on`, that is said
+    /// too.
     pub(super) fn who_is_silent(&self, goes_on: bool) -> String {
         let (here, quorum) = (self.here(), self.quorum());
         // Those that are gone, and those that only this page does not hear.
@@ -218,7 +219,8 @@ impl Live {
                 Some(own) if own.cluster != seen.cluster || own.last == Index(0) => {
                     Some(own.commit)
                 }
-                // A new leader knows nothing of its followers yet; what one has on disk and knows to be committed, it has.
+                // A new leader knows nothing of its followers yet; what one has on disk and knows
+                // to be committed, it has.
                 Some(own) => Some(follower.match_index.max(own.commit.min(own.durable))),
                 None if self.answers(follower.node, here) != Some(true) => return None,
                 None => Some(follower.match_index).filter(|known| known.0 > 0),

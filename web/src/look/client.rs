@@ -12,7 +12,8 @@ use raft_sim::linearizability::{Call, Operation, Outcome};
 /// The most client requests shown.
 const REQUESTS_MAX: usize = 12;
 
-/// How far back in the leader's log a write under way is looked for: others may come before it, not many.
+/// How far back in the leader's log a write under way is looked for: others may come before it, not
+/// many.
 const ENTRIES_MAX: u64 = 64;
 
 /// What it asked for, newest first.

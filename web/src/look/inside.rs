@@ -446,7 +446,8 @@ fn entry(run: &Run, index: Index) -> Inside {
     if !knowing.is_empty() {
         facts.push(fact("known to", format!("node {}", knowing.join(", "))));
     }
-    // The checker knows what a write should have done; once a check has failed, it may have done something else.
+    // The checker knows what a write should have done; once a check has failed, it may have done
+    // something else.
     if is_applied_write && run.sim().violation().is_none() {
         let took_effect = run.sim().effects().iter().any(|effect| effect.index == index);
         facts.push(fact("took effect", if took_effect { "yes" } else { "no: it changed no key" }));

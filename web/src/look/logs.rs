@@ -81,7 +81,8 @@ impl<'a> Log<'a> {
         }
     }
 
-    /// Why the write in an entry may change nothing, as the end of a sentence; of other entries nothing.
+    /// Why the write in an entry may change nothing, as the end of a sentence; of other entries
+    /// nothing.
     pub(super) fn caveat(&self, index: Index) -> Option<String> {
         let Payload::Command(bytes) = &self.entry(index)?.payload else { return None };
         let command = Command::decode(bytes)?;
@@ -122,8 +123,8 @@ impl<'a> Log<'a> {
     }
 }
 
-/// What an entry says, in a few letters. A question mark is for a condition: applied, it may have changed nothing.
-/// It comes first, since a cell may have no room for the end.
+/// What an entry says, in a few letters. A question mark is for a condition: applied, it may have
+/// changed nothing. It comes first, since a cell may have no room for the end.
 pub(super) fn says(entry: &Entry) -> String {
     match &entry.payload {
         Payload::Noop => "no-op".to_owned(),

@@ -125,14 +125,16 @@ impl Menu {
         Self { title: title.into(), items: Vec::new() }
     }
 
-    /// One more thing that can be done: in a word or two, what will come of it, and the commands for it.
+    /// One more thing that can be done: in a word or two, what will come of it, and the commands
+    /// for it.
     fn add(&mut self, words: &str, means: &'static str, commands: Vec<Command>) -> &mut Item {
         let (act, words) = (format!("do:{}", print_commands(&commands)), words.to_owned());
         let item = Item { act, commands, words, means, key: "", on: false, enabled: true };
         self.items.push_mut(item)
     }
 
-    /// The same, under a name that stays while the commands change. Without commands it makes no sense now.
+    /// The same, under a name that stays while the commands change. Without commands it makes no
+    /// sense now.
     fn named(
         &mut self,
         act: &str,
@@ -194,7 +196,8 @@ fn of_node(run: &Run, scene: &Scene, node: &Node, flight: Duration) -> Menu {
     menu
 }
 
-/// Nodes that are picked together: who is one of them, and what can be done with all of them at once.
+/// Nodes that are picked together: who is one of them, and what can be done with all of them at
+/// once.
 fn of_group(scene: &Scene, group: Group) -> Menu {
     let mut menu = Menu::of("Group");
     for node in &scene.nodes {
@@ -380,7 +383,8 @@ fn cut(from: NodeId, to: NodeId) -> Command {
     Command::Cut { from, to }
 }
 
-/// The most voters that are not a majority, the leader among them: the split from which most is learnt.
+/// The most voters that are not a majority, the leader among them: the split from which most is
+/// learnt.
 fn minority(scene: &Scene) -> BTreeSet<NodeId> {
     let ids: Vec<NodeId> = scene.voters().map(|node| node.id).collect();
     let leader = scene.leader().map(|leader| leader.id);

@@ -1,7 +1,6 @@
 //! What a message under way looks like, and where it is.
 
 use super::{Stage, View, meaning};
-use crate::layout::within;
 use crate::scene::inside::Picked;
 use crate::scene::{Kind, Message};
 use raft_core::id::{Index, Term};
@@ -30,10 +29,11 @@ pub(super) fn message(sim: &Sim, view: &View, stage: &Stage, flight: &Flight) ->
     let lane = stage.layout.lane(stage.rim(flight.from), stage.rim(flight.to));
     let share = match (lost, view.still, flight.held) {
         (true, ..) => falls_at,
-        // What does not move has one of more places than there are nodes, so that each can be picked.
+        // What does not move has one of more places than there are nodes, so that each can be
+        // picked.
         (_, true, _) => 0.25 + 0.05 * (flight.id % 11 * 4 % 11) as f64,
         // It may stay for long, and shall not cover a node.
-        (.., true) => within(share, 0.2, 0.8),
+        (.., true) => share.clamp(0.2, 0.8),
         _ => share,
     };
     Some(Message {

@@ -78,8 +78,8 @@ fn beside(other: &Run, place: usize, from: Instant, until: Instant) -> Vec<Spell
     lane.map_or_else(Vec::new, |lane| lane.spells(from, until).to_vec())
 }
 
-/// The messages in a window: if they are too many, those that do more than keep a leader in office; and
-/// if even those are, none.
+/// The messages in a window: if they are too many, those that do more than keep a leader in office;
+/// and if even those are, none.
 fn arrows(run: &Run, window: Window) -> (Vec<Arrow>, bool) {
     let tells = |arrow: &Arrow| arrow.kind != Kind::Heartbeat;
     let (mut arrows, mut crowded) = (Vec::new(), false);

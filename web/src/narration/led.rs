@@ -162,7 +162,8 @@ fn behind(scene: &Scene, leader: &Node) -> Option<String> {
     })
 }
 
-/// While nothing holds it up: what is wrong with its machine or its links, who is still to get a vote, or that all is well.
+/// While nothing holds it up: what is wrong with its machine or its links, who is still to get a
+/// vote, or that all is well.
 fn at_rest(scene: &Scene, leader: &Node) -> String {
     let Node { id, term, .. } = leader;
     if scene.nodes.iter().all(|node| node.id == *id || node.standing == Standing::Outside) {

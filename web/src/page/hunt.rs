@@ -20,6 +20,7 @@ const NODES: u64 = 5;
 /// Searches to the end, and tells of it. Called by `hunt.js`, in a worker.
 #[wasm_bindgen]
 pub fn hunt(task: &str, tell: &Function) -> Result<()> {
+    super::install_panic_hook();
     let began = Date::now();
     let mut told = began;
     let tell = |news: &News| tell.call1(&JsValue::NULL, &news.print().into()).map(drop);

@@ -16,7 +16,8 @@ use web_sys::{CloseEvent, Event, MessageEvent, RequestInit, RequestMode, WebSock
 /// The code with which a WebSocket is closed by who stops (RFC 6455 §7.4.1).
 const GOING_AWAY: u16 = 1001;
 
-/// The most connections: one to each node there is room for, and one to a door that is none of them.
+/// The most connections: one to each node there is room for, and one to a door that is none of
+/// them.
 const LINES_MAX: usize = crate::layout::NODES_MAX + 1;
 
 /// What is watched.
@@ -25,9 +26,11 @@ pub(super) struct Attached {
     /// Where it attached; `None` for what was recorded.
     door: Option<Door>,
     lines: BTreeMap<String, Line>,
-    /// When it began, by the browser's clock: no other began then, and the browser's history names it by that.
+    /// When it began, by the browser's clock: no other began then, and the browser's history names
+    /// it by that.
     pub(super) began_ms: f64,
-    /// The calendar's milliseconds at moment 0, and since when it is so: some browsers' clocks stand still in a sleep.
+    /// The calendar's milliseconds at moment 0, and since when it is so: some browsers' clocks
+    /// stand still in a sleep.
     calendar: (f64, Instant),
 }
 
@@ -72,7 +75,8 @@ impl Attached {
         Self { live, door: None, lines: BTreeMap::new(), began_ms, calendar: (0.0, Instant::MAX) }
     }
 
-    /// Whether it is what an address leads to, behind this door, which the browser's history may know by its beginning.
+    /// Whether it is what an address leads to, behind this door, which the browser's history may
+    /// know by its beginning.
     pub(super) fn is_at(&self, door: Option<&Door>, began_ms: Option<f64>) -> bool {
         match began_ms {
             Some(began_ms) => self.began_ms == began_ms,
@@ -103,7 +107,8 @@ impl Attached {
         Instant(((now_ms - self.began_ms).max(0.0) * 1_000.0) as u64)
     }
 
-    /// What the visitor's watch showed at a moment, if that is known: by it one finds the moment in other logs.
+    /// What the visitor's watch showed at a moment, if that is known: by it one finds the moment in
+    /// other logs.
     pub(super) fn time_of_day(&self, at: Instant) -> Option<String> {
         let (zero_ms, since) = self.calendar;
         let then = (since <= at).then(|| Date::new(&(zero_ms + at.0 as f64 / 1_000.0).into()))?;
@@ -188,8 +193,8 @@ impl Page {
         self.ask_for_frame()
     }
 
-    /// Lets time pass for as long as a cluster is watched. A page that is frozen or hidden has no frames, and could not
-    /// tell nodes that say nothing from its own sleep.
+    /// Lets time pass for as long as a cluster is watched. A page that is frozen or hidden has no
+    /// frames, and could not tell nodes that say nothing from its own sleep.
     fn tick(&self) -> Result<()> {
         let mut state = self.state.borrow_mut();
         let now_ms = state.now_ms()?;
@@ -267,8 +272,9 @@ impl Page {
         later(&state.window, wait_ms, Box::new(move || page.knock(address)))
     }
 
-    /// Dials an address again once something answers there. Browsers hold a WebSocket back for longer each time that
-    /// one has failed, Firefox for up to a minute (RFC 6455 §7.2.3); other requests they do not.
+    /// Dials an address again once something answers there. Browsers hold a WebSocket back for
+    /// longer each time that one has failed, Firefox for up to a minute (RFC 6455 §7.2.3); other
+    /// requests they do not.
     fn knock(&self, address: String) -> Result<()> {
         let state = self.state.borrow();
         let Some(door) = state.attached.as_ref().and_then(|it| it.closed_door(&address)) else {
@@ -296,8 +302,8 @@ impl Page {
     }
 }
 
-/// Where the page is to attach, if its address says so, or says nothing and a node serves it; a sentence if the
-/// address names no node.
+/// Where the page is to attach, if its address says so, or says nothing and a node serves it; a
+/// sentence if the address names no node.
 pub(super) fn door(window: &Window) -> Result<Option<std::result::Result<Door, String>>> {
     let location = window.location();
     let server = Door { secure: location.protocol()? == "https:", address: location.host()? };
@@ -317,7 +323,8 @@ fn later(window: &Window, wait_ms: i32, work: Box<dyn FnOnce() -> Result<()>>) -
         .map(drop)
 }
 
-/// Says hello, and that the page wants to watch. In text, since so are traces: what nodes show is read in one form.
+/// Says hello, and that the page wants to watch. In text, since so are traces: what nodes show is
+/// read in one form.
 fn greet(socket: &WebSocket) -> Result<()> {
     socket.send_with_str(&format!(r#"{{"hello":{{"version":{VERSION}}}}}"#))?;
     socket.send_with_str(r#""observe""#)

@@ -3,8 +3,8 @@
 use super::{Page, Result, when_settled};
 
 impl Page {
-    /// Makes the address a link to this moment, and copies it if the browser lets the page: not over plain HTTP from
-    /// another machine, and not in every frame.
+    /// Makes the address a link to this moment, and copies it if the browser lets the page: not
+    /// over plain HTTP from another machine, and not in every frame.
     pub(super) fn share(&self) -> Result<()> {
         let mut state = self.state.borrow_mut();
         let clipboard = state.window.navigator().clipboard();

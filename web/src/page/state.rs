@@ -1,8 +1,6 @@
 //! What the visitor has before them: a run, a view of it, and the parts of the page that show it.
 
 mod address;
-mod asks;
-mod checks;
 mod files;
 mod focus;
 mod frame;
@@ -18,9 +16,9 @@ use super::live::Attached;
 use crate::branches::{BRANCHES_MAX, Branches};
 use crate::controls::{self, Action, NOTCHES, Notch, Panel};
 use crate::dom::{self, Living};
-use crate::draw::{panels, timeline};
+use crate::draw::{checks, panels, timeline};
 use crate::embed::Embed;
-use crate::layout::{Point, within};
+use crate::layout::Point;
 use crate::link::{self, Link};
 use crate::look::{self, View};
 use crate::mark::Mark;
@@ -28,9 +26,10 @@ use crate::run::Run;
 use crate::scene::inside::Picked;
 use crate::scene::timeline::Timeline;
 use crate::scene::{PauseWhen, Scene};
-use crate::session::Session;
-use crate::whatif;
+use crate::session::{Cluster, Session};
+use crate::whatif::{self, WhatIf};
 use lesson::Learning;
+use raft_core::kv::command::Condition;
 use raft_core::time::Instant;
 use raft_sim::Command;
 use std::collections::BTreeMap;
@@ -40,8 +39,8 @@ use web_sys::{
     Document, Element, HtmlElement, HtmlInputElement, HtmlSelectElement, MediaQueryList, Window,
 };
 
-/// The longest stretch of real time that one frame makes up for, in milliseconds. After a pause of the
-/// browser's own the run goes on where it was.
+/// The longest stretch of real time that one frame makes up for, in milliseconds. After a pause of
+/// the browser's own the run goes on where it was.
 const CATCH_UP_MS: f64 = 250.0;
 
 /// How long one frame may compute, in milliseconds; half of what 60 frames in a second leave.
@@ -87,7 +86,8 @@ pub(super) struct State {
     /// When panels were last drawn, and whose turn is next.
     panels_at: f64,
     turn: usize,
-    /// The callback to [`State::draw_table`], and its latest timer; `None` until the page is mounted.
+    /// The callback to [`State::draw_table`], and its latest timer; `None` until the page is
+    /// mounted.
     pub(super) table_later: Option<(Function, i32)>,
     sentence: (f64, String),
     /// Something to tell the visitor before anything else; empty if there is nothing.
@@ -102,7 +102,8 @@ pub(super) struct State {
     pub(super) attached: Option<Attached>,
     /// What was watched before, the last of it: the browser's way back leads there.
     pub(super) left: Vec<Attached>,
-    /// The number of the newest happening that a screen reader needs no word of, and when it was last told anything.
+    /// The number of the newest happening that a screen reader needs no word of, and when it was
+    /// last told anything.
     said: (u64, f64),
     /// Whether it was last told of an outage, and so is to hear of its end.
     said_outage: bool,
@@ -195,7 +196,8 @@ impl State {
     }
 
     pub(super) fn scene(&self) -> Scene {
-        // Majorities are counted by the core, and a real cluster makes none of the visitor's mistakes.
+        // Majorities are counted by the core, and a real cluster makes none of the visitor's
+        // mistakes.
         whatif::make(self.run().session().what_if.filter(|_| self.attached.is_none()));
         match &self.attached {
             Some(attached) => attached.live.scene(&self.view),
@@ -236,7 +238,8 @@ impl State {
         set(&find(&self.root, id)?, name, value)
     }
 
-    /// Fits the stage to its frame. A narrow stage has a shape of its own, and the frame follows it.
+    /// Fits the stage to its frame. A narrow stage has a shape of its own, and the frame follows
+    /// it.
     pub(super) fn measure(&mut self) -> Result<()> {
         self.follow_order()?;
         let frame = find(&self.root, "#frame")?;
@@ -246,7 +249,8 @@ impl State {
         self.draw(true)
     }
 
-    /// Draws what may take rows from the stage or give it some, as a menu does, and fits the stage to what is left.
+    /// Draws what may take rows from the stage or give it some, as a menu does, and fits the stage
+    /// to what is left.
     fn draw_and_measure(&mut self) -> Result<()> {
         self.draw(true)?;
         self.measure()
@@ -360,7 +364,8 @@ impl State {
         self.draw(true)
     }
 
-    /// Nothing is picked any more. The keyboard goes on from what was: another button takes the place of the one it pressed.
+    /// Nothing is picked any more. The keyboard goes on from what was: another button takes the
+    /// place of the one it pressed.
     fn let_go(&mut self) -> Result<()> {
         let Some(picked) = self.view.picked.take() else { return Ok(()) };
         let next = match picked {
@@ -376,7 +381,8 @@ impl State {
         }
     }
 
-    /// A message that is picked would be there before one has read what can be done with it. Real ones do not wait.
+    /// A message that is picked would be there before one has read what can be done with it. Real
+    /// ones do not wait.
     fn wait_with_message(&mut self) {
         let is_message = matches!(self.view.picked, Some(Picked::Message(_)));
         self.playing &= !is_message || self.attached.is_some();
@@ -412,8 +418,8 @@ impl State {
         self.run().next_at().is_none()
     }
 
-    /// How fast time runs now. While nobody leads and nothing is on its way there is nothing to miss,
-    /// and time runs four times as fast, though not faster than life.
+    /// How fast time runs now. While nobody leads and nothing is on its way there is nothing to
+    /// miss, and time runs four times as fast, though not faster than life.
     fn pace(&self) -> f64 {
         let speed = controls::speed(self.notch);
         let waits = look::is_quiet(self.run()) && !look::has_leader(self.run());
@@ -427,7 +433,7 @@ impl State {
         if self.attached.is_some() {
             return self.frame_live(now_ms);
         }
-        let elapsed_ms = within(self.frame_at.map_or(0.0, |last| now_ms - last), 0.0, CATCH_UP_MS);
+        let elapsed_ms = self.frame_at.map_or(0.0, |last| now_ms - last).clamp(0.0, CATCH_UP_MS);
         self.frame_at = Some(now_ms);
         let due_us = self.fraction_us + elapsed_ms * 1_000.0 * self.pace();
         let until = Instant(self.run().sim().now().0 + due_us as u64);
@@ -450,6 +456,66 @@ impl State {
         complaint.clone_into(&mut self.complaint);
         self.write("#live", complaint)?;
         self.draw(true)
+    }
+
+    /// A client asks for what the form says; after a write the form proposes the next value.
+    fn client_asks(&mut self, action: &Action) -> Result<()> {
+        let (key, value) = (self.input("#key")?.value(), self.input("#value")?.value());
+        if key.is_empty() {
+            return self.complain("A key needs a name.");
+        }
+        let (key, new) = (key.into(), value.clone().into());
+        let command = match action {
+            Action::Read => Command::Read { key },
+            Action::Delete => Command::Delete { key },
+            Action::Swap => {
+                let condition = match self.input("#old")?.value() {
+                    none if none.is_empty() => Condition::Absent,
+                    old => Condition::Value(old.into()),
+                };
+                Command::WriteIf { key, value: new, condition }
+            }
+            _ => Command::Write { key, value: new },
+        };
+        self.command(vec![command])?;
+        if let (Action::Write, Ok(number)) = (action, value.parse::<u32>()) {
+            self.input("#value")?.set_value(&number.saturating_add(1).to_string());
+        }
+        self.draw(true)
+    }
+
+    fn draw_checks(&mut self) -> Result<()> {
+        let checks = look::checks::checks(self.run());
+        let word = match &checks.broken {
+            Some(broken) if !broken.is_ahead => format!("{} fails", broken.name),
+            Some(_) => "A check will fail".to_owned(),
+            None => "All checks hold".to_owned(),
+        };
+        self.write("#checks-word", &word)?;
+        let made = self.run().session().what_if;
+        self.root.class_list().toggle_with_force("wrong-code", made.is_some())?;
+        self.show("#checked", checks::draw(&checks))?;
+        self.show("#mistakes", checks::mistakes(made))?;
+        self.show("#mistaken", checks::mistaken(made))
+    }
+
+    /// The same session from its beginning, with this mistake in the code or with none.
+    fn switch(&mut self, what_if: Option<&'static WhatIf>) -> Result<()> {
+        self.close_sheets(None)?;
+        self.begin(Session { what_if, ..self.run().session().clone() })
+    }
+
+    /// The session in which a mistake shows.
+    fn show_mistake(&mut self, what_if: &'static WhatIf) -> Result<()> {
+        // It would hide what is shown.
+        self.close_sheets(None)?;
+        self.begin(what_if.session()?)?;
+        // A run of the tests has thousands of events, and the check that ends it comes last.
+        if self.run().session().cluster == Cluster::Swarm {
+            self.notch = *NOTCHES.end();
+        }
+        self.playing = true;
+        Ok(())
     }
 }
 

@@ -1,5 +1,5 @@
-//! The messages of a run, in the order of arrival. There are as many as events, so they are kept in pieces
-//! which branches of a run share.
+//! The messages of a run, in the order of arrival. There are as many as events, so they are kept in
+//! pieces which branches of a run share.
 
 use crate::look;
 use crate::scene::Kind;

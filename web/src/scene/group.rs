@@ -3,7 +3,8 @@
 use raft_core::id::NodeId;
 use std::fmt;
 
-/// Nodes by their numbers, one bit each. A stage has nine at most; a number of 32 or more is in no group.
+/// Nodes by their numbers, one bit each. A stage has nine at most; a number of 32 or more is in no
+/// group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Group(u32);
 

@@ -83,7 +83,8 @@ pub enum Turn {
     SteppedDown,
     /// The leader commits.
     Committed,
-    /// The answer to the visitor's client comes or is lost, and it is not one after which the client asks again.
+    /// The answer to the visitor's client comes or is lost, and it is not one after which the
+    /// client asks again.
     Answered,
     /// A log is shortened, replaced or caught up.
     Log,
@@ -105,7 +106,8 @@ impl Turn {
         !matches!(self, Self::Detail | Self::Voted)
     }
 
-    /// Whether it stands out in the story, and has a flag on the timeline: commits and answers are too many.
+    /// Whether it stands out in the story, and has a flag on the timeline: commits and answers are
+    /// too many.
     pub fn is_turning_point(self) -> bool {
         self.is_of_interest() && !matches!(self, Self::Committed | Self::Answered)
     }

@@ -9,7 +9,8 @@ use std::time::Duration;
 const DISCARDED_FOR: Duration = Duration::from_secs(1);
 
 impl Scene {
-    /// The entries that a node has discarded a moment ago (§5.3); index 0, which is none, if it has not.
+    /// The entries that a node has discarded a moment ago (§5.3); index 0, which is none, if it has
+    /// not.
     pub fn discarded(&self, node: NodeId) -> RangeInclusive<Index> {
         let recent = self.story.iter().take_while(|told| self.now < told.at + DISCARDED_FOR);
         let last = recent.filter(|told| told.node == Some(node)).find_map(|told| told.discards);
@@ -41,8 +42,8 @@ pub struct Row {
 }
 
 impl Row {
-    /// The `cells` from index `first` on of a log that has a `snapshot` and ends at `last`. One that is far behind
-    /// does not look empty.
+    /// The `cells` from index `first` on of a log that has a `snapshot` and ends at `last`. One
+    /// that is far behind does not look empty.
     pub(crate) fn new(
         mut cells: Vec<Cell>,
         first: Index,
@@ -72,7 +73,8 @@ pub enum Cell {
     Empty,
     /// It ends at this entry, before all that are shown.
     Behind(Index),
-    /// Held only as part of a snapshot, which reaches up to the entry named here; or too old for a real node to tell.
+    /// Held only as part of a snapshot, which reaches up to the entry named here; or too old for a
+    /// real node to tell.
     Folded(Option<EntryId>),
     /// An entry.
     Entry {

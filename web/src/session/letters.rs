@@ -1,7 +1,7 @@
 //! A command in the letters of a link: a verb and what it is about, as in `cut-1-2`.
 //!
-//! Nodes and messages are their numbers, stretches of time are microseconds, rates are millionths. Keys
-//! and values are letters and digits; any other byte is `!` and two hexadecimal digits.
+//! Nodes and messages are their numbers, stretches of time are microseconds, rates are millionths.
+//! Keys and values are letters and digits; any other byte is `!` and two hexadecimal digits.
 
 use raft_core::bytes::Bytes;
 use raft_core::config::Limits;
@@ -14,7 +14,8 @@ use raft_sim::{Command, Fate};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The highest number of a node in a link: the largest cluster that the simulator takes from outside.
+/// The highest number of a node in a link: the largest cluster that the simulator takes from
+/// outside.
 const NODE_MAX: u64 = 16;
 
 /// The most parts of a command: a verb and every node.
@@ -23,8 +24,8 @@ const PARTS_MAX: usize = NODE_MAX as usize + 1;
 /// All messages, in millionths.
 const ALL_PPM: u32 = 1_000_000;
 
-/// A command in letters; `None` for those that only the simulator's tests give: they destroy what no visitor
-/// can see.
+/// A command in letters; `None` for those that only the simulator's tests give: they destroy what
+/// no visitor can see.
 pub(super) fn print(command: &Command) -> Option<String> {
     let ids = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
     let (verb, numbers): (&str, &[u64]) = match *command {

@@ -16,7 +16,8 @@ fn task_is_open_on_a_branch_that_parted_before_it_was_done() {
     assert!(is_done(&branches));
 }
 
-/// The beginning of a lesson's step, whose task was then done, and what came after watched for a while.
+/// The beginning of a lesson's step, whose task was then done, and what came after watched for a
+/// while.
 fn watched(name: &str, place: usize) -> (Course, Branches) {
     let (mut course, mut branches) = Course::at(lesson::named(name).expect("it is"), place);
     course.finish(&mut branches);

@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// A step in which groups of commands are given, each after so many seconds, and the task stays open.
+/// A step in which groups of commands are given, each after so many seconds, and the task stays
+/// open.
 fn after(name: &str, place: usize, deeds: &[(u64, &str)]) -> (Course, Branches) {
     let (mut course, mut branches) = Course::at(lesson::named(name).unwrap(), place);
     for (seconds, does) in deeds {

@@ -376,7 +376,8 @@ fn long_indexes_are_shortened_where_they_have_no_room() {
     assert!(logs.contains("…006") && logs.contains("Entry 123456006"), "{logs}");
 }
 
-/// Its leader misses it most of a second later than the page does. Who steps back by events comes to just this moment.
+/// Its leader misses it most of a second later than the page does. Who steps back by events comes
+/// to just this moment.
 #[test]
 fn follower_that_has_just_died_is_named_and_not_said_to_keep_up() {
     let mut live = Live::default();

@@ -1,4 +1,5 @@
-//! What an operator does to a cluster, and what befalls it: load, bad disks and links, a backup that is restored.
+//! What an operator does to a cluster, and what befalls it: load, bad disks and links, a backup
+//! that is restored.
 
 use crate::sightings::{founded, healthy, ms, sighting};
 use crate::{forked, raft, view};

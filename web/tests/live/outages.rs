@@ -1,4 +1,5 @@
-//! What the live view makes of the sightings of simulated nodes, held against what their client can do.
+//! What the live view makes of the sightings of simulated nodes, held against what their client can
+//! do.
 
 use raft_core::time::Instant;
 use raft_web::live::{Live, TICK};
@@ -6,7 +7,8 @@ use raft_web::run::Run;
 use raft_web::session::Session;
 use raft_web::trace;
 
-/// What can be the matter with node N, in the letters of a link. To restart one that runs does nothing.
+/// What can be the matter with node N, in the letters of a link. To restart one that runs does
+/// nothing.
 const FAULTS: [&str; 5] = ["restart-N", "crash-N", "split-N", "slowdisk-N-60000000", "full-N"];
 
 #[test]

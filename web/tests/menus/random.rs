@@ -67,7 +67,8 @@ fn verb(command: &Command) -> String {
     letters.split('-').next().unwrap_or_default().to_owned()
 }
 
-/// Whether something happens in the half minute after all has arrived that is under way, if nobody presses anything.
+/// Whether something happens in the half minute after all has arrived that is under way, if nobody
+/// presses anything.
 fn comes(run: &Run, is_it: fn(Turn) -> bool) -> bool {
     let (mut run, settled) = (run.fork(), run.sim().now() + Duration::from_secs(3));
     run.advance(settled + Duration::from_secs(30), u64::MAX, None);

@@ -106,7 +106,8 @@ fn message_is_picked_held_and_dropped_by_click_and_by_keys() {
     );
 }
 
-/// Asks for a menu there, with this button of a pointer or with none. Returns what has the focus then.
+/// Asks for a menu there, with this button of a pointer or with none. Returns what has the focus
+/// then.
 fn menu_at(visit: &Visit, place: &str, button: i16) -> Option<String> {
     let init = web_sys::PointerEventInit::new();
     init.set_bubbles(true);

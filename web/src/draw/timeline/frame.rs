@@ -1,7 +1,7 @@
 //! Where things are in the space-time diagram, whichever way time runs.
 
 use super::overview_end;
-use crate::layout::{Point, within};
+use crate::layout::Point;
 use crate::mark::{Mark, points};
 use crate::scene::timeline::Timeline;
 use raft_core::time::{Instant, micros};
@@ -34,10 +34,11 @@ impl Frame {
         if self.down { (self.across, self.along) } else { (self.along, self.across) }
     }
 
-    /// The moment at a place in the picture: on the overview one of the whole run, else one of the window.
+    /// The moment at a place in the picture: on the overview one of the whole run, else one of the
+    /// window.
     pub fn moment(&self, timeline: &Timeline, at: Point) -> Instant {
         let (along, across) = if self.down { (at.y, at.x) } else { (at.x, at.y) };
-        let share = within((along - GUTTER) / self.reach(), 0.0, 1.0);
+        let share = ((along - GUTTER) / self.reach()).clamp(0.0, 1.0);
         let us = |us: u64| (us as f64 * share) as u64;
         let at = if across > self.across - OVERVIEW - GAP / 2.0 {
             us(overview_end(timeline).0)

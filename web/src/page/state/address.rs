@@ -69,8 +69,8 @@ impl State {
         }
     }
 
-    /// Looks at a run from its beginning on. A visitor's choice of speed outlives the run before, unless this one is of
-    /// another kind altogether.
+    /// Looks at a run from its beginning on. A visitor's choice of speed outlives the run before,
+    /// unless this one is of another kind altogether.
     pub(super) fn suit_run(&mut self, flight_us_before: u64) -> Result<()> {
         self.view.window = look::timeline::first_window(self.run());
         if look::usual_flight_us(self.run()) != flight_us_before {
@@ -83,7 +83,8 @@ impl State {
         Ok(())
     }
 
-    /// A session in which nothing was done yet. A mistake that the visitor has switched on stays so; one of a lesson does not.
+    /// A session in which nothing was done yet. A mistake that the visitor has switched on stays
+    /// so; one of a lesson does not.
     pub(in crate::page) fn fresh(&self, seed: u64, cluster: Cluster) -> Session {
         let what_if = self.run().session().what_if.filter(|_| !self.is_in_lesson());
         Session { what_if, ..Session::new(seed, cluster) }
@@ -97,13 +98,15 @@ impl State {
         if had_branches { self.tell_of_branches() } else { Ok(()) }
     }
 
-    /// What comes next in the address does not take the place of what is there: the browser's way back leads to this moment.
+    /// What comes next in the address does not take the place of what is there: the browser's way
+    /// back leads to this moment.
     pub(in crate::page) fn keep_address(&self) -> Result<()> {
         self.write_moment()?;
         self.push_link(None)
     }
 
-    /// Another address, from which the browser's way back leads to the one that is there; `None` is the same.
+    /// Another address, from which the browser's way back leads to the one that is there; `None` is
+    /// the same.
     pub(super) fn push_link(&self, link: Option<&str>) -> Result<()> {
         // See `write_link`.
         let _ = self.window.history()?.push_state_with_url(&JsValue::NULL, "", link);
@@ -128,7 +131,7 @@ impl State {
     /// Whether a link leads to what is there, or was when something else began to be watched.
     pub(in crate::page) fn has(&self, link: &Link) -> bool {
         let is_here = |steps| self.attached.is_some() && steps == self.run().steps();
-        link.session.is_same(self.run().session())
+        link.session == *self.run().session()
             && link.lesson.or(self.lesson()).is_none()
             && (link.branches.is_none() || link.branches == self.branches.to_link())
             && link.seen.is_none_or(|seen| is_here(seen.steps))
@@ -147,8 +150,8 @@ impl State {
         self.write_link(&self.address()).map(drop)
     }
 
-    /// Returns whether the browser took it. WebKit refuses more than a hundred in ten seconds, as a key that is held down
-    /// makes them: the address is behind then, until the next.
+    /// Returns whether the browser took it. WebKit refuses more than a hundred in ten seconds, as a
+    /// key that is held down makes them: the address is behind then, until the next.
     pub(super) fn write_link(&self, link: &str) -> Result<bool> {
         Ok(self.window.history()?.replace_state_with_url(&JsValue::NULL, "", Some(link)).is_ok())
     }

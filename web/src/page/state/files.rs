@@ -15,7 +15,8 @@ use web_sys::{
 /// How many pixels of a photo there are to one of the stage: sharp on a slide.
 const PIXELS: f64 = 2.0;
 
-/// What a file has round a picture, in its units: on the page, a long label may reach into the border of its card.
+/// What a file has round a picture, in its units: on the page, a long label may reach into the
+/// border of its card.
 const MARGIN: u64 = 20;
 
 const SVG: &str = "http://www.w3.org/2000/svg";
@@ -27,7 +28,8 @@ impl State {
         match file {
             File::Stage => save_text(&document, file, &self.picture("#stage")?)?,
             File::Timeline => {
-                // Where there is place for one panel only, it must be this one: what is not seen is not drawn.
+                // Where there is place for one panel only, it must be this one: what is not seen is
+                // not drawn.
                 if self.wants_narrow.matches() {
                     self.panel = Panel::Timeline;
                     self.show_panel()?;

@@ -1,4 +1,5 @@
-//! Where the keyboard goes: through the page in the order in which it is seen, and into sheets and out of them.
+//! Where the keyboard goes: through the page in the order in which it is seen, and into sheets and
+//! out of them.
 
 use super::{Result, State, find};
 use crate::dom;
@@ -19,8 +20,9 @@ pub(super) fn as_written(root: &Element) -> Result<Vec<Element>> {
 }
 
 impl State {
-    /// Puts the elements in the order that the style sheets give them: Tab and screen readers follow the elements
-    /// (WCAG 2.4.3). `reading-flow` is meant for this, but with it Chromium skips whole parts while time runs.
+    /// Puts the elements in the order that the style sheets give them: Tab and screen readers
+    /// follow the elements (WCAG 2.4.3). `reading-flow` is meant for this, but with it Chromium
+    /// skips whole parts while time runs.
     pub(super) fn follow_order(&self) -> Result<()> {
         let document = self.document()?;
         let focused = document.active_element();
@@ -50,7 +52,8 @@ impl State {
         find(&sheet, part)?.dyn_into::<HtmlElement>()?.focus()
     }
 
-    /// Closes all sheets but one, and says whether any was open. The focus does not go with what was in one.
+    /// Closes all sheets but one, and says whether any was open. The focus does not go with what
+    /// was in one.
     pub(crate) fn close_sheets(&self, except: Option<&Element>) -> Result<bool> {
         let mut closes = false;
         for id in ["#share", "#hunt", "#checks", "#whatif", "#help"] {

@@ -6,7 +6,8 @@ use crate::layout::{Point, is_inside};
 use crate::scene::group::Group;
 use crate::scene::inside::Picked;
 
-/// The nearest two corners of a loop, in units of the stage: a hand is no finer, and a click no larger.
+/// The nearest two corners of a loop, in units of the stage: a hand is no finer, and a click no
+/// larger.
 const STEP: f64 = 6.0;
 
 /// The most corners kept: a loop round the whole stage several times.
@@ -26,7 +27,8 @@ impl State {
         Ok(())
     }
 
-    /// The loop goes on to the place under the pointer, if there is one. Returns whether it has become one now.
+    /// The loop goes on to the place under the pointer, if there is one. Returns whether it has
+    /// become one now.
     pub(crate) fn go_on_with_loop(&mut self, x: i32, y: i32) -> Result<bool> {
         let Some(last) = self.lasso.last().copied() else { return Ok(false) };
         let at = self.on_stage(x, y)?;

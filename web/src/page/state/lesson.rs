@@ -12,7 +12,8 @@ use raft_core::time::Instant;
 use wasm_bindgen::JsCast;
 use web_sys::HtmlElement;
 
-/// How long a step that goes on by itself stays after it is done, in milliseconds: to read what it says.
+/// How long a step that goes on by itself stays after it is done, in milliseconds: to read what it
+/// says.
 const STAY_MS: f64 = 3_500.0;
 
 /// What is said when another run takes the place of branches.
@@ -167,7 +168,8 @@ impl State {
         }
         self.show_lesson()?;
         self.draw_and_measure()?;
-        // On a phone the buttons are far below the beginning of a step. A frame leaves its host where it is.
+        // On a phone the buttons are far below the beginning of a step. A frame leaves its host
+        // where it is.
         if is_turned && self.wants_narrow.matches() && !self.embed.is_embedded {
             // What goes on by itself is to be watched.
             let is_guided = self.learning.course.as_ref().is_some_and(|it| it.lesson().is_guided);
@@ -207,8 +209,8 @@ impl State {
         self.write_address()
     }
 
-    /// A lesson has put a run of its own in the place of the one that `left` leads to. What the visitor has compared there is
-    /// not lost for that.
+    /// A lesson has put a run of its own in the place of the one that `left` leads to. What the
+    /// visitor has compared there is not lost for that.
     fn keep_branches(&mut self, left: &Link) -> Result<()> {
         if left.branches.is_some() && left.seen.is_some() && self.branches.all().len() == 1 {
             self.write_link(&format!("#{}", left.print()))?;
@@ -224,8 +226,8 @@ impl State {
         self.complain(PUT_ASIDE)
     }
 
-    /// Lets a little happen, under the eyes of the lesson. Returns whether to stop: what one waits for has
-    /// come, or the task is done.
+    /// Lets a little happen, under the eyes of the lesson. Returns whether to stop: what one waits
+    /// for has come, or the task is done.
     pub(super) fn advance(&mut self, until: Instant) -> bool {
         let Some(course) = &mut self.learning.course else {
             return self.branches.run_mut().advance(until, 100, self.pause);
@@ -312,7 +314,8 @@ impl State {
         self.hint(hint.as_deref())
     }
 
-    /// A card may be lower than its words: a step is read from its beginning, and what comes of it is at its end.
+    /// A card may be lower than its words: a step is read from its beginning, and what comes of it
+    /// is at its end.
     fn scroll_lesson(&mut self, outcome: Outcome) -> Result<()> {
         let place = self.learning.course.as_ref().map(Course::place);
         let is_same_step = match self.learning.drawn.replace((place, outcome)) {

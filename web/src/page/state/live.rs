@@ -3,7 +3,6 @@
 use super::{CATCH_UP_MS, Result, State, find, notch_for};
 use crate::controls::{self, Action, File, Panel};
 use crate::draw;
-use crate::layout::within;
 use crate::live::Live;
 use crate::look;
 use crate::look::View;
@@ -22,8 +21,8 @@ const WINDOW: Duration = Duration::from_secs(20);
 /// How much that was watched is kept for the way back: each may be megabytes.
 const LEFT_MAX: usize = 4;
 
-/// While the present is followed, the window moves on by such a part of itself at a time: what stands still in
-/// between need not be drawn anew.
+/// While the present is followed, the window moves on by such a part of itself at a time: what
+/// stands still in between need not be drawn anew.
 const WINDOW_PARTS: u64 = 40;
 
 impl State {
@@ -89,8 +88,8 @@ impl State {
         self.attached.as_ref().is_some_and(|attached| attached.live.is_recording())
     }
 
-    /// Shows what a trace has recorded, at its beginning, or says why it cannot. A run of the simulator is played again
-    /// to its end, so that there is more to see of it than was recorded.
+    /// Shows what a trace has recorded, at its beginning, or says why it cannot. A run of the
+    /// simulator is played again to its end, so that there is more to see of it than was recorded.
     pub(crate) fn show_trace(&mut self, text: &str) -> Result<()> {
         let before_cut = trace::before_cut(text);
         let (run, moments) = (trace::run(text), trace::read(before_cut.unwrap_or(text)));
@@ -123,7 +122,8 @@ impl State {
         Ok(self.window.performance().ok_or("no clock")?.now())
     }
 
-    /// Does what a visitor wants of the view. Returns what there is to do besides, which commands nothing.
+    /// Does what a visitor wants of the view. Returns what there is to do besides, which commands
+    /// nothing.
     pub(super) fn act_live(&mut self, action: Action) -> Result<Option<Action>> {
         // The present may have left the window since that was drawn, and be frozen now.
         self.view.window = self.window_live().unwrap_or(self.view.window);
@@ -201,7 +201,7 @@ impl State {
     /// One frame of what was recorded.
     fn play_back(&mut self, now_ms: f64) -> Result<()> {
         let speed = controls::speed(self.notch);
-        let elapsed_ms = within(self.frame_at.map_or(0.0, |last| now_ms - last), 0.0, CATCH_UP_MS);
+        let elapsed_ms = self.frame_at.map_or(0.0, |last| now_ms - last).clamp(0.0, CATCH_UP_MS);
         let due_us = self.fraction_us + elapsed_ms * 1_000.0 * speed;
         (self.frame_at, self.fraction_us) = (Some(now_ms), due_us.fract());
         let Some(Attached { live, .. }) = &mut self.attached else { return Ok(()) };
@@ -265,7 +265,8 @@ impl State {
         Ok(())
     }
 
-    /// Goes on in the simulator from a beginning like the cluster's moment. Back leads to the cluster.
+    /// Goes on in the simulator from a beginning like the cluster's moment. Back leads to the
+    /// cluster.
     fn fork(&mut self) -> Result<()> {
         let Some(attached) = &self.attached else { return Ok(()) };
         let fork = attached.live.fork();

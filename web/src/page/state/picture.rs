@@ -17,14 +17,17 @@ const PANELS: usize = 8;
 /// Which of them is the table of nodes.
 const TABLE: usize = 5;
 
-/// While time stands still, a table below the window is drawn when nothing else was for this long, in milliseconds:
-/// it would be a tenth of each seek. It is not left out, for a screen reader may be there.
+/// While time stands still, a table below the window is drawn when nothing else was for this long,
+/// in milliseconds: it would be a tenth of each seek. It is not left out, for a screen reader may
+/// be there.
 const TABLE_LATER_MS: i32 = 100;
 
-/// While time runs, a panel below the window has one of so many turns: a screen reader may be there.
+/// While time runs, a panel below the window has one of so many turns: a screen reader may be
+/// there.
 const ROUNDS: usize = 8;
 
-/// Of a real cluster, of which often nothing moves, they are drawn this often at most, in milliseconds.
+/// Of a real cluster, of which often nothing moves, they are drawn this often at most, in
+/// milliseconds.
 const PANELS_MS: f64 = 120.0;
 
 /// A sentence stays for this long while time runs, in milliseconds.
@@ -36,12 +39,13 @@ const NOTICE_MS: f64 = 6_000.0;
 /// Below this flights are too short to see, in milliseconds: three frames.
 const FLIGHT_MS_MIN: f64 = 50.0;
 
-/// More messages than these become a crowd, which moves as one until they are half as many: tails would flicker else.
+/// More messages than these become a crowd, which moves as one until they are half as many: tails
+/// would flicker else.
 const CROWD: usize = 80;
 
 impl State {
-    /// Draws what there is to see. While time runs the panels take turns, one with each frame: none of them is
-    /// read as fast as that, and no frame has to wait for all of them.
+    /// Draws what there is to see. While time runs the panels take turns, one with each frame: none
+    /// of them is read as fast as that, and no frame has to wait for all of them.
     pub(crate) fn draw(&mut self, all: bool) -> Result<()> {
         let flight_ms =
             look::usual_flight_us(self.run()) as f64 / 1_000.0 / controls::speed(self.notch);
@@ -65,16 +69,19 @@ impl State {
         if !panels.is_empty() {
             (self.panels_at, self.turn) = (now_ms, (self.turn + 1) % (ROUNDS * PANELS));
         }
-        // Writing the clock has the whole page laid out: it shares the turns of two light panels, requests and dock.
+        // Writing the clock has the whole page laid out: it shares the turns of two light panels,
+        // requests and dock.
         let ticks = panels.contains(&2) || panels.contains(&6);
-        // Under a crowd the timers take a turn as well, the table's: all nodes are painted again with them.
+        // Under a crowd the timers take a turn as well, the table's: all nodes are painted again
+        // with them.
         let timers_wait = scene.crowd == Some(Crowd::Moving) && !panels.contains(&TABLE);
         if let Some(drawn) = self.drawn.as_ref().filter(|_| timers_wait) {
             for (node, drawn) in scene.nodes.iter_mut().zip(&drawn.nodes) {
                 node.timer = node.timer.and(drawn.timer);
             }
         }
-        // Asked before anything is written: the browser would have to lay out the page for each answer.
+        // Asked before anything is written: the browser would have to lay out the page for each
+        // answer.
         let also_far = panels.len() > 1 || self.turn < PANELS;
         let table_waits = self.put_off_table(&scene)?;
         let is_due = |panel: &usize| !(table_waits && *panel == TABLE);
@@ -106,7 +113,8 @@ impl State {
         (messages > if was_one { CROWD / 2 } else { CROWD }).then_some(Crowd::Moving)
     }
 
-    /// Has the table drawn later, if nobody sees it and no frame is to come. Returns whether it is so.
+    /// Has the table drawn later, if nobody sees it and no frame is to come. Returns whether it is
+    /// so.
     fn put_off_table(&mut self, scene: &Scene) -> Result<bool> {
         // Rows do not wait: the length of the page and the stops of the keyboard depend on them.
         let has_rows = self.drawn.as_ref().is_some_and(|it| it.nodes.len() == scene.nodes.len());
@@ -127,7 +135,8 @@ impl State {
         self.show("#table", rows.unwrap_or_default())
     }
 
-    /// Gives the stage the tooltip of the message under the pointer: the words of all would be a tenth of each frame.
+    /// Gives the stage the tooltip of the message under the pointer: the words of all would be a
+    /// tenth of each frame.
     pub(crate) fn point_at(&self, target: Option<&Element>, event: &Event) -> Result<()> {
         let says = target.and_then(|target| {
             let id = match self.in_crowd(target, event).ok()? {
@@ -145,7 +154,8 @@ impl State {
         self.set("#frame", "title", &says.unwrap_or_default())
     }
 
-    /// The message of a crowd that an event of the pointer is on: it has no element to be the `target`.
+    /// The message of a crowd that an event of the pointer is on: it has no element to be the
+    /// `target`.
     pub(crate) fn in_crowd(&self, target: &Element, event: &Event) -> Result<Option<Picked>> {
         // One that stands out has its element, and lies on top.
         let is_on_stage = target.matches("#stage, #stage :not(.message *)")?;
@@ -163,7 +173,8 @@ impl State {
         Ok(nearest.1)
     }
 
-    /// Scrolls down to what can be done with what is picked, if a small screen has that under the buttons of time.
+    /// Scrolls down to what can be done with what is picked, if a small screen has that under the
+    /// buttons of time.
     pub(super) fn show_dock(&self) -> Result<()> {
         let (dock, time) = (find(&self.root, "#dock")?, find(&self.root, ".transport")?);
         let is_under =
@@ -179,7 +190,8 @@ impl State {
         now_ms - self.panels_at >= PANELS_MS
     }
 
-    /// Whether a panel has a place on the page, or may be needed without one. One below the window counts only `also_far`.
+    /// Whether a panel has a place on the page, or may be needed without one. One below the window
+    /// counts only `also_far`.
     fn is_seen(&self, panel: usize, also_far: bool) -> bool {
         let ids = ["#logs", "#story", "#requests", "#inspector", "#timeline", "#cluster-title"];
         let part = ids.get(panel).and_then(|id| find(&self.root, id).ok());
@@ -278,8 +290,8 @@ impl State {
         self.tell_parent(scene)
     }
 
-    /// Tells a screen reader how things are whenever the visitor has done something, and while time runs of turning points,
-    /// answers, outages and their ends alone, each once.
+    /// Tells a screen reader how things are whenever the visitor has done something, and while time
+    /// runs of turning points, answers, outages and their ends alone, each once.
     fn say(&mut self, scene: &Scene, is_asked: bool, now_ms: f64) -> Result<()> {
         let sentence = &self.sentence.1;
         let is_bad = self.attached.as_ref().is_some_and(|attached| attached.live.has_outage())

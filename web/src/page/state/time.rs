@@ -19,7 +19,8 @@ impl State {
     /// Goes to the moment under the pointer. Places are those of the window that the page is in.
     pub(crate) fn scrub(&mut self, x: i32, y: i32) -> Result<()> {
         self.complaint.clear();
-        // Lanes and overview have other scales: a pointer that slips from one to the other keeps its own.
+        // Lanes and overview have other scales: a pointer that slips from one to the other keeps
+        // its own.
         let began = self.scrubs.unwrap_or((x, y));
         let (x, y) = if self.frame.down { (began.0, y) } else { (x, began.1) };
         let place = find(&self.root, "#timeline")?.get_bounding_client_rect();
@@ -83,7 +84,8 @@ impl State {
         if let Some(window) = self.window_live() {
             return window;
         }
-        // The present of a live cluster is at the very edge, and who freezes it wants to look at what came before.
+        // The present of a live cluster is at the very edge, and who freezes it wants to look at
+        // what came before.
         let stays = self.scrubs.is_some() || self.attached.is_some();
         if stays && is_inside { window } else { window.holding(now) }
     }
