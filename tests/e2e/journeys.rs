@@ -1,172 +1,179 @@
-//! What visitors do on the page, from opening it to sharing what they saw.
+//! User journeys in the sandbox, from opening the page to sharing a run.
 
 use crate::browser::key;
-use crate::page::{ELECTION_MAX, Page};
-use crate::{Scene, scenes};
+use crate::page::{Page, TIMEOUT};
+use crate::{Scenario, scenarios};
 use serde_json::json;
 
-pub(crate) const SCENES: &[Scene] = scenes![
-    leader_is_elected_crashed_by_a_click_and_replaced,
-    write_is_seen_to_commit_and_is_read_again,
-    going_back_and_acting_begins_a_branch_and_both_are_there,
-    message_is_dropped_by_a_click,
-    link_is_cut_by_pointer_by_tap_by_keys_and_from_the_menu,
-    links_show_to_a_pointer_and_a_finger_and_when_one_is_cut,
-    bar_of_each_log_stands_after_what_its_node_knows_to_be_committed,
-    numbers_of_the_sentence_follow_the_stage_while_time_runs,
-    focus_on_the_stage_goes_to_the_node_that_a_key_picks,
-    shared_link_is_the_same_run_at_the_same_moment,
-    run_that_no_link_can_hold_is_not_offered_as_one,
-    page_goes_on_while_the_browser_takes_no_address,
-    stage_that_was_patched_is_as_one_drawn_anew,
-    way_back_leads_to_the_moment_that_was_left,
-    phone_opens_the_panel_that_a_link_names,
-    phone_shows_what_can_be_done_with_a_node_that_is_tapped,
-    phone_shows_the_beginning_of_the_next_step,
-    nine_logs_scroll_inside_their_card_in_a_low_window,
-    small_laptop_shows_all_at_once_and_keeps_the_buttons_in_their_card,
-    table_below_the_window_catches_up_while_time_stands_still,
-    no_frames_come_while_the_page_is_paused_or_hidden,
+pub(crate) const MAIN: &[Scenario] = scenarios![
+    crashed_leader_is_replaced,
+    write_commits_and_can_be_read,
+    shared_link_restores_the_run_and_its_position,
 ];
 
-fn leader_is_elected_crashed_by_a_click_and_replaced(page: &Page) {
-    let browser = &page.browser;
-    let first = page.open_led("/#v1.seed=2.nodes=5");
+pub(crate) const FULL: &[Scenario] = scenarios![
+    acting_in_the_past_creates_a_branch,
+    message_is_dropped_by_a_click,
+    link_is_cut_by_mouse_touch_keyboard_and_menu,
+    links_are_visible_on_hover_on_touch_screens_and_when_cut,
+    each_log_marks_its_own_commit_index,
+    narration_updates_the_replica_count_while_running,
+    focus_follows_the_node_selected_by_key,
+    run_too_long_for_a_link_is_not_shared,
+    page_works_when_history_updates_are_rejected,
+    patched_stage_equals_a_fresh_render,
+    back_button_restores_the_previous_position,
+    phone_opens_the_panel_that_a_link_names,
+    phone_shows_the_menu_of_a_tapped_node,
+    phone_shows_the_beginning_of_the_next_step,
+    nine_logs_scroll_inside_their_card_in_a_short_window,
+    layout_fits_a_small_laptop,
+    offscreen_table_is_updated_while_paused,
+    no_frames_are_requested_while_paused_or_hidden,
+];
 
-    // By the same clicks as anyone's: pick the node on the stage, then press its button.
+fn crashed_leader_is_replaced(page: &Page) {
+    let browser = &page.browser;
+    let first = page.open_with_leader("/#v1.seed=2.nodes=5");
+
+    // Use real clicks: select the node on the stage, then press its crash button.
     browser.press_at(browser.point_of(&format!(".node[data-node='{first}'] .body"), 0.5), "mouse");
     browser.click("#dock button[data-act^='do:crash-']");
-    browser.wait_for(&format!(".node.down[data-node='{first}']"), ELECTION_MAX);
+    browser.wait_for(&format!(".node.down[data-node='{first}']"), TIMEOUT);
     let second = page.leader();
     assert_ne!(first, second);
     assert_ne!(browser.attribute(".node.leader", "data-term"), "1");
     assert_eq!(browser.text("#checks-word"), "All checks hold");
-    let address = page.address();
-    assert!(address.contains(&format!("-crash-{first}")), "what was done is in it: {address}");
+    let fragment = page.fragment();
+    assert!(fragment.contains(&format!("-crash-{first}")), "the URL lacks the crash: {fragment}");
 }
 
-fn write_is_seen_to_commit_and_is_read_again(page: &Page) {
+fn write_commits_and_can_be_read(page: &Page) {
     let browser = &page.browser;
-    page.open_led("/#v1.seed=2.nodes=3");
+    page.open_with_leader("/#v1.seed=2.nodes=3");
     browser.click(".panels [data-act='panel:client']");
     browser.type_into("#value", "blue");
     browser.click("#write button[type=submit]");
-    browser.wait_for("#requests li:first-child.done", ELECTION_MAX);
-    browser.wait_for("#logs tr:first-child .entry.committed ~ .entry.committed", ELECTION_MAX);
+    browser.wait_for("#requests li:first-child.done", TIMEOUT);
+    browser.wait_for("#logs tr:first-child .entry.committed ~ .entry.committed", TIMEOUT);
     assert!(browser.text("#logs").contains("x=blue"));
     browser.click("#write [data-act=read]");
-    browser.wait_for("#requests li:nth-child(2)", ELECTION_MAX);
-    browser.wait_for("#requests li:first-child.done", ELECTION_MAX);
+    browser.wait_for("#requests li:nth-child(2)", TIMEOUT);
+    browser.wait_for("#requests li:first-child.done", TIMEOUT);
     assert!(browser.text("#requests li:first-child").contains("blue"));
 }
 
-fn going_back_and_acting_begins_a_branch_and_both_are_there(page: &Page) {
+fn acting_in_the_past_creates_a_branch(page: &Page) {
     let browser = &page.browser;
-    let first = page.open_led("/#v1.seed=2.nodes=5");
+    let first = page.open_with_leader("/#v1.seed=2.nodes=5");
     browser.click("[data-act=crash-leader]");
-    browser.wait_for(".node.down", ELECTION_MAX);
+    browser.wait_for(".node.down", TIMEOUT);
     page.leader();
     browser.click("[data-act=play]");
-    let hash = page.hash();
+    let fingerprint = page.fingerprint();
 
     (0..4).for_each(|_| browser.click("[data-act=last-turn]"));
     browser.click("[data-act=split]");
-    browser.wait_for("#branches [data-act='branch:1'][aria-pressed=true]", ELECTION_MAX);
-    assert!(page.address().contains("-split-"));
+    browser.wait_for("#branches [data-act='branch:1'][aria-pressed=true]", TIMEOUT);
+    assert!(page.fragment().contains("-split-"));
 
-    // They are in a link, and so behind the browser's way back.
+    // Branches are stored in the URL, so the browser's Back button restores them.
     browser.keys("s");
-    browser.wait_for_text("#sentence", "with all branches", ELECTION_MAX);
-    let compared = browser.text("#branches");
-    page.open(&format!("/{}", page.address()));
-    assert_eq!(browser.text("#branches"), compared);
+    browser.wait_for_text("#sentence", "with all branches", TIMEOUT);
+    let branches_text = browser.text("#branches");
+    page.open(&format!("/{}", page.fragment()));
+    assert_eq!(browser.text("#branches"), branches_text);
     browser.keys("n");
     assert_eq!(page.count("#branches .tab"), 0);
-    browser.wait_for_text("#sentence", "leads to your branches", ELECTION_MAX);
+    browser.wait_for_text("#sentence", "leads to your branches", TIMEOUT);
     browser.script("history.back(); return ''");
-    browser.wait_for("#branches [data-act='branch:1'][aria-pressed=true]", ELECTION_MAX);
+    browser.wait_for("#branches [data-act='branch:1'][aria-pressed=true]", TIMEOUT);
 
     browser.click("#branches [data-act='branch:0']");
     browser.click("[data-act=end]");
-    assert_eq!(page.hash(), hash, "the branch that was is as it was");
-    let address = page.address();
-    let (own, _) = address.split_once(".branches=").expect("both are in it");
-    assert!(own.contains(&format!("-crash-{first}")));
+    assert_eq!(page.fingerprint(), fingerprint, "the original branch is unchanged");
+    let fragment = page.fragment();
+    let (current_branch, _) =
+        fragment.split_once(".branches=").expect("the URL contains both branches");
+    assert!(current_branch.contains(&format!("-crash-{first}")));
 
-    // The address has them without being asked. One that is cut short has its own branch, and says so.
-    page.open(&format!("/{address}"));
+    // The URL contains the branches even without sharing. A truncated URL opens only its current
+    // branch, and the page reports that.
+    page.open(&format!("/{fragment}"));
     assert_eq!(page.count("#branches .tab"), 2);
-    let cut_short = &address[..address.len() - 1];
-    page.open(&format!("/{cut_short}"));
-    browser.wait_for_text("#sentence", "other branches are left out", ELECTION_MAX);
-    assert_eq!((page.count("#branches .tab"), &*page.address()), (0, cut_short));
+    let truncated = &fragment[..fragment.len() - 1];
+    page.open(&format!("/{truncated}"));
+    browser.wait_for_text("#sentence", "other branches are left out", TIMEOUT);
+    assert_eq!((page.count("#branches .tab"), &*page.fragment()), (0, truncated));
 }
 
 fn message_is_dropped_by_a_click(page: &Page) {
     let browser = &page.browser;
     page.open("/#v1.seed=2.nodes=5.at=30-0000000000000000");
-    browser.wait_for(".message", ELECTION_MAX);
+    browser.wait_for(".message", TIMEOUT);
     browser.press_at(browser.point_of(".message:last-child .reach", 0.5), "mouse");
-    browser.wait_for(".message.selected", ELECTION_MAX);
+    browser.wait_for(".message.selected", TIMEOUT);
     let tooltip = browser.attribute("#frame", "title");
-    let (_, says) = tooltip.split_once(": ").expect("the message under the pointer has a tooltip");
-    assert!(browser.text("#inspector").contains(says), "{tooltip}");
+    let (_, description) =
+        tooltip.split_once(": ").expect("the message under the pointer has a tooltip");
+    assert!(browser.text("#inspector").contains(description), "{tooltip}");
     browser.press_at(browser.point_of("#dock [data-act^='do:drop-']", 0.5), "mouse");
     assert_eq!(browser.attribute("#frame", "title"), "");
-    browser.wait_for(".message.lost", ELECTION_MAX);
-    assert!(page.address().contains("-drop-"));
+    browser.wait_for(".message.lost", TIMEOUT);
+    assert!(page.fragment().contains("-drop-"));
 }
 
-fn link_is_cut_by_pointer_by_tap_by_keys_and_from_the_menu(page: &Page) {
+fn link_is_cut_by_mouse_touch_keyboard_and_menu(page: &Page) {
     let browser = &page.browser;
     page.open("/#v1.seed=2.nodes=5.at=30-0000000000000000");
-    // A link's line runs along the diagonal of its box; where it is pressed no node is in the way.
-    for (pair, share, pointer) in [("3-5", 0.3, "mouse"), ("1-2", 0.5, "touch")] {
+    // A link is drawn along the diagonal of its bounding box. No node covers these points.
+    for (pair, fraction, pointer) in [("3-5", 0.3, "mouse"), ("1-2", 0.5, "touch")] {
         let (a, b) = pair.split_once('-').expect("two nodes");
         let link = format!(".link[data-act='link:{pair}']");
-        browser.press_at(browser.point_of(&format!("{link} .reach"), share), pointer);
-        browser.wait_for(&format!("{link}.selected"), ELECTION_MAX);
+        browser.press_at(browser.point_of(&format!("{link} .reach"), fraction), pointer);
+        browser.wait_for(&format!("{link}.selected"), TIMEOUT);
         let cut = format!("#dock [data-act='do:cut-{a}-{b}~cut-{b}-{a}']");
         browser.press_at(browser.point_of(&cut, 0.5), pointer);
-        browser.wait_for(&format!("{link}.cut"), ELECTION_MAX);
+        browser.wait_for(&format!("{link}.cut"), TIMEOUT);
     }
-    // By keys alone: the connection after that, and cut it.
+    // With the keyboard: select the next link and cut it.
     browser.keys("cx");
-    browser.wait_for(".link.cut[data-act='link:1-3']", ELECTION_MAX);
-    // From the menu of a node, one of its connections.
+    browser.wait_for(".link.cut[data-act='link:1-3']", TIMEOUT);
+    // From a node's inspector: select one of its links and cut it.
     browser.press_at(browser.point_of(".node[data-node='4'] .body", 0.5), "mouse");
     browser.click("#inspector [data-act='link:4-5']");
     browser.click("#dock [data-act='do:cut-4-5~cut-5-4']");
-    browser.wait_for(".link.cut[data-act='link:4-5']", ELECTION_MAX);
+    browser.wait_for(".link.cut[data-act='link:4-5']", TIMEOUT);
     assert_eq!(page.count(".link.cut"), 4);
     browser.keys(&format!("{}h", key::ESCAPE));
     assert_eq!(page.count(".link.cut"), 0);
 }
 
-fn links_show_to_a_pointer_and_a_finger_and_when_one_is_cut(page: &Page) {
+fn links_are_visible_on_hover_on_touch_screens_and_when_cut(page: &Page) {
     let browser = &page.browser;
-    let shown = || {
+    let visible_links = || {
         browser.script(
             "return String([...document.querySelectorAll('.link')] \
-             .filter((link) => getComputedStyle(link.querySelector('.wire')).stroke !== 'none').length)",
+             .filter((link) => getComputedStyle(link.querySelector('.wire')).stroke !== \
+                 'none').length)",
         )
     };
     page.open("/#v1.seed=2.nodes=5.at=30-0000000000000000");
-    browser.point_at(browser.point_of(".client rect", 0.5));
-    assert_eq!(shown(), "10");
-    browser.point_at((0.0, 0.0));
-    assert_eq!(shown(), "0");
+    browser.hover(browser.point_of(".client rect", 0.5));
+    assert_eq!(visible_links(), "10");
+    browser.hover((0.0, 0.0));
+    assert_eq!(visible_links(), "0");
     let touch = |is_on| json!({ "enabled": is_on });
-    browser.protocol("Emulation.setTouchEmulationEnabled", touch(true));
-    let to_a_finger = shown();
-    browser.protocol("Emulation.setTouchEmulationEnabled", touch(false));
-    assert_eq!((&*to_a_finger, &*shown()), ("10", "0"));
+    browser.devtools("Emulation.setTouchEmulationEnabled", touch(true));
+    let shown_on_touch = visible_links();
+    browser.devtools("Emulation.setTouchEmulationEnabled", touch(false));
+    assert_eq!((&*shown_on_touch, &*visible_links()), ("10", "0"));
     browser.keys(&format!("cx{}", key::ESCAPE));
     assert_eq!((page.count(".link.cut"), page.count(".link.selected")), (1, 0));
-    assert_eq!(shown(), "10", "what is left of the network is seen, too");
+    assert_eq!(visible_links(), "10", "all links are visible while one is cut");
 }
 
-fn bar_of_each_log_stands_after_what_its_node_knows_to_be_committed(page: &Page) {
+fn each_log_marks_its_own_commit_index(page: &Page) {
     // Node 4 has committed entry 3, which the others do not know yet.
     page.open("/#v1.seed=42.nodes=5.do=6000000-set-x-1~7500000-set-x-2.at=170-0000000000000000");
     let before_bars = page.browser.script(
@@ -177,85 +184,92 @@ fn bar_of_each_log_stands_after_what_its_node_knows_to_be_committed(page: &Page)
     assert_eq!(before_bars, "2 2 2 3 2");
 }
 
-fn numbers_of_the_sentence_follow_the_stage_while_time_runs(page: &Page) {
+fn narration_updates_the_replica_count_while_running(page: &Page) {
     page.open("/#v1.seed=42.nodes=5.do=6000000-set-x-1.at=80-0000000000000000");
-    // The page's clock alone says how long a sentence stays: here each frame takes 16 ms of it.
-    let said = page.browser.script_later(
+    // How long a sentence stays depends only on the frame timestamps. Fake them at 16 ms per frame.
+    let counts = page.browser.script_async(
         "const done = arguments[0], said = new Set(), ask = requestAnimationFrame.bind(window); \
          let now = performance.now(); \
          window.requestAnimationFrame = (draw) => ask(() => { \
              draw(now += 16); \
              const disks = document.querySelector('#sentence').textContent.match(/on.(\\d) of/); \
              if (disks) said.add(disks[1]); \
-             if (document.querySelector('.client .asks')?.textContent.includes('✓')) done([...said].join(' ')); \
+             if (document.querySelector('.client .asks')?.textContent.includes('✓')) \
+                 done([...said].join(' ')); \
          }); \
          document.querySelector('#play').click()",
     );
-    assert!(said.split(' ').count() > 2, "of the disks that held the entry it said only: {said}");
+    assert!(
+        counts.split(' ').count() > 2,
+        "the sentence showed only these replica counts: {counts}"
+    );
 }
 
-fn focus_on_the_stage_goes_to_the_node_that_a_key_picks(page: &Page) {
-    page.open_led("/#v1.seed=5.nodes=5");
+fn focus_follows_the_node_selected_by_key(page: &Page) {
+    page.open_with_leader("/#v1.seed=5.nodes=5");
     page.browser.script("document.querySelector('.node[data-node=\"2\"]').focus(); return ''");
     page.browser.keys("3");
     assert_eq!(page.browser.attribute(".node.selected:focus", "data-node"), "3");
 }
 
-fn shared_link_is_the_same_run_at_the_same_moment(page: &Page) {
+fn shared_link_restores_the_run_and_its_position(page: &Page) {
     let browser = &page.browser;
-    page.open_led("/#v1.seed=5.nodes=5");
+    page.open_with_leader("/#v1.seed=5.nodes=5");
     browser.keys("l");
-    browser.wait_for(".node.down", ELECTION_MAX);
+    browser.wait_for(".node.down", TIMEOUT);
     browser.keys("ws");
-    let (address, hash, events) = (page.address(), page.hash(), browser.text("#events"));
-    assert!(address.contains(&hash), "the fingerprint is in it: {address}");
-    browser.wait_for_text("#sentence", "It is copied.", ELECTION_MAX);
-    browser.protocol(
+    let (fragment, fingerprint, events) =
+        (page.fragment(), page.fingerprint(), browser.text("#events"));
+    assert!(fragment.contains(&fingerprint), "the URL lacks the fingerprint: {fragment}");
+    browser.wait_for_text("#sentence", "It is copied.", TIMEOUT);
+    browser.devtools(
         "Browser.setPermission",
         serde_json::json!({ "permission": { "name": "clipboard-read" }, "setting": "granted" }),
     );
-    let copied = browser.script_later(
+    let copied = browser.script_async(
         "navigator.clipboard.readText().then(arguments[0], e => arguments[0](`${e}`))",
     );
     assert_eq!(copied, browser.script("return location.href"));
     let clock = browser.text("#clock");
-    page.open(&format!("/{address}"));
-    assert_eq!((page.hash(), browser.text("#events")), (hash, events));
+    page.open(&format!("/{fragment}"));
+    assert_eq!((page.fingerprint(), browser.text("#events")), (fingerprint, events));
     assert_eq!(browser.text("#clock"), clock);
     assert!(!browser.text("#sentence").contains("another version"));
 }
 
-fn run_that_no_link_can_hold_is_not_offered_as_one(page: &Page) {
+fn run_too_long_for_a_link_is_not_shared(page: &Page) {
     let browser = &page.browser;
     let commands = vec!["1-healall"; 20_000].join("~");
     page.open(&format!("/#v1.seed=2.nodes=3.do={commands}.at=20030-0000000000000000"));
     browser.keys("s");
-    browser.wait_for_text("#sentence", "a link to this moment now", ELECTION_MAX);
+    browser.wait_for_text("#sentence", "a link to this moment now", TIMEOUT);
     browser.click("[data-act=split]");
     browser.keys("s");
-    browser.wait_for_text("#sentence", "than a link can hold", ELECTION_MAX);
+    browser.wait_for_text("#sentence", "than a link can hold", TIMEOUT);
 }
 
-/// As WebKit does after a hundred in ten seconds.
-fn page_goes_on_while_the_browser_takes_no_address(page: &Page) {
+/// WebKit rejects history updates after 100 of them in 10 seconds.
+fn page_works_when_history_updates_are_rejected(page: &Page) {
     let browser = &page.browser;
-    page.open_led("/#v1.seed=5.nodes=5");
+    page.open_with_leader("/#v1.seed=5.nodes=5");
     browser.script(
-        "history.replaceState = history.pushState = () => { throw new DOMException('', 'SecurityError') }; return ''",
+        "history.replaceState = history.pushState = () => \
+            { throw new DOMException('', 'SecurityError') }; return ''",
     );
     browser.keys("ls");
-    browser.wait_for(".node.down", ELECTION_MAX);
-    browser.wait_for_text("#sentence", "takes no new address", ELECTION_MAX);
+    browser.wait_for(".node.down", TIMEOUT);
+    browser.wait_for_text("#sentence", "takes no new address", TIMEOUT);
     browser.keys("n");
     assert_eq!(page.count(".node.down"), 0);
 }
 
-fn stage_that_was_patched_is_as_one_drawn_anew(page: &Page) {
+fn patched_stage_equals_a_fresh_render(page: &Page) {
     let browser = &page.browser;
-    // Places are written as text or as numbers, which differ in their last digits.
+    // Positions are set either as text or as numbers, so they are compared with a tolerance.
     let stage = || {
         let all = browser.script(
-            "const all = [...document.querySelectorAll('#stage :is(.timers, .nodes, .messages) *')]; \
+            "const all = \
+                 [...document.querySelectorAll('#stage :is(.timers, .nodes, .messages) *')]; \
              const says = (it) => it.getAttributeNames().filter((name) => name != 'transform') \
                  .sort().map((name) => `${name}=${it.getAttribute(name)}`); \
              const place = (it) => it.transform?.baseVal[0]?.matrix ?? { e: 0, f: 0 }; \
@@ -270,129 +284,133 @@ fn stage_that_was_patched_is_as_one_drawn_anew(page: &Page) {
     for (from, to) in [(1, 12), (1, 30), (1, 45), (150, 28), (150, 70)] {
         open(from);
         let (act, times) = if from < to { ("step", to - from) } else { ("back", from - to) };
-        (0..times).for_each(|_| page.press(&format!("[data-act={act}]")));
+        (0..times).for_each(|_| page.activate(&format!("[data-act={act}]")));
         let patched = stage();
         open(to);
-        let anew = stage();
-        assert_eq!(patched.len(), anew.len(), "from {from} to {to}");
-        for (a, b) in patched.iter().zip(&anew) {
+        let fresh = stage();
+        assert_eq!(patched.len(), fresh.len(), "from {from} to {to}");
+        for (a, b) in patched.iter().zip(&fresh) {
             assert!(a.0 == b.0 && (a.1 - b.1).hypot(a.2 - b.2) < 0.1, "{a:?} is not {b:?}");
         }
     }
 }
 
-fn way_back_leads_to_the_moment_that_was_left(page: &Page) {
+fn back_button_restores_the_previous_position(page: &Page) {
     let browser = &page.browser;
-    page.open_led("/#v1.seed=2.nodes=5");
+    page.open_with_leader("/#v1.seed=2.nodes=5");
     browser.click("[data-act=play]");
-    let hash = page.hash();
+    let fingerprint = page.fingerprint();
     browser.keys("n");
-    assert_ne!(page.hash(), hash);
+    assert_ne!(page.fingerprint(), fingerprint);
     browser.script("history.back(); return ''");
-    browser.wait_for(&format!("[data-trace-hash='{hash}']"), ELECTION_MAX);
+    browser.wait_for(&format!("[data-trace-hash='{fingerprint}']"), TIMEOUT);
 }
 
 fn phone_opens_the_panel_that_a_link_names(page: &Page) {
-    page.browser.screen((390, 844));
+    page.browser.set_viewport((390, 844));
     page.open("/#v1.seed=2.nodes=5.at=30-0000000000000000.panel=timeline");
     assert_eq!(page.browser.attribute("main", "data-panel"), "timeline");
 }
 
-fn phone_shows_what_can_be_done_with_a_node_that_is_tapped(page: &Page) {
+fn phone_shows_the_menu_of_a_tapped_node(page: &Page) {
     let browser = &page.browser;
-    browser.screen((360, 740));
+    browser.set_viewport((360, 740));
     for link in ["/#v1.seed=2.nodes=5.at=30-0000000000000000", "/#v1.lesson=joint.step=2"] {
         page.open(link);
         browser.press_at(browser.point_of(".node[data-node='2'] .body", 0.5), "touch");
-        browser.wait_for(".node.selected", ELECTION_MAX);
+        browser.wait_for(".node.selected", TIMEOUT);
         browser.press_at(browser.point_of("#dock [data-act='do:crash-2']", 0.5), "touch");
-        browser.wait_for(".node.down", ELECTION_MAX);
+        browser.wait_for(".node.down", TIMEOUT);
     }
 }
 
 fn phone_shows_the_beginning_of_the_next_step(page: &Page) {
-    page.browser.screen((360, 740));
+    page.browser.set_viewport((360, 740));
     page.open("/#v1.lesson=quorums");
     page.browser.script("document.querySelector('.lesson-feet').scrollIntoView(); return ''");
-    page.press("[data-act='lesson-next']");
+    page.activate("[data-act='lesson-next']");
     let (stage, heading) = (page.bottom("#frame"), page.bottom("#lesson h3"));
     assert!(stage < heading && heading < 600.0, "stage to {stage}, heading to {heading}");
 }
 
-fn nine_logs_scroll_inside_their_card_in_a_low_window(page: &Page) {
-    page.browser.screen((1280, 660));
+fn nine_logs_scroll_inside_their_card_in_a_short_window(page: &Page) {
+    page.browser.set_viewport((1280, 660));
     page.open("/#v1.seed=2.nodes=9");
     let is_inside = page.browser.script(
-        "const [card, logs] = ['.logs', '.logs .scroll'].map((part) => document.querySelector(part)); \
-         const inside = logs.getBoundingClientRect().bottom <= card.getBoundingClientRect().bottom; \
+        "const [card, logs] = ['.logs', '.logs .scroll'].map((part) => \
+            document.querySelector(part)); \
+         const inside = logs.getBoundingClientRect().bottom <= \
+             card.getBoundingClientRect().bottom; \
          return `${inside} ${logs.scrollHeight > logs.clientHeight}`",
     );
     assert_eq!(is_inside, "true true");
 }
 
-fn small_laptop_shows_all_at_once_and_keeps_the_buttons_in_their_card(page: &Page) {
+fn layout_fits_a_small_laptop(page: &Page) {
     let bottom = |part: &str| page.bottom(part);
-    page.browser.screen((1366, 660));
+    page.browser.set_viewport((1366, 660));
     page.open("/#v1.lesson=start");
     for part in [".timeline", ".lesson"] {
         assert!(bottom(part) <= 660.0, "{part} ends at {}", bottom(part));
     }
-    // What takes most room: a notice above the stage, and below it all that can be done with a node.
-    for screen in [(1080, 600), (1366, 660), (1280, 740)] {
-        page.browser.screen(screen);
-        page.open_led("/#v1.seed=2.nodes=5.mistake=reads-locally");
+    // The tallest layout: a notice above the stage, and a node's full menu below it.
+    for viewport in [(1080, 600), (1366, 660), (1280, 740)] {
+        page.browser.set_viewport(viewport);
+        page.open_with_leader("/#v1.seed=2.nodes=5.mistake=reads-locally");
         page.browser.keys("1");
-        assert!(bottom("#dock") < bottom(".scene"), "{screen:?}");
+        assert!(bottom("#dock") < bottom(".scene"), "{viewport:?}");
     }
-    for screen in [(1100, 700), (1080, 900)] {
-        page.browser.screen(screen);
+    for viewport in [(1100, 700), (1080, 900)] {
+        page.browser.set_viewport(viewport);
         page.open("/#v1.lesson=add-server.step=4");
         page.browser.keys("1");
-        assert!(bottom("#dock") < bottom(".scene"), "beside a lesson, {screen:?}");
+        assert!(bottom("#dock") < bottom(".scene"), "beside a lesson, {viewport:?}");
     }
 }
 
-fn table_below_the_window_catches_up_while_time_stands_still(page: &Page) {
+fn offscreen_table_is_updated_while_paused(page: &Page) {
     let browser = &page.browser;
-    page.open_led("/#v1.seed=2.nodes=5");
-    page.press("#play");
-    browser.wait_for("#table .badge.leader", ELECTION_MAX);
+    page.open_with_leader("/#v1.seed=2.nodes=5");
+    page.activate("#play");
+    browser.wait_for("#table .badge.leader", TIMEOUT);
     let is_below = "return String(document.querySelector('.cluster').offsetTop >= innerHeight)";
     assert_eq!(browser.script(is_below), "true");
     browser.keys(&key::HOME.to_string());
     assert_eq!(page.count(".node.leader"), 0);
-    browser.wait_for("#table:not(:has(.badge.leader))", ELECTION_MAX);
+    browser.wait_for("#table:not(:has(.badge.leader))", TIMEOUT);
 }
 
-fn no_frames_come_while_the_page_is_paused_or_hidden(page: &Page) {
+fn no_frames_are_requested_while_paused_or_hidden(page: &Page) {
     let browser = &page.browser;
-    page.open_led("/#v1.seed=2.nodes=5");
-    // Counts what the page asks for from now on; what the test itself asks for is left out.
+    page.open_with_leader("/#v1.seed=2.nodes=5");
+    // Count the page's animation frame requests from here on.
     browser.script(
         "const ask = window.requestAnimationFrame; window.frames_asked = 0; \
          window.ask_quietly = (done) => ask.call(window, done); \
-         window.requestAnimationFrame = (done) => { frames_asked++; return ask.call(window, done) }; \
+         window.requestAnimationFrame = (done) => \
+             { frames_asked++; return ask.call(window, done) }; \
          return ''",
     );
     let frames_in_half_a_second = || -> u32 {
         let count = "const done = arguments[0], before = frames_asked; \
                      setTimeout(() => done(String(frames_asked - before)), 500)";
-        browser.script_later(count).parse().expect("a number")
+        browser.script_async(count).parse().expect("a number")
     };
-    assert!(frames_in_half_a_second() > 2, "frames come while it runs");
-    // As a browser says that nobody sees the page.
+    assert!(frames_in_half_a_second() > 2, "running");
+    // Imitate the browser hiding the tab.
     let hide = |hidden: bool| {
         browser.script(&format!(
-            "Object.defineProperty(document, 'hidden', {{ configurable: true, get: () => {hidden} }}); \
+            "Object.defineProperty(document, 'hidden', {{ configurable: true, get: () => \
+                {hidden} }}); \
              document.dispatchEvent(new Event('visibilitychange')); return ''"
         ));
     };
     hide(true);
-    // One that had been asked for may still come, and asks for no other.
+    // A frame that was already requested may still run, but it must not request another.
     frames_in_half_a_second();
     assert_eq!(frames_in_half_a_second(), 0, "hidden");
     hide(false);
-    assert!(frames_in_half_a_second() > 2, "seen again");
+    assert!(frames_in_half_a_second() > 2, "visible again");
     browser.click("[data-act=play]");
     frames_in_half_a_second();
     assert_eq!(frames_in_half_a_second(), 0, "paused");

@@ -1,58 +1,62 @@
-//! What visitors do who have no pointer: keys alone, and the focus is always there to be seen.
+//! Keyboard-only use: every action works without a pointer, and the focus is always visible.
 
 use crate::browser::key::{END, ENTER, ESCAPE, HOME, LEFT, PAGE_DOWN, PAGE_UP, RIGHT, TAB};
-use crate::page::{ELECTION_MAX, Page};
-use crate::states::{BUSY, NARROW, WIDE, after};
-use crate::{Scene, scenes};
+use crate::page::{Page, TIMEOUT};
+use crate::states::{BUSY, NARROW, WIDE, open_at_event};
+use crate::{Scenario, scenarios};
 
-pub(crate) const SCENES: &[Scene] = scenes![
-    focus_goes_through_the_whole_page_and_is_always_seen,
-    parts_are_read_in_the_order_in_which_they_are_seen_and_keep_the_focus,
-    keys_alone_run_pause_step_and_scrub,
-    keys_alone_pick_a_node_a_link_a_message_and_an_entry_and_command_them,
-    keys_alone_write_and_see_it_commit,
-    keys_alone_take_a_step_of_a_lesson,
-    keys_alone_share_and_find_a_seed,
-    keys_of_other_keyboards_do_the_same,
+pub(crate) const FULL: &[Scenario] = scenarios![
+    tab_reaches_every_control_with_visible_focus,
+    dom_order_follows_the_layout_and_keeps_the_focus,
+    keyboard_runs_pauses_steps_and_scrubs,
+    keyboard_selects_and_acts_on_nodes_links_messages_and_entries,
+    keyboard_submits_a_write,
+    keyboard_completes_a_lesson_step,
+    keyboard_shares_a_run_and_searches_for_a_seed,
+    shortcuts_work_with_other_keyboard_layouts,
 ];
 
-/// More stops than the page has.
-const STOPS_MAX: usize = 250;
+/// An upper bound on the page's number of tab stops.
+const TAB_STOPS_MAX: usize = 250;
 
-/// What is wrong with the focus as it is, or nothing: it is on something, which can be told from the rest, and of
-/// which the eye sees a part (WCAG 2.4.7, 2.4.11).
-const FAULT: &str = "\
+/// A script that checks that an element has the focus, shows a focus indicator, and is at least
+/// partly visible (WCAG 2.4.7, 2.4.11). Returns the problem, or an empty string.
+const CHECK_FOCUS: &str = "\
     const it = document.activeElement; \
-    if (!it || it === document.body) return 'the focus is nowhere'; \
-    const shown = it.closest('label.button') ?? it, name = (it.id && '#' + it.id) || it.dataset.act || it.outerHTML.slice(0, 90); \
+    if (!it || it === document.body) return 'no element has the focus'; \
+    const shown = it.closest('label.button') ?? it, name = (it.id && '#' + it.id) || \
+        it.dataset.act || it.outerHTML.slice(0, 90); \
     const corners = it.matches('.node') && getComputedStyle(it.querySelector('.corners')); \
     const rim = corners ? corners.stroke : getComputedStyle(shown).outlineStyle; \
-    if (rim === 'none' || corners.display === 'none') return `${name}: nothing shows the focus`; \
+    if (rim === 'none' || corners.display === 'none') return `${name}: no focus indicator`; \
     const { left, right, top, bottom } = shown.getBoundingClientRect(); \
     const points = [[.5, .5], [.1, .1], [.9, .1], [.1, .9], [.9, .9]] \
-      .map(([x, y]) => document.elementFromPoint(left + (right - left) * x, top + (bottom - top) * y)); \
-    return points.some((hit) => shown.contains(hit)) ? '' : `${name}: hidden behind ${points[0]?.outerHTML.slice(0, 90)}`";
+      .map(([x, y]) => document.elementFromPoint(left + (right - left) * x, \
+          top + (bottom - top) * y)); \
+    return points.some((hit) => shown.contains(hit)) ? '' : `${name}: hidden behind \
+        ${points[0]?.outerHTML.slice(0, 90)}`";
 
-fn focus_goes_through_the_whole_page_and_is_always_seen(page: &Page) {
+fn tab_reaches_every_control_with_visible_focus(page: &Page) {
     let browser = &page.browser;
-    for (path, screen, panel) in [
+    for (path, viewport, panel) in [
         (BUSY, WIDE, "picked"),
         (BUSY, NARROW, "picked"),
         ("/#v1.lesson=figure-8.step=2", WIDE, "client"),
         ("/#v1.lesson=figure-8.step=2", NARROW, "logs"),
     ] {
-        browser.screen(screen);
-        after(page, path, 159);
+        browser.set_viewport(viewport);
+        open_at_event(page, path, 159);
         browser.keys("4");
-        page.press(&format!(".panels [data-act='panel:{panel}']"));
-        // Everything that wants the focus, in the order in which it is read.
+        page.activate(&format!(".panels [data-act='panel:{panel}']"));
+        // All focusable elements, in document order.
         browser.script(
             "const all = 'a[href], button, input, select, summary, [tabindex=\"0\"]'; \
-             window.stops = [...document.querySelectorAll(all)].filter((stop) => stop.checkVisibility()); \
+             window.stops = [...document.querySelectorAll(all)].filter((stop) => \
+                 stop.checkVisibility()); \
              return ''",
         );
         let mut last = -1;
-        for _ in 0..STOPS_MAX {
+        for _ in 0..TAB_STOPS_MAX {
             browser.keys(&TAB.to_string());
             let stop: i32 = browser
                 .script("return String(stops.indexOf(document.activeElement))")
@@ -61,151 +65,151 @@ fn focus_goes_through_the_whole_page_and_is_always_seen(page: &Page) {
             if stop <= last {
                 break;
             }
-            assert_eq!(stop, last + 1, "{path} {screen:?}: what comes after {last} is left out");
-            assert_eq!(fault(page), "", "{path} {screen:?}");
+            assert_eq!(stop, last + 1, "{path} {viewport:?}: Tab skips the stop after {last}");
+            assert_eq!(focus_problem(page), "", "{path} {viewport:?}");
             last = stop;
         }
         assert_eq!(
             browser.script("return String(stops.length - 1)"),
             last.to_string(),
-            "{path} {screen:?}"
+            "{path} {viewport:?}"
         );
     }
 }
 
-fn parts_are_read_in_the_order_in_which_they_are_seen_and_keep_the_focus(page: &Page) {
+fn dom_order_follows_the_layout_and_keeps_the_focus(page: &Page) {
     let browser = &page.browser;
     page.open("/#v1.seed=2.nodes=3");
     browser.script("document.querySelector('.panels [data-act$=logs]').click(); return ''");
-    for (screen, focus, order) in [
+    for (viewport, focus, order) in [
         ((800, 1000), "#scrub", ".scene + .timeline + .logs + .panels ~ .transport:last-child"),
         (NARROW, "#checks summary", ".top:has(#checks + .setup) + main .panels + .logs"),
         (WIDE, "#seed", ".top:has(.setup ~ #checks) + main .scene + .logs + .panels ~ .timeline"),
     ] {
         browser.script(&format!("document.querySelector('{focus}').focus(); return ''"));
-        browser.screen(screen);
-        browser.wait_for(order, ELECTION_MAX);
-        assert_eq!(page.count(&format!("{focus}:focus")), 1, "{screen:?}");
+        browser.set_viewport(viewport);
+        browser.wait_for(order, TIMEOUT);
+        assert_eq!(page.count(&format!("{focus}:focus")), 1, "{viewport:?}");
     }
 }
 
-fn keys_alone_run_pause_step_and_scrub(page: &Page) {
+fn keyboard_runs_pauses_steps_and_scrubs(page: &Page) {
     let browser = &page.browser;
     page.open("/#v1.seed=2.nodes=5");
-    browser.wait_for("#play[data-runs=true]", ELECTION_MAX);
+    browser.wait_for("#play[data-runs=true]", TIMEOUT);
     tab_to(page, "#play");
     browser.keys(" ");
-    browser.wait_for("#play[data-runs=false]", ELECTION_MAX);
+    browser.wait_for("#play[data-runs=false]", TIMEOUT);
     let events = || -> u64 { browser.attribute("body", "data-events").parse().expect("a number") };
     let played = events();
     browser.keys(&HOME.to_string());
     press(page, "[data-act=next-turn]");
-    let (turn, hash) = (events(), page.hash());
-    assert!(turn > 0);
+    let (notable, fingerprint) = (events(), page.fingerprint());
+    assert!(notable > 0);
     browser.keys(&format!("{RIGHT}{RIGHT}{LEFT}"));
-    assert_eq!(events(), turn + 1);
+    assert_eq!(events(), notable + 1);
     browser.shift(LEFT);
-    assert_eq!((events(), page.hash()), (turn, hash));
+    assert_eq!((events(), page.fingerprint()), (notable, fingerprint));
     browser.shift(RIGHT);
-    assert!(events() > turn);
+    assert!(events() > notable);
     let played = played.max(events());
 
     tab_to(page, "#scrub");
-    let moment =
+    let position =
         || -> u64 { browser.attribute("#scrub", "aria-valuenow").parse().expect("a number") };
     browser.keys(&HOME.to_string());
-    assert_eq!((events(), moment()), (0, 0));
+    assert_eq!((events(), position()), (0, 0));
     browser.keys(&format!("{PAGE_UP}{PAGE_UP}"));
-    let two_pages = moment();
+    let two_pages = position();
     browser.keys(&PAGE_DOWN.to_string());
-    assert!(0 < moment() && moment() < two_pages);
+    assert!(0 < position() && position() < two_pages);
     browser.keys(&END.to_string());
     assert_eq!(events(), played);
-    assert_eq!(fault(page), "");
+    assert_eq!(focus_problem(page), "");
 }
 
-fn keys_alone_pick_a_node_a_link_a_message_and_an_entry_and_command_them(page: &Page) {
+fn keyboard_selects_and_acts_on_nodes_links_messages_and_entries(page: &Page) {
     let browser = &page.browser;
-    after(page, BUSY, 159);
+    open_at_event(page, BUSY, 159);
     let press = |selector: &str| {
         press(page, selector);
-        assert_eq!(fault(page), "", "after {selector}");
+        assert_eq!(focus_problem(page), "", "after {selector}");
     };
     press(".node[data-node='3']");
-    browser.wait_for(".node.selected[data-node='3']", ELECTION_MAX);
+    browser.wait_for(".node.selected[data-node='3']", TIMEOUT);
     press("#dock [data-act='do:crash-3']");
-    browser.wait_for(".node.down[data-node='3']", ELECTION_MAX);
+    browser.wait_for(".node.down[data-node='3']", TIMEOUT);
     press("#table [data-act='open:5']");
-    browser.wait_for("#dock [data-act='do:crash-5']:focus", ELECTION_MAX);
+    browser.wait_for("#dock [data-act='do:crash-5']:focus", TIMEOUT);
 
-    // What has no stop on the stage is a button beside it: what is near that which is picked.
+    // Links are not tab stops on the stage. The inspector has buttons for a node's links instead.
     press("#inspector [data-act='link:1-5']");
     press("#dock [data-act='do:cut-1-5~cut-5-1']");
-    browser.wait_for(".link.cut[data-act='link:1-5']", ELECTION_MAX);
+    browser.wait_for(".link.cut[data-act='link:1-5']", TIMEOUT);
     press(".index[data-act='entry:2']");
     assert!(browser.text("#inspector h3").starts_with("Entry 2"));
     browser.keys("m");
-    browser.wait_for(".message.selected", ELECTION_MAX);
+    browser.wait_for(".message.selected", TIMEOUT);
     press("#dock [data-act^='do:drop-']");
-    browser.wait_for(".message.lost", ELECTION_MAX);
+    browser.wait_for(".message.lost", TIMEOUT);
     browser.keys(&ESCAPE.to_string());
-    assert_eq!(page.count(".selected"), 0, "Escape lets go");
-    assert_eq!(fault(page), "");
-    // What can be done no more keeps the focus.
+    assert_eq!(page.count(".selected"), 0, "Escape clears the selection");
+    assert_eq!(focus_problem(page), "");
+    // A button keeps the focus when it becomes disabled.
     press("#dock [data-act=repair]");
     assert_eq!(
         (page.count(".node.down"), page.count("[data-act=repair][aria-disabled]:focus")),
         (0, 1)
     );
-    // It does not stay at a place where another menu has another command.
+    // When the menu changes, the focus must not stay on a button that now has another command.
     browser.keys("2");
-    browser.wait_for("#dock .row-name:focus", ELECTION_MAX);
+    browser.wait_for("#dock .row-name:focus", TIMEOUT);
 }
 
-fn keys_alone_write_and_see_it_commit(page: &Page) {
+fn keyboard_submits_a_write(page: &Page) {
     let browser = &page.browser;
-    page.open_led("/#v1.seed=2.nodes=3");
+    page.open_with_leader("/#v1.seed=2.nodes=3");
     press(page, ".panels [data-act='panel:client']");
     tab_to(page, "#value");
     browser.keys(&format!("blue{ENTER}"));
-    browser.wait_for("#requests li:first-child.done", ELECTION_MAX);
+    browser.wait_for("#requests li:first-child.done", TIMEOUT);
     assert!(browser.text("#requests").contains("blue"));
-    browser.wait_for("#logs tr:first-child .entry.committed ~ .entry.committed", ELECTION_MAX);
+    browser.wait_for("#logs tr:first-child .entry.committed ~ .entry.committed", TIMEOUT);
     assert_eq!(page.count("#value:focus"), 1);
 }
 
-fn keys_alone_take_a_step_of_a_lesson(page: &Page) {
+fn keyboard_completes_a_lesson_step(page: &Page) {
     let browser = &page.browser;
     page.open("/#v1.seed=2.nodes=3");
     let press = |selector: &str| press(page, selector);
     press(".top [data-act=lessons]");
     press("[data-act='lesson:minority-leader']");
-    page.full_speed();
+    page.set_full_speed();
     press("#lesson [data-act=lesson-help]");
-    browser.wait_for("#lesson .task.done", ELECTION_MAX);
-    assert_eq!(fault(page), "", "the button of what is done is gone");
+    browser.wait_for("#lesson .task.done", TIMEOUT);
+    assert_eq!(focus_problem(page), "", "after the focused button was removed");
     press("#lesson [data-act=lesson-next]");
-    browser.wait_for("#lesson [data-act='answer:1']", ELECTION_MAX);
-    assert_eq!(fault(page), "");
+    browser.wait_for("#lesson [data-act='answer:1']", TIMEOUT);
+    assert_eq!(focus_problem(page), "");
     press("#lesson [data-act='answer:1']");
-    browser.wait_for("#lesson .answer.right:focus", ELECTION_MAX);
+    browser.wait_for("#lesson .answer.right:focus", TIMEOUT);
     press("#lesson [data-act=lesson-leave]");
-    browser.wait_for("[data-act=lessons]:focus", ELECTION_MAX);
+    browser.wait_for("[data-act=lessons]:focus", TIMEOUT);
     assert_eq!(page.count("#lesson *"), 0);
 }
 
-fn keys_alone_share_and_find_a_seed(page: &Page) {
+fn keyboard_shares_a_run_and_searches_for_a_seed(page: &Page) {
     let browser = &page.browser;
     page.open("/#v1.seed=2.nodes=5");
     press(page, "#share > summary");
     press(page, "#share [data-act=share]");
-    browser.wait_for_text("#sentence", "The address is a link", ELECTION_MAX);
-    assert!(page.address().contains(&page.hash()));
+    browser.wait_for_text("#sentence", "The address is a link", TIMEOUT);
+    assert!(page.fragment().contains(&page.fingerprint()));
     browser.keys(&ESCAPE.to_string());
-    browser.wait_for("#share:not([open]) > summary:focus", ELECTION_MAX);
-    // A sheet is closed, too, when one goes on from it.
+    browser.wait_for("#share:not([open]) > summary:focus", TIMEOUT);
+    // A sheet also closes when the focus leaves it.
     browser.keys(&ENTER.to_string());
-    browser.wait_for("#share[open]", ELECTION_MAX);
+    browser.wait_for("#share[open]", TIMEOUT);
     tab_to(page, "#hunt > summary");
     assert_eq!(page.count("#share[open]"), 0);
 
@@ -214,46 +218,47 @@ fn keys_alone_share_and_find_a_seed(page: &Page) {
     browser.keys("two n");
     assert_eq!(browser.script("return document.querySelector('#wanted').value"), "two-leaders");
     press(page, "#search");
-    browser.wait_for("#hunt:not([open]) > summary:focus", ELECTION_MAX);
+    browser.wait_for("#hunt:not([open]) > summary:focus", TIMEOUT);
     assert_eq!(page.count(".node.leader"), 2);
 }
 
-/// Presses Tab until the focus is there. It may go round the page once, and is seen at every stop.
+/// Presses Tab, wrapping around if necessary, until the element has the focus. Asserts that the
+/// focus is visible there.
 fn tab_to(page: &Page, selector: &str) {
-    let is_there = format!("return String(document.activeElement.matches({selector:?}))");
-    for _ in 0..STOPS_MAX {
+    let has_focus = format!("return String(document.activeElement.matches({selector:?}))");
+    for _ in 0..TAB_STOPS_MAX {
         page.browser.keys(&TAB.to_string());
-        if page.browser.script(&is_there) == "true" {
-            assert_eq!(fault(page), "");
+        if page.browser.script(&has_focus) == "true" {
+            assert_eq!(focus_problem(page), "");
             return;
         }
     }
-    panic!("Tab never comes to {selector}");
+    panic!("Tab never reaches {selector}");
 }
 
-/// Goes there and presses Enter.
+/// Tabs to the element and presses Enter.
 fn press(page: &Page, selector: &str) {
     tab_to(page, selector);
     page.browser.keys(&ENTER.to_string());
 }
 
-fn fault(page: &Page) -> String {
-    page.browser.script(FAULT)
+fn focus_problem(page: &Page) -> String {
+    page.browser.script(CHECK_FOCUS)
 }
 
-fn keys_of_other_keyboards_do_the_same(page: &Page) {
-    page.open_led("/#v1.seed=2.nodes=3");
-    let is_taken = |key: &str| {
+fn shortcuts_work_with_other_keyboard_layouts(page: &Page) {
+    page.open_with_leader("/#v1.seed=2.nodes=3");
+    let is_handled = |key: &str| {
         let event =
             format!("new KeyboardEvent('keydown', {{ bubbles: true, cancelable: true, {key} }})");
         page.browser.script(&format!("return String(!document.body.dispatchEvent({event}))"))
             == "true"
     };
-    assert!(is_taken("key: '[', ctrlKey: true, altKey: true"), "AltGr");
-    assert!(!is_taken("key: '[', metaKey: true"), "the browser's way back");
-    assert!(!is_taken("key: 'Escape', isComposing: true"), "it ends a word that is put together");
-    assert!(is_taken("key: 'х', code: 'BracketLeft'"));
-    assert!(!is_taken("key: 'ń', code: 'KeyN'"), "behind AltGr, which some systems do not tell");
-    assert!(is_taken("key: 'д', code: 'KeyL'"));
-    page.browser.wait_for(".node.down", ELECTION_MAX);
+    assert!(is_handled("key: '[', ctrlKey: true, altKey: true"), "AltGr");
+    assert!(!is_handled("key: '[', metaKey: true"), "the browser's Back shortcut");
+    assert!(!is_handled("key: 'Escape', isComposing: true"), "Escape ends an IME composition");
+    assert!(is_handled("key: 'х', code: 'BracketLeft'"));
+    assert!(!is_handled("key: 'ń', code: 'KeyN'"), "AltGr, which some systems do not report");
+    assert!(is_handled("key: 'д', code: 'KeyL'"));
+    page.browser.wait_for(".node.down", TIMEOUT);
 }

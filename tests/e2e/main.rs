@@ -1,28 +1,34 @@
-//! The built page, served over HTTP, in a real browser, as a visitor has it.
+//! End-to-end tests of the built page, served over HTTP and driven in a real browser.
 //!
-//! A browser for each thread: starting one takes longer than most scenes. Each scene has a fresh page, and
-//! whatever is on the browser's console at its end fails it. A scene that fails leaves a picture of the
-//! page in target/e2e.
+//! The tests come in two tiers:
 //!
-//! Wants `web/dist` (`cargo xtask web`), nodes with that page inside (`cargo build -p raft-native`),
-//! `chromedriver` and Chromium.
+//! - `cargo test -p raft-tests --test e2e` runs the main user journeys, in about a minute.
+//! - Adding `-- --ignored full::` runs all other scenarios: accessibility, keyboard use, small
+//!   screens, every lesson, and so on.
+//!
+//! Both need `web/dist` (`cargo xtask web`), node binaries that embed that page
+//! (`cargo build -p raft-native`), Chromium and `chromedriver`. The full tier also needs axe-core.
+//!
+//! Browsers are reused, because starting one takes longer than most scenarios. Each scenario gets a
+//! fresh page, and fails if it leaves any message on the browser's console. A failed scenario saves
+//! a screenshot in `target/e2e`.
 
-mod access;
+mod accessibility;
 mod browser;
 mod budget;
 mod cluster;
-mod frames;
+mod embedding;
 mod groups;
 #[path = "../common/harness.rs"]
-#[expect(dead_code, reason = "the tests of real processes need more of it")]
+#[expect(dead_code, reason = "the process tests use the rest of the harness")]
 mod harness;
-mod hunt;
 mod journeys;
 mod keyboard;
 mod lessons;
 mod page;
 mod parity;
-mod pictures;
+mod screenshots;
+mod seed_search;
 mod site;
 mod states;
 mod traces;
@@ -33,78 +39,107 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::process::ExitCode;
 use std::sync::{Mutex, PoisonError, RwLock};
 
-/// What is done on the page, and its name.
-type Scene = (&'static str, fn(&Page));
+/// A test function and its name.
+type Scenario = (&'static str, fn(&Page));
 
-/// Functions as scenes, which are called as the functions are.
-macro_rules! scenes {
-    ($($scene:ident),* $(,)?) => { &[$((stringify!($scene), $scene)),*] };
+/// Builds a list of scenarios, each named after its function.
+macro_rules! scenarios {
+    ($($function:ident),* $(,)?) => { &[$((stringify!($function), $function)),*] };
 }
-use scenes;
+use scenarios;
 
-/// Scenes are read: two at a time. One that measures how long something takes is written: alone.
+/// Decides when a scenario runs.
+#[derive(Clone, Copy, PartialEq)]
+enum Tier {
+    /// Runs by default.
+    Main,
+    /// Runs with `--ignored full::`.
+    Full,
+    /// A tool rather than a test, which `cargo xtask web` runs by name.
+    Tool,
+}
+
+/// Decides whether other scenarios may run at the same time.
+#[derive(Clone, Copy)]
+enum Scheduling {
+    Parallel,
+    /// For scenarios that assert on elapsed time.
+    Exclusive,
+}
+
+/// Parallel scenarios hold this lock for reading, and exclusive ones for writing.
 static MACHINE: RwLock<()> = RwLock::new(());
 
+/// The browsers that no scenario is using. There is at most one for each test thread.
+static IDLE_PAGES: Mutex<Vec<Page>> = Mutex::new(Vec::new());
+
 fn main() -> ExitCode {
-    let trial = |&(name, scene): &Scene| {
-        Trial::test(name, move || {
-            let _shared = MACHINE.read().unwrap_or_else(PoisonError::into_inner);
-            play(name, scene);
-            Ok(())
-        })
-    };
-    let alone = |&(name, scene): &Scene| {
-        Trial::test(name, move || {
-            let _alone = MACHINE.write().unwrap_or_else(PoisonError::into_inner);
-            play(name, scene);
-            Ok(())
-        })
-    };
-    let mut trials: Vec<Trial> = [
-        // The long ones first, so that none is left over at the end.
-        access::SCENES,
-        lessons::SCENES,
-        parity::SCENES,
-        journeys::SCENES,
-        groups::SCENES,
-        keyboard::SCENES,
-        frames::SCENES,
-        traces::SCENES,
-        budget::SCENES,
-    ]
-    .concat()
-    .iter()
-    .map(trial)
-    .collect();
-    let commanded = [pictures::SCENES, budget::MEASURED].concat();
-    trials.extend(commanded.iter().map(trial).map(|trial| trial.with_ignored_flag(true)));
-    trials.extend([cluster::SCENES, hunt::SCENES].concat().iter().map(alone));
-    let given = Arguments::from_args();
-    let test_threads = given.test_threads.or(Some(2));
-    let exit = libtest_mimic::run(&Arguments { test_threads, ..given }, trials).exit_code();
-    // Closed here, since nothing is dropped that is static.
-    PAGES.lock().unwrap_or_else(PoisonError::into_inner).clear();
-    exit
+    use Scheduling::{Exclusive, Parallel};
+    // Within a tier, long scenarios come first, so that both threads finish at about the same time.
+    let groups = [
+        (Tier::Main, Parallel, lessons::MAIN),
+        (Tier::Main, Parallel, parity::MAIN),
+        (Tier::Main, Parallel, journeys::MAIN),
+        (Tier::Main, Parallel, groups::MAIN),
+        (Tier::Main, Exclusive, cluster::MAIN),
+        (Tier::Full, Parallel, accessibility::FULL),
+        (Tier::Full, Parallel, lessons::FULL),
+        (Tier::Full, Parallel, parity::FULL),
+        (Tier::Full, Parallel, journeys::FULL),
+        (Tier::Full, Parallel, groups::FULL),
+        (Tier::Full, Parallel, keyboard::FULL),
+        (Tier::Full, Parallel, embedding::FULL),
+        (Tier::Full, Parallel, traces::FULL),
+        (Tier::Full, Parallel, budget::FULL),
+        (Tier::Full, Exclusive, seed_search::FULL),
+        (Tier::Tool, Parallel, screenshots::TOOLS),
+        (Tier::Tool, Parallel, budget::TOOLS),
+    ];
+    let trials = groups.into_iter().flat_map(|(tier, scheduling, scenarios)| {
+        scenarios.iter().map(move |scenario| trial(tier, scheduling, *scenario))
+    });
+    let arguments = Arguments::from_args();
+    let test_threads = arguments.test_threads.or(Some(2));
+    let conclusion = libtest_mimic::run(&Arguments { test_threads, ..arguments }, trials.collect());
+    // Statics are never dropped, so the browsers must be closed explicitly.
+    IDLE_PAGES.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    conclusion.exit_code()
 }
 
-/// Browsers that nobody has: one for each thread, in the end.
-static PAGES: Mutex<Vec<Page>> = Mutex::new(Vec::new());
+fn trial(tier: Tier, scheduling: Scheduling, scenario: Scenario) -> Trial {
+    let prefix = if tier == Tier::Full { "full::" } else { "" };
+    let trial = Trial::test(format!("{prefix}{}", scenario.0), move || {
+        match scheduling {
+            Scheduling::Parallel => {
+                let _shared = MACHINE.read().unwrap_or_else(PoisonError::into_inner);
+                run(scenario);
+            }
+            Scheduling::Exclusive => {
+                let _exclusive = MACHINE.write().unwrap_or_else(PoisonError::into_inner);
+                run(scenario);
+            }
+        }
+        Ok(())
+    });
+    trial.with_ignored_flag(tier != Tier::Main)
+}
 
-fn play(name: &str, scene: fn(&Page)) {
-    let pages = || PAGES.lock().unwrap_or_else(PoisonError::into_inner);
-    let free = pages().pop();
-    let page = free.unwrap_or_else(Page::start);
-    page.forget();
-    let done = catch_unwind(AssertUnwindSafe(|| {
-        scene(&page);
+/// Runs a scenario in an idle browser, and starts a browser if none is idle.
+fn run((name, function): Scenario) {
+    let idle_pages = || IDLE_PAGES.lock().unwrap_or_else(PoisonError::into_inner);
+    let idle = idle_pages().pop();
+    let page = idle.unwrap_or_else(Page::start);
+    page.reset();
+    let result = catch_unwind(AssertUnwindSafe(|| {
+        function(&page);
         let console = page.browser.console();
-        assert!(console.is_empty(), "the browser's console must stay clean: {console:#?}");
+        assert!(console.is_empty(), "the browser's console is not empty: {console:#?}");
     }));
-    if done.is_err() {
-        page.browser.picture(&page::target().join(format!("e2e/{name}.png")));
+    if result.is_err() {
+        page.browser.screenshot(&page::target_dir().join(format!("e2e/{name}.png")));
     }
-    pages().push(page);
-    if let Err(panic) = done {
+    idle_pages().push(page);
+    if let Err(panic) = result {
         resume_unwind(panic);
     }
 }

@@ -1,4 +1,4 @@
-//! The page before a visitor, and what visitors do again and again.
+//! The page under test, with helpers for common visitor actions.
 
 use crate::browser::Browser;
 use crate::site::Site;
@@ -6,13 +6,13 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// How long a visitor may have to wait for an election at twice the speed of life, on a busy machine.
-pub(crate) const ELECTION_MAX: Duration = Duration::from_secs(60);
+/// How long to wait for anything on the page. Allows for an election at 2x speed on a busy machine.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How many things of interest may come before somebody leads.
-const TURNS_MAX: usize = 30;
+/// The maximum number of notable events to step through before a leader must exist.
+const NOTABLE_EVENTS_MAX: usize = 30;
 
-/// The page, served, and a browser to see it in.
+/// A web server for the page, and a browser that shows it.
 pub(crate) struct Page {
     pub(crate) browser: Browser,
     site: Site,
@@ -24,63 +24,61 @@ impl Page {
         Self { site: Site::serve(&dist), browser: Browser::start() }
     }
 
-    /// Leaves the page, and forgets what the scene before did to the browser.
-    pub(crate) fn forget(&self) {
+    /// Leaves the page, and undoes the previous scenario's changes to the browser.
+    pub(crate) fn reset(&self) {
         self.browser.open("about:blank");
-        self.browser.screen((1280, 900));
-        self.browser.prefers(&[]);
+        self.browser.set_viewport((1280, 900));
+        self.browser.emulate_media(&[]);
         self.browser.hide_scrollbars(false);
         self.browser.console();
     }
 
-    /// Opens the page at an address such as `/#v1.seed=2`, fresh: the fragment alone would not load it.
+    /// Loads a path such as `/#v1.seed=2`. Goes through `about:blank`, because a change of the
+    /// fragment alone does not reload the page.
     pub(crate) fn open(&self, path: &str) {
         self.browser.open("about:blank");
-        self.browser.open(&self.link(path));
-        self.browser.wait_for("#legend li", ELECTION_MAX);
+        self.browser.open(&self.site.url(path));
+        self.browser.wait_for("#legend li", TIMEOUT);
     }
 
-    /// The whole address of such a page.
-    pub(crate) fn link(&self, path: &str) -> String {
-        self.site.address(path)
-    }
-
-    /// Opens the page, goes to where somebody leads, and runs on at twice the speed of life. Returns who leads.
-    pub(crate) fn open_led(&self, path: &str) -> String {
+    /// Opens the page, steps forward until a leader is elected, and resumes at 2x speed. Returns
+    /// the leader's ID.
+    pub(crate) fn open_with_leader(&self, path: &str) -> String {
         self.open(path);
-        self.browser.wait_for("#play[data-runs=true]", ELECTION_MAX);
-        for _ in 0..TURNS_MAX {
+        self.browser.wait_for("#play[data-runs=true]", TIMEOUT);
+        for _ in 0..NOTABLE_EVENTS_MAX {
             if self.count(".node.leader") > 0 {
                 break;
             }
-            self.press("[data-act=next-turn]");
+            self.activate("[data-act=next-turn]");
         }
-        self.faster(9);
+        self.speed_up(9);
         if self.browser.attribute("#play", "data-runs") == "false" {
-            self.press("#play");
+            self.activate("#play");
         }
         self.leader()
     }
 
-    /// Waits for a leader, and returns who it is.
+    /// Waits for a leader and returns its ID.
     pub(crate) fn leader(&self) -> String {
-        self.browser.wait_for(".node.leader", ELECTION_MAX);
+        self.browser.wait_for(".node.leader", TIMEOUT);
         self.browser.attribute(".node.leader", "data-node")
     }
 
-    pub(crate) fn faster(&self, notches: u32) {
+    /// Raises the simulation speed by this many notches of the slider.
+    pub(crate) fn speed_up(&self, notches: u32) {
         (0..notches).for_each(|_| self.browser.click("[data-act=faster]"));
     }
 
-    /// Time runs as fast as it goes from now on.
-    pub(crate) fn full_speed(&self) {
+    /// Sets the simulation speed to its maximum.
+    pub(crate) fn set_full_speed(&self) {
         self.browser.script(
             "const speed = document.querySelector('#speed'); speed.value = speed.max; \
              speed.dispatchEvent(new Event('input', { bubbles: true })); return ''",
         );
     }
 
-    /// The names of all lessons, from the list that the page shows of them.
+    /// The names of all lessons. The list of lessons must be open.
     pub(crate) fn lessons(&self) -> Vec<String> {
         let names = self.browser.script(
             "return [...document.querySelectorAll('#lesson [data-act^=\"lesson:\"]')] \
@@ -89,28 +87,28 @@ impl Page {
         names.split(' ').map(str::to_owned).collect()
     }
 
-    /// The fingerprint of the run up to the moment that is shown.
-    pub(crate) fn hash(&self) -> String {
+    /// The fingerprint of the run up to the displayed step.
+    pub(crate) fn fingerprint(&self) -> String {
         self.browser.attribute("[data-trace-hash]", "data-trace-hash")
     }
 
-    /// Presses a button wherever it is, as a screen reader does.
-    pub(crate) fn press(&self, selector: &str) {
+    /// Activates a button through the DOM, as a screen reader does, even if it is out of view.
+    pub(crate) fn activate(&self, selector: &str) {
         self.browser.script(&format!("document.querySelector({selector:?}).click(); return ''"));
     }
 
-    /// How many elements there are.
+    /// The number of elements that match the selector.
     pub(crate) fn count(&self, selector: &str) -> u32 {
         let script = format!("return String(document.querySelectorAll({selector:?}).length)");
         self.browser.script(&script).parse().expect("a number")
     }
 
-    /// What the address says after its `#`.
-    pub(crate) fn address(&self) -> String {
+    /// The URL fragment, including the `#`.
+    pub(crate) fn fragment(&self) -> String {
         self.browser.script("return location.hash")
     }
 
-    /// How far below the top of the window something ends, in pixels.
+    /// The distance from the top of the viewport to the element's bottom edge, in pixels.
     pub(crate) fn bottom(&self, selector: &str) -> f64 {
         let script = format!(
             "return String(document.querySelector({selector:?}).getBoundingClientRect().bottom)"
@@ -118,15 +116,15 @@ impl Page {
         self.browser.script(&script).parse().expect("a number")
     }
 
-    /// How much further than its width the page can be scrolled, in pixels.
-    pub(crate) fn sideways(&self) -> String {
+    /// How far the page can be scrolled horizontally, in pixels.
+    pub(crate) fn horizontal_overflow(&self) -> String {
         let page = "document.documentElement";
         self.browser.script(&format!("return String({page}.scrollWidth - {page}.clientWidth)"))
     }
 }
 
-/// Where what is made here goes: this program is `TARGET/debug/deps/e2e-...`.
-pub(crate) fn target() -> PathBuf {
-    let this = env::current_exe().expect("this program has a path");
-    this.ancestors().nth(3).expect("it is inside a target directory").to_owned()
+/// Cargo's target directory. This executable is `TARGET/debug/deps/e2e-...`.
+pub(crate) fn target_dir() -> PathBuf {
+    let executable = env::current_exe().expect("the executable has a path");
+    executable.ancestors().nth(3).expect("it is inside a target directory").to_owned()
 }

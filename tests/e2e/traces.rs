@@ -1,88 +1,88 @@
-//! What the page saves: a run as a file, shown by another page, and the stage as a picture.
+//! Exports and imports: saving a run as a trace file, loading one, and saving the stage as a PNG.
 
-use crate::page::{ELECTION_MAX, Page};
-use crate::{Scene, scenes};
+use crate::page::{Page, TIMEOUT};
+use crate::{Scenario, scenarios};
 use std::time::Instant;
 
-pub(crate) const SCENES: &[Scene] = scenes![
-    trace_that_is_dropped_on_the_page_is_shown_run_and_scrubbed,
-    mistake_that_is_switched_on_is_not_made_by_a_recorded_cluster,
-    outage_is_red_and_is_said_through_a_notice_and_so_is_its_end,
-    stage_that_is_saved_as_png_is_a_picture_of_it,
+pub(crate) const FULL: &[Scenario] = scenarios![
+    dropped_trace_file_can_be_played_and_scrubbed,
+    injected_bug_does_not_affect_a_recording,
+    outage_and_recovery_are_announced_despite_another_notice,
+    stage_is_saved_as_png,
 ];
 
-fn trace_that_is_dropped_on_the_page_is_shown_run_and_scrubbed(page: &Page) {
+fn dropped_trace_file_can_be_played_and_scrubbed(page: &Page) {
     let browser = &page.browser;
-    // What the page itself saves of a run in which the leader crashes.
+    // Save the trace of a run in which the leader crashes.
     page.open("/#v1.seed=2.nodes=5.do=7000000-crashleader.at=400-0000000000000000");
     save_trace(page);
-    let hash = page.hash();
+    let fingerprint = page.fingerprint();
     let drop = |text: &str| drop_file(page, text);
-    // A run of this simulator is played again to its end, with all that was done to it.
+    // The trace of a simulated run ends with a link, so the page replays the run and its commands.
     browser.click("[data-act=start]");
     drop("saved");
-    let end = format!("[data-trace-hash='{hash}']");
-    browser.wait_for(&end, ELECTION_MAX);
-    assert!(page.address().contains("do=7000000-crashleader"), "{}", page.address());
+    let end = format!("[data-trace-hash='{fingerprint}']");
+    browser.wait_for(&end, TIMEOUT);
+    assert!(page.fragment().contains("do=7000000-crashleader"), "{}", page.fragment());
     browser.script("history.back(); return ''");
-    browser.wait_for("[data-events='0']", ELECTION_MAX);
+    browser.wait_for("[data-events='0']", TIMEOUT);
     browser.script("history.forward(); return ''");
-    browser.wait_for(&end, ELECTION_MAX);
+    browser.wait_for(&end, TIMEOUT);
 
-    // Of anything else there are only the sightings.
+    // Without that last line, the page shows the status reports as a recording.
     browser.script("saved = saved.slice(0, saved.lastIndexOf('{')); return ''");
     drop("saved");
-    browser.wait_for(".recording .node.follower", ELECTION_MAX);
-    assert_eq!(browser.text("#clock"), "0.050", "it opens when all have had the time to answer");
+    browser.wait_for(".recording .node.follower", TIMEOUT);
+    assert_eq!(browser.text("#clock"), "0.050", "it opens once every node could have reported");
     assert_eq!(page.count(".node.follower"), 5);
     let help = browser.script("return primer.innerText");
     assert!(help.contains("samples of their messages") && !help.contains("a ring"), "{help}");
 
-    // To the first leader, and on: somebody is not heard from any more.
+    // At the end, the crashed node is silent. Step back until it is the leader, and play forward.
     browser.click("[data-act=end]");
-    browser.wait_for(".node.silent", ELECTION_MAX);
+    browser.wait_for(".node.silent", TIMEOUT);
     let crashed = browser.attribute(".node.silent", "data-node");
     let end = browser.text("#clock");
     while page.count(".node.leader") == 0 || page.count(".node.silent") != 0 {
-        assert_ne!(browser.text("#clock"), "0.000", "somebody led before");
+        assert_ne!(browser.text("#clock"), "0.000", "reached the start without finding a leader");
         browser.click("[data-act=back]");
     }
     assert_eq!(browser.attribute(".node.leader", "data-node"), crashed);
     let here = browser.text("#clock");
     browser.click("[data-act=play]");
-    browser.wait_for(".node.silent", ELECTION_MAX);
+    browser.wait_for(".node.silent", TIMEOUT);
     assert_ne!(browser.text("#clock"), here);
     assert_eq!(page.count("#dock [data-act^='do:']"), 0);
     browser.press_at(browser.point_of("#scrub", 0.2), "mouse");
     assert_eq!(browser.attribute("#play", "data-runs"), "false");
     assert_ne!(browser.text("#clock"), end);
 
-    // What cannot be read is said, and changes nothing.
+    // An unreadable trace is reported, and the current recording stays open.
     drop("saved.slice(0, 3000) + saved");
-    browser.wait_for("#sentence", ELECTION_MAX);
-    let until = Instant::now() + ELECTION_MAX;
+    browser.wait_for("#sentence", TIMEOUT);
+    let deadline = Instant::now() + TIMEOUT;
     while !browser.text("#sentence").contains("of this trace cannot be read") {
-        assert!(Instant::now() < until, "{}", browser.text("#sentence"));
+        assert!(Instant::now() < deadline, "{}", browser.text("#sentence"));
     }
 
-    // From its end it begins again.
+    // Playing from the end restarts the recording.
     browser.click("[data-act=end]");
     browser.click("[data-act=play]");
-    browser.wait_for("#play[data-runs=true]", ELECTION_MAX);
+    browser.wait_for("#play[data-runs=true]", TIMEOUT);
     browser.click("[data-act=play]");
     assert_ne!(browser.text("#clock"), end);
 
-    // Back leads from a simulation to the recording, and from that to the run as it was.
+    // The Back button leads from a fork to the recording, and from there to the original run.
     browser.click("#dock [data-act=fork]");
-    browser.wait_for("body:not(.recording) .node", ELECTION_MAX);
+    browser.wait_for("body:not(.recording) .node", TIMEOUT);
     browser.script("history.back(); return ''");
-    browser.wait_for(".recording .node", ELECTION_MAX);
+    browser.wait_for(".recording .node", TIMEOUT);
     browser.script("history.back(); return ''");
-    browser.wait_for("body:not(.recording) .node", ELECTION_MAX);
-    assert_eq!(page.hash(), hash);
+    browser.wait_for("body:not(.recording) .node", TIMEOUT);
+    assert_eq!(page.fingerprint(), fingerprint);
 }
 
-fn mistake_that_is_switched_on_is_not_made_by_a_recorded_cluster(page: &Page) {
+fn injected_bug_does_not_affect_a_recording(page: &Page) {
     let browser = &page.browser;
     let two_of_four = "do=0-crash-3~0-crash-4.at=200-0000000000000000";
     page.open(&format!("/#v1.seed=42.nodes=4.{two_of_four}"));
@@ -90,14 +90,14 @@ fn mistake_that_is_switched_on_is_not_made_by_a_recorded_cluster(page: &Page) {
     browser.script(&format!(
         "location.hash = 'v1.seed=42.nodes=4.mistake=half.{two_of_four}'; return ''"
     ));
-    browser.wait_for(".wrong-code", ELECTION_MAX);
+    browser.wait_for(".wrong-code", TIMEOUT);
     drop_file(page, "saved.slice(0, saved.lastIndexOf('{'))");
-    browser.wait_for(".recording .node", ELECTION_MAX);
+    browser.wait_for(".recording .node", TIMEOUT);
     browser.click("[data-act=end]");
-    browser.wait_for_text("#sentence", "Quorum lost", ELECTION_MAX);
+    browser.wait_for_text("#sentence", "Quorum lost", TIMEOUT);
 }
 
-fn outage_is_red_and_is_said_through_a_notice_and_so_is_its_end(page: &Page) {
+fn outage_and_recovery_are_announced_despite_another_notice(page: &Page) {
     let browser = &page.browser;
     page.open(
         "/#v1.seed=2.nodes=3.do=2000000-full-2~2000000-full-3~9000000-room-2~9000000-room-3\
@@ -105,25 +105,31 @@ fn outage_is_red_and_is_said_through_a_notice_and_so_is_its_end(page: &Page) {
     );
     save_trace(page);
     drop_file(page, "saved.slice(0, saved.lastIndexOf('{'))");
-    browser.wait_for(".recording .node", ELECTION_MAX);
+    browser.wait_for(".recording .node", TIMEOUT);
     browser.click("#play");
     browser.script(
         "window.said = ''; \
-         const listen = () => said += `${attached.querySelector('.outage') ? 'red' : 'well'}: ${live.textContent}\\n`; \
-         new MutationObserver(listen).observe(live, { subtree: true, childList: true, characterData: true }); return ''",
+         const listen = () => said += `${attached.querySelector('.outage') ? 'red' : 'well'}: \
+             ${live.textContent}\\n`; \
+         new MutationObserver(listen).observe(live, { subtree: true, childList: true, \
+             characterData: true }); return ''",
     );
     drop_file(page, "'nonsense'");
-    browser.wait_for_text("#live", "keep up", ELECTION_MAX);
+    browser.wait_for_text("#live", "keep up", TIMEOUT);
     assert_eq!(browser.attribute("#play", "data-runs"), "true");
-    let said = browser.script("return said");
+    let announcements = browser.script("return said");
     let all = ["red: ", "cannot be read", "Nothing can be written"];
-    assert!(said.lines().any(|line| all.iter().all(|words| line.contains(words))), "{said}");
+    assert!(
+        announcements.lines().any(|line| all.iter().all(|text| line.contains(text))),
+        "{announcements}"
+    );
 }
 
-fn stage_that_is_saved_as_png_is_a_picture_of_it(page: &Page) {
+fn stage_is_saved_as_png(page: &Page) {
     let browser = &page.browser;
-    page.open_led("/#v1.seed=2.nodes=5");
-    // What would be downloaded is drawn again, and its colours are counted. It has room for labels at its sides.
+    page.open_with_leader("/#v1.seed=2.nodes=5");
+    // Intercept the download and decode the image. It must contain the leader's colour, and have
+    // margins for labels.
     browser.script(
         "HTMLAnchorElement.prototype.click = async function () { \
            const image = new Image(); \
@@ -145,17 +151,18 @@ fn stage_that_is_saved_as_png_is_a_picture_of_it(page: &Page) {
     assert_eq!(browser.script("return saved"), "raft-stage.png true true");
 }
 
-/// Has the page save its run as a trace, into `saved`.
+/// Saves the run as a trace into the JavaScript global `saved`.
 fn save_trace(page: &Page) {
     page.browser.script(
-        "URL.createObjectURL = (blob) => { blob.text().then((text) => window.saved = text); return '#'; }; \
+        "URL.createObjectURL = (blob) => { blob.text().then((text) => window.saved = text); \
+         return '#'; }; \
          HTMLAnchorElement.prototype.click = () => {}; return ''",
     );
-    page.browser.wait_for("body[data-trace-hash]", ELECTION_MAX);
+    page.browser.wait_for("body[data-trace-hash]", TIMEOUT);
     save(page, "trace");
 }
 
-/// Drops a file on the page; `text` is the script that gives its content.
+/// Drops a file on the page. `text` is a JavaScript expression for the file's content.
 fn drop_file(page: &Page, text: &str) {
     page.browser.script(&format!(
         "const files = new DataTransfer(); \
@@ -166,13 +173,13 @@ fn drop_file(page: &Page, text: &str) {
     ));
 }
 
-/// Has the page save something, and waits until the script that takes it has put it into `saved`.
+/// Clicks a save button, and waits until the caller's download hook has set the global `saved`.
 fn save(page: &Page, what: &str) {
     let browser = &page.browser;
     browser.keys("e");
-    browser.wait_for("#share[open]", ELECTION_MAX);
+    browser.wait_for("#share[open]", TIMEOUT);
     browser.click(&format!("[data-act='save:{what}']"));
-    let end = Instant::now() + ELECTION_MAX;
+    let end = Instant::now() + TIMEOUT;
     while browser.script("return typeof saved") == "undefined" {
         assert!(Instant::now() < end, "{}", browser.text("#sentence"));
     }

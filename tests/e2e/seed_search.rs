@@ -1,0 +1,61 @@
+//! The seed search, which runs in a web worker and must not block the page.
+
+use crate::page::{Page, TIMEOUT};
+use crate::{Scenario, scenarios};
+use std::time::Instant;
+
+/// The minimum number of frames during the search. A responsive page draws hundreds, or a fraction
+/// of that on a busy machine. A blocked page draws none.
+const FRAMES_MIN: u32 = 20;
+
+/// The longest main-thread task allowed from the start of a search until its result is shown, in
+/// milliseconds. On an idle machine no task reaches the browser's long-task threshold of 50 ms.
+const BLOCKED_MS_MAX: f64 = 200.0;
+
+pub(crate) const FULL: &[Scenario] =
+    scenarios![seed_search_opens_its_result_without_blocking_the_page];
+
+fn seed_search_opens_its_result_without_blocking_the_page(page: &Page) {
+    let browser = &page.browser;
+    page.open("/#v1.seed=2.nodes=5");
+    browser.wait_for("#play[data-runs=true]", TIMEOUT);
+    browser.script(
+        "window.blocked = [0]; \
+         new PerformanceObserver((tasks) => blocked.push(...tasks.getEntries().map((task) => \
+             task.duration)))\
+           .observe({ type: 'longtask' }); \
+         window.drawn = 0; \
+         const draw = () => { drawn += 1; requestAnimationFrame(draw); }; \
+         draw(); \
+         return ''",
+    );
+    let search_for = |wanted: &str| {
+        browser.keys("f");
+        browser.wait_for("#hunt[open]", TIMEOUT);
+        browser.script(&format!("document.querySelector('#wanted').value = '{wanted}'; return ''"));
+        browser.click("[data-act=hunt]");
+    };
+
+    // Without an injected bug no check ever fails, so this search runs until it is stopped.
+    search_for("check-fails");
+    browser.script("drawn = 0; return ''");
+    let deadline = Instant::now() + TIMEOUT;
+    while !browser.text("#hunt-says").starts_with("1,") {
+        assert!(Instant::now() < deadline, "{}", browser.text("#hunt-says"));
+    }
+    let frames: u32 = browser.script("return String(drawn)").parse().unwrap();
+    eprintln!("{}; {frames} frames meanwhile", browser.text("#hunt-says"));
+    assert!(frames >= FRAMES_MIN, "{frames} frames");
+    browser.click("[data-act=end-hunt]");
+    browser.wait_for("[data-act=hunt]", TIMEOUT);
+
+    browser.keys("f");
+    search_for("two-leaders");
+    browser.wait_for("#hunt:not([open])", TIMEOUT);
+    assert_eq!(page.count(".node.leader"), 2);
+    assert!(browser.text("#sentence").starts_with("Here two nodes believe that they lead."));
+    assert_eq!(browser.attribute("#play", "data-runs"), "false");
+
+    let blocked: f64 = browser.script("return String(Math.max(...blocked))").parse().unwrap();
+    assert!(blocked <= BLOCKED_MS_MAX, "the page was blocked for {blocked} ms");
+}
