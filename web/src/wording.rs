@@ -313,7 +313,7 @@ impl fmt::Display for Worded<'_, Command> {
             Command::ReplayMessages => write!(f, "let old messages arrive once more"),
             Command::FailSync(node) => write!(f, "let the next sync of node {node} fail"),
             Command::Wipe(node) => write!(f, "wipe node {node}"),
-            Command::Damage { node, damage, place } => {
+            Command::Damage { node, damage, selector } => {
                 let what = match damage {
                     Damage::FlipBit => "flip a bit",
                     Damage::ZeroSector => "zero a sector",
@@ -321,7 +321,7 @@ impl fmt::Display for Worded<'_, Command> {
                     Damage::Truncate => "truncate a file",
                     Damage::Vanish => "lose a file",
                 };
-                write!(f, "{what} on the disk of node {node} (place {place})")
+                write!(f, "{what} on the disk of node {node} (place {selector})")
             }
             Command::Copy(node) => write!(f, "copy the disk of node {node}"),
             Command::PutBack(node) => write!(f, "put back the copy of the disk of node {node}"),
