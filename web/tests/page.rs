@@ -399,7 +399,7 @@ fn paused_page_asks_for_no_frames() {
     let count = "window.asked = 0; const real = window.requestAnimationFrame; \
                  window.requestAnimationFrame = (f) => { window.asked += 1; return real.call(window, f); }; \
                  () => { window.requestAnimationFrame = real; return window.asked; }";
-    let done: Function = js_sys::eval(count).unwrap().dyn_into().unwrap();
+    let done: js_sys::Function = js_sys::eval(count).unwrap().dyn_into().unwrap();
     let visit = Visit::to("v1.seed=2.nodes=5");
     visit.key("ArrowRight");
     visit.click("[data-act=split]");
