@@ -1,4 +1,5 @@
 //! General-purpose containers that the standard library lacks.
 
 pub mod chunked_vec;
+pub(crate) mod cow_map;
 pub mod queue;

@@ -1,7 +1,6 @@
 //! The state machine: an ordered map from keys to values, and the sessions that make a retried write
 //! take effect once. Knows nothing of terms, leaders or disks: committed commands come in, in order.
 
-mod blocks;
 pub mod command;
 pub(crate) mod key;
 pub(crate) mod keys;

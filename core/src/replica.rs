@@ -5,7 +5,7 @@
 //! of a session too, since it takes effect once however often it is sent.
 
 mod requests;
-mod waiting;
+mod pending;
 
 use crate::collections::chunked_vec::ChunkedVec;
 use crate::config::Config;
@@ -19,7 +19,7 @@ use crate::raft::message::{Entry, Message, Payload};
 use crate::raft::progress::Progress;
 use crate::raft::snapshot::{Chunk, ChunkWanted};
 use crate::raft::{Output, Raft};
-use crate::replica::waiting::{Counting, Origin, Waiting};
+use crate::replica::pending::{Counting, Origin, Waiting};
 use crate::request::{FollowerStatus, Reply, Request, Response, Status};
 use crate::time::Instant;
 use crate::wal::snapshot::{Decoder, Encoder};

@@ -6,7 +6,7 @@
 
 use crate::bytes::Bytes;
 use crate::id::Index;
-use crate::kv::blocks::Blocks;
+use crate::collections::cow_map::Blocks;
 use crate::kv::key::Key;
 use crate::kv::table::{Sorted, TOGETHER, Table};
 use std::cmp::Ordering;

@@ -13,7 +13,7 @@
 use crate::error::Error;
 use crate::id::{ClientId, Index, Sequence};
 use crate::injected::{Bug, injected};
-use crate::kv::blocks::Blocks;
+use crate::collections::cow_map::Blocks;
 use crate::kv::command::{Session, Written};
 use crate::kv::table::TOGETHER;
 

@@ -7,7 +7,7 @@ use crate::kv::store::Store;
 use crate::raft::Role;
 use crate::raft::membership::Refusal;
 use crate::raft::message::Payload;
-use crate::replica::waiting::{Counting, Forwarded, Handover, Origin};
+use crate::replica::pending::{Counting, Forwarded, Handover, Origin};
 use crate::replica::{PeerBody, Replica};
 use crate::request::{Consistency, Copies, Reply, Request, Response};
 use rand_core::Rng as _;
