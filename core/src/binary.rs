@@ -1,11 +1,11 @@
-//! Values as bytes: the binary form of all that is sent and stored.
+//! Postcard encoding helpers, used for everything that is sent or stored in binary form.
 
 use crate::bytes::Bytes;
 use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 
-/// `value` behind `prefix`, in a buffer that is made as long as it takes: one that grows on the way is copied
-/// again and again, and ends longer than it need be.
+/// Encodes `value` after `prefix`. Measures the value first, so that the buffer is allocated once
+/// and has no spare capacity.
 pub(crate) fn encode(prefix: &[u8], value: &impl Serialize) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(prefix.len() + length(value));
     bytes.extend_from_slice(prefix);
@@ -13,27 +13,27 @@ pub(crate) fn encode(prefix: &[u8], value: &impl Serialize) -> Vec<u8> {
     bytes
 }
 
-/// Puts `value` behind `bytes`.
+/// Appends the encoding of `value` to `bytes`.
 pub(crate) fn append(value: &impl Serialize, bytes: &mut Vec<u8>) {
-    postcard::serialize_with_flavor(value, Behind(bytes)).expect("our values always encode");
+    postcard::serialize_with_flavor(value, Appender(bytes)).expect("encoding is infallible");
 }
 
-/// `value`, to be shared.
+/// Encodes `value` directly into reference-counted [`Bytes`].
 pub(crate) fn encode_shared(value: &impl Serialize) -> Bytes {
-    Bytes::filled(length(value), |room| {
-        postcard::to_slice(value, room).expect("there is as much room as it takes");
+    Bytes::filled(length(value), |buffer| {
+        postcard::to_slice(value, buffer).expect("the buffer has the measured size");
     })
 }
 
-/// How many bytes `value` takes.
+/// The encoded size of `value` in bytes.
 pub(crate) fn length(value: &impl Serialize) -> usize {
-    postcard::experimental::serialized_size(value).expect("our values always encode")
+    postcard::experimental::serialized_size(value).expect("encoding is infallible")
 }
 
-/// Where postcard writes. It makes a number byte by byte, and a copy of several at once would wait until all are in memory.
-struct Behind<'a>(&'a mut Vec<u8>);
+/// A postcard output that appends to an existing vector.
+struct Appender<'a>(&'a mut Vec<u8>);
 
-impl Flavor for Behind<'_> {
+impl Flavor for Appender<'_> {
     type Output = ();
 
     #[inline]
@@ -44,8 +44,10 @@ impl Flavor for Behind<'_> {
 
     #[inline]
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        const NUMBER_BYTES_MAX: usize = 10;
-        if bytes.len() <= NUMBER_BYTES_MAX {
+        // Postcard has just written a varint byte by byte. Reading it back in one wide copy would
+        // stall on store forwarding, so short slices are copied bytewise.
+        const VARINT_BYTES_MAX: usize = 10;
+        if bytes.len() <= VARINT_BYTES_MAX {
             bytes.iter().for_each(|byte| self.0.push(*byte))
         } else {
             self.0.extend_from_slice(bytes)

@@ -1,7 +1,7 @@
-//! Bytes that are shared and never change: keys, values, commands as they stand in the log.
+//! Immutable, reference-counted byte strings: keys, values and encoded commands.
 //!
-//! A store holds a million of them, so the counter lies beside the content: one allocation for each, and
-//! one place in memory to touch. (The `bytes` crate keeps its counter in a second one.)
+//! A store can hold millions of them, so the reference count is stored next to the data: one
+//! allocation and one cache miss each. (The `bytes` crate allocates its count separately.)
 
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -12,56 +12,65 @@ use std::iter::repeat_n;
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 
-/// What the processor fetches from memory at a time.
+/// The size of a CPU cache line.
 const CACHE_LINE_BYTES: usize = 64;
 
-/// How much of some bytes it has to be shown; the rest of longer ones it fetches by itself.
-const TOUCHED_BYTES: usize = 512;
+/// How many leading bytes to prefetch. The hardware prefetcher handles the rest.
+const PREFETCH_BYTES: usize = 512;
 
-/// A part of some bytes, or all of them. A clone shares them. At most 4 GiB.
+/// An immutable slice of a shared buffer of less than 4 GiB. Cloning and slicing do not copy.
 #[derive(Clone, Default)]
 pub struct Bytes {
-    whole: Arc<[u8]>,
+    buffer: Arc<[u8]>,
     start: u32,
     end: u32,
 }
 
 impl Bytes {
-    /// None.
+    /// Creates an empty byte string.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A copy of `bytes`, which keeps nothing else alive.
+    /// Copies `bytes` into a new buffer.
     pub fn copy_from_slice(bytes: &[u8]) -> Self {
         Self::from(Arc::from(bytes))
     }
 
-    /// So many bytes, as `fill` leaves them.
+    /// Allocates `length` zero bytes and lets `fill` initialize them.
     pub fn filled(length: usize, fill: impl FnOnce(&mut [u8])) -> Self {
-        let mut whole: Arc<[u8]> = repeat_n(0, length).collect();
-        fill(Arc::get_mut(&mut whole).expect("nobody else has it yet"));
-        Self::from(whole)
+        let mut buffer: Arc<[u8]> = repeat_n(0, length).collect();
+        fill(Arc::get_mut(&mut buffer).expect("a new buffer is not shared"));
+        Self::from(buffer)
     }
 
-    /// How many share these bytes.
-    pub(crate) fn sharers(&self) -> usize {
-        Arc::strong_count(&self.whole)
+    /// The reference count of the underlying buffer.
+    pub(crate) fn ref_count(&self) -> usize {
+        Arc::strong_count(&self.buffer)
     }
 
-    /// Looks at the beginning of these bytes, so that they are at hand when they are read.
+    /// Loads the first bytes into the CPU cache. Pass the result to `black_box`, so that the loads
+    /// are not optimized away.
     pub(crate) fn touch(&self) -> u8 {
-        self.iter().take(TOUCHED_BYTES).step_by(CACHE_LINE_BYTES).fold(0, |all, byte| all ^ byte)
+        self.iter().take(PREFETCH_BYTES).step_by(CACHE_LINE_BYTES).fold(0, |all, byte| all ^ byte)
     }
 
-    /// A part of these bytes, which it shares. Panics if there is no such part.
-    pub fn slice(&self, part: Range<usize>) -> Self {
-        assert!(part.start <= part.end && part.end <= self.len(), "a part lies inside");
-        let at = |place: usize| self.start + place as u32;
-        Self { whole: self.whole.clone(), start: at(part.start), end: at(part.end) }
+    /// Returns a subrange that shares the buffer.
+    ///
+    /// # Panics
+    ///
+    /// If `range` is out of bounds.
+    pub fn slice(&self, range: Range<usize>) -> Self {
+        assert!(range.start <= range.end && range.end <= self.len(), "range out of bounds");
+        let at = |offset: usize| self.start + offset as u32;
+        Self { buffer: self.buffer.clone(), start: at(range.start), end: at(range.end) }
     }
 
-    /// `part`, which lies in these bytes, as a part that shares them. Panics if it does not.
+    /// Converts a slice borrowed from `self` into `Bytes` that share the buffer.
+    ///
+    /// # Panics
+    ///
+    /// If `part` does not point into `self`.
     pub fn slice_ref(&self, part: &[u8]) -> Self {
         let start = (part.as_ptr() as usize).wrapping_sub(self.as_ptr() as usize);
         self.slice(start..start.wrapping_add(part.len()))
@@ -69,9 +78,9 @@ impl Bytes {
 }
 
 impl From<Arc<[u8]>> for Bytes {
-    fn from(whole: Arc<[u8]>) -> Self {
-        let end = u32::try_from(whole.len()).expect("what is read or made is below 4 GiB");
-        Self { whole, start: 0, end }
+    fn from(buffer: Arc<[u8]>) -> Self {
+        let end = u32::try_from(buffer.len()).expect("buffers are smaller than 4 GiB");
+        Self { buffer, start: 0, end }
     }
 }
 
@@ -97,7 +106,7 @@ impl Deref for Bytes {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        &self.whole[self.start as usize..self.end as usize]
+        &self.buffer[self.start as usize..self.end as usize]
     }
 }
 
@@ -134,7 +143,7 @@ impl Hash for Bytes {
 }
 
 impl fmt::Debug for Bytes {
-    /// As a string literal of bytes.
+    /// Formats as a byte string literal.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "b\"{}\"", self.escape_ascii())
     }
@@ -148,14 +157,13 @@ impl Serialize for Bytes {
 
 impl<'de> Deserialize<'de> for Bytes {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_bytes(Content)
+        deserializer.deserialize_bytes(BytesVisitor)
     }
 }
 
-/// Reads bytes in whatever way a format gives them.
-struct Content;
+struct BytesVisitor;
 
-impl<'de> Visitor<'de> for Content {
+impl<'de> Visitor<'de> for BytesVisitor {
     type Value = Bytes;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -166,7 +174,7 @@ impl<'de> Visitor<'de> for Content {
         Ok(Bytes::copy_from_slice(bytes))
     }
 
-    /// JSON has no bytes of its own, and lists their numbers.
+    /// JSON has no byte strings and uses an array of numbers instead.
     fn visit_seq<A: SeqAccess<'de>>(self, mut numbers: A) -> Result<Bytes, A::Error> {
         let mut bytes = Vec::new();
         while let Some(byte) = numbers.next_element()? {
@@ -181,33 +189,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_of_a_part_shares_the_bytes_and_is_compared_by_content() {
-        let whole = Bytes::from("0123456789");
-        let part = whole.slice(2..8);
+    fn nested_slices_share_the_buffer_and_compare_by_content() {
+        let buffer = Bytes::from("0123456789");
+        let part = buffer.slice(2..8);
         assert_eq!((&part[..], &part.slice(1..3)[..]), (&b"234567"[..], &b"34"[..]));
         assert_eq!(part.slice_ref(&part[2..]), Bytes::from("4567"));
-        assert!(whole.as_ptr_range().contains(&part.slice_ref(&part[2..]).as_ptr()));
+        assert!(buffer.as_ptr_range().contains(&part.slice_ref(&part[2..]).as_ptr()));
         assert!(part.slice(6..6).is_empty() && part.slice_ref(&part[..0]) == Bytes::new());
         assert_eq!(part.cmp(&Bytes::from("23456")), Ordering::Greater);
-        assert_eq!(Bytes::filled(3, |room| room[1] = b'-'), Bytes::from("\0-\0"));
+        assert_eq!(Bytes::filled(3, |buffer| buffer[1] = b'-'), Bytes::from("\0-\0"));
         assert_eq!(format!("{:?}", Bytes::from("a\"\0")), "b\"a\\\"\\x00\"");
     }
 
     #[test]
-    fn there_are_no_parts_outside() {
+    fn slicing_out_of_bounds_panics() {
         let (bytes, other) = (Bytes::from("0123456789"), Bytes::from("0123456789"));
         let part = bytes.slice(2..8);
         let panics = |attempt: &dyn Fn() -> Bytes| {
             std::panic::catch_unwind(std::panic::AssertUnwindSafe(attempt)).is_err()
         };
         assert!(panics(&|| part.slice(0..7)));
-        assert!(panics(&|| part.slice_ref(&bytes[1..3])), "before it");
-        assert!(panics(&|| part.slice_ref(&bytes[7..9])), "beyond it");
-        assert!(panics(&|| part.slice_ref(&other[3..4])), "elsewhere");
+        assert!(panics(&|| part.slice_ref(&bytes[1..3])), "starts too early");
+        assert!(panics(&|| part.slice_ref(&bytes[7..9])), "ends too late");
+        assert!(panics(&|| part.slice_ref(&other[3..4])), "in another buffer");
     }
 
     #[test]
-    fn bytes_come_back_as_they_were() {
+    fn serialization_round_trips() {
         let bytes = Bytes::from(vec![0, 127, 255]);
         let binary = postcard::to_allocvec(&bytes).unwrap();
         assert_eq!(binary, [3, 0, 127, 255]);

@@ -1,4 +1,4 @@
-//! Everything a node can be told, each number with its unit and its reason.
+//! A node's settings: identity, timeouts and limits.
 
 use crate::id::{Incarnation, NodeId, Term};
 use crate::raft::membership::Member;
@@ -9,50 +9,55 @@ use std::time::Duration;
 /// One node's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// This node.
+    /// This node's ID.
     pub id: NodeId,
-    /// The life of its data directory.
+    /// The incarnation of this node's data directory.
     pub incarnation: Incarnation,
-    /// The founding members, the same on every node. In force until the log holds a configuration. None
-    /// for a node that was not there at the founding, or has lost its data: it waits to be admitted.
+    /// The members to bootstrap the cluster with, identical on all of them. They apply until the
+    /// log contains a configuration. Empty for a node that joins later or has lost its data; such a
+    /// node waits for a leader to admit it.
     pub members: Vec<Member>,
-    /// The way to the other nodes never brings a message twice, as connections do not. Where it may, a refusal of what was
-    /// passed on to a leader proves nothing: another copy may have been taken in.
+    /// Whether the transport never duplicates a message, as is true of TCP connections. If it can,
+    /// the leader's rejection of a forwarded write proves nothing, because it may have accepted a
+    /// duplicate.
     pub carries_once: bool,
-    /// Seeds this node's generator: election timeouts, and the names of sessions it opens itself. It must
-    /// be another one for every node and at every start.
+    /// Seeds the random election timeouts and the IDs of the sessions that this node opens for
+    /// forwarded writes. Must differ between nodes and between restarts.
     pub seed: u64,
-    /// When things happen.
+    /// Timeouts and intervals.
     pub timing: Timing,
-    /// How much of everything there can be.
+    /// Bounds on sizes and counts.
     pub limits: Limits,
 }
 
-/// When things happen.
+/// Timeouts and intervals.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timing {
-    /// An idle leader speaks this often. A few of them must fit into an election timeout, so that one
-    /// lost heartbeat does not start an election.
+    /// How often an idle leader sends heartbeats. Several must fit into an election timeout, so
+    /// that one lost heartbeat does not start an election.
     pub heartbeat_interval: Duration,
-    /// The shortest silence after which a follower stands for election, and the time for which it
-    /// turns other candidates away after hearing from a leader (thesis §4.2.3).
+    /// The minimum time without leader contact before a follower campaigns. For this long after
+    /// hearing from a leader, a node also rejects vote requests (thesis §4.2.3).
     pub election_timeout_min: Duration,
-    /// The longest silence. The random choice between the two is what ends split votes (§5.2). A leader
-    /// that hears from no quorum, or whose disk writes nothing, for this long steps down.
+    /// The maximum election timeout. Choosing randomly between the two resolves split votes (§5.2).
+    /// A leader steps down if it hears from no quorum, or its disk completes no write, for this
+    /// long.
     pub election_timeout_max: Duration,
-    /// How long a leader lets entries gather at most for a follower that no commit waits for, since others are
-    /// faster. A sync costs a disk the same for one entry as for many, and a machine with several nodes has
-    /// less to do. Zero: none gather.
+    /// The longest time a leader batches entries for a follower that is too slow to be part of the
+    /// commit quorum. An fsync costs about the same for one entry as for many, so this saves work,
+    /// especially when nodes share a machine. Zero disables this batching.
     pub gathering_max: Duration,
-    /// How long a node keeps a request for which no answer comes before it says so. A leader refuses writes while an entry
-    /// has waited half as long for its commit.
+    /// How long a read or a forwarded write may stay pending before it fails. A leader rejects new
+    /// writes while an entry has been uncommitted for half this time.
     pub request_timeout: Duration,
-    /// How long a write that asks for the number of copies is held back for slower nodes.
+    /// How long the response to a write with `count_replicas` waits for slower nodes.
     pub copies_wait: Duration,
-    /// Leaders answer reads without asking, for as long as their lease lasts (thesis §6.4.1). Safe only
-    /// while no clock of any node runs faster or slower than true time by more than this many percent,
-    /// below 100, and while all nodes have the same number here and the same shortest election timeout.
-    /// `None`: every read is confirmed by a quorum, and no clock is trusted.
+    /// Enables read leases (thesis §6.4.1), with this bound on clock drift in percent (below 100).
+    /// While its read lease lasts, a leader serves reads without contacting a quorum.
+    ///
+    /// This is safe only if every clock stays within the bound, and all nodes use the same bound
+    /// and the same `election_timeout_min`. With `None`, a quorum confirms every read and no clock
+    /// is trusted.
     pub lease_drift_percent: Option<u32>,
 }
 
@@ -71,10 +76,13 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// Since when a server that starts `now` takes itself to have heard no leader: the random part is left of its first
-    /// election timeout, in which a leader that is there speaks up. A cluster that starts again need not wait for more. A
-    /// server waits all of it that may be bound to a leader by a lease (thesis §6.4.1), or remembers no term: if others
-    /// remember one, they need the time to say so.
+    /// The time from which a node that starts at `now` should run its first election timeout.
+    ///
+    /// Normally the timer is backdated by `election_timeout_min`, so that a restarted cluster
+    /// elects a leader sooner. The random remainder still gives an existing leader time to make
+    /// contact. A node waits the full timeout in two cases: it may have granted a read lease before
+    /// the restart (thesis §6.4.1), or it is at term 0, and peers with a higher term need time to
+    /// reach it.
     pub fn silent_since(&self, term: Term, now: Instant) -> Instant {
         match self.lease_drift_percent {
             None if term > Term(0) => now - self.election_timeout_min,
@@ -83,57 +91,64 @@ impl Timing {
     }
 }
 
-/// Most members of a cluster, if nothing else is said.
+/// The default for [`Limits::members_max`].
 pub const MEMBERS_MAX: usize = 16;
 
-/// How much of everything there can be. Full means a refusal, not growth.
+/// Bounds on sizes and counts. Reaching one causes a rejection or backpressure, so that memory use
+/// stays bounded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
-    /// Longest key in bytes.
+    /// Maximum key size in bytes.
     pub key_bytes_max: usize,
-    /// Longest value in bytes.
+    /// Maximum value size in bytes.
     pub value_bytes_max: usize,
-    /// Most keys in one page of a list.
+    /// Maximum number of keys in one page of a list.
     pub list_keys_max: usize,
-    /// Most bytes of keys and values in one page of a list; the first item always fits.
+    /// Maximum bytes of keys and values in one page of a list. The first item is always included.
     pub list_bytes_max: usize,
-    /// Most sessions remembered; beyond it those that have been idle longest are forgotten.
+    /// Maximum number of client sessions. Beyond it, the least recently used are evicted.
     pub sessions_max: usize,
-    /// Most members of the cluster, learners included: a leader sends its log to each.
+    /// Maximum number of members, including learners. The leader replicates to each of them.
     pub members_max: usize,
-    /// Longest address of a member in bytes: a host name and a port.
+    /// Maximum length of a member's `host:port` address in bytes.
     pub address_bytes_max: usize,
-    /// A learner that lacks at most so many entries has caught up, if all of them can be on their way to it at once
-    /// (`append_window_bytes_max`): it gets them within an election timeout (thesis §4.2.1).
+    /// A learner counts as caught up if it lags by at most this many entries and they all fit
+    /// within `inflight_bytes_max`. It then gets them within an election timeout (thesis §4.2.1).
     pub promotion_lag_max: u64,
-    /// Most reads that wait in a node for their answer, and most other requests.
+    /// Maximum number of pending reads per node and, separately, of other pending requests.
     pub requests_max: usize,
-    /// Most bytes of entries that a leader accepts ahead of what is committed, or of its own disk.
+    /// Maximum bytes of entries that a leader accepts beyond its commit index, or beyond what is
+    /// durable on its own disk.
     pub uncommitted_bytes_max: usize,
-    /// Most bytes of entries in one AppendEntries; a single larger entry still goes, alone.
+    /// Maximum bytes of entries in one AppendEntries. A larger entry is sent on its own.
     pub append_bytes_max: usize,
-    /// Most entries in one AppendEntries.
+    /// Maximum number of entries in one AppendEntries.
     pub append_entries_max: usize,
-    /// Most AppendEntries under way to one follower.
+    /// Maximum number of AppendEntries in flight to one follower.
     pub append_messages_max: usize,
-    /// Most bytes of entries, or of a snapshot, under way to one follower, beside the newest message.
+    /// Maximum bytes of entries or snapshot data in flight to one follower, not counting the latest
+    /// message.
     pub append_window_bytes_max: usize,
-    /// Most writes handed to the driver and not yet durable; beyond it the next write waits and grows.
+    /// Maximum number of disk writes in flight. At the limit, changes are batched into the next
+    /// write.
     pub writes_max: usize,
-    /// Most bytes of entries in one write; a single larger entry still goes, alone. All that can be under way must find
-    /// room in what a full disk keeps in reserve.
+    /// Maximum bytes of entries in one disk write. A larger entry is written on its own. All writes
+    /// in flight must fit into the space that the driver reserves for a full disk.
     pub write_bytes_max: usize,
-    /// Most entries applied between two looks at the inputs, so that catching up starves no heartbeat.
+    /// Maximum number of entries applied per call to `Replica::effects`, so that catching up does
+    /// not starve heartbeats.
     pub apply_entries_max: usize,
-    /// A snapshot is taken when the log has grown by this many bytes since the last.
+    /// A snapshot is taken after this many bytes of entries have been applied since the last one.
     pub snapshot_log_bytes: usize,
-    /// Or by this many entries.
+    /// A snapshot is also taken after this many entries have been applied since the last one.
     pub snapshot_log_entries: u64,
-    /// Entries kept behind a snapshot, so that a follower a little behind needs no snapshot.
+    /// How many entries covered by the snapshot survive log compaction, so that a slightly lagging
+    /// follower does not need the snapshot.
     pub log_keep_entries: u64,
-    /// But no more than this many bytes of them: what a fast cluster writes within an election timeout.
+    /// Maximum bytes of those retained entries. The default is about what a fast cluster writes in
+    /// one election timeout.
     pub log_keep_bytes: usize,
-    /// Bytes in one chunk of a snapshot on its way to a follower.
+    /// Maximum bytes in one InstallSnapshot chunk.
     pub snapshot_chunk_bytes: usize,
 }
 
@@ -171,11 +186,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_who_remembers_a_term_and_may_be_bound_by_no_lease_waits_less_when_it_starts() {
+    fn first_election_timeout_is_shortened_only_with_a_term_and_without_read_leases() {
         let (now, timing) = (Instant::default() + Duration::from_secs(1), Timing::default());
         assert_eq!(now - timing.silent_since(Term(1), now), timing.election_timeout_min);
         assert_eq!(timing.silent_since(Term(0), now), now);
-        let bound = Timing { lease_drift_percent: Some(1), ..timing };
-        assert_eq!(bound.silent_since(Term(1), now), now);
+        let with_read_leases = Timing { lease_drift_percent: Some(1), ..timing };
+        assert_eq!(with_read_leases.silent_since(Term(1), now), now);
     }
 }

@@ -1,86 +1,90 @@
-//! The one list of errors, the same in Rust, on the wire, over HTTP and in exit codes.
+//! The errors that clients see. The Rust API, the wire protocol, HTTP statuses and exit codes all
+//! derive from this one list.
 
 use crate::id::{ClusterId, Index, NodeId};
 use crate::raft::membership::Refusal;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// Why a request was not carried out. `Display` gives one sentence: what happened; what to do.
+/// Why a request failed. `Display` gives one line of the form `what happened; what to do`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Error {
     /// The key does not exist.
     NotFound,
-    /// The condition of a write did not hold, so nothing was written.
+    /// The write's condition did not hold, so nothing was written.
     ConditionFailed {
-        /// The revision the key has, or `None` if it does not exist.
+        /// The key's current revision, or `None` if it does not exist.
         revision: Option<Index>,
     },
-    /// No leader, or no quorum to confirm or store it: nothing was done.
+    /// No quorum is available to confirm the read or store the write. The request was not executed.
     NoQuorum,
-    /// The node is not the leader and cannot pass the request on: nothing was done.
+    /// This node is not the leader and cannot forward the request. The request was not executed.
     NotLeader {
-        /// The leader it knows of.
+        /// The current leader, if known.
         hint: Option<NodeId>,
     },
-    /// The write may or may not take effect. Retrying it in the same session is safe.
+    /// The write may or may not take effect. Retrying with the same session and sequence number is
+    /// safe.
     OutcomeUnknown,
-    /// The session was forgotten, so it cannot be said whether this write has been applied before.
+    /// The session was evicted, so the store cannot tell whether this write was already applied.
     SessionExpired,
-    /// A newer write of the same session has been applied: this one is a late duplicate.
+    /// A later write of the same session has been applied, so this one is a delayed duplicate.
     SequencePassed,
-    /// Over a size limit: nothing was done.
+    /// The request exceeds a size limit and was not executed.
     TooLarge {
-        /// Largest size allowed, in bytes.
+        /// The limit in bytes.
         limit: u64,
-        /// The size that was asked for, in bytes.
+        /// The actual size in bytes.
         actual: u64,
     },
-    /// Too much is waiting already, or the node still reads its snapshot: nothing was done.
+    /// Backpressure: too many requests are pending, or the node is still loading its snapshot. The
+    /// request was not executed.
     Overloaded {
-        /// When another try makes sense, in milliseconds.
+        /// The suggested delay before a retry, in milliseconds.
         retry_after_ms: u64,
     },
-    /// The disk of the node is full: nothing was done.
+    /// The node's disk is full. The request was not executed.
     DiskFull,
-    /// Not allowed: nothing was done.
+    /// The request is not permitted and was not executed.
     Denied {
-        /// What was refused, and why.
+        /// What was denied, and why.
         reason: String,
     },
-    /// The request makes no sense: nothing was done.
+    /// The request is malformed and was not executed.
     Invalid {
         /// What is wrong with it.
         reason: String,
     },
     /// The node belongs to another cluster.
     ClusterMismatch {
-        /// The cluster of the node that answers.
+        /// The responding node's cluster.
         have: ClusterId,
-        /// The cluster that was asked for.
+        /// The cluster that the caller expected.
         want: ClusterId,
     },
-    /// The node speaks another version of the protocol.
+    /// The node uses another protocol version.
     VersionMismatch {
-        /// The version of the node that answers.
+        /// The responding node's version.
         have: u8,
-        /// The version that was asked for.
+        /// The caller's version.
         want: u8,
     },
-    /// The members cannot be changed so, or leadership not be handed over, now: nothing was done.
+    /// The leader rejected a membership change or leadership transfer, or the transfer timed out.
     Refused {
-        /// Why, and what to do.
+        /// The reason for the rejection.
         why: Refusal,
     },
-    /// Another process with the node's id is connected and alive, on another data directory or on a copy
-    /// of the same.
+    /// Another live process is connected with the same node ID, using either another data directory
+    /// or a copy of the same one.
     NodeTaken {
-        /// The node.
+        /// The duplicated node ID.
         node: NodeId,
     },
-    /// A later start of the node's data directory was seen: this one is an older copy.
+    /// The node's data directory is a stale copy: a peer has seen a later start of the same
+    /// incarnation.
     OlderCopy {
-        /// The node.
+        /// The node with the stale directory.
         node: NodeId,
     },
 }
@@ -109,7 +113,8 @@ impl Error {
         }
     }
 
-    /// Whether the request certainly had no effect and a later try, there or elsewhere, may succeed.
+    /// Whether the request certainly had no effect, and a retry on this or another node may
+    /// succeed.
     pub fn is_retriable(&self) -> bool {
         matches!(self, Self::NoQuorum | Self::NotLeader { .. } | Self::Overloaded { .. })
     }
@@ -120,69 +125,63 @@ impl fmt::Display for Error {
         match self {
             Self::NotFound => write!(f, "key not found; check the key, or list keys by prefix"),
             Self::ConditionFailed { revision: Some(revision) } => {
-                write!(
-                    f,
-                    "condition failed, the key is at revision {revision}; read it and try again"
-                )
+                write!(f, "condition failed: the key is at revision {revision}; read it and retry")
             }
             Self::ConditionFailed { revision: None } => {
-                write!(f, "condition failed, the key does not exist; read it and try again")
+                write!(f, "condition failed: the key does not exist; read it and retry")
             }
-            Self::NoQuorum => {
-                write!(
-                    f,
-                    "no majority is there for it, nothing was done; try again when more nodes are up"
-                )
-            }
+            Self::NoQuorum => write!(
+                f,
+                "no quorum: the request was not executed; retry when a majority of voters is \
+                 reachable"
+            ),
             Self::NotLeader { hint: Some(node) } => {
-                write!(f, "not the leader, nothing was done; ask node {node}")
+                write!(f, "not the leader: the request was not executed; send it to node {node}")
             }
             Self::NotLeader { hint: None } => {
-                write!(f, "no leader is known, nothing was done; try again in a moment")
+                write!(f, "no leader is known: the request was not executed; retry shortly")
             }
-            Self::OutcomeUnknown => {
-                write!(
-                    f,
-                    "outcome unknown, the write may or may not take effect; read the key to see"
-                )
-            }
-            Self::SessionExpired => {
-                write!(
-                    f,
-                    "session expired, the write may have been applied before; read the key to see"
-                )
-            }
-            Self::SequencePassed => {
-                write!(
-                    f,
-                    "a newer write of the same session was applied; use a larger sequence number"
-                )
-            }
+            Self::OutcomeUnknown => write!(
+                f,
+                "outcome unknown: the write may or may not take effect; read the key to check"
+            ),
+            Self::SessionExpired => write!(
+                f,
+                "session expired: the write may already have been applied; read the key to check"
+            ),
+            Self::SequencePassed => write!(
+                f,
+                "stale sequence number: a later write of this session was already applied; use a \
+                 higher sequence number"
+            ),
             Self::TooLarge { limit, actual } => {
-                write!(f, "too large, {actual} bytes where {limit} are allowed; send less")
+                write!(f, "too large: {actual} bytes exceeds the limit of {limit}; send less data")
             }
             Self::Overloaded { retry_after_ms } => {
-                write!(f, "overloaded, nothing was done; try again in {retry_after_ms} ms")
+                write!(f, "overloaded: the request was not executed; retry in {retry_after_ms} ms")
             }
-            Self::DiskFull => write!(f, "disk full, nothing was done; free some space on the node"),
-            Self::Refused { why } => write!(f, "refused, {why}"),
+            Self::DiskFull => {
+                write!(f, "disk full: the request was not executed; free disk space on the node")
+            }
+            Self::Refused { why } => write!(f, "rejected: {why}"),
             Self::NodeTaken { node } => {
-                write!(f, "another node {node} is connected and alive; stop one of the two")
+                write!(f, "another process is already connected as node {node}; stop one of them")
             }
             Self::OlderCopy { node } => write!(
                 f,
-                "the data directory of node {node} is an older copy of one that ran since; let the node \
-                 begin a new life"
+                "node {node}'s data directory is stale (restored from a backup?); it must rejoin \
+                 empty and catch up from the leader"
             ),
             Self::Denied { reason } => write!(f, "denied: {reason}"),
             Self::Invalid { reason } => write!(f, "invalid request: {reason}"),
             Self::ClusterMismatch { have, want } => write!(
                 f,
-                "wrong cluster, the node is of {have} and {want} was asked for; check --cluster"
+                "wrong cluster: the node belongs to cluster {have}, not {want}; check --cluster"
             ),
             Self::VersionMismatch { have, want } => write!(
                 f,
-                "wrong protocol version, the node speaks {have} and {want} was asked for; upgrade the older"
+                "wrong protocol version: the node uses version {have}, not {want}; upgrade the \
+                 older side"
             ),
         }
     }

@@ -1,25 +1,25 @@
-//! The nouns that are numbers, each as its own type so that a term is never taken for an index.
+//! Newtypes for identifiers and counters, so that a term cannot be confused with an index.
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::fmt;
 
+/// Defines a `u64` newtype that is displayed and serialized as a plain number.
 macro_rules! number {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
-        #[derive(
-            Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-        )]
+        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(Serialize, Deserialize)]
         #[serde(transparent)]
         pub struct $name(pub u64);
 
         impl $name {
-            /// The number after this one. Saturates, so that a number from outside cannot overflow.
+            /// The next value. Saturates, so that untrusted input cannot cause an overflow.
             pub fn next(self) -> Self {
                 Self(self.0.saturating_add(1))
             }
 
-            /// The number before this one; zero stays zero.
+            /// The previous value. Saturates at zero.
             pub fn prev(self) -> Self {
                 Self(self.0.saturating_sub(1))
             }
@@ -33,8 +33,9 @@ macro_rules! number {
     };
 }
 
-/// A name that is too large for the numbers of JSON in some languages: there it is 16 hexadecimal digits.
-macro_rules! name {
+/// Defines an opaque 64-bit ID. In JSON it is a string of 16 hexadecimal digits, because some
+/// languages cannot represent all 64-bit integers.
+macro_rules! hex_id {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -62,108 +63,112 @@ macro_rules! name {
                     return u64::deserialize(deserializer).map(Self);
                 }
                 let digits = String::deserialize(deserializer)?;
-                let name = u64::from_str_radix(&digits, 16);
-                name.map(Self).map_err(|_| D::Error::custom("expected up to 16 hexadecimal digits"))
+                let id = u64::from_str_radix(&digits, 16);
+                id.map(Self).map_err(|_| D::Error::custom("expected up to 16 hexadecimal digits"))
             }
         }
     };
 }
 
 number! {
-    /// A server of the cluster. Of a founder it is its place, from 1, in the founding list; who joins later is given a number
-    /// that is not taken.
+    /// Identifies a node. An initial member's ID is its 1-based position in the bootstrap address
+    /// list; a node that joins later gets any unused ID.
     NodeId
 }
 number! {
-    /// A period with at most one leader (§5.1). Zero is before the first election.
+    /// A period with at most one leader (§5.1). Term 0 precedes the first election.
     Term
 }
 number! {
-    /// A position in the log, from 1 (§5.3); zero is before the first entry. Also a key's revision.
+    /// A 1-based position in the log (§5.3); 0 precedes the first entry. Also used as a key's
+    /// revision.
     Index
 }
 number! {
-    /// The number of one durable write of one node. Grows by one for each write since the node started.
+    /// The sequence number of a node's disk write. Counts up from the start of the process.
     WriteSeq
 }
 number! {
-    /// One broadcast of a leader. Followers echo it; a quorum of echoes shows that the leader still led
-    /// when the round began (thesis §6.4). Serves reads and CheckQuorum.
+    /// Numbers a leader's broadcasts. Followers echo the round, and a quorum of echoes proves that
+    /// the sender was still leader when the round began (thesis §6.4). Used for reads and
+    /// CheckQuorum.
     Round
 }
 number! {
-    /// One unbroken stream of AppendEntries from a leader to a follower. A reply that carries another
-    /// epoch is from before the stream was reset, and says nothing about today's log.
+    /// Identifies one uninterrupted replication stream from a leader to a follower. A response with
+    /// another ID predates a reset of the stream and is stale.
     StreamId
 }
-name! {
-    /// The life of one data directory. A directory made anew gets a new one, so that a node that has
-    /// forgotten its votes cannot pass for the node that cast them.
+hex_id! {
+    /// Identifies one lifetime of a node's data directory. A recreated directory gets a new
+    /// incarnation, so that a node that has lost its state cannot be mistaken for the node that
+    /// cast votes and acknowledged entries.
     Incarnation
 }
-name! {
-    /// A process among those that were started in one data directory: the upper half counts the starts, the
-    /// lower is random. A count that was seen before, from another process, shows an older copy.
+hex_id! {
+    /// Identifies one process start within an incarnation. The upper 32 bits count the starts and
+    /// the lower 32 are random, which lets peers detect a stale copy of a data directory.
     Start
 }
-name! {
-    /// The cluster, derived from its founding list of addresses. See [`ClusterId::of`].
+hex_id! {
+    /// Identifies a cluster. Derived from the initial members' addresses by [`ClusterId::of`].
     ClusterId
 }
-name! {
-    /// A client session's random name. See [`crate::kv::session`].
+hex_id! {
+    /// The random ID of a client session. See [`crate::kv::session`].
     ClientId
 }
 number! {
-    /// The number of a write within its session, growing by at least one from write to write.
+    /// The sequence number of a write within its session. Strictly increasing; gaps are allowed.
     Sequence
 }
 number! {
-    /// A driver's own name for a waiting client request; it comes back with the reply.
+    /// A driver-chosen ID for a pending client request, returned with the response.
     Ticket
 }
 
 impl Incarnation {
-    /// Not known: matches every incarnation.
+    /// A placeholder that matches any incarnation.
     pub const UNKNOWN: Self = Self(0);
 }
 
 impl Start {
-    /// The process `random` of the `count`-th start, from 1.
+    /// Combines a 1-based start count with a random number that identifies the process.
     pub fn new(count: u32, random: u32) -> Self {
         Self(u64::from(count) << 32 | u64::from(random))
     }
 
-    /// Which start it is, from 1.
+    /// The 1-based start count.
     pub fn count(self) -> u32 {
         (self.0 >> 32) as u32
     }
 }
 
-/// One start in one life of a data directory, as a node tells it when it connects.
+/// Identifies a running node process, as announced in the peer handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Process {
-    /// The life.
+    /// The incarnation of its data directory.
     pub incarnation: Incarnation,
-    /// The start.
+    /// Which start of that incarnation it is.
     pub start: Start,
 }
 
 impl Process {
-    /// What a node is told whose process [is a copy](Process::is_copy_from_before).
-    pub const OLDER_COPY: &str = "it is an older copy of one that ran since";
+    /// The reason reported when a data directory [is a stale copy](Process::is_stale_copy_of).
+    pub const OLDER_COPY: &str = "it is a stale copy of a directory that has been used since";
 
-    /// Whether this process began with the directory as it was before `last` began with it: an equal count of another process
-    /// is a copy, too. Such a directory has forgotten what it promised since.
+    /// Whether this process runs on a copy of the data directory made before `last` started. That
+    /// is the case if it is a different process and its start count is not higher. Such a directory
+    /// may lack votes and entries that the node has acknowledged since.
     pub fn is_copy_from_before(self, last: Self) -> bool {
-        let same_life = self.incarnation == last.incarnation;
-        same_life && self.start != last.start && self.start.count() <= last.start.count()
+        let same_incarnation = self.incarnation == last.incarnation;
+        same_incarnation && self.start != last.start && self.start.count() <= last.start.count()
     }
 }
 
 impl ClusterId {
-    /// The id that every node started with the same list of addresses arrives at: FNV-1a, 64 bits, of
-    /// the addresses joined by commas.
+    /// Computes the ID as the 64-bit FNV-1a hash of the comma-joined addresses, so that all nodes
+    /// started with the same list agree on it.
     pub fn of<S: AsRef<str>>(addresses: &[S]) -> Self {
         let joined = addresses.iter().map(AsRef::as_ref).collect::<Vec<&str>>().join(",");
         Self(joined.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
@@ -172,8 +177,8 @@ impl ClusterId {
     }
 }
 
-/// The identity of a log entry: equal ids mean equal entries and equal logs before them (§5.3, the Log
-/// Matching Property). Ordered as §5.4.1 compares logs: by term, then by index.
+/// Identifies a log entry. Equal IDs imply equal entries and equal preceding logs (§5.3, Log
+/// Matching). Ordered by term, then index, which is the up-to-date comparison of §5.4.1.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -185,7 +190,7 @@ pub struct EntryId {
 }
 
 impl EntryId {
-    /// `term` and `index` as plain numbers, for tests and tables.
+    /// Builds an ID from plain numbers; convenient in tests.
     pub const fn new(term: u64, index: u64) -> Self {
         Self { term: Term(term), index: Index(index) }
     }

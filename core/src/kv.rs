@@ -1,5 +1,5 @@
-//! The state machine: an ordered map from keys to values, and the sessions that make a retried write
-//! take effect once. Knows nothing of terms, leaders or disks: committed commands come in, in order.
+//! The state machine: an ordered key-value map, plus client sessions that make retried writes
+//! idempotent. It applies committed commands in order and knows nothing of terms, leaders or disks.
 
 pub mod command;
 pub(crate) mod key;

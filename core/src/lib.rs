@@ -1,36 +1,41 @@
-//! Raft, the key-value state machine and their formats. Data in, data out: no I/O, no clock, no threads,
-//! no logging, no randomness but a seeded generator that is part of the state.
+//! Raft, the key-value state machine, and their wire and disk formats.
+//!
+//! The crate is sans-I/O and deterministic: it has no files, sockets, clocks, threads or logging,
+//! and its only randomness is a seeded generator that is part of a node's state.
 //!
 //! # The driver contract
 //!
-//! A node is a [`Replica`](replica::Replica), and a driver runs it with a few calls:
+//! A node is a [`Replica`](replica::Replica). A *driver* (the real node or the simulator) supplies
+//! its I/O and its time through these calls:
 //!
 //! ```text
 //! Replica::restore(config, durable, now) -> Replica
-//! replica.load(snapshot)          // once, if there is one, as soon as it is read
-//! replica.step(now, input)        // a message, a request, a finished write, or the deadline
-//! replica.effects() -> Effects    // what to write, send and answer, and what happened
-//! replica.deadline() -> Instant   // when to step Input::Wake at the latest
+//! replica.load_snapshot(snapshot) // once, if the node has a snapshot
+//! replica.step(now, input)        // a message, a request, a completed write, or a timer
+//! replica.effects() -> Effects    // what to write, send and reply, and what happened
+//! replica.deadline() -> Instant   // the latest time to step Input::Wake
 //! ```
 //!
-//! 1. Step everything that is waiting, then take the effects, once. Batching comes from this. A busy node
-//!    takes and hands out `urgent_effects` before: then its disk and the others need not wait until it has
-//!    carried out what is committed.
-//! 2. `write`: carry out in order; report `Input::Persisted(seq)` only when durable. Reports are
-//!    cumulative. A failed sync ends the process: a second try can lie.
-//! 3. `send`, `reply` and `events`: at once, in any order, from any thread. A `send` may be lost
-//!    and reordered, and come twice unless `Config::carries_once` says that none does. `dropped` is what
-//!    the node needs no more; freeing a hundred thousand values takes long, so a driver with threads has
-//!    one do it.
-//! 4. Deliver what has already arrived before `Input::Wake`: a paused process must not start an election
-//!    with the leader's heartbeat in its socket.
-//! 5. The disk is read only at the start: the log before [`restore`](replica::Replica::restore), and the
-//!    snapshot, which may take long, while the node takes part already. Until
-//!    [`load`](replica::Replica::load) it tells clients only how it is, and hands leadership over if asked.
+//! 1. Step all available inputs, then take the effects once. This is what produces batching. A busy
+//!    driver first dispatches `urgent_effects`, so that its disk and its peers can work while it
+//!    applies committed entries.
+//! 2. Execute each `write` in order, and step `Input::Persisted(seq)` only once it is durable.
+//!    Reports are cumulative. A failed fsync must terminate the process, because a retry can
+//!    falsely report success.
+//! 3. Dispatch `send`, `reply` and `events` immediately, in any order and from any thread. Messages
+//!    may be lost, reordered and, unless `Config::no_duplicates` is set, duplicated. `dropped`
+//!    holds large values that are slow to free; a driver with threads should drop them in the
+//!    background.
+//! 4. Deliver messages that have already arrived before `Input::Wake`. A process resuming from a
+//!    pause must not campaign while the leader's heartbeat is waiting in its socket.
+//! 5. Read the disk only at startup: the log before [`restore`](replica::Replica::restore), and the
+//!    snapshot, which can be slow, while the node already participates in Raft. Until
+//!    [`load_snapshot`](replica::Replica::load_snapshot), it serves only status and leadership
+//!    transfer requests.
 //!
-//! What a message promises is never ahead of the disk, and that is the core's own care: no message
-//! leaves before the term it speaks in, and the vote cast in it, are durable, and no acknowledgement
-//! covers an entry that is not. `docs/protocol.md` has the argument.
+//! The core, not the driver, ensures that no message promises more than is on disk. A message is
+//! released only after its term and the vote cast in that term are durable, and an acknowledgement
+//! covers only durable entries. `docs/protocol.md` gives the argument.
 
 #![warn(missing_docs)]
 

@@ -1,11 +1,12 @@
-//! A node as a value: Raft, the store and the clients that wait. What every driver holds.
+//! A complete node without I/O: Raft, the store and the pending client requests. This is the
+//! interface that drivers use; see the [driver contract](crate).
 //!
-//! A client's request is answered here if this node can, and passed on to the leader if it cannot. A
-//! request that waits when leadership ends is answered at once: a read can be asked again, and a write
-//! of a session too, since it takes effect once however often it is sent.
+//! A node serves reads itself and forwards writes to the leader. When the leader changes, pending
+//! requests fail immediately instead of timing out. Clients can then retry reads, and also writes
+//! with a session, which are idempotent.
 
-mod requests;
 mod pending;
+mod requests;
 
 use crate::collections::chunked_vec::ChunkedVec;
 use crate::config::Config;
@@ -19,7 +20,7 @@ use crate::raft::message::{Entry, Message, Payload};
 use crate::raft::progress::Progress;
 use crate::raft::snapshot::{Chunk, ChunkWanted};
 use crate::raft::{Output, Raft};
-use crate::replica::pending::{Counting, Origin, Waiting};
+use crate::replica::pending::{Origin, Pending, PendingCount};
 use crate::request::{FollowerStatus, Reply, Request, Response, Status};
 use crate::time::Instant;
 use crate::wal::snapshot::{Decoder, Encoder};
@@ -29,90 +30,94 @@ use rand_pcg::Pcg32;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Something that happens to a node.
+/// An input to [`Replica::step`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
     /// A message from another node.
     Peer(Envelope),
-    /// A client's request; the reply comes with the same ticket. A ticket is used once.
+    /// A client request. The response appears in [`Effects::reply`] with the same ticket.
     Client {
-        /// The driver's name for the request.
+        /// The driver's ID for the request. Must not be reused.
         ticket: Ticket,
-        /// What is asked.
+        /// The request.
         request: Request,
     },
-    /// Every write up to this one is durable.
+    /// All writes up to and including this one are durable.
     Persisted(WriteSeq),
-    /// The deadline has come. Early or needless wakes do no harm.
+    /// The [deadline](Replica::deadline) has passed. Early or spurious wakeups are harmless.
     Wake,
-    /// The disk has no room for more commands, or has room again. What was handed out before must fit
-    /// still, and small writes without commands (a term, a vote, a configuration) always: a driver keeps
-    /// room for them.
+    /// The disk has become too full for more commands (`true`), or has free space again (`false`).
+    /// The driver must reserve space for the writes already in flight, and for small writes without
+    /// commands (term, vote, configuration).
     DiskFull(bool),
-    /// Take a snapshot now, however short the log is (§7), unless one is being sent or the disk is full.
+    /// Takes a snapshot now (§7), however short the log is. Ignored if a snapshot is being sent or
+    /// the disk is full.
     Snapshot,
 }
 
 /// A message between replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Envelope {
-    /// Who sends it.
+    /// The sender.
     pub from: NodeId,
-    /// The life of the sender's data directory.
+    /// The sender's incarnation.
     pub incarnation: Incarnation,
-    /// Who receives it.
+    /// The recipient.
     pub to: NodeId,
-    /// What it says.
+    /// The message.
     pub body: PeerBody,
 }
 
-/// What replicas say to each other. New variants go to the end: formats are frozen.
+/// The content of an [`Envelope`]. Variant order is part of the wire format: only append.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerBody {
-    /// Raft's own messages.
+    /// A Raft protocol message.
     Raft(Message),
-    /// A client's request, passed on to the leader. A write has a session, for the network may double it.
+    /// A client write forwarded to the leader. It always has a session, because the network may
+    /// duplicate it.
     Forward {
-        /// The passing node's name for the request.
+        /// The forwarding node's ID for the request.
         ticket: Ticket,
-        /// What is asked. Boxed, since every envelope takes the room of the largest.
+        /// The request, boxed to keep the other variants small.
         request: Box<Request>,
     },
-    /// The leader's answer to a request that was passed on.
+    /// The leader's response to a forwarded request.
     Forwarded {
-        /// The passing node's name for the request.
+        /// The ticket of the [`PeerBody::Forward`] message.
         ticket: Ticket,
-        /// The answer.
+        /// The response.
         response: Response,
     },
 }
 
-/// What a node wants done. Lanes are independent of each other: see the [driver contract](crate).
+/// Work for the driver. The fields can be handled independently of each other; see the [driver
+/// contract](crate).
 #[derive(Clone, Debug, Default, PartialEq)]
 #[must_use]
 pub struct Effects {
-    /// To be made durable, in order, and reported with [`Input::Persisted`].
+    /// A write to make durable, in order, and then report with [`Input::Persisted`].
     pub write: Option<Write>,
-    /// To be sent; each may be lost or reordered, and doubled unless [`Config::carries_once`].
+    /// Messages to send. They may be lost, reordered and, unless [`Config::no_duplicates`] is set,
+    /// duplicated.
     pub send: Vec<Envelope>,
-    /// Answers for clients.
+    /// Responses to client requests.
     pub reply: Vec<(Ticket, Response)>,
-    /// What happened, for logs, traces and pictures.
+    /// Events for logs, traces and visualization.
     pub events: Vec<Event>,
-    /// What is needed no more. To free much of it takes long, so a driver with threads has one do that.
+    /// Large values to free. That can be slow, so a driver with threads does it in the background.
     pub dropped: Vec<Dropped>,
 }
 
-/// Something large that a node has no use for any more.
+/// A large value that the node no longer needs.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Dropped {
-    /// Entries that a snapshot includes.
+    /// Entries removed by log compaction.
     Entries(ChunkedVec<Entry>),
-    /// The state of an older snapshot, or from before a leader's.
+    /// The state of a released snapshot, or a state replaced by the leader's snapshot.
     Store(Store),
 }
 
-/// A node.
+/// One node of the cluster: Raft and the state machine that it replicates.
 #[derive(Clone, Debug)]
 pub struct Replica {
     config: Config,
@@ -120,24 +125,24 @@ pub struct Replica {
     raft: Raft,
     store: Store,
     applied: EntryId,
-    /// Bytes of log applied since the newest snapshot.
+    /// Bytes of entries applied since the latest snapshot.
     applied_bytes: usize,
-    /// A snapshot was asked for.
-    is_snapshot_asked: bool,
-    /// The newest snapshot, until the disk has been given it and nobody is being sent it.
+    /// Whether an [`Input::Snapshot`] is waiting to be handled.
+    snapshot_requested: bool,
+    /// The latest snapshot. Kept until it has been handed to the driver and no follower needs it.
     snapshot: Option<Encoder>,
-    /// The chunks of it that followers wait for.
-    chunks: BTreeMap<NodeId, ChunkWanted>,
-    /// A leader's snapshot as far as it has arrived.
+    /// The next snapshot chunk to send to each follower that is waiting for one.
+    wanted_chunks: BTreeMap<NodeId, ChunkWanted>,
+    /// The partially received snapshot from the leader.
     incoming: Decoder,
-    waiting: Waiting,
+    pending: Pending,
     rng: Pcg32,
     effects: Effects,
 }
 
 impl Replica {
-    /// The node as its disk remembers it. It begins as a follower (§5.2). If there is a snapshot, its state is still to be
-    /// [loaded](Replica::load).
+    /// Restores a node from its durable state. It starts as a follower (§5.2). If `durable` names a
+    /// snapshot, the driver must also call [`Replica::load_snapshot`].
     pub fn restore(config: Config, durable: Durable, now: Instant) -> Self {
         let applied = durable.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
         let mut rng = Pcg32::seed_from_u64(!config.seed);
@@ -148,18 +153,20 @@ impl Replica {
             store: Store::default(),
             applied,
             applied_bytes: 0,
-            is_snapshot_asked: false,
+            snapshot_requested: false,
             snapshot: None,
-            chunks: BTreeMap::new(),
+            wanted_chunks: BTreeMap::new(),
             incoming: Decoder::default(),
-            waiting: Waiting::new(Ticket(rng.next_u64() >> 1)),
+            pending: Pending::new(Ticket(rng.next_u64() >> 1)),
             rng,
             effects: Effects::default(),
         }
     }
 
-    /// Takes in the state of the snapshot that the node was restored with. It votes, keeps entries and leads before, but
-    /// carries no command out. A state that it has no use for any more, since a leader has sent a newer one, is dropped.
+    /// Supplies the contents of the snapshot that the node was restored with.
+    ///
+    /// Until then the node can vote, store entries and lead, but applies nothing. The snapshot is
+    /// discarded if a leader has installed a newer one in the meantime.
     pub fn load(&mut self, snapshot: Snapshot) {
         if self.raft.is_loading() {
             self.raft.loaded();
@@ -169,7 +176,11 @@ impl Replica {
         }
     }
 
-    /// Takes one input in. What it leads to is in the next [`Replica::effects`].
+    /// Processes one input. The results appear in the next [`Replica::effects`].
+    ///
+    /// # Panics
+    ///
+    /// If a message shows that one of Raft's safety properties has been violated.
     pub fn step(&mut self, now: Instant, input: Input) {
         self.now = self.now.max(now);
         match input {
@@ -178,49 +189,54 @@ impl Replica {
             Input::Persisted(seq) => self.raft.persisted(now, seq),
             Input::Wake => self.raft.wake(now),
             Input::DiskFull(is_full) => self.raft.disk_full(now, is_full),
-            Input::Snapshot => self.is_snapshot_asked = true,
+            Input::Snapshot => self.snapshot_requested = true,
         }
     }
 
-    /// What disks and other nodes have to do, which takes them long: they can begin before this node carries out what is
-    /// committed (thesis §10.2.1). The rest is in [`Replica::effects`].
+    /// Takes the disk write and messages that are ready, without applying committed entries first.
+    /// The disk and the peers can then work in parallel with the apply step (thesis §10.2.1).
+    /// Follow it with [`Replica::effects`].
     pub fn urgent_effects(&mut self) -> Effects {
         let output = self.raft.output();
-        self.carry_out(output);
+        self.handle_output(output);
         std::mem::take(&mut self.effects)
     }
 
-    /// Everything to be done since the last call.
+    /// Applies committed entries, completes pending requests, and takes all accumulated effects.
+    ///
+    /// # Panics
+    ///
+    /// If a committed command cannot be decoded. Skipping it would make the replicas diverge.
     pub fn effects(&mut self) -> Effects {
         if self.raft.is_loading() {
-            // Without a state nothing can be carried out, kept or sent.
+            // Applying, reading and snapshotting all need the loaded state.
             self.raft.go_if_removed();
-            self.give_up_lost_requests();
+            self.expire_requests();
             return self.urgent_effects();
         }
         self.apply();
         self.raft.go_if_removed();
-        self.give_up_lost_requests();
-        self.take_snapshot();
+        self.expire_requests();
+        self.maybe_snapshot();
         let output = self.raft.output();
-        self.carry_out(output);
-        self.answer_reads();
-        self.answer_counted();
+        self.handle_output(output);
+        self.serve_reads();
+        self.finish_replica_counts();
         self.send_chunk();
-        self.let_snapshot_go();
-        self.store.tidy();
+        self.release_snapshot();
+        self.store.merge_overlay();
         std::mem::take(&mut self.effects)
     }
 
-    /// When to step [`Input::Wake`] at the latest.
+    /// The latest time at which the driver must step [`Input::Wake`].
     pub fn deadline(&self) -> Instant {
         let has_work = self.applied.index < self.raft.commit_index()
-            || !self.chunks.is_empty()
-            || self.waiting.has_lists();
+            || !self.wanted_chunks.is_empty()
+            || self.pending.has_lists();
         if has_work && !self.raft.is_loading() {
             return self.now;
         }
-        self.raft.deadline().min(self.waiting.deadline())
+        self.raft.deadline().min(self.pending.deadline())
     }
 
     fn on_envelope(&mut self, envelope: Envelope) {
@@ -231,21 +247,22 @@ impl Replica {
         match body {
             PeerBody::Raft(message) => {
                 self.raft.step(self.now, from, incarnation, message);
-                self.read_received();
+                self.receive_chunk();
             }
             PeerBody::Forward { ticket, request } => {
                 self.on_request(Origin::Peer { node: from, ticket }, *request);
             }
             PeerBody::Forwarded { ticket, response } => {
-                let once = self.config.carries_once;
-                self.effects.reply.extend(self.waiting.take_answered(ticket, response, once));
+                let no_duplicates = self.config.carries_once;
+                let reply = self.pending.complete_forward(ticket, response, no_duplicates);
+                self.effects.reply.extend(reply);
             }
         }
     }
 
-    /// Consensus' output, as effects.
-    fn carry_out(&mut self, output: Output) {
-        let Output { write, reads, chunks, forgotten, events } = output;
+    /// Converts Raft's output into effects.
+    fn handle_output(&mut self, output: Output) {
+        let Output { write, reads, chunks, forgotten: compacted, events } = output;
         if let Some(write) = write {
             let WriteOut { seq, hard_state, snapshot, replaces_log, first, entries, commit } =
                 write;
@@ -255,72 +272,73 @@ impl Replica {
                 Some(Write { seq, hard_state, snapshot, replaces_log, first, entries, commit });
         }
         self.send_messages();
-        self.waiting.confirm(reads);
+        self.pending.confirm_reads(reads);
         self.effects.events.extend(events);
-        let forgotten = forgotten.into_iter().filter(|entries| !entries.is_empty());
-        self.effects.dropped.extend(forgotten.map(Dropped::Entries));
-        self.chunks.extend(chunks.into_iter().map(|wanted| (wanted.to, wanted)));
+        let compacted = compacted.into_iter().filter(|entries| !entries.is_empty());
+        self.effects.dropped.extend(compacted.map(Dropped::Entries));
+        self.wanted_chunks.extend(chunks.into_iter().map(|wanted| (wanted.to, wanted)));
     }
 
-    /// Carries committed entries out, at most so many that heartbeats are not kept waiting.
+    /// Applies committed entries, at most `apply_entries_max` per call so that heartbeats are not
+    /// delayed.
     fn apply(&mut self) {
         let limits = &self.config.limits;
-        let most = Index(self.applied.index.0.saturating_add(limits.apply_entries_max as u64));
-        let last = self.raft.commit_index().min(most);
+        let bound = Index(self.applied.index.0.saturating_add(limits.apply_entries_max as u64));
+        let last = self.raft.commit_index().min(bound);
         while self.applied.index < last {
-            // A few at a time, so that the store finds their keys together.
+            // Work in small batches, so that the store can prefetch their keys together.
             let first = self.applied.index.next();
-            let indexes = (first.0..=last.0).take(Store::TOGETHER);
+            let indexes = (first.0..=last.0).take(Store::PREFETCH_BATCH);
             let entries = indexes.clone().filter_map(|index| self.raft.log().entry(Index(index)));
             entries.for_each(Entry::touch);
             let batch = indexes.map(|index| {
                 let entry = self.raft.log().entry(Index(index));
-                let entry = entry.expect("entries stay until they are applied");
-                let command =
-                    match &entry.payload {
-                        Payload::Command(bytes) => Some(Command::decode(bytes).expect(
-                            "a committed command is readable, or this version must not go on",
-                        )),
-                        Payload::Configuration(_) | Payload::Noop => None,
-                    };
+                let entry = entry.expect("entries are not compacted before they are applied");
+                let command = match &entry.payload {
+                    Payload::Command(bytes) => {
+                        Some(Command::decode(bytes).expect("cannot decode a committed command"))
+                    }
+                    Payload::Configuration(_) | Payload::Noop => None,
+                };
                 self.applied_bytes += entry.size();
                 (EntryId { term: entry.term, index: Index(index) }, command)
             });
             let batch: Vec<(EntryId, Option<Command>)> = batch.collect();
             let commands = batch.iter().filter_map(|(_, command)| command.as_ref());
-            self.store.prepare(commands);
+            self.store.prefetch_writes(commands);
             for (id, command) in batch {
-                self.carry_out_entry(id, command);
+                self.apply_entry(id, command);
             }
         }
     }
 
-    fn carry_out_entry(&mut self, id: EntryId, command: Option<Command>) {
+    /// Applies one entry and responds to the request that proposed it, if that is pending here.
+    fn apply_entry(&mut self, id: EntryId, command: Option<Command>) {
         self.applied = id;
         let Some(command) = command else {
-            // The waiting table holds changes for configuration entries alone.
-            if let Some((origin, outlook)) = self.waiting.take_change(id) {
-                self.answer(origin, Ok(Reply::changed(outlook, Some(id.index))));
+            // A no-op or configuration entry. Only the latter can have a pending request.
+            if let Some((origin, preview)) = self.pending.take_change(id) {
+                self.respond(origin, Ok(Reply::changed(preview, Some(id.index))));
             }
             return;
         };
         let result = self.store.apply(id.index, &command, &self.config.limits);
-        let Some((origin, count_copies)) = self.waiting.take_write(id) else {
+        let Some((origin, count_replicas)) = self.pending.take_write(id) else {
             return;
         };
         match result {
-            Ok(written) if count_copies => {
-                let due = self.now + self.config.timing.copies_wait;
-                self.waiting.count(Counting { origin, index: id.index, written, due });
+            Ok(written) if count_replicas => {
+                let deadline = self.now + self.config.timing.copies_wait;
+                self.pending.add_count(PendingCount { origin, index: id.index, written, deadline });
             }
-            Ok(written) => self.answer(origin, Ok(Reply::written(written, None))),
-            Err(error) => self.answer(origin, Err(error)),
+            Ok(written) => self.respond(origin, Ok(Reply::written(written, None))),
+            Err(error) => self.respond(origin, Err(error)),
         }
     }
 
-    /// Keeps the state as a snapshot when the log has grown enough (§7), or a follower needs one. Costs no
-    /// copy.
-    fn take_snapshot(&mut self) {
+    /// Takes a snapshot if the log has grown enough (§7), the driver requested one, or a follower
+    /// needs one. Cloning the store is cheap: the clone shares its data.
+    fn maybe_snapshot(&mut self) {
         let limits = &self.config.limits;
         let entries = self.applied.index.0 - self.raft.snapshot_last().index.0;
         let is_sending = self.raft.is_sending_snapshot();
@@ -329,61 +347,62 @@ impl Replica {
             && entries == 0
             && let Some(meta) = self.raft.snapshot()
         {
-            // Nothing was applied since the newest.
+            // Nothing was applied since the latest snapshot, so the current state is that snapshot.
             let snapshot = Snapshot { meta: meta.clone(), store: self.store.clone() };
             self.snapshot = Some(Encoder::new(snapshot, limits.snapshot_chunk_bytes));
             return;
         }
-        let is_asked = std::mem::take(&mut self.is_snapshot_asked);
+        let is_requested = std::mem::take(&mut self.snapshot_requested);
         let has_grown = entries >= limits.snapshot_log_entries
             || self.applied_bytes >= limits.snapshot_log_bytes;
-        let is_due = if is_missing {
-            // A follower cannot commit without one, be this disk full or not.
+        let should_snapshot = if is_missing {
+            // A follower cannot catch up without a snapshot, so take one even if the disk is full.
             true
         } else if is_sending && !self.raft.is_too_long(entries, self.applied_bytes) {
-            // A transfer under way is left to end, unless the log grows far beyond its bound meanwhile.
+            // A new snapshot would restart the running transfer. Postpone it, unless the log has
+            // grown far beyond its limit.
             false
         } else {
-            (is_asked || has_grown) && !self.raft.disk_is_full()
+            (is_requested || has_grown) && !self.raft.disk_is_full()
         };
-        if is_due && let Some(meta) = self.raft.compact(self.now, self.applied.index) {
-            self.keep(Snapshot { meta, store: self.store.clone() });
+        if should_snapshot && let Some(meta) = self.raft.compact(self.now, self.applied.index) {
+            self.set_snapshot(Snapshot { meta, store: self.store.clone() });
         }
     }
 
-    /// Sends a chunk of the snapshot to a follower that waits for it: one in each call, so that however
-    /// many wait, heartbeats do not.
+    /// Sends one snapshot chunk to one waiting follower. Encoding only one chunk per call keeps
+    /// heartbeats on time, however many followers are waiting.
     fn send_chunk(&mut self) {
-        let Some((to, wanted)) = self.chunks.pop_first() else { return };
+        let Some((to, wanted)) = self.wanted_chunks.pop_first() else { return };
         let Some(encoder) = &mut self.snapshot else { return };
         if encoder.snapshot().meta.last != wanted.last {
             return;
         }
         let next = match encoder.piece(wanted.offset) {
             Some((data, done)) => self.raft.send_chunk(wanted, data.into(), done),
-            // It is a long way there, and the next call goes on.
+            // The encoder has not reached this offset yet; the next call continues.
             None => Some(wanted),
         };
-        self.chunks.extend(next.map(|next| (to, next)));
+        self.wanted_chunks.extend(next.map(|next| (to, next)));
         self.send_messages();
     }
 
-    /// Reads the chunk of a leader's snapshot that has come, if one has. After the last, the snapshot
-    /// takes the place of log and state, all at once.
-    fn read_received(&mut self) {
+    /// Decodes the snapshot chunk just received from the leader, if any. After the last chunk, the
+    /// snapshot atomically replaces the log and the store.
+    fn receive_chunk(&mut self) {
         let chunk = self.raft.take_received();
         if chunk.is_none() && !self.raft.is_receiving_snapshot() {
             self.incoming = Decoder::default();
         }
         let Some(Chunk { meta, offset, data, done }) = chunk else { return };
-        let known = std::mem::take(&mut self.incoming);
-        let mut decoder = if offset == 0 { Decoder::default() } else { known };
-        let read = decoder.push(&data);
-        if read.is_ok() && !done {
+        let partial = std::mem::take(&mut self.incoming);
+        let mut decoder = if offset == 0 { Decoder::default() } else { partial };
+        let result = decoder.push(&data);
+        if result.is_ok() && !done {
             self.incoming = decoder;
             return;
         }
-        match read.and_then(|()| decoder.finish()) {
+        match result.and_then(|()| decoder.finish()) {
             Ok(snapshot) if snapshot.meta == meta => {
                 self.raft.install(self.now, meta);
                 self.applied = snapshot.meta.last;
@@ -391,14 +410,14 @@ impl Replica {
                     let old = std::mem::replace(&mut self.store, snapshot.store.clone());
                     self.effects.dropped.push(Dropped::Store(old));
                 }
-                self.keep(snapshot);
+                self.set_snapshot(snapshot);
             }
             Ok(_) | Err(_) => self.raft.reject(&meta),
         }
     }
 
-    /// The newest snapshot from now on.
-    fn keep(&mut self, snapshot: Snapshot) {
+    /// Makes `snapshot` the latest snapshot.
+    fn set_snapshot(&mut self, snapshot: Snapshot) {
         let newest = Encoder::new(snapshot, self.config.limits.snapshot_chunk_bytes);
         if let Some(old) = self.snapshot.replace(newest) {
             self.effects.dropped.push(Dropped::Store(old.into_store()));
@@ -406,8 +425,9 @@ impl Replica {
         self.applied_bytes = 0;
     }
 
-    /// While a snapshot is kept, what changes is there twice.
-    fn let_snapshot_go(&mut self) {
+    /// Drops the snapshot once neither the disk nor a follower needs it. While it is held, every
+    /// modified key takes memory twice.
+    fn release_snapshot(&mut self) {
         if !self.raft.has_snapshot_to_write()
             && !self.raft.is_sending_snapshot()
             && let Some(encoder) = self.snapshot.take()
@@ -416,7 +436,7 @@ impl Replica {
         }
     }
 
-    /// Sends what consensus has to say.
+    /// Moves Raft's outgoing messages into the effects.
     fn send_messages(&mut self) {
         let Config { id: from, incarnation, .. } = self.config;
         for (to, message) in self.raft.take_messages() {
@@ -435,9 +455,9 @@ impl Replica {
     }
 }
 
-/// What others may see of a node.
+/// Read-only accessors.
 impl Replica {
-    /// How the node is, as `status` shows it.
+    /// The node's current status, as shown by `raft-cli status`.
     pub fn status(&self) -> Status {
         let raft = &self.raft;
         let follower = |(node, progress): (&NodeId, &Progress)| FollowerStatus {
@@ -464,17 +484,17 @@ impl Replica {
         }
     }
 
-    /// The store as applied so far.
+    /// The store, with all entries up to [`Replica::applied_index`] applied.
     pub fn store(&self) -> &Store {
         &self.store
     }
 
-    /// Consensus.
+    /// The Raft state.
     pub fn raft(&self) -> &Raft {
         &self.raft
     }
 
-    /// The last entry applied to the store.
+    /// The index of the last entry applied to the store.
     pub fn applied_index(&self) -> Index {
         self.applied.index
     }

@@ -1,4 +1,4 @@
-//! What clients ask of a node and what they are told.
+//! The client API: requests and responses.
 
 use crate::bytes::Bytes;
 use crate::config::Limits;
@@ -16,15 +16,14 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
-    /// Changes the store.
+    /// Modifies the store.
     Write {
-        /// Makes the write take effect once however often the client sends it. Without it, the client
-        /// must not send it twice.
+        /// Makes retries idempotent. Without a session, a resent write may be applied twice.
         #[serde(default)]
         session: Option<Session>,
-        /// What to do.
+        /// The operation.
         write: Write,
-        /// Wait a moment for slower nodes and say how many have the write on disk.
+        /// Whether to wait briefly for slower voters and report how many have the write on disk.
         #[serde(default)]
         count_copies: bool,
     },
@@ -32,109 +31,111 @@ pub enum Request {
     Read {
         /// What to read.
         read: Read,
-        /// How fresh it must be.
+        /// The required consistency.
         #[serde(default)]
         consistency: Consistency,
     },
-    /// Asks the node that receives it how it is.
+    /// Returns the status of the receiving node.
     Status,
-    /// Changes who belongs to the cluster (§6). Only the leader answers, when the change is committed;
-    /// promotion follows by itself once a learner with that goal has caught up.
+    /// Changes the cluster membership (§6). Must be sent to the leader, which responds once the
+    /// change is committed. A learner that is meant to become a voter is promoted automatically
+    /// when it has caught up.
     Change {
         /// What to change.
         change: Change,
-        /// Only say what would be.
+        /// Whether to only validate and preview the change.
         #[serde(default)]
         dry_run: bool,
     },
-    /// Hands leadership over (thesis §3.10). Only the leader answers, when another leads.
+    /// Transfers leadership (thesis §3.10). Must be sent to the leader, which responds once another
+    /// node has become leader.
     Transfer {
-        /// To this voter; to the one whose log is longest if left out.
+        /// The transferee. Defaults to the voter with the longest log.
         #[serde(default)]
         to: Option<NodeId>,
     },
 }
 
-/// How fresh a read must be.
+/// The consistency level of a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Consistency {
-    /// It sees every write acknowledged before it was asked (thesis §6.4).
+    /// The read sees every write acknowledged before it started (thesis §6.4).
     #[default]
     Linearizable,
-    /// Whatever the node that receives it has applied: fast, and possibly old.
+    /// The read sees whatever the receiving node has applied. Fast, but possibly stale.
     Local,
 }
 
-/// The answer to a [`Request`].
+/// The response to a [`Request`].
 pub type Response = Result<Reply, Error>;
 
-/// What a request that was carried out returns.
+/// The result of a successful request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reply {
     /// The write is committed and applied.
     Written {
-        /// Its revision.
+        /// The write's revision.
         revision: Index,
         /// Whether the key existed before.
         existed: bool,
-        /// How many nodes have it on disk, if that was asked.
+        /// How many voters have the write on disk, if the request set `count_replicas`.
         copies: Option<Copies>,
     },
-    /// The key's item.
+    /// The requested key.
     Item(Item),
     /// A page of items.
     Page {
-        /// The items in the order of their keys.
+        /// The items in key order.
         items: Vec<Item>,
-        /// The cursor of the next page, if there is one; this one may be short of items, or without any.
+        /// The cursor for the next page, if any. A page with a cursor may be short or even empty.
         #[serde(with = "text::option")]
         next: Option<Bytes>,
     },
-    /// How the node is.
+    /// The node's status.
     Status(Box<Status>),
-    /// The members were changed, or would be.
+    /// The membership change is committed or, in a dry run, would be accepted.
     Changed(Box<Changed>),
-    /// Another leads.
+    /// Leadership was transferred.
     Transferred {
         /// The new leader.
         leader: NodeId,
     },
 }
 
-/// A change of the members, done or only looked at.
+/// The result or preview of a membership change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Changed {
-    /// The configuration before it.
+    /// The configuration before the change.
     pub before: Configuration,
-    /// The configuration after it: of a change that goes through a joint one, the one behind that.
+    /// The configuration after the change. With joint consensus, this is the final configuration.
     pub after: Configuration,
-    /// Members that the leader hears from, itself among them.
+    /// The members that the leader is in contact with, including itself.
     pub up: Vec<NodeId>,
-    /// The entry, if it was done.
+    /// The index of the configuration entry, or `None` in a dry run.
     pub index: Option<Index>,
 }
 
-/// How many nodes have a write on disk.
+/// How widely a write is replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Copies {
-    /// Nodes that have it.
+    /// The number of voters that have the write on disk.
     pub have: u32,
-    /// Nodes there are.
+    /// The total number of voters.
     pub of: u32,
 }
 
-/// How a node is, as it sees itself.
+/// A node's view of itself and the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
-    /// The node.
+    /// The node's ID.
     pub node: NodeId,
     /// Its role.
     pub role: RoleName,
     /// Its term.
     pub term: Term,
-    /// The leader it knows of.
+    /// The current leader, if known.
     pub leader: Option<NodeId>,
     /// The last index of its log.
     pub last_index: Index,
@@ -142,17 +143,17 @@ pub struct Status {
     pub durable_index: Index,
     /// Its commit index.
     pub commit_index: Index,
-    /// The last entry applied to its store; 0 while it still reads its snapshot.
+    /// The last index applied to its store; 0 while it is still loading its snapshot.
     pub applied_index: Index,
-    /// The last entry in its newest snapshot.
+    /// The last index covered by its latest snapshot.
     pub snapshot_index: Index,
-    /// Keys in its store.
+    /// The number of keys in its store.
     pub keys: u64,
-    /// How its disk is.
+    /// The health of its disk.
     pub disk: DiskHealth,
-    /// The configuration it acts by.
+    /// Its latest configuration, committed or not.
     pub configuration: Configuration,
-    /// A leader's view of the others.
+    /// The replication progress of the other members. Empty unless this node is the leader.
     pub followers: Vec<FollowerStatus>,
 }
 
@@ -161,14 +162,19 @@ pub struct Status {
 pub struct FollowerStatus {
     /// The follower.
     pub node: NodeId,
-    /// The last index known to be on its disk and equal to the leader's.
+    /// The highest index known to match the leader's log and be durable on the follower.
     pub match_index: Index,
-    /// Milliseconds since it was last heard from, if ever in this term.
+    /// Milliseconds since its last response, or `None` if it has not responded in this term.
     pub silent_ms: Option<u64>,
 }
 
 impl Request {
-    /// Refuses a request that is over a limit, before it goes anywhere.
+    /// Validates the request before it is proposed or forwarded.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::TooLarge`] if a key, value or address exceeds its limit. [`Error::Invalid`] if a
+    /// key is empty or an address is not printable ASCII.
     pub fn check(&self, limits: &Limits) -> Result<(), Error> {
         let within = |limit: usize, actual: usize| {
             if actual > limit {
@@ -179,7 +185,7 @@ impl Request {
         };
         let key = |key: &Bytes| {
             if key.is_empty() {
-                Err(Error::Invalid { reason: "the key is empty; give it a name".to_owned() })
+                Err(Error::Invalid { reason: "the key is empty; use a non-empty key".to_owned() })
             } else {
                 within(limits.key_bytes_max, key.len())
             }
@@ -203,9 +209,9 @@ impl Request {
                 ..
             } => {
                 within(limits.address_bytes_max, member.address.len())?;
-                let is_plain = member.address.bytes().all(|byte| byte.is_ascii_graphic());
-                let reason = "an address has letters that none has; write it as host:port";
-                is_plain.then_some(()).ok_or(Error::Invalid { reason: reason.to_owned() })
+                let is_printable = member.address.bytes().all(|byte| byte.is_ascii_graphic());
+                let reason = "the address contains invalid characters; write it as host:port";
+                is_printable.then_some(()).ok_or(Error::Invalid { reason: reason.to_owned() })
             }
             Self::Change { .. } | Self::Transfer { .. } | Self::Status => Ok(()),
         }
@@ -222,14 +228,14 @@ impl From<Found> for Reply {
 }
 
 impl Reply {
-    /// The reply to a write, with the number of its copies if that was asked.
-    pub fn written(written: Written, copies: Option<Copies>) -> Self {
-        Self::Written { revision: written.revision, existed: written.existed, copies }
+    /// Builds the reply to a write.
+    pub fn written(written: Written, replicas: Option<Copies>) -> Self {
+        Self::Written { revision: written.revision, existed: written.existed, copies: replicas }
     }
 
-    /// The reply to a change of the members, with its entry if it was made.
-    pub fn changed(outlook: Outlook, index: Option<Index>) -> Self {
-        let Outlook { before, next, up } = outlook;
+    /// Builds the reply to a membership change. `index` is `None` for a dry run.
+    pub fn changed(preview: Outlook, index: Option<Index>) -> Self {
+        let Outlook { before, next, up } = preview;
         let after = if next.is_joint() { next.after_joint() } else { next };
         Self::Changed(Box::new(Changed { before, after, up, index }))
     }

@@ -1,5 +1,7 @@
-//! What a node shows to those who watch it: how it is, what happened, and which messages it sent. Never a
-//! key or a value. Whoever watches is told what was left out, and costs a node that nobody watches nothing.
+//! Status reports that a node streams to observers: its status, recent events and sent messages.
+//!
+//! Reports never contain keys or values. They are bounded in size and count what they omit. A node
+//! without observers collects nothing.
 
 use crate::id::{Index, NodeId, Term};
 use crate::raft::event::Event;
@@ -10,87 +12,87 @@ use crate::request::Status;
 use crate::time::Instant;
 use serde::{Deserialize, Serialize};
 
-/// Most events in one sighting. Only a node in great trouble has more in a moment.
+/// The maximum number of events per report. A healthy node stays well below it.
 pub const EVENTS_MAX: usize = 256;
 
-/// Most messages in one sighting: more than an eye can follow.
+/// The maximum number of messages per report. A viewer could not follow more.
 const MESSAGES_MAX: usize = 32;
 
-/// Of how many entries a sighting has the term: as many as a screen shows side by side.
+/// The maximum number of log entries whose terms are reported: about as many as fit on a screen.
 pub const TAIL_MAX: u64 = 12;
 
-/// A moment of a node, and what happened since the moment shown before.
+/// A node's status at one moment, and its activity since the previous report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatusReport {
-    /// When, by the node's clock; in a trace, by the clock of who wrote it.
+    /// The time of the report, by the node's clock. In a trace file, by the recorder's clock.
     pub at: Instant,
-    /// How it is.
+    /// The node's status.
     pub status: Status,
-    /// What happened, in order. Of several moves of the commit index in a row only the last is told.
+    /// The events in order. Consecutive commit events are coalesced into the last one.
     pub events: Vec<Event>,
-    /// Messages that it sent, the first of them.
+    /// The first messages sent since the previous report.
     pub sent: Vec<Sent>,
-    /// The terms of the last entries of its log, as far as it holds them and at most [`TAIL_MAX`]; the last of
-    /// them is the term of `status.last_index`.
+    /// The terms of up to [`TAIL_MAX`] uncompacted entries at the end of the log. The last element
+    /// is the term of `status.last_index`.
     pub tail: Vec<Term>,
-    /// How many events and messages there were besides.
+    /// The number of events and messages that did not fit into this report.
     pub left_out: u64,
-    /// How many sightings before this one were lost on a watcher that was too slow.
+    /// The number of preceding reports dropped because the observer was too slow.
     pub missed: u64,
 }
 
-/// A message that was sent.
+/// A summary of a sent message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sent {
-    /// To this node.
+    /// The recipient.
     pub to: NodeId,
-    /// What it is.
+    /// The type of message.
     pub kind: Kind,
 }
 
-/// What a message is. New variants go to the end: formats are frozen.
+/// The type of a sent message. Variant order is part of the wire format: only append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// A candidate asks whether it would get a vote (thesis §9.6).
+    /// A pre-vote request (thesis §9.6).
     PreVote,
-    /// A candidate asks for a vote (§5.2).
+    /// A vote request (§5.2).
     Vote,
-    /// The answer to either: yes.
+    /// A granted vote or pre-vote.
     Granted,
-    /// The answer to either: no.
+    /// A rejected vote or pre-vote.
     Refused,
-    /// A leader that has nothing to send says that it leads.
+    /// An AppendEntries without entries.
     Heartbeat,
-    /// Entries of the log.
+    /// An AppendEntries with entries.
     Entries {
-        /// How many.
+        /// The number of entries.
         count: u64,
     },
-    /// A follower has what it was sent on its disk.
+    /// A successful AppendEntries response.
     Stored,
-    /// A follower could not use what it was sent.
+    /// An unsuccessful AppendEntries response.
     Rejected,
-    /// A piece of a snapshot, or the answer to one (§7).
+    /// An InstallSnapshot chunk or its response (§7).
     Snapshot,
-    /// A leader tells a follower to stand for election (thesis §3.10).
+    /// The leader's instruction to campaign immediately (thesis §3.10).
     TimeoutNow,
-    /// A follower asks how far to apply the log for a read, or is told (thesis §6.4).
+    /// A ReadIndex request or response (thesis §6.4).
     ReadIndex,
-    /// A client's request on its way to the leader, or its answer.
+    /// A forwarded client request or its response.
     Forwarded,
 }
 
-/// What has happened since the last sighting.
+/// Accumulates events and messages for the next [`StatusReport`].
 #[derive(Clone, Debug, Default)]
 pub struct Collected {
     events: Vec<Event>,
     sent: Vec<Sent>,
-    left_out: u64,
+    omitted: u64,
 }
 
 impl Collected {
-    /// Adds what a step led to.
+    /// Records the events and messages in `effects`.
     pub fn add(&mut self, effects: &Effects) {
         for event in &effects.events {
             if let (Event::Committed { .. }, Some(last @ Event::Committed { .. })) =
@@ -100,19 +102,19 @@ impl Collected {
             } else if self.events.len() < EVENTS_MAX {
                 self.events.push(event.clone());
             } else {
-                self.left_out += 1;
+                self.omitted += 1;
             }
         }
-        let room = MESSAGES_MAX - self.sent.len();
-        self.sent.extend(effects.send.iter().take(room).map(Sent::of));
-        self.left_out += effects.send.len().saturating_sub(room) as u64;
+        let capacity = MESSAGES_MAX - self.sent.len();
+        self.sent.extend(effects.send.iter().take(capacity).map(Sent::of));
+        self.omitted += effects.send.len().saturating_sub(capacity) as u64;
     }
 
-    /// The sighting of a node as it is now. What is collected begins anew.
+    /// Builds a report of the replica's current state, and resets the collector.
     pub fn take(&mut self, at: Instant, replica: &Replica) -> StatusReport {
-        let Self { events, sent, left_out } = std::mem::take(self);
+        let Self { events, sent, omitted } = std::mem::take(self);
         let (status, tail) = (replica.status(), tail(replica.raft().log()));
-        StatusReport { at, status, events, sent, tail, left_out, missed: 0 }
+        StatusReport { at, status, events, sent, tail, left_out: omitted, missed: 0 }
     }
 }
 
@@ -163,13 +165,16 @@ mod tests {
     }
 
     fn timeout_now() -> Envelope {
-        let (term, founder, body) = (Term(1), Incarnation(1), Body::TimeoutNow);
-        let body = PeerBody::Raft(Message { term, founder, body });
+        let body = PeerBody::Raft(Message {
+            term: Term(1),
+            founder: Incarnation(1),
+            body: Body::TimeoutNow,
+        });
         Envelope { from: NodeId(1), incarnation: Incarnation(1), to: NodeId(2), body }
     }
 
     #[test]
-    fn of_a_log_the_terms_of_its_last_entries_are_told_as_far_as_it_holds_them() {
+    fn tail_has_the_terms_of_the_last_uncompacted_entries() {
         let base = EntryId { term: Term(1), index: Index(4) };
         let entry =
             |term| Entry { term: Term(term), time: ClusterTime::default(), payload: Payload::Noop };
@@ -184,18 +189,18 @@ mod tests {
     }
 
     #[test]
-    fn of_commits_in_a_row_the_last_is_told_and_what_is_too_much_is_counted() {
-        let mut collected = Collected::default();
-        let leads = Event::BecameLeader { term: Term(1) };
-        for events in [vec![leads.clone(), committed(1)], vec![committed(7), leads.clone()]] {
-            collected.add(&Effects { events, ..Effects::default() });
+    fn consecutive_commits_are_coalesced_and_overflow_is_counted() {
+        let mut collector = Collected::default();
+        let elected = Event::BecameLeader { term: Term(1) };
+        for events in [vec![elected.clone(), committed(1)], vec![committed(7), elected.clone()]] {
+            collector.add(&Effects { events, ..Effects::default() });
         }
-        assert_eq!(collected.events, [leads.clone(), committed(7), leads.clone()]);
-        let events = vec![leads; EVENTS_MAX];
-        collected.add(&Effects { events, send: vec![timeout_now(); 30], ..Effects::default() });
-        collected.add(&Effects { send: vec![timeout_now(); 30], ..Effects::default() });
-        assert_eq!((collected.events.len(), collected.sent.len()), (EVENTS_MAX, MESSAGES_MAX));
-        assert_eq!(collected.left_out, 3 + 60 - MESSAGES_MAX as u64);
-        assert_eq!(collected.sent[0], Sent { to: NodeId(2), kind: Kind::TimeoutNow });
+        assert_eq!(collector.events, [elected.clone(), committed(7), elected.clone()]);
+        let events = vec![elected; EVENTS_MAX];
+        collector.add(&Effects { events, send: vec![timeout_now(); 30], ..Effects::default() });
+        collector.add(&Effects { send: vec![timeout_now(); 30], ..Effects::default() });
+        assert_eq!((collector.events.len(), collector.sent.len()), (EVENTS_MAX, MESSAGES_MAX));
+        assert_eq!(collector.omitted, 3 + 60 - MESSAGES_MAX as u64);
+        assert_eq!(collector.sent[0], Sent { to: NodeId(2), kind: Kind::TimeoutNow });
     }
 }

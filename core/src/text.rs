@@ -1,5 +1,5 @@
-//! Bytes in formats for people: JSON shows UTF-8 bytes as a string and all others as
-//! `{"base16": "00ff"}`. Binary formats carry the bytes as they are.
+//! Byte strings in human-readable formats. JSON shows valid UTF-8 as a string and anything else as
+//! `{"base16": "00ff"}`. Binary formats carry the raw bytes.
 
 use crate::bytes::Bytes;
 use serde::de::value::MapAccessDeserializer;
@@ -8,15 +8,15 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::Cow;
 use std::fmt;
 
-/// Bytes that are no UTF-8.
+/// The JSON form of bytes that are not valid UTF-8.
 #[derive(Serialize, Deserialize)]
 struct Base16<'a> {
     #[serde(borrow)]
     base16: Cow<'a, str>,
 }
 
-/// Either form. An untagged enum would do, and read everything twice.
-struct Either;
+/// Accepts either JSON form. An untagged enum would also work, but would buffer the input first.
+struct TextVisitor;
 
 /// For `#[serde(with = "text")]` on a [`Bytes`].
 pub fn serialize<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
@@ -34,10 +34,10 @@ pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, 
     if !deserializer.is_human_readable() {
         return Bytes::deserialize(deserializer);
     }
-    deserializer.deserialize_any(Either)
+    deserializer.deserialize_any(TextVisitor)
 }
 
-impl<'de> Visitor<'de> for Either {
+impl<'de> Visitor<'de> for TextVisitor {
     type Value = Bytes;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -50,17 +50,18 @@ impl<'de> Visitor<'de> for Either {
 
     fn visit_map<M: MapAccess<'de>>(self, map: M) -> Result<Bytes, M::Error> {
         let Base16 { base16 } = Base16::deserialize(MapAccessDeserializer::new(map))?;
-        from_base16(&base16).ok_or_else(|| M::Error::custom("base16 wants pairs of 0-9 a-f"))
+        let error = || M::Error::custom("expected pairs of hexadecimal digits");
+        from_base16(&base16).ok_or_else(error)
     }
 }
 
-/// The same for an optional field.
+/// The same encoding for `Option<Bytes>`.
 pub mod option {
     use super::{Bytes, Deserialize, Deserializer, Serialize, Serializer};
 
     #[derive(Serialize)]
     #[serde(transparent)]
-    struct Lent<'a>(#[serde(serialize_with = "super::serialize")] &'a Bytes);
+    struct Borrowed<'a>(#[serde(serialize_with = "super::serialize")] &'a Bytes);
 
     #[derive(Deserialize)]
     #[serde(transparent)]
@@ -71,7 +72,7 @@ pub mod option {
         bytes: &Option<Bytes>,
         serializer: S,
     ) -> Result<S::Ok, S::Error> {
-        bytes.as_ref().map(Lent).serialize(serializer)
+        bytes.as_ref().map(Borrowed).serialize(serializer)
     }
 
     /// For `#[serde(with = "text::option")]` on an `Option<Bytes>`.
@@ -82,9 +83,9 @@ pub mod option {
     }
 }
 
-/// Lower-case hexadecimal, two digits a byte.
+/// Encodes bytes as lower-case hexadecimal.
 pub fn base16(bytes: &[u8]) -> String {
-    // Reckoned and not looked up: the processor does that for sixteen at once.
+    // Arithmetic instead of a lookup table, so that the compiler can vectorize the loop.
     let digit = |value: u8| value + if value < 10 { b'0' } else { b'a' - 10 };
     let pairs: Vec<_> = bytes.iter().map(|byte| [digit(byte >> 4), digit(byte & 15)]).collect();
     String::from_utf8(pairs.into_flattened()).expect("digits are ASCII")
@@ -93,11 +94,11 @@ pub fn base16(bytes: &[u8]) -> String {
 /// The inverse of [`base16`]; `None` if `text` is not pairs of hexadecimal digits.
 pub fn from_base16(text: &str) -> Option<Bytes> {
     let (pairs, []) = text.as_bytes().as_chunks() else { return None };
-    // With nothing to decide at each digit, the processor takes sixteen at once.
+    // No early exit, so that the compiler can vectorize the check.
     let are_digits = text.bytes().fold(true, |all, digit| all & digit.is_ascii_hexdigit());
     let fill = |bytes: &mut [u8]| {
         for (byte, pair) in bytes.iter_mut().zip(pairs) {
-            // A letter has bit 6, and in its lowest four 9 less than it is worth.
+            // A digit's value is its low 4 bits, plus 9 for letters (which have bit 6 set).
             let pair = u16::from_le_bytes(*pair);
             let values = (pair & 0x0f0f) + 9 * (pair >> 6 & 0x0101);
             *byte = (values << 4 | values >> 8) as u8;
@@ -106,7 +107,7 @@ pub fn from_base16(text: &str) -> Option<Bytes> {
     are_digits.then(|| Bytes::filled(pairs.len(), fill))
 }
 
-/// Bytes for a line of trace or a message to a person: UTF-8 as it is, anything else as hexadecimal.
+/// Formats bytes for traces and messages: valid UTF-8 unchanged, anything else as `0x` and hex.
 pub fn display(bytes: &[u8]) -> String {
     match std::str::from_utf8(bytes) {
         Ok(utf8) => utf8.to_owned(),
@@ -119,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_byte_is_two_digits_and_nothing_else_is_read_as_bytes() {
+    fn base16_round_trips_and_rejects_invalid_digits() {
         let bytes: Vec<u8> = (0..=u8::MAX).collect();
         let text = base16(&bytes);
         assert!(text.starts_with("000102") && text.ends_with("fdfeff"));

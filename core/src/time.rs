@@ -1,12 +1,12 @@
-//! Time as data: the core is told what time it is, and never asks.
+//! Time values. The core never reads a clock; the driver passes the current time in.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-/// A moment of one node's monotonic clock: microseconds since an origin of the driver's choice. Moments
-/// of different nodes, or of one node before and after a restart, cannot be compared.
+/// A reading of one node's monotonic clock, in microseconds since an origin that the driver
+/// chooses. Instants are not comparable across nodes or across restarts.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -14,13 +14,13 @@ use std::time::Duration;
 pub struct Instant(pub u64);
 
 impl Instant {
-    /// Never.
+    /// The latest instant, used as "no deadline".
     pub const MAX: Self = Self(u64::MAX);
 }
 
-/// A stretch of time in whole microseconds. Saturates.
+/// Converts a duration to whole microseconds, saturating at `u64::MAX`.
 pub fn micros(duration: Duration) -> u64 {
-    // Compared first: WebAssembly has no cheap way to see whether a product overflows.
+    // Avoids `as_micros` and checked multiplication, which are slow in WebAssembly.
     if duration.as_secs() < u64::MAX / 1_000_000 {
         duration.as_secs() * 1_000_000 + u64::from(duration.subsec_micros())
     } else {
@@ -39,7 +39,7 @@ impl Add<Duration> for Instant {
 impl Sub<Duration> for Instant {
     type Output = Self;
 
-    /// A moment before, or the first there is.
+    /// Saturates at the origin.
     fn sub(self, duration: Duration) -> Self {
         Self(self.0.saturating_sub(micros(duration)))
     }
@@ -48,7 +48,7 @@ impl Sub<Duration> for Instant {
 impl Sub for Instant {
     type Output = Duration;
 
-    /// The time from `earlier` to `self`, or zero if `earlier` is the later one.
+    /// The time from `earlier` to `self`, saturating at zero.
     fn sub(self, earlier: Self) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }
@@ -61,9 +61,11 @@ impl fmt::Display for Instant {
     }
 }
 
-/// The cluster's own clock in microseconds, stamped on every entry by the leader that created it. It
-/// never goes back: a new leader goes on from the newest stamp in its log. What is to expire must do so at the same entry on
-/// every node, and so by this clock and by no node's own (thesis §6.3). Nothing does yet.
+/// Replicated time in microseconds, which the leader stamps on every entry it creates.
+///
+/// It is monotonic: a new leader continues from the latest timestamp in its log. Anything that
+/// expires must use this clock, so that it expires at the same entry on every node (thesis §6.3).
+/// Nothing expires yet.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -1,93 +1,98 @@
-//! The write-ahead log: what a node keeps on disk, as a function from writes to bytes and back.
+//! The write-ahead log (WAL) format.
 //!
-//! Nothing here touches a file. [`Wal::append`] turns a [`Write`] into disk operations, a driver
-//! carries them out, and [`replay`] turns the bytes that survived into what the node remembers. So the
-//! simulator can tear the same bytes that a real disk would. `docs/formats.md` describes them.
+//! This module does no I/O. [`Wal::append`] turns a [`Write`] into disk operations for the driver
+//! to execute, and [`replay()`] recovers a node's durable state from the bytes on disk. The
+//! simulator therefore tears and corrupts the same bytes as a real disk. `docs/formats.md`
+//! specifies them.
 //!
-//! The log is a row of *segments*, files of a fixed size that are filled with zeros before use and
-//! recycled after, because a file that grows pays for its metadata on every sync. A segment holds
-//! *records*, one per write. A record says "from this index on, the log is these entries", so a
-//! conflict never truncates a file, and it carries everything that a write changes, so that term, vote
-//! and entries can never part.
+//! The log is a sequence of *segments*: fixed-size files that are zero-filled before use and
+//! recycled afterwards, because a growing file needs a metadata update on every fsync. A segment
+//! holds one *record* per write. A record means "from this index on, the log is these entries", so
+//! resolving a conflict never truncates a file. It also carries everything else that the write
+//! changes, so term, vote and entries are updated atomically.
 //!
-//! What a driver reads at the start it must sync before it restores a node from it: after a crash of the
-//! process alone, some of it may still be in the system's cache only.
+//! At startup, the driver must fsync what it has read before restoring a node from it. After a
+//! process crash, some of that data may exist only in the page cache.
 //!
-//! What a record promises about itself:
-//! - its checksum covers all of it, and the log's own *salt*, which no client knows;
-//! - its *position* in the whole log and its *link* (the checksum of the record before) are its own,
-//!   so that old bytes in a recycled segment, or bytes in the wrong place, are no records;
-//! - its *synced* mark says how much of the log was durable when it was written. An unreadable record
-//!   before the mark is damage. One behind every mark is a torn tail: a write that was never confirmed.
+//! Each record has three safeguards:
+//! - A checksum, seeded with a per-log *salt* that clients do not know. A stored value therefore
+//!   cannot be crafted to look like a record.
+//! - Its byte *position* in the whole log, and the previous record's checksum. These expose
+//!   leftovers in a recycled segment and misdirected writes.
+//! - The *synced* position: how much of the log was durable when the record was written. An
+//!   unreadable record below any synced position is corruption. One beyond all of them is a *torn
+//!   tail*: a write that was never acknowledged and can be discarded.
 
 mod record;
 mod replay;
 mod segment;
 pub mod snapshot;
+mod writer;
 
 pub use replay::{Damage, Replay, Replayed, Tail, replay};
-pub use segment::{Owner, SEGMENT_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader, Wal};
+pub use segment::{Owner, SEGMENT_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader};
+pub use writer::Wal;
 
 use crate::id::{EntryId, Index, WriteSeq};
 use crate::kv::store::Store;
 use crate::raft::HardState;
 use crate::raft::message::{Entry, SnapshotMeta};
 
-/// One durable write: all that changed since the write before.
+/// One atomic disk write: everything that changed since the previous write.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Write {
-    /// Its number; the driver reports it when it is durable.
+    /// The sequence number, which the driver reports once the write is durable.
     pub seq: WriteSeq,
     /// Term and vote, if they changed.
     pub hard_state: Option<HardState>,
-    /// A new snapshot. The entries it includes are needed no more. Boxed: it is large, and few writes have one.
+    /// A new snapshot, which makes the entries it covers obsolete. Boxed because it is large and
+    /// rare.
     pub snapshot: Option<Box<Snapshot>>,
-    /// The snapshot is a leader's and takes the place of the whole log: what entries there were are void.
+    /// Whether the snapshot came from the leader and replaces the entire log.
     pub replaces_log: bool,
     /// The index of the first of `entries`.
     pub first: Index,
-    /// From `first` on, the log is these entries. If empty, the log stays as it is.
+    /// Replaces the log from `first` on. If empty, the log is unchanged.
     pub entries: Vec<Entry>,
-    /// Entries up to here are known to be committed, and were durable before.
+    /// Entries up to this index are committed, and were made durable by earlier writes.
     pub commit: Index,
 }
 
-/// A snapshot: the store and what consensus knows of it. Cheap to clone, since stores share structure.
+/// A snapshot of the state machine. Cheap to clone, because stores share their data.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Snapshot {
-    /// What it stands for.
+    /// The last included entry, and the configuration at that entry.
     pub meta: SnapshotMeta,
     /// The state at that entry.
     pub store: Store,
 }
 
-/// A step of a driver on its disk. Steps of one write are carried out in order; then every segment
-/// written to is synced; only then is the write durable, and only then may `Retire` happen.
+/// A disk operation for the driver. It executes the operations of one write in order, then fsyncs
+/// every segment it wrote to. Only then is the write durable, and only then may `Retire` run.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Op {
-    /// Store a snapshot as a whole or not at all: write to a temporary name, sync, rename, sync the
-    /// folder. It is not encoded yet: a driver can do so a piece at a time.
+    /// Stores a snapshot atomically: write a temporary file, fsync, rename, fsync the directory.
+    /// The snapshot is not encoded yet, so that the driver can stream it in chunks.
     StoreSnapshot(Box<Snapshot>),
-    /// Begin a segment of `bytes` zeros, or recycle one that is at least as long, and write `header` to
-    /// its start.
+    /// Creates a zero-filled segment, or recycles one that is long enough, and writes its header.
     OpenSegment {
-        /// Its number, which is its name.
+        /// The segment number, which determines the file name.
         number: u64,
         /// Its length in bytes.
         bytes: u64,
-        /// Its first bytes.
+        /// The encoded [`SegmentHeader`].
         header: Vec<u8>,
     },
-    /// Write bytes into a segment.
+    /// Writes a record into a segment.
     Write {
-        /// Into this segment.
+        /// The segment number.
         number: u64,
-        /// From this offset on.
+        /// The byte offset within the segment.
         offset: u64,
-        /// These bytes.
+        /// The encoded record.
         bytes: Vec<u8>,
     },
-    /// After the sync: segments below `segment` and snapshots other than `snapshot` are needed no more.
+    /// Deletes or recycles the segments below `segment`, and all snapshots except `snapshot`.
     Retire {
         /// The first segment still needed.
         segment: u64,

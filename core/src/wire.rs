@@ -1,11 +1,12 @@
-//! Frames between peers, clients and the page: defined once, in two forms. A binary WebSocket message is
-//! a version byte and a postcard body; a text message is the same value as JSON. `docs/formats.md`
-//! describes the bytes.
+//! The wire protocol between nodes, clients and the web page.
 //!
-//! A connection begins with [`Frame::Hello`] from the side that dialled and [`Frame::Welcome`] or
-//! [`Frame::Goodbye`] from the other. A peer then sends [`Frame::Peer`] one way; a client sends
-//! [`Frame::Request`] and receives [`Frame::Response`], many at a time and in any order, and after a
-//! [`Frame::Observe`] a [`Frame::StatusReport`] from time to time.
+//! A [`Frame`] has two encodings. A binary WebSocket message is a version byte followed by
+//! postcard; a text message is JSON. `docs/formats.md` specifies both.
+//!
+//! The dialling side sends [`Frame::Hello`], and the other side responds with [`Frame::Welcome`] or
+//! [`Frame::Goodbye`]. A peer connection then carries [`Frame::Peer`] in one direction. A client
+//! sends [`Frame::Request`]s, which may be pipelined, and receives [`Frame::Response`]s in any
+//! order. After [`Frame::Observe`], it also receives periodic [`Frame::StatusReport`]s.
 
 use crate::binary;
 use crate::error::Error;
@@ -16,106 +17,107 @@ use crate::telemetry::StatusReport;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The version of the protocol and of its encoding, first byte of every binary frame.
+/// The protocol version, and the first byte of every binary frame.
 pub const VERSION: u8 = 3;
 
-/// The largest frame a client may send, in bytes: a value, its key and room for the rest, twice over
-/// for JSON's escapes.
+/// The maximum size of a client frame in bytes: a key, a value and overhead, doubled to allow for
+/// JSON escaping.
 pub const CLIENT_FRAME_BYTES_MAX: usize = 4 << 20;
 
-/// The largest frame between peers, in bytes.
+/// The maximum size of a peer frame in bytes.
 pub const PEER_FRAME_BYTES_MAX: usize = 16 << 20;
 
-/// One message of a connection. New variants go to the end: formats are frozen.
+/// One message on a connection. Variant order is part of the wire format: only append.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Frame {
-    /// First, from the side that dialled.
+    /// Opens the handshake.
     Hello(Hello),
-    /// Answers a hello that is accepted.
+    /// Accepts the handshake.
     Welcome(Welcome),
-    /// Says why the connection is closed, and closes it.
+    /// Gives the reason for closing the connection.
     Goodbye(Error),
-    /// Messages between replicas, in the order of their sending.
+    /// A batch of messages between replicas, in send order.
     Peer(Vec<Envelope>),
-    /// A client's request, and a number for its response.
+    /// A client request.
     Request {
-        /// The client's choice, once per connection at a time.
+        /// Chosen by the client. Must be unique among the connection's requests in flight.
         id: u64,
         /// The request.
         request: Request,
     },
-    /// The answer to the request of the same number.
+    /// The response to a client request.
     Response {
-        /// The request's number.
+        /// The request's ID.
         id: u64,
-        /// The answer.
+        /// The response.
         response: Response,
     },
-    /// A client wants to be shown the node from now on.
+    /// Subscribes the client to status reports.
     Observe,
-    /// The node as a watcher is shown it.
+    /// A status report for an observer.
     StatusReport(Box<StatusReport>),
 }
 
-/// Who dials.
+/// The dialling side's half of the handshake.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub struct Hello {
-    /// The version spoken, as in [`VERSION`]; JSON has no version byte.
+    /// The sender's [`VERSION`]. Needed because JSON frames have no version byte.
     pub version: u8,
-    /// The cluster that is asked for; a client that does not know leaves it out.
+    /// The expected cluster. A client may omit it.
     pub cluster: Option<ClusterId>,
-    /// The peer that dials; a client leaves it out.
+    /// The dialling node's identity, or `None` for a client.
     pub peer: Option<PeerId>,
 }
 
-/// How a node introduces itself to another that it dials.
+/// Identifies a node that dials a peer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerId {
-    /// The node.
+    /// The dialling node.
     pub node: NodeId,
-    /// The node that is meant on the other side.
+    /// The node that it expects to reach.
     pub to: NodeId,
-    /// The life of the dialling node's data directory.
+    /// The dialling node's incarnation.
     pub incarnation: Incarnation,
     /// The dialling process.
     pub start: Start,
-    /// Where the dialling node can be dialled, as `host:port`: whoever was never told of it can answer.
+    /// The dialling node's `host:port`, so that a peer that does not know it yet can respond.
     pub address: String,
-    /// The connection carries only what is long, snapshots above all, so that nothing else waits behind it.
+    /// Whether this connection is for bulk data, mainly snapshots. A separate connection avoids
+    /// head-of-line blocking.
     pub bulk: bool,
 }
 
-/// Who answers.
+/// The accepting node's half of the handshake.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
-    /// The version spoken.
+    /// The node's [`VERSION`].
     pub version: u8,
-    /// The cluster.
+    /// The node's cluster.
     pub cluster: ClusterId,
-    /// The node.
+    /// The node's ID.
     pub node: NodeId,
-    /// The life of its data directory.
+    /// Its incarnation.
     pub incarnation: Incarnation,
     /// Its term.
     pub term: Term,
-    /// The leader it knows of.
+    /// The current leader, if known.
     pub leader: Option<NodeId>,
-    /// The last entry that it knows to be committed: the `opened` of a session that starts here.
+    /// The highest index it knows to be committed. A new session uses this as its `opened`.
     pub commit_index: Index,
 }
 
-/// Why bytes are not a frame.
+/// Why a binary frame cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DecodeError {
-    /// No bytes at all.
+    /// The message is empty.
     Empty,
-    /// Another version of the protocol.
+    /// The frame has this unsupported protocol version.
     Version(u8),
-    /// The bytes do not fit the format.
+    /// The body is truncated or invalid.
     Malformed,
-    /// Bytes are left over behind the frame.
+    /// Extra bytes follow the frame.
     Trailing,
 }
 
@@ -123,11 +125,9 @@ impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Empty => write!(f, "an empty frame"),
-            Self::Version(have) => {
-                write!(f, "a frame of version {have}, where {VERSION} is spoken")
-            }
+            Self::Version(have) => write!(f, "a frame of version {have} (expected {VERSION})"),
             Self::Malformed => write!(f, "a malformed frame"),
-            Self::Trailing => write!(f, "a frame with bytes left over"),
+            Self::Trailing => write!(f, "a frame with trailing bytes"),
         }
     }
 }
@@ -135,19 +135,24 @@ impl fmt::Display for DecodeError {
 impl std::error::Error for DecodeError {}
 
 impl Frame {
-    /// The frame as a binary message.
+    /// Encodes the frame as a binary message.
     pub fn encode(&self) -> Vec<u8> {
         binary::encode(&[VERSION], self)
     }
 
-    /// The same behind `room` zeros, which are no part of it.
-    pub fn encode_behind(&self, room: usize) -> Vec<u8> {
-        let mut prefix = vec![0; room + 1];
-        prefix[room] = VERSION;
+    /// Encodes the frame after `headroom` zero bytes, where the caller can put a header without
+    /// copying the frame.
+    pub fn encode_behind(&self, headroom: usize) -> Vec<u8> {
+        let mut prefix = vec![0; headroom + 1];
+        prefix[headroom] = VERSION;
         binary::encode(&prefix, self)
     }
 
-    /// A binary message as a frame. Allocates no more than a small multiple of `bytes`.
+    /// Decodes a binary message. Memory use is proportional to the length of `bytes`.
+    ///
+    /// # Errors
+    ///
+    /// If `bytes` are not exactly one frame of the current version.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (version, body) = bytes.split_first().ok_or(DecodeError::Empty)?;
         if *version != VERSION {

@@ -1,131 +1,138 @@
-//! A list that grows at its end and is forgotten from its beginning, as a log is.
+//! A vector stored in fixed-size chunks, for log-like use: append at the back, drop from the front.
 //!
-//! However long it gets, no change copies more items than a piece holds. Clones share what they have in common, so
-//! that a simulated cluster can be kept at many moments.
+//! No operation copies more than a few chunks' worth of items, however long the vector is. Clones
+//! share their chunks (copy-on-write), which makes checkpoints of a simulated cluster cheap.
 
 use std::fmt;
 use std::ops::Index;
 use std::sync::Arc;
 
-/// How many items a piece holds.
-const PIECE: usize = 64;
+/// The number of items in a full chunk.
+const CHUNK_LEN: usize = 64;
 
-/// A list of items, in pieces which clones share.
+/// A vector whose clones share chunks of items.
 #[derive(Clone)]
 pub struct ChunkedVec<T> {
-    /// None is empty, and every one but the first is full.
-    pieces: Vec<Arc<Vec<T>>>,
-    /// How many items those hold.
-    in_pieces: usize,
-    /// The items after them, a piece's worth at most. They are not shared: to add one touches no counter.
-    newest: Vec<T>,
+    /// The sealed chunks. No chunk is empty, and all but the first are full.
+    chunks: Vec<Arc<Vec<T>>>,
+    /// The total number of items in `chunks`.
+    sealed_len: usize,
+    /// The items after the sealed chunks, at most [`CHUNK_LEN`]. Not shared, so that `push` needs
+    /// no reference count check.
+    tail: Vec<T>,
 }
 
 impl<T> ChunkedVec<T> {
-    /// How many items there are.
+    /// The number of items.
     pub fn len(&self) -> usize {
-        self.in_pieces + self.newest.len()
+        self.sealed_len + self.tail.len()
     }
 
-    /// Whether there is none.
+    /// Whether the vector has no items.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// The item in this place, from 0.
-    pub fn get(&self, place: usize) -> Option<&T> {
-        if let Some(place) = place.checked_sub(self.in_pieces) {
-            return self.newest.get(place);
+    /// The item at `index`, or `None` if out of bounds.
+    pub fn get(&self, index: usize) -> Option<&T> {
+        if let Some(index) = index.checked_sub(self.sealed_len) {
+            return self.tail.get(index);
         }
-        let (piece, place) = self.find(place);
-        self.pieces[piece].get(place)
+        let (chunk, index) = self.locate(index);
+        self.chunks[chunk].get(index)
     }
 
     /// The last item.
     pub fn last(&self) -> Option<&T> {
-        self.newest.last().or_else(|| self.pieces.last()?.last())
+        self.tail.last().or_else(|| self.chunks.last()?.last())
     }
 
-    /// All items, in order.
+    /// Iterates over all items.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &T> + ExactSizeIterator {
         self.since(0)
     }
 
-    /// The items from a place on.
+    /// Iterates over the items from index `first` on.
     pub fn since(&self, first: usize) -> impl DoubleEndedIterator<Item = &T> + ExactSizeIterator {
-        (first..self.len()).map(|place| &self[place])
+        (first..self.len()).map(|index| &self[index])
     }
 
-    /// Of how many items `is_before` holds, if those come first.
+    /// Binary search for the first index at which `is_before` is false, like
+    /// [`slice::partition_point`].
     pub fn partition_point(&self, is_before: impl Fn(&T) -> bool) -> usize {
-        let mut open = 0..self.len();
-        while !open.is_empty() {
-            let middle = open.start.midpoint(open.end);
-            open = if is_before(&self[middle]) { middle + 1..open.end } else { open.start..middle };
+        let mut range = 0..self.len();
+        while !range.is_empty() {
+            let middle = range.start.midpoint(range.end);
+            range =
+                if is_before(&self[middle]) { middle + 1..range.end } else { range.start..middle };
         }
-        open.start
+        range.start
     }
 
-    /// One more item.
+    /// Appends an item.
     #[inline]
     pub fn push(&mut self, item: T) {
-        if self.newest.len() == PIECE {
-            self.close_piece();
+        if self.tail.len() == CHUNK_LEN {
+            self.seal_tail();
         }
-        self.newest.push(item);
+        self.tail.push(item);
     }
 
     #[cold]
-    fn close_piece(&mut self) {
-        let full = std::mem::replace(&mut self.newest, Vec::with_capacity(PIECE));
-        self.pieces.push(Arc::new(full));
-        self.in_pieces += PIECE;
+    fn seal_tail(&mut self) {
+        let full = std::mem::replace(&mut self.tail, Vec::with_capacity(CHUNK_LEN));
+        self.chunks.push(Arc::new(full));
+        self.sealed_len += CHUNK_LEN;
     }
 
-    /// In which piece a place below `in_pieces` is, and where in it.
-    fn find(&self, place: usize) -> (usize, usize) {
-        let if_all_were_full = place + self.pieces.len() * PIECE - self.in_pieces;
-        match if_all_were_full / PIECE {
-            0 => (0, place),
-            piece => (piece, if_all_were_full % PIECE),
+    /// Maps an index below `sealed_len` to a chunk and an offset within that chunk.
+    fn locate(&self, index: usize) -> (usize, usize) {
+        let padded_index = index + self.chunks.len() * CHUNK_LEN - self.sealed_len;
+        match padded_index / CHUNK_LEN {
+            0 => (0, index),
+            chunk => (chunk, padded_index % CHUNK_LEN),
         }
     }
 }
 
 impl<T: Clone> ChunkedVec<T> {
-    /// The item in this place, to be changed.
-    pub fn get_mut(&mut self, place: usize) -> Option<&mut T> {
-        if let Some(place) = place.checked_sub(self.in_pieces) {
-            return self.newest.get_mut(place);
+    /// The item at `index`, mutably. Copies its chunk if a clone shares it.
+    pub fn get_mut(&mut self, index: usize) -> Option<&mut T> {
+        if let Some(index) = index.checked_sub(self.sealed_len) {
+            return self.tail.get_mut(index);
         }
-        let (piece, place) = self.find(place);
-        Arc::make_mut(&mut self.pieces[piece]).get_mut(place)
+        let (chunk, index) = self.locate(index);
+        Arc::make_mut(&mut self.chunks[chunk]).get_mut(index)
     }
 
-    /// Keeps the first `count` items, if there are more.
+    /// Keeps the first `count` items and drops the rest.
     pub fn truncate(&mut self, count: usize) {
-        while count < self.in_pieces
-            && let Some(last) = self.pieces.pop()
+        while count < self.sealed_len
+            && let Some(last) = self.chunks.pop()
         {
-            self.in_pieces -= last.len();
-            self.newest = last.to_vec();
+            self.sealed_len -= last.len();
+            self.tail = last.to_vec();
         }
-        self.newest.truncate(count - self.in_pieces);
+        self.tail.truncate(count - self.sealed_len);
     }
 
-    /// Takes the first `count` items out; the places of the others begin at 0 again. Panics if there are fewer.
+    /// Removes and returns the first `count` items. The remaining items are indexed from 0 again.
+    ///
+    /// # Panics
+    ///
+    /// If there are fewer than `count` items.
     pub fn take_first(&mut self, count: usize) -> Self {
         let mut taken = Self::default();
-        if count >= self.in_pieces {
+        if count >= self.sealed_len {
             std::mem::swap(self, &mut taken);
-            self.newest = taken.newest[count - taken.in_pieces..].to_vec();
+            self.tail = taken.tail[count - taken.sealed_len..].to_vec();
         } else {
-            let (piece, place) = self.find(count);
-            let kept = self.pieces.split_off(piece);
-            taken.pieces = std::mem::replace(&mut self.pieces, kept);
-            (taken.in_pieces, taken.newest) = (count - place, self.pieces[0].to_vec());
-            self.pieces[0] = Arc::new(taken.newest[place..].to_vec());
-            self.in_pieces -= count;
+            let (chunk, index) = self.locate(count);
+            let kept = self.chunks.split_off(chunk);
+            taken.chunks = std::mem::replace(&mut self.chunks, kept);
+            (taken.sealed_len, taken.tail) = (count - index, self.chunks[0].to_vec());
+            self.chunks[0] = Arc::new(taken.tail[index..].to_vec());
+            self.sealed_len -= count;
         }
         taken.truncate(count);
         taken
@@ -134,7 +141,7 @@ impl<T: Clone> ChunkedVec<T> {
 
 impl<T> Default for ChunkedVec<T> {
     fn default() -> Self {
-        Self { pieces: Vec::new(), in_pieces: 0, newest: Vec::new() }
+        Self { chunks: Vec::new(), sealed_len: 0, tail: Vec::new() }
     }
 }
 
@@ -149,12 +156,12 @@ impl<T> FromIterator<T> for ChunkedVec<T> {
 impl<T> Index<usize> for ChunkedVec<T> {
     type Output = T;
 
-    fn index(&self, place: usize) -> &T {
-        self.get(place).expect("the place is in the list")
+    fn index(&self, index: usize) -> &T {
+        self.get(index).expect("index out of bounds")
     }
 }
 
-/// By the items, wherever the pieces end.
+/// Compares items, ignoring chunk boundaries.
 impl<T: PartialEq> PartialEq for ChunkedVec<T> {
     fn eq(&self, other: &Self) -> bool {
         self.iter().eq(other.iter())
@@ -176,54 +183,55 @@ mod tests {
     use rand_pcg::Pcg32;
 
     #[test]
-    fn each_of_two_clones_changes_as_a_list_of_its_own_does() {
+    fn clones_behave_like_independent_vecs() {
         let mut rng = Pcg32::seed_from_u64(1);
         let mut below = |bound: usize| rng.next_u32() as usize % bound;
         let mut pairs: [(ChunkedVec<usize>, Vec<usize>); 2] = Default::default();
         for round in 0..20_000 {
-            let (list, plain) = &mut pairs[below(2)];
-            let place = below(plain.len() + 1);
+            let (list, model) = &mut pairs[below(2)];
+            let index = below(model.len() + 1);
             match below(6) {
-                0 => assert_eq!(list.take_first(place), plain.drain(..place).collect()),
+                0 => assert_eq!(list.take_first(index), model.drain(..index).collect()),
                 1 => {
-                    list.truncate(place);
-                    plain.truncate(place);
+                    list.truncate(index);
+                    model.truncate(index);
                 }
                 2 => {
                     let change = |item: &mut usize| std::mem::replace(item, round);
-                    assert_eq!(list.get_mut(place).map(change), plain.get_mut(place).map(change));
+                    assert_eq!(list.get_mut(index).map(change), model.get_mut(index).map(change));
                 }
                 3 => pairs[0] = pairs[1].clone(),
-                _ => (round..round + below(3 * PIECE)).for_each(|item| {
+                _ => (round..round + below(3 * CHUNK_LEN)).for_each(|item| {
                     list.push(item);
-                    plain.push(item);
+                    model.push(item);
                 }),
             }
-            for (list, plain) in &pairs {
-                assert!(list.iter().eq(plain) && list.since(place).eq(plain.iter().skip(place)));
-                assert_eq!((list.last(), list.is_empty()), (plain.last(), plain.is_empty()));
-                assert_eq!(list.get(plain.len()), None);
+            for (list, model) in &pairs {
+                assert!(list.iter().eq(model) && list.since(index).eq(model.iter().skip(index)));
+                assert_eq!((list.last(), list.is_empty()), (model.last(), model.is_empty()));
+                assert_eq!(list.get(model.len()), None);
             }
             assert_eq!(pairs[0].0 == pairs[1].0, pairs[0].1 == pairs[1].1);
         }
     }
 
     #[test]
-    fn a_search_finds_every_place() {
-        let list: ChunkedVec<usize> = (0..3 * PIECE).collect();
-        for place in 0..=list.len() {
-            assert_eq!(list.partition_point(|item| *item < place), place);
+    fn partition_point_finds_every_index() {
+        let list: ChunkedVec<usize> = (0..3 * CHUNK_LEN).collect();
+        for index in 0..=list.len() {
+            assert_eq!(list.partition_point(|item| *item < index), index);
         }
     }
 
     #[test]
-    fn a_clone_shares_all_but_the_newest_and_what_is_taken_out_is_not_kept() {
+    fn clones_share_sealed_chunks_and_removed_items_are_freed() {
         let item = Arc::new(());
         let copies = || Arc::strong_count(&item) - 1;
-        let mut list: ChunkedVec<_> = std::iter::repeat_n(item.clone(), 9 * PIECE + 5).collect();
+        let mut list: ChunkedVec<_> =
+            std::iter::repeat_n(item.clone(), 9 * CHUNK_LEN + 5).collect();
         let clone = list.clone();
         assert_eq!(copies(), list.len() + 5);
-        drop((clone, list.take_first(PIECE + 7)));
+        drop((clone, list.take_first(CHUNK_LEN + 7)));
         assert_eq!(copies(), list.len());
     }
 }

@@ -1,31 +1,34 @@
-//! What waits by rising names, and is mostly taken in their order.
+//! A FIFO queue with non-decreasing keys. Removal by key uses binary search.
 
 use std::collections::VecDeque;
 
-/// What waits, each with its name. Since none has a lower name than one before it, neither taking the first nor finding
-/// one takes long, however many wait.
+/// A queue of key-value pairs, pushed in key order and usually removed in the same order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Queue<K, V>(pub VecDeque<(K, V)>);
 
 impl<K: Ord, V> Queue<K, V> {
-    /// Adds what has a name no lower than any before it.
-    pub fn push(&mut self, name: K, value: V) {
-        assert!(self.0.back().is_none_or(|(last, _)| *last <= name), "names rise");
-        self.0.push_back((name, value));
+    /// Appends an element.
+    ///
+    /// # Panics
+    ///
+    /// If `key` is lower than the last key in the queue.
+    pub fn push(&mut self, key: K, value: V) {
+        assert!(self.0.back().is_none_or(|(last, _)| *last <= key), "keys must not decrease");
+        self.0.push_back((key, value));
     }
 
-    /// Takes what has this name.
-    pub fn take(&mut self, name: K) -> Option<V> {
-        if let Some((_, first)) = self.0.pop_front_if(|(own, _)| *own == name) {
+    /// Removes an element with this key. Takes constant time if it is at the front.
+    pub fn take(&mut self, key: K) -> Option<V> {
+        if let Some((_, first)) = self.0.pop_front_if(|(other, _)| *other == key) {
             return Some(first);
         }
-        let place = self.0.binary_search_by(|(own, _)| own.cmp(&name)).ok()?;
-        self.0.remove(place).map(|(_, value)| value)
+        let index = self.0.binary_search_by(|(other, _)| other.cmp(&key)).ok()?;
+        self.0.remove(index).map(|(_, value)| value)
     }
 
-    /// Takes the first, if its name is no higher than this one.
-    pub fn take_up_to(&mut self, name: K) -> Option<V> {
-        self.0.pop_front_if(|(own, _)| *own <= name).map(|(_, value)| value)
+    /// Removes the front element if its key is at most `key`.
+    pub fn take_up_to(&mut self, key: K) -> Option<V> {
+        self.0.pop_front_if(|(other, _)| *other <= key).map(|(_, value)| value)
     }
 }
 

@@ -1,26 +1,26 @@
-//! What the store can do, and what comes of it.
+//! The store's reads and writes, their results, and their encoding in the log.
 
 use crate::bytes::Bytes;
 use crate::id::{ClientId, Index, Sequence};
 use crate::{binary, text};
 use serde::{Deserialize, Serialize};
 
-/// A client's session: see [`crate::kv::session`].
+/// Identifies a write within a client session, for deduplication. See [`crate::kv::session`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {
-    /// The session's random name.
+    /// The session's random ID.
     pub client: ClientId,
-    /// A commit index known when the session was opened, as told by the node's welcome.
+    /// A commit index known when the session was opened, taken from the node's `Welcome` frame.
     pub opened: Index,
-    /// The number of this write; a retry has the same.
+    /// The sequence number of this write. A retry reuses it.
     pub sequence: Sequence,
 }
 
-/// A change of the store.
+/// An operation that modifies the store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Write {
-    /// Gives a key a value.
+    /// Creates or overwrites a key.
     Set {
         /// The key.
         #[serde(with = "text")]
@@ -28,7 +28,7 @@ pub enum Write {
         /// Its new value.
         #[serde(with = "text")]
         value: Bytes,
-        /// Only if this holds.
+        /// The precondition.
         #[serde(default)]
         condition: Condition,
     },
@@ -37,17 +37,17 @@ pub enum Write {
         /// The key.
         #[serde(with = "text")]
         key: Bytes,
-        /// Only if this holds.
+        /// The precondition.
         #[serde(default)]
         condition: Condition,
     },
 }
 
-/// What must hold of a key for a write to happen.
+/// A precondition on a write's key (compare-and-swap), checked when the write is applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Condition {
-    /// Nothing.
+    /// Always holds.
     #[default]
     Any,
     /// The key does not exist.
@@ -58,87 +58,89 @@ pub enum Condition {
     Revision(Index),
 }
 
-/// A question to the store.
+/// A read-only query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Read {
-    /// One key.
+    /// Reads one key.
     Get {
         /// The key.
         #[serde(with = "text")]
         key: Bytes,
     },
-    /// The keys that start with a prefix, in order, page by page.
+    /// Lists one page of the keys with a given prefix, in order.
     List {
         /// The prefix; empty for all keys.
         #[serde(with = "text")]
         prefix: Bytes,
-        /// Go on after this key: the cursor of the page before.
+        /// Resume after this key: the `next` cursor of the previous page.
         #[serde(default, with = "text::option")]
         after: Option<Bytes>,
-        /// At most this many; the node's own limit holds too.
+        /// The maximum number of items. The node's own limit also applies.
         limit: u32,
-        /// Leave the values out.
+        /// Whether to omit the values.
         #[serde(default)]
         keys_only: bool,
     },
 }
 
-/// A write that was carried out.
+/// The result of a successful write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Written {
-    /// Its revision.
+    /// The write's revision, which is its log index.
     pub revision: Index,
     /// Whether the key existed before.
     pub existed: bool,
 }
 
-/// What a read found.
+/// The result of a successful read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// The key's item.
+    /// The requested key.
     Item(Item),
     /// A page of items.
     Page {
-        /// The items in the order of their keys.
+        /// The items in key order.
         items: Vec<Item>,
-        /// The cursor of the next page, if there is one; this one may be short of items, or without any.
+        /// The cursor for the next page, if any. A page with a cursor may be short or even empty.
         next: Option<Bytes>,
     },
 }
 
-/// A key as a client sees it.
+/// A key with its value and revisions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Item {
     /// The key.
     #[serde(with = "text")]
     pub key: Bytes,
-    /// Its value; left out of a page of keys only.
+    /// The value, or `None` in a keys-only list.
     #[serde(with = "text::option")]
     pub value: Option<Bytes>,
-    /// The revision that created it.
+    /// The revision that created the key.
     pub created: Index,
-    /// The revision that last set it.
+    /// The revision that last modified the key.
     pub modified: Index,
 }
 
-/// A command as it stands in the log: a write and its session.
+/// The payload of a log entry: a write and its session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
-    /// For exactly-once.
+    /// The session that deduplicates retries, if any.
     pub session: Option<Session>,
-    /// What to do.
+    /// The operation.
     pub write: Write,
 }
 
 impl Command {
-    /// The command as it stands in the log.
+    /// Encodes the command for the log.
     pub fn encode(&self) -> Bytes {
         binary::encode_shared(self)
     }
 
-    /// The command that stands in the log as `bytes`; `None` if it is none. It shares them, but for a value
-    /// that makes up less than half: who keeps that would keep all of them.
+    /// Decodes a command from the log, or returns `None` if `bytes` are malformed.
+    ///
+    /// The result shares `bytes`. A value that makes up at most half of them is copied instead,
+    /// because the store would otherwise keep the whole buffer alive for it.
     pub fn decode(bytes: &Bytes) -> Option<Self> {
         let Borrowed { session, write } = postcard::from_bytes(bytes).ok()?;
         let take = |part: &[u8]| bytes.slice_ref(part);
@@ -166,14 +168,14 @@ impl Command {
 }
 
 impl Write {
-    /// The key it is about.
+    /// The key that is written.
     pub fn key(&self) -> &Bytes {
         match self {
             Self::Set { key, .. } | Self::Delete { key, .. } => key,
         }
     }
 
-    /// The value it carries, if any.
+    /// The new value, or `None` for a delete.
     pub fn value(&self) -> Option<&Bytes> {
         match self {
             Self::Set { value, .. } => Some(value),
@@ -181,7 +183,7 @@ impl Write {
         }
     }
 
-    /// What must hold for it.
+    /// The precondition.
     pub fn condition(&self) -> &Condition {
         match self {
             Self::Set { condition, .. } | Self::Delete { condition, .. } => condition,
@@ -189,7 +191,7 @@ impl Write {
     }
 }
 
-/// A command whose bytes lie where it was read: the same format as [`Command`], without a copy.
+/// A zero-copy view with the same encoding as [`Command`].
 #[derive(Deserialize)]
 struct Borrowed<'a> {
     session: Option<Session>,
@@ -226,7 +228,7 @@ mod tests {
     use crate::id::{ClientId, Sequence};
 
     #[test]
-    fn every_command_comes_back_from_the_log_as_it_was_and_shares_a_long_value() {
+    fn commands_round_trip_and_share_long_values() {
         let session = Session { client: ClientId(7), opened: Index(1), sequence: Sequence(300) };
         let long = Bytes::from(vec![7; 1_000]);
         let conditions = [
@@ -257,8 +259,8 @@ mod tests {
         let bytes = Command { session: None, write }.encode();
         let shared = |part: &Bytes| bytes.as_ptr_range().contains(&part.as_ptr());
         let Some(Command { write, .. }) = Command::decode(&bytes) else { panic!("a command") };
-        let Condition::Value(expected) = write.condition() else { panic!("as it was") };
-        assert!(shared(expected), "it makes up most of the bytes");
-        assert!(!write.value().is_some_and(shared), "it would keep all of them");
+        let Condition::Value(expected) = write.condition() else { panic!("a value condition") };
+        assert!(shared(expected), "the expected value is shared");
+        assert!(!write.value().is_some_and(shared), "a short value is copied");
     }
 }

@@ -1,4 +1,4 @@
-//! Keys as the store holds them.
+//! The store's key type, with a small-string optimization.
 
 use crate::bytes::Bytes;
 use serde::{Serialize, Serializer};
@@ -7,10 +7,10 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
-/// The longest key in bytes that is kept in place: with its length and a tag, three words.
+/// The longest key stored inline. With its length and the enum tag, it fills three words.
 const SHORT_BYTES_MAX: usize = 22;
 
-/// A key. A short one lies where it is listed, so that the search for another touches no other memory.
+/// A key. Short keys are stored inline, so that comparing them follows no pointer.
 #[derive(Clone)]
 pub(crate) enum Key {
     Short { length: u8, bytes: [u8; SHORT_BYTES_MAX] },
@@ -18,7 +18,7 @@ pub(crate) enum Key {
 }
 
 impl Key {
-    /// A key of its own: it keeps nothing alive of what `key` is a part of.
+    /// Copies `key`, so that its source buffer can be freed.
     pub(crate) fn new(key: &[u8]) -> Self {
         if key.len() > SHORT_BYTES_MAX {
             return Self::Long(key.into());
@@ -67,8 +67,8 @@ impl PartialOrd for Key {
 }
 
 impl Ord for Key {
-    /// As their bytes. Short keys, which the search of a tree compares many of, a few words at a time: what they
-    /// are filled up with is the least there is, so that only of two that are equal so far the shorter comes first.
+    /// Orders keys bytewise. Two short keys are compared as big-endian integers, for speed. Their
+    /// padding is zero, so the length only has to break ties.
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         let (Self::Short { length, bytes }, Self::Short { length: others, bytes: theirs }) =
@@ -96,13 +96,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn short_keys_are_in_the_order_of_their_bytes_wherever_they_differ() {
+    fn short_keys_order_bytewise() {
         let mut keys: Vec<Vec<u8>> = vec![Vec::new()];
         for length in [1, 7, 8, 14, 15, 16, 17, SHORT_BYTES_MAX] {
-            for place in 0..length {
+            for position in 0..length {
                 for byte in [0, 1, 127, 128, 255] {
                     let mut key = vec![128; length];
-                    key[place] = byte;
+                    key[position] = byte;
                     keys.push(key);
                 }
             }
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_all_lengths_are_what_they_were_and_in_order_of_their_bytes() {
+    fn keys_of_all_lengths_round_trip_and_order_bytewise() {
         assert_eq!(size_of::<Key>(), 24);
         let of = |length: usize| vec![b'k'; length];
         for length in 0..=SHORT_BYTES_MAX + 2 {

@@ -1,48 +1,49 @@
-//! Exactly-once: a write that is sent twice takes effect once (thesis §6.3).
+//! Client sessions, which make retries idempotent: a write sent twice takes effect once (thesis
+//! §6.3).
 //!
-//! A client opens a session by choosing a random [`ClientId`] and taking as `opened` the last entry that
-//! the node which welcomed it knew to be committed. It numbers its writes and has one under way at a time. The table
-//! remembers the newest number of each session with its reply, and answers a retry from it.
+//! A client opens a session by choosing a random [`ClientId`] and setting `opened` to the commit
+//! index from the node's `Welcome` frame. It numbers its writes and has one in flight at a time.
+//! The session table caches each session's latest sequence number and response, and answers a retry
+//! from that cache.
 //!
-//! The table is bounded: when it is full, the sessions that have been idle longest, by log position, are
-//! forgotten, a part of them at once. A write of a session that is not in the table is a new session's
-//! first if the session was opened after everything that was ever forgotten, and might be a retry of a
-//! forgotten write if not. In that case it is refused. So opening needs no entry of its own, and
-//! forgetting never lets a write apply twice.
+//! The table is bounded. When it is full, a batch of the least recently used sessions (by log
+//! index) is evicted. A write from an unknown session is accepted only if the session was opened no
+//! earlier than the last use of every evicted session. Otherwise it could be a retry from an
+//! evicted session, and is rejected. Opening a session therefore needs no log entry, and eviction
+//! never causes a write to be applied twice.
 
+use crate::collections::cow_map::CowMap;
 use crate::error::Error;
 use crate::id::{ClientId, Index, Sequence};
 use crate::injected::{Bug, injected};
-use crate::collections::cow_map::Blocks;
 use crate::kv::command::{Session, Written};
-use crate::kv::table::TOGETHER;
+use crate::kv::table::PREFETCH_BATCH;
+use std::cmp::Ordering;
 
-/// One in so many sessions is forgotten when there are too many.
-const FORGOTTEN_SHARE: usize = 16;
+/// A full table evicts one in this many sessions.
+const EVICTION_DIVISOR: usize = 16;
 
-/// The sessions of a store. Part of its state, and so of every snapshot.
+/// The session table. It is replicated state, and part of every snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Sessions {
-    by_client: Blocks<ClientId, Remembered>,
-    /// The newest use of any session that was forgotten.
-    forgotten: Index,
+    by_client: CowMap<ClientId, CachedResponse>,
+    /// The highest `last_used` of any evicted session.
+    evicted_up_to: Index,
 }
 
-/// The newest write of a session.
+/// A session's latest write and its result.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Remembered {
-    /// Its log position.
-    pub(crate) used: Index,
-    /// Its number.
+pub(crate) struct CachedResponse {
+    /// The write's log index.
+    pub(crate) last_used: Index,
     pub(crate) sequence: Sequence,
-    /// What was answered.
     pub(crate) result: Result<Written, Error>,
 }
 
 impl Sessions {
-    /// Carries out a write at `index` if it is new, and answers it as it was answered before if not. With more
-    /// than `limit` sessions the oldest are forgotten.
-    pub(crate) fn once(
+    /// Calls `write` unless the session shows it to be a duplicate. A retry of the latest write
+    /// gets the cached result. Evicts sessions if there are more than `limit`.
+    pub(crate) fn deduplicate(
         &mut self,
         session: &Session,
         index: Index,
@@ -50,46 +51,55 @@ impl Sessions {
         write: impl FnOnce() -> Result<Written, Error>,
     ) -> Result<Written, Error> {
         let known = self.by_client.get_mut(&session.client);
-        match &known {
-            _ if injected(Bug::AppliesTwice) => {}
-            Some(known) if session.sequence == known.sequence => return known.result.clone(),
-            Some(known) if session.sequence < known.sequence => return Err(Error::SequencePassed),
-            None if session.opened < self.forgotten => return Err(Error::SessionExpired),
-            _ => {}
+        let cached = match &known {
+            Some(known) => match session.sequence.cmp(&known.sequence) {
+                Ordering::Equal => Some(known.result.clone()),
+                Ordering::Less => Some(Err(Error::SequencePassed)),
+                Ordering::Greater => None,
+            },
+            None if session.opened < self.evicted_up_to => Some(Err(Error::SessionExpired)),
+            None => None,
+        };
+        if let Some(result) = cached
+            && !injected(Bug::AppliesTwice)
+        {
+            return result;
         }
         let result = write();
-        let newest = Remembered { used: index, sequence: session.sequence, result: result.clone() };
+        let newest =
+            CachedResponse { last_used: index, sequence: session.sequence, result: result.clone() };
         if let Some(known) = known {
             *known = newest;
             return result;
         }
         self.by_client.insert(session.client, newest);
         if self.by_client.len() > limit.max(1) {
-            self.forget_oldest();
+            self.evict_oldest();
         }
         result
     }
 
-    /// Looks at sessions that write next, so that the processor waits for memory once for all.
-    pub(crate) fn look_up<'a>(&self, sessions: impl Iterator<Item = &'a Session>) {
-        let mut found = [None; TOGETHER];
+    /// Loads these sessions into the CPU cache together, so that their cache misses overlap.
+    pub(crate) fn prefetch<'a>(&self, sessions: impl Iterator<Item = &'a Session>) {
+        let mut found = [None; PREFETCH_BATCH];
         for (known, session) in found.iter_mut().zip(sessions) {
             *known = self.by_client.get(&session.client);
         }
-        let seen = |known: &Remembered| (known.sequence, known.result.is_ok());
+        let seen = |known: &CachedResponse| (known.sequence, known.result.is_ok());
         std::hint::black_box(found.map(|known| known.map(seen)));
     }
 
-    /// Forgets one in [`FORGOTTEN_SHARE`] of the sessions. To look at all of them for that is cheap if it is
-    /// done for many at once, and needs no second table in the order of their use.
-    fn forget_oldest(&mut self) {
-        let mut uses: Vec<Index> = self.by_client.iter().map(|(_, known)| known.used).collect();
-        let last_evicted = (uses.len() - 1) / FORGOTTEN_SHARE;
-        self.forgotten = *uses.select_nth_unstable(last_evicted).1;
+    /// Evicts the least recently used sessions. Evicting a batch amortizes the full scan, and saves
+    /// a second index ordered by last use.
+    fn evict_oldest(&mut self) {
+        let mut uses: Vec<Index> =
+            self.by_client.iter().map(|(_, known)| known.last_used).collect();
+        let last_evicted = (uses.len() - 1) / EVICTION_DIVISOR;
+        self.evicted_up_to = *uses.select_nth_unstable(last_evicted).1;
         let old: Vec<ClientId> = self
             .by_client
             .iter()
-            .filter(|(_, known)| known.used <= self.forgotten)
+            .filter(|(_, known)| known.last_used <= self.evicted_up_to)
             .map(|(client, _)| *client)
             .collect();
         for client in old {
@@ -97,50 +107,50 @@ impl Sessions {
         }
     }
 
-    /// The clients with the number and the log position of the newest write of each, in the order of their names.
+    /// The sequence number and log index of each session's latest write, in client ID order.
     pub fn newest(&self) -> impl Iterator<Item = (ClientId, Sequence, Index)> {
-        self.by_client.iter().map(|(client, known)| (*client, known.sequence, known.used))
+        self.by_client.iter().map(|(client, known)| (*client, known.sequence, known.last_used))
     }
 
-    /// How many sessions are remembered.
+    /// The number of sessions.
     pub fn len(&self) -> usize {
         self.by_client.len()
     }
 
-    /// Whether none is remembered.
+    /// Whether there are no sessions.
     pub fn is_empty(&self) -> bool {
         self.by_client.is_empty()
     }
 }
 
-/// Part by part, for snapshots.
+/// Snapshot support.
 impl Sessions {
-    /// None remembered yet, and some forgotten up to this use.
-    pub(crate) fn new(forgotten: Index) -> Self {
-        Self { forgotten, ..Self::default() }
+    /// Creates an empty table whose evicted sessions were last used at or before `evicted_up_to`.
+    pub(crate) fn new(evicted_up_to: Index) -> Self {
+        Self { evicted_up_to, ..Self::default() }
     }
 
-    /// The newest use of any session that was forgotten.
-    pub(crate) fn forgotten(&self) -> Index {
-        self.forgotten
+    /// The highest `last_used` of any evicted session.
+    pub(crate) fn evicted_up_to(&self) -> Index {
+        self.evicted_up_to
     }
 
-    /// The sessions after `client`, or all, in the order of their names.
+    /// Iterates over the sessions after `client` (all if `None`), in client ID order.
     pub(crate) fn after(
         &self,
         client: Option<ClientId>,
-    ) -> impl Iterator<Item = (ClientId, &Remembered)> {
-        let sessions = self.by_client.from(move |other| Some(*other) <= client);
+    ) -> impl Iterator<Item = (ClientId, &CachedResponse)> {
+        let sessions = self.by_client.iter_from(move |other| Some(*other) <= client);
         sessions.map(|(client, known)| (*client, known))
     }
 
-    /// Adds the session that comes after all there are; `false` if `client` does not, or if it should have
-    /// been forgotten.
-    pub(crate) fn push(&mut self, client: ClientId, remembered: Remembered) -> bool {
+    /// Appends a session. Returns `false` if `client` is out of order, or if the session should
+    /// have been evicted.
+    pub(crate) fn push(&mut self, client: ClientId, response: CachedResponse) -> bool {
         let follows = self.by_client.last().is_none_or(|last| *last < client);
-        let belongs = follows && remembered.used > self.forgotten;
+        let belongs = follows && response.last_used > self.evicted_up_to;
         if belongs {
-            self.by_client.insert(client, remembered);
+            self.by_client.insert(client, response);
         }
         belongs
     }

@@ -1,5 +1,5 @@
-//! The store: an ordered map of keys. Applying the same commands in the same order gives the same store
-//! on every node. A clone costs nothing and is a snapshot.
+//! The key-value store. It is deterministic: the same commands in the same order give the same
+//! state on every node. A clone is cheap and serves as a snapshot.
 
 use crate::bytes::Bytes;
 use crate::config::Limits;
@@ -7,18 +7,18 @@ use crate::error::Error;
 use crate::id::Index;
 use crate::kv::command::{Command, Condition, Found, Item, Read, Write, Written};
 use crate::kv::key::Key;
-use crate::kv::keys::{Keys, Record};
+use crate::kv::keys::Keys;
 use crate::kv::session::Sessions;
-use crate::kv::table::{Sorted, TOGETHER};
+use crate::kv::table::{PREFETCH_BATCH, Record, Sorted};
 use std::ops::Bound;
 
-/// How many changes [`Store::tidy`] takes up at a time: some ten microseconds' worth.
-const TIDIED: usize = 256;
+/// How many changes [`Store::merge_overlay`] merges per call: tens of microseconds of work.
+const MERGE_BATCH: usize = 256;
 
-/// How many deleted keys a page of a list may pass: a millisecond's worth. It ends there, and the next goes on.
-const PASSED_MAX: usize = 10_000;
+/// How many tombstones one page of a list may skip before it ends: about 1 ms of work.
+const TOMBSTONES_MAX: usize = 10_000;
 
-/// Keys, values and sessions, up to some entry of the log.
+/// The keys and sessions that result from applying a prefix of the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Store {
     keys: Keys,
@@ -26,27 +26,36 @@ pub struct Store {
 }
 
 impl Store {
-    /// How many keys are looked up together.
-    pub(crate) const TOGETHER: usize = TOGETHER;
+    /// How many keys are prefetched together.
+    pub(crate) const PREFETCH_BATCH: usize = PREFETCH_BATCH;
 
-    /// Looks up keys that are to be read next, at most [`Store::TOGETHER`] of them. Changes nothing.
-    pub(crate) fn look_up<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
-        self.keys.look_up(keys);
+    /// Prefetches up to [`Store::PREFETCH_BATCH`] keys that are about to be read.
+    pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+        self.keys.prefetch(keys);
     }
 
-    /// The same before writes. It tidies up after twice as many earlier ones, so that this ends however many more come.
-    pub(crate) fn prepare<'a>(&mut self, commands: impl Iterator<Item = &'a Command> + Clone) {
-        self.keys.take_in(2 * TOGETHER);
-        self.sessions.look_up(commands.clone().filter_map(|command| command.session.as_ref()));
-        self.keys.look_up(commands.map(|command| &command.write.key()[..]));
+    /// Prefetches keys and sessions for a batch of writes. Also merges two batches' worth of the
+    /// overlay, so that it drains faster than it fills.
+    pub(crate) fn prefetch_writes<'a>(
+        &mut self,
+        commands: impl Iterator<Item = &'a Command> + Clone,
+    ) {
+        self.keys.merge_overlay(2 * PREFETCH_BATCH);
+        self.sessions.prefetch(commands.clone().filter_map(|command| command.session.as_ref()));
+        self.keys.prefetch(commands.map(|command| &command.write.key()[..]));
     }
 
-    /// Goes on with what changes have left to be done later, for a moment. Whoever reads sees no difference.
-    pub(crate) fn tidy(&mut self) {
-        self.keys.take_in(TIDIED);
+    /// Merges a bounded part of the overlay into the table. Has no visible effect on reads.
+    pub(crate) fn merge_overlay(&mut self) {
+        self.keys.merge_overlay(MERGE_BATCH);
     }
 
-    /// Carries out a committed command at `index`, at most once for each session and sequence.
+    /// Applies the committed command at `index`, at most once per session and sequence number.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::ConditionFailed`], [`Error::SequencePassed`] or [`Error::SessionExpired`]. No key
+    /// changes in these cases.
     pub fn apply(
         &mut self,
         index: Index,
@@ -54,14 +63,18 @@ impl Store {
         limits: &Limits,
     ) -> Result<Written, Error> {
         let Self { keys, sessions } = self;
-        let mut write = || carry_out(keys, index, &command.write);
+        let mut write = || execute(keys, index, &command.write);
         match &command.session {
-            Some(session) => sessions.once(session, index, limits.sessions_max, write),
+            Some(session) => sessions.deduplicate(session, index, limits.sessions_max, write),
             None => write(),
         }
     }
 
-    /// Answers a read from the state as it is.
+    /// Serves a read from the current state.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotFound`] for a get of a missing key.
     pub fn read(&self, read: &Read, limits: &Limits) -> Result<Found, Error> {
         match read {
             Read::Get { key } => match self.keys.get(&Key::new(key)) {
@@ -89,78 +102,78 @@ impl Store {
         };
         let walk = self.keys.walk(start);
         let matching = walk.take_while(|(key, _)| key.as_bytes().starts_with(prefix));
-        let (mut items, mut bytes, mut passed, mut last) = (Vec::new(), 0, 0, None::<&Key>);
+        let (mut items, mut bytes, mut tombstones, mut last) = (Vec::new(), 0, 0, None::<&Key>);
         for (key, record) in matching {
             let is_full = match record {
                 Some(record) => {
                     bytes += key.as_bytes().len() + if keys_only { 0 } else { record.value.len() };
                     items.len() == limit || (bytes > bytes_max && !items.is_empty())
                 }
-                None => passed == PASSED_MAX,
+                None => tombstones == TOMBSTONES_MAX,
             };
             if is_full {
                 return Found::Page { items, next: last.map(Key::to_bytes) };
             }
             match record {
                 Some(record) => items.push(item(key.to_bytes(), record, keys_only)),
-                None => passed += 1,
+                None => tombstones += 1,
             }
             last = Some(key);
         }
         Found::Page { items, next: None }
     }
 
-    /// How many keys there are.
+    /// The number of keys.
     pub fn len(&self) -> usize {
         self.keys.len()
     }
 
-    /// Whether there are none.
+    /// Whether there are no keys.
     pub fn is_empty(&self) -> bool {
         self.keys.len() == 0
     }
 
-    /// Every key with its value, in order.
+    /// Iterates over all items in key order.
     pub fn iter(&self) -> impl Iterator<Item = Item> + '_ {
         self.keys.iter().map(|(key, record)| item(key.to_bytes(), record, false))
     }
 
-    /// The sessions that writes are remembered for.
+    /// The session table.
     pub fn sessions(&self) -> &Sessions {
         &self.sessions
     }
 }
 
-/// Part by part, for snapshots.
+/// Snapshot support.
 impl Store {
-    /// A store of these.
+    /// Assembles a store from decoded keys and sessions.
     pub(crate) fn new(keys: Sorted, sessions: Sessions) -> Self {
         Self { keys: keys.into(), sessions }
     }
 
-    /// The keys after `key`, or all, in order. The processor waits for the values of some together, and not once for each.
+    /// Iterates over the keys after `key` (all if `None`), prefetching their values in batches.
     pub(crate) fn after<'a>(
         &'a self,
         key: Option<&'a Key>,
     ) -> impl Iterator<Item = (&'a Key, &'a Record)> {
         let start = key.map_or(Bound::Unbounded, |key| Bound::Excluded(key.as_bytes()));
         let mut keys = self.keys.range(start);
-        let (mut together, mut next) = ([None; Self::TOGETHER], Self::TOGETHER);
+        let (mut batch, mut next) = ([None; Self::PREFETCH_BATCH], Self::PREFETCH_BATCH);
         std::iter::from_fn(move || {
-            if next == Self::TOGETHER {
-                together = std::array::from_fn(|_| keys.next());
-                let touched = together.map(|key| key.map(|(_, record)| record.value.touch()));
-                std::hint::black_box(touched);
+            if next == Self::PREFETCH_BATCH {
+                batch = std::array::from_fn(|_| keys.next());
+                let prefetched = batch.map(|key| key.map(|(_, record)| record.value.touch()));
+                std::hint::black_box(prefetched);
                 next = 0;
             }
             next += 1;
-            together[next - 1]
+            batch[next - 1]
         })
     }
 }
 
-/// A command's write, as often as this is called.
-fn carry_out(keys: &mut Keys, index: Index, write: &Write) -> Result<Written, Error> {
+/// Checks the write's condition and executes it, without deduplication.
+fn execute(keys: &mut Keys, index: Index, write: &Write) -> Result<Written, Error> {
     let key = Key::new(write.key());
     check(keys, &key, write.condition())?;
     let existed = match write {
@@ -179,12 +192,14 @@ fn check(keys: &Keys, key: &Key, condition: &Condition) -> Result<(), Error> {
         Condition::Any => true,
         Condition::Absent => before.is_none(),
         Condition::Value(value) => before.is_some_and(|record| record.value == *value),
-        Condition::Revision(revision) => before.is_some_and(|record| record.modified == *revision),
+        Condition::Revision(revision) => {
+            before.is_some_and(|record| record.mod_revision == *revision)
+        }
     };
     if holds {
         Ok(())
     } else {
-        Err(Error::ConditionFailed { revision: before.map(|record| record.modified) })
+        Err(Error::ConditionFailed { revision: before.map(|record| record.mod_revision) })
     }
 }
 
@@ -192,8 +207,8 @@ fn item(key: Bytes, record: &Record, key_only: bool) -> Item {
     Item {
         key,
         value: (!key_only).then(|| record.value.clone()),
-        created: record.created,
-        modified: record.modified,
+        created: record.create_revision,
+        modified: record.mod_revision,
     }
 }
 
@@ -222,16 +237,16 @@ mod tests {
         assert!(hash("a", 1) != hash("b", 1) && hash("a", 1) != hash("a", 2));
     }
 
-    /// Whoever polls the head of a queue would wait for all that was taken from it, and others with them.
+    /// Otherwise a client polling the head of a queue would stall the node on its tombstones.
     #[test]
-    fn a_page_passes_only_so_many_keys_that_were_deleted_while_a_clone_is_held() {
+    fn page_skips_a_bounded_number_of_tombstones() {
         let (mut store, limits) = (Store::default(), Limits::default());
         let name = |number: usize| Bytes::from(format!("{number:06}"));
         let apply = |store: &mut Store, write| {
             let index = Index(store.len() as u64 + 1);
             store.apply(index, &Command { session: None, write }, &limits).unwrap();
         };
-        let keys = 2 * PASSED_MAX + 5;
+        let keys = 2 * TOMBSTONES_MAX + 5;
         for key in (0..keys).map(name) {
             let (value, condition) = (Bytes::new(), Condition::Any);
             apply(&mut store, Write::Set { key, value, condition });
@@ -252,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn further_writes_or_tidying_free_the_values_that_were_replaced_while_a_clone_was_held() {
+    fn merging_the_overlay_frees_overwritten_values() {
         let (mut store, old, new) = (Store::default(), Bytes::from("old"), Bytes::from("new"));
         let write_all = |store: &mut Store, value: &Bytes| {
             let command = |number: usize| {
@@ -260,8 +275,8 @@ mod tests {
                 let write = Write::Set { key, value, condition: Condition::Any };
                 Command { session: None, write }
             };
-            for commands in (0..1_000).map(command).collect::<Vec<_>>().chunks(TOGETHER) {
-                store.prepare(commands.iter());
+            for commands in (0..1_000).map(command).collect::<Vec<_>>().chunks(PREFETCH_BATCH) {
+                store.prefetch_writes(commands.iter());
                 for command in commands {
                     store.apply(Index(1), command, &Limits::default()).unwrap();
                 }
@@ -271,17 +286,17 @@ mod tests {
         let clone = store.clone();
         write_all(&mut store, &new);
         drop(clone);
-        assert_eq!(old.sharers(), 1_001);
+        assert_eq!(old.ref_count(), 1_001);
         write_all(&mut store, &new);
-        assert_eq!(old.sharers(), 1);
+        assert_eq!(old.ref_count(), 1);
 
         let clone = store.clone();
         write_all(&mut store, &old);
         drop(clone);
-        store.tidy();
-        assert!((2..=1_001 - TIDIED).contains(&new.sharers()), "some, and not all at once");
-        (0..1_000 / TIDIED).for_each(|_| store.tidy());
-        assert_eq!(new.sharers(), 1);
+        store.merge_overlay();
+        assert!((2..=1_001 - MERGE_BATCH).contains(&new.ref_count()), "some, and not all at once");
+        (0..1_000 / MERGE_BATCH).for_each(|_| store.merge_overlay());
+        assert_eq!(new.ref_count(), 1);
     }
 
     fn set(key: &'static str, value: &'static str, condition: Condition) -> Write {
@@ -308,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_condition_that_fails_changes_nothing_and_tells_the_revision() {
+    fn failed_condition_changes_nothing_and_reports_the_revision() {
         let mut store = Store::default();
         assert_eq!(apply(&mut store, 1, None, set("a", "1", Condition::Absent)), written(1, false));
         let before = store.clone();
@@ -323,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn setting_a_key_again_keeps_its_created_revision_and_deleting_ends_it() {
+    fn create_revision_survives_overwrites_but_not_deletes() {
         let mut store = Store::default();
         let _ = apply(&mut store, 1, None, set("a", "1", Condition::Any));
         let _ = apply(&mut store, 2, None, set("a", "2", Condition::Any));
@@ -350,8 +365,8 @@ mod tests {
     #[test]
     fn pages_follow_each_other_without_gap_or_overlap() {
         let mut store = Store::default();
-        for (place, key) in ["a", "b1", "b2", "b3", "b4", "b5", "c"].into_iter().enumerate() {
-            let _ = apply(&mut store, place as u64 + 1, None, set(key, "v", Condition::Any));
+        for (position, key) in ["a", "b1", "b2", "b3", "b4", "b5", "c"].into_iter().enumerate() {
+            let _ = apply(&mut store, position as u64 + 1, None, set(key, "v", Condition::Any));
         }
         let (mut seen, mut after) = (Vec::new(), None);
         loop {
@@ -370,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn a_retry_gets_the_first_answer_and_changes_nothing() {
+    fn retry_gets_the_cached_response_and_changes_nothing() {
         let mut store = Store::default();
         let write = set("a", "1", Condition::Absent);
         assert_eq!(apply(&mut store, 1, session(9, 0, 1), write.clone()), written(1, false));
@@ -383,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forgotten_session_is_refused_and_a_new_one_is_not() {
+    fn evicted_session_is_rejected_and_new_session_is_accepted() {
         let mut store = Store::default();
         for client in 1..=3 {
             let _ = apply(&mut store, client, session(client, 0, 1), set("a", "v", Condition::Any));
@@ -396,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn of_too_many_sessions_the_oldest_part_is_forgotten_at_once() {
+    fn least_recently_used_sessions_are_evicted_in_a_batch() {
         let (mut store, limits) =
             (Store::default(), Limits { sessions_max: 64, ..Limits::default() });
         let mut write = |index: u64, client: u64, opened: u64| {
@@ -405,10 +420,10 @@ mod tests {
             store.apply(Index(index), &command, &limits).map(|_| store.sessions().len())
         };
         (1..64).for_each(|client| assert_eq!(write(client, client, 0), Ok(client as usize)));
-        // The oldest is used again, and so is the youngest but one.
+        // Using session 1 again protects it from eviction.
         assert_eq!(write(64, 1, 0), Ok(63));
         assert_eq!(write(65, 64, 0), Ok(64));
-        // One more is one too many: the five of 65 that were idle longest go, which are those of 2 to 6.
+        // The 65th session exceeds the limit, and evicts the five idlest: sessions 2 to 6.
         assert_eq!(write(66, 65, 0), Ok(60));
         assert_eq!(write(67, 7, 0), Ok(60));
         assert_eq!(write(68, 6, 5), Err(Error::SessionExpired));
@@ -416,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn of_sixteen_sessions_one_is_forgotten_and_of_seventeen_two_are() {
+    fn eviction_batch_is_a_sixteenth_rounded_up() {
         for (sessions_max, left) in [(15, 15), (16, 15)] {
             let (mut store, limits) =
                 (Store::default(), Limits { sessions_max, ..Limits::default() });

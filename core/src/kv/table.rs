@@ -1,42 +1,51 @@
-//! Keys with their records: each is found by its hash, and all are listed in their order.
+//! The table of records, with a hash index for lookups and an ordered index for lists.
 //!
-//! The hashes are for speed alone. A search in an ordered tree of 100,000 keys waits for memory at every
-//! level; by its hash a key is found in one place of a small index, and its record in another. Nothing
-//! that is seen depends on a hash, so a seed that differs from process to process does no harm, and
-//! nobody can choose keys that collide.
+//! The hash index exists for speed: a tree of 100,000 keys has a cache miss at every level, while a
+//! hash lookup has about two. No visible result depends on hash order, so the hash seed can be
+//! random per process, which prevents clients from choosing colliding keys.
 
+use crate::bytes::Bytes;
+use crate::id::Index;
 use crate::kv::key::Key;
-use crate::kv::keys::Record;
 use crate::kv::order::Order;
 use hashbrown::{DefaultHashBuilder, HashTable};
 use std::hash::BuildHasher;
 
-/// How many records lie in one piece of memory. A table grows by a piece, and never moves what it has.
+/// Slots per chunk. The table grows a chunk at a time, so growing does not move all records.
 const CHUNK_SLOTS: usize = 256;
 
-/// How many parts the index has. Each grows by itself, in a moment: all of a large index at once would
-/// keep clients waiting.
-const PARTS: usize = 64;
+/// The number of hash index shards. Each is resized separately, which keeps pauses short.
+const SHARDS: usize = 64;
 
-/// How many keys are looked up together.
-pub(crate) const TOGETHER: usize = 16;
+/// How many keys are prefetched together.
+pub(crate) const PREFETCH_BATCH: usize = 16;
+
+/// A key's value and revisions.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Record {
+    pub(crate) value: Bytes,
+    /// The revision that created the key.
+    pub(crate) create_revision: Index,
+    /// The revision that last modified the key.
+    pub(crate) mod_revision: Index,
+}
 
 /// A map from keys to records.
 #[derive(Debug)]
 pub(crate) struct Table {
     order: Order,
-    /// The slots, by the hashes of their keys.
-    index: Box<[HashTable<u32>; PARTS]>,
+    /// Slot numbers by key hash.
+    index: Box<[HashTable<u32>; SHARDS]>,
     hasher: DefaultHashBuilder,
     chunks: Vec<Vec<Slot>>,
-    /// Slots that deleted keys left.
+    /// Slots freed by deletes.
     free: Vec<u32>,
 }
 
 type Slot = Option<(Key, Record)>;
 
-/// Records in the order of their keys, to become a table at once. To add each by itself would wait for memory at a
-/// place of the index that the one before says nothing of.
+/// Records in key order, for bulk-loading a table. Inserting them one by one would incur a cache
+/// miss in the hash index for each.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sorted {
     chunks: Vec<Vec<Slot>>,
@@ -55,7 +64,7 @@ impl Default for Table {
 }
 
 impl Sorted {
-    /// Adds the key that comes after all there are; `false` if `key` does not.
+    /// Appends a record. Returns `false` if `key` is not above all previous keys.
     pub(crate) fn push(&mut self, key: &[u8], record: Record) -> bool {
         let last = self.chunks.last().and_then(|chunk| chunk.last()?.as_ref());
         let follows = last.is_none_or(|(last, _)| last.as_bytes() < key);
@@ -69,19 +78,19 @@ impl Sorted {
         self.chunks.iter().map(Vec::len).sum()
     }
 
-    /// The table. Fills one part of the index after the other: each fits into the processor's cache.
+    /// Builds the table. Fills one index shard at a time, because a shard fits the CPU cache.
     pub(crate) fn into_table(self) -> Table {
         let mut table = Table { chunks: self.chunks, ..Table::default() };
-        let mut parts: [Vec<(u64, u32)>; PARTS] = std::array::from_fn(|_| Vec::new());
+        let mut shards: [Vec<(u64, u32)>; SHARDS] = std::array::from_fn(|_| Vec::new());
         for (slot, (key, _)) in (0..).zip(table.chunks.iter().flatten().flatten()) {
             let hash = table.hash(key);
-            parts[part(hash)].push((hash, slot));
+            shards[shard(hash)].push((hash, slot));
             table.order.push(slot);
         }
         let hash_at = hash_at(&table.hasher, &table.chunks);
-        for (index, places) in table.index.iter_mut().zip(parts) {
-            index.reserve(places.len(), hash_at);
-            for (hash, slot) in places {
+        for (index, slots) in table.index.iter_mut().zip(shards) {
+            index.reserve(slots.len(), hash_at);
+            for (hash, slot) in slots {
                 index.insert_unique(hash, slot, hash_at);
             }
         }
@@ -94,18 +103,18 @@ impl Table {
         self.record(self.find(key)?)
     }
 
-    /// Looks where these keys lie, all of them in each step, so that the processor waits for memory once for all
-    /// and not once for each. They are found at once afterwards.
-    pub(crate) fn look_up<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
-        let mut hashes = [None; TOGETHER];
+    /// Loads these keys' records into the CPU cache. Each step runs for all keys before the next,
+    /// so that their cache misses overlap.
+    pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+        let mut hashes = [None; PREFETCH_BATCH];
         for (hash, key) in hashes.iter_mut().zip(keys) {
             *hash = Some(self.hasher.hash_one(key));
         }
-        // The first that may be it: to make sure would be to wait for each in turn.
-        let places = hashes.map(|hash| self.index[part(hash?)].find(hash?, |_| true));
-        let slots = places.map(Option::<&u32>::copied);
+        // Take the first candidate: comparing keys would serialize the cache misses.
+        let slots = hashes.map(|hash| self.index[shard(hash?)].find(hash?, |_| true));
+        let slots = slots.map(Option::<&u32>::copied);
         let records = slots.map(|slot| self.record(slot?));
-        let counters = records.map(|record| record.map_or(0, |record| record.value.sharers()));
+        let counters = records.map(|record| record.map_or(0, |record| record.value.ref_count()));
         std::hint::black_box(counters);
     }
 
@@ -115,7 +124,7 @@ impl Table {
         slot.as_mut().map(|(_, record)| record)
     }
 
-    /// Sets the record of a key, whether it is there or not.
+    /// Inserts or replaces a record.
     pub(crate) fn insert(&mut self, key: Key, record: Record) {
         match self.get_mut(&key) {
             Some(old) => *old = record,
@@ -123,7 +132,7 @@ impl Table {
         }
     }
 
-    /// Adds a key that is not there.
+    /// Inserts a key that is known to be absent.
     fn add(&mut self, key: Key, record: Record) {
         let hash = self.hash(&key);
         let content = Some((key, record));
@@ -135,16 +144,16 @@ impl Table {
             None => add_slot(&mut self.chunks, content),
         };
         let chunks = &self.chunks;
-        self.index[part(hash)].insert_unique(hash, slot, hash_at(&self.hasher, chunks));
+        self.index[shard(hash)].insert_unique(hash, slot, hash_at(&self.hasher, chunks));
         let added = key_at(chunks, slot);
         self.order.insert(slot, |other| key_at(chunks, other) < added);
     }
 
-    /// Removes a key; returns whether it was there.
+    /// Removes a key and returns whether it existed.
     pub(crate) fn remove(&mut self, key: &Key) -> bool {
         let (hash, chunks) = (self.hash(key), &self.chunks);
         let found =
-            self.index[part(hash)].find_entry(hash, |slot| key_at(chunks, *slot) == Some(key));
+            self.index[shard(hash)].find_entry(hash, |slot| key_at(chunks, *slot) == Some(key));
         let Ok(entry) = found else { return false };
         let (slot, _) = entry.remove();
         self.order.remove(|other| key_at(chunks, other) < Some(key));
@@ -153,7 +162,7 @@ impl Table {
         true
     }
 
-    /// Everything from the first key on that does not come before what is looked for, in order.
+    /// Iterates in order, starting at the first key for which `is_before` is false.
     pub(crate) fn from<'a>(
         &'a self,
         is_before: impl Fn(&Key) -> bool + 'a,
@@ -177,7 +186,7 @@ impl Table {
     /// The slot of a key.
     fn find(&self, key: &Key) -> Option<u32> {
         let hash = self.hash(key);
-        self.index[part(hash)].find(hash, |slot| key_at(&self.chunks, *slot) == Some(key)).copied()
+        self.index[shard(hash)].find(hash, |slot| key_at(&self.chunks, *slot) == Some(key)).copied()
     }
 
     fn record(&self, slot: u32) -> Option<&Record> {
@@ -185,10 +194,10 @@ impl Table {
     }
 }
 
-/// Adds a slot behind all others, and returns which it is.
+/// Appends a slot and returns its number.
 fn add_slot(chunks: &mut Vec<Vec<Slot>>, content: Slot) -> u32 {
     if chunks.last().is_none_or(|chunk| chunk.len() == CHUNK_SLOTS) {
-        // The first grows with what is in it: many tables are small.
+        // The first chunk grows on demand, because many tables are small.
         let slots = if chunks.is_empty() { 0 } else { CHUNK_SLOTS };
         chunks.push(Vec::with_capacity(slots));
     }
@@ -202,26 +211,24 @@ fn slot_at(chunks: &[Vec<Slot>], slot: u32) -> &Slot {
     &chunks[slot as usize / CHUNK_SLOTS][slot as usize % CHUNK_SLOTS]
 }
 
-/// The key in a slot; none in one that is free.
+/// The key in a slot, or `None` if the slot is free.
 fn key_at(chunks: &[Vec<Slot>], slot: u32) -> Option<&Key> {
     slot_at(chunks, slot).as_ref().map(|(key, _)| key)
 }
 
-/// The hash of the key in a slot, for a part of the index that grows. To keep it would double the index.
+/// Recomputes a slot's hash when a shard is resized. Storing hashes would double the index.
 fn hash_at(hasher: &DefaultHashBuilder, chunks: &[Vec<Slot>]) -> impl Fn(&u32) -> u64 + Copy {
     |slot| key_at(chunks, *slot).map_or(0, |key| hasher.hash_one(key.as_bytes()))
 }
 
-/// The part of the index for a hash, by bits in its middle: the part itself looks at the lowest and the highest.
-fn part(hash: u64) -> usize {
-    (hash >> 40) as usize % PARTS
+/// The shard for a hash. Uses middle bits, because hashbrown uses the lowest and the highest.
+fn shard(hash: u64) -> usize {
+    (hash >> 40) as usize % SHARDS
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bytes::Bytes;
-    use crate::id::Index;
     use rand_core::{Rng as _, SeedableRng as _};
     use rand_pcg::Pcg32;
     use std::collections::BTreeMap;
@@ -229,46 +236,46 @@ mod tests {
 
     fn record(number: u32) -> Record {
         let value = Bytes::from(number.to_string());
-        Record { value, created: Index(1), modified: Index(u64::from(number)) }
+        Record { value, create_revision: Index(1), mod_revision: Index(u64::from(number)) }
     }
 
     fn key(number: u32) -> Key {
-        // Every other one is too long to lie in its slot.
+        // Odd numbers give keys too long to be stored inline.
         let length = if number.is_multiple_of(2) { 4 } else { 30 };
         Key::new(format!("{number:0length$}").as_bytes())
     }
 
     #[test]
-    fn a_table_changes_as_a_map_does_and_uses_slots_again() {
+    fn table_behaves_like_a_map_and_reuses_slots() {
         let mut rng = Pcg32::seed_from_u64(7);
-        let (mut table, mut plain) = (Table::default(), BTreeMap::new());
+        let (mut table, mut model) = (Table::default(), BTreeMap::new());
         for round in 0..40_000 {
             // Grows beyond several chunks, and shrinks to nearly nothing.
             let keys = if round / 10_000 % 2 == 0 { 2_000 } else { 20 };
             let (number, deletes) = (rng.next_u32() % 2_000, rng.next_u32() % 2_000 >= keys);
             let key = key(number);
             if deletes {
-                assert_eq!(table.remove(&key), plain.remove(&key).is_some());
+                assert_eq!(table.remove(&key), model.remove(&key).is_some());
             } else {
                 table.insert(key.clone(), record(round));
-                plain.insert(key.clone(), record(round));
+                model.insert(key.clone(), record(round));
             }
-            assert_eq!(table.get(&key), plain.get(&key));
-            assert_eq!(table.get_mut(&key).map(|record| &*record), plain.get(&key));
+            assert_eq!(table.get(&key), model.get(&key));
+            assert_eq!(table.get_mut(&key).map(|record| &*record), model.get(&key));
             if round % 1_000 == 0 {
                 let from = table.from(|other| other.as_bytes() <= key.as_bytes());
                 let start = (Bound::Excluded(key.as_bytes()), Bound::Unbounded);
-                assert!(from.eq(plain.range::<[u8], _>(start)));
-                assert_eq!(table.len(), plain.len());
+                assert!(from.eq(model.range::<[u8], _>(start)));
+                assert_eq!(table.len(), model.len());
             }
         }
-        assert!(plain.len() < 200, "{} are left", plain.len());
+        assert!(model.len() < 200, "{} are left", model.len());
         let slots: usize = table.chunks.iter().map(Vec::len).sum();
-        assert!(slots <= 2_000 && table.free.len() + plain.len() == slots, "{slots} slots");
+        assert!(slots <= 2_000 && table.free.len() + model.len() == slots, "{slots} slots");
     }
 
     #[test]
-    fn a_table_made_of_sorted_records_is_as_one_they_were_added_to() {
+    fn bulk_loaded_table_equals_one_built_by_inserts() {
         let (mut sorted, mut table) = (Sorted::default(), Table::default());
         for number in 0..2_000 {
             let key = key(2 * number);
@@ -288,14 +295,14 @@ mod tests {
     }
 
     #[test]
-    fn hashes_spread_over_all_parts_of_the_index() {
-        let (mut rng, mut counts) = (Pcg32::seed_from_u64(7), [0; PARTS]);
-        (0..100 * PARTS).for_each(|_| counts[part(rng.next_u64())] += 1);
+    fn hashes_spread_over_all_shards() {
+        let (mut rng, mut counts) = (Pcg32::seed_from_u64(7), [0; SHARDS]);
+        (0..100 * SHARDS).for_each(|_| counts[shard(rng.next_u64())] += 1);
         assert!(counts.iter().all(|count| (50..150).contains(count)), "{counts:?}");
     }
 
     #[test]
-    fn a_slot_is_as_long_as_a_line_of_the_cache() {
+    fn slot_is_one_cache_line() {
         assert_eq!(size_of::<Slot>(), 64);
     }
 }

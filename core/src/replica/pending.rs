@@ -1,4 +1,4 @@
-//! Requests that wait for their answer.
+//! Bookkeeping for client requests that are in flight.
 
 use crate::collections::queue::Queue;
 use crate::error::Error;
@@ -10,164 +10,167 @@ use crate::request::Response;
 use crate::time::Instant;
 use std::collections::VecDeque;
 
-/// Where an answer goes.
+/// Where a request came from, and so where its response goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
-    /// To a client of this node.
+    /// A client of this node.
     Client(Ticket),
-    /// To a node that passed a client's request on.
+    /// A peer that forwarded its client's request.
     Peer { node: NodeId, ticket: Ticket },
 }
 
-/// A request that was passed on to the leader.
+/// A write forwarded to the leader and awaiting its response.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Forwarded {
+pub(super) struct PendingForward {
+    /// The client's ticket.
     pub(super) ticket: Ticket,
-    /// To whom, and in which term.
+    /// The leader it was sent to, and that leader's term.
     pub(super) leader: (NodeId, Term),
-    /// This node's own session that it goes in, if the client has none.
-    pub(super) lent: Option<Session>,
-    /// How long its key and value are.
+    /// The session that this node supplied, if the client had none.
+    pub(super) lent_session: Option<Session>,
+    /// The size of the key and value.
     pub(super) bytes: usize,
-    pub(super) due: Instant,
+    pub(super) deadline: Instant,
 }
 
-/// A read that waits for the leader's word, or for the state that it covers.
+/// A linearizable read, waiting for its read index to be confirmed and then applied.
 #[derive(Clone, Debug)]
-struct Asked {
+struct PendingRead {
     origin: Origin,
     read: Read,
-    /// Who led, and in which term.
+    /// The leader and term when the read started.
     leader: (NodeId, Term),
-    /// When to leave it to the leader.
-    due: Instant,
+    /// When the read times out.
+    deadline: Instant,
 }
 
-/// A write that is applied, and whose copies are being counted.
+/// An applied write whose response waits for slower replicas, in order to count them.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Counting {
+pub(super) struct PendingCount {
     pub(super) origin: Origin,
     pub(super) index: Index,
     pub(super) written: Written,
-    pub(super) due: Instant,
+    pub(super) deadline: Instant,
 }
 
-/// A transfer of leadership that is under way.
+/// A leadership transfer in progress.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Handover {
+pub(super) struct PendingTransfer {
     pub(super) origin: Origin,
     pub(super) to: NodeId,
-    /// When to say that nobody knows who leads.
-    pub(super) due: Instant,
+    /// When to stop waiting for a new leader.
+    pub(super) deadline: Instant,
 }
 
+/// All pending requests of a node.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Waiting {
-    /// Writes in the log of this leader's term, by their place.
+pub(super) struct Pending {
+    /// Writes proposed in the current term, each with its `count_replicas` flag.
     writes: Queue<EntryId, (Origin, bool)>,
-    /// Changes of the members in the log of this leader's term, by their place.
+    /// Membership changes proposed in the current term.
     changes: Queue<EntryId, (Origin, Outlook)>,
-    transfers: Vec<Handover>,
-    /// By their token; older ones first, and so due first.
-    reads: Queue<ReadToken, Asked>,
-    next_read: ReadToken,
-    /// Reads that wait for the state to be applied so far.
+    transfers: Vec<PendingTransfer>,
+    /// Linearizable reads in arrival order, which is also deadline order.
+    reads: Queue<ReadToken, PendingRead>,
+    last_read_token: ReadToken,
+    /// Those of `reads` whose read index is confirmed, but possibly not yet applied.
     confirmed: Vec<ConfirmedRead>,
-    /// Lists that can be answered as the state is.
+    /// Lists that are ready to be served from the current state.
     lists: VecDeque<(Origin, Read)>,
-    counting: Vec<Counting>,
-    /// By this node's own ticket; older ones first, and so due first.
-    passed_on: Queue<Ticket, Forwarded>,
-    /// How long they are together.
-    passed_on_bytes: usize,
-    next_passed_on: Ticket,
-    /// This node's own sessions with no write under way.
-    sessions: Vec<Session>,
+    counts: Vec<PendingCount>,
+    /// Forwarded writes by this node's own ticket, which is also deadline order.
+    forwarded: Queue<Ticket, PendingForward>,
+    /// The total size of the forwarded writes.
+    forwarded_bytes: usize,
+    last_forward_ticket: Ticket,
+    /// This node's own sessions that have no write in flight.
+    idle_sessions: Vec<Session>,
 }
 
-impl Waiting {
-    /// Nothing waits. Tickets for what is passed on begin at a random place, so that a late answer to
-    /// the process before this one is not taken for an answer to a new request.
-    pub(super) fn new(next_passed_on: Ticket) -> Self {
-        Self { next_passed_on, ..Self::default() }
+impl Pending {
+    /// Forwarded writes get tickets following `last_forward_ticket`. It should be random, so that a
+    /// late response to a previous process is not matched to a new request.
+    pub(super) fn new(last_forward_ticket: Ticket) -> Self {
+        Self { last_forward_ticket, ..Self::default() }
     }
 
-    /// How many reads wait.
-    pub(super) fn reads(&self) -> usize {
+    /// The number of pending reads, including lists.
+    pub(super) fn read_count(&self) -> usize {
         self.reads.0.len() + self.lists.len()
     }
 
-    /// How many other requests wait. Of a leader that can commit nothing they may wait for long, and keep no read out.
-    pub(super) fn others(&self) -> usize {
+    /// The number of other pending requests. They are limited separately, so that writes stuck on a
+    /// leader that cannot commit do not crowd out reads.
+    pub(super) fn non_read_count(&self) -> usize {
         let proposed = self.writes.0.len() + self.changes.0.len() + self.transfers.len();
-        proposed + self.counting.len() + self.passed_on.0.len()
+        proposed + self.counts.len() + self.forwarded.0.len()
     }
 
-    /// When the next of them must be looked at.
+    /// The earliest deadline of any pending request.
     pub(super) fn deadline(&self) -> Instant {
-        let counting = self.counting.iter().map(|counting| counting.due).min();
-        let passed_on = self.passed_on.0.front().map(|(_, passed_on)| passed_on.due);
-        let transfers = self.transfers.iter().map(|handover| handover.due).min();
-        let reads = self.reads.0.front().map(|(_, read)| read.due);
-        let due = counting.into_iter().chain(passed_on).chain(transfers).chain(reads);
-        due.min().unwrap_or(Instant::MAX)
+        let counts = self.counts.iter().map(|count| count.deadline).min();
+        let forwarded = self.forwarded.0.front().map(|(_, forwarded)| forwarded.deadline);
+        let transfers = self.transfers.iter().map(|transfer| transfer.deadline).min();
+        let reads = self.reads.0.front().map(|(_, read)| read.deadline);
+        [counts, forwarded, transfers, reads].into_iter().flatten().min().unwrap_or(Instant::MAX)
     }
 
-    pub(super) fn write(&mut self, id: EntryId, origin: Origin, count_copies: bool) {
-        self.writes.push(id, (origin, count_copies));
+    pub(super) fn add_write(&mut self, id: EntryId, origin: Origin, count_replicas: bool) {
+        self.writes.push(id, (origin, count_replicas));
     }
 
     pub(super) fn take_write(&mut self, id: EntryId) -> Option<(Origin, bool)> {
         self.writes.take(id)
     }
 
-    pub(super) fn change(&mut self, id: EntryId, origin: Origin, outlook: Outlook) {
-        self.changes.push(id, (origin, outlook));
+    pub(super) fn add_change(&mut self, id: EntryId, origin: Origin, preview: Outlook) {
+        self.changes.push(id, (origin, preview));
     }
 
     pub(super) fn take_change(&mut self, id: EntryId) -> Option<(Origin, Outlook)> {
         self.changes.take(id)
     }
 
-    /// Writes and changes whose fate a leader that was can no longer tell.
+    /// Removes all proposed writes and membership changes. A deposed leader cannot know their
+    /// outcome.
     pub(super) fn take_proposed(&mut self) -> Vec<Origin> {
         let writes = self.writes.0.drain(..).map(|(_, (origin, _))| origin);
         let changes = self.changes.0.drain(..).map(|(_, (origin, _))| origin);
         writes.chain(changes).collect()
     }
 
-    pub(super) fn transfer(&mut self, handover: Handover) {
-        self.transfers.push(handover);
+    pub(super) fn add_transfer(&mut self, transfer: PendingTransfer) {
+        self.transfers.push(transfer);
     }
 
-    pub(super) fn take_transfers(&mut self) -> Vec<Handover> {
+    pub(super) fn take_transfers(&mut self) -> Vec<PendingTransfer> {
         std::mem::take(&mut self.transfers)
     }
 
-    pub(super) fn read(
+    pub(super) fn add_read(
         &mut self,
         origin: Origin,
         read: Read,
         leader: (NodeId, Term),
-        due: Instant,
+        deadline: Instant,
     ) -> ReadToken {
-        self.next_read += 1;
-        self.reads.push(self.next_read, Asked { origin, read, leader, due });
-        self.next_read
+        self.last_read_token += 1;
+        self.reads.push(self.last_read_token, PendingRead { origin, read, leader, deadline });
+        self.last_read_token
     }
 
-    pub(super) fn confirm(&mut self, reads: Vec<ConfirmedRead>) {
+    pub(super) fn confirm_reads(&mut self, reads: Vec<ConfirmedRead>) {
         self.confirmed.extend(reads);
     }
 
-    /// Confirmed reads that the state, applied up to `applied`, can answer.
-    pub(super) fn take_confirmed(&mut self, applied: Index) -> Vec<(Origin, Read)> {
+    /// Removes the confirmed reads whose read index is at most `applied`.
+    pub(super) fn take_ready_reads(&mut self, applied: Index) -> Vec<(Origin, Read)> {
         let ready = self.confirmed.iter().take_while(|read| read.index <= applied).count();
         let ready = self.confirmed.drain(..ready).filter_map(|read| self.reads.take(read.token));
-        ready.map(|asked| (asked.origin, asked.read)).collect()
+        ready.map(|pending| (pending.origin, pending.read)).collect()
     }
 
-    pub(super) fn list(&mut self, origin: Origin, read: Read) {
+    pub(super) fn add_list(&mut self, origin: Origin, read: Read) {
         self.lists.push_back((origin, read));
     }
 
@@ -175,99 +178,106 @@ impl Waiting {
         !self.lists.is_empty()
     }
 
-    /// The next lists, at most so many.
-    pub(super) fn take_lists(&mut self, most: usize) -> Vec<(Origin, Read)> {
-        (0..most).map_while(|_| self.lists.pop_front()).collect()
+    /// Removes up to `limit` of the oldest lists.
+    pub(super) fn take_lists(&mut self, limit: usize) -> Vec<(Origin, Read)> {
+        (0..limit).map_while(|_| self.lists.pop_front()).collect()
     }
 
-    /// Confirmed reads that need more than the log, which ends at `last`.
-    pub(super) fn take_beyond(&mut self, last: Index) -> Vec<Origin> {
+    /// Removes the confirmed reads whose read index is above `last`.
+    pub(super) fn take_reads_beyond(&mut self, last: Index) -> Vec<Origin> {
         let within = self.confirmed.iter().take_while(|read| read.index <= last).count();
         let beyond = self.confirmed.drain(within..).filter_map(|read| self.reads.take(read.token));
-        beyond.map(|asked| asked.origin).collect()
+        beyond.map(|pending| pending.origin).collect()
     }
 
-    /// Reads that were asked under another leader, or none: nobody will confirm them; and those that have waited for too
-    /// long. Older ones come first, so if the first is neither none is.
-    pub(super) fn take_lost_reads(
+    /// Removes the reads that have timed out or were started under another leader or term. Reads
+    /// are in arrival order, so the scan stops at the first valid one.
+    pub(super) fn take_expired_reads(
         &mut self,
         leader: Option<(NodeId, Term)>,
         now: Instant,
     ) -> Vec<Origin> {
-        let mut lost = Vec::new();
-        let is_lost =
-            |(_, read): &mut (ReadToken, Asked)| Some(read.leader) != leader || read.due <= now;
-        while let Some((_, asked)) = self.reads.0.pop_front_if(is_lost) {
-            lost.push(asked.origin);
+        let mut expired = Vec::new();
+        let is_expired = |(_, read): &mut (ReadToken, PendingRead)| {
+            Some(read.leader) != leader || read.deadline <= now
+        };
+        while let Some((_, pending)) = self.reads.0.pop_front_if(is_expired) {
+            expired.push(pending.origin);
         }
-        if !lost.is_empty() {
+        if !expired.is_empty() {
             let oldest = self.reads.0.front().map_or(ReadToken::MAX, |(token, _)| *token);
             self.confirmed.retain(|read| read.token >= oldest);
         }
-        lost
+        expired
     }
 
-    pub(super) fn count(&mut self, counting: Counting) {
-        self.counting.push(counting);
+    pub(super) fn add_count(&mut self, count: PendingCount) {
+        self.counts.push(count);
     }
 
-    pub(super) fn take_counting(&mut self) -> Vec<Counting> {
-        std::mem::take(&mut self.counting)
+    pub(super) fn take_counts(&mut self) -> Vec<PendingCount> {
+        std::mem::take(&mut self.counts)
     }
 
-    pub(super) fn forward(&mut self, passed_on: Forwarded) -> Ticket {
-        self.next_passed_on = self.next_passed_on.next();
-        self.passed_on_bytes += passed_on.bytes;
-        self.passed_on.push(self.next_passed_on, passed_on);
-        self.next_passed_on
+    /// Registers a forwarded write and returns the ticket to send with it.
+    pub(super) fn add_forward(&mut self, forwarded: PendingForward) -> Ticket {
+        self.last_forward_ticket = self.last_forward_ticket.next();
+        self.forwarded_bytes += forwarded.bytes;
+        self.forwarded.push(self.last_forward_ticket, forwarded);
+        self.last_forward_ticket
     }
 
-    pub(super) fn passed_on_bytes(&self) -> usize {
-        self.passed_on_bytes
+    pub(super) fn forwarded_bytes(&self) -> usize {
+        self.forwarded_bytes
     }
 
-    /// One of this node's own sessions, for one write.
-    pub(super) fn lend_session(&mut self) -> Option<Session> {
-        self.sessions.pop()
+    pub(super) fn take_idle_session(&mut self) -> Option<Session> {
+        self.idle_sessions.pop()
     }
 
-    /// The leader's response to what was passed on, as an answer to the client. Unless the network carries each message once
-    /// (`Config::carries_once`), one copy of a write may have been taken in and the other refused.
-    pub(super) fn take_answered(
+    /// Matches the leader's response to a forwarded write, and returns the client's ticket and
+    /// response. Returns `None` if the write is no longer pending.
+    ///
+    /// If the network can duplicate messages, a rejection becomes [`Error::OutcomeUnknown`],
+    /// because the leader may have accepted a duplicate. So does the expiry of a session that the
+    /// client does not know about.
+    pub(super) fn complete_forward(
         &mut self,
         ticket: Ticket,
         response: Response,
-        carries_once: bool,
+        no_duplicates: bool,
     ) -> Option<(Ticket, Response)> {
-        let Forwarded { ticket, lent, bytes, .. } = self.passed_on.take(ticket)?;
-        self.passed_on_bytes -= bytes;
-        let nothing_done = |error: &Error| error.is_retriable() || *error == Error::DiskFull;
-        let unknown = matches!(&response, Err(error) if !carries_once && nothing_done(error))
-            || (lent.is_some() && response == Err(Error::SessionExpired));
+        let PendingForward { ticket, lent_session, bytes, .. } = self.forwarded.take(ticket)?;
+        self.forwarded_bytes -= bytes;
+        let not_executed = |error: &Error| error.is_retriable() || *error == Error::DiskFull;
+        let unknown = matches!(&response, Err(error) if !no_duplicates && not_executed(error))
+            || (lent_session.is_some() && response == Err(Error::SessionExpired));
         if unknown {
             return Some((ticket, Err(Error::OutcomeUnknown)));
         }
-        // The write is done with, so the session is free for the next.
+        // The write is complete, so its session can be reused.
         let next = |session: Session| Session { sequence: session.sequence.next(), ..session };
-        self.sessions.extend(lent.map(next));
+        self.idle_sessions.extend(lent_session.map(next));
         Some((ticket, response))
     }
 
-    /// Requests passed on to a node that leads no more, or too long ago.
-    pub(super) fn take_lost(
+    /// Removes the forwarded writes that have timed out or were sent to another leader or term.
+    pub(super) fn take_expired_forwards(
         &mut self,
         leader: Option<(NodeId, Term)>,
         now: Instant,
-    ) -> Vec<Forwarded> {
-        let oldest = self.passed_on.0.front();
-        if oldest.is_none_or(|(_, oldest)| oldest.due > now && Some(oldest.leader) == leader) {
+    ) -> Vec<PendingForward> {
+        let oldest = self.forwarded.0.front();
+        if oldest.is_none_or(|(_, oldest)| oldest.deadline > now && Some(oldest.leader) == leader) {
             return Vec::new();
         }
-        let lost = |passed_on: &Forwarded| passed_on.due <= now || Some(passed_on.leader) != leader;
-        let all = self.passed_on.0.iter().map(|(_, passed_on)| *passed_on);
-        let taken: Vec<Forwarded> = all.filter(|passed_on| lost(passed_on)).collect();
-        self.passed_on_bytes -= taken.iter().map(|passed_on| passed_on.bytes).sum::<usize>();
-        self.passed_on.0.retain(|(_, passed_on)| !lost(passed_on));
+        let expired = |forwarded: &PendingForward| {
+            forwarded.deadline <= now || Some(forwarded.leader) != leader
+        };
+        let all = self.forwarded.0.iter().map(|(_, forwarded)| *forwarded);
+        let taken: Vec<PendingForward> = all.filter(|forwarded| expired(forwarded)).collect();
+        self.forwarded_bytes -= taken.iter().map(|forwarded| forwarded.bytes).sum::<usize>();
+        self.forwarded.0.retain(|(_, forwarded)| !expired(forwarded));
         taken
     }
 }

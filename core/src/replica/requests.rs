@@ -1,4 +1,5 @@
-//! What becomes of a request: answered here, led, passed on, or given up.
+//! Routes client requests: serves them locally, proposes them as leader, or forwards them to the
+//! leader. Also completes or fails the requests that are pending.
 
 use crate::error::Error;
 use crate::id::{ClientId, NodeId, Sequence, Ticket};
@@ -7,254 +8,279 @@ use crate::kv::store::Store;
 use crate::raft::Role;
 use crate::raft::membership::Refusal;
 use crate::raft::message::Payload;
-use crate::replica::pending::{Counting, Forwarded, Handover, Origin};
+use crate::replica::pending::{Origin, PendingCount, PendingForward, PendingTransfer};
 use crate::replica::{PeerBody, Replica};
 use crate::request::{Consistency, Copies, Reply, Request, Response};
 use rand_core::Rng as _;
 
-/// When to ask a node again that is still reading its state, in milliseconds.
+/// The retry delay suggested while the snapshot is still loading, in milliseconds.
 const LOADING_RETRY_MS: u64 = 20;
 
-/// The answer of a node that has enough to do.
+/// The backpressure response when too many requests are pending.
 const OVERLOADED: Error = Error::Overloaded { retry_after_ms: 50 };
 
-/// How many lists are answered between two looks at the inputs: each may take a millisecond, and as long again on its way to
-/// the client. Heartbeats would wait for all that clients ask together.
+/// The maximum number of lists served per call to `effects`. Each can take 1 ms to build and as
+/// long again to send, so serving them all at once would delay heartbeats.
 const LISTS_MAX: usize = 8;
 
-/// How many bytes of writes that were passed on may wait for the leader's answer.
-const PASSED_ON_BYTES_MAX: usize = 16 << 20;
+/// The maximum total size of the forwarded writes in flight, in bytes.
+const FORWARDED_BYTES_MAX: usize = 16 << 20;
 
 impl Replica {
+    /// Handles a request from a client, or one forwarded by a peer.
     pub(super) fn on_request(&mut self, origin: Origin, request: Request) {
         if let Err(error) = request.check(&self.config.limits) {
-            return self.answer(origin, Err(error));
+            return self.respond(origin, Err(error));
         }
         match &request {
-            Request::Status => self.answer(origin, Ok(Reply::Status(Box::new(self.status())))),
+            Request::Status => self.respond(origin, Ok(Reply::Status(Box::new(self.status())))),
             Request::Read { .. } | Request::Write { .. } | Request::Change { .. }
                 if self.raft.is_loading() =>
             {
-                self.answer(origin, Err(Error::Overloaded { retry_after_ms: LOADING_RETRY_MS }));
+                self.respond(origin, Err(Error::Overloaded { retry_after_ms: LOADING_RETRY_MS }));
             }
             Request::Read { read: read @ Read::Get { .. }, consistency: Consistency::Local } => {
-                self.answer_read(origin, read);
+                self.serve_read(origin, read);
             }
-            // A leader's snapshot may take long to come, and the leader can answer at once.
+            // Receiving a snapshot can take long, so redirect the read to the leader.
             Request::Read { consistency: Consistency::Linearizable, .. }
                 if self.raft.is_receiving_snapshot() =>
             {
-                self.answer(origin, Err(Error::NotLeader { hint: self.raft.leader() }));
+                self.respond(origin, Err(Error::NotLeader { hint: self.raft.leader() }));
             }
             Request::Change { change, dry_run: true } => {
-                let outlook = self.raft.look_at_change(self.now, change);
-                self.answer(origin, outlook.map(|outlook| Reply::changed(outlook, None)));
+                let preview = self.raft.look_at_change(self.now, change);
+                self.respond(origin, preview.map(|preview| Reply::changed(preview, None)));
             }
             Request::Read { .. }
             | Request::Write { .. }
             | Request::Change { .. }
             | Request::Transfer { .. } => {
-                let waiting = match request {
-                    Request::Read { .. } => self.waiting.reads(),
-                    _ => self.waiting.others(),
+                let pending_count = match request {
+                    Request::Read { .. } => self.pending.read_count(),
+                    _ => self.pending.non_read_count(),
                 };
-                if waiting >= self.config.limits.requests_max {
-                    return self.answer(origin, Err(OVERLOADED));
+                if pending_count >= self.config.limits.requests_max {
+                    return self.respond(origin, Err(OVERLOADED));
                 }
                 let hint = self.raft.leader();
                 match (request, hint, origin) {
                     (Request::Read { read, consistency: Consistency::Local }, ..) => {
-                        self.waiting.list(origin, read);
+                        self.pending.add_list(origin, read);
                     }
                     (Request::Read { read, .. }, Some(leader), _) => {
-                        self.read(leader, origin, read);
+                        self.start_read(leader, origin, read);
                     }
                     (request, Some(leader), _) if leader == self.config.id => {
-                        self.lead(origin, request);
+                        self.handle_as_leader(origin, request);
                     }
                     (
-                        Request::Write { session, write, count_copies },
+                        Request::Write { session, write, count_copies: count_replicas },
                         Some(leader),
                         Origin::Client(ticket),
-                    ) => self.forward(leader, ticket, session, write, count_copies),
-                    // What was passed on once is not passed on again: the first node looks anew. And to
-                    // change the members twice is not the same as once.
-                    (_, hint, _) => self.answer(origin, Err(Error::NotLeader { hint })),
+                    ) => self.forward(leader, ticket, session, write, count_replicas),
+                    // A write is forwarded at most one hop. Membership changes and transfers are
+                    // never forwarded, because they are not idempotent.
+                    (_, hint, _) => self.respond(origin, Err(Error::NotLeader { hint })),
                 }
             }
         }
     }
 
-    /// Waits until the state is known to cover every write acknowledged before (thesis §6.4).
-    fn read(&mut self, leader: NodeId, origin: Origin, read: Read) {
-        // A leader that is heard may commit nothing for long, while a follower that it needs is sent a snapshot.
-        let due = self.now + self.config.timing.request_timeout;
-        let token = self.waiting.read(origin, read, (leader, self.raft.term()), due);
+    /// Starts a linearizable read. It stays pending until the applied state is known to include
+    /// every previously acknowledged write (ReadIndex, thesis §6.4).
+    fn start_read(&mut self, leader: NodeId, origin: Origin, read: Read) {
+        // The read needs a deadline even under a live leader: commits can stall for a long time
+        // while a follower needed for the quorum receives a snapshot.
+        let deadline = self.now + self.config.timing.request_timeout;
+        let token = self.pending.add_read(origin, read, (leader, self.raft.term()), deadline);
         self.raft.read(self.now, token).expect("the leader is known");
     }
 
-    /// The leader's part of a request.
-    fn lead(&mut self, origin: Origin, request: Request) {
+    /// Proposes a write or a membership change, or starts a leadership transfer.
+    fn handle_as_leader(&mut self, origin: Origin, request: Request) {
         match request {
-            Request::Write { session, write, count_copies } => {
+            Request::Write { session, write, count_copies: count_replicas } => {
                 let payload = Payload::Command(Command { session, write }.encode());
                 match self.raft.propose(self.now, payload) {
-                    Ok(id) => self.waiting.write(id, origin, count_copies),
-                    Err(error) => self.answer(origin, Err(error)),
+                    Ok(id) => self.pending.add_write(id, origin, count_replicas),
+                    Err(error) => self.respond(origin, Err(error)),
                 }
             }
             Request::Change { change, .. } => match self.raft.change(self.now, &change) {
-                Ok((id, outlook)) => self.waiting.change(id, origin, outlook),
-                Err(error) => self.answer(origin, Err(error)),
+                Ok((id, preview)) => self.pending.add_change(id, origin, preview),
+                Err(error) => self.respond(origin, Err(error)),
             },
             Request::Transfer { to } => match self.raft.transfer(self.now, to) {
                 Ok(to) => {
-                    let due = self.now + self.config.timing.election_timeout_max * 2;
-                    self.waiting.transfer(Handover { origin, to, due });
+                    let deadline = self.now + self.config.timing.election_timeout_max * 2;
+                    self.pending.add_transfer(PendingTransfer { origin, to, deadline });
                 }
-                Err(error) => self.answer(origin, Err(error)),
+                Err(error) => self.respond(origin, Err(error)),
             },
-            Request::Read { .. } | Request::Status => unreachable!("answered before"),
+            Request::Read { .. } | Request::Status => unreachable!("handled by on_request"),
         }
     }
 
+    /// Forwards a client's write to the leader.
     fn forward(
         &mut self,
         leader: NodeId,
         ticket: Ticket,
         session: Option<Session>,
         write: Write,
-        count_copies: bool,
+        count_replicas: bool,
     ) {
         let bytes = write.key().len() + write.value().map_or(0, |value| value.len());
-        if self.waiting.passed_on_bytes() > PASSED_ON_BYTES_MAX.saturating_sub(bytes) {
+        if self.pending.forwarded_bytes() > FORWARDED_BYTES_MAX.saturating_sub(bytes) {
             return self.effects.reply.push((ticket, Err(OVERLOADED)));
         }
-        // The network may double what is passed on, so it goes in a session of this node's own.
-        let lent = session.is_none().then(|| self.own_session());
-        let due = self.now + self.config.timing.request_timeout;
-        let passed_on = Forwarded { ticket, leader: (leader, self.raft.term()), lent, bytes, due };
-        let ticket = self.waiting.forward(passed_on);
-        let request = Request::Write { session: session.or(lent), write, count_copies };
+        // The network may duplicate the message, so a write without a session borrows one of this
+        // node's sessions.
+        let lent_session = session.is_none().then(|| self.lend_session());
+        let deadline = self.now + self.config.timing.request_timeout;
+        let forwarded = PendingForward {
+            ticket,
+            leader: (leader, self.raft.term()),
+            lent_session,
+            bytes,
+            deadline,
+        };
+        let ticket = self.pending.add_forward(forwarded);
+        let request = Request::Write {
+            session: session.or(lent_session),
+            write,
+            count_copies: count_replicas,
+        };
         self.send(leader, PeerBody::Forward { ticket, request: Box::new(request) });
     }
 
-    fn own_session(&mut self) -> Session {
-        // One that began where this node's log ends would be forgotten already, if that is far behind.
+    /// Returns an idle session of this node, or a new one, for a single forwarded write.
+    fn lend_session(&mut self) -> Session {
+        // Use the highest commit index heard of. This node's log may lag so far that a session
+        // opened at its end would already count as evicted.
         let opened = self.raft.known_commit();
         let new = Session { client: ClientId(self.rng.next_u64()), opened, sequence: Sequence(1) };
-        // All its writes so far were answered, so it may as well begin now, and is not too old.
-        Session { opened, ..self.waiting.lend_session().unwrap_or(new) }
+        // An idle session has no write in flight, so advancing `opened` is safe. It keeps the
+        // session usable even if it has been evicted.
+        Session { opened, ..self.pending.take_idle_session().unwrap_or(new) }
     }
 
-    /// Requests that can no longer be answered well are answered as they stand.
-    pub(super) fn give_up_lost_requests(&mut self) {
-        if self.waiting.reads() == 0 && self.waiting.others() == 0 {
+    /// Resolves pending requests that have timed out, or that cannot complete because the leader
+    /// has changed.
+    pub(super) fn expire_requests(&mut self) {
+        if self.pending.read_count() == 0 && self.pending.non_read_count() == 0 {
             return;
         }
         let hint = self.raft.leader();
-        let leads = hint == Some(self.config.id);
-        let in_power = hint.map(|leader| (leader, self.raft.term()));
-        if !leads {
-            for origin in self.waiting.take_proposed() {
-                self.answer(origin, Err(Error::OutcomeUnknown));
+        let is_leader = hint == Some(self.config.id);
+        let current_leader = hint.map(|leader| (leader, self.raft.term()));
+        if !is_leader {
+            for origin in self.pending.take_proposed() {
+                self.respond(origin, Err(Error::OutcomeUnknown));
             }
-            for Counting { origin, written, .. } in self.waiting.take_counting() {
-                // Committed and applied, only nobody counts any more.
-                self.answer(origin, Ok(Reply::written(written, None)));
+            for PendingCount { origin, written, .. } in self.pending.take_counts() {
+                // The write succeeded, but only a leader can count its replicas.
+                self.respond(origin, Ok(Reply::written(written, None)));
             }
         }
-        let answers = in_power.filter(|_| !self.raft.is_receiving_snapshot());
-        for origin in self.waiting.take_lost_reads(answers, self.now) {
-            let error = if leads { Error::NoQuorum } else { Error::NotLeader { hint } };
-            self.answer(origin, Err(error));
+        let read_leader = current_leader.filter(|_| !self.raft.is_receiving_snapshot());
+        for origin in self.pending.take_expired_reads(read_leader, self.now) {
+            let error = if is_leader { Error::NoQuorum } else { Error::NotLeader { hint } };
+            self.respond(origin, Err(error));
         }
-        for Forwarded { ticket, .. } in self.waiting.take_lost(in_power, self.now) {
+        for PendingForward { ticket, .. } in
+            self.pending.take_expired_forwards(current_leader, self.now)
+        {
             self.effects.reply.push((ticket, Err(Error::OutcomeUnknown)));
         }
-        self.answer_transfers(hint);
+        self.finish_transfers(hint);
     }
 
-    /// A transfer is over when another leads, or when this node leads on.
-    fn answer_transfers(&mut self, leader: Option<NodeId>) {
-        for handover in self.waiting.take_transfers() {
-            let Handover { origin, to, due } = handover;
+    /// Responds to leadership transfers that have ended: either another node is now the leader, or
+    /// this node has abandoned the transfer, or the deadline has passed.
+    fn finish_transfers(&mut self, leader: Option<NodeId>) {
+        for transfer in self.pending.take_transfers() {
+            let PendingTransfer { origin, to, deadline } = transfer;
             let response = match leader {
                 Some(leader) if leader != self.config.id => Ok(Reply::Transferred { leader }),
-                // A leader with a full disk may be trying again.
-                Some(_) if self.raft.transfer_target().is_none() || self.now >= due => {
+                // Check the deadline too: a leader with a full disk may have started a new attempt.
+                Some(_) if self.raft.transfer_target().is_none() || self.now >= deadline => {
                     Err(Error::Refused { why: Refusal::TransferTimedOut(to) })
                 }
-                None if self.now >= due => Err(Error::OutcomeUnknown),
+                None if self.now >= deadline => Err(Error::OutcomeUnknown),
                 _ => {
-                    self.waiting.transfer(handover);
+                    self.pending.add_transfer(transfer);
                     continue;
                 }
             };
-            self.answer(origin, response);
+            self.respond(origin, response);
         }
     }
 
-    pub(super) fn answer_reads(&mut self) {
+    /// Serves the confirmed reads whose read index has been applied, and a batch of lists.
+    pub(super) fn serve_reads(&mut self) {
         if self.raft.disk_is_full() {
-            // What the log lacks is not taken in before there is room.
+            // A full disk accepts no entries, so redirect reads that need more than the log holds.
             let hint = self.raft.leader();
-            for origin in self.waiting.take_beyond(self.raft.log().last_index()) {
-                self.answer(origin, Err(Error::NotLeader { hint }));
+            for origin in self.pending.take_reads_beyond(self.raft.log().last_index()) {
+                self.respond(origin, Err(Error::NotLeader { hint }));
             }
         }
-        let confirmed = self.waiting.take_confirmed(self.applied.index);
-        for reads in confirmed.chunks(Store::TOGETHER) {
-            self.store.look_up(reads.iter().filter_map(|(_, read)| match read {
+        let confirmed = self.pending.take_ready_reads(self.applied.index);
+        for reads in confirmed.chunks(Store::PREFETCH_BATCH) {
+            self.store.prefetch(reads.iter().filter_map(|(_, read)| match read {
                 Read::Get { key } => Some(&key[..]),
                 Read::List { .. } => None,
             }));
             for (origin, read) in reads {
                 match read {
-                    Read::Get { .. } => self.answer_read(*origin, read),
-                    Read::List { .. } => self.waiting.list(*origin, read.clone()),
+                    Read::Get { .. } => self.serve_read(*origin, read),
+                    Read::List { .. } => self.pending.add_list(*origin, read.clone()),
                 }
             }
         }
-        for (origin, read) in self.waiting.take_lists(LISTS_MAX) {
-            self.answer_read(origin, &read);
+        for (origin, read) in self.pending.take_lists(LISTS_MAX) {
+            self.serve_read(origin, &read);
         }
     }
 
-    fn answer_read(&mut self, origin: Origin, read: &Read) {
+    fn serve_read(&mut self, origin: Origin, read: &Read) {
         let found = self.store.read(read, &self.config.limits);
-        self.answer(origin, found.map(Reply::from));
+        self.respond(origin, found.map(Reply::from));
     }
 
-    /// Writes whose copies are counted are answered when all nodes that are up have them, or in time.
-    pub(super) fn answer_counted(&mut self) {
-        for counting in self.waiting.take_counting() {
+    /// Responds to writes with `count_replicas`, once every live voter has the entry on disk or the
+    /// deadline has passed.
+    pub(super) fn finish_replica_counts(&mut self) {
+        for count in self.pending.take_counts() {
             let Role::Leader(leader) = self.raft.role() else { return };
-            let silence_max = self.config.timing.heartbeat_interval * 3;
-            let (mut have, mut of, mut missing) = (0, 0, false);
+            let contact_timeout = self.config.timing.heartbeat_interval * 3;
+            let (mut replicas, mut voters, mut missing) = (0, 0, false);
             for voter in self.raft.configuration().all_voters() {
                 let progress = leader.followers.get(&voter);
                 let on_disk = match progress {
                     Some(progress) => progress.match_index,
                     None => self.raft.log().durable(),
                 };
-                // One that was not heard from yet counts as up for as long as one that just fell silent.
+                // A follower that has not responded yet counts as last heard at the election.
                 let heard_at = progress.map(|progress| progress.heard_at.unwrap_or(leader.since()));
-                let is_up = heard_at.is_none_or(|at| self.now - at <= silence_max);
-                of += 1;
-                have += u32::from(on_disk >= counting.index);
-                missing |= on_disk < counting.index && is_up;
+                let is_up = heard_at.is_none_or(|at| self.now - at <= contact_timeout);
+                voters += 1;
+                replicas += u32::from(on_disk >= count.index);
+                missing |= on_disk < count.index && is_up;
             }
-            if missing && self.now < counting.due {
-                self.waiting.count(counting);
+            if missing && self.now < count.deadline {
+                self.pending.add_count(count);
                 continue;
             }
-            let reply = Reply::written(counting.written, Some(Copies { have, of }));
-            self.answer(counting.origin, Ok(reply));
+            let reply = Reply::written(count.written, Some(Copies { have: replicas, of: voters }));
+            self.respond(count.origin, Ok(reply));
         }
     }
 
-    pub(super) fn answer(&mut self, origin: Origin, response: Response) {
+    /// Sends `response` to the client or to the forwarding peer.
+    pub(super) fn respond(&mut self, origin: Origin, response: Response) {
         match origin {
             Origin::Client(ticket) => self.effects.reply.push((ticket, response)),
             Origin::Peer { node, ticket } => {

@@ -1,4 +1,16 @@
-//! One record: a write as bytes.
+//! Encodes and decodes WAL records.
+//!
+//! A record is a 32-byte header, a postcard [`Body`], and zero padding to a multiple of 8 bytes.
+//! The header's integers are little-endian:
+//!
+//! | bytes  | field                             |
+//! |--------|-----------------------------------|
+//! | 0..4   | length of the body                |
+//! | 4..8   | checksum                          |
+//! | 8..16  | position in the whole log         |
+//! | 16..24 | synced position                   |
+//! | 24..28 | checksum of the previous record   |
+//! | 28     | version, followed by 3 zero bytes |
 
 use crate::binary;
 use crate::checksum::crc32;
@@ -11,16 +23,16 @@ use std::borrow::Cow;
 /// The version of the record format.
 pub(crate) const VERSION: u8 = 2;
 
-/// Bytes before a record's body.
+/// The size of a record header.
 pub(crate) const HEADER_BYTES: usize = 32;
 
-/// Where in its header a record says its position.
-pub(crate) const POSITION_AT: usize = 8;
+/// The offset of the position field in the header.
+pub(crate) const POSITION_OFFSET: usize = 8;
 
 /// Records start at multiples of this.
 pub(crate) const ALIGN: usize = 8;
 
-/// What a record says.
+/// A record's payload. The fields mean the same as in [`Write`](super::Write).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Body<'a> {
     pub(crate) hard_state: Option<HardState>,
@@ -31,30 +43,29 @@ pub(crate) struct Body<'a> {
     pub(crate) commit: Index,
 }
 
-/// A record read back.
+/// A decoded record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Record {
-    /// Where it stands in the whole log, in bytes.
+    /// Its byte position in the whole log.
     pub(crate) position: u64,
-    /// What was durable when it was written, as a position.
+    /// The position up to which the log was durable when this record was written.
     pub(crate) synced: u64,
-    /// The checksum of the record before.
-    pub(crate) link: u32,
+    /// The previous record's checksum.
+    pub(crate) prev_crc: u32,
     /// Its own checksum.
     pub(crate) crc: u32,
     pub(crate) body: Body<'static>,
-    /// Bytes from its start to the start of the next.
+    /// The size on disk, including header and padding.
     pub(crate) bytes: usize,
 }
 
-/// A record as bytes, and its checksum, which begins with the log's `salt`: a value of a client that stands where a record
-/// will be looked for cannot pass for one.
+/// Encodes a record, and returns its bytes and its checksum.
 pub(crate) fn encode(
     body: &Body<'_>,
     salt: u32,
     position: u64,
     synced: u64,
-    link: u32,
+    prev_crc: u32,
 ) -> (Vec<u8>, u32) {
     let mut record = Vec::with_capacity(HEADER_BYTES + binary::length(body) + ALIGN);
     record.resize(HEADER_BYTES, 0);
@@ -63,7 +74,7 @@ pub(crate) fn encode(
     record[0..4].copy_from_slice(&length.to_le_bytes());
     record[8..16].copy_from_slice(&position.to_le_bytes());
     record[16..24].copy_from_slice(&synced.to_le_bytes());
-    record[24..28].copy_from_slice(&link.to_le_bytes());
+    record[24..28].copy_from_slice(&prev_crc.to_le_bytes());
     record[28] = VERSION;
     let crc = checksum(salt, &record);
     record[4..8].copy_from_slice(&crc.to_le_bytes());
@@ -71,13 +82,14 @@ pub(crate) fn encode(
     (record, crc)
 }
 
-/// Reads the record at the start of `bytes`; `None` if there is none that belongs at `position` of this log.
+/// Decodes the record at the start of `bytes`. Returns `None` unless it is a valid record of this
+/// log (by `salt`), written for `position`.
 pub(crate) fn decode(bytes: &[u8], salt: u32, position: u64) -> Option<Record> {
     let header = bytes.get(..HEADER_BYTES)?;
     let u32_at = |at: usize| u32::from_le_bytes(header[at..at + 4].try_into().expect("four bytes"));
     let u64_at =
         |at: usize| u64::from_le_bytes(header[at..at + 8].try_into().expect("eight bytes"));
-    // The cheap tests come first: a search for records tries every aligned offset.
+    // Cheap checks first: recovery probes many offsets for records.
     if u64_at(8) != position || header[28] != VERSION {
         return None;
     }
@@ -87,7 +99,7 @@ pub(crate) fn decode(bytes: &[u8], salt: u32, position: u64) -> Option<Record> {
     }
     let (body, rest) = postcard::take_from_bytes(&whole[HEADER_BYTES..]).ok()?;
     let body: Body<'_> = body;
-    // A forged record could name places in the log that no number reaches.
+    // Reject indexes so high that arithmetic on them would overflow.
     let last = body.snapshot.as_ref().map_or(body.first, |meta| meta.last.index.max(body.first));
     if !rest.is_empty() || last.0.checked_add(body.entries.len() as u64 + 1).is_none() {
         return None;
@@ -95,21 +107,21 @@ pub(crate) fn decode(bytes: &[u8], salt: u32, position: u64) -> Option<Record> {
     Some(Record {
         position,
         synced: u64_at(16),
-        link: u32_at(24),
+        prev_crc: u32_at(24),
         crc: u32_at(4),
         body,
         bytes: whole.len().next_multiple_of(ALIGN),
     })
 }
 
-/// Whether somebody began to write a record for `position` at the start of `bytes`. An older use of a
-/// recycled segment does not look so.
-pub(crate) fn is_begun(bytes: &[u8], position: u64) -> bool {
+/// Whether `bytes` start with a header written for `position`, even if the record is incomplete.
+/// Leftovers in a recycled segment have other positions.
+pub(crate) fn has_header_for(bytes: &[u8], position: u64) -> bool {
     let header = bytes.get(..HEADER_BYTES).unwrap_or_default();
     header.iter().any(|byte| *byte != 0) && header[8..16] == position.to_le_bytes()
 }
 
-/// CRC-32 of a record, without the four bytes that hold it.
+/// The salted CRC-32 of a record, excluding the checksum field itself.
 fn checksum(salt: u32, record: &[u8]) -> u32 {
     crc32(crc32(salt, &record[..4]), &record[8..])
 }
@@ -129,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_that_reaches_beyond_the_last_index_is_none() {
+    fn record_whose_indexes_overflow_is_rejected() {
         let entry = Entry { term: Term(1), time: ClusterTime(0), payload: Payload::Noop };
         let from = |first| Body {
             first: Index(first),
@@ -138,18 +150,18 @@ mod tests {
         };
         assert_eq!(read(&from(u64::MAX - 2)), Some(from(u64::MAX - 2)));
         assert_eq!(read(&from(u64::MAX - 1)), None);
-        let behind = |index| {
+        let after = |index| {
             let (last, configuration) = (EntryId::new(1, index), Configuration::default());
             let meta = SnapshotMeta { last, time: ClusterTime(0), configuration };
             Body { snapshot: Some(meta), ..from(1) }
         };
-        assert_eq!(read(&behind(u64::MAX - 2)), Some(behind(u64::MAX - 2)));
-        assert_eq!(read(&behind(u64::MAX - 1)), None);
+        assert_eq!(read(&after(u64::MAX - 2)), Some(after(u64::MAX - 2)));
+        assert_eq!(read(&after(u64::MAX - 1)), None);
     }
 
-    /// A recycled segment is full of whole records of this log.
+    /// The position check matters because a recycled segment is full of otherwise valid records.
     #[test]
-    fn a_record_of_another_place_or_version_is_none() {
+    fn record_with_another_position_or_version_is_rejected() {
         let (mut bytes, _) = encode(&Body::default(), SALT, 8, 8, 0);
         assert!(decode(&bytes, SALT, 8).is_some());
         assert_eq!(decode(&bytes, SALT, 16), None);
@@ -160,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_with_something_behind_its_body_is_none() {
+    fn record_with_another_salt_or_trailing_bytes_is_rejected() {
         let (mut bytes, _) = encode(&Body::default(), SALT, 8, 8, 0);
         assert!(decode(&bytes, SALT, 8).is_some());
         assert_eq!(decode(&bytes, SALT + 1, 8), None, "a record of another log");

@@ -1,77 +1,77 @@
-//! From bytes back to what a node remembers.
+//! Crash recovery: replays WAL segments, and distinguishes a torn tail from corruption.
 
 use crate::id::{EntryId, Index};
 use crate::injected::{Bug, injected};
 use crate::raft::HardState;
 use crate::raft::message::{Entry, SnapshotMeta};
 use crate::wal::record::{self, ALIGN, Body, Record};
-use crate::wal::{SEGMENT_HEADER_BYTES, SegmentHeader};
+use crate::wal::segment::{SEGMENT_HEADER_BYTES, SegmentHeader};
 use std::fmt;
 
-/// What a log says, and where it goes on.
+/// The state recovered from a WAL.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Replayed {
     /// Term and vote.
     pub hard_state: HardState,
-    /// The newest snapshot's description; the driver reads the snapshot of that name.
+    /// The latest snapshot's metadata, which tells the driver which snapshot file to load.
     pub snapshot: Option<SnapshotMeta>,
     /// The index of the first of `entries`.
     pub first: Index,
     /// The entries after the snapshot.
     pub entries: Vec<Entry>,
-    /// Entries up to here were known to be committed.
+    /// Entries up to this index are known to be committed.
     pub commit: Index,
-    /// Where writing goes on.
+    /// Where to resume writing.
     pub tail: Tail,
 }
 
-/// The end of a log.
+/// The end of the valid part of a WAL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tail {
-    /// The segments in use, oldest first, each with the last index it holds an entry for.
+    /// The segments in use, oldest first: each one's number and the highest entry index it holds.
     pub segments: Vec<(u64, Index)>,
-    /// Where the next record goes in the last of them.
+    /// The byte offset of the next record in the last segment.
     pub offset: u64,
-    /// The length of the last of them.
+    /// The length of the last segment in bytes.
     pub length: u64,
-    /// Where that is in the whole log, in bytes.
+    /// The byte position of the next record in the whole log.
     pub position: u64,
-    /// Up to which position records say that all was durable. A sync of the rest may have failed, and the cache of the
-    /// system may hold it all the same: the driver writes it again before it syncs.
+    /// The position up to which the records prove the log durable. Later data may exist only in the
+    /// page cache after a failed fsync, so the driver rewrites it before syncing.
     pub synced: u64,
     /// The checksum of the last record.
     pub link: u32,
-    /// The index that comes after the last entry.
+    /// The index after the last entry.
     pub end: Index,
-    /// Whether a record begins at `offset` that does not end, or segments follow that were never in
-    /// use: a write that was never confirmed. The driver zeroes the bytes and removes the segments
-    /// before it writes.
+    /// Whether an unacknowledged write left a torn tail: partial data at `offset`, or later
+    /// segments that never came into use. The driver must zero that data and remove those segments
+    /// before writing.
     pub torn: bool,
 }
 
-/// Why a log cannot be used.
+/// Loss of data that was once durable, which makes the WAL unusable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Damage {
-    /// A segment's header is unreadable, though later segments are in use.
+    /// The header of a segment that was in use is unreadable.
     Header {
-        /// The segment.
+        /// The segment number.
         segment: u64,
     },
-    /// A record is unreadable, though it was durable once.
+    /// A record that was once durable is unreadable.
     Record {
-        /// The segment.
+        /// The segment number.
         segment: u64,
-        /// Where in it.
+        /// The record's byte offset in the segment.
         offset: u64,
     },
     /// A segment is missing.
     Missing {
-        /// The first segment missing.
+        /// The number of the first missing segment.
         segment: u64,
     },
     /// Entries are missing between two records.
     Gap {
-        /// The first index missing.
+        /// The first missing index.
         index: Index,
     },
 }
@@ -79,9 +79,9 @@ pub enum Damage {
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Header { segment } => write!(f, "log segment {segment} has a damaged header"),
+            Self::Header { segment } => write!(f, "log segment {segment} has a corrupt header"),
             Self::Record { segment, offset } => {
-                write!(f, "log segment {segment} is damaged at byte {offset}, before its end")
+                write!(f, "log segment {segment} has a corrupt record at byte {offset}")
             }
             Self::Missing { segment } => write!(f, "log segment {segment} is missing"),
             Self::Gap { index } => write!(f, "log entry {index} is missing"),
@@ -91,113 +91,139 @@ impl fmt::Display for Damage {
 
 impl std::error::Error for Damage {}
 
-/// Reads the segments of a log that was written with `salt`, given with their numbers in rising order. Never panics,
-/// whatever the bytes. The caller has checked that the headers name the right owner.
+/// Replays a WAL written with `salt`. `segments` holds each segment's number and contents, in
+/// ascending order. The caller must check that the headers name the right owner.
+///
+/// # Errors
+///
+/// [`Corruption`] if data that was once durable is unreadable or missing. A torn tail is not an
+/// error; see [`Tail::torn`]. No input causes a panic.
 pub fn replay(salt: u32, segments: &[(u64, &[u8])]) -> Result<Replayed, Damage> {
     let mut replay = Replay::new(salt);
     segments.iter().try_for_each(|(number, bytes)| replay.push(*number, bytes))?;
     replay.finish()
 }
 
-/// The same, a segment at a time, so that no more than one need be in memory.
+/// An incremental [`replay`], which needs only one segment in memory at a time.
 #[derive(Debug, Default)]
 pub struct Replay {
     salt: u32,
     replayed: Replayed,
-    /// The number of the segment before, and how many there were.
-    last: u64,
-    count: usize,
-    /// The log ended before the segments did: this is the damage if something behind it was durable once.
-    ended: Option<Damage>,
-    /// Whether something stands behind the last record, in the segment that holds it.
-    is_followed: bool,
+    /// The number of the previously pushed segment.
+    last_segment: u64,
+    segment_count: usize,
+    /// Set if the valid log ended before the last segment. That is only a torn tail, unless a later
+    /// record proves that the missing part was durable; then this is the error to report.
+    early_end: Option<Damage>,
+    /// Whether a torn write follows the last valid record in its segment.
+    has_torn_write: bool,
 }
 
 impl Replay {
-    /// Nothing is taken in yet of a log that was written with `salt`.
+    /// Starts replaying a WAL written with `salt`.
     pub fn new(salt: u32) -> Self {
         Self { salt, ..Self::default() }
     }
 
-    /// Takes in the next segment.
+    /// Replays the next segment.
+    ///
+    /// # Errors
+    ///
+    /// As for [`replay`].
     pub fn push(&mut self, number: u64, bytes: &[u8]) -> Result<(), Damage> {
-        let (last, is_first) = (std::mem::replace(&mut self.last, number), self.count == 0);
-        self.count += 1;
+        let last = std::mem::replace(&mut self.last_segment, number);
+        let is_first = self.segment_count == 0;
+        self.segment_count += 1;
         let salt = self.salt;
         let tail = &mut self.replayed.tail;
-        if let Some(damage) = &self.ended {
-            return if is_durable_after(bytes, salt, tail.position) {
-                Err(damage.clone())
+        if let Some(corruption) = &self.early_end {
+            return if segment_proves_durable_beyond(bytes, salt, tail.position) {
+                Err(corruption.clone())
             } else {
                 Ok(())
             };
         }
         let Some(header) = SegmentHeader::decode(bytes).filter(|header| header.number == number)
         else {
-            // It may have been on its way to being opened, and so may those behind it. But the oldest
-            // of several uses was open, and so was one with something durable in it or behind it.
+            // The crash may have happened while this segment was being opened. But the segment must
+            // have been in use if its predecessors were retired, or if a record in it (or in a
+            // later segment) was written after it was synced.
             let records = bytes.get(SEGMENT_HEADER_BYTES as usize..).unwrap_or_default();
-            let was_open = is_first && number > 1;
-            let damage = Damage::Header { segment: number };
-            if was_open || durable_record_in(records, salt, tail.position, tail.position) {
-                return Err(damage);
+            let was_in_use = is_first && number > 1;
+            let corruption = Damage::Header { segment: number };
+            if was_in_use || proves_durable_beyond(records, salt, tail.position, tail.position) {
+                return Err(corruption);
             }
-            self.ended = Some(damage);
+            self.early_end = Some(corruption);
             return Ok(());
         };
         if is_first {
             (tail.position, tail.link) = (header.position, header.link);
         } else if number != last + 1 || (header.position, header.link) != (tail.position, tail.link)
         {
-            // The log ended before. Cut there, unless what is missing was durable once.
-            let damage = if number == last + 1 {
+            // This segment does not continue the log. Cut the log before it, unless the missing
+            // part was once durable.
+            let corruption = if number == last + 1 {
                 Damage::Record { segment: last, offset: tail.offset }
             } else {
                 Damage::Missing { segment: last + 1 }
             };
-            if is_durable_after(bytes, salt, tail.position) {
-                return Err(damage);
+            if segment_proves_durable_beyond(bytes, salt, tail.position) {
+                return Err(corruption);
             }
-            self.ended = Some(damage);
+            self.early_end = Some(corruption);
             return Ok(());
         }
         tail.segments.push((number, Index(0)));
         tail.offset = SEGMENT_HEADER_BYTES;
         tail.length = bytes.len() as u64;
-        read_segment(&mut self.replayed, salt, bytes)?;
+        replay_segment(&mut self.replayed, salt, bytes)?;
         let tail = &self.replayed.tail;
         let rest = bytes.get(tail.offset as usize..).unwrap_or_default();
-        let has_records = synced_by(rest, salt, tail.position).is_some();
-        if has_records && durable_record_in(rest, salt, tail.position, tail.position) {
+        let has_records = max_synced(rest, salt, tail.position).is_some();
+        if has_records && proves_durable_beyond(rest, salt, tail.position, tail.position) {
             return Err(Damage::Record { segment: number, offset: tail.offset });
         }
-        // Of a torn write nothing may be left, and of the write behind it all: that must not come back.
-        self.is_followed = record::is_begun(rest, tail.position) || has_records;
+        // A torn write may have left nothing while a later write survived intact. That later record
+        // must be erased too, or it could become valid again.
+        self.has_torn_write = record::has_header_for(rest, tail.position) || has_records;
         Ok(())
     }
 
-    /// What the log says, all segments taken in.
+    /// Returns the recovered state after the last segment.
+    ///
+    /// # Errors
+    ///
+    /// As for [`replay`].
     pub fn finish(mut self) -> Result<Replayed, Damage> {
         let tail = &mut self.replayed.tail;
-        if let (None, Some((segment, _))) = (&self.ended, tail.segments.last()) {
-            let damage = Damage::Record { segment: *segment, offset: tail.offset };
-            // Older segments went only after a record was durable in one of those that stayed.
-            let lost_all = self.count == 1 && *segment > 1 && tail.offset == SEGMENT_HEADER_BYTES;
-            if lost_all || (self.is_followed && injected(Bug::TornTailIsDamage)) {
-                return Err(damage);
+        if let (None, Some((segment, _))) = (&self.early_end, tail.segments.last()) {
+            let corruption = Damage::Record { segment: *segment, offset: tail.offset };
+            // Segments are retired only after a record is durable in a remaining one. So if the
+            // only segment left is not the first ever, it cannot be empty.
+            let is_empty = tail.offset == SEGMENT_HEADER_BYTES;
+            if self.segment_count == 1 && *segment > 1 && is_empty {
+                return Err(corruption);
+            }
+            if injected(Bug::TornTailIsDamage) && self.has_torn_write {
+                return Err(corruption);
             }
         }
-        tail.torn = self.ended.is_some() || (self.is_followed && !injected(Bug::TornTailStays));
+        tail.torn = self.early_end.is_some() || self.has_torn_write;
+        if injected(Bug::TornTailStays) {
+            tail.torn = self.early_end.is_some();
+        }
         self.replayed.finish()
     }
 }
 
-fn read_segment(replayed: &mut Replayed, salt: u32, bytes: &[u8]) -> Result<(), Damage> {
+/// Replays a segment's records, stopping at the first that is invalid or breaks the checksum chain.
+fn replay_segment(replayed: &mut Replayed, salt: u32, bytes: &[u8]) -> Result<(), Damage> {
     loop {
         let tail = &mut replayed.tail;
         let rest = bytes.get(tail.offset as usize..).unwrap_or_default();
         let Some(record) = record::decode(rest, salt, tail.position) else { return Ok(()) };
-        if record.link != tail.link {
+        if record.prev_crc != tail.link {
             return Ok(());
         }
         let Record { crc, synced, bytes: length, body, .. } = record;
@@ -205,21 +231,23 @@ fn read_segment(replayed: &mut Replayed, salt: u32, bytes: &[u8]) -> Result<(), 
         tail.position += length as u64;
         tail.synced = synced;
         tail.link = crc;
-        if let (Some((_, last)), false) = (tail.segments.last_mut(), body.entries.is_empty()) {
+        if let Some((_, last)) = tail.segments.last_mut()
+            && !body.entries.is_empty()
+        {
             *last = (*last).max(Index(body.first.0 + body.entries.len() as u64 - 1));
         }
-        fold(replayed, body)?;
+        apply_record(replayed, body)?;
     }
 }
 
-/// What one record changes. Entries may begin behind the snapshot known so far: what came before them
-/// was in segments that a later snapshot made needless.
-fn fold(replayed: &mut Replayed, body: Body<'_>) -> Result<(), Damage> {
+/// Applies one record to the recovered state. Entries may start beyond the snapshot seen so far,
+/// because a later snapshot may have retired the segments with the earlier ones.
+fn apply_record(replayed: &mut Replayed, body: Body<'_>) -> Result<(), Damage> {
     replayed.commit = body.commit;
     if let Some(hard_state) = body.hard_state {
         replayed.hard_state = hard_state;
     }
-    // A record may have had entries beside a snapshot that includes them, and the log goes on behind that.
+    // The previous record may have added entries that its own snapshot already covers.
     if let Some(last) = replayed.snapshot.as_ref().map(|snapshot| snapshot.last) {
         replayed.drop_covered(last);
     }
@@ -232,17 +260,19 @@ fn fold(replayed: &mut Replayed, body: Body<'_>) -> Result<(), Damage> {
         replayed.snapshot = Some(snapshot);
     }
     let is_empty = replayed.entries.is_empty();
-    if !is_empty && body.first > replayed.end() {
-        return Err(Damage::Gap { index: replayed.end() });
+    if !is_empty && body.first > replayed.next_index() {
+        return Err(Damage::Gap { index: replayed.next_index() });
     }
     if body.entries.is_empty() {
-        // Even without entries it says where the log goes on: what came before may be gone.
+        // A record without entries can still give the next index, in case earlier segments are
+        // gone.
         if is_empty {
             replayed.first = replayed.first.max(body.first);
         }
     } else if is_empty || body.first < replayed.first {
         (replayed.first, replayed.entries) = (body.first, body.entries.into_owned());
     } else {
+        // The new entries replace any conflicting suffix.
         if !injected(Bug::ReplayKeepsReplaced) {
             replayed.entries.truncate((body.first.0 - replayed.first.0) as usize);
         }
@@ -252,28 +282,28 @@ fn fold(replayed: &mut Replayed, body: Body<'_>) -> Result<(), Damage> {
 }
 
 impl Replayed {
-    /// The index that comes after the last entry.
-    fn end(&self) -> Index {
+    /// The index after the last entry.
+    fn next_index(&self) -> Index {
         Index(self.first.0.max(1) + self.entries.len() as u64)
     }
 
-    /// Drops the entries that a snapshot includes.
+    /// Drops the entries covered by a snapshot that ends at `last`.
     fn drop_covered(&mut self, last: EntryId) {
         let covered = last.index.next().0.saturating_sub(self.first.0) as usize;
         self.entries.drain(..covered.min(self.entries.len()));
         self.first = self.first.max(last.index.next());
     }
 
-    /// The log must go on where the snapshot ends.
+    /// Checks that the entries start right after the snapshot.
     fn finish(mut self) -> Result<Self, Damage> {
-        // Segments go only once a record that names a snapshot is durable in one of those that stay.
+        // Segments are retired only once a record naming a snapshot is durable in a remaining one.
         let first_segment = self.tail.segments.first().map_or(1, |(number, _)| *number);
         if first_segment > 1 && self.snapshot.is_none() {
             return Err(Damage::Missing { segment: 1 });
         }
         let last = self.snapshot.as_ref().map(|snapshot| snapshot.last).unwrap_or_default();
         self.drop_covered(last);
-        self.tail.end = self.end();
+        self.tail.end = self.next_index();
         if self.first > last.index.next() {
             Err(Damage::Gap { index: last.index.next() })
         } else {
@@ -282,32 +312,31 @@ impl Replayed {
     }
 }
 
-/// Whether a record in this segment shows that the log was durable beyond `position`.
-fn is_durable_after(segment: &[u8], salt: u32, position: u64) -> bool {
+/// Whether a record in `segment` proves that the log was durable beyond `position`.
+fn segment_proves_durable_beyond(segment: &[u8], salt: u32, position: u64) -> bool {
     let records = segment.get(SEGMENT_HEADER_BYTES as usize..).unwrap_or_default();
     SegmentHeader::decode(segment)
-        .is_some_and(|header| durable_record_in(records, salt, header.position, position))
+        .is_some_and(|header| proves_durable_beyond(records, salt, header.position, position))
 }
 
-/// Whether some record in `bytes`, which start at position `start`, was written when the log was
+/// Whether a record in `bytes`, which start at log position `start`, proves that the log was
 /// durable beyond `position`.
-fn durable_record_in(bytes: &[u8], salt: u32, start: u64, position: u64) -> bool {
-    if injected(Bug::DamageIsTornTail) {
-        return false;
-    }
-    synced_by(bytes, salt, start).is_some_and(|synced| synced > position)
+fn proves_durable_beyond(bytes: &[u8], salt: u32, start: u64, position: u64) -> bool {
+    let is_durable = max_synced(bytes, salt, start).is_some_and(|synced| synced > position);
+    is_durable && !injected(Bug::DamageIsTornTail)
 }
 
-/// Up to where the log was durable, by the records in `bytes`, which start at position `start`, wherever they are; `None` if
-/// there is no record.
-fn synced_by(bytes: &[u8], salt: u32, start: u64) -> Option<u64> {
-    // A recycled segment is full of older records, so nothing but the position is looked at first.
-    let (positions, _) = bytes.get(record::POSITION_AT..).unwrap_or_default().as_chunks::<ALIGN>();
+/// Scans `bytes`, which start at log position `start`, for valid records at any aligned offset.
+/// Returns their highest synced position, or `None` if there are no records.
+fn max_synced(bytes: &[u8], salt: u32, start: u64) -> Option<u64> {
+    // Compare only the position field first, because a recycled segment is full of stale records.
+    let (positions, _) =
+        bytes.get(record::POSITION_OFFSET..).unwrap_or_default().as_chunks::<ALIGN>();
     let mut synced = None;
-    for (place, says) in positions.iter().enumerate() {
-        let position = start.wrapping_add((place * ALIGN) as u64);
-        if u64::from_le_bytes(*says) == position {
-            let record = record::decode(&bytes[place * ALIGN..], salt, position);
+    for (slot, field) in positions.iter().enumerate() {
+        let position = start.wrapping_add((slot * ALIGN) as u64);
+        if u64::from_le_bytes(*field) == position {
+            let record = record::decode(&bytes[slot * ALIGN..], salt, position);
             synced = synced.max(record.map(|record| record.synced));
         }
     }

@@ -1,9 +1,9 @@
-//! A snapshot as bytes: on disk and on its way to a follower it is the same.
+//! The snapshot format, used both on disk and in InstallSnapshot.
 //!
-//! It is a row of parts, each behind its length: what the snapshot stands for, the keys in order, the
-//! sessions in order; then a checksum. Nothing in it depends on how it is cut into pieces, so a large one
-//! is written by [`Encoder`] and read by [`Decoder`] a piece at a time, and no piece costs more than its
-//! own length. `docs/formats.md` describes the bytes.
+//! A snapshot is a header, a sequence of length-prefixed *parts* (the metadata, the keys in order,
+//! the sessions in order), and a checksum. The bytes do not depend on how they are split into
+//! chunks, so [`Encoder`] and [`Decoder`] can stream a large snapshot with bounded work per chunk.
+//! `docs/formats.md` specifies the bytes.
 
 mod decoder;
 mod encoder;
@@ -24,33 +24,38 @@ const MAGIC: &[u8; 7] = b"RAFTKVS";
 const VERSION: u8 = 2;
 const HEADER_BYTES: usize = MAGIC.len() + 1;
 
-/// Stands in the place of a part's length where no more parts come.
+/// A zero length, which terminates the sequence of parts.
 const NO_MORE_PARTS: [u8; LENGTH_BYTES] = [0; LENGTH_BYTES];
 const LENGTH_BYTES: usize = 4;
 
-/// What a snapshot is made of, in this order. Keys and values are borrowed, since there are many.
+/// The parts of a snapshot, in order. Generic so that keys and values can be borrowed.
 #[derive(Serialize, Deserialize)]
 enum Part<K, V> {
-    /// Once.
+    /// Exactly one, at the start.
     Start {
         meta: SnapshotMeta,
-        /// The newest use of any session that was forgotten.
-        forgotten: Index,
+        /// The highest `last_used` of any evicted session.
+        evicted_up_to: Index,
     },
-    /// For each key, in rising order.
-    Key { key: K, value: V, created: Index, modified: Index },
-    /// For each session, in rising order of their names.
-    Session { client: ClientId, used: Index, sequence: Sequence, result: Result<Written, Error> },
+    /// One per key, in ascending order.
+    Key { key: K, value: V, create_revision: Index, mod_revision: Index },
+    /// One per session, in ascending order of client ID.
+    Session {
+        client: ClientId,
+        last_used: Index,
+        sequence: Sequence,
+        result: Result<Written, Error>,
+    },
 }
 
-/// Why bytes are no snapshot.
+/// Why a snapshot cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotError {
-    /// They do not begin as a snapshot does.
+    /// The magic number is missing.
     NotASnapshot,
-    /// A snapshot of another version.
+    /// The snapshot has this unsupported format version.
     Version(u8),
-    /// Some of them are not what was written.
+    /// The data is truncated, malformed or fails its checksum.
     Damaged,
 }
 
@@ -58,27 +63,33 @@ impl fmt::Display for SnapshotError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotASnapshot => write!(f, "not a snapshot"),
-            Self::Version(have) => write!(f, "a snapshot of version {have}, not {VERSION}"),
-            Self::Damaged => write!(f, "a damaged snapshot"),
+            Self::Version(have) => {
+                write!(f, "unsupported snapshot version {have}, expected {VERSION}")
+            }
+            Self::Damaged => write!(f, "corrupt snapshot"),
         }
     }
 }
 
 impl std::error::Error for SnapshotError {}
 
-/// The whole snapshot as bytes, all at once. The same state gives the same bytes on every node.
+/// Encodes a whole snapshot. The encoding is canonical: equal states give equal bytes.
 pub fn encode(meta: &SnapshotMeta, store: &Store) -> Vec<u8> {
     let snapshot = Snapshot { meta: meta.clone(), store: store.clone() };
-    let (bytes, _) = Encoder::new(snapshot, usize::MAX).piece(0).expect("the start comes at once");
+    let (bytes, _) = Encoder::new(snapshot, usize::MAX).piece(0).expect("offset 0 needs no seek");
     bytes
 }
 
-/// The inverse of [`encode`]. Never panics, whatever the bytes.
+/// The inverse of [`encode`].
+///
+/// # Errors
+///
+/// If `bytes` are not exactly one valid snapshot. No input causes a panic.
 pub fn decode(bytes: &[u8]) -> Result<Snapshot, SnapshotError> {
     let mut decoder = Decoder::default();
-    // In pieces, so that the decoder copies no more than one of them.
-    for piece in bytes.chunks(64 << 10) {
-        decoder.push(piece)?;
+    // Push in chunks, because the decoder copies its input.
+    for chunk in bytes.chunks(64 << 10) {
+        decoder.push(chunk)?;
     }
     decoder.finish()
 }

@@ -1,40 +1,39 @@
-//! From bytes to a state, a piece at a time as they arrive.
+//! The streaming snapshot decoder.
 
 use crate::bytes::Bytes;
 use crate::checksum::crc32;
-use crate::kv::keys::Record;
-use crate::kv::session::{Remembered, Sessions};
+use crate::kv::session::{CachedResponse, Sessions};
 use crate::kv::store::Store;
-use crate::kv::table::Sorted;
+use crate::kv::table::{Record, Sorted};
 use crate::raft::message::SnapshotMeta;
 use crate::wal::Snapshot;
 use crate::wal::snapshot::{HEADER_BYTES, LENGTH_BYTES, MAGIC, Part, SnapshotError, VERSION};
 
-/// The longest part in bytes, far above that of the longest value. Without a bound, one wrong bit would have all that follows
-/// gathered in memory.
+/// The maximum size of a part, far above the value size limit. Without it, one flipped bit in a
+/// length could make the decoder buffer the rest of the input.
 const PART_BYTES_MAX: usize = 16 << 20;
 
-/// Builds the state as its bytes arrive. It keeps what it has built and the part that is not whole yet,
-/// so it never has much more in memory than has arrived.
+/// Builds a store incrementally from snapshot chunks. Apart from the store, it buffers only the
+/// current incomplete part.
 #[derive(Clone, Debug, Default)]
 pub struct Decoder {
-    /// What has arrived and is not read yet.
+    /// Input that has not been decoded yet.
     rest: Vec<u8>,
     next: Next,
-    /// Checksum of all that was read.
+    /// The checksum of all decoded input.
     crc: u32,
-    read: Option<Read>,
+    decoded: Option<Decoded>,
 }
 
-/// What has been read so far.
+/// The state decoded so far.
 #[derive(Clone, Debug)]
-struct Read {
+struct Decoded {
     meta: SnapshotMeta,
     keys: Sorted,
     sessions: Sessions,
 }
 
-/// What the next bytes are.
+/// What the decoder expects next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Next {
     #[default]
@@ -44,18 +43,22 @@ enum Next {
 }
 
 impl Decoder {
-    /// Takes in the next bytes, however they are cut. After an error there is no way on.
+    /// Decodes the next chunk. Chunks may be split at any byte.
+    ///
+    /// # Errors
+    ///
+    /// If the header or a part is invalid. The decoder must then be discarded.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         self.rest.extend_from_slice(bytes);
-        let mut read = 0;
+        let mut consumed = 0;
         if self.next == Next::Header {
             let Some(header) = self.rest.first_chunk() else { return Ok(()) };
             check_header(header)?;
             self.next = Next::Part;
-            read = HEADER_BYTES;
+            consumed = HEADER_BYTES;
         }
         while self.next == Next::Part
-            && let Some((length, rest)) = self.rest[read..].split_first_chunk()
+            && let Some((length, rest)) = self.rest[consumed..].split_first_chunk()
         {
             let length = u32::from_le_bytes(*length) as usize;
             if length > PART_BYTES_MAX {
@@ -64,21 +67,25 @@ impl Decoder {
             let Some(part) = rest.get(..length) else { break };
             if length == 0 {
                 self.next = Next::Checksum;
-            } else if !add(part, &mut self.read) {
+            } else if !add_part(part, &mut self.decoded) {
                 return Err(SnapshotError::Damaged);
             }
-            read += LENGTH_BYTES + length;
+            consumed += LENGTH_BYTES + length;
         }
-        self.crc = crc32(self.crc, &self.rest[..read]);
-        self.rest.drain(..read);
+        self.crc = crc32(self.crc, &self.rest[..consumed]);
+        self.rest.drain(..consumed);
         Ok(())
     }
 
-    /// The snapshot, if all of it has arrived and nothing else.
+    /// Verifies the checksum and returns the snapshot.
+    ///
+    /// # Errors
+    ///
+    /// If the input is incomplete, has trailing bytes, or fails the checksum.
     pub fn finish(self) -> Result<Snapshot, SnapshotError> {
-        match (self.next, self.read) {
+        match (self.next, self.decoded) {
             (Next::Header, _) => Err(SnapshotError::NotASnapshot),
-            (Next::Checksum, Some(Read { meta, keys, sessions }))
+            (Next::Checksum, Some(Decoded { meta, keys, sessions }))
                 if self.rest == self.crc.to_le_bytes() =>
             {
                 Ok(Snapshot { meta, store: Store::new(keys, sessions) })
@@ -96,23 +103,30 @@ fn check_header(header: &[u8; HEADER_BYTES]) -> Result<(), SnapshotError> {
     }
 }
 
-/// Adds a part to what there is; `false` if it is none, or does not belong there.
-fn add(part: &[u8], to: &mut Option<Read>) -> bool {
+/// Adds a part to the decoded state. Returns `false` if it is malformed or out of order.
+fn add_part(part: &[u8], to: &mut Option<Decoded>) -> bool {
     let Ok((part, [])) = postcard::take_from_bytes::<Part<&[u8], &[u8]>>(part) else {
         return false;
     };
     match (part, to) {
-        (Part::Start { meta, forgotten }, to @ None) => {
-            *to = Some(Read { meta, keys: Sorted::default(), sessions: Sessions::new(forgotten) });
+        (Part::Start { meta, evicted_up_to }, to @ None) => {
+            *to = Some(Decoded {
+                meta,
+                keys: Sorted::default(),
+                sessions: Sessions::new(evicted_up_to),
+            });
             true
         }
-        (Part::Key { key, value, created, modified }, Some(Read { keys, sessions, .. })) => {
-            // A copy, for a slice would keep all that arrived with it.
+        (
+            Part::Key { key, value, create_revision, mod_revision },
+            Some(Decoded { keys, sessions, .. }),
+        ) => {
+            // Copy the value, because the input buffer is reused.
             let value = Bytes::copy_from_slice(value);
-            sessions.is_empty() && keys.push(key, Record { value, created, modified })
+            sessions.is_empty() && keys.push(key, Record { value, create_revision, mod_revision })
         }
-        (Part::Session { client, used, sequence, result }, Some(Read { sessions, .. })) => {
-            sessions.push(client, Remembered { used, sequence, result })
+        (Part::Session { client, last_used, sequence, result }, Some(Decoded { sessions, .. })) => {
+            sessions.push(client, CachedResponse { last_used, sequence, result })
         }
         (Part::Start { .. }, Some(_)) | (Part::Key { .. } | Part::Session { .. }, None) => false,
     }

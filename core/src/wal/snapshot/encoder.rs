@@ -1,4 +1,4 @@
-//! From a state to bytes, a piece at a time and from any place on.
+//! The streaming snapshot encoder, which can produce a chunk at any offset.
 
 use crate::binary;
 use crate::bytes::Bytes;
@@ -9,29 +9,29 @@ use crate::kv::store::Store;
 use crate::wal::Snapshot;
 use crate::wal::snapshot::{LENGTH_BYTES, MAGIC, NO_MORE_PARTS, Part, VERSION};
 
-/// Encoding goes on block by block: as many parts as make so many bytes, or if they are small so many
-/// parts. What two pieces share of a block is encoded twice, which costs little at this size; and there
-/// is one mark for each.
+/// The encoder works in blocks, which end after this many bytes or [`BLOCK_PARTS`] parts. A block
+/// that spans two chunks is encoded twice, which is cheap at this size. Each block costs one
+/// checkpoint.
 const BLOCK_BYTES: usize = 64 << 10;
 const BLOCK_PARTS: usize = 512;
 
-/// Gives out a snapshot as bytes, in pieces and in any order, to as many followers as want it. It keeps
-/// no bytes, only the places of blocks that it has passed.
+/// Encodes a snapshot chunk by chunk, in any order, for any number of followers. It caches no
+/// bytes, only a checkpoint for each block that it has reached.
 #[derive(Clone, Debug)]
 pub struct Encoder {
     snapshot: Snapshot,
-    /// The longest piece, in bytes.
+    /// The maximum chunk size in bytes.
     limit: usize,
-    /// Where the blocks begin that it knows of. The first block is always known.
-    marks: Vec<Mark>,
+    /// The start of each block reached so far. Always includes the first block.
+    checkpoints: Vec<Checkpoint>,
 }
 
-/// A place between two parts.
+/// A boundary between two parts, from which encoding can resume.
 #[derive(Clone, Debug, Default)]
-struct Mark {
-    /// How many bytes are before it.
+struct Checkpoint {
+    /// The byte offset in the snapshot.
     offset: u64,
-    /// Their checksum.
+    /// The checksum of all preceding bytes.
     crc: u32,
     /// The last key before it.
     key: Option<Key>,
@@ -40,51 +40,53 @@ struct Mark {
 }
 
 impl Encoder {
-    /// Costs nothing. Pieces are at most `limit` bytes long.
+    /// Creates an encoder for chunks of at most `limit` bytes. Encodes nothing yet.
     pub fn new(snapshot: Snapshot, limit: usize) -> Self {
-        Self { snapshot, limit: limit.max(1), marks: vec![Mark::default()] }
+        Self { snapshot, limit: limit.max(1), checkpoints: vec![Checkpoint::default()] }
     }
 
-    /// What is encoded.
+    /// The snapshot being encoded.
     pub fn snapshot(&self) -> &Snapshot {
         &self.snapshot
     }
 
-    /// The state that was encoded.
+    /// Consumes the encoder and returns the snapshot's store.
     pub fn into_store(self) -> Store {
         self.snapshot.store
     }
 
-    /// The bytes from `offset` on, and whether they are the last. Behind the end there are none.
+    /// Returns the chunk at `offset` and whether it is the last. Past the end, the chunk is empty.
     ///
-    /// A call encodes few more blocks than make a piece, so a piece of many small keys is shorter.
-    /// `None` if that does not reach `offset`, as when a leader goes on with a transfer that another has
-    /// begun: ask again. From the start, and where a piece ended that was given out before, something
-    /// comes at once.
+    /// A call encodes a bounded number of blocks, so a chunk of many small keys may be shorter than
+    /// the limit. If those blocks do not reach `offset`, it returns `None` and the caller should
+    /// call again. That happens when a leader resumes a transfer begun by another leader, and never
+    /// at offset 0 or at the end of a previously returned chunk.
     pub fn piece(&mut self, offset: u64) -> Option<(Vec<u8>, bool)> {
         let end = offset.saturating_add(self.limit as u64);
-        let mut block = self.marks.partition_point(|mark| mark.offset <= offset) - 1;
-        let start = self.marks[block].offset;
-        // A snapshot that has filled one piece is likely to fill the next.
-        let room = if start < self.limit as u64 { 0 } else { self.limit + 2 * self.block_bytes() };
-        let (mut bytes, mut is_whole) = (Vec::with_capacity(room), false);
+        let mut block =
+            self.checkpoints.partition_point(|checkpoint| checkpoint.offset <= offset) - 1;
+        let start = self.checkpoints[block].offset;
+        // A snapshot that has filled one chunk will probably fill the next, so preallocate.
+        let capacity =
+            if start < self.limit as u64 { 0 } else { self.limit + 2 * self.block_bytes() };
+        let (mut bytes, mut reached_end) = (Vec::with_capacity(capacity), false);
         for _ in 0..self.limit / self.block_bytes() + 2 {
-            if is_whole || start + bytes.len() as u64 >= end {
+            if reached_end || start + bytes.len() as u64 >= end {
                 break;
             }
-            let next = self.append_block(&self.marks[block], &mut bytes);
-            is_whole = next.is_none();
+            let next = self.append_block(&self.checkpoints[block], &mut bytes);
+            reached_end = next.is_none();
             block += 1;
-            if block == self.marks.len() {
-                self.marks.extend(next);
+            if block == self.checkpoints.len() {
+                self.checkpoints.extend(next);
             }
         }
         let before = usize::try_from(offset - start).unwrap_or(usize::MAX).min(bytes.len());
         bytes.drain(..before);
-        if bytes.is_empty() && !is_whole {
+        if bytes.is_empty() && !reached_end {
             return None;
         }
-        let is_last = is_whole && bytes.len() <= self.limit;
+        let is_last = reached_end && bytes.len() <= self.limit;
         bytes.truncate(self.limit);
         Some((bytes, is_last))
     }
@@ -93,15 +95,16 @@ impl Encoder {
         self.limit.min(BLOCK_BYTES)
     }
 
-    /// Encodes the block at `mark`. Returns where the next begins, if this was not the last.
-    fn append_block(&self, mark: &Mark, bytes: &mut Vec<u8>) -> Option<Mark> {
+    /// Encodes the block at `checkpoint`. Returns the next checkpoint, or `None` after the last
+    /// block.
+    fn append_block(&self, checkpoint: &Checkpoint, bytes: &mut Vec<u8>) -> Option<Checkpoint> {
         let start = bytes.len();
-        if mark.offset == 0 {
+        if checkpoint.offset == 0 {
             bytes.extend_from_slice(MAGIC);
             bytes.push(VERSION);
         }
-        let (mut key, mut client) = (mark.key.as_ref(), mark.client);
-        for (count, part) in (1..).zip(parts_after(&self.snapshot, mark)) {
+        let (mut key, mut client) = (checkpoint.key.as_ref(), checkpoint.client);
+        for (count, part) in (1..).zip(parts_after(&self.snapshot, checkpoint)) {
             append_part(&part, bytes);
             match part {
                 Part::Start { .. } => {}
@@ -110,34 +113,35 @@ impl Encoder {
             }
             let length = bytes.len() - start;
             if length >= self.block_bytes() || count == BLOCK_PARTS {
-                let crc = crc32(mark.crc, &bytes[start..]);
-                let offset = mark.offset + length as u64;
-                return Some(Mark { offset, crc, key: key.cloned(), client });
+                let crc = crc32(checkpoint.crc, &bytes[start..]);
+                let offset = checkpoint.offset + length as u64;
+                return Some(Checkpoint { offset, crc, key: key.cloned(), client });
             }
         }
         bytes.extend_from_slice(&NO_MORE_PARTS);
-        let crc = crc32(mark.crc, &bytes[start..]);
+        let crc = crc32(checkpoint.crc, &bytes[start..]);
         bytes.extend_from_slice(&crc.to_le_bytes());
         None
     }
 }
 
-/// The parts behind a mark, in order.
+/// The parts after `checkpoint`, in order.
 fn parts_after<'a>(
     Snapshot { meta, store }: &'a Snapshot,
-    mark: &'a Mark,
+    checkpoint: &'a Checkpoint,
 ) -> impl Iterator<Item = Part<&'a Key, &'a Bytes>> {
-    let forgotten = store.sessions().forgotten();
-    let start = (mark.offset == 0).then(|| Part::Start { meta: meta.clone(), forgotten });
-    // Behind the last key deletions may be left to pass, and they are passed once.
-    let keys = mark.client.is_none().then(|| store.after(mark.key.as_ref()));
+    let evicted_up_to = store.sessions().evicted_up_to();
+    let start = (checkpoint.offset == 0).then(|| Part::Start { meta: meta.clone(), evicted_up_to });
+    // Skip the keys once the sessions have begun, to avoid rescanning trailing tombstones.
+    let keys = checkpoint.client.is_none().then(|| store.after(checkpoint.key.as_ref()));
     let keys = keys.into_iter().flatten().map(|(key, record)| {
-        let (created, modified) = (record.created, record.modified);
-        Part::Key { key, value: &record.value, created, modified }
+        let (create_revision, mod_revision) = (record.create_revision, record.mod_revision);
+        Part::Key { key, value: &record.value, create_revision, mod_revision }
     });
-    let sessions = store.sessions().after(mark.client).map(|(client, known)| {
-        let (used, sequence, result) = (known.used, known.sequence, known.result.clone());
-        Part::Session { client, used, sequence, result }
+    let sessions = store.sessions().after(checkpoint.client).map(|(client, cached)| {
+        let (last_used, sequence, result) =
+            (cached.last_used, cached.sequence, cached.result.clone());
+        Part::Session { client, last_used, sequence, result }
     });
     start.into_iter().chain(keys).chain(sessions)
 }

@@ -1,0 +1,207 @@
+//! Turns writes into disk operations: appends records, and opens and retires segments.
+
+use crate::id::{EntryId, Index};
+use crate::injected::{Bug, injected};
+use crate::raft::HardState;
+use crate::raft::message::SnapshotMeta;
+use crate::wal::record::{self, Body};
+use crate::wal::replay::{Replayed, Tail};
+use crate::wal::segment::{Owner, SEGMENT_HEADER_BYTES, SegmentHeader};
+use crate::wal::{Op, Write};
+
+/// The WAL writer. Tracks where the next record goes and which segments are still needed.
+#[derive(Clone, Debug)]
+pub struct Wal {
+    owner: Owner,
+    salt: u32,
+    segment_bytes: u64,
+    /// The live segments, oldest first: each one's number and the highest entry index it holds. The
+    /// last is being written.
+    segments: Vec<(u64, Index)>,
+    /// The byte offset of the next record in the last segment.
+    offset: u64,
+    /// The length of the last segment in bytes.
+    length: u64,
+    /// The byte position of the next record in the whole log.
+    position: u64,
+    /// The position up to which the log is durable.
+    synced: u64,
+    /// The last record's checksum.
+    prev_crc: u32,
+    hard_state: HardState,
+    snapshot: Option<SnapshotMeta>,
+    /// The index after the last entry.
+    next_index: Index,
+    /// Entries up to this index are known to be committed.
+    commit: Index,
+    /// Whether the last record is a sync marker.
+    ends_in_marker: bool,
+}
+
+impl Wal {
+    /// Creates a writer that continues a replayed (possibly empty) WAL. `salt` must be the one used
+    /// for the replay. New segments are `segment_bytes` long.
+    pub fn resume(owner: Owner, salt: u32, segment_bytes: u64, replayed: &Replayed) -> Self {
+        let Tail { segments, offset, length, position, link: prev_crc, end: next_index, .. } =
+            replayed.tail.clone();
+        Self {
+            owner,
+            salt,
+            segment_bytes,
+            segments,
+            offset,
+            length,
+            position,
+            synced: position,
+            prev_crc,
+            hard_state: replayed.hard_state,
+            snapshot: replayed.snapshot.clone(),
+            next_index,
+            commit: replayed.commit,
+            ends_in_marker: false,
+        }
+    }
+
+    /// Returns the operations that make `write` durable, once they are executed and synced.
+    pub fn append(&mut self, write: &Write) -> Vec<Op> {
+        let mut ops = Vec::new();
+        ops.extend(write.snapshot.clone().map(Op::StoreSnapshot));
+        self.append_record(
+            Body {
+                hard_state: write.hard_state,
+                snapshot: write.snapshot.as_ref().map(|snapshot| snapshot.meta.clone()),
+                replaces_log: write.replaces_log,
+                first: write.first,
+                entries: write.entries[..].into(),
+                commit: write.commit,
+            },
+            &mut ops,
+        );
+        ops
+    }
+
+    /// Returns the operations that record a local snapshot as the latest. The driver has already
+    /// stored its file in the background, so that log writes did not have to wait for it.
+    pub fn append_stored(&mut self, snapshot: SnapshotMeta) -> Vec<Op> {
+        let mut ops = Vec::new();
+        self.append_record(Body { snapshot: Some(snapshot), ..Body::default() }, &mut ops);
+        ops
+    }
+
+    /// Returns the operations that append a *sync marker*: a record that states only that
+    /// everything before it is durable, plus the current commit index.
+    ///
+    /// Without a marker, corruption of the last record would look like a torn write. Corruption of
+    /// the marker itself loses nothing. The driver appends one after a short idle period, and no
+    /// request waits for it.
+    ///
+    /// Returns `None` if the log is empty, has unsynced records, or ends in an up-to-date marker.
+    pub fn mark(&mut self, commit: Index) -> Option<Vec<Op>> {
+        let is_redundant = self.ends_in_marker && commit <= self.commit;
+        if is_redundant || self.segments.is_empty() || self.synced != self.position {
+            return None;
+        }
+        let mut ops = Vec::new();
+        self.append_record(Body { commit, ..Body::default() }, &mut ops);
+        self.ends_in_marker = true;
+        Some(ops)
+    }
+
+    /// Whether the recorded commit index covers every entry in the log.
+    pub fn knows_all_committed(&self) -> bool {
+        self.commit.next() >= self.next_index
+    }
+
+    fn append_record(&mut self, mut body: Body<'_>, ops: &mut Vec<Op>) {
+        self.ends_in_marker = false;
+        let has_snapshot = body.snapshot.is_some();
+        self.hard_state = body.hard_state.unwrap_or(self.hard_state);
+        if has_snapshot {
+            self.snapshot.clone_from(&body.snapshot);
+        }
+        if let Some(meta) = &body.snapshot
+            && body.replaces_log
+        {
+            self.next_index = meta.last.index.next();
+        }
+        if !body.entries.is_empty() {
+            self.next_index = Index(body.first.0 + body.entries.len() as u64);
+        }
+        self.commit = self.commit.max(body.commit);
+        body.commit = self.commit;
+        let (mut bytes, mut crc) = (Vec::new(), 0);
+        if !self.is_first_in_segment() {
+            (bytes, crc) = self.encode(&body);
+        }
+        if self.is_first_in_segment() || !self.fits(&bytes) {
+            // A segment's first record repeats the hard state and the snapshot metadata, so that
+            // older segments can be retired.
+            if !injected(Bug::SegmentWithoutVote) {
+                body.hard_state = Some(self.hard_state);
+            }
+            body.snapshot.clone_from(&self.snapshot);
+            // It also gives the next index, so that replay notices if needed segments are missing.
+            if body.entries.is_empty() && self.next_index > Index(1) {
+                body.first = self.next_index;
+            }
+            (bytes, crc) = self.encode(&body);
+            if !self.fits(&bytes) {
+                ops.push(self.open_segment(bytes.len() as u64));
+            }
+        }
+        let (number, last) = self.segments.last_mut().expect("a segment is open");
+        if !body.entries.is_empty() {
+            *last = (*last).max(Index(body.first.0 + body.entries.len() as u64 - 1));
+        }
+        let (number, offset) = (*number, self.offset);
+        self.offset += bytes.len() as u64;
+        self.position += bytes.len() as u64;
+        self.prev_crc = crc;
+        ops.push(Op::Write { number, offset, bytes });
+        if has_snapshot {
+            ops.push(self.retire());
+        }
+    }
+
+    /// Reports that all operations so far are durable. Later records carry this position.
+    pub fn synced(&mut self) {
+        self.synced = self.position;
+    }
+
+    fn encode(&self, body: &Body<'_>) -> (Vec<u8>, u32) {
+        record::encode(body, self.salt, self.position, self.synced, self.prev_crc)
+    }
+
+    fn is_first_in_segment(&self) -> bool {
+        self.segments.is_empty() || self.offset == SEGMENT_HEADER_BYTES
+    }
+
+    fn fits(&self, record: &[u8]) -> bool {
+        !self.segments.is_empty() && self.offset + record.len() as u64 <= self.length
+    }
+
+    fn open_segment(&mut self, record_bytes: u64) -> Op {
+        let number = self.segments.last().map_or(1, |(number, _)| number + 1);
+        let length = self.segment_bytes.max(SEGMENT_HEADER_BYTES + record_bytes);
+        let header = SegmentHeader {
+            owner: self.owner,
+            number,
+            position: self.position,
+            link: self.prev_crc,
+        };
+        self.segments.push((number, Index(0)));
+        self.offset = SEGMENT_HEADER_BYTES;
+        self.length = length;
+        Op::OpenSegment { number, bytes: length, header: header.encode() }
+    }
+
+    /// Retires the oldest segments, as long as the snapshot covers all their entries.
+    fn retire(&mut self) -> Op {
+        let last: Option<EntryId> = self.snapshot.as_ref().map(|snapshot| snapshot.last);
+        let covered = last.unwrap_or_default().index;
+        while self.segments.len() > 1 && self.segments[0].1 <= covered {
+            self.segments.remove(0);
+        }
+        Op::Retire { segment: self.segments[0].0, snapshot: last }
+    }
+}
