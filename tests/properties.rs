@@ -1,6 +1,8 @@
-//! What must hold for any input from outside: no panic but of a named invariant, no flood of memory, and
-//! nothing made up. Here on random input from fixed seeds, in a few seconds; `cargo xtask fuzz` looks for
-//! input that reaches further. What that found stays here as a test.
+//! Property tests for untrusted input. No input may cause a panic (other than a named invariant
+//! violation), use excessive memory, or produce data that was never written.
+//!
+//! These tests use random input from a fixed seed and take a few seconds. `cargo xtask fuzz` runs
+//! the same checks with coverage guidance, and its findings are kept here as regression tests.
 
 #[cfg(feature = "nodes")]
 #[path = "properties/arguments.rs"]
@@ -35,28 +37,28 @@ use std::panic::{self, AssertUnwindSafe};
 use tape::Tape;
 
 #[test]
-fn frames_are_refused_or_read_and_written_as_the_same() {
+fn frames_are_rejected_or_round_trip() {
     for_any_bytes(100_000, 60, frames::check);
 }
 
 #[test]
-fn of_a_damaged_log_comes_back_what_was_written_or_nothing() {
+fn corrupted_log_is_rejected_or_recovers_a_written_state() {
     for_any_bytes(100_000, 200, logs::check);
 }
 
 #[test]
-fn snapshots_are_refused_or_read_and_written_as_the_same() {
+fn snapshots_are_rejected_or_round_trip() {
     for_any_bytes(100_000, 100, snapshots::check);
 }
 
 #[test]
-fn a_mad_peer_stops_no_node_but_by_a_named_invariant() {
+fn byzantine_peer_causes_only_named_invariant_panics() {
     for_any_bytes(10_000, 500, peers::check);
 }
 
-/// The same moves without the mad peer: what stops a node here is a fault of ours, named or not.
+/// Without a Byzantine peer, any panic is a bug, even one that names an invariant.
 #[test]
-fn sound_peers_stop_no_node() {
+fn correct_peers_cause_no_panics() {
     for_any_bytes(10_000, 500, |bytes| {
         let mut tape = Tape::new(bytes);
         let mut cluster = cluster::Cluster::new(1 + tape.below(4) as u64);
@@ -68,27 +70,27 @@ fn sound_peers_stop_no_node() {
 
 #[cfg(feature = "nodes")]
 #[test]
-fn command_lines_are_understood_or_refused_in_one_line() {
+fn command_lines_are_parsed_or_rejected_in_one_line() {
     for_any_bytes(20_000, 30, arguments::check);
 }
 
 #[cfg(feature = "nodes")]
 #[test]
-fn connections_are_answered_or_closed_whatever_comes() {
+fn connections_get_a_response_or_are_closed() {
     for_any_bytes(5_000, 60, http::check);
 }
 
-/// Of a log whose older segments had gone, the record that named the snapshot was lost with all behind it:
-/// what was left passed for a node without a log.
+/// Found by fuzzing: older segments had been retired, and corruption destroyed the record naming
+/// the snapshot and everything after it. The rest was mistaken for an empty log.
 #[test]
-fn a_log_that_has_lost_the_record_of_its_snapshot_does_not_pass_for_a_short_one() {
+fn log_that_lost_its_snapshot_record_is_not_mistaken_for_an_empty_log() {
     logs::check(
-        b"#####\x92#####'######$!#a####\xf4\xf4@\x00\x00\x00\x00\x00\x00\x00\xdd\xdc\x1d\x1d\xff\x00\xd9\xfe\xff\xff\xff?\x00\x00\x80\x00\x00\x00\x00\xff######\xff",
+        b"#####\x92#####'######$!#a####\xf4\xf4@\x00\x00\x00\x00\x00\x00\x00\xdd\xdc\x1d\x1d\xff\
+          \x00\xd9\xfe\xff\xff\xff?\x00\x00\x80\x00\x00\x00\x00\xff######\xff",
     );
 }
 
-/// Calls `check` with so many random byte strings, each of some length below `length`. A failure prints
-/// the bytes.
+/// Calls `check` with `count` random byte strings shorter than `length`. Prints the failing input.
 fn for_any_bytes(count: usize, length: usize, check: impl Fn(&[u8])) {
     let mut rng = Pcg32::seed_from_u64(1);
     for _ in 0..count {

@@ -1,5 +1,5 @@
-//! The functions that are fuzzed. The test target `properties` runs them on random bytes; here what the code
-//! under test does with the bytes decides which come next.
+//! Entry points for coverage-guided fuzzing. The `properties` test target runs the same checks on
+//! seeded random input.
 
 #[path = "../../tests/properties/arguments.rs"]
 mod arguments;
@@ -20,39 +20,39 @@ mod logs;
 #[path = "../../tests/properties/peers.rs"]
 mod peers;
 #[path = "../../tests/common/samples.rs"]
-#[allow(dead_code, reason = "the tests of the formats use more of it")]
+#[allow(dead_code, reason = "some samples are used only by the format tests")]
 mod samples;
 #[path = "../../tests/properties/snapshots.rs"]
 mod snapshots;
 #[path = "../../tests/common/tape.rs"]
 mod tape;
 
-/// Command lines.
+/// Fuzzes the command-line parsers.
 pub fn arguments(bytes: &[u8]) {
     arguments::check(bytes);
 }
 
-/// Frames in both forms.
+/// Fuzzes the binary and JSON frame decoders.
 pub fn frames(bytes: &[u8]) {
     frames::check(bytes);
 }
 
-/// Connections to a node.
+/// Fuzzes a node's HTTP and WebSocket listener.
 pub fn http(bytes: &[u8]) {
     http::check(bytes);
 }
 
-/// The write-ahead log.
+/// Fuzzes WAL replay.
 pub fn logs(bytes: &[u8]) {
     logs::check(bytes);
 }
 
-/// Messages of a mad peer.
+/// Fuzzes a cluster with messages from a Byzantine peer.
 pub fn peers(bytes: &[u8]) {
     peers::check(bytes);
 }
 
-/// Snapshots.
+/// Fuzzes the snapshot decoder.
 pub fn snapshots(bytes: &[u8]) {
     snapshots::check(bytes);
 }

@@ -1,27 +1,28 @@
-//! Frames between nodes, clients and the page.
+//! Tests of the wire format.
 
 use crate::heap::peak_of;
-use crate::samples::{frames, requests, responses};
+use crate::samples::{configuration, frames, requests, responses};
 use crate::{flip_every_bit, golden, hex};
+use raft_core::raft::membership::Configuration;
 use raft_core::wire::{DecodeError, Frame, VERSION};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 
-/// A decoder may use this many bytes of memory for each byte it is given. Entries and envelopes are
-/// large in memory and can be very small on the wire.
+/// The memory a decoder may use per input byte. Entries and envelopes are large in memory but can
+/// be tiny on the wire.
 const BYTES_PER_BYTE_MAX: usize = 100;
 
-/// And this much in any case: what serde sets aside before it looks.
+/// A fixed memory allowance, for what serde preallocates based on a declared length.
 const BYTES_MAX: usize = 1 << 20;
 
 #[test]
-fn frames_are_these_bytes() {
+fn binary_frames_match_the_golden_file() {
     let samples = frames().into_iter().map(|(name, frame)| (name, hex(&frame.encode())));
     golden("frames.golden", &samples.collect::<Vec<_>>());
 }
 
 #[test]
-fn requests_and_responses_are_this_json() {
+fn json_frames_match_the_golden_file() {
     let json = |(name, frame): (String, Frame)| {
         (name, serde_json::to_string(&frame).expect("frames encode"))
     };
@@ -31,7 +32,7 @@ fn requests_and_responses_are_this_json() {
 }
 
 #[test]
-fn what_is_encoded_decodes_to_the_same() {
+fn frames_round_trip() {
     for (name, frame) in frames() {
         assert_eq!(Frame::decode(&frame.encode()).as_ref(), Ok(&frame), "{name}");
         let json = serde_json::to_string(&frame).expect("frames encode");
@@ -40,13 +41,16 @@ fn what_is_encoded_decodes_to_the_same() {
 }
 
 #[test]
-fn fields_that_json_may_leave_out_have_their_usual_values() {
+fn omitted_json_fields_get_their_defaults() {
     for (short, sample) in [
         (r#"{"write":{"write":{"set":{"key":"name","value":"Alice"}}}}"#, "set"),
         (r#"{"read":{"read":{"get":{"key":"name"}}}}"#, "get"),
         (r#"{"read":{"read":{"list":{"prefix":"n","limit":10}}}}"#, "list"),
         (
-            r#"{"change":{"change":{"add":{"member":{"id":4,"address":"h4:8000","incarnation":"4"}}}}}"#,
+            concat!(
+                r#"{"change":{"change":{"add":{"member":"#,
+                r#"{"id":4,"address":"h4:8000","incarnation":"4"}}}}}"#
+            ),
             "add",
         ),
         (r#"{"change":{"change":{"remove":4}}}"#, "remove"),
@@ -59,7 +63,7 @@ fn fields_that_json_may_leave_out_have_their_usual_values() {
 }
 
 #[test]
-fn a_frame_that_is_cut_short_or_too_long_is_refused() {
+fn truncated_frames_and_trailing_bytes_are_rejected() {
     assert_eq!(Frame::decode(&[]), Err(DecodeError::Empty));
     for (name, frame) in frames() {
         let mut bytes = frame.encode();
@@ -72,7 +76,7 @@ fn a_frame_that_is_cut_short_or_too_long_is_refused() {
 }
 
 #[test]
-fn a_frame_of_another_version_is_refused_by_its_version() {
+fn other_versions_are_rejected_with_a_version_error() {
     for (_, frame) in frames() {
         let mut bytes = frame.encode();
         for version in (0..=u8::MAX).filter(|version| *version != VERSION) {
@@ -83,28 +87,52 @@ fn a_frame_of_another_version_is_refused_by_its_version() {
 }
 
 #[test]
-fn changed_bytes_are_refused_or_read_with_little_memory() {
+fn unsorted_or_duplicate_keys_in_sets_and_maps_are_rejected() {
+    // The encoded fields of a configuration: two sets of node IDs, then two maps by node ID.
+    let element = |field: usize, id: u8| match field {
+        0 | 1 => vec![id],
+        2 => vec![id, 0],
+        _ => vec![id, id, 0, 0],
+    };
+    for field in 0..4 {
+        for (first, second) in [(1, 2), (2, 1), (1, 1)] {
+            let mut fields = vec![vec![0]; 5];
+            fields[field] = [vec![2], element(field, first), element(field, second)].concat();
+            let decoded = postcard::from_bytes::<Configuration>(&fields.concat());
+            assert_eq!(decoded.is_ok(), first < second, "field {field}: {first}, {second}");
+        }
+    }
+    let json = serde_json::to_string(&configuration()).expect("it encodes");
+    assert!(serde_json::from_str::<Configuration>(&json).is_ok());
+    for (sorted, unsorted) in [("[1,2]", "[2,1]"), (r#""3":"#, r#""9":"#)] {
+        let json = json.replacen(sorted, unsorted, 1);
+        assert!(serde_json::from_str::<Configuration>(&json).is_err(), "{json}");
+    }
+}
+
+#[test]
+fn bit_flips_are_decoded_in_bounded_memory() {
     for (name, frame) in frames() {
-        flip_every_bit(&frame.encode(), |place, bytes| {
-            let _ = decode_within_bounds(&format!("{name}, byte {place}"), bytes);
+        flip_every_bit(&frame.encode(), |offset, bytes| {
+            let _ = decode_within_bounds(&format!("{name}, byte {offset}"), bytes);
         });
     }
 }
 
 #[test]
-fn random_bytes_are_refused_or_read_with_little_memory() {
+fn random_mutations_are_decoded_in_bounded_memory() {
     let mut rng = Pcg32::seed_from_u64(1);
     let samples: Vec<Vec<u8>> = frames().iter().map(|(_, frame)| frame.encode()).collect();
     for round in 0..20_000 {
         let mut bytes = samples[rng.next_u32() as usize % samples.len()].clone();
         for _ in 0..1 + rng.next_u32() % 8 {
-            let place = rng.next_u32() as usize % bytes.len();
+            let offset = rng.next_u32() as usize % bytes.len();
             match rng.next_u32() % 4 {
-                // Numbers that are large, or do not end.
-                0 => bytes[place] = 0xff,
-                1 => bytes.insert(place, 0xff),
-                2 => bytes.truncate(place.max(1)),
-                _ => bytes[place] = rng.next_u32() as u8,
+                // 0xff makes varints large or unterminated.
+                0 => bytes[offset] = 0xff,
+                1 => bytes.insert(offset, 0xff),
+                2 => bytes.truncate(offset.max(1)),
+                _ => bytes[offset] = rng.next_u32() as u8,
             }
         }
         bytes[0] = VERSION;
@@ -112,13 +140,14 @@ fn random_bytes_are_refused_or_read_with_little_memory() {
     }
 }
 
-/// The smallest things there are, as many as fit, in every place that takes many.
+/// The worst case for memory: each unbounded list filled with its smallest possible element.
 #[test]
-fn many_small_things_cost_a_small_multiple_of_their_bytes() {
+fn many_tiny_elements_are_decoded_in_bounded_memory() {
     const MANY: usize = 100_000;
     let count = |n: usize| postcard::to_allocvec(&(n as u64)).expect("numbers encode");
     let peer = |body: &[u8]| [&[VERSION, 3, 1, 1, 1, 2][..], body].concat();
-    // A Raft message of term 1 and founder 1: AppendEntries with its numbers zero, and then its entries.
+    // An AppendEntries with term 1, cluster incarnation 1 and all other numbers 0, up to its
+    // entries.
     let append = peer(&[0, 1, 1, 2, 0, 0, 0, 0, 0]);
     let page: &[u8] = &[VERSION, 5, 7, 0, 2];
     for (name, head, small) in [
@@ -131,12 +160,12 @@ fn many_small_things_cost_a_small_multiple_of_their_bytes() {
             bytes.push(0);
         }
         let frame = decode_within_bounds(name, &bytes);
-        assert!(frame.is_ok(), "{name}: the test wants a frame that is read to its end: {frame:?}");
+        assert!(frame.is_ok(), "{name}: the test frame must be valid: {frame:?}");
     }
 }
 
 #[test]
-fn json_that_is_no_frame_is_refused() {
+fn truncated_or_deeply_nested_json_is_rejected() {
     for (name, response) in responses() {
         let json = serde_json::to_string(&Frame::Response { id: 1, response }).expect("encodes");
         for length in (0..json.len()).filter(|length| json.is_char_boundary(*length)) {

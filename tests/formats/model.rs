@@ -1,4 +1,4 @@
-//! The store as plainly as it can be said, and its snapshot byte by byte.
+//! A naive reference model of the store, with an independent snapshot encoder.
 
 use crate::samples::meta;
 use raft_core::error::Error;
@@ -28,14 +28,14 @@ pub(super) fn random_command(rng: &mut Pcg32, index: u64) -> Command {
     Command { session: (below(2) == 0).then_some(session), write }
 }
 
-/// Keys and sessions.
+/// The reference model of the store.
 #[derive(Default)]
 pub(super) struct Model {
-    /// Value, created, modified.
+    /// Each key's value, create revision and mod revision.
     keys: BTreeMap<Vec<u8>, (Vec<u8>, u64, u64)>,
-    /// Used, sequence, result.
+    /// Each session's last-used index, sequence number and cached result.
     sessions: BTreeMap<u64, (u64, u64, Result<Written, Error>)>,
-    pub(super) forgotten: u64,
+    pub(super) evicted_up_to: u64,
 }
 
 impl Model {
@@ -43,7 +43,7 @@ impl Model {
         &mut self,
         index: u64,
         command: &Command,
-        most: usize,
+        sessions_max: usize,
     ) -> Result<Written, Error> {
         let Some(session) = command.session else { return self.write(index, &command.write) };
         let client = session.client.0;
@@ -53,76 +53,83 @@ impl Model {
                 return Err(Error::SequencePassed);
             }
             Some(_) => {}
-            None if session.opened.0 < self.forgotten => return Err(Error::SessionExpired),
+            None if session.opened.0 < self.evicted_up_to => return Err(Error::SessionExpired),
             None => {}
         }
         let result = self.write(index, &command.write);
         self.sessions.insert(client, (index, session.sequence.0, result.clone()));
-        if self.sessions.len() > most {
-            let oldest = self.sessions.iter().min_by_key(|(_, (used, _, _))| *used);
-            let (client, used) =
-                oldest.map(|(client, (used, _, _))| (*client, *used)).expect("some");
+        if self.sessions.len() > sessions_max {
+            let oldest = self.sessions.iter().min_by_key(|(_, (last_used, _, _))| *last_used);
+            let (client, last_used) =
+                oldest.map(|(client, (last_used, _, _))| (*client, *last_used)).expect("not empty");
             self.sessions.remove(&client);
-            self.forgotten = used;
+            self.evicted_up_to = last_used;
         }
         result
     }
 
     fn write(&mut self, index: u64, write: &Write) -> Result<Written, Error> {
         let key = write.key().to_vec();
-        let (created, modified) = match self.keys.get(&key) {
-            Some((_, created, modified)) => (Some(*created), Some(*modified)),
+        let (create_revision, mod_revision) = match self.keys.get(&key) {
+            Some((_, create_revision, mod_revision)) => {
+                (Some(*create_revision), Some(*mod_revision))
+            }
             None => (None, None),
         };
         let holds = match write.condition() {
             Condition::Any => true,
-            Condition::Absent => modified.is_none(),
-            Condition::Revision(revision) => modified == Some(revision.0),
-            Condition::Value(_) => unreachable!("no random command has it"),
+            Condition::Absent => mod_revision.is_none(),
+            Condition::Revision(revision) => mod_revision == Some(revision.0),
+            Condition::Value(_) => unreachable!("random_command never generates this"),
         };
         if !holds {
-            return Err(Error::ConditionFailed { revision: modified.map(Index) });
+            return Err(Error::ConditionFailed { revision: mod_revision.map(Index) });
         }
         match write.value() {
             Some(value) => {
-                self.keys.insert(key, (value.to_vec(), created.unwrap_or(index), index));
+                self.keys.insert(key, (value.to_vec(), create_revision.unwrap_or(index), index));
             }
             None => drop(self.keys.remove(&key)),
         }
-        Ok(Written { revision: Index(index), existed: modified.is_some() })
+        Ok(Written { revision: Index(index), existed: mod_revision.is_some() })
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        let mut parts = vec![start_part(self.forgotten)];
-        for (key, (value, created, modified)) in &self.keys {
-            parts.push(key_part(key, value, *created, *modified));
+        let mut parts = vec![start_part(self.evicted_up_to)];
+        for (key, (value, create_revision, mod_revision)) in &self.keys {
+            parts.push(key_part(key, value, *create_revision, *mod_revision));
         }
-        for (client, (used, sequence, result)) in &self.sessions {
-            parts.push(session_part(*client, *used, *sequence, result));
+        for (client, (last_used, sequence, result)) in &self.sessions {
+            parts.push(session_part(*client, *last_used, *sequence, result));
         }
         snapshot_of(&parts.iter().map(Vec::as_slice).collect::<Vec<_>>())
     }
 }
 
-pub(super) fn start_part(forgotten: u64) -> Vec<u8> {
+pub(super) fn start_part(evicted_up_to: u64) -> Vec<u8> {
     let meta = postcard::to_allocvec(&meta()).expect("it encodes");
-    [vec![0], meta, varint(forgotten)].concat()
+    [vec![0], meta, varint(evicted_up_to)].concat()
 }
 
-pub(super) fn key_part(key: &[u8], value: &[u8], created: u64, modified: u64) -> Vec<u8> {
+pub(super) fn key_part(
+    key: &[u8],
+    value: &[u8],
+    create_revision: u64,
+    mod_revision: u64,
+) -> Vec<u8> {
     let (key_bytes, value_bytes) = (varint(key.len() as u64), varint(value.len() as u64));
-    let revisions = [varint(created), varint(modified)].concat();
+    let revisions = [varint(create_revision), varint(mod_revision)].concat();
     [&[1], &key_bytes[..], key, &value_bytes, value, &revisions].concat()
 }
 
 pub(super) fn session_part(
     client: u64,
-    used: u64,
+    last_used: u64,
     sequence: u64,
     result: &Result<Written, Error>,
 ) -> Vec<u8> {
     let result = postcard::to_allocvec(result).expect("it encodes");
-    [vec![2], varint(client), varint(used), varint(sequence), result].concat()
+    [vec![2], varint(client), varint(last_used), varint(sequence), result].concat()
 }
 
 pub(super) fn snapshot_of(parts: &[&[u8]]) -> Vec<u8> {
@@ -146,7 +153,7 @@ fn varint(mut number: u64) -> Vec<u8> {
     bytes
 }
 
-/// CRC-32 as it is published: reflected, polynomial 0xedb88320.
+/// A bitwise reference CRC-32: reflected, polynomial 0xedb88320.
 pub(super) fn crc32(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(!0, |crc, byte| {
         (0..8).fold(crc ^ u32::from(*byte), |crc, _| (crc >> 1) ^ (0xedb8_8320 * (crc & 1)))

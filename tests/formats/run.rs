@@ -1,4 +1,4 @@
-//! What a node wrote to its disk, step by step.
+//! A fixed sequence of WAL writes, with the disk contents and the expected state at each step.
 
 use crate::disk::Disk;
 use crate::samples::configuration;
@@ -10,37 +10,37 @@ use raft_core::raft::message::{Entry, Payload, SnapshotMeta};
 use raft_core::time::ClusterTime;
 use raft_core::wal::{Op, Snapshot, Wal, Write};
 
-/// Whose disk it is.
+/// The owner of the WAL.
 pub(crate) const NODE: NodeId = NodeId(1);
-pub(crate) const LIFE: Incarnation = Incarnation(0xa1);
+pub(crate) const INCARNATION: Incarnation = Incarnation(0xa1);
 
-/// Lengths of segments, all small, so that the run needs many and uses some of them again. Each puts the
-/// borders in other places.
+/// Segment lengths, small enough that a run needs many segments and recycles some. Each length puts
+/// the segment boundaries at different records.
 const SEGMENT_BYTES: [u64; 4] = [256, 384, 512, 768];
 
-/// A run: what was written, the disk before and after each write, and what a node should remember then.
+/// The sequence of writes, executed with one segment length.
 pub(crate) struct Run {
     pub(crate) segment_bytes: u64,
     pub(crate) writes: Vec<Write>,
     /// The operations of each write.
     pub(crate) ops: Vec<Vec<Op>>,
-    /// The disk, and the writing end of the log, before each write; and both after the last.
+    /// The disk and the WAL writer before each write, and after the last.
     pub(crate) before: Vec<(Disk, Wal)>,
-    /// What was durable before each write; and after the last.
+    /// The expected durable state before each write, and after the last.
     pub(crate) durable: Vec<(Durable, Option<Snapshot>)>,
 }
 
-/// The run, once for every length of segments.
+/// One run for each segment length.
 pub(crate) fn runs() -> impl Iterator<Item = Run> {
     SEGMENT_BYTES.into_iter().map(run)
 }
 
-/// Terms, votes, entries, conflicts and snapshots, each write synced before the next.
+/// Executes writes of terms, votes, entries, conflicts and snapshots, syncing after each.
 pub(crate) fn run(segment_bytes: u64) -> Run {
     let mut run =
         Run { segment_bytes, writes: writes(), ops: vec![], before: vec![], durable: vec![] };
     let (mut disk, mut log) = (Disk::default(), (Durable::default(), None));
-    let mut wal = disk.wal(NODE, LIFE, segment_bytes).expect("an empty disk is not damaged");
+    let mut wal = disk.wal(NODE, INCARNATION, segment_bytes).expect("an empty disk is valid");
     for write in &run.writes {
         run.before.push((disk.clone(), wal.clone()));
         run.durable.push(log.clone());
@@ -55,7 +55,7 @@ pub(crate) fn run(segment_bytes: u64) -> Run {
     run
 }
 
-/// What a write means, in the plainest words.
+/// The reference model of a write's effect on the durable state.
 fn apply((durable, newest): &mut (Durable, Option<Snapshot>), write: &Write) {
     durable.hard_state = write.hard_state.unwrap_or(durable.hard_state);
     let base = |durable: &Durable| durable.snapshot.as_ref().map_or(0, |meta| meta.last.index.0);
@@ -96,13 +96,13 @@ fn writes() -> Vec<Write> {
         term(1, Some(1)),
         entries(1, &[1, 1, 1]),
         entries(4, &[1]),
-        // Another leader, and a conflict.
+        // A new leader overwrites conflicting entries.
         term(2, None),
         entries(3, &[2, 2, 2]),
         entries(6, &[2]),
         snapshot(2, 4),
         entries(7, &[2, 2]),
-        // All in one: a later term, a conflict and more.
+        // A new term, a vote and a conflict in one write.
         Write { hard_state: term(3, Some(2)).hard_state, ..entries(8, &[3]) },
         snapshot(3, 8),
         entries(9, &[3, 3]),
@@ -118,7 +118,7 @@ fn writes() -> Vec<Write> {
         entries(34, &[5]),
         entries(35, &[5, 5, 5]),
         entries(38, &[5]),
-        // And one that contradicts it, though it is longer.
+        // The leader's snapshot replaces a longer log that conflicts with it.
         installed(6, 34),
         entries(35, &[6, 6]),
         entries(37, &[6]),

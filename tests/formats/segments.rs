@@ -1,24 +1,24 @@
-//! The segments of a log: when one begins, and when it goes.
+//! Tests of how WAL segments are opened and retired.
 
 use crate::disk::Disk;
 use crate::flip_every_bit;
 use crate::log::{HEADER, record};
-use crate::run::{LIFE, NODE, entry, run, runs};
+use crate::run::{INCARNATION, NODE, entry, run, runs};
 use raft_core::id::{Index, Term};
 use raft_core::raft::HardState;
 use raft_core::wal::{Damage, Op, SegmentHeader, Write};
 use std::collections::BTreeMap;
 
 #[test]
-fn a_segment_header_with_any_bit_flipped_is_none() {
+fn segment_header_with_any_bit_flipped_is_rejected() {
     let (_, bytes) = run(512).before[1].0.segments.pop_first().expect("there is a segment");
     flip_every_bit(&bytes[..HEADER], |byte, changed| {
-        assert_eq!(SegmentHeader::decode(changed), None, "byte {byte} makes no difference");
+        assert_eq!(SegmentHeader::decode(changed), None, "a flip in byte {byte} went undetected");
     });
 }
 
 #[test]
-fn a_segment_goes_as_soon_as_a_snapshot_covers_it_and_all_before_it() {
+fn segment_is_retired_once_a_snapshot_covers_it_and_its_predecessors() {
     for run in runs() {
         let mut newest: BTreeMap<u64, Index> = BTreeMap::new();
         for (write, ops) in run.writes.iter().zip(&run.ops) {
@@ -33,7 +33,7 @@ fn a_segment_goes_as_soon_as_a_snapshot_covers_it_and_all_before_it() {
                         assert_eq!(*length, run.segment_bytes.max((HEADER + bytes.len()) as u64));
                     }
                     Op::Retire { segment: first, snapshot } => {
-                        let covered = snapshot.expect("one is named").index;
+                        let covered = snapshot.expect("a snapshot is named").index;
                         while newest.len() > 1
                             && newest.values().next().is_some_and(|last| *last <= covered)
                         {
@@ -49,30 +49,34 @@ fn a_segment_goes_as_soon_as_a_snapshot_covers_it_and_all_before_it() {
 }
 
 #[test]
-fn a_snapshot_that_was_stored_apart_is_named_and_what_it_covers_goes() {
+fn snapshot_stored_in_the_background_is_recorded_and_retires_segments() {
     for run in runs() {
-        let place = run.writes.iter().position(|write| write.snapshot.is_some()).expect("one is");
-        let (mut disk, mut wal) = run.before[place].clone();
-        let snapshot = run.writes[place].snapshot.clone().expect("it has one");
+        let step = run
+            .writes
+            .iter()
+            .position(|write| write.snapshot.is_some())
+            .expect("a write has a snapshot");
+        let (mut disk, mut wal) = run.before[step].clone();
+        let snapshot = run.writes[step].snapshot.clone().expect("it has one");
         let meta = snapshot.meta.clone();
         disk.carry_out(vec![Op::StoreSnapshot(snapshot)]);
         disk.carry_out(wal.append_stored(meta));
-        run.expect(place + 1, &disk);
-        assert_eq!(disk.segments.keys().next(), run.before[place + 1].0.segments.keys().next());
+        run.assert_recovers(step + 1, &disk);
+        assert_eq!(disk.segments.keys().next(), run.before[step + 1].0.segments.keys().next());
     }
 }
 
-/// A node that starts again goes on as if it had not ended, byte by byte.
 #[test]
-fn what_a_node_writes_does_not_show_that_it_has_started_again() {
+fn restarted_writer_produces_identical_bytes() {
     for run in runs() {
-        for (place, write) in run.writes.iter().enumerate() {
-            let disk = &run.before[place].0;
-            let mut wal = disk.wal(NODE, LIFE, run.segment_bytes).expect("nothing is damaged");
+        for (step, write) in run.writes.iter().enumerate() {
+            let disk = &run.before[step].0;
+            let mut wal =
+                disk.wal(NODE, INCARNATION, run.segment_bytes).expect("the log is intact");
             assert_eq!(
                 wal.append(write),
-                run.ops[place],
-                "segments of {}, write {place}",
+                run.ops[step],
+                "segments of {}, write {step}",
                 run.segment_bytes
             );
         }
@@ -80,10 +84,10 @@ fn what_a_node_writes_does_not_show_that_it_has_started_again() {
 }
 
 #[test]
-fn a_log_remembers_what_was_committed_with_each_write_and_at_its_end() {
+fn commit_index_is_recorded_by_writes_and_sync_markers() {
     let mut disk = Disk::default();
-    let mut wal = disk.wal(NODE, LIFE, 512).expect("an empty disk is not damaged");
-    let commits = |disk: &Disk| disk.recover().expect("nothing is damaged").0.commit;
+    let mut wal = disk.wal(NODE, INCARNATION, 512).expect("an empty disk is valid");
+    let commits = |disk: &Disk| disk.recover().expect("the log is intact").0.commit;
     for index in 1..=30 {
         let entries = vec![entry(index, 1)];
         let write =
@@ -92,24 +96,24 @@ fn a_log_remembers_what_was_committed_with_each_write_and_at_its_end() {
         wal.synced();
         assert_eq!(commits(&disk), Index(index - 1));
     }
-    disk.carry_out(wal.mark(Index(29)).expect("the log is at rest"));
+    disk.carry_out(wal.mark(Index(29)).expect("the log is durable"));
     wal.synced();
-    assert!(!wal.knows_all_committed(), "a driver must mark it again");
-    // The news that the last is committed, too, may come after the mark.
-    disk.carry_out(wal.mark(Index(30)).expect("there is something new to say"));
+    assert!(!wal.knows_all_committed(), "another marker will be needed");
+    // The last entry may be committed after the marker was written.
+    disk.carry_out(wal.mark(Index(30)).expect("the commit index has advanced"));
     assert_eq!(commits(&disk), Index(30));
-    assert!(wal.knows_all_committed(), "a driver may sleep now");
-    let mut wal = disk.wal(NODE, LIFE, 512).expect("nothing is damaged");
+    assert!(wal.knows_all_committed(), "no further marker is needed");
+    let mut wal = disk.wal(NODE, INCARNATION, 512).expect("the log is intact");
     let hard_state = Some(HardState { term: Term(2), vote: None });
     disk.carry_out(wal.append(&Write { hard_state, ..Write::default() }));
-    assert_eq!(commits(&disk), Index(30), "a later process knows it, too");
+    assert_eq!(commits(&disk), Index(30), "the commit index survives a restart");
 }
 
-/// Of a log without entries no record says where it went on; that older segments are gone says enough.
+/// A log without entries has no index gap to detect. But retired segments imply a snapshot.
 #[test]
-fn a_log_whose_older_segments_are_gone_does_not_pass_for_one_that_never_had_a_snapshot() {
+fn lost_snapshot_record_is_detected_from_retired_segments() {
     let mut disk = Disk::default();
-    let mut wal = disk.wal(NODE, LIFE, 512).expect("an empty disk is not damaged");
+    let mut wal = disk.wal(NODE, INCARNATION, 512).expect("an empty disk is valid");
     let mut durably = |disk: &mut Disk, write: &Write| {
         let ops = wal.append(write);
         disk.carry_out(ops.clone());
@@ -124,10 +128,11 @@ fn a_log_whose_older_segments_are_gone_does_not_pass_for_one_that_never_had_a_sn
         }
     }
     let installed = |write: &&Write| write.replaces_log;
-    let installed = run(512).writes.iter().find(installed).expect("one is").clone();
+    let installed =
+        run(512).writes.iter().find(installed).expect("a write replaces the log").clone();
     let ops = durably(&mut disk, &installed);
     let (segment, start, _) = record(&ops);
-    assert_eq!((segment, disk.segments.len()), (2, 1), "the first is gone");
-    disk.segments.get_mut(&segment).expect("it stays")[start + 40] ^= 1;
+    assert_eq!((segment, disk.segments.len()), (2, 1), "segment 1 is retired");
+    disk.segments.get_mut(&segment).expect("segment 2 exists")[start + 40] ^= 1;
     assert_eq!(disk.replay(), Err(Damage::Missing { segment: 1 }));
 }

@@ -1,4 +1,5 @@
-//! Command lines of `raft-kv` and `raft-cli`: understood, or refused in one line that says what to do.
+//! Any command line of `raft-kv` or `raft-cli` is either parsed, or rejected with a one-line error
+//! that suggests a fix.
 
 use crate::edit::edit;
 use crate::tape::Tape;
@@ -8,8 +9,8 @@ use raft_native::node::options::{self as args, Place};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 
-/// What both have.
-const WORDS: [&str; 20] = [
+/// Flags and values used for both programs.
+const COMMON_WORDS: [&str; 20] = [
     "--cluster",
     "--help",
     "--version",
@@ -32,10 +33,10 @@ const WORDS: [&str; 20] = [
     "\n\n",
 ];
 
-const OF_A_NODE: [&str; 6] =
+const NODE_WORDS: [&str; 6] =
     ["--id", "--id=1", "--join", "--listen", "--data-dir", "--lease-reads"];
 
-const OF_A_CLIENT: [&str; 30] = [
+const CLIENT_WORDS: [&str; 30] = [
     "set",
     "get",
     "delete",
@@ -68,17 +69,17 @@ const OF_A_CLIENT: [&str; 30] = [
     "value",
 ];
 
-/// Parses a command line of known words, some of them changed.
+/// Parses a command line of known words, some of them mutated.
 pub(crate) fn check(bytes: &[u8]) {
     let mut tape = Tape::new(bytes);
     match tape.below(2) {
-        0 => node(&line("raft-kv", &OF_A_NODE, &mut tape)),
-        _ => client(&line("raft-cli", &OF_A_CLIENT, &mut tape)),
+        0 => node(&line("raft-kv", &NODE_WORDS, &mut tape)),
+        _ => client(&line("raft-cli", &CLIENT_WORDS, &mut tape)),
     }
 }
 
 fn line(program: &str, own: &[&str], tape: &mut Tape) -> Vec<OsString> {
-    let words = [own, &WORDS].concat();
+    let words = [own, &COMMON_WORDS].concat();
     let mut line = vec![OsString::from(program)];
     while !tape.is_empty() && line.len() < 16 {
         let mut word = tape.pick(&words).as_bytes().to_vec();
@@ -92,18 +93,18 @@ fn line(program: &str, own: &[&str], tape: &mut Tape) -> Vec<OsString> {
 
 fn node(line: &[OsString]) {
     match args::parse(line.to_vec()) {
-        Ok(args::Asked::Node(orders)) => {
-            assert!(orders.id.0 > 0, "{line:?}");
-            if let Place::Founder(addresses) = orders.place {
+        Ok(args::Asked::Node(options)) => {
+            assert!(options.id.0 > 0, "{line:?}");
+            if let Place::Founder(addresses) = options.place {
                 assert_eq!(
-                    addresses.get(orders.id.0 as usize - 1),
-                    Some(&orders.address),
+                    addresses.get(options.id.0 as usize - 1),
+                    Some(&options.address),
                     "{line:?}"
                 );
             }
         }
         Ok(args::Asked::Print(text)) => assert!(!text.to_string().is_empty(), "{line:?}"),
-        Err(refusal) => assert_says_what_to_do(&refusal, line),
+        Err(error) => assert_usage_error(&error, line),
     }
 }
 
@@ -111,11 +112,11 @@ fn client(line: &[OsString]) {
     match cli::args::parse(line.to_vec()) {
         Ok(cli::args::Asked::Command(_)) => {}
         Ok(cli::args::Asked::Print(text)) => assert!(!text.to_string().is_empty(), "{line:?}"),
-        Err(refusal) => assert_says_what_to_do(&refusal, line),
+        Err(error) => assert_usage_error(&error, line),
     }
 }
 
-fn assert_says_what_to_do(Refusal { exit, sentence }: &Refusal, line: &[OsString]) {
+fn assert_usage_error(Refusal { exit, sentence }: &Refusal, line: &[OsString]) {
     assert_eq!(*exit, EXIT_USAGE, "{line:?}: {sentence}");
     assert!(!sentence.contains('\n') && sentence.contains("; "), "{line:?}: {sentence}");
 }

@@ -1,5 +1,5 @@
-//! Frames in both forms: whatever bytes come, they are refused or read with little memory, and what was
-//! read is written and read again as the same.
+//! Any input to the binary or JSON frame decoder is handled in bounded memory, and any frame that
+//! decodes also round-trips.
 
 use crate::edit::{edit, rest};
 use crate::heap::peak_of;
@@ -7,23 +7,23 @@ use crate::samples;
 use crate::tape::Tape;
 use raft_core::wire::Frame;
 
-/// What a decoder may use for each byte it is given: entries and envelopes are large in memory and can be
-/// very small on the wire.
+/// The memory a decoder may use per input byte. Entries and envelopes are large in memory but can
+/// be tiny on the wire.
 const BYTES_PER_BYTE_MAX: usize = 100;
 
-/// And what in any case: what serde sets aside before it looks.
+/// A fixed memory allowance, for what serde preallocates based on a declared length.
 const BYTES_MAX: usize = 1 << 20;
 
-/// Reads a frame from bytes, or from a changed sample.
+/// Decodes either raw bytes or a mutated sample frame.
 pub(crate) fn check(bytes: &[u8]) {
     let mut tape = Tape::new(bytes);
     match tape.below(8) {
         0 => binary(&rest(&mut tape)),
         1 => json(&rest(&mut tape)),
-        way => {
+        mode => {
             let samples = samples::frames();
             let (_, frame) = tape.pick(&samples);
-            let is_binary = way % 2 == 0;
+            let is_binary = mode % 2 == 0;
             let mut bytes = if is_binary {
                 frame.encode()
             } else {
@@ -41,7 +41,7 @@ fn binary(bytes: &[u8]) {
     let (frame, peak) = peak_of(|| Frame::decode(bytes));
     assert_bounded(bytes, peak);
     if let Ok(frame) = frame {
-        assert_the_same(&frame);
+        assert_round_trips(&frame);
     }
 }
 
@@ -49,7 +49,7 @@ fn json(bytes: &[u8]) {
     let (frame, peak) = peak_of(|| serde_json::from_slice::<Frame>(bytes));
     assert_bounded(bytes, peak);
     if let Ok(frame) = frame {
-        assert_the_same(&frame);
+        assert_round_trips(&frame);
     }
 }
 
@@ -58,7 +58,7 @@ fn assert_bounded(bytes: &[u8], peak: usize) {
     assert!(peak <= bound, "{} bytes took {peak} bytes of memory", bytes.len());
 }
 
-fn assert_the_same(frame: &Frame) {
+fn assert_round_trips(frame: &Frame) {
     assert_eq!(Frame::decode(&frame.encode()).as_ref(), Ok(frame));
     let json = serde_json::to_vec(frame).expect("frames encode");
     assert_eq!(serde_json::from_slice::<Frame>(&json).ok().as_ref(), Some(frame));

@@ -1,5 +1,5 @@
-//! What comes over a connection to a node: HTTP, and the WebSockets it upgrades to, through the node's own
-//! listener. Whatever comes, it is answered or closed, and the node lives.
+//! Sends arbitrary HTTP and WebSocket traffic to a node's real listener. The node must respond or
+//! close the connection, and must not panic.
 
 use crate::edit::{edit, rest};
 use crate::samples;
@@ -25,40 +25,41 @@ use std::sync::{Arc, OnceLock, mpsc};
 use std::thread;
 use std::time::Duration;
 
-/// The name that the node is known by, whatever its port really is.
+/// The node's advertised address, independent of the port it listens on.
 const ADDRESS: &str = "localhost:8001";
 
-/// The thread that the node runs in.
+/// The name of the node's thread.
 const THREAD: &str = "fuzzed node";
 
-/// No answer takes so long: a node waits five seconds for a request, and for what is missing of one.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+/// Well above the node's 5-second timeouts for executing a request and for receiving one.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Requests after which the node begins anew, so that what it keeps stays small.
+/// The replica is recreated after this many requests, to bound its memory use.
 const REQUESTS_MAX: u64 = 10_000;
 
-/// What a node may answer with. That it has failed is not among it.
+/// The acceptable status codes. 500 is not among them.
 const STATUSES: [&str; 15] = [
     "100", "101", "200", "400", "403", "404", "405", "409", "412", "413", "414", "426", "431",
     "503", "504",
 ];
 
-/// Set when the node's thread panics: what a connection runs into is caught there, and not heard of.
+/// Set by the panic hook. Tokio catches a connection task's panic, which would otherwise go unseen.
 static HAS_PANICKED: AtomicBool = AtomicBool::new(false);
 
-/// Sends bytes over a connection of its own, and reads what comes back to its end.
+/// Sends one message over a new connection, and reads the response until the node closes it.
 pub(crate) fn check(bytes: &[u8]) {
     let message = message(&mut Tape::new(bytes));
     let mut stream = TcpStream::connect(("127.0.0.1", port())).expect("the node listens");
-    stream.set_read_timeout(Some(ANSWER_TIMEOUT)).expect("a timeout can be set");
-    // The node may have heard enough before it has heard all.
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).expect("a timeout can be set");
+    // The node may close the connection before reading everything.
     let _ = stream.write_all(&message).and_then(|()| stream.shutdown(Shutdown::Write));
-    let mut answer = Vec::new();
-    let ended = stream.read_to_end(&mut answer);
-    let is_late = ended.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock);
-    assert!(!is_late, "no answer to {:?}", String::from_utf8_lossy(&message));
+    let mut response = Vec::new();
+    let ended = stream.read_to_end(&mut response);
+    let timed_out = ended.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock);
+    assert!(!timed_out, "no response to {:?}", String::from_utf8_lossy(&message));
     assert!(!HAS_PANICKED.load(Ordering::SeqCst), "{:?}", String::from_utf8_lossy(&message));
-    if let Some(line) = answer.strip_prefix(b"HTTP/1.1 ").or(answer.strip_prefix(b"HTTP/1.0 ")) {
+    if let Some(line) = response.strip_prefix(b"HTTP/1.1 ").or(response.strip_prefix(b"HTTP/1.0 "))
+    {
         let status = String::from_utf8_lossy(&line[..3]);
         assert!(
             STATUSES.contains(&&*status),
@@ -66,17 +67,17 @@ pub(crate) fn check(bytes: &[u8]) {
             String::from_utf8_lossy(&message)
         );
     } else {
-        assert!(answer.is_empty(), "{:?}", String::from_utf8_lossy(&answer));
+        assert!(response.is_empty(), "{:?}", String::from_utf8_lossy(&response));
     }
 }
 
 fn message(tape: &mut Tape) -> Vec<u8> {
-    let way = tape.below(8);
-    if way == 0 {
+    let mode = tape.below(8);
+    if mode == 0 {
         return rest(tape);
     }
     let mut message = Vec::new();
-    if way < 4 {
+    if mode < 4 {
         for _ in 0..1 + tape.below(3) {
             message.extend_from_slice(request(tape).as_bytes());
         }
@@ -146,7 +147,7 @@ fn upgrade(path: &str) -> String {
     )
 }
 
-/// A frame as a WebSocket message of a client, in either form.
+/// Appends `frame` as a client's binary or text WebSocket message.
 fn websocket(frame: &Frame, tape: &mut Tape, message: &mut Vec<u8>) {
     let (opcode, payload) = match tape.below(2) {
         0 => (2, frame.encode()),
@@ -155,21 +156,21 @@ fn websocket(frame: &Frame, tape: &mut Tape, message: &mut Vec<u8>) {
     message.push(0x80 | opcode);
     message.push(0x80 | 126);
     message.extend_from_slice(&(payload.len() as u16).to_be_bytes());
-    // The mask, which must be there.
+    // Clients must send a masking key. Zeros leave the payload unchanged.
     message.extend_from_slice(&[0; 4]);
     message.extend_from_slice(&payload);
 }
 
-/// The port of a node of a cluster of one.
+/// Starts a one-node cluster on first use, and returns its port.
 fn port() -> u16 {
     static PORT: OnceLock<u16> = OnceLock::new();
     *PORT.get_or_init(|| {
-        let say = panic::take_hook();
+        let previous_hook = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
             if thread::current().name() == Some(THREAD) {
                 HAS_PANICKED.store(true, Ordering::SeqCst);
             }
-            say(info);
+            previous_hook(info);
         }));
         let (sender, receiver) = mpsc::channel();
         let node = thread::Builder::new().name(THREAD.to_owned()).spawn(move || run(&sender));
@@ -181,7 +182,7 @@ fn port() -> u16 {
 fn run(started: &mpsc::Sender<u16>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("a runtime can be built").block_on(async {
-        let (inbox, mut arrivals) = Inbox::new();
+        let (inbox, mut inbound) = Inbox::new();
         let identity = Identity {
             cluster: ClusterId(1),
             node: NodeId(1),
@@ -197,17 +198,17 @@ fn run(started: &mpsc::Sender<u16>) {
         let port = free.expect("a port is free").port();
         let mut listening =
             Listener::bind(&format!("127.0.0.1:{port}")).expect("it was free a moment ago");
-        api.serve(&mut listening).expect("it can be listened at");
+        api.serve(&mut listening).expect("the listener starts");
         started.send(port).expect("the test waits");
         loop {
-            answer(replica(), &mut arrivals).await;
+            drive(replica(), &mut inbound).await;
         }
     });
 }
 
-/// The node's loop, with a disk that is never late.
-async fn answer(mut replica: Replica, arrivals: &mut tokio::sync::mpsc::Receiver<Inbound>) {
-    let mut waiting: HashMap<Ticket, (u64, Replies)> = HashMap::new();
+/// A minimal driver loop, in which writes are durable immediately.
+async fn drive(mut replica: Replica, inbound: &mut tokio::sync::mpsc::Receiver<Inbound>) {
+    let mut pending: HashMap<Ticket, (u64, Replies)> = HashMap::new();
     let mut now = Instant(0);
     for next in 1..REQUESTS_MAX {
         now = now.max(replica.deadline());
@@ -215,18 +216,18 @@ async fn answer(mut replica: Replica, arrivals: &mut tokio::sync::mpsc::Receiver
         loop {
             let effects = replica.effects();
             for (ticket, response) in effects.reply {
-                if let Some((id, replies)) = waiting.remove(&ticket) {
-                    // A client that is gone has no use for its answer.
+                if let Some((id, replies)) = pending.remove(&ticket) {
+                    // The client may have disconnected.
                     let _ = replies.try_send((id, response));
                 }
             }
             let Some(write) = effects.write else { break };
             replica.step(now, Input::Persisted(write.seq));
         }
-        if let Some(Inbound::Client { requests, replies }) = arrivals.recv().await {
+        if let Some(Inbound::Client { requests, replies }) = inbound.recv().await {
             for (number, (id, request)) in (0..).zip(requests) {
                 let ticket = Ticket(next << 32 | number);
-                waiting.insert(ticket, (id, replies.clone()));
+                pending.insert(ticket, (id, replies.clone()));
                 replica.step(now, Input::Client { ticket, request });
             }
         }

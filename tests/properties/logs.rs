@@ -1,5 +1,5 @@
-//! The write-ahead log: whatever bytes come, they are refused or read without a panic; and of a log that
-//! was damaged in a few places nothing comes back that was not written.
+//! WAL replay never panics on any input, and a corrupted log never recovers to a state that was not
+//! written.
 
 use crate::cluster::{Memory, apply};
 use crate::disk::{CLUSTER, Disk, SALT};
@@ -19,13 +19,13 @@ const NODE: NodeId = NodeId(1);
 const INCARNATION: Incarnation = Incarnation(0xa1);
 const OWNER: Owner = Owner { cluster: CLUSTER, node: NODE, incarnation: INCARNATION };
 
-/// A short log that fills several of these.
+/// Small, so that even a short log fills several segments.
 const SEGMENT_BYTES: u64 = 512;
 
-/// Bytes of the header of a record.
+/// The size of a record header.
 const RECORD_HEADER_BYTES: usize = 32;
 
-/// Reads segments of any bytes, a record of any body, or a log that was written and then damaged.
+/// Replays arbitrary segments, records with mutated bodies, or a valid log after corruption.
 pub(crate) fn check(bytes: &[u8]) {
     let mut tape = Tape::new(bytes);
     match tape.below(8) {
@@ -35,12 +35,12 @@ pub(crate) fn check(bytes: &[u8]) {
             let (one, other) = bytes.split_at(bytes.len() / 2);
             read(&[(first, one), (first + gap, other)]);
         }
-        1 | 2 => any_body(&mut tape),
-        _ => damaged(&mut tape),
+        1 | 2 => mutated_bodies(&mut tape),
+        _ => corrupted_log(&mut tape),
     }
 }
 
-/// What can be read can be written to.
+/// Checks that any log that replays can also be appended to.
 fn read(segments: &[(u64, &[u8])]) {
     let Ok(replayed) = replay(SALT, segments) else { return };
     let tail = &replayed.tail;
@@ -50,12 +50,11 @@ fn read(segments: &[(u64, &[u8])]) {
     let _ = wal.append(&write);
 }
 
-/// Records of any body, each with the right checksum in the right place.
-fn any_body(tape: &mut Tape) {
+/// Replays records with mutated bodies but valid checksums and positions.
+fn mutated_bodies(tape: &mut Tape) {
     let header = SegmentHeader { owner: OWNER, number: 1, position: 0, link: 0 };
     let (mut segment, mut link) = (header.encode(), 0);
-    let mut wal =
-        Disk::default().wal(NODE, INCARNATION, 1 << 20).expect("an empty disk is not damaged");
+    let mut wal = Disk::default().wal(NODE, INCARNATION, 1 << 20).expect("an empty disk is valid");
     for write in writes(tape) {
         for op in wal.append(&write) {
             let Op::Write { bytes, .. } = op else { continue };
@@ -71,7 +70,7 @@ fn any_body(tape: &mut Tape) {
     read(&[(1, &segment)]);
 }
 
-/// Appends a record with this body to a segment that is the first; returns its checksum.
+/// Appends a record with this body to segment 1, and returns its checksum.
 fn append_record(segment: &mut Vec<u8>, body: &[u8], link: u32) -> u32 {
     let position = segment.len() as u64 - SEGMENT_HEADER_BYTES;
     let mut record = vec![0; RECORD_HEADER_BYTES];
@@ -90,34 +89,37 @@ fn append_record(segment: &mut Vec<u8>, body: &[u8], link: u32) -> u32 {
     crc
 }
 
-/// A log that was written, marked and then damaged in up to three places.
-fn damaged(tape: &mut Tape) {
+/// Writes a log that ends in a sync marker, corrupts it up to three times, and recovers it.
+fn corrupted_log(tape: &mut Tape) {
     let mut disk = Disk::default();
-    let mut wal = disk.wal(NODE, INCARNATION, SEGMENT_BYTES).expect("an empty disk is not damaged");
+    let mut wal = disk.wal(NODE, INCARNATION, SEGMENT_BYTES).expect("an empty disk is valid");
     let (mut states, mut history) = (vec![Memory::default()], Vec::new());
     for write in writes(tape) {
         disk.carry_out(wal.append(&write));
         wal.synced();
-        let mut state = states.last().expect("the first is there").clone();
+        let mut state = states.last().expect("not empty").clone();
         apply(&mut state, &write);
         states.push(state);
         history.push(disk.clone());
     }
     let mark = wal.mark(Index(0)).unwrap_or_default();
     disk.carry_out(mark.clone());
-    let whole = disk.clone();
+    let original = disk.clone();
     for _ in 0..1 + tape.below(3) {
-        damage(&mut disk, &history, tape);
+        corrupt(&mut disk, &history, tape);
     }
     let Ok((durable, snapshot)) = disk.recover() else { return };
     let durable = Memory::of(durable, snapshot);
-    let newest = states.last().expect("the first is there");
-    assert!(states.contains(&durable), "invented: {durable:?}");
-    assert!(durable == *newest || !holds(&disk, &whole, &mark), "lost in silence: {durable:?}");
+    let newest = states.last().expect("not empty");
+    assert!(states.contains(&durable), "recovered a state that was never written: {durable:?}");
+    assert!(
+        durable == *newest || !is_marker_intact(&disk, &original, &mark),
+        "silent data loss: {durable:?}"
+    );
 }
 
-/// Whether the mark is still there, with the header of its segment.
-fn holds(disk: &Disk, whole: &Disk, mark: &[Op]) -> bool {
+/// Whether the sync marker and its segment's header are intact.
+fn is_marker_intact(disk: &Disk, original: &Disk, mark: &[Op]) -> bool {
     mark.iter().all(|op| {
         let Op::Write { number, offset, bytes } = op else { return true };
         let (start, end) = (*offset as usize, *offset as usize + bytes.len());
@@ -128,12 +130,12 @@ fn holds(disk: &Disk, whole: &Disk, mark: &[Op]) -> bool {
                 segment.get(start..end)?.to_vec(),
             ))
         };
-        parts(disk) == parts(whole)
+        parts(disk) == parts(original)
     })
 }
 
-/// One fault of a disk.
-fn damage(disk: &mut Disk, history: &[Disk], tape: &mut Tape) {
+/// Injects one disk fault: a truncation, a zeroed, misdirected or stale block, or a bit flip.
+fn corrupt(disk: &mut Disk, history: &[Disk], tape: &mut Tape) {
     let files: Vec<Vec<u8>> =
         disk.segments.values().chain(disk.snapshots.values()).cloned().collect();
     let other = tape.pick(&files).clone();
@@ -141,12 +143,12 @@ fn damage(disk: &mut Disk, history: &[Disk], tape: &mut Tape) {
     let number = tape.below(files.len());
     let (key, bytes) = match number.checked_sub(disk.segments.len()) {
         None => {
-            let (key, bytes) = disk.segments.iter_mut().nth(number).expect("it is one of them");
+            let (key, bytes) = disk.segments.iter_mut().nth(number).expect("in range");
             (Some(*key), bytes)
         }
-        Some(number) => (None, disk.snapshots.values_mut().nth(number).expect("it is one of them")),
+        Some(number) => (None, disk.snapshots.values_mut().nth(number).expect("in range")),
     };
-    // A block of a disk has a size, and a place that is a multiple of it.
+    // Pick an aligned block.
     let size = 64 << tape.below(4);
     let start = tape.below(bytes.len().div_ceil(size)) * size;
     let block = start..bytes.len().min(start + size);
@@ -170,13 +172,13 @@ fn damage(disk: &mut Disk, history: &[Disk], tape: &mut Tape) {
     }
 }
 
-/// Writes as much of `block` to `bytes` as has room.
+/// Copies as much of `block` as fits into `bytes` at offset `at`.
 fn copy(bytes: &mut [u8], at: usize, block: &[u8]) {
     let length = block.len().min(bytes.len().saturating_sub(at));
     bytes[at..at + length].copy_from_slice(&block[..length]);
 }
 
-/// Writes as a node makes them: terms, votes, entries, conflicts and snapshots.
+/// Generates a valid sequence of writes: terms, votes, entries, conflicts and snapshots.
 fn writes(tape: &mut Tape) -> Vec<Write> {
     let (mut log, mut writes) = (Memory::default(), Vec::new());
     for _ in 0..1 + tape.below(12) {

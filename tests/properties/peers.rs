@@ -1,5 +1,5 @@
-//! Messages of a mad peer: one that has a place in the cluster and says what no correct node would. A node
-//! in any state takes them in, or stops and names the invariant that its peer has shown to be broken.
+//! Messages from a Byzantine peer: a cluster member that sends what no correct node would. In any
+//! state, a node must either handle them or panic with the name of the violated invariant.
 
 use crate::cluster::Cluster;
 use crate::edit::edit;
@@ -15,23 +15,23 @@ use std::sync::Once;
 
 const CRC_BYTES: usize = 4;
 
-/// How a node may stop because of what it is told, by the first words: a lie of a peer can look as if the
-/// cluster had broken its promise, and serving on would spread the damage.
-const STOPS: [&str; 3] = [
+/// Prefixes of the acceptable panic messages. A forged message can look like a safety violation,
+/// and a node that kept serving after one could spread corruption.
+const EXPECTED_PANICS: [&str; 3] = [
     "Election Safety is broken",
     "Leader Completeness is broken",
-    "a committed command is readable",
+    "cannot decode a committed command",
 ];
 
-/// Plays a cluster with a mad peer in it. Panics if a node does, for any reason but those above.
+/// Runs a cluster with a Byzantine peer. Fails if a node panics with any other message.
 pub(crate) fn check(bytes: &[u8]) {
     static QUIET: Once = Once::new();
-    QUIET.call_once(be_quiet_about_named_stops);
-    let played = panic::catch_unwind(AssertUnwindSafe(|| play(bytes)));
-    if let Err(stop) = played
-        && !is_named(stop.as_ref())
+    QUIET.call_once(silence_expected_panics);
+    let result = panic::catch_unwind(AssertUnwindSafe(|| play(bytes)));
+    if let Err(payload) = result
+        && !is_expected(payload.as_ref())
     {
-        panic::resume_unwind(stop);
+        panic::resume_unwind(payload);
     }
 }
 
@@ -40,15 +40,15 @@ fn play(bytes: &[u8]) {
     let mut cluster = Cluster::new(1 + tape.below(4) as u64);
     while !tape.is_empty() {
         match tape.below(8) {
-            0 => lie(&mut cluster, &mut tape),
-            1 => invent(&mut cluster, &mut tape),
+            0 => forge_message(&mut cluster, &mut tape),
+            1 => forge_snapshot(&mut cluster, &mut tape),
             _ => cluster.play(&mut tape),
         }
     }
 }
 
-/// A snapshot that no node ever took, whole and with the right checksum.
-fn invent(cluster: &mut Cluster, tape: &mut Tape) {
+/// Delivers a forged snapshot with a valid checksum.
+fn forge_snapshot(cluster: &mut Cluster, tape: &mut Tape) {
     let mut node = || &cluster.nodes[tape.below(cluster.nodes.len())].replica;
     let (from, to, state) = (node(), node(), node());
     let (last, time) = (state.raft().log().last(), ClusterTime(0));
@@ -71,21 +71,21 @@ fn invent(cluster: &mut Cluster, tape: &mut Tape) {
     };
     let term = from.raft().term().max(to.raft().term());
     let (from, to) = (from.raft().id(), to.raft().id());
-    let founder = state.raft().configuration().founder;
-    let body = PeerBody::Raft(Message { term, founder, body });
+    let cluster_incarnation = state.raft().configuration().founder;
+    let body = PeerBody::Raft(Message { term, founder: cluster_incarnation, body });
     let incarnation = Incarnation(from.0);
     cluster.deliver(Envelope { from, incarnation, to, body });
 }
 
-/// A message that was sent once, changed and sent in the name of any member.
-fn lie(cluster: &mut Cluster, tape: &mut Tape) {
-    let Some(said) = cluster.said.get(tape.below(cluster.said.len())) else { return };
-    let (from, to) = (said.from, said.to);
-    let mut bytes = postcard::to_allocvec(said).expect("messages encode");
+/// Mutates a previously sent message and delivers it, possibly from another sender.
+fn forge_message(cluster: &mut Cluster, tape: &mut Tape) {
+    let Some(sent) = cluster.said.get(tape.below(cluster.said.len())) else { return };
+    let (from, to) = (sent.from, sent.to);
+    let mut bytes = postcard::to_allocvec(sent).expect("messages encode");
     for _ in 0..tape.below(4) {
         edit(&mut bytes, tape);
     }
-    // What cannot be read never reaches a node.
+    // The transport would drop a message that does not decode.
     let Ok(mut envelope) = postcard::from_bytes::<Envelope>(&bytes) else { return };
     (envelope.from, envelope.to) = (from, to);
     if tape.below(4) == 0 {
@@ -104,19 +104,19 @@ fn lie(cluster: &mut Cluster, tape: &mut Tape) {
     cluster.deliver(envelope);
 }
 
-/// The words of a stop that is expected would hide those of one that is not; and a fuzzer ends at the
-/// first words of any.
-fn be_quiet_about_named_stops() {
-    let say = panic::take_hook();
-    panic::set_hook(Box::new(move |stop| {
-        if !is_named(stop.payload()) {
-            say(stop);
+/// Suppresses the panic hook for expected panics. Their output would bury an unexpected one, and
+/// the fuzzer's hook aborts on any panic.
+fn silence_expected_panics() {
+    let previous_hook = panic::take_hook();
+    panic::set_hook(Box::new(move |info| {
+        if !is_expected(info.payload()) {
+            previous_hook(info);
         }
     }));
 }
 
-fn is_named(stop: &(dyn Any + Send)) -> bool {
-    let words = stop.downcast_ref::<String>().map(String::as_str);
-    let words = words.or_else(|| stop.downcast_ref::<&str>().copied()).unwrap_or_default();
-    STOPS.iter().any(|named| words.starts_with(named))
+fn is_expected(payload: &(dyn Any + Send)) -> bool {
+    let message = payload.downcast_ref::<String>().map(String::as_str);
+    let message = message.or_else(|| payload.downcast_ref::<&str>().copied()).unwrap_or_default();
+    EXPECTED_PANICS.iter().any(|prefix| message.starts_with(prefix))
 }

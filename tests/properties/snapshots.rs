@@ -1,5 +1,5 @@
-//! Snapshots: whatever bytes come, they are refused or read with little memory, and what was read is
-//! written and read again as the same. A change that the checksum shows is refused.
+//! Any input to the snapshot decoder is handled in bounded memory, and any snapshot that decodes
+//! also round-trips. A mutation without a matching checksum is rejected.
 
 use crate::edit::{edit, rest};
 use crate::heap::peak_of;
@@ -12,36 +12,37 @@ use raft_core::kv::store::Store;
 use raft_core::wal::Snapshot;
 use raft_core::wal::snapshot::{decode, encode};
 
-/// What the decoder may use for each byte: an item of a map is large in memory and can be a few bytes here.
+/// The memory the decoder may use per input byte. A map entry is large in memory but can be encoded
+/// in a few bytes.
 const BYTES_PER_BYTE_MAX: usize = 200;
 
-/// And what in any case.
+/// A fixed memory allowance.
 const BYTES_MAX: usize = 1 << 20;
 
-/// Bytes of the checksum at the end.
+/// The size of the trailing checksum.
 const CRC_BYTES: usize = 4;
 
-/// Reads a snapshot from bytes, or from one that was changed, with its checksum or a right one.
+/// Decodes raw bytes or a mutated snapshot, with or without a recomputed checksum.
 pub(crate) fn check(bytes: &[u8]) {
     let mut tape = Tape::new(bytes);
     match tape.below(4) {
         0 => drop(read(&rest(&mut tape))),
         1 => drop(read(&with_checksum(rest(&mut tape)))),
-        way => {
+        mode => {
             let meta = samples::meta();
             let store = store(&mut tape);
             let whole = encode(&meta, &store);
             let mut bytes = whole.clone();
-            if way == 2 {
+            if mode == 2 {
                 bytes.truncate(bytes.len() - CRC_BYTES);
             }
             for _ in 0..tape.below(6) {
                 edit(&mut bytes, &mut tape);
             }
-            if way == 2 {
+            if mode == 2 {
                 read(&with_checksum(bytes));
             } else if let Some(read) = read(&bytes) {
-                assert!(bytes == whole && read == Snapshot { meta, store }, "a change passes");
+                assert!(bytes == whole && read == Snapshot { meta, store }, "undetected mutation");
             }
         }
     }
@@ -77,7 +78,7 @@ fn store(tape: &mut Tape) -> Store {
         let client = ClientId(tape.below(5) as u64);
         let session = Session { client, opened: Index(0), sequence: Sequence(index) };
         let command = Command { session: (client.0 > 0).then_some(session), write };
-        // A refusal is a result to remember, too.
+        // Errors are fine: sessions cache them too.
         let _ = store.apply(Index(index), &command, &limits);
     }
     store
