@@ -3,3 +3,4 @@
 pub mod chunked_vec;
 pub(crate) mod cow_map;
 pub mod queue;
+pub(crate) mod sorted;

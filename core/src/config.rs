@@ -1,7 +1,6 @@
 //! A node's settings: identity, timeouts and limits.
 
 use crate::id::{Incarnation, NodeId, Term};
-use crate::raft::membership::Member;
 use crate::time::Instant;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -28,6 +27,18 @@ pub struct Config {
     pub timing: Timing,
     /// Bounds on sizes and counts.
     pub limits: Limits,
+}
+
+/// A member of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Member {
+    /// The node's id.
+    pub id: NodeId,
+    /// The node's address, as `host:port`.
+    pub address: String,
+    /// The admitted incarnation of its data directory. [`Incarnation::UNKNOWN`] for an initial
+    /// member until a leader has recorded it.
+    pub incarnation: Incarnation,
 }
 
 /// Timeouts and intervals.

@@ -2,7 +2,6 @@
 //! derive from this one list.
 
 use crate::id::{ClusterId, Index, NodeId};
-use crate::raft::membership::Refusal;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -139,7 +138,7 @@ impl fmt::Display for Error {
                 write!(f, "not the leader: the request was not executed; send it to node {node}")
             }
             Self::NotLeader { hint: None } => {
-                write!(f, "no leader is known: the request was not executed; retry shortly")
+                write!(f, "no leader is known: the request was not executed; retry in a moment")
             }
             Self::OutcomeUnknown => write!(
                 f,
@@ -188,3 +187,109 @@ impl fmt::Display for Error {
 }
 
 impl std::error::Error for Error {}
+
+/// Why a membership change or leadership transfer failed. The `Display` text suggests a remedy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Refusal {
+    /// Another change is in progress; only one is allowed at a time (§6).
+    InProgress,
+    /// The leader has not committed an entry of its own term yet (Ongaro's erratum to thesis §4.1).
+    TermNotCommitted,
+    /// The node is already a member.
+    AlreadyAMember(NodeId),
+    /// Another member has the same address.
+    AddressTaken {
+        /// That member.
+        by: NodeId,
+    },
+    /// The node is not a member.
+    NotAMember(NodeId),
+    /// The node is already a voter.
+    AlreadyAVoter(NodeId),
+    /// The node is not a voter.
+    NotAVoter(NodeId),
+    /// The node has not responded recently.
+    Silent(NodeId),
+    /// The learner has not caught up (thesis §4.2.1).
+    Lagging {
+        /// The learner.
+        node: NodeId,
+        /// The number of entries it lacks.
+        entries: u64,
+    },
+    /// Too few of the resulting voters are up and caught up to form a quorum.
+    LosesQuorum {
+        /// The number of voters after the change.
+        voters: u32,
+        /// How many of them are up and caught up.
+        up: u32,
+    },
+    /// The last voter cannot be removed.
+    LastVoter,
+    /// The cluster has the maximum number of members.
+    Full,
+    /// No other voter is up to take over leadership.
+    NobodyElse,
+    /// The transferee is already the leader.
+    AlreadyLeads(NodeId),
+    /// A leadership transfer is in progress.
+    TransferInProgress,
+    /// The transferee was not elected within an election timeout, so the transfer was aborted.
+    TransferTimedOut(NodeId),
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::InProgress => {
+                write!(f, "another membership change is in progress; retry when it has finished")
+            }
+            Self::TermNotCommitted => {
+                write!(f, "the new leader has not committed an entry yet; retry in a moment")
+            }
+            Self::AlreadyAMember(node) => {
+                write!(f, "node {node} is already a member; see `member list`")
+            }
+            Self::AddressTaken { by } => {
+                write!(f, "node {by} already has that address; choose a different one")
+            }
+            Self::NotAMember(node) => write!(f, "node {node} is not a member; see `member list`"),
+            Self::AlreadyAVoter(node) => {
+                write!(f, "node {node} is already a voter; no action is needed")
+            }
+            Self::NotAVoter(node) => {
+                write!(f, "node {node} is not a voter; choose a voter, or promote it first")
+            }
+            Self::Silent(node) => {
+                write!(f, "node {node} is not responding; check that it is running and reachable")
+            }
+            Self::Lagging { node, entries } => {
+                let entries = if *entries == 1 { "1 entry" } else { &format!("{entries} entries") };
+                write!(f, "node {node} is lagging by {entries}; retry when it has caught up")
+            }
+            Self::LosesQuorum { voters, up } => write!(
+                f,
+                "the cluster would lose its quorum, since of {voters} remaining voters only {up} \
+                 would be up and caught up; start the others or wait for them first"
+            ),
+            Self::LastVoter => {
+                write!(f, "the last voter cannot be removed; add another voter first")
+            }
+            Self::Full => {
+                write!(f, "the cluster has the maximum number of members; remove one first")
+            }
+            Self::NobodyElse => write!(f, "no other voter is up; start one first"),
+            Self::AlreadyLeads(node) => {
+                write!(f, "node {node} is already the leader; no action is needed")
+            }
+            Self::TransferInProgress => {
+                write!(f, "a leadership transfer is in progress; retry in a moment")
+            }
+            Self::TransferTimedOut(node) => write!(
+                f,
+                "the leadership transfer to node {node} timed out; check that it is up and retry"
+            ),
+        }
+    }
+}

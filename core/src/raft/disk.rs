@@ -191,7 +191,7 @@ impl Raft {
         let has_work = disk.hard_state_changed
             || self.log.has_unwritten(disk.is_full)
             || (disk.snapshot_changed && (disk.log_replaced || is_covered(&self.log)));
-        if !has_work || disk.in_flight.0.len() >= limits.writes_max {
+        if !has_work || disk.in_flight.len() >= limits.writes_max {
             return None;
         }
         disk.submitted = disk.submitted.next();
@@ -216,7 +216,7 @@ impl Raft {
     /// Whether a write has been in flight for the maximum election timeout. A node in that state
     /// steps down and does not campaign.
     pub(super) fn disk_is_stalled(&self) -> bool {
-        let oldest = self.disk.in_flight.0.front();
+        let oldest = self.disk.in_flight.front();
         oldest.is_some_and(|(_, at)| self.now - *at >= self.config.timing.election_timeout_max)
     }
 }

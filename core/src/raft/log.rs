@@ -265,7 +265,7 @@ impl Log {
     fn lower_watermarks(&mut self, to: Index) {
         self.submitted = self.submitted.min(to);
         self.durable = self.durable.min(to);
-        for (_, last) in &mut self.in_flight.0 {
+        for last in self.in_flight.values_mut() {
             *last = (*last).min(to);
         }
     }

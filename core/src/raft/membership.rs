@@ -8,24 +8,16 @@
 //! A member is identified by its node id *and* the [`incarnation`](super::incarnation) of its data
 //! directory.
 
+pub use crate::config::Member;
+pub use crate::error::Refusal;
+
+use crate::collections::sorted;
 use crate::id::{Incarnation, Index, NodeId};
 use crate::injected::{Bug, injected};
 use crate::raft::quorum;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-
-/// A member of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Member {
-    /// The node's id.
-    pub id: NodeId,
-    /// The node's address, as `host:port`.
-    pub address: String,
-    /// The admitted incarnation of its data directory. [`Incarnation::UNKNOWN`] for an initial
-    /// member until a leader has recorded it.
-    pub incarnation: Incarnation,
-}
 
 /// The configurations known to a node, oldest first, each with its log index. The first comes from
 /// a snapshot, a compacted entry or the initial members. Never empty.
@@ -62,12 +54,16 @@ pub enum Goal {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Configuration {
     /// The voters. In a joint configuration, the new set (C_new).
+    #[serde(deserialize_with = "sorted::set")]
     pub voters: BTreeSet<NodeId>,
     /// The old set of voters (C_old) in a joint configuration; otherwise empty.
+    #[serde(deserialize_with = "sorted::set")]
     pub outgoing: BTreeSet<NodeId>,
     /// The non-voting members, which only receive the log.
+    #[serde(deserialize_with = "sorted::map")]
     pub learners: BTreeMap<NodeId, Goal>,
     /// The address and incarnation of every voter and learner.
+    #[serde(deserialize_with = "sorted::map")]
     pub members: BTreeMap<NodeId, Member>,
     /// The incarnation of the leader that bootstrapped the cluster by first recording its members'
     /// incarnations; [`Incarnation::UNKNOWN`] until then. It never changes afterwards, and
@@ -98,57 +94,6 @@ pub enum Change {
         /// The new node.
         by: Member,
     },
-}
-
-/// Why a membership change or leadership transfer failed. The `Display` text suggests a remedy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Refusal {
-    /// Another change is in progress; only one is allowed at a time (§6).
-    InProgress,
-    /// The leader has not committed an entry of its own term yet (Ongaro's erratum to thesis §4.1).
-    TermNotCommitted,
-    /// The node is already a member.
-    AlreadyAMember(NodeId),
-    /// Another member has the same address.
-    AddressTaken {
-        /// That member.
-        by: NodeId,
-    },
-    /// The node is not a member.
-    NotAMember(NodeId),
-    /// The node is already a voter.
-    AlreadyAVoter(NodeId),
-    /// The node is not a voter.
-    NotAVoter(NodeId),
-    /// The node has not responded recently.
-    Silent(NodeId),
-    /// The learner has not caught up (thesis §4.2.1).
-    Lagging {
-        /// The learner.
-        node: NodeId,
-        /// The number of entries it lacks.
-        entries: u64,
-    },
-    /// Too few of the resulting voters are up and caught up to form a quorum.
-    LosesQuorum {
-        /// The number of voters after the change.
-        voters: u32,
-        /// How many of them are up and caught up.
-        up: u32,
-    },
-    /// The last voter cannot be removed.
-    LastVoter,
-    /// The cluster has the maximum number of members.
-    Full,
-    /// No other voter is up to take over leadership.
-    NobodyElse,
-    /// The transferee is already the leader.
-    AlreadyLeads(NodeId),
-    /// A leadership transfer is in progress.
-    TransferInProgress,
-    /// The transferee was not elected within an election timeout, so the transfer was aborted.
-    TransferTimedOut(NodeId),
 }
 
 impl Configuration {
@@ -350,61 +295,6 @@ impl fmt::Display for Configuration {
             Ok(())
         } else {
             write!(f, ", learners {}", list(&mut self.learners.keys()))
-        }
-    }
-}
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::InProgress => {
-                write!(f, "another membership change is in progress; retry when it has finished")
-            }
-            Self::TermNotCommitted => {
-                write!(f, "the new leader has not committed an entry yet; retry in a moment")
-            }
-            Self::AlreadyAMember(node) => {
-                write!(f, "node {node} is already a member; see `member list`")
-            }
-            Self::AddressTaken { by } => {
-                write!(f, "node {by} already has that address; choose a different one")
-            }
-            Self::NotAMember(node) => write!(f, "node {node} is not a member; see `member list`"),
-            Self::AlreadyAVoter(node) => {
-                write!(f, "node {node} is already a voter; no action is needed")
-            }
-            Self::NotAVoter(node) => {
-                write!(f, "node {node} is not a voter; choose a voter, or promote it first")
-            }
-            Self::Silent(node) => {
-                write!(f, "node {node} is not responding; check that it is running and reachable")
-            }
-            Self::Lagging { node, entries } => {
-                let entries = if *entries == 1 { "1 entry" } else { &format!("{entries} entries") };
-                write!(f, "node {node} is lagging by {entries}; retry when it has caught up")
-            }
-            Self::LosesQuorum { voters, up } => write!(
-                f,
-                "the cluster would lose its quorum, since of {voters} remaining voters only {up} \
-                 would be up and caught up; start the others or wait for them first"
-            ),
-            Self::LastVoter => {
-                write!(f, "the last voter cannot be removed; add another voter first")
-            }
-            Self::Full => {
-                write!(f, "the cluster has the maximum number of members; remove one first")
-            }
-            Self::NobodyElse => write!(f, "no other voter is up; start one first"),
-            Self::AlreadyLeads(node) => {
-                write!(f, "node {node} is already the leader; no action is needed")
-            }
-            Self::TransferInProgress => {
-                write!(f, "a leadership transfer is in progress; retry in a moment")
-            }
-            Self::TransferTimedOut(node) => write!(
-                f,
-                "the leadership transfer to node {node} timed out; check that it is up and retry"
-            ),
         }
     }
 }

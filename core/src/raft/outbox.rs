@@ -39,7 +39,7 @@ impl Outbox {
     pub fn send(&mut self, to: NodeId, message: Message) {
         if self.is_open() || injected(Bug::VotesBeforeDurable) {
             self.ready.push((to, message));
-        } else if self.held.0.len() < HELD_MAX {
+        } else if self.held.len() < HELD_MAX {
             self.held.push(self.required, (to, message));
         }
     }

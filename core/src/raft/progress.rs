@@ -115,7 +115,7 @@ impl Progress {
     /// Whether the mode and the in-flight limits allow sending more entries.
     pub fn has_room(&self, limits: &Limits) -> bool {
         self.mode == Mode::Replicate
-            && self.inflights.0.len() < limits.append_messages_max
+            && self.inflights.len() < limits.append_messages_max
             && self.inflight_bytes < limits.append_window_bytes_max
     }
 
@@ -197,7 +197,7 @@ impl Progress {
     pub fn back_off(&mut self, index: Index) {
         self.next_index = index.max(self.match_index).next();
         self.mode = Mode::Probe { asked: false };
-        self.inflights.0.clear();
+        self.inflights.clear();
         self.inflight_bytes = 0;
     }
 
@@ -221,7 +221,7 @@ impl Progress {
     pub fn become_snapshot(&mut self, snapshot: EntryId, round: Round) {
         if !matches!(self.mode, Mode::Snapshot { last, .. } if last == snapshot) {
             self.mode = Mode::Snapshot { last: snapshot, chunks: ChunkWindow::new(round) };
-            self.inflights.0.clear();
+            self.inflights.clear();
             (self.inflight_bytes, self.snapshot_bytes) = (0, Some(0));
         }
     }

@@ -112,7 +112,7 @@ impl Raft {
 
     /// Whether this node is the leader and has reads waiting for a quorum to echo a round.
     pub fn is_confirming_reads(&self) -> bool {
-        matches!(&self.role, Role::Leader(leader) if !leader.reads.waiting.0.is_empty())
+        matches!(&self.role, Role::Leader(leader) if !leader.reads.waiting.is_empty())
     }
 
     fn enqueue_read(&mut self, reader: Reader) {
@@ -279,8 +279,8 @@ impl LeaderReads {
     /// Queues a read. The queue is bounded in case the leader cannot commit. The oldest reads are
     /// dropped: their callers have given up, or will retry.
     fn add(&mut self, read: PendingRead, requests_max: usize) {
-        if self.waiting.0.len() >= 2 * requests_max {
-            self.waiting.0.drain(..requests_max);
+        if self.waiting.len() >= 2 * requests_max {
+            drop(self.waiting.drain(..requests_max));
         }
         self.new.push(read);
     }
@@ -291,7 +291,9 @@ impl LeaderReads {
         self.unconfirmed.push(self.round, now);
         self.unsent = true;
         let round = self.round;
-        self.waiting.0.extend(self.new.drain(..).map(|read| (round, read)));
+        for read in self.new.drain(..) {
+            self.waiting.push(round, read);
+        }
     }
 
     /// Begins a round if new reads need one. Returns whether the current round has yet to be sent,
@@ -343,7 +345,7 @@ mod tests {
         for token in 1..100 {
             reads.add(PendingRead { reader: Reader::Local(token), index: Index(1) }, 10);
             reads.begin_round(Instant(0));
-            assert!((token.min(10)..=20).contains(&(reads.waiting.0.len() as u64)));
+            assert!((token.min(10)..=20).contains(&(reads.waiting.len() as u64)));
         }
     }
 }

@@ -96,22 +96,22 @@ impl Pending {
 
     /// The number of pending reads, including lists.
     pub(super) fn read_count(&self) -> usize {
-        self.reads.0.len() + self.lists.len()
+        self.reads.len() + self.lists.len()
     }
 
     /// The number of other pending requests. They are limited separately, so that writes stuck on a
     /// leader that cannot commit do not crowd out reads.
     pub(super) fn non_read_count(&self) -> usize {
-        let proposed = self.writes.0.len() + self.changes.0.len() + self.transfers.len();
-        proposed + self.counts.len() + self.forwarded.0.len()
+        let proposed = self.writes.len() + self.changes.len() + self.transfers.len();
+        proposed + self.counts.len() + self.forwarded.len()
     }
 
     /// The earliest deadline of any pending request.
     pub(super) fn deadline(&self) -> Instant {
         let counts = self.counts.iter().map(|count| count.deadline).min();
-        let forwarded = self.forwarded.0.front().map(|(_, forwarded)| forwarded.deadline);
+        let forwarded = self.forwarded.front().map(|(_, forwarded)| forwarded.deadline);
         let transfers = self.transfers.iter().map(|transfer| transfer.deadline).min();
-        let reads = self.reads.0.front().map(|(_, read)| read.deadline);
+        let reads = self.reads.front().map(|(_, read)| read.deadline);
         [counts, forwarded, transfers, reads].into_iter().flatten().min().unwrap_or(Instant::MAX)
     }
 
@@ -134,8 +134,8 @@ impl Pending {
     /// Removes all proposed writes and membership changes. A deposed leader cannot know their
     /// outcome.
     pub(super) fn take_proposed(&mut self) -> Vec<Origin> {
-        let writes = self.writes.0.drain(..).map(|(_, (origin, _))| origin);
-        let changes = self.changes.0.drain(..).map(|(_, (origin, _))| origin);
+        let writes = self.writes.drain(..).map(|(origin, _)| origin);
+        let changes = self.changes.drain(..).map(|(origin, _)| origin);
         writes.chain(changes).collect()
     }
 
@@ -198,14 +198,12 @@ impl Pending {
         now: Instant,
     ) -> Vec<Origin> {
         let mut expired = Vec::new();
-        let is_expired = |(_, read): &mut (ReadToken, PendingRead)| {
-            Some(read.leader) != leader || read.deadline <= now
-        };
-        while let Some((_, pending)) = self.reads.0.pop_front_if(is_expired) {
+        let is_expired = |read: &PendingRead| Some(read.leader) != leader || read.deadline <= now;
+        while let Some(pending) = self.reads.pop_front_if(is_expired) {
             expired.push(pending.origin);
         }
         if !expired.is_empty() {
-            let oldest = self.reads.0.front().map_or(ReadToken::MAX, |(token, _)| *token);
+            let oldest = self.reads.front().map_or(ReadToken::MAX, |(token, _)| *token);
             self.confirmed.retain(|read| read.token >= oldest);
         }
         expired
@@ -267,17 +265,16 @@ impl Pending {
         leader: Option<(NodeId, Term)>,
         now: Instant,
     ) -> Vec<PendingForward> {
-        let oldest = self.forwarded.0.front();
+        let oldest = self.forwarded.front();
         if oldest.is_none_or(|(_, oldest)| oldest.deadline > now && Some(oldest.leader) == leader) {
             return Vec::new();
         }
-        let expired = |forwarded: &PendingForward| {
+        let is_expired = |forwarded: &PendingForward| {
             forwarded.deadline <= now || Some(forwarded.leader) != leader
         };
-        let all = self.forwarded.0.iter().map(|(_, forwarded)| *forwarded);
-        let taken: Vec<PendingForward> = all.filter(|forwarded| expired(forwarded)).collect();
+        let taken: Vec<_> = self.forwarded.values().copied().filter(is_expired).collect();
         self.forwarded_bytes -= taken.iter().map(|forwarded| forwarded.bytes).sum::<usize>();
-        self.forwarded.0.retain(|(_, forwarded)| !expired(forwarded));
+        self.forwarded.retain(|forwarded| !is_expired(forwarded));
         taken
     }
 }

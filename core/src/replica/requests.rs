@@ -1,12 +1,11 @@
 //! Routes client requests: serves them locally, proposes them as leader, or forwards them to the
 //! leader. Also completes or fails the requests that are pending.
 
-use crate::error::Error;
+use crate::error::{Error, Refusal};
 use crate::id::{ClientId, NodeId, Sequence, Ticket};
 use crate::kv::command::{Command, Read, Session, Write};
 use crate::kv::store::Store;
 use crate::raft::Role;
-use crate::raft::membership::Refusal;
 use crate::raft::message::Payload;
 use crate::replica::pending::{Origin, PendingCount, PendingForward, PendingTransfer};
 use crate::replica::{PeerBody, Replica};

@@ -103,16 +103,16 @@ impl DiskModel {
 
     /// The number of writes that are not durable yet.
     pub(super) fn writes_in_flight(&self) -> usize {
-        self.in_flight.0.len()
+        self.in_flight.len()
     }
 
     /// Checks that `found` equals the synced state plus some prefix of the unsynced writes, and
     /// advances the model to it.
     pub(super) fn restarted(&mut self, node: NodeId, found: &Durable) -> Result<Restart, Broken> {
         let synced = self.to_string();
-        let in_flight = self.in_flight.0.len();
+        let in_flight = self.in_flight.len();
         while !self.matches(found) {
-            let Some((_, pending)) = self.in_flight.0.pop_front() else {
+            let Some((_, pending)) = self.in_flight.pop_front() else {
                 let recovered = Self::of(found);
                 let facts = format!(
                     "node {node} recovers {recovered}; it had synced {synced}, and written {self}"
@@ -121,8 +121,8 @@ impl DiskModel {
             };
             self.apply(node, pending)?;
         }
-        let lost = self.in_flight.0.len();
-        self.in_flight.0.clear();
+        let lost = self.in_flight.len();
+        self.in_flight.clear();
         Ok(Restart { kept: in_flight - lost, lost })
     }
 
