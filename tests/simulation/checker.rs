@@ -171,11 +171,11 @@ fn a_match_index_beyond_the_followers_disk_is_detected() {
     cluster.elect(1, 2, &[2, 2]).unwrap();
     cluster.sync(2, 2, &[2]);
     let mut progress = Progress::new(StreamId(1), Incarnation::UNKNOWN, Index(2));
-    progress.matched(Index(1), Round(1));
+    progress.on_matched(Index(1), Round(1));
     cluster.followers.insert(NodeId(2), progress.clone());
     let leader = Node { leads: true, ..Node::new(1, 2, &[2, 2]) };
     cluster.show(leader.clone()).unwrap();
-    progress.matched(Index(2), Round(2));
+    progress.on_matched(Index(2), Round(2));
     cluster.followers.insert(NodeId(2), progress);
     assert_eq!(violated(cluster.show(leader)), Property::HonestProgress);
 }
@@ -236,7 +236,7 @@ fn a_next_index_not_above_the_match_index_is_detected() {
     cluster.elect(1, 2, &[2]).unwrap();
     cluster.sync(2, 2, &[2]);
     let mut progress = Progress::new(StreamId(1), Incarnation::UNKNOWN, Index(1));
-    progress.matched(Index(1), Round(1));
+    progress.on_matched(Index(1), Round(1));
     progress.next_index = Index(1);
     cluster.followers.insert(NodeId(2), progress);
     let leader = Node { leads: true, ..Node::new(1, 2, &[2]) };
