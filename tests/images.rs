@@ -24,7 +24,7 @@ mod recording;
 #[path = "common/tape.rs"]
 mod tape;
 
-use cluster::{Cluster, Memory, apply};
+use cluster::{Cluster, DurableState, apply};
 use corruption::Fault;
 use directory::{Directory, Name, Step};
 #[cfg(feature = "nodes")]
@@ -69,7 +69,7 @@ fn run(seed: u64, length: usize, segment_bytes: u64) -> Vec<Run> {
     let bytes = random_bytes(seed, length);
     let (mut tape, mut cluster) = (Tape::new(&bytes), Cluster::new(3));
     while !tape.is_empty() {
-        cluster.play(&mut tape);
+        cluster.random_step(&mut tape);
     }
     let record = |node: cluster::Node| {
         let name = format!("run {seed}, node {}", node.replica.raft().id());
@@ -81,7 +81,7 @@ fn run(seed: u64, length: usize, segment_bytes: u64) -> Vec<Run> {
 
 /// Returns a run with many log conflicts, which are rare in random runs.
 fn conflicts() -> Run {
-    let (mut state, mut writes) = (Memory::default(), Vec::new());
+    let (mut state, mut writes) = (DurableState::default(), Vec::new());
     for _ in 0..10 {
         let more = divergent_writes(&state);
         more.iter().for_each(|write| apply(&mut state, write));
@@ -99,7 +99,7 @@ fn random_bytes(seed: u64, length: usize) -> Vec<u8> {
 fn runs_cover_every_kind_of_write_and_file_operation() {
     let mut count = [0; 9];
     for run in runs() {
-        let mut log = Memory::default();
+        let mut log = DurableState::default();
         for write in &run.writes {
             let last = last(&log);
             let conflict = !write.entries.is_empty() && write.first <= last;
@@ -170,7 +170,10 @@ fn crash_during_repair_recovers_the_same_state() {
 }
 
 /// Yields the directory and its state at every `every`-th sync point, with a sync marker appended.
-fn with_sync_marker(run: &Run, every: usize) -> impl Iterator<Item = (Directory, Memory)> + '_ {
+fn with_sync_marker(
+    run: &Run,
+    every: usize,
+) -> impl Iterator<Item = (Directory, DurableState)> + '_ {
     run.recording.sync_points().step_by(every).map(|steps| {
         let mut dir = run.recording.directory_after(steps);
         let mark = Recording::record(&dir, &[], run.segment_bytes, &mut Tape::new(&[]));
@@ -418,7 +421,7 @@ impl Run {
 }
 
 /// Returns writes that diverge from the recorded run: a new term, new entries and a conflict.
-fn divergent_writes(state: &Memory) -> Vec<Write> {
+fn divergent_writes(state: &DurableState) -> Vec<Write> {
     let HardState { term, .. } = state.hard_state;
     let (term, last) = (term.next(), last(state));
     let entry = |term, index: u64| Entry {
@@ -436,7 +439,7 @@ fn divergent_writes(state: &Memory) -> Vec<Write> {
     ]
 }
 
-fn last(log: &Memory) -> Index {
+fn last(log: &DurableState) -> Index {
     let base = log.snapshot.as_ref().map_or(0, |snapshot| snapshot.meta.last.index.0);
     Index(base + log.entries.len() as u64)
 }

@@ -63,7 +63,7 @@ fn correct_peers_cause_no_panics() {
         let mut tape = Tape::new(bytes);
         let mut cluster = cluster::Cluster::new(1 + tape.below(4) as u64);
         while !tape.is_empty() {
-            cluster.play(&mut tape);
+            cluster.random_step(&mut tape);
         }
     });
 }

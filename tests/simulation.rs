@@ -11,7 +11,7 @@ use raft_core::raft::membership::Goal;
 use raft_core::time::Instant;
 use raft_sim::checker::Property;
 use raft_sim::options::NetworkOptions;
-use raft_sim::replay::{Failure, Outcome, Replay, judge};
+use raft_sim::replay::{Failure, Outcome, Replay, play_checked};
 use raft_sim::shrink::{Shrunk, shrink};
 use raft_sim::{Command, Counters, Node, Options, Point, Sim, Sometimes};
 use std::collections::BTreeSet;
@@ -41,8 +41,8 @@ fn swarm_seeds_pass() {
             if seed >= SEEDS {
                 return (total, points);
             }
-            let replay = Replay::of_seed(seed);
-            let outcome = judge(&replay);
+            let replay = Replay::from_seed(seed);
+            let outcome = play_checked(&replay);
             assert_passed(&replay, &outcome);
             total.add(&outcome.counters);
             points.add(&outcome.sometimes);
@@ -62,10 +62,10 @@ fn swarm_seeds_pass() {
     assert!(total.elections > SEEDS && total.commits > 10 * SEEDS, "{total:?}");
     assert!(total.crashes > SEEDS && total.torn_tails > SEEDS / 20, "{total:?}");
     assert!(total.snapshots_taken > SEEDS && total.snapshots_installed > SEEDS / 10, "{total:?}");
-    assert!(total.lives_lost > SEEDS, "{total:?}");
+    assert!(total.incarnations_lost > SEEDS, "{total:?}");
     assert!(total.lost > SEEDS && total.operations > 10 * SEEDS, "{total:?}");
     // A few hundred seeds reach most coverage points; the rare ones need thousands.
-    let never: Vec<_> = points.never().collect();
+    let never: Vec<_> = points.unreached().collect();
     assert!(never.len() < Point::ALL.len() / 10, "{never:?}");
 }
 
@@ -73,8 +73,8 @@ fn swarm_seeds_pass() {
 fn a_cluster_that_loses_data_on_a_majority_halts_safely() {
     let (mut total, mut recovered) = (Counters::default(), 0);
     for seed in 0..MAJORITY_LOSS_SEEDS {
-        let replay = Replay::of(Options::beyond(seed));
-        let outcome = judge(&replay);
+        let replay = Replay::from_options(Options::with_quorum_loss(seed));
+        let outcome = play_checked(&replay);
         assert_passed(&replay, &outcome);
         recovered += u64::from(outcome.counters.halts == 0);
         total.add(&outcome.counters);
@@ -84,7 +84,7 @@ fn a_cluster_that_loses_data_on_a_majority_halts_safely() {
         "{} halts of {MAJORITY_LOSS_SEEDS}",
         total.halts
     );
-    assert!(total.lives_lost > 2 * MAJORITY_LOSS_SEEDS, "{total:?}");
+    assert!(total.incarnations_lost > 2 * MAJORITY_LOSS_SEEDS, "{total:?}");
 }
 
 #[test]
@@ -168,13 +168,13 @@ fn a_leader_is_not_deposed_while_writes_saturate_its_links() {
             kib_time: timeout / 4,
             ..options.network
         };
-        (options.work_max, options.load_max) = (Duration::ZERO, Duration::ZERO);
+        (options.input_delay_max, options.load_max) = (Duration::ZERO, Duration::ZERO);
         options.clock_skew_ppm = options.clock_skew_ppm.min(50_000);
         let workload = options.workload.as_mut().expect("a swarm has clients");
         (workload.clients, workload.value_bytes_max) = (16, 1_000);
         workload.think_max = Duration::ZERO;
         // Run without any commands: no faults are injected, and the fault phase never ends.
-        options.faults.as_mut().expect("a swarm has faults").lasting = timeout * 1_000;
+        options.faults.as_mut().expect("a swarm has faults").phase_duration = timeout * 1_000;
         let mut sim = Sim::with_commands(options, []);
         sim.run_until(Instant::default() + timeout * 100);
         assert_eq!(sim.violation(), None);
@@ -210,7 +210,8 @@ fn manual_commands_crash_and_restart_a_cluster() {
 fn a_node_is_not_abandoned_if_a_pending_change_needs_it() {
     let mut options = Options { faults: Options::swarm(1).faults, ..Options::playground(1, 3) };
     let faults = options.faults.as_mut().expect("a swarm has faults");
-    (faults.lasting, faults.healing_max) = (Duration::from_secs(600), Duration::from_secs(60));
+    (faults.phase_duration, faults.recovery_timeout) =
+        (Duration::from_secs(600), Duration::from_secs(60));
     let mut sim = Sim::with_commands(options, []);
     sim.run_until(Instant(20_000_000));
     let leader = sim.nodes().find_map(|node| node.replica()?.raft().leader());
@@ -245,7 +246,8 @@ fn a_nonexistent_node_cannot_be_added() {
 #[test]
 fn a_cluster_that_does_not_recover_in_time_violates_liveness() {
     let mut options = Options::swarm(1);
-    options.faults.as_mut().expect("a swarm has faults").healing_max = Duration::from_micros(1);
+    options.faults.as_mut().expect("a swarm has faults").recovery_timeout =
+        Duration::from_micros(1);
     let mut sim = Sim::new(options);
     while sim.step() {}
     assert_eq!(sim.violation().map(|violation| violation.property), Some(Property::Liveness));
@@ -272,8 +274,8 @@ fn a_leader_deposed_in_the_stability_phase_violates_stability() {
 fn a_failing_run_shrinks_and_fails_in_the_same_way() {
     // A cluster whose fsyncs take an hour cannot recover, so the other commands are irrelevant.
     let mut options = Options::swarm(11);
-    options.faults.as_mut().expect("a swarm has faults").healing_max = Duration::from_secs(5);
-    let mut replay = Replay::of(options);
+    options.faults.as_mut().expect("a swarm has faults").recovery_timeout = Duration::from_secs(5);
+    let mut replay = Replay::from_options(options);
     let end = replay.commands.iter().find(|(_, command)| *command == Command::EndFaults);
     let end = end.expect("faults end").0;
     replay.commands.retain(|(at, _)| *at <= end);
@@ -295,5 +297,5 @@ fn a_failing_run_shrinks_and_fails_in_the_same_way() {
 
 #[test]
 fn a_passing_run_cannot_be_shrunk() {
-    assert!(shrink(&Replay::of_seed(1), 1).is_none());
+    assert!(shrink(&Replay::from_seed(1), 1).is_none());
 }

@@ -8,7 +8,7 @@ use h2::client::{ResponseFuture, SendRequest};
 use http::Request;
 use raft_native::bench::Load;
 use raft_native::bench::connection::{LoadConnection, LoadRequest, LoadResponse};
-use raft_native::client::Failure;
+use raft_native::client::ClientError;
 use std::future::Future;
 use std::pin::Pin;
 use tokio::net::TcpStream;
@@ -26,8 +26,9 @@ pub(crate) struct EtcdConnection {
 type Call = Pin<Box<dyn Future<Output = LoadResponse> + Send>>;
 
 impl LoadConnection for EtcdConnection {
-    async fn connect(address: &str, _: &Load, _: usize) -> Result<Self, Failure> {
-        let failed = |reason: String| Failure::Unreachable { address: address.to_owned(), reason };
+    async fn connect(address: &str, _: &Load, _: usize) -> Result<Self, ClientError> {
+        let failed =
+            |reason: String| ClientError::Unreachable { address: address.to_owned(), reason };
         let stream = TcpStream::connect(address).await.map_err(|e| failed(e.to_string()))?;
         stream.set_nodelay(true).map_err(|e| failed(e.to_string()))?;
         let mut builder = h2::client::Builder::new();

@@ -4,7 +4,7 @@ use crate::cluster::{Cluster, System};
 use crate::etcd::EtcdConnection;
 use raft_native::bench::connection::NodeConnection;
 use raft_native::bench::{CLIENTS_PER_CONNECTION, Load, Operation, Report};
-use raft_native::net::websocket::Form;
+use raft_native::net::websocket::Encoding;
 use serde::Serialize;
 use std::io::Read as _;
 use std::process::{Child, Command, Stdio};
@@ -67,7 +67,7 @@ impl Workload {
             value_bytes,
             warm_up: Duration::ZERO,
             duration,
-            form: if self.json { Form::Text } else { Form::Binary },
+            form: if self.json { Encoding::Text } else { Encoding::Binary },
         }
     }
 }

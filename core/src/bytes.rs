@@ -51,7 +51,7 @@ impl Bytes {
 
     /// Loads the first bytes into the CPU cache. Pass the result to `black_box`, so that the loads
     /// are not optimized away.
-    pub(crate) fn touch(&self) -> u8 {
+    pub(crate) fn prefetch(&self) -> u8 {
         self.iter().take(PREFETCH_BYTES).step_by(CACHE_LINE_BYTES).fold(0, |all, byte| all ^ byte)
     }
 

@@ -15,11 +15,11 @@ pub struct Config {
     /// The members to bootstrap the cluster with, identical on all of them. They apply until the
     /// log contains a configuration. Empty for a node that joins later or has lost its data; such a
     /// node waits for a leader to admit it.
-    pub members: Vec<Member>,
+    pub initial_members: Vec<Member>,
     /// Whether the transport never duplicates a message, as is true of TCP connections. If it can,
     /// the leader's rejection of a forwarded write proves nothing, because it may have accepted a
     /// duplicate.
-    pub carries_once: bool,
+    pub no_duplicates: bool,
     /// Seeds the random election timeouts and the IDs of the sessions that this node opens for
     /// forwarded writes. Must differ between nodes and between restarts.
     pub seed: u64,
@@ -57,19 +57,19 @@ pub struct Timing {
     /// The longest time a leader batches entries for a follower that is too slow to be part of the
     /// commit quorum. An fsync costs about the same for one entry as for many, so this saves work,
     /// especially when nodes share a machine. Zero disables this batching.
-    pub gathering_max: Duration,
+    pub batch_delay: Duration,
     /// How long a read or a forwarded write may stay pending before it fails. A leader rejects new
     /// writes while an entry has been uncommitted for half this time.
     pub request_timeout: Duration,
     /// How long the response to a write with `count_replicas` waits for slower nodes.
-    pub copies_wait: Duration,
+    pub replica_count_timeout: Duration,
     /// Enables read leases (thesis §6.4.1), with this bound on clock drift in percent (below 100).
     /// While its read lease lasts, a leader serves reads without contacting a quorum.
     ///
     /// This is safe only if every clock stays within the bound, and all nodes use the same bound
     /// and the same `election_timeout_min`. With `None`, a quorum confirms every read and no clock
     /// is trusted.
-    pub lease_drift_percent: Option<u32>,
+    pub read_lease_drift_percent: Option<u32>,
 }
 
 impl Default for Timing {
@@ -78,10 +78,10 @@ impl Default for Timing {
             heartbeat_interval: Duration::from_millis(50),
             election_timeout_min: Duration::from_millis(300),
             election_timeout_max: Duration::from_millis(600),
-            gathering_max: Duration::from_millis(8),
+            batch_delay: Duration::from_millis(8),
             request_timeout: Duration::from_secs(5),
-            copies_wait: Duration::from_millis(250),
-            lease_drift_percent: None,
+            replica_count_timeout: Duration::from_millis(250),
+            read_lease_drift_percent: None,
         }
     }
 }
@@ -94,8 +94,8 @@ impl Timing {
     /// contact. A node waits the full timeout in two cases: it may have granted a read lease before
     /// the restart (thesis §6.4.1), or it is at term 0, and peers with a higher term need time to
     /// reach it.
-    pub fn silent_since(&self, term: Term, now: Instant) -> Instant {
-        match self.lease_drift_percent {
+    pub fn election_timer_start(&self, term: Term, now: Instant) -> Instant {
+        match self.read_lease_drift_percent {
             None if term > Term(0) => now - self.election_timeout_min,
             _ => now,
         }
@@ -136,10 +136,10 @@ pub struct Limits {
     /// Maximum number of entries in one AppendEntries.
     pub append_entries_max: usize,
     /// Maximum number of AppendEntries in flight to one follower.
-    pub append_messages_max: usize,
+    pub inflight_messages_max: usize,
     /// Maximum bytes of entries or snapshot data in flight to one follower, not counting the latest
     /// message.
-    pub append_window_bytes_max: usize,
+    pub inflight_bytes_max: usize,
     /// Maximum number of disk writes in flight. At the limit, changes are batched into the next
     /// write.
     pub writes_max: usize,
@@ -178,8 +178,8 @@ impl Default for Limits {
             uncommitted_bytes_max: 64 << 20,
             append_bytes_max: 1 << 20,
             append_entries_max: 4_096,
-            append_messages_max: 64,
-            append_window_bytes_max: 8 << 20,
+            inflight_messages_max: 64,
+            inflight_bytes_max: 8 << 20,
             writes_max: 4,
             write_bytes_max: 2 << 20,
             apply_entries_max: 4_096,
@@ -199,9 +199,9 @@ mod tests {
     #[test]
     fn first_election_timeout_is_shortened_only_with_a_term_and_without_read_leases() {
         let (now, timing) = (Instant::default() + Duration::from_secs(1), Timing::default());
-        assert_eq!(now - timing.silent_since(Term(1), now), timing.election_timeout_min);
-        assert_eq!(timing.silent_since(Term(0), now), now);
-        let with_read_leases = Timing { lease_drift_percent: Some(1), ..timing };
-        assert_eq!(with_read_leases.silent_since(Term(1), now), now);
+        assert_eq!(now - timing.election_timer_start(Term(1), now), timing.election_timeout_min);
+        assert_eq!(timing.election_timer_start(Term(0), now), now);
+        let with_read_leases = Timing { read_lease_drift_percent: Some(1), ..timing };
+        assert_eq!(with_read_leases.election_timer_start(Term(1), now), now);
     }
 }

@@ -72,7 +72,7 @@ pub enum Error {
     /// The leader rejected a membership change or leadership transfer, or the transfer timed out.
     Refused {
         /// The reason for the rejection.
-        why: Refusal,
+        reason: ConfChangeError,
     },
     /// Another live process is connected with the same node ID, using either another data directory
     /// or a copy of the same one.
@@ -162,7 +162,7 @@ impl fmt::Display for Error {
             Self::DiskFull => {
                 write!(f, "disk full: the request was not executed; free disk space on the node")
             }
-            Self::Refused { why } => write!(f, "rejected: {why}"),
+            Self::Refused { reason: why } => write!(f, "rejected: {why}"),
             Self::NodeTaken { node } => {
                 write!(f, "another process is already connected as node {node}; stop one of them")
             }
@@ -191,7 +191,7 @@ impl std::error::Error for Error {}
 /// Why a membership change or leadership transfer failed. The `Display` text suggests a remedy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Refusal {
+pub enum ConfChangeError {
     /// Another change is in progress; only one is allowed at a time (§6).
     InProgress,
     /// The leader has not committed an entry of its own term yet (Ongaro's erratum to thesis §4.1).
@@ -230,16 +230,16 @@ pub enum Refusal {
     /// The cluster has the maximum number of members.
     Full,
     /// No other voter is up to take over leadership.
-    NobodyElse,
+    NoOtherVoter,
     /// The transferee is already the leader.
-    AlreadyLeads(NodeId),
+    AlreadyLeader(NodeId),
     /// A leadership transfer is in progress.
     TransferInProgress,
     /// The transferee was not elected within an election timeout, so the transfer was aborted.
     TransferTimedOut(NodeId),
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for ConfChangeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::InProgress => {
@@ -279,8 +279,8 @@ impl fmt::Display for Refusal {
             Self::Full => {
                 write!(f, "the cluster has the maximum number of members; remove one first")
             }
-            Self::NobodyElse => write!(f, "no other voter is up; start one first"),
-            Self::AlreadyLeads(node) => {
+            Self::NoOtherVoter => write!(f, "no other voter is up; start one first"),
+            Self::AlreadyLeader(node) => {
                 write!(f, "node {node} is already the leader; no action is needed")
             }
             Self::TransferInProgress => {

@@ -108,7 +108,7 @@ hex_id! {
 hex_id! {
     /// Identifies one process start within an incarnation. The upper 32 bits count the starts and
     /// the lower 32 are random, which lets peers detect a stale copy of a data directory.
-    Start
+    StartId
 }
 hex_id! {
     /// Identifies a cluster. Derived from the initial members' addresses by [`ClusterId::of`].
@@ -132,7 +132,7 @@ impl Incarnation {
     pub const UNKNOWN: Self = Self(0);
 }
 
-impl Start {
+impl StartId {
     /// Combines a 1-based start count with a random number that identifies the process.
     pub fn new(count: u32, random: u32) -> Self {
         Self(u64::from(count) << 32 | u64::from(random))
@@ -150,7 +150,7 @@ pub struct Process {
     /// The incarnation of its data directory.
     pub incarnation: Incarnation,
     /// Which start of that incarnation it is.
-    pub start: Start,
+    pub start: StartId,
 }
 
 impl Process {
@@ -160,7 +160,7 @@ impl Process {
     /// Whether this process runs on a copy of the data directory made before `last` started. That
     /// is the case if it is a different process and its start count is not higher. Such a directory
     /// may lack votes and entries that the node has acknowledged since.
-    pub fn is_copy_from_before(self, last: Self) -> bool {
+    pub fn is_stale_copy_of(self, last: Self) -> bool {
         let same_incarnation = self.incarnation == last.incarnation;
         same_incarnation && self.start != last.start && self.start.count() <= last.start.count()
     }

@@ -63,7 +63,7 @@ pub enum Bug {
     /// The leader counts its own replica of an entry before it is durable.
     LeaderDoesNotWait,
     /// Corruption in the middle of the WAL is truncated like a torn tail.
-    DamageIsTornTail,
+    CorruptionIsTornTail,
     /// A voter is replaced in one step, without joint consensus.
     OneStepExchange,
     /// Voters ignore a live leader, and granting a pre-vote restarts their election timer.
@@ -75,7 +75,7 @@ pub enum Bug {
     /// The leader does not move `next_index` back after a mismatch.
     HintDoesNotMove,
     /// A torn tail of the WAL is treated as corruption.
-    TornTailIsDamage,
+    TornTailIsCorruption,
     /// Recovery leaves a torn tail in the WAL.
     TornTailStays,
     /// The leader serves reads without confirming that it is still the leader.
@@ -197,7 +197,7 @@ pub const CATALOG: &[KnownBug] = &[
     injectable("B29", "redisraft#53", Bug::ReplayKeepsReplaced),
     injectable("B30", "rethinkdb#5289, raft-rejoin-bug", Bug::SameStreamAfterRejoin),
     injectable("B31", "nats-server#7567", Bug::LeaderDoesNotWait),
-    injectable("B32", "nats-server#7556", Bug::DamageIsTornTail),
+    injectable("B32", "nats-server#7556", Bug::CorruptionIsTornTail),
     injectable("B33", "nats-server#7545", Bug::OneStepExchange),
     injectable("B34", "hashicorp/raft#524, #605, #609", Bug::NoStickiness),
     injectable(
@@ -213,7 +213,7 @@ pub const CATALOG: &[KnownBug] = &[
         "an older write completion discards newer writes in flight",
         TOO_INVASIVE,
     ),
-    injectable("B39", "etcd#5230, #6515, #11488, #2736", Bug::TornTailIsDamage),
+    injectable("B39", "etcd#5230, #6515, #11488, #2736", Bug::TornTailIsCorruption),
     injectable("B40", "qdrant#1235, raft-engine#142, #288", Bug::TornTailStays),
     not_injected(
         "B41",

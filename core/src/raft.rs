@@ -46,18 +46,18 @@ use crate::collections::chunked_vec::ChunkedVec;
 use crate::config::Config;
 use crate::id::{EntryId, Incarnation, Index, NodeId, Term};
 use crate::injected::{Bug, injected};
-use crate::raft::disk::{Disk, Durable, WriteOut};
+use crate::raft::disk::{Disk, Durable, WriteBatch};
 use crate::raft::election::VoteRequest;
-use crate::raft::event::{Event, RoleName, WhyFollower};
+use crate::raft::event::{Event, RoleName, StepDownReason};
 use crate::raft::incarnation::{Incarnations, Sender};
 use crate::raft::invariants::StateSummary;
 use crate::raft::log::Log;
 use crate::raft::membership::{Configuration, Configurations};
-use crate::raft::message::{Body, Entry, Message, SnapshotMeta, VoteRefusal};
+use crate::raft::message::{Body, Entry, Message, SnapshotMeta, VoteRejection};
 use crate::raft::outbox::Outbox;
 use crate::raft::reads::{ConfirmedRead, FollowerReads};
 use crate::raft::replication::Leader;
-use crate::raft::snapshot::{Chunk, ChunkWanted, IncomingSnapshot};
+use crate::raft::snapshot::{Chunk, ChunkRequest, IncomingSnapshot};
 use crate::time::{Instant, micros};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
@@ -127,7 +127,7 @@ pub struct Follower {
     /// The leader of the current term, if known.
     pub leader: Option<NodeId>,
     /// When to campaign unless a leader is heard from first.
-    pub election_due: Instant,
+    pub election_deadline: Instant,
     /// When the leader was last heard from.
     heard_at: Instant,
     /// The state of the next AppendEntries reply.
@@ -144,7 +144,7 @@ pub struct Follower {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
     /// The term being campaigned for: the current term, or the next one in a pre-vote.
-    pub campaign: Term,
+    pub election_term: Term,
     /// Whether this is a pre-vote (thesis §9.6).
     pub pre_vote: bool,
     /// Whether the campaign was started by a leadership transfer (thesis §3.10).
@@ -152,7 +152,7 @@ pub struct Candidate {
     /// The responses so far; `true` means granted.
     pub votes: BTreeMap<NodeId, bool>,
     /// When this campaign times out and the next one starts.
-    pub election_due: Instant,
+    pub election_deadline: Instant,
 }
 
 /// The effects accumulated since the last [`Raft::output`], except [messages](Raft::take_messages).
@@ -160,13 +160,13 @@ pub struct Candidate {
 #[must_use]
 pub struct Output {
     /// The next disk write. Report its completion with [`Raft::persisted`].
-    pub write: Option<WriteOut>,
+    pub write: Option<WriteBatch>,
     /// Confirmed reads. Each can be served once its index is applied.
     pub reads: Vec<ConfirmedRead>,
     /// Snapshot chunks that the caller must produce and pass to [`Raft::send_chunk`].
-    pub chunks: Vec<ChunkWanted>,
+    pub chunks: Vec<ChunkRequest>,
     /// Entries removed by compaction, returned so that the caller can free them on another thread.
-    pub forgotten: Vec<ChunkedVec<Entry>>,
+    pub compacted: Vec<ChunkedVec<Entry>>,
     /// Events for logs, traces and observers.
     pub events: Vec<Event>,
 }
@@ -177,7 +177,7 @@ impl Raft {
         let Durable { hard_state, snapshot, entries, commit } = durable;
         let base = snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
         let log = Log::restore(base, entries);
-        let initial = || Configuration::founding(&config.members);
+        let initial = || Configuration::initial(&config.initial_members);
         let first = snapshot.as_ref().map_or_else(initial, |meta| meta.configuration.clone());
         let mut raft = Self {
             rng: Pcg32::seed_from_u64(config.seed ^ config.id.0.rotate_left(32)),
@@ -214,7 +214,7 @@ impl Raft {
     }
 
     /// Reports that the state machine has been loaded from the snapshot on disk.
-    pub fn loaded(&mut self) {
+    pub fn snapshot_loaded(&mut self) {
         self.is_loading = false;
     }
 
@@ -225,7 +225,7 @@ impl Raft {
         if from == self.id() || self.is_implausible(&message) {
             return;
         }
-        let is_foreign = self.is_foreign(message.founder);
+        let is_foreign = self.is_foreign(message.cluster_incarnation);
         if is_foreign && message.body.is_from_leader() && self.ignore_foreign_leader(from, &message)
         {
             return;
@@ -233,16 +233,14 @@ impl Raft {
         let is_unadmitted = self.record_incarnation(from, incarnation, &message);
         let sender = Sender { id: from, incarnation, is_unadmitted, is_foreign };
 
-        if let Body::RequestVote { campaign: election_term, pre_vote, transfer, last } =
-            message.body
-        {
+        if let Body::RequestVote { election_term, pre_vote, transfer, last } = message.body {
             // Thesis §4.2.3: a disruptive candidate must not raise our term, so RequestVote has
             // its own version of the term rule below.
             self.on_request_vote(VoteRequest { sender, election_term, pre_vote, transfer, last });
         } else {
             // §5.1: a node that sees a higher term adopts it and becomes a follower.
             if message.term > self.term() && !injected_ignores_term(&message.body) {
-                self.become_follower(message.term, WhyFollower::LaterTerm { from });
+                self.become_follower(message.term, StepDownReason::LaterTerm { from });
             }
             self.dispatch(sender, message);
         }
@@ -253,7 +251,7 @@ impl Raft {
     fn is_implausible(&self, message: &Message) -> bool {
         let (term, last) = (self.term().0, self.log.last_index().0);
         let (body_term, body_index) = match &message.body {
-            Body::RequestVote { campaign: election_term, .. } => (election_term.0, 0),
+            Body::RequestVote { election_term, .. } => (election_term.0, 0),
             Body::InstallSnapshot { meta, .. } => (meta.last.term.0, meta.last.index.0),
             _ => (0, 0),
         };
@@ -265,18 +263,16 @@ impl Raft {
     fn dispatch(&mut self, sender: Sender, message: Message) {
         match message.body {
             // This reply is for an earlier incarnation of this node.
-            Body::RequestVoteReply { life: incarnation, .. }
+            Body::RequestVoteReply { incarnation, .. }
                 if incarnation != self.config.incarnation => {}
             Body::RequestVoteReply {
-                refused: Some(VoteRefusal::NotAdmitted { configuration }),
+                rejection: Some(VoteRejection::NotAdmitted { configuration }),
                 ..
             } if !sender.is_unadmitted && !sender.is_foreign => {
                 self.on_not_admitted(sender.id, configuration);
             }
             // Votes and acknowledgements from an unadmitted incarnation do not count.
-            Body::RequestVoteReply { campaign: election_term, refused: rejection, .. }
-                if sender.is_unadmitted =>
-            {
+            Body::RequestVoteReply { election_term, rejection, .. } if sender.is_unadmitted => {
                 // A reply to an older campaign may come from an incarnation that no longer exists.
                 if election_term > self.term() {
                     self.on_unadmitted_vote_reply(sender.id, rejection);
@@ -295,12 +291,7 @@ impl Raft {
     fn on_current_term(&mut self, from: NodeId, incarnation: Incarnation, body: Body) {
         match body {
             Body::RequestVote { .. } => unreachable!("`step` handles RequestVote"),
-            Body::RequestVoteReply {
-                campaign: election_term,
-                pre_vote,
-                refused: rejection,
-                ..
-            } => {
+            Body::RequestVoteReply { election_term, pre_vote, rejection, .. } => {
                 self.on_vote_reply(from, election_term, pre_vote, rejection);
             }
             Body::AppendEntries { stream, round, prev, commit, entries } => {
@@ -332,12 +323,7 @@ impl Raft {
                 self.send(from, Body::AppendEntriesReply { stream, round, result });
             }
             // A pre-vote does not update the voter's term, so a grant may carry an earlier one.
-            Body::RequestVoteReply {
-                campaign: election_term,
-                pre_vote: true,
-                refused: None,
-                ..
-            } => {
+            Body::RequestVoteReply { election_term, pre_vote: true, rejection: None, .. } => {
                 self.on_vote_reply(from, election_term, true, None);
             }
             Body::RequestVote { .. }
@@ -354,8 +340,8 @@ impl Raft {
     pub fn wake(&mut self, now: Instant) {
         let before = self.begin_step(now);
         match &self.role {
-            Role::Follower(Follower { election_due: election_deadline, .. })
-            | Role::Candidate(Candidate { election_due: election_deadline, .. }) => {
+            Role::Follower(Follower { election_deadline, .. })
+            | Role::Candidate(Candidate { election_deadline, .. }) => {
                 if now >= *election_deadline {
                     self.on_election_timeout();
                 }
@@ -368,8 +354,8 @@ impl Raft {
     /// When the next timer expires. The caller must call [`Raft::wake`] then.
     pub fn deadline(&self) -> Instant {
         match &self.role {
-            Role::Follower(follower) => follower.election_due,
-            Role::Candidate(candidate) => candidate.election_due,
+            Role::Follower(follower) => follower.election_deadline,
+            Role::Candidate(candidate) => candidate.election_deadline,
             Role::Leader(leader) => {
                 let (last, followers) = (self.log.last_index(), leader.followers.values());
                 let batches =
@@ -398,19 +384,19 @@ impl Raft {
     }
 
     /// Becomes a follower, either in a higher term (§5.1) or by stepping down in the current one.
-    fn become_follower(&mut self, term: Term, reason: WhyFollower) {
+    fn become_follower(&mut self, term: Term, reason: StepDownReason) {
         let was_follower = matches!(self.role, Role::Follower(_));
         if term > self.term() {
             self.set_hard_state(HardState { term, vote: None });
         }
         // A follower keeps its election timer: a higher term does not prove that there is a leader.
         let deadline = match &self.role {
-            Role::Follower(follower) => follower.election_due,
+            Role::Follower(follower) => follower.election_deadline,
             Role::Candidate(_) | Role::Leader(_) => self.random_election_deadline(),
         };
         self.role = Role::Follower(Follower::without_leader(self.now, deadline));
         if !was_follower {
-            self.output.events.push(Event::BecameFollower { term, why: reason });
+            self.output.events.push(Event::BecameFollower { term, reason });
         }
     }
 
@@ -422,8 +408,9 @@ impl Raft {
     }
 
     fn send(&mut self, to: NodeId, body: Body) {
-        let (term, cluster_incarnation) = (self.hard_state.term, self.configuration().founder);
-        self.outbox.send(to, Message { term, founder: cluster_incarnation, body });
+        let (term, cluster_incarnation) =
+            (self.hard_state.term, self.configuration().cluster_incarnation);
+        self.outbox.send(to, Message { term, cluster_incarnation, body });
     }
 
     /// Advances the clock and records the state that the invariant check compares against.
@@ -447,14 +434,14 @@ impl Raft {
 /// Whether an injected bug skips the term rule for this message. Always false in a real node.
 fn injected_ignores_term(body: &Body) -> bool {
     injected(Bug::PreVoteRejectionIgnoresTerm)
-        && matches!(body, Body::RequestVoteReply { pre_vote: true, refused: Some(_), .. })
+        && matches!(body, Body::RequestVoteReply { pre_vote: true, rejection: Some(_), .. })
 }
 
 impl Follower {
     fn without_leader(now: Instant, election_deadline: Instant) -> Self {
         Self {
             leader: None,
-            election_due: election_deadline,
+            election_deadline,
             heard_at: now,
             acknowledgement: following::Acknowledgement::default(),
             leader_commit: Index(0),
@@ -511,10 +498,10 @@ impl Raft {
     }
 
     /// When the election timeout expires; `None` for a leader. See also [`Raft::can_campaign`].
-    pub fn election_due(&self) -> Option<Instant> {
+    pub fn election_deadline(&self) -> Option<Instant> {
         match &self.role {
-            Role::Follower(follower) => Some(follower.election_due),
-            Role::Candidate(candidate) => Some(candidate.election_due),
+            Role::Follower(follower) => Some(follower.election_deadline),
+            Role::Candidate(candidate) => Some(candidate.election_deadline),
             Role::Leader(_) => None,
         }
     }

@@ -14,11 +14,11 @@ use crate::id::{EntryId, Incarnation, Index, NodeId, Ticket, WriteSeq};
 use crate::injected::{Bug, injected};
 use crate::kv::command::Command;
 use crate::kv::store::Store;
-use crate::raft::disk::{Durable, WriteOut};
+use crate::raft::disk::{Durable, WriteBatch};
 use crate::raft::event::Event;
 use crate::raft::message::{Entry, Message, Payload};
 use crate::raft::progress::Progress;
-use crate::raft::snapshot::{Chunk, ChunkWanted};
+use crate::raft::snapshot::{Chunk, ChunkRequest};
 use crate::raft::{Output, Raft};
 use crate::replica::pending::{Origin, Pending, PendingCount};
 use crate::request::{FollowerStatus, Reply, Request, Response, Status};
@@ -132,7 +132,7 @@ pub struct Replica {
     /// The latest snapshot. Kept until it has been handed to the driver and no follower needs it.
     snapshot: Option<Encoder>,
     /// The next snapshot chunk to send to each follower that is waiting for one.
-    wanted_chunks: BTreeMap<NodeId, ChunkWanted>,
+    wanted_chunks: BTreeMap<NodeId, ChunkRequest>,
     /// The partially received snapshot from the leader.
     incoming: Decoder,
     pending: Pending,
@@ -167,9 +167,9 @@ impl Replica {
     ///
     /// Until then the node can vote, store entries and lead, but applies nothing. The snapshot is
     /// discarded if a leader has installed a newer one in the meantime.
-    pub fn load(&mut self, snapshot: Snapshot) {
+    pub fn load_snapshot(&mut self, snapshot: Snapshot) {
         if self.raft.is_loading() {
-            self.raft.loaded();
+            self.raft.snapshot_loaded();
             self.store = snapshot.store;
         } else {
             self.effects.dropped.push(Dropped::Store(snapshot.store));
@@ -210,12 +210,12 @@ impl Replica {
     pub fn effects(&mut self) -> Effects {
         if self.raft.is_loading() {
             // Applying, reading and snapshotting all need the loaded state.
-            self.raft.go_if_removed();
+            self.raft.step_down_if_removed();
             self.expire_requests();
             return self.urgent_effects();
         }
         self.apply();
-        self.raft.go_if_removed();
+        self.raft.step_down_if_removed();
         self.expire_requests();
         self.maybe_snapshot();
         let output = self.raft.output();
@@ -253,7 +253,7 @@ impl Replica {
                 self.on_request(Origin::Peer { node: from, ticket }, *request);
             }
             PeerBody::Forwarded { ticket, response } => {
-                let no_duplicates = self.config.carries_once;
+                let no_duplicates = self.config.no_duplicates;
                 let reply = self.pending.complete_forward(ticket, response, no_duplicates);
                 self.effects.reply.extend(reply);
             }
@@ -262,9 +262,9 @@ impl Replica {
 
     /// Converts Raft's output into effects.
     fn handle_output(&mut self, output: Output) {
-        let Output { write, reads, chunks, forgotten: compacted, events } = output;
+        let Output { write, reads, chunks, compacted, events } = output;
         if let Some(write) = write {
-            let WriteOut { seq, hard_state, snapshot, replaces_log, first, entries, commit } =
+            let WriteBatch { seq, hard_state, snapshot, replaces_log, first, entries, commit } =
                 write;
             let snapshot = self.snapshot.as_ref().filter(|_| snapshot);
             let snapshot = snapshot.map(|encoder| Box::new(encoder.snapshot().clone()));
@@ -290,7 +290,7 @@ impl Replica {
             let first = self.applied.index.next();
             let indexes = (first.0..=last.0).take(Store::PREFETCH_BATCH);
             let entries = indexes.clone().filter_map(|index| self.raft.log().entry(Index(index)));
-            entries.for_each(Entry::touch);
+            entries.for_each(Entry::prefetch);
             let batch = indexes.map(|index| {
                 let entry = self.raft.log().entry(Index(index));
                 let entry = entry.expect("entries are not compacted before they are applied");
@@ -328,7 +328,7 @@ impl Replica {
         };
         match result {
             Ok(written) if count_replicas => {
-                let deadline = self.now + self.config.timing.copies_wait;
+                let deadline = self.now + self.config.timing.replica_count_timeout;
                 self.pending.add_count(PendingCount { origin, index: id.index, written, deadline });
             }
             Ok(written) => self.respond(origin, Ok(Reply::written(written, None))),
@@ -358,7 +358,7 @@ impl Replica {
         let should_snapshot = if is_missing {
             // A follower cannot catch up without a snapshot, so take one even if the disk is full.
             true
-        } else if is_sending && !self.raft.is_too_long(entries, self.applied_bytes) {
+        } else if is_sending && !self.raft.exceeds_retention_limit(entries, self.applied_bytes) {
             // A new snapshot would restart the running transfer. Postpone it, unless the log has
             // grown far beyond its limit.
             false
@@ -378,7 +378,7 @@ impl Replica {
         if encoder.snapshot().meta.last != wanted.last {
             return;
         }
-        let next = match encoder.piece(wanted.offset) {
+        let next = match encoder.chunk(wanted.offset) {
             Some((data, done)) => self.raft.send_chunk(wanted, data.into(), done),
             // The encoder has not reached this offset yet; the next call continues.
             None => Some(wanted),
@@ -390,7 +390,7 @@ impl Replica {
     /// Decodes the snapshot chunk just received from the leader, if any. After the last chunk, the
     /// snapshot atomically replaces the log and the store.
     fn receive_chunk(&mut self) {
-        let chunk = self.raft.take_received();
+        let chunk = self.raft.take_received_chunk();
         if chunk.is_none() && !self.raft.is_receiving_snapshot() {
             self.incoming = Decoder::default();
         }
@@ -404,7 +404,7 @@ impl Replica {
         }
         match result.and_then(|()| decoder.finish()) {
             Ok(snapshot) if snapshot.meta == meta => {
-                self.raft.install(self.now, meta);
+                self.raft.install_snapshot(self.now, meta);
                 self.applied = snapshot.meta.last;
                 if !injected(Bug::KeepsOldState) {
                     let old = std::mem::replace(&mut self.store, snapshot.store.clone());
@@ -412,7 +412,7 @@ impl Replica {
                 }
                 self.set_snapshot(snapshot);
             }
-            Ok(_) | Err(_) => self.raft.reject(&meta),
+            Ok(_) | Err(_) => self.raft.reject_snapshot(&meta),
         }
     }
 
@@ -463,7 +463,7 @@ impl Replica {
         let follower = |(node, progress): (&NodeId, &Progress)| FollowerStatus {
             node: *node,
             match_index: progress.match_index,
-            silent_ms: progress
+            last_contact_ms: progress
                 .heard_at
                 .map(|at| u64::try_from((self.now - at).as_millis()).unwrap_or(u64::MAX)),
         };

@@ -5,7 +5,7 @@ use crate::config::Limits;
 use crate::error::Error;
 use crate::id::{Index, NodeId, Term};
 use crate::kv::command::{Condition, Found, Item, Read, Session, Write, Written};
-use crate::raft::change::Outlook;
+use crate::raft::change::ChangePreview;
 use crate::raft::disk::DiskHealth;
 use crate::raft::event::RoleName;
 use crate::raft::membership::{Change, Configuration};
@@ -25,7 +25,7 @@ pub enum Request {
         write: Write,
         /// Whether to wait briefly for slower voters and report how many have the write on disk.
         #[serde(default)]
-        count_copies: bool,
+        count_replicas: bool,
     },
     /// Reads the store.
     Read {
@@ -81,7 +81,7 @@ pub enum Reply {
         /// Whether the key existed before.
         existed: bool,
         /// How many voters have the write on disk, if the request set `count_replicas`.
-        copies: Option<Copies>,
+        replicas: Option<ReplicaCount>,
     },
     /// The requested key.
     Item(Item),
@@ -119,11 +119,11 @@ pub struct Changed {
 
 /// How widely a write is replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Copies {
+pub struct ReplicaCount {
     /// The number of voters that have the write on disk.
-    pub have: u32,
+    pub durable: u32,
     /// The total number of voters.
-    pub of: u32,
+    pub voters: u32,
 }
 
 /// A node's view of itself and the cluster.
@@ -165,7 +165,7 @@ pub struct FollowerStatus {
     /// The highest index known to match the leader's log and be durable on the follower.
     pub match_index: Index,
     /// Milliseconds since its last response, or `None` if it has not responded in this term.
-    pub silent_ms: Option<u64>,
+    pub last_contact_ms: Option<u64>,
 }
 
 impl Request {
@@ -175,7 +175,7 @@ impl Request {
     ///
     /// [`Error::TooLarge`] if a key, value or address exceeds its limit. [`Error::Invalid`] if a
     /// key is empty or an address is not printable ASCII.
-    pub fn check(&self, limits: &Limits) -> Result<(), Error> {
+    pub fn validate(&self, limits: &Limits) -> Result<(), Error> {
         let within = |limit: usize, actual: usize| {
             if actual > limit {
                 Err(Error::TooLarge { limit: limit as u64, actual: actual as u64 })
@@ -229,13 +229,13 @@ impl From<Found> for Reply {
 
 impl Reply {
     /// Builds the reply to a write.
-    pub fn written(written: Written, replicas: Option<Copies>) -> Self {
-        Self::Written { revision: written.revision, existed: written.existed, copies: replicas }
+    pub fn written(written: Written, replicas: Option<ReplicaCount>) -> Self {
+        Self::Written { revision: written.revision, existed: written.existed, replicas }
     }
 
     /// Builds the reply to a membership change. `index` is `None` for a dry run.
-    pub fn changed(preview: Outlook, index: Option<Index>) -> Self {
-        let Outlook { before, next, up } = preview;
+    pub fn changed(preview: ChangePreview, index: Option<Index>) -> Self {
+        let ChangePreview { before, next, up } = preview;
         let after = if next.is_joint() { next.after_joint() } else { next };
         Self::Changed(Box::new(Changed { before, after, up, index }))
     }

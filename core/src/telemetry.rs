@@ -31,37 +31,37 @@ pub struct StatusReport {
     /// The events in order. Consecutive commit events are coalesced into the last one.
     pub events: Vec<Event>,
     /// The first messages sent since the previous report.
-    pub sent: Vec<Sent>,
+    pub sent: Vec<SentMessage>,
     /// The terms of up to [`TAIL_MAX`] uncompacted entries at the end of the log. The last element
     /// is the term of `status.last_index`.
     pub tail: Vec<Term>,
     /// The number of events and messages that did not fit into this report.
-    pub left_out: u64,
+    pub omitted: u64,
     /// The number of preceding reports dropped because the observer was too slow.
     pub missed: u64,
 }
 
 /// A summary of a sent message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sent {
+pub struct SentMessage {
     /// The recipient.
     pub to: NodeId,
     /// The type of message.
-    pub kind: Kind,
+    pub kind: MessageKind,
 }
 
 /// The type of a sent message. Variant order is part of the wire format: only append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Kind {
+pub enum MessageKind {
     /// A pre-vote request (thesis §9.6).
     PreVote,
     /// A vote request (§5.2).
     Vote,
     /// A granted vote or pre-vote.
-    Granted,
+    VoteGranted,
     /// A rejected vote or pre-vote.
-    Refused,
+    VoteRejected,
     /// An AppendEntries without entries.
     Heartbeat,
     /// An AppendEntries with entries.
@@ -70,9 +70,9 @@ pub enum Kind {
         count: u64,
     },
     /// A successful AppendEntries response.
-    Stored,
+    AppendAccepted,
     /// An unsuccessful AppendEntries response.
-    Rejected,
+    AppendRejected,
     /// An InstallSnapshot chunk or its response (§7).
     Snapshot,
     /// The leader's instruction to campaign immediately (thesis §3.10).
@@ -85,13 +85,13 @@ pub enum Kind {
 
 /// Accumulates events and messages for the next [`StatusReport`].
 #[derive(Clone, Debug, Default)]
-pub struct Collected {
+pub struct Collector {
     events: Vec<Event>,
-    sent: Vec<Sent>,
+    sent: Vec<SentMessage>,
     omitted: u64,
 }
 
-impl Collected {
+impl Collector {
     /// Records the events and messages in `effects`.
     pub fn add(&mut self, effects: &Effects) {
         for event in &effects.events {
@@ -106,7 +106,7 @@ impl Collected {
             }
         }
         let capacity = MESSAGES_MAX - self.sent.len();
-        self.sent.extend(effects.send.iter().take(capacity).map(Sent::of));
+        self.sent.extend(effects.send.iter().take(capacity).map(SentMessage::of));
         self.omitted += effects.send.len().saturating_sub(capacity) as u64;
     }
 
@@ -114,7 +114,7 @@ impl Collected {
     pub fn take(&mut self, at: Instant, replica: &Replica) -> StatusReport {
         let Self { events, sent, omitted } = std::mem::take(self);
         let (status, tail) = (replica.status(), tail(replica.raft().log()));
-        StatusReport { at, status, events, sent, tail, left_out: omitted, missed: 0 }
+        StatusReport { at, status, events, sent, tail, omitted, missed: 0 }
     }
 }
 
@@ -125,27 +125,29 @@ fn tail(log: &Log) -> Vec<Term> {
     (first..=last).filter_map(|index| log.term_at(Index(index))).collect()
 }
 
-impl Sent {
+impl SentMessage {
     fn of(envelope: &Envelope) -> Self {
         let kind = match &envelope.body {
-            PeerBody::Raft(message) => Kind::of(&message.body),
-            PeerBody::Forward { .. } | PeerBody::Forwarded { .. } => Kind::Forwarded,
+            PeerBody::Raft(message) => MessageKind::of(&message.body),
+            PeerBody::Forward { .. } | PeerBody::Forwarded { .. } => MessageKind::Forwarded,
         };
         Self { to: envelope.to, kind }
     }
 }
 
-impl Kind {
+impl MessageKind {
     fn of(body: &Body) -> Self {
         match body {
             Body::RequestVote { pre_vote: true, .. } => Self::PreVote,
             Body::RequestVote { .. } => Self::Vote,
-            Body::RequestVoteReply { refused: None, .. } => Self::Granted,
-            Body::RequestVoteReply { .. } => Self::Refused,
+            Body::RequestVoteReply { rejection: None, .. } => Self::VoteGranted,
+            Body::RequestVoteReply { .. } => Self::VoteRejected,
             Body::AppendEntries { entries, .. } if entries.is_empty() => Self::Heartbeat,
             Body::AppendEntries { entries, .. } => Self::Entries { count: entries.len() as u64 },
-            Body::AppendEntriesReply { result: AppendResult::Matched { .. }, .. } => Self::Stored,
-            Body::AppendEntriesReply { .. } => Self::Rejected,
+            Body::AppendEntriesReply { result: AppendResult::Matched { .. }, .. } => {
+                Self::AppendAccepted
+            }
+            Body::AppendEntriesReply { .. } => Self::AppendRejected,
             Body::InstallSnapshot { .. } | Body::InstallSnapshotReply { .. } => Self::Snapshot,
             Body::TimeoutNow => Self::TimeoutNow,
             Body::ReadIndex { .. } | Body::ReadIndexReply { .. } => Self::ReadIndex,
@@ -167,7 +169,7 @@ mod tests {
     fn timeout_now() -> Envelope {
         let body = PeerBody::Raft(Message {
             term: Term(1),
-            founder: Incarnation(1),
+            cluster_incarnation: Incarnation(1),
             body: Body::TimeoutNow,
         });
         Envelope { from: NodeId(1), incarnation: Incarnation(1), to: NodeId(2), body }
@@ -190,7 +192,7 @@ mod tests {
 
     #[test]
     fn consecutive_commits_are_coalesced_and_overflow_is_counted() {
-        let mut collector = Collected::default();
+        let mut collector = Collector::default();
         let elected = Event::BecameLeader { term: Term(1) };
         for events in [vec![elected.clone(), committed(1)], vec![committed(7), elected.clone()]] {
             collector.add(&Effects { events, ..Effects::default() });
@@ -201,6 +203,6 @@ mod tests {
         collector.add(&Effects { send: vec![timeout_now(); 30], ..Effects::default() });
         assert_eq!((collector.events.len(), collector.sent.len()), (EVENTS_MAX, MESSAGES_MAX));
         assert_eq!(collector.omitted, 3 + 60 - MESSAGES_MAX as u64);
-        assert_eq!(collector.sent[0], Sent { to: NodeId(2), kind: Kind::TimeoutNow });
+        assert_eq!(collector.sent[0], SentMessage { to: NodeId(2), kind: MessageKind::TimeoutNow });
     }
 }

@@ -29,7 +29,7 @@ mod segment;
 pub mod snapshot;
 mod writer;
 
-pub use replay::{Damage, Replay, Replayed, Tail, replay};
+pub use replay::{Corruption, Replay, Replayed, Tail, replay};
 pub use segment::{Owner, SEGMENT_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader};
 pub use writer::Wal;
 

@@ -10,7 +10,7 @@
 
 use crate::binary;
 use crate::error::Error;
-use crate::id::{ClusterId, Incarnation, Index, NodeId, Start, Term};
+use crate::id::{ClusterId, Incarnation, Index, NodeId, StartId, Term};
 use crate::replica::Envelope;
 use crate::request::{Request, Response};
 use crate::telemetry::StatusReport;
@@ -81,7 +81,7 @@ pub struct PeerId {
     /// The dialling node's incarnation.
     pub incarnation: Incarnation,
     /// The dialling process.
-    pub start: Start,
+    pub start: StartId,
     /// The dialling node's `host:port`, so that a peer that does not know it yet can respond.
     pub address: String,
     /// Whether this connection is for bulk data, mainly snapshots. A separate connection avoids
@@ -142,7 +142,7 @@ impl Frame {
 
     /// Encodes the frame after `headroom` zero bytes, where the caller can put a header without
     /// copying the frame.
-    pub fn encode_behind(&self, headroom: usize) -> Vec<u8> {
+    pub fn encode_with_headroom(&self, headroom: usize) -> Vec<u8> {
         let mut prefix = vec![0; headroom + 1];
         prefix[headroom] = VERSION;
         binary::encode(&prefix, self)

@@ -10,7 +10,7 @@ pub mod observers;
 pub mod page;
 pub mod websocket;
 
-use crate::error::Refusal;
+use crate::error::StartupError;
 use crate::net::limits::ConnectionLimits;
 use crate::net::listener::Listener;
 use crate::transport::LocalNode;
@@ -42,7 +42,7 @@ impl Api {
     ///
     /// # Errors
     /// The port cannot be listened on.
-    pub fn serve(self: &Arc<Self>, listener: &mut Listener) -> Result<(), Refusal> {
+    pub fn serve(self: &Arc<Self>, listener: &mut Listener) -> Result<(), StartupError> {
         let api = self.clone();
         listener.serve(&self.limits, move |stream, permit| {
             http::serve_connection(api.clone(), stream, permit)

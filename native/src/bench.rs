@@ -5,8 +5,8 @@
 pub mod connection;
 mod worker;
 
-use crate::client::{self, Failure};
-use crate::net::websocket::Form;
+use crate::client::{self, ClientError};
+use crate::net::websocket::Encoding;
 use clap::ValueEnum;
 use connection::LoadConnection;
 use hdrhistogram::Histogram;
@@ -61,7 +61,7 @@ pub struct Load {
     /// Length of the measurement, after the warm-up.
     pub duration: Duration,
     /// Frame encoding: binary or JSON.
-    pub form: Form,
+    pub form: Encoding,
 }
 
 /// The results of a benchmark run.
@@ -88,8 +88,11 @@ enum KeyOrder {
 ///
 /// # Errors
 /// If no node in `cluster` is reachable or none knows a leader.
-pub async fn leader(cluster: &[String], timeout: Duration) -> Result<(NodeId, String), Failure> {
-    let mut failure = Failure::Refused(raft_core::error::Error::NotLeader { hint: None });
+pub async fn leader(
+    cluster: &[String],
+    timeout: Duration,
+) -> Result<(NodeId, String), ClientError> {
+    let mut failure = ClientError::Api(raft_core::error::Error::NotLeader { hint: None });
     let mut advertised = None;
     for address in cluster {
         match client::status(address, timeout).await {
@@ -129,7 +132,7 @@ impl Load {
         &self,
         addresses: &[String],
         progress: impl FnMut(u64),
-    ) -> Result<Report, Failure> {
+    ) -> Result<Report, ClientError> {
         let load = Self {
             operation: Operation::Put,
             warm_up: Duration::ZERO,
@@ -148,7 +151,7 @@ impl Load {
         &self,
         addresses: &[String],
         progress: impl FnMut(u64),
-    ) -> Result<Report, Failure> {
+    ) -> Result<Report, ClientError> {
         let until = Instant::now() + self.warm_up + self.duration;
         self.drive::<C>(addresses, &KeyOrder::Random { until }, progress).await
     }
@@ -158,7 +161,7 @@ impl Load {
         addresses: &[String],
         keys: &KeyOrder,
         mut progress: impl FnMut(u64),
-    ) -> Result<Report, Failure> {
+    ) -> Result<Report, ClientError> {
         let completed = Arc::new(AtomicU64::new(0));
         let mut connected = Vec::with_capacity(self.connections);
         for index in 0..self.connections {

@@ -11,8 +11,8 @@ mod status;
 mod values;
 
 use crate::client::Client;
-use crate::error::{EXIT_USAGE, Refusal};
-use args::{Asked, Cli, Command, ConditionArgs};
+use crate::error::{EXIT_USAGE, StartupError};
+use args::{Cli, Command, ConditionArgs, Parsed};
 use clap::CommandFactory as _;
 use error::CliError;
 use output::Output;
@@ -35,17 +35,17 @@ pub fn main() -> ExitCode {
     // Usage errors must honour --json even though parsing failed.
     let json = command_line.iter().any(|argument| argument == "--json");
     let cli = match args::parse(command_line) {
-        Ok(Asked::Command(cli)) => *cli,
-        Ok(Asked::Print(text)) if json && text.use_stderr() => {
+        Ok(Parsed::Command(cli)) => *cli,
+        Ok(Parsed::Print(text)) if json && text.use_stderr() => {
             let message = "missing command; see raft-cli --help";
             return Output { json, raw: false }.error("invalid", message, EXIT_USAGE);
         }
-        Ok(Asked::Print(text)) => {
+        Ok(Parsed::Print(text)) => {
             // Ignore a closed pipe, as in `raft-cli --help | head`.
             let _ = text.print();
             return ExitCode::from(if text.use_stderr() { EXIT_USAGE } else { 0 });
         }
-        Err(Refusal { exit, sentence }) => {
+        Err(StartupError { exit, message: sentence }) => {
             return Output { json, raw: false }.error("invalid", &sentence, exit);
         }
     };
@@ -120,8 +120,8 @@ async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
 
 async fn write(client: &mut Client, write: Write, output: &Output) -> Result<(), CliError> {
     let is_delete = matches!(write, Write::Delete { .. });
-    match client.request(Request::Write { session: None, write, count_copies: true }).await? {
-        Reply::Written { revision, existed, copies: replicas } => {
+    match client.request(Request::Write { session: None, write, count_replicas: true }).await? {
+        Reply::Written { revision, existed, replicas } => {
             Ok(output.written(revision, existed, replicas, is_delete)?)
         }
         reply => Err(CliError::unexpected_reply(&reply)),

@@ -2,12 +2,12 @@
 //! fails permanently or times out. A retried write keeps its session and sequence number, which
 //! makes the retry idempotent (thesis §6.3).
 
-use crate::net::websocket::{self, Fault, Form, Socket, next_frame};
+use crate::net::websocket::{self, ConnectionError, Encoding, Socket, next_frame};
 use futures_util::{FutureExt as _, SinkExt};
 use raft_core::error::Error;
 use raft_core::id::{ClientId, ClusterId, NodeId, Sequence};
 use raft_core::kv::command::Session;
-use raft_core::raft::membership::Refusal;
+use raft_core::raft::membership::ConfChangeError;
 use raft_core::request::{Reply, Request, Response, Status};
 use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Frame, Hello, VERSION, Welcome};
 use std::net::SocketAddr;
@@ -62,7 +62,7 @@ pub struct Client {
 
 /// The error of a client request. `Display` prints `what happened; what to do`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Failure {
+pub enum ClientError {
     /// No node was reachable. The request had no effect.
     Unreachable {
         /// The last address tried, as `host:port`.
@@ -71,16 +71,16 @@ pub enum Failure {
         reason: String,
     },
     /// A node rejected the request, or the outcome is unknown ([`Error::OutcomeUnknown`]).
-    Refused(Error),
+    Api(Error),
 }
 
 /// The result of one attempt on one node.
 enum Attempt {
     Response(Response),
     /// The request was not sent, so it had no effect.
-    NotSent(Failure),
+    NotSent(ClientError),
     /// The request was sent and may have been executed.
-    NoResponse(Failure),
+    NoResponse(ClientError),
 }
 
 /// A WebSocket connection to a node, after a successful handshake.
@@ -115,7 +115,7 @@ impl Client {
     /// # Errors
     /// [`Error::OutcomeUnknown`] if any attempt may have taken effect or may still do so. An error
     /// that reports the request as not executed is true of every attempt.
-    pub async fn request(&mut self, mut request: Request) -> Result<Reply, Failure> {
+    pub async fn request(&mut self, mut request: Request) -> Result<Reply, ClientError> {
         let deadline = Instant::now() + self.timeout;
         let is_write = matches!(request, Request::Write { .. });
         let at_most_once = is_at_most_once(&request);
@@ -135,7 +135,7 @@ impl Client {
                 Attempt::Response(Err(Error::OutcomeUnknown)) | Attempt::NoResponse(_)
                     if at_most_once =>
                 {
-                    return Err(Failure::Refused(Error::OutcomeUnknown));
+                    return Err(ClientError::Api(Error::OutcomeUnknown));
                 }
                 // No attempt took effect, so it is safe to retry in a new session.
                 Attempt::Response(Err(error @ Error::SessionExpired))
@@ -145,27 +145,27 @@ impl Client {
                         *session = None;
                     }
                     last_error = Some(error.clone());
-                    Failure::Refused(error)
+                    ClientError::Api(error)
                 }
                 Attempt::Response(Err(error)) if is_transient(&error) => {
                     in_doubt |= is_write && error == Error::OutcomeUnknown;
                     last_error = Some(error.clone());
-                    Failure::Refused(error)
+                    ClientError::Api(error)
                 }
                 Attempt::Response(Err(error)) => {
                     let certain = !in_doubt || holds_for_all_attempts(&error);
                     let error = if certain { error } else { Error::OutcomeUnknown };
-                    return Err(Failure::Refused(error));
+                    return Err(ClientError::Api(error));
                 }
                 // This node may belong to another cluster or not accept this host name. The next
                 // node may still be the right one.
-                Attempt::NotSent(Failure::Refused(error)) => {
+                Attempt::NotSent(ClientError::Api(error)) => {
                     rejected_handshakes += 1;
                     if rejected_handshakes >= self.addresses.len() && !in_doubt {
-                        return Err(Failure::Refused(error));
+                        return Err(ClientError::Api(error));
                     }
                     last_error = Some(error.clone());
-                    Failure::Refused(error)
+                    ClientError::Api(error)
                 }
                 Attempt::NotSent(failure) => failure,
                 Attempt::NoResponse(failure) => {
@@ -179,7 +179,7 @@ impl Client {
             let retry_at = Instant::now() + backoff;
             if retry_at >= deadline {
                 let error = if in_doubt { Some(Error::OutcomeUnknown) } else { last_error };
-                return Err(error.map_or(failure, Failure::Refused));
+                return Err(error.map_or(failure, ClientError::Api));
             }
             sleep_until(retry_at).await;
             backoff = BACKOFF_MAX.min(backoff * 2);
@@ -234,14 +234,14 @@ impl Client {
                 match Connection::open(
                     address,
                     self.cluster,
-                    Form::Binary,
+                    Encoding::Binary,
                     deadline,
                     connect_timeout,
                 )
                 .await
                 {
                     Ok(connection) => connection,
-                    Err(Failure::Refused(error)) if is_transient(&error) => {
+                    Err(ClientError::Api(error)) if is_transient(&error) => {
                         return Attempt::Response(Err(error));
                     }
                     Err(failure) => return Attempt::NotSent(failure),
@@ -292,9 +292,11 @@ fn is_at_most_once(request: &Request) -> bool {
 fn is_transient(error: &Error) -> bool {
     match error {
         Error::OutcomeUnknown => true,
-        Error::Refused { why } => matches!(
+        Error::Refused { reason: why } => matches!(
             why,
-            Refusal::InProgress | Refusal::TermNotCommitted | Refusal::TransferInProgress
+            ConfChangeError::InProgress
+                | ConfChangeError::TermNotCommitted
+                | ConfChangeError::TransferInProgress
         ),
         error => error.is_retriable(),
     }
@@ -310,13 +312,14 @@ fn holds_for_all_attempts(error: &Error) -> bool {
 ///
 /// # Errors
 /// If the node rejects the connection or does not respond within `timeout`.
-pub async fn status(address: &str, timeout: Duration) -> Result<(Welcome, Status), Failure> {
+pub async fn status(address: &str, timeout: Duration) -> Result<(Welcome, Status), ClientError> {
     let deadline = Instant::now() + timeout;
-    let mut connection = Connection::open(address, None, Form::Binary, deadline, timeout).await?;
+    let mut connection =
+        Connection::open(address, None, Encoding::Binary, deadline, timeout).await?;
     match connection.call(&Request::Status, deadline).await {
         Ok(Ok(Reply::Status(status))) => Ok((connection.welcome, *status)),
         Ok(Ok(_)) => Err(unreachable(address, "unexpected response type")),
-        Ok(Err(error)) => Err(Failure::Refused(error)),
+        Ok(Err(error)) => Err(ClientError::Api(error)),
         Err(reason) => Err(unreachable(address, reason)),
     }
 }
@@ -325,9 +328,9 @@ pub async fn status(address: &str, timeout: Duration) -> Result<(Welcome, Status
 ///
 /// # Errors
 /// If the node rejects the connection or does not respond within `timeout`.
-pub async fn welcome(address: &str, timeout: Duration) -> Result<Welcome, Failure> {
+pub async fn welcome(address: &str, timeout: Duration) -> Result<Welcome, ClientError> {
     let deadline = Instant::now() + timeout;
-    Ok(Connection::open(address, None, Form::Binary, deadline, timeout).await?.welcome)
+    Ok(Connection::open(address, None, Encoding::Binary, deadline, timeout).await?.welcome)
 }
 
 impl Connection {
@@ -337,10 +340,10 @@ impl Connection {
     pub(crate) async fn open(
         address: &str,
         cluster: Option<ClusterId>,
-        form: Form,
+        form: Encoding,
         deadline: Instant,
         connect_timeout: Duration,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, ClientError> {
         let remaining = || deadline.saturating_duration_since(Instant::now());
         let mut failure = unreachable(address, "timed out");
         let lookup_timeout = connect_timeout.max(remaining() / 2).min(remaining());
@@ -355,9 +358,9 @@ impl Connection {
                 Ok(Ok((socket, Frame::Welcome(welcome)))) => {
                     return Ok(Self { socket, welcome, last_id: 0 });
                 }
-                Ok(Ok((_, Frame::Goodbye(error)))) => return Err(Failure::Refused(error)),
+                Ok(Ok((_, Frame::Goodbye(error)))) => return Err(ClientError::Api(error)),
                 Ok(Ok(_)) => return Err(unreachable(address, "unexpected handshake response")),
-                Ok(Err(Failure::Refused(error))) => return Err(Failure::Refused(error)),
+                Ok(Err(ClientError::Api(error))) => return Err(ClientError::Api(error)),
                 Ok(Err(error)) => failure = error,
                 Err(_) => failure = unreachable(address, "timed out"),
             }
@@ -370,8 +373,8 @@ impl Connection {
         address: &str,
         socket_addr: SocketAddr,
         cluster: Option<ClusterId>,
-        form: Form,
-    ) -> Result<(Socket, Frame), Failure> {
+        form: Encoding,
+    ) -> Result<(Socket, Frame), ClientError> {
         let io_error = |error: io::Error| unreachable(address, error.to_string());
         let stream = TcpStream::connect(socket_addr).await.map_err(io_error)?;
         // Disable Nagle's algorithm: a small request must not wait for the previous one's ACK.
@@ -386,7 +389,7 @@ impl Connection {
         let hello = Frame::Hello(Hello { version: VERSION, cluster, peer: None });
         let sent = socket.send(websocket::encode(&hello, form)).await;
         sent.map_err(|error| unreachable(address, error.to_string()))?;
-        let first = websocket::answer_to_hello(&mut socket).await;
+        let first = websocket::receive_hello_response(&mut socket).await;
         let first = first.map_err(|error| unreachable(address, describe(error)))?;
         Ok((socket, first))
     }
@@ -416,7 +419,7 @@ impl Connection {
     async fn call(&mut self, request: &Request, deadline: Instant) -> Result<Response, String> {
         self.last_id += 1;
         let frame = Frame::Request { id: self.last_id, request: request.clone() };
-        let frame = websocket::encode(&frame, Form::Binary);
+        let frame = websocket::encode(&frame, Encoding::Binary);
         if frame.len() > CLIENT_FRAME_BYTES_MAX {
             let (limit, actual) = (CLIENT_FRAME_BYTES_MAX as u64, frame.len() as u64);
             return Ok(Err(Error::TooLarge { limit, actual }));
@@ -436,15 +439,15 @@ impl Connection {
 }
 
 /// Describes a connection error for the user.
-fn describe(error: Fault) -> String {
+fn describe(error: ConnectionError) -> String {
     match error {
-        Fault::Gone(reason) => reason,
-        Fault::Foul(error) => format!("protocol error: {error}"),
+        ConnectionError::Closed(reason) => reason,
+        ConnectionError::Protocol(error) => format!("protocol error: {error}"),
     }
 }
 
 /// Converts the HTTP response to a rejected WebSocket upgrade into an error.
-fn upgrade_error(address: &str, response: &http::Response<Option<Vec<u8>>>) -> Failure {
+fn upgrade_error(address: &str, response: &http::Response<Option<Vec<u8>>>) -> ClientError {
     let body = response.body().as_deref().unwrap_or_default();
     let body: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
     let message =
@@ -452,30 +455,30 @@ fn upgrade_error(address: &str, response: &http::Response<Option<Vec<u8>>>) -> F
     match response.status() {
         StatusCode::FORBIDDEN => {
             let reason = message.trim_start_matches("denied: ").to_owned();
-            Failure::Refused(Error::Denied { reason })
+            ClientError::Api(Error::Denied { reason })
         }
         StatusCode::SERVICE_UNAVAILABLE => {
-            Failure::Refused(Error::Overloaded { retry_after_ms: 1_000 })
+            ClientError::Api(Error::Overloaded { retry_after_ms: 1_000 })
         }
         status => unreachable(address, format!("HTTP status {status}")),
     }
 }
 
-fn unreachable(address: &str, reason: impl Into<String>) -> Failure {
-    Failure::Unreachable { address: address.to_owned(), reason: reason.into() }
+fn unreachable(address: &str, reason: impl Into<String>) -> ClientError {
+    ClientError::Unreachable { address: address.to_owned(), reason: reason.into() }
 }
 
-impl Failure {
+impl ClientError {
     /// The stable error code used in JSON output.
     pub fn code(&self) -> &'static str {
         match self {
             Self::Unreachable { .. } => "unreachable",
-            Self::Refused(error) => error.code(),
+            Self::Api(error) => error.code(),
         }
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for ClientError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Unreachable { address, reason } => write!(
@@ -483,12 +486,12 @@ impl fmt::Display for Failure {
                 "no node is reachable ({address}: {reason}): the request was not executed; \
                  start the nodes or check --cluster"
             ),
-            Self::Refused(error) => error.fmt(f),
+            Self::Api(error) => error.fmt(f),
         }
     }
 }
 
-impl std::error::Error for Failure {}
+impl std::error::Error for ClientError {}
 
 #[cfg(test)]
 mod tests {

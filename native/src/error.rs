@@ -14,26 +14,26 @@ pub const EXIT_IDENTITY: u8 = 9;
 /// An error that keeps a program from starting or ends a node. A rejected start changes nothing
 /// on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct StartupError {
     /// The exit code of the process.
     pub exit: u8,
     /// One line of the form `problem happened; problem to do`.
-    pub sentence: String,
+    pub message: String,
 }
 
-impl Refusal {
+impl StartupError {
     /// An error with exit code [`EXIT_OTHER`].
     pub fn other(message: String) -> Self {
-        Self { exit: EXIT_OTHER, sentence: message }
+        Self { exit: EXIT_OTHER, message }
     }
 
     /// An error with exit code [`EXIT_USAGE`].
     pub fn usage(message: String) -> Self {
-        Self { exit: EXIT_USAGE, sentence: message }
+        Self { exit: EXIT_USAGE, message }
     }
 
     /// Condenses clap's error into one line, with clap's tip or a pointer to `program --help`.
-    pub fn of_arguments(error: &clap::Error, program: &str) -> Self {
+    pub fn from_clap(error: &clap::Error, program: &str) -> Self {
         let text = error.to_string();
         let mut paragraphs = text.split("\n\n").map(str::trim);
         let problem = paragraphs.next().unwrap_or_default().trim_start_matches("error: ");
@@ -48,14 +48,14 @@ impl Refusal {
 
     /// An error with exit code [`EXIT_IDENTITY`].
     pub fn identity(message: String) -> Self {
-        Self { exit: EXIT_IDENTITY, sentence: message }
+        Self { exit: EXIT_IDENTITY, message }
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for StartupError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.sentence)
+        f.write_str(&self.message)
     }
 }
 
-impl std::error::Error for Refusal {}
+impl std::error::Error for StartupError {}

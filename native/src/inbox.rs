@@ -1,6 +1,6 @@
 //! The driver's input queue: the only way for connections and threads to reach the replica.
 
-use crate::storage::recovery::Unfit;
+use crate::storage::recovery::RecoveryError;
 use raft_core::error::Error;
 use raft_core::id::NodeId;
 use raft_core::replica::Envelope;
@@ -34,7 +34,7 @@ pub enum Inbound {
         replies: Replies,
     },
     /// The result of loading the node's snapshot at startup.
-    SnapshotLoaded(Result<Box<Snapshot>, Unfit>),
+    SnapshotLoaded(Result<Box<Snapshot>, RecoveryError>),
 }
 
 /// A channel for responses, each tagged with its request id.

@@ -13,7 +13,7 @@ pub mod transcript;
 
 use crate::api::Api;
 use crate::console::{Console, print_fatal};
-use crate::error::Refusal;
+use crate::error::StartupError;
 use crate::inbox::Inbox;
 use crate::net::address::{host_and_port, is_loopback};
 use crate::net::listener::Listener;
@@ -25,7 +25,7 @@ use bootstrap::{Bootstrapped, bootstrap, random};
 use clock::Clock;
 use driver::Driver;
 use loader::SnapshotLoader;
-use options::{Asked, NodeOptions};
+use options::{NodeOptions, Parsed};
 use raft_core::config::{Config, Limits, Timing};
 use raft_core::id::{Incarnation, NodeId};
 use raft_core::raft::membership::{Configuration, Member};
@@ -56,12 +56,12 @@ enum Exit {
 /// Runs `raft-kv` with the arguments of the process.
 pub fn main() -> ExitCode {
     let result = match options::parse(std::env::args_os()) {
-        Ok(Asked::Print(text)) => {
+        Ok(Parsed::Print(text)) => {
             // The reader may have closed the pipe.
             let _ = text.print();
             Ok(())
         }
-        Ok(Asked::Node(options)) => run(&options),
+        Ok(Parsed::Run(options)) => run(&options),
         Err(error) => Err(error),
     };
     match result {
@@ -75,7 +75,7 @@ pub fn main() -> ExitCode {
 
 /// Runs a node until a signal stops it. The port is bound before the disk is touched, so that a
 /// port conflict changes nothing.
-fn run(options: &NodeOptions) -> Result<(), Refusal> {
+fn run(options: &NodeOptions) -> Result<(), StartupError> {
     let clock = Clock::start();
     let mut listener = Listener::bind(&options.bind)?;
     let console = Console::start().map_err(cannot_start)?;
@@ -115,7 +115,7 @@ async fn run_incarnation(
     console: &Console,
     data_loss: Option<&str>,
     writer_thread: &mut Option<JoinHandle<()>>,
-) -> Result<Exit, Refusal> {
+) -> Result<Exit, StartupError> {
     let mut signals = Signals::new().map_err(cannot_start)?;
     let Bootstrapped { mut opened, start, addresses, warning } = tokio::select! {
         () = signals.received() => return Ok(Exit::Graceful),
@@ -161,7 +161,7 @@ async fn run_incarnation(
         reason = node.data_loss.wait() => return Ok(Exit::DataLoss(reason.clone())),
         // A panic in the driver or the writer has already printed its cause.
         _ = driver => {
-            return Err(Refusal::other("the node has stopped; see the lines above".to_owned()));
+            return Err(StartupError::other("the node has stopped; see the lines above".to_owned()));
         }
     }
 
@@ -248,7 +248,7 @@ fn restore(
     options: &NodeOptions,
     opened: Opened,
     clock: Clock,
-) -> Result<(Replica, WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>), Refusal> {
+) -> Result<(Replica, WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>), StartupError> {
     let Opened { dir, identity, durable, replayed, spares, .. } = opened;
     let Identity { node, incarnation, .. } = identity;
     let limits = limits(node);
@@ -262,21 +262,21 @@ fn restore(
         incarnation: Incarnation::UNKNOWN,
     });
     let timing =
-        Timing { lease_drift_percent: options.read_lease_drift_percent, ..Timing::default() };
+        Timing { read_lease_drift_percent: options.read_lease_drift_percent, ..Timing::default() };
     let config = Config {
         id: node,
         incarnation,
-        members: initial_members.collect(),
-        carries_once: true,
+        initial_members: initial_members.collect(),
+        no_duplicates: true,
         seed: random()?,
         timing,
         limits,
     };
-    let timer_start = config.timing.silent_since(durable.hard_state.term, clock.now());
+    let timer_start = config.timing.election_timer_start(durable.hard_state.term, clock.now());
     Ok((Replica::restore(config, durable, timer_start), writer, disk_state, thread))
 }
 
-fn new_runtime() -> Result<Runtime, Refusal> {
+fn new_runtime() -> Result<Runtime, StartupError> {
     runtime::Builder::new_current_thread().enable_all().build().map_err(cannot_start)
 }
 
@@ -302,6 +302,6 @@ impl Signals {
     }
 }
 
-fn cannot_start(error: io::Error) -> Refusal {
-    Refusal::other(format!("cannot start threads and timers ({error}); free some resources"))
+fn cannot_start(error: io::Error) -> StartupError {
+    StartupError::other(format!("cannot start threads and timers ({error}); free some resources"))
 }

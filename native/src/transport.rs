@@ -20,7 +20,7 @@ pub mod registry;
 
 use crate::inbox::Inbox;
 use crate::storage::identity::Identity;
-use raft_core::id::Start;
+use raft_core::id::StartId;
 use registry::PeerRegistry;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -41,7 +41,7 @@ pub struct LocalNode {
     /// The cluster, node id and incarnation.
     pub identity: Identity,
     /// Distinguishes this process from other starts of the same data directory.
-    pub start: Start,
+    pub start: StartId,
     /// The address that this node advertises, as `host:port`.
     pub address: String,
     /// The driver's input queue.
@@ -58,7 +58,7 @@ pub struct LocalNode {
 
 impl LocalNode {
     /// Creates the state of a node with no connections.
-    pub fn new(identity: Identity, start: Start, address: String, inbox: Inbox) -> Self {
+    pub fn new(identity: Identity, start: StartId, address: String, inbox: Inbox) -> Self {
         Self {
             identity,
             start,

@@ -24,13 +24,13 @@ mod view;
 mod violation;
 
 pub use view::View;
-pub use violation::{Broken, Check, Property, Violation};
+pub use violation::{Check, CheckFailure, Property, Violation};
 
 use crate::checker::chain::{Chain, Chains, TrackedLog};
 use crate::checker::disk_model::DiskModel;
 pub(crate) use crate::checker::disk_model::Restart;
 pub(crate) use crate::checker::foreign_leader::check_foreign_leader;
-pub(crate) use crate::checker::membership::check_answered;
+pub(crate) use crate::checker::membership::check_quorum_active;
 use crate::checker::model::ReferenceModel;
 pub(crate) use crate::checker::violation::ensure;
 use crate::linearizability::Operation;
@@ -129,7 +129,7 @@ impl Checker {
     }
 
     /// Records that a node starts a new incarnation with an empty disk.
-    pub fn wiped(&mut self, node: NodeId, incarnation: Incarnation) {
+    pub fn on_wipe(&mut self, node: NodeId, incarnation: Incarnation) {
         let before = self
             .nodes
             .insert(node, Box::new(TrackedNode { incarnation, ..TrackedNode::default() }));
@@ -139,7 +139,7 @@ impl Checker {
     }
 
     /// Records that a node's disk was restored from an older backup of the same incarnation.
-    pub fn set_back(&mut self, node: NodeId, found: &Durable) {
+    pub fn on_restore(&mut self, node: NodeId, found: &Durable) {
         let tracked = self.nodes.entry(node).or_default();
         let before = std::mem::replace(&mut tracked.disk, DiskModel::of(found));
         self.lost_disks.entry((node, tracked.incarnation)).or_default().push(before);
@@ -150,7 +150,7 @@ impl Checker {
     ///
     /// # Errors
     /// Fails unless the state equals the synced writes plus some prefix of the unsynced ones.
-    pub fn started(&mut self, node: NodeId, found: &Durable) -> Result<Restart, Broken> {
+    pub fn on_start(&mut self, node: NodeId, found: &Durable) -> Result<Restart, CheckFailure> {
         let tracked = self.nodes.entry(node).or_default();
         let restart = tracked.disk.restarted(node, found)?;
         let base = found.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
@@ -174,7 +174,7 @@ impl Checker {
     ///
     /// # Errors
     /// Returns the first violated property.
-    pub fn stepped(
+    pub fn on_step(
         &mut self,
         view: &View<'_>,
         effects: &Effects,
@@ -221,12 +221,12 @@ impl Checker {
     ///
     /// # Errors
     /// Fails if one of the writes leaves a gap in the log.
-    pub fn synced(&mut self, node: NodeId, seq: WriteSeq) -> Check {
+    pub fn on_sync(&mut self, node: NodeId, seq: WriteSeq) -> Check {
         self.nodes.entry(node).or_default().disk.synced(node, seq)
     }
 
     /// Records that a linearizable read arrived at a node.
-    pub fn asked(&mut self, read: Ticket) {
+    pub fn on_read_request(&mut self, read: Ticket) {
         self.reads.insert(read, self.committed());
     }
 
@@ -235,7 +235,7 @@ impl Checker {
     ///
     /// # Errors
     /// Fails on a stale read, or on an acknowledged write that is not in the committed log.
-    pub fn answered(&self, operation: &Operation, newest: Index) -> Check {
+    pub fn on_response(&self, operation: &Operation, newest: Index) -> Check {
         self.model.check_response(operation, newest)
     }
 
@@ -244,7 +244,7 @@ impl Checker {
     ///
     /// # Errors
     /// Fails if a committed entry is missing or has changed, in memory or on disk.
-    pub fn check_whole(&mut self, view: &View<'_>, found: &Durable, state: &Store) -> Check {
+    pub fn check_final(&mut self, view: &View<'_>, found: &Durable, state: &Store) -> Check {
         self.check_node(view, &mut Sometimes::default())?;
         let (node, committed) = (view.node, self.committed());
         ensure(view.commit == committed, Property::NoLoss, || {
@@ -264,7 +264,7 @@ impl Checker {
         let check = self.compare(&mut tracked, view, sometimes);
         self.nodes.insert(view.node, tracked);
         check?;
-        if view.leads.is_some() { self.check_followers(view) } else { Ok(()) }
+        if view.followers.is_some() { self.check_followers(view) } else { Ok(()) }
     }
 
     /// Checks the transition from `tracked` to `view`, then updates `tracked`.
@@ -277,7 +277,7 @@ impl Checker {
         check_order(tracked, view)?;
         // A disk that was full until this step has had no chance to store a snapshot yet.
         bounds::check_node(view, tracked.disk_is_full || view.disk_is_full, &self.limits)?;
-        let still_leader = tracked.leads && view.leads.is_some() && tracked.term == view.term;
+        let still_leader = tracked.leads && view.followers.is_some() && tracked.term == view.term;
         let last = tracked.log.last();
         let changed = tracked.log.update(view.node, view.log, &mut self.chains)?;
         ensure(!still_leader || changed > last, Property::LeaderAppendOnly, || {
@@ -289,14 +289,14 @@ impl Checker {
         ensure(changed > tracked.commit, Property::StateMachineSafety, || {
             format!("node {} removes entry {changed}, which it had committed", view.node)
         })?;
-        if view.leads.is_some() && !still_leader {
+        if view.followers.is_some() && !still_leader {
             self.check_new_leader(tracked, view)?;
         }
         self.check_commits(tracked, view, sometimes)?;
         if changed <= view.log.last_index() || changed <= last {
             membership::check_active_configuration(view, &self.chains, &self.initial_config)?;
         }
-        if view.leads.is_some() {
+        if view.followers.is_some() {
             if changed <= view.log.last_index() {
                 bounds::check_uncommitted(view, &self.limits)?;
             }
@@ -310,7 +310,8 @@ impl Checker {
         if view.applied != tracked.applied {
             self.model.check_state(view.node, view.applied, view.store)?;
         }
-        (tracked.term, tracked.vote, tracked.leads) = (view.term, view.vote, view.leads.is_some());
+        (tracked.term, tracked.vote, tracked.leads) =
+            (view.term, view.vote, view.followers.is_some());
         (tracked.commit, tracked.applied, tracked.snapshot) =
             (view.commit, view.applied, view.snapshot);
         (tracked.last, tracked.disk_is_full) = (view.log.last(), view.disk_is_full);
@@ -331,7 +332,7 @@ impl Checker {
             } else {
                 self.votes.get(&(term, voter, tracked.incarnation)).is_some_and(
                     |(candidate, incarnation)| {
-                        *candidate == node && !view.configuration.is_stranger(voter, *incarnation)
+                        *candidate == node && !view.configuration.is_unadmitted(voter, *incarnation)
                     },
                 )
             }
@@ -381,12 +382,12 @@ impl Checker {
                 }
                 None => {
                     // The leader may have committed and then stepped down within the same step.
-                    let leads = view.leads.is_some() || tracked.leads;
+                    let leads = view.followers.is_some() || tracked.leads;
                     let is_next = self.committed().next() == index;
                     ensure(leads && is_next, Property::StateMachineSafety, || {
                         format!("node {node} commits {index}@t{term} before any leader has")
                     })?;
-                    let in_term = if view.leads.is_some() { view.term } else { tracked.term };
+                    let in_term = if view.followers.is_some() { view.term } else { tracked.term };
                     self.committed.push(Committed { term, chain, in_term });
                     let id = EntryId { term, index };
                     let link = self.chains.get(id).expect("every log entry is recorded");
@@ -478,7 +479,7 @@ impl Checker {
     /// The entry at each follower's match index must be on that follower's disk, unless the
     /// follower has moved on to a later term.
     fn check_followers(&self, view: &View<'_>) -> Check {
-        for (follower, progress) in view.leads.into_iter().flatten() {
+        for (follower, progress) in view.followers.into_iter().flatten() {
             let index = progress.match_index;
             ensure(progress.next_index > index, Property::HonestProgress, || {
                 format!(
@@ -489,7 +490,7 @@ impl Checker {
             })?;
             let Some(term) = view.log.term_at(index) else { continue };
             let id = EntryId { term, index };
-            let mut disks = self.disks(*follower, progress.life);
+            let mut disks = self.disks(*follower, progress.incarnation);
             let has = disks.any(|disk| disk.hard_state.term > view.term || disk.holds(id));
             ensure(has || index == Index(0), Property::HonestProgress, || {
                 let View { node, term, .. } = view;
@@ -512,10 +513,10 @@ impl Checker {
         promises::check_message(view, disk, to, message)?;
         bounds::check_message(view, to, message, &self.limits)?;
         if let Body::RequestVoteReply {
-            campaign: term,
+            election_term: term,
             pre_vote: false,
-            life: candidate_incarnation,
-            refused: None,
+            incarnation: candidate_incarnation,
+            rejection: None,
         } = message.body
         {
             self.votes.insert((term, view.node, candidate_incarnation), (to, *incarnation));

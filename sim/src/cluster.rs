@@ -14,27 +14,27 @@ mod tests;
 
 pub use counters::Counters;
 
-use crate::checker::{Broken, Check, Checker, Property, Violation, frames};
+use crate::checker::{Check, CheckFailure, Checker, Property, Violation, frames};
 use crate::clock::Clocks;
 use crate::cluster::operator::Operator;
 use crate::cluster::stability::StabilityPhase;
 use crate::cluster::telemetry::ReportRecorder;
-use crate::coverage::Watch;
+use crate::coverage::Coverage;
 use crate::disk::Disk;
 use crate::faults::{self, Command};
 use crate::linearizability::Operation;
 use crate::linearizability::certificate::Effect;
-use crate::network::{Cargo, Flight, Network, Place};
+use crate::network::{Endpoint, Flight, Network, Packet};
 use crate::node::Node;
 use crate::options::Options;
 use crate::queue::{Event, Key, Queue};
 use crate::random::{Purpose, Random};
 use crate::sometimes::{Point, Sometimes};
 use crate::trace::{Trace, TraceEvent};
-use crate::workload::{Asking, ClientAction, ResponseOutcome, Workload};
+use crate::workload::{ClientAction, PendingOperation, ResponseOutcome, Workload};
 use raft_core::collections::chunked_vec::ChunkedVec;
 use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Term};
-use raft_core::raft::membership::{Configuration, Member, Refusal};
+use raft_core::raft::membership::{ConfChangeError, Configuration, Member};
 use raft_core::replica::Input;
 use raft_core::request::{Consistency, Request};
 use raft_core::time::Instant;
@@ -60,7 +60,7 @@ pub struct Sim {
     operator: Operator,
     client_timers: Vec<Option<Key>>,
     clocks: Clocks,
-    coverage: Watch,
+    coverage: Coverage,
     checker: Checker,
     trace: Trace,
     /// The nodes' status reports, if recording is enabled.
@@ -98,7 +98,11 @@ impl Sim {
         let member = |id: u64| Member {
             id: NodeId(id),
             address: address(NodeId(id)),
-            incarnation: if options.known_lives { Incarnation(id) } else { Incarnation::UNKNOWN },
+            incarnation: if options.known_incarnations {
+                Incarnation(id)
+            } else {
+                Incarnation::UNKNOWN
+            },
         };
         let members: Vec<Member> = (1..=options.nodes).map(member).collect();
         let mut clocks = Clocks::new(options.clock_skew_ppm, seed);
@@ -113,10 +117,10 @@ impl Sim {
         };
         let nodes: Vec<Node> = (1..=options.nodes + options.spares).map(node).collect();
         let workload = Workload::new(&options);
-        let mut checker = Checker::new(Configuration::founding(&members), options.limits.clone());
-        nodes.iter().for_each(|node| checker.wiped(node.id, node.life()));
+        let mut checker = Checker::new(Configuration::initial(&members), options.limits.clone());
+        nodes.iter().for_each(|node| checker.on_wipe(node.id, node.incarnation()));
         let mut sim = Self {
-            coverage: Watch::new(nodes.len(), options.limits.clone(), &options.timing),
+            coverage: Coverage::new(nodes.len(), options.limits.clone(), &options.timing),
             checker,
             nodes,
             clocks,
@@ -162,7 +166,7 @@ impl Sim {
         }
         // A run with faults must terminate, even if shrinking removed `EndFaults` from its plan.
         if let Some(faults) = self.options.faults.as_ref().filter(|_| !has_end) {
-            let end = Instant(0) + faults.lasting;
+            let end = Instant(0) + faults.phase_duration;
             self.queue.at(end, Event::Command(Box::new(Command::EndFaults)));
         }
     }
@@ -233,18 +237,18 @@ impl Sim {
 
     /// Returns whether the link is cut in this direction.
     pub fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
-        self.network.is_cut(Place::Node(from), Place::Node(to))
+        self.network.is_cut(Endpoint::Node(from), Endpoint::Node(to))
     }
 
     /// Returns the extra delay and the loss rate (per million) that commands have set for the link
     /// in this direction.
-    pub fn trouble(&self, from: NodeId, to: NodeId) -> (Duration, u32) {
-        self.network.link_degradation(Place::Node(from), Place::Node(to))
+    pub fn link_degradation(&self, from: NodeId, to: NodeId) -> (Duration, u32) {
+        self.network.link_degradation(Endpoint::Node(from), Endpoint::Node(to))
     }
 
     /// Returns the extra delay and the loss rate (per million) that commands have set for all
     /// links.
-    pub fn trouble_of_all(&self) -> (Duration, u32) {
+    pub fn network_degradation(&self) -> (Duration, u32) {
         self.network.degradation()
     }
 
@@ -290,22 +294,22 @@ impl Sim {
 
     /// Returns the positions in [`Sim::history`] of the operations of the scripted client (client
     /// 0).
-    pub fn commanded(&self) -> &[usize] {
+    pub fn scripted_operations(&self) -> &[usize] {
         &self.workload.scripted_operations
     }
 
     /// Returns the scripted client's current operation, if any.
-    pub fn asking(&self) -> Option<Asking> {
+    pub fn pending_operation(&self) -> Option<PendingOperation> {
         self.workload.pending_operation()
     }
 
     /// Returns the node that the scripted client tries first, if one was set.
-    pub fn asks_first(&self) -> Option<NodeId> {
+    pub fn preferred_node(&self) -> Option<NodeId> {
         self.workload.preferred_node()
     }
 
     /// Returns why the last membership change or leadership transfer was rejected, if it was.
-    pub fn refusal(&self) -> Option<&Refusal> {
+    pub fn last_rejection(&self) -> Option<&ConfChangeError> {
         self.operator.last_rejection.as_ref()
     }
 
@@ -337,7 +341,7 @@ impl Sim {
                 let index = self.index_of(node);
                 self.nodes[index].loaded = None;
                 let is_needed = self.nodes[index].replica().is_some_and(|r| r.raft().is_loading());
-                self.coverage.sometimes.hit_if(!is_needed, Point::LoadedForNothing);
+                self.coverage.sometimes.hit_if(!is_needed, Point::LoadedObsoleteSnapshot);
                 self.nodes[index].load();
                 self.run(index, false)
             }
@@ -359,76 +363,77 @@ impl Sim {
     fn arrive(&mut self, flight: Flight) -> Check {
         let Flight { from, to, lost, .. } = flight;
         let is_down = match to {
-            Place::Node(node) => !self.nodes[self.index_of(node)].is_up(),
-            Place::Client(_) => false,
+            Endpoint::Node(node) => !self.nodes[self.index_of(node)].is_up(),
+            Endpoint::Client(_) => false,
         };
         let cut = self.network.is_cut(from, to);
         // Drop operator requests that are no longer safe, or that arrive after the fault phase.
-        let unwanted = self.is_operator(from) && !self.allows_operator_request(&flight.cargo);
+        let unwanted = self.is_operator(from) && !self.allows_operator_request(&flight.packet);
         if lost || is_down || cut || unwanted {
             let one_way = cut && !self.network.is_cut(to, from);
-            self.coverage.missed(&flight, is_down, cut, one_way);
-            let Flight { cargo: packet, .. } = flight;
-            self.trace.record(self.now, Some(to), TraceEvent::Lost { from, cargo: packet });
+            self.coverage.on_drop(&flight, is_down, cut, one_way);
+            let Flight { packet, .. } = flight;
+            self.trace.record(self.now, Some(to), TraceEvent::Lost { from, packet });
             self.counters.lost += 1;
             return Ok(());
         }
-        if let (Place::Node(from), Place::Node(to)) = (from, to)
+        if let (Endpoint::Node(from), Endpoint::Node(to)) = (from, to)
             && self.is_stale_sender(from, to, flight.start)
         {
             return self.restart_stale_node(from);
         }
         self.record_message_age(self.now - flight.sent_at);
-        self.coverage.arrives(&self.nodes, &flight);
-        if let Cargo::Request { ticket, request: Request::Read { consistency, .. } } = &flight.cargo
+        self.coverage.on_deliver(&self.nodes, &flight);
+        if let Packet::Request { ticket, request: Request::Read { consistency, .. } } =
+            &flight.packet
             && *consistency == Consistency::Linearizable
         {
-            self.checker.asked(*ticket);
+            self.checker.on_read_request(*ticket);
         }
         self.trace.delivered(self.now, &flight);
-        let Flight { cargo: packet, .. } = flight;
+        let Flight { packet, .. } = flight;
         match (to, packet) {
-            (Place::Node(node), Cargo::Peer(envelope)) => {
+            (Endpoint::Node(node), Packet::Peer(envelope)) => {
                 self.record_stale_vote_response(&envelope);
                 self.deliver(node, Input::Peer(envelope))
             }
-            (Place::Node(node), Cargo::Request { ticket, request }) => {
+            (Endpoint::Node(node), Packet::Request { ticket, request }) => {
                 self.deliver(node, Input::Client { ticket, request })
             }
-            (Place::Client(client), Cargo::Response { response, .. })
+            (Endpoint::Client(client), Packet::Response { response, .. })
                 if client == self.workload.operator() =>
             {
                 self.handle_operator_response(&response);
                 Ok(())
             }
-            (Place::Client(client), Cargo::Response { ticket, response }) => {
+            (Endpoint::Client(client), Packet::Response { ticket, response }) => {
                 let client = client as usize;
                 let outcome = self.workload.handle_response(client, self.now, ticket, &response);
-                let outcome =
-                    outcome.map_err(|facts| Broken { property: Property::ExactlyOnce, facts })?;
+                let outcome = outcome
+                    .map_err(|facts| CheckFailure { property: Property::ExactlyOnce, facts })?;
                 let Some(ResponseOutcome { action, ended }) = outcome else { return Ok(()) };
                 if let Some((operation, newest)) = ended {
-                    self.checker.answered(&self.workload.history()[operation], newest)?;
+                    self.checker.on_response(&self.workload.history()[operation], newest)?;
                     self.check_history_so_far()?;
                 }
                 self.perform(client, action)
             }
-            (Place::Node(_), Cargo::Response { .. }) | (Place::Client(_), _) => {
+            (Endpoint::Node(_), Packet::Response { .. }) | (Endpoint::Client(_), _) => {
                 unreachable!("clients send only requests and receive only responses")
             }
         }
     }
 
-    fn send(&mut self, from: Place, to: Place, packet: Cargo) -> Check {
+    fn send(&mut self, from: Endpoint, to: Endpoint, packet: Packet) -> Check {
         let packet = match packet {
-            Cargo::Peer(envelope) if self.options.network.frames => {
-                Cargo::Peer(frames::decode_sent(&envelope, &frames::encode(&envelope))?)
+            Packet::Peer(envelope) if self.options.network.frames => {
+                Packet::Peer(frames::decode_sent(&envelope, &frames::encode(&envelope))?)
             }
             packet => packet,
         };
         let start = match from {
-            Place::Node(node) => self.nodes[self.index_of(node)].starts,
-            Place::Client(_) => 0,
+            Endpoint::Node(node) => self.nodes[self.index_of(node)].starts,
+            Endpoint::Client(_) => 0,
         };
         let (flight, copy) = self.network.send(self.now, (from, start), to, packet);
         self.coverage.sometimes.hit_if(copy.is_some() && !flight.lost, Point::Duplicate);
@@ -446,8 +451,8 @@ impl Sim {
         }
         match action.send {
             Some((node, ticket, request)) => {
-                let from = Place::Client(client as u64);
-                self.send(from, Place::Node(node), Cargo::Request { ticket, request })
+                let from = Endpoint::Client(client as u64);
+                self.send(from, Endpoint::Node(node), Packet::Request { ticket, request })
             }
             None => Ok(()),
         }
@@ -464,7 +469,7 @@ impl Sim {
             if self.events_now < EVENTS_PER_INSTANT_MAX {
                 Ok(())
             } else {
-                Err(Broken {
+                Err(CheckFailure {
                     property: Property::Liveness,
                     facts: format!(
                         "livelock: {EVENTS_PER_INSTANT_MAX} events without time advancing"
@@ -472,7 +477,7 @@ impl Sim {
                 })
             }
         });
-        let Err(Broken { property, facts }) = check else { return };
+        let Err(CheckFailure { property, facts }) = check else { return };
         let (at, event, seed) = (self.now, self.counters.events, self.options.seed);
         let violation = Violation { property, at, event, seed, facts };
         self.trace.record(at, None, TraceEvent::Violation(violation.clone()));

@@ -13,9 +13,9 @@ use crate::sometimes::{Point, Sometimes};
 use raft_core::config::{Limits, Timing};
 use raft_core::id::{EntryId, Index, NodeId, Term, WriteSeq};
 use raft_core::raft::disk::Durable;
-use raft_core::raft::event::{Event, RoleName, WhyFollower};
+use raft_core::raft::event::{Event, RoleName, StepDownReason};
 use raft_core::raft::membership::Configuration;
-use raft_core::raft::message::VoteRefusal;
+use raft_core::raft::message::VoteRejection;
 use raft_core::raft::progress::Mode;
 use raft_core::raft::{Candidate, HardState, Raft, Role};
 use raft_core::replica::{Effects, Replica};
@@ -26,7 +26,7 @@ use std::time::Duration;
 
 /// The points that a run has reached, and the state needed to detect more.
 #[derive(Clone, Debug)]
-pub(crate) struct Watch {
+pub(crate) struct Coverage {
     pub(crate) sometimes: Sometimes,
     limits: Limits,
     has_leases: bool,
@@ -87,11 +87,11 @@ struct TrackedNode {
     rejections: BTreeMap<NodeId, (Term, Index)>,
 }
 
-impl Watch {
+impl Coverage {
     pub(crate) fn new(nodes: usize, limits: Limits, timing: &Timing) -> Self {
         Self {
             limits,
-            has_leases: timing.lease_drift_percent.is_some(),
+            has_leases: timing.read_lease_drift_percent.is_some(),
             members: MembershipHistory::default(),
             sometimes: Sometimes::default(),
             nodes: vec![TrackedNode::default(); nodes],
@@ -104,7 +104,13 @@ impl Watch {
     }
 
     /// Observes a node's start or restart.
-    pub(crate) fn started(&mut self, now: Instant, node: &Node, found: &Durable, restart: Restart) {
+    pub(crate) fn on_start(
+        &mut self,
+        now: Instant,
+        node: &Node,
+        found: &Durable,
+        restart: Restart,
+    ) {
         let (index, is_restart) = (node_index(node.id()), node.starts > 1);
         let s = &mut self.sometimes;
         let Durable { hard_state: HardState { vote, .. }, snapshot, entries, .. } = found;
@@ -126,7 +132,7 @@ impl Watch {
     }
 
     /// Observes a crash. `has_writes` tells whether the node had disk writes in flight.
-    pub(crate) fn crashes(
+    pub(crate) fn on_crash(
         &mut self,
         now: Instant,
         nodes: &[Node],
@@ -139,29 +145,35 @@ impl Watch {
         s.hit_if(!has_writes, Point::CrashIdle);
         s.hit_if(!tracked.votes.is_empty(), Point::CrashBeforeVoteWasDurable);
         s.hit_if(!tracked.snapshots.is_empty(), Point::CrashBeforeSnapshotWasDurable);
-        (tracked.crashed_at, tracked.crashed_as_leader) = (now, node.leads());
+        (tracked.crashed_at, tracked.crashed_as_leader) = (now, node.is_leader());
         self.all_were_down |= nodes.iter().all(|other| other.id() == crashed || !other.is_up());
         self.requests.crashed(crashed);
     }
 
     /// Observes a node resuming from a pause that began at `since`. `timeout` is the minimum
     /// election timeout.
-    pub(crate) fn resumes(&mut self, now: Instant, node: &Node, since: Instant, timeout: Duration) {
+    pub(crate) fn on_resume(
+        &mut self,
+        now: Instant,
+        node: &Node,
+        since: Instant,
+        timeout: Duration,
+    ) {
         self.sometimes.hit_if(node.waiting() >= 100, Point::ResumedWithBacklog);
         self.nodes[node_index(node.id())].led_through_pause =
-            node.leads() && now - since >= timeout / 2;
+            node.is_leader() && now - since >= timeout / 2;
         self.requests.paused(node.id());
     }
 
     /// Observes the completion of a node's writes up to `seq`.
-    pub(crate) fn synced(&mut self, node: NodeId, seq: WriteSeq) {
+    pub(crate) fn on_sync(&mut self, node: NodeId, seq: WriteSeq) {
         let TrackedNode { snapshots, votes, .. } = &mut self.nodes[node_index(node)];
         snapshots.retain(|snapshot| *snapshot > seq);
         votes.retain(|vote| *vote > seq);
     }
 
     /// Observes a node's step and its output. `has_cuts` tells whether any network link is cut.
-    pub(crate) fn stepped(
+    pub(crate) fn on_step(
         &mut self,
         nodes: &[Node],
         stepped: NodeId,
@@ -229,16 +241,16 @@ impl Watch {
                 s.hit_if(again, Point::VoteRepeated);
                 s.hit_if(raft.is_loading(), Point::VotedBeforeLoaded);
             }
-            Event::VoteRefused { pre_vote, why, .. } => match (why, pre_vote) {
-                (VoteRefusal::TurnedAway, _) => s.hit(Point::VoteRejectedNotAdmitted),
-                (VoteRefusal::LeaseMayLast, _) => s.hit(Point::VoteRejectedForReadLease),
-                (VoteRefusal::LogBehind { .. }, true) => s.hit(Point::PreVoteRejectedForLog),
-                (VoteRefusal::LogBehind { .. }, false) => s.hit(Point::VoteRefusedForLog),
-                (VoteRefusal::LeaderAlive { .. }, true) => s.hit(Point::PreVoteRejectedForLeader),
-                (VoteRefusal::LeaderAlive { .. }, false) => s.hit(Point::VoteRejectedForLeader),
-                (VoteRefusal::StaleTerm, true) => s.hit(Point::PreVoteRejectedForTerm),
-                (VoteRefusal::StaleTerm, false) => s.hit(Point::VoteRejectedForTerm),
-                (VoteRefusal::AlreadyVoted { .. }, _) => s.hit(Point::VoteRejectedAlreadyVoted),
+            Event::VoteRejected { pre_vote, reason: why, .. } => match (why, pre_vote) {
+                (VoteRejection::VoterNotAdmitted, _) => s.hit(Point::VoteRejectedNotAdmitted),
+                (VoteRejection::ReadLeaseActive, _) => s.hit(Point::VoteRejectedForReadLease),
+                (VoteRejection::LogBehind { .. }, true) => s.hit(Point::PreVoteRejectedForLog),
+                (VoteRejection::LogBehind { .. }, false) => s.hit(Point::VoteRejectedForLog),
+                (VoteRejection::LeaderAlive { .. }, true) => s.hit(Point::PreVoteRejectedForLeader),
+                (VoteRejection::LeaderAlive { .. }, false) => s.hit(Point::VoteRejectedForLeader),
+                (VoteRejection::StaleTerm, true) => s.hit(Point::PreVoteRejectedForTerm),
+                (VoteRejection::StaleTerm, false) => s.hit(Point::VoteRejectedForTerm),
+                (VoteRejection::AlreadyVoted { .. }, _) => s.hit(Point::VoteRejectedAlreadyVoted),
                 _ => {}
             },
             Event::BecameLeader { term } => {
@@ -246,7 +258,7 @@ impl Watch {
                 s.hit_if(raft.is_loading(), Point::ElectedBeforeLoaded);
                 self.on_elected(nodes, node, raft, *term, has_cuts);
             }
-            Event::BecameFollower { why, .. } => {
+            Event::BecameFollower { reason: why, .. } => {
                 let led = tracked.role == Some(RoleName::Leader);
                 (tracked.in_pre_vote, tracked.in_election) = (false, false);
                 s.hit_if(std::mem::take(&mut tracked.is_transferee), Point::TransfereeLost);
@@ -255,12 +267,12 @@ impl Watch {
                     Point::PausedLeaderDeposed,
                 );
                 match why {
-                    WhyFollower::LaterTerm { .. } if led => s.hit(Point::LeaderHeardOfLaterTerm),
-                    WhyFollower::LaterTerm { .. } => s.hit(Point::CandidateHeardOfLaterTerm),
-                    WhyFollower::LeaderHeard { .. } => s.hit(Point::CandidateHeardLeader),
-                    WhyFollower::NoQuorum => s.hit(Point::LeaderLostQuorum),
-                    WhyFollower::DiskStalled => s.hit(Point::LeaderLostDisk),
-                    WhyFollower::Removed => s.hit(Point::RemovedLeaderSteppedDown),
+                    StepDownReason::LaterTerm { .. } if led => s.hit(Point::LeaderHeardOfLaterTerm),
+                    StepDownReason::LaterTerm { .. } => s.hit(Point::CandidateHeardOfLaterTerm),
+                    StepDownReason::LeaderHeard { .. } => s.hit(Point::CandidateHeardLeader),
+                    StepDownReason::NoQuorum => s.hit(Point::LeaderLostQuorum),
+                    StepDownReason::DiskStalled => s.hit(Point::LeaderLostDisk),
+                    StepDownReason::Removed => s.hit(Point::RemovedLeaderSteppedDown),
                     _ => {}
                 }
             }
@@ -308,18 +320,18 @@ impl Watch {
         }
         self.leaders.insert(term, node.id());
         let mut others = nodes.iter().filter(|other| other.id() != node.id());
-        let has_stale_leader = others.clone().any(Node::leads);
+        let has_stale_leader = others.clone().any(Node::is_leader);
         s.hit_if(has_stale_leader, Point::ElectedBesideOldLeader);
         let tracked = &mut self.nodes[node_index(node.id())];
         let is_transferee = std::mem::take(&mut tracked.is_transferee);
-        s.hit_if(is_transferee, Point::ElectedAsTold);
+        s.hit_if(is_transferee, Point::TransfereeElected);
         s.hit_if(is_transferee && has_stale_leader, Point::TransferredBesideOldLeader);
         s.hit_if(tracked.configured_at > raft.commit_index(), Point::ElectedWithChange);
         s.hit_if(raft.configuration().is_joint(), Point::ElectedInJoint);
         let configuration = raft.configuration();
         let lost = |other: &Node| {
             configuration.is_voter(other.id())
-                && configuration.is_stranger(other.id(), other.life())
+                && configuration.is_unadmitted(other.id(), other.incarnation())
         };
         s.hit_if(nodes.iter().any(lost), Point::ElectedWithoutLost);
         // Exclude the no-op that the new leader has just appended.
@@ -381,7 +393,7 @@ impl Watch {
         let raft = replica.raft();
         let s = &mut self.sometimes;
         let tracked = &mut self.nodes[node_index(raft.id())];
-        s.hit_if(raft.log().has_unwritten(false), Point::WritesFull);
+        s.hit_if(raft.log().has_unstable(false), Point::WritesFull);
         match raft.role() {
             Role::Follower(_) => tracked.sending.clear(),
             Role::Candidate(Candidate { pre_vote, votes, .. }) => {
@@ -397,7 +409,7 @@ impl Watch {
                 for (follower, progress) in &leader.followers {
                     let waits = progress.mode == Mode::Replicate
                         && progress.next_index <= raft.log().last_index();
-                    s.hit_if(waits && !progress.has_room(&self.limits), Point::WindowFull);
+                    s.hit_if(waits && !progress.can_send(&self.limits), Point::WindowFull);
                     match progress.mode {
                         Mode::Snapshot { last, .. } => {
                             match tracked.sending.insert(*follower, last) {

@@ -69,7 +69,7 @@ pub(crate) struct Recovered {
     /// Whether the log ended in a torn write.
     pub(crate) torn: bool,
     /// Whether recovery left a stale record behind; see [`Disk::has_stale_record`].
-    pub(crate) is_haunted: bool,
+    pub(crate) has_stale_record: bool,
 }
 
 impl Disk {
@@ -99,7 +99,7 @@ impl Disk {
     }
 
     /// The incarnation that owns the directory.
-    pub(crate) fn life(&self) -> Incarnation {
+    pub(crate) fn incarnation(&self) -> Incarnation {
         self.owner.incarnation
     }
 
@@ -109,35 +109,35 @@ impl Disk {
     }
 
     /// Whether this incarnation was created with the list of initial members.
-    pub(crate) fn is_founder(&self) -> bool {
+    pub(crate) fn is_initial_member(&self) -> bool {
         self.synced.identity.is_initial_member
     }
 
     /// Whether corruption was injected since the node last started.
-    pub(crate) fn is_damaged(&self) -> bool {
+    pub(crate) fn is_corrupt(&self) -> bool {
         self.is_corrupt
     }
 
     /// An empty disk for a new incarnation of the same node.
     pub(crate) fn wiped(&self, incarnation: Incarnation, is_initial_member: bool) -> Self {
-        let owner = Owner { incarnation: incarnation, ..self.owner };
+        let owner = Owner { incarnation, ..self.owner };
         Self::new(owner, self.segment_bytes, is_initial_member)
     }
 
     /// Takes a backup of the synced files.
-    pub(crate) fn keep_copy(&mut self) {
+    pub(crate) fn take_backup(&mut self) {
         self.backup = Some(Box::new(self.synced.clone()));
     }
 
     /// A disk restored from the backup, or `None` if no backup was taken.
-    pub(crate) fn put_back(&self) -> Option<Self> {
+    pub(crate) fn restore_backup(&self) -> Option<Self> {
         let backup = self.backup.as_deref()?;
         let synced = backup.clone();
-        Some(Self { synced, backup: self.backup.clone(), ..self.wiped(self.life(), false) })
+        Some(Self { synced, backup: self.backup.clone(), ..self.wiped(self.incarnation(), false) })
     }
 
     /// Reads the directory without modifying it. The error describes what is corrupt or missing.
-    pub(crate) fn look(&self) -> Result<Found, String> {
+    pub(crate) fn read(&self) -> Result<Found, String> {
         if self.synced.identity.is_corrupt {
             return Err("its identity file is corrupt".to_owned());
         }
@@ -185,7 +185,7 @@ impl Disk {
         self.synced.snapshots.retain(|name, _| is_referenced(name));
         let is_haunted = self.has_stale_record(tail);
         self.interrupted.clear();
-        Recovered { durable, snapshot, torn: tail.torn, is_haunted }
+        Recovered { durable, snapshot, torn: tail.torn, has_stale_record: is_haunted }
     }
 
     /// Whether an unsynced record survives beyond the end of the log, where it would become valid
@@ -236,7 +236,7 @@ impl Disk {
                 op => self.synced.execute(op),
             }
         }
-        self.wal.as_mut().expect("only a running node syncs").synced();
+        self.wal.as_mut().expect("only a running node syncs").on_synced();
     }
 
     fn retire(&mut self) {
@@ -259,10 +259,10 @@ impl Disk {
     ///
     /// Nothing waits for a sync marker, so it needs no timer: the simulator calls this lazily,
     /// before a write or a disk fault.
-    pub(crate) fn rest(&mut self, now: Instant, sometimes: &mut Sometimes) {
+    pub(crate) fn run_idle_work(&mut self, now: Instant, sometimes: &mut Sometimes) {
         let is_idle = self.syncing.is_none() && now - self.idle_since >= SYNC_MARKER_DELAY;
         let Some(wal) = self.wal.as_mut().filter(|_| is_idle) else { return };
-        self.unsynced = wal.mark(self.commit).unwrap_or_default();
+        self.unsynced = wal.append_sync_marker(self.commit).unwrap_or_default();
         if !self.unsynced.is_empty() {
             sometimes.hit(Point::SyncMarkerWritten);
             self.retire();
@@ -271,12 +271,12 @@ impl Disk {
     }
 
     /// Restarts the idle timer after a pause, during which the node could not write a sync marker.
-    pub(crate) fn did_not_rest(&mut self, now: Instant) {
+    pub(crate) fn reset_idle_timer(&mut self, now: Instant) {
         self.idle_since = now;
     }
 
     /// Whether any write is queued or being synced.
-    pub(crate) fn has_writes_under_way(&self) -> bool {
+    pub(crate) fn has_writes_in_flight(&self) -> bool {
         self.syncing.is_some() || !self.waiting.is_empty()
     }
 
@@ -348,7 +348,7 @@ mod tests {
     fn disk_with_a_hole() -> Disk {
         let owner = Owner { cluster: ClusterId(1), node: NodeId(1), incarnation: Incarnation(1) };
         let mut disk = Disk::new(owner, 4 << 10, true);
-        let found = disk.look().expect("an empty disk is readable");
+        let found = disk.read().expect("an empty disk is readable");
         disk.open(Instant(0), found, &mut Sometimes::default());
         for term in [1, 2] {
             let hard_state = Some(HardState { term: Term(term), vote: None });
@@ -369,10 +369,10 @@ mod tests {
     fn an_unrepaired_torn_tail_is_reported() {
         let has_stale_record = |adjust: fn(&mut Tail)| {
             let mut disk = disk_with_a_hole();
-            let mut found = disk.look().expect("a torn tail is not corruption");
+            let mut found = disk.read().expect("a torn tail is not corruption");
             assert!(found.replayed.tail.torn);
             adjust(&mut found.replayed.tail);
-            disk.open(Instant(1), found, &mut Sometimes::default()).is_haunted
+            disk.open(Instant(1), found, &mut Sometimes::default()).has_stale_record
         };
         assert!(!has_stale_record(|_| ()));
         assert!(has_stale_record(|tail| tail.torn = false));

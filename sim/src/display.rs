@@ -10,9 +10,9 @@ const DISPLAY_CHARS_MAX: usize = 24;
 
 /// Displays a key or value. A long one is truncated and loses the dots that the workload pads it
 /// with.
-pub struct Short<'a>(pub &'a [u8]);
+pub struct Abbreviated<'a>(pub &'a [u8]);
 
-impl fmt::Display for Short<'_> {
+impl fmt::Display for Abbreviated<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let all = text::display(self.0);
         match all.char_indices().nth(DISPLAY_CHARS_MAX) {
@@ -25,39 +25,41 @@ impl fmt::Display for Short<'_> {
 }
 
 /// Displays a write's condition as a suffix, such as " if absent".
-pub struct OnlyIf<'a>(pub &'a Condition);
+pub struct DisplayCondition<'a>(pub &'a Condition);
 
-impl fmt::Display for OnlyIf<'_> {
+impl fmt::Display for DisplayCondition<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Condition::Any => Ok(()),
             Condition::Absent => write!(f, " if absent"),
-            Condition::Value(value) => write!(f, " if it is {}", Short(value)),
+            Condition::Value(value) => write!(f, " if it is {}", Abbreviated(value)),
             Condition::Revision(revision) => write!(f, " if at revision {revision}"),
         }
     }
 }
 
 /// Displays a summary of a request.
-pub struct Asked<'a>(pub &'a Request);
+pub struct DisplayRequest<'a>(pub &'a Request);
 
-impl fmt::Display for Asked<'_> {
+impl fmt::Display for DisplayRequest<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Request::Write { session, write, .. } => {
                 match write.value() {
-                    Some(value) => write!(f, "set {}={}", Short(write.key()), Short(value))?,
-                    None => write!(f, "delete {}", Short(write.key()))?,
+                    Some(value) => {
+                        write!(f, "set {}={}", Abbreviated(write.key()), Abbreviated(value))?
+                    }
+                    None => write!(f, "delete {}", Abbreviated(write.key()))?,
                 }
-                write!(f, "{}", OnlyIf(write.condition()))?;
+                write!(f, "{}", DisplayCondition(write.condition()))?;
                 match session {
                     Some(session) => write!(f, " (write {} of its session)", session.sequence),
                     None => Ok(()),
                 }
             }
-            Request::Read { read: Read::Get { key }, .. } => write!(f, "get {}", Short(key)),
+            Request::Read { read: Read::Get { key }, .. } => write!(f, "get {}", Abbreviated(key)),
             Request::Read { read: Read::List { prefix, .. }, .. } => {
-                write!(f, "list {}", Short(prefix))
+                write!(f, "list {}", Abbreviated(prefix))
             }
             Request::Status => write!(f, "status"),
             Request::Change { .. } => write!(f, "membership change"),
@@ -67,14 +69,18 @@ impl fmt::Display for Asked<'_> {
 }
 
 /// Displays a summary of a response.
-pub struct Answered<'a>(pub &'a Response);
+pub struct DisplayResponse<'a>(pub &'a Response);
 
-impl fmt::Display for Answered<'_> {
+impl fmt::Display for DisplayResponse<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Ok(Reply::Written { revision, .. }) => write!(f, "written at revision {revision}"),
-            Ok(Reply::Item(Item { value, modified, .. })) => {
-                write!(f, "{} of revision {modified}", Short(value.as_deref().unwrap_or_default()))
+            Ok(Reply::Item(Item { value, mod_revision: modified, .. })) => {
+                write!(
+                    f,
+                    "{} of revision {modified}",
+                    Abbreviated(value.as_deref().unwrap_or_default())
+                )
             }
             Ok(Reply::Page { items, .. }) => write!(f, "{} keys", items.len()),
             Ok(Reply::Status(status)) => write!(f, "status of node {}", status.node),
@@ -91,7 +97,7 @@ mod tests {
 
     #[test]
     fn long_values_are_truncated_at_a_character_boundary_without_padding() {
-        let short = |value: &str| Short(value.as_bytes()).to_string();
+        let short = |value: &str| Abbreviated(value.as_bytes()).to_string();
         assert_eq!(short("1あいうえおかきくけこ"), "1あいうえおかきくけこ");
         assert_eq!(short(&"é".repeat(25)), "é".repeat(24) + "... (50 bytes)");
         assert_eq!(short(&format!("{:.<300}", 17)), "17... (300 bytes)");

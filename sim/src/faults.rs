@@ -90,19 +90,19 @@ pub enum Command {
     /// nodes would still have the data.
     Wipe(NodeId),
     /// Crashes a node and corrupts its disk. Ignored if too few nodes would still have the data.
-    Damage {
+    Corrupt {
         /// The node.
         node: NodeId,
         /// The kind of corruption.
-        damage: Damage,
+        kind: CorruptionKind,
         /// A random number that selects the affected file and bytes.
         selector: u32,
     },
     /// Backs up a node's data directory.
-    Copy(NodeId),
+    BackUp(NodeId),
     /// Crashes a node and restarts it from its backup. Ignored if the rollback could break safety
     /// without being detected.
-    PutBack(NodeId),
+    RestoreBackup(NodeId),
     /// Asks the leader, if there is one, to add a node.
     Add {
         /// The node.
@@ -197,11 +197,11 @@ pub enum Command {
         /// The message's [`Flight::id`](crate::Flight::id).
         id: u64,
         /// The action to apply.
-        fate: Fate,
+        action: MessageAction,
     },
     /// Makes the scripted client try this node first while it is up. With `None`, it picks at
     /// random.
-    AskFirst(Option<NodeId>),
+    PreferNode(Option<NodeId>),
     /// Restores all links between these nodes and the others, in both directions.
     Rejoin(BTreeSet<NodeId>),
 }
@@ -218,7 +218,7 @@ pub const DELAY_MAX: Duration = Duration::from_secs(3_600);
 /// An action on a single in-flight message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Fate {
+pub enum MessageAction {
     /// Drops the message.
     Drop,
     /// Suspends the message until it is released.
@@ -237,7 +237,7 @@ pub enum Fate {
 /// A kind of disk corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Damage {
+pub enum CorruptionKind {
     /// A bit is flipped.
     FlipBit,
     /// A sector is zeroed.
@@ -247,7 +247,7 @@ pub enum Damage {
     /// A file is truncated.
     Truncate,
     /// A file is deleted.
-    Vanish,
+    DeleteFile,
 }
 
 impl Command {
@@ -270,14 +270,16 @@ impl Command {
             | Self::SlowDisk { sync: Some(_), .. }
             | Self::FullDisk { is_full: true, .. }
             | Self::Wipe(_)
-            | Self::Damage { .. }
-            | Self::PutBack(_)
+            | Self::Corrupt { .. }
+            | Self::RestoreBackup(_)
             | Self::FireTimer(_)
             | Self::Abandon(_) => true,
             Self::SetClock { rate_ppm, .. } => u64::from(*rate_ppm) != TRUE_RATE_PPM,
             Self::Slow(by) | Self::SlowLink { by, .. } => !by.is_zero(),
             Self::LossyLink { ppm, .. } => *ppm > 0,
-            Self::Message { fate, .. } => !matches!(fate, Fate::Release | Fate::Deliver),
+            Self::Message { action: fate, .. } => {
+                !matches!(fate, MessageAction::Release | MessageAction::Deliver)
+            }
             Self::Restart(_)
             | Self::RestartAll
             | Self::Resume(_)
@@ -288,7 +290,7 @@ impl Command {
             | Self::Lose(None)
             | Self::SlowDisk { sync: None, .. }
             | Self::FullDisk { is_full: false, .. }
-            | Self::Copy(_)
+            | Self::BackUp(_)
             | Self::Add { .. }
             | Self::Promote(_)
             | Self::Remove(_)
@@ -296,7 +298,7 @@ impl Command {
             | Self::Transfer(_)
             | Self::Write { .. }
             | Self::Read { .. }
-            | Self::AskFirst(_)
+            | Self::PreferNode(_)
             | Self::WriteIf { .. }
             | Self::Delete { .. }
             | Self::Snapshot(_)

@@ -29,9 +29,9 @@ pub mod workload;
 
 pub use checker::{Property, Violation};
 pub use cluster::{Counters, Sim};
-pub use faults::{Command, Fate};
-pub use network::{Cargo, Flight, Place};
+pub use faults::{Command, MessageAction};
+pub use network::{Endpoint, Flight, Packet};
 pub use node::Node;
 pub use options::Options;
 pub use sometimes::{Point, Sometimes};
-pub use workload::Asking;
+pub use workload::PendingOperation;

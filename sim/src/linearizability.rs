@@ -7,7 +7,7 @@
 pub mod certificate;
 mod search;
 
-use crate::display::{OnlyIf, Short};
+use crate::display::{Abbreviated, DisplayCondition};
 use crate::linearizability::search::Search;
 use raft_core::bytes::Bytes;
 use raft_core::id::Index;
@@ -134,7 +134,7 @@ impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Impossible { key, explained, stuck } => {
-                let key = Short(key);
+                let key = Abbreviated(key);
                 write!(f, "the operations on {key} are not linearizable; after")?;
                 // The last few operations are enough to show the conflict.
                 let shown = explained.len().saturating_sub(6);
@@ -147,7 +147,7 @@ impl fmt::Display for Violation {
                 f,
                 "too many possible orders of {operations} operations on {}; use more keys, or \
                  fewer operations of unknown outcome",
-                Short(key)
+                Abbreviated(key)
             ),
         }
     }
@@ -164,9 +164,9 @@ impl fmt::Display for Operation {
         }
         match &self.call {
             Call::Set { value, condition } => {
-                write!(f, "set {}{}", Short(value), OnlyIf(condition))?;
+                write!(f, "set {}{}", Abbreviated(value), DisplayCondition(condition))?;
             }
-            Call::Delete { condition } => write!(f, "delete{}", OnlyIf(condition))?,
+            Call::Delete { condition } => write!(f, "delete{}", DisplayCondition(condition))?,
             Call::Get => write!(f, "get")?,
         }
         match &self.result {
@@ -181,7 +181,7 @@ impl fmt::Display for Operation {
                 write!(f, " -> condition failed, key absent")
             }
             Some(Outcome::Value { value, revision }) => {
-                write!(f, " -> {} at revision {revision}", Short(value))
+                write!(f, " -> {} at revision {revision}", Abbreviated(value))
             }
             Some(Outcome::NotFound) => write!(f, " -> not found"),
             None => write!(f, " -> unknown"),

@@ -1,6 +1,6 @@
 //! The simulated network: delay, loss, duplication, reordering and partitions.
 
-use crate::display::{Answered, Asked};
+use crate::display::{DisplayRequest, DisplayResponse};
 use crate::faults::DELAY_MAX;
 use crate::options::NetworkOptions;
 use crate::random::{Purpose, Random, mix};
@@ -22,7 +22,7 @@ const SAMPLE_MAX: u64 = 64;
 /// The sender or receiver of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Place {
+pub enum Endpoint {
     /// A node.
     Node(NodeId),
     /// A client, by number. Client 0 is the scripted client, which executes commands.
@@ -35,13 +35,13 @@ pub struct Flight {
     /// Sequence number in sending order, starting at 1. A duplicate gets its own number.
     pub id: u64,
     /// The sender.
-    pub from: Place,
+    pub from: Endpoint,
     /// The sending node's start count, which identifies its process; 0 for clients.
     pub start: u64,
     /// The receiver.
-    pub to: Place,
+    pub to: Endpoint,
     /// The message's contents.
-    pub cargo: Cargo,
+    pub packet: Packet,
     /// When the message was sent.
     pub sent_at: Instant,
     /// The scheduled arrival. For a held message, only the offset from [`Flight::since`] matters.
@@ -52,7 +52,7 @@ pub struct Flight {
     pub held: bool,
     /// Fraction of the path covered at [`Flight::since`], in parts per million. It is 0 if no
     /// command has acted on the message.
-    pub share_ppm: u32,
+    pub progress_ppm: u32,
     /// When a command last acted on the message, or else when it was sent.
     pub since: Instant,
 }
@@ -62,13 +62,13 @@ const PATH_PPM: u64 = 1_000_000;
 
 impl Flight {
     /// Returns the fraction of the path covered at `now`, in parts per million.
-    pub fn share_ppm_at(&self, now: Instant) -> u32 {
+    pub fn progress_ppm_at(&self, now: Instant) -> u32 {
         if self.held {
-            return self.share_ppm;
+            return self.progress_ppm;
         }
         let whole_us = (self.arrives_at - self.since).as_micros().max(1) as u64;
         let elapsed_us = ((now - self.since).as_micros() as u64).min(whole_us);
-        let before = u64::from(self.share_ppm);
+        let before = u64::from(self.progress_ppm);
         (before + (PATH_PPM - before) * elapsed_us / whole_us) as u32
     }
 
@@ -77,7 +77,7 @@ impl Flight {
     pub(crate) fn checkpoint(&mut self, now: Instant) {
         let left = if self.held { self.arrives_at - self.since } else { self.arrives_at - now };
         // At least 1, because 0 means that no command has acted on the message.
-        (self.share_ppm, self.since) = (self.share_ppm_at(now).max(1), now);
+        (self.progress_ppm, self.since) = (self.progress_ppm_at(now).max(1), now);
         self.arrives_at = now + left;
     }
 }
@@ -85,7 +85,7 @@ impl Flight {
 /// The contents of a simulated message.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Cargo {
+pub enum Packet {
     /// From node to node.
     Peer(Envelope),
     /// From a client to a node.
@@ -144,9 +144,9 @@ impl Network {
     pub(crate) fn send(
         &mut self,
         now: Instant,
-        (from, start): (Place, u64),
-        to: Place,
-        packet: Cargo,
+        (from, start): (Endpoint, u64),
+        to: Endpoint,
+        packet: Packet,
     ) -> (Box<Flight>, Option<Box<Flight>>) {
         let loss_ppm = self.loss_ppm.unwrap_or(self.options.loss_ppm);
         let (_, link_loss_ppm) = self.link_degradation(from, to);
@@ -156,10 +156,10 @@ impl Network {
             || (link_loss_ppm > 0 && self.random.chance(link_loss_ppm));
         // A client's connection never duplicates messages.
         let is_duplicated =
-            matches!(packet, Cargo::Peer(_)) && self.random.chance(self.options.duplicate_ppm);
+            matches!(packet, Packet::Peer(_)) && self.random.chance(self.options.duplicate_ppm);
         let copy = is_duplicated.then(|| packet.clone());
         let flight = self.flight(now, (from, start), to, packet, lost);
-        if flight.id.is_multiple_of(SAMPLE_EVERY) && matches!(flight.cargo, Cargo::Peer(_)) {
+        if flight.id.is_multiple_of(SAMPLE_EVERY) && matches!(flight.packet, Packet::Peer(_)) {
             // Hashing the ID picks a pseudo-random slot, so some very old messages survive.
             self.samples.insert(mix(flight.id) % SAMPLE_MAX, Arc::new(Flight::clone(&flight)));
         }
@@ -180,9 +180,9 @@ impl Network {
     fn flight(
         &mut self,
         now: Instant,
-        (from, start): (Place, u64),
-        to: Place,
-        packet: Cargo,
+        (from, start): (Endpoint, u64),
+        to: Endpoint,
+        packet: Packet,
         lost: bool,
     ) -> Box<Flight> {
         let NetworkOptions { delay_min, delay_max, straggler_delay_max, .. } = self.options;
@@ -203,12 +203,12 @@ impl Network {
             from,
             start,
             to,
-            cargo: packet,
+            packet,
             sent_at: now,
             arrives_at,
             lost,
             held: false,
-            share_ppm: 0,
+            progress_ppm: 0,
             since: now,
         })
     }
@@ -219,7 +219,7 @@ impl Network {
         let arrives_at = now + self.options.delay_max;
         let copy = flight.clone();
         let copy = Flight { id: self.sent, arrives_at, lost: false, held: false, ..copy };
-        Box::new(Flight { share_ppm: 0, since: now, ..copy })
+        Box::new(Flight { progress_ppm: 0, since: now, ..copy })
     }
 
     pub(crate) fn held(&self) -> impl Iterator<Item = &Flight> {
@@ -237,17 +237,17 @@ impl Network {
     }
 
     /// Returns whether the link is cut in this direction. Client links are never cut.
-    pub(crate) fn is_cut(&self, from: Place, to: Place) -> bool {
+    pub(crate) fn is_cut(&self, from: Endpoint, to: Endpoint) -> bool {
         match (from, to) {
-            (Place::Node(from), Place::Node(to)) => self.cuts.contains(&(from, to)),
+            (Endpoint::Node(from), Endpoint::Node(to)) => self.cuts.contains(&(from, to)),
             _ => false,
         }
     }
 
     /// Returns the link's extra delay and loss rate (per million).
-    pub(crate) fn link_degradation(&self, from: Place, to: Place) -> (Duration, u32) {
+    pub(crate) fn link_degradation(&self, from: Endpoint, to: Endpoint) -> (Duration, u32) {
         match (from, to) {
-            (Place::Node(from), Place::Node(to)) => {
+            (Endpoint::Node(from), Endpoint::Node(to)) => {
                 self.degraded_links.get(&(from, to)).copied().unwrap_or_default()
             }
             _ => (Duration::ZERO, 0),
@@ -308,17 +308,17 @@ impl Network {
 }
 
 /// Packs a link into one integer. The key is looked up for every message, among up to 1,000 links.
-fn link(from: Place, to: Place) -> u64 {
+fn link(from: Endpoint, to: Endpoint) -> u64 {
     let number = |endpoint| match endpoint {
-        Place::Node(node) => 2 * node.0,
-        Place::Client(client) => 2 * client + 1,
+        Endpoint::Node(node) => 2 * node.0,
+        Endpoint::Client(client) => 2 * client + 1,
     };
     number(from) << 32 | number(to)
 }
 
 /// Returns the size of the message's entries or snapshot chunk in KiB, rounded up.
-fn kib(packet: &Cargo) -> u32 {
-    let Cargo::Peer(Envelope { body: PeerBody::Raft(Message { body, .. }), .. }) = packet else {
+fn kib(packet: &Packet) -> u32 {
+    let Packet::Peer(Envelope { body: PeerBody::Raft(Message { body, .. }), .. }) = packet else {
         return 0;
     };
     let bytes = match body {
@@ -329,7 +329,7 @@ fn kib(packet: &Cargo) -> u32 {
     bytes.div_ceil(1 << 10) as u32
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Node(node) => write!(f, "node {node}"),
@@ -338,19 +338,21 @@ impl fmt::Display for Place {
     }
 }
 
-impl fmt::Display for Cargo {
+impl fmt::Display for Packet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Peer(Envelope { body: PeerBody::Raft(message), .. }) => write!(f, "{message}"),
             Self::Peer(Envelope { body: PeerBody::Forward { ticket, request }, .. }) => {
-                write!(f, "Forward #{ticket} {}", Asked(request))
+                write!(f, "Forward #{ticket} {}", DisplayRequest(request))
             }
             Self::Peer(Envelope { body: PeerBody::Forwarded { ticket, response }, .. }) => {
-                write!(f, "Forwarded #{ticket} {}", Answered(response))
+                write!(f, "Forwarded #{ticket} {}", DisplayResponse(response))
             }
-            Self::Request { ticket, request } => write!(f, "Request #{ticket} {}", Asked(request)),
+            Self::Request { ticket, request } => {
+                write!(f, "Request #{ticket} {}", DisplayRequest(request))
+            }
             Self::Response { ticket, response } => {
-                write!(f, "Response #{ticket} {}", Answered(response))
+                write!(f, "Response #{ticket} {}", DisplayResponse(response))
             }
         }
     }

@@ -3,7 +3,7 @@
 use crate::clock::Clock;
 use crate::disk::Disk;
 use crate::queue::Key;
-use raft_core::id::{EntryId, Incarnation, NodeId, Process, Start, Term};
+use raft_core::id::{EntryId, Incarnation, NodeId, Process, StartId, Term};
 use raft_core::raft::disk::Durable;
 use raft_core::replica::{Input, Replica};
 use raft_core::time::Instant;
@@ -60,7 +60,7 @@ impl Node {
             id,
             replica: None,
             clock,
-            has_initial_members: disk.is_founder(),
+            has_initial_members: disk.is_initial_member(),
             sync_fails: false,
             last_before_rollback: EntryId::default(),
             stale_response_term: Term::default(),
@@ -122,7 +122,7 @@ impl Node {
 
     /// Returns the state that a restart would recover now, or `None` if the disk is corrupt.
     pub fn on_disk(&self) -> Option<Durable> {
-        self.disk.look().ok().map(|found| found.durable)
+        self.disk.read().ok().map(|found| found.durable)
     }
 
     /// Converts true simulated time to the node's own clock.
@@ -136,31 +136,31 @@ impl Node {
     }
 
     /// Returns the incarnation of the data directory. It changes when the data is lost.
-    pub fn life(&self) -> Incarnation {
-        self.disk.life()
+    pub fn incarnation(&self) -> Incarnation {
+        self.disk.incarnation()
     }
 
     pub(crate) fn is_first_incarnation(&self) -> bool {
-        self.life() == Incarnation(self.id.0)
+        self.incarnation() == Incarnation(self.id.0)
     }
 
     /// Returns the identity of the node's current process.
     pub(crate) fn process(&self) -> Process {
         // The directory's start count rolls back with a restored backup. The simulator's count does
         // not, so it serves as the process's unique ID.
-        let start = Start::new(self.disk.starts() as u32, self.starts as u32);
-        Process { incarnation: self.life(), start }
+        let start = StartId::new(self.disk.starts() as u32, self.starts as u32);
+        Process { incarnation: self.incarnation(), start }
     }
 
     /// Returns whether this node rejects `process` as stale, having seen a later start of its
     /// directory.
     pub(crate) fn rejects(&self, node: NodeId, process: Process) -> bool {
         let last = self.peer_processes.get(&node).filter(|_| self.is_up());
-        last.is_some_and(|last| process.is_copy_from_before(*last))
+        last.is_some_and(|last| process.is_stale_copy_of(*last))
     }
 
     /// Returns whether the node believes that it is the leader.
-    pub fn leads(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         self.replica().is_some_and(|replica| replica.raft().leader() == Some(self.id))
     }
 
@@ -198,7 +198,7 @@ impl Node {
     /// Finishes loading the snapshot into the replica.
     pub(crate) fn load(&mut self) {
         if let (Some(replica), Some(snapshot)) = (&mut self.replica, self.loading.take()) {
-            replica.load(snapshot);
+            replica.load_snapshot(snapshot);
         }
     }
 

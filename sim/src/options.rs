@@ -21,18 +21,18 @@ pub struct Options {
     pub spares_run: bool,
     /// Whether the initial members know each other's incarnations at bootstrap. Otherwise the first
     /// leader learns them.
-    pub known_lives: bool,
+    pub known_incarnations: bool,
     /// The replicas' timeouts and intervals.
     pub timing: Timing,
     /// The replicas' size limits.
     pub limits: Limits,
     /// Maximum delay before a node processes its queued inputs as a batch. Zero disables batching.
-    pub work_max: Duration,
+    pub input_delay_max: Duration,
     /// Probability that a node processes only some of its queued inputs.
-    pub part_ppm: u32,
+    pub partial_batch_ppm: u32,
     /// Enables two optimizations of the native driver: issuing writes and messages before applying
     /// committed entries, and a shorter first election timeout after a restart.
-    pub early: bool,
+    pub native_fast_paths: bool,
     /// Maximum time that a starting node takes to load its snapshot. It takes part in Raft
     /// meanwhile.
     pub load_max: Duration,
@@ -65,7 +65,7 @@ pub struct NetworkOptions {
     /// Probability that a peer message is duplicated.
     pub duplicate_ppm: u32,
     /// Not even commands duplicate messages, and the nodes are configured to rely on that.
-    pub carries_once: bool,
+    pub no_duplicates: bool,
     /// Each link delivers messages in sending order, like a TCP connection.
     pub in_order: bool,
     /// Transmission time per KiB of entries or snapshot data on in-order links. Later messages
@@ -90,9 +90,9 @@ pub struct DiskOptions {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FaultOptions {
     /// Length of the fault phase. All faults are healed at its end.
-    pub lasting: Duration,
+    pub phase_duration: Duration,
     /// How long the cluster may take to converge after the fault phase.
-    pub healing_max: Duration,
+    pub recovery_timeout: Duration,
     /// Maximum interval between the starts of two faults.
     pub interval_max: Duration,
     /// Probability that a fault starts within one heartbeat interval of the previous one. Bursts
@@ -105,7 +105,7 @@ pub struct FaultOptions {
     /// Probability that some nodes fail permanently at the end of the fault phase.
     pub abandon_ppm: u32,
     /// Allows a majority of the nodes to lose their data, in which case the cluster must halt.
-    pub beyond: bool,
+    pub allow_quorum_loss: bool,
 }
 
 /// A kind of fault that a plan can inject.
@@ -146,9 +146,9 @@ pub enum Fault {
     /// A node loses its data.
     Wipe,
     /// A node's disk is corrupted.
-    Damage,
+    Corruption,
     /// A node restarts from an old backup of its data directory.
-    PutBack,
+    RestoreBackup,
     /// The membership changes.
     Members,
     /// Leadership is transferred.
@@ -175,8 +175,8 @@ impl Fault {
         Self::FullDisk,
         Self::FailSync,
         Self::Wipe,
-        Self::Damage,
-        Self::PutBack,
+        Self::Corruption,
+        Self::RestoreBackup,
         Self::Members,
         Self::Transfer,
     ];
@@ -194,7 +194,7 @@ pub struct WorkloadOptions {
     /// Maximum think time between two operations of a client.
     pub think_max: Duration,
     /// How long a client waits for a response before it retries on another node.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// Probability that a client gives up instead of retrying.
     pub give_up_ppm: u32,
     /// Fraction of operations that are reads.
@@ -206,7 +206,7 @@ pub struct WorkloadOptions {
     /// Fraction of writes without a session. They are not idempotent, so they are never retried.
     pub sessionless_ppm: u32,
     /// Fraction of writes that ask how many replicas have them on disk.
-    pub copies_ppm: u32,
+    pub count_replicas_ppm: u32,
 }
 
 impl Options {
@@ -219,16 +219,16 @@ impl Options {
             nodes,
             spares: PLAYGROUND_NODES_MAX.saturating_sub(nodes),
             spares_run: false,
-            known_lives: true,
+            known_incarnations: true,
             timing: Timing {
                 heartbeat_interval: ms(500),
                 election_timeout_min: ms(2_000),
                 election_timeout_max: ms(4_000),
                 // No batching, so that the viewer sees each entry go to every follower.
-                gathering_max: Duration::ZERO,
+                batch_delay: Duration::ZERO,
                 request_timeout: ms(10_000),
-                copies_wait: ms(1_000),
-                lease_drift_percent: None,
+                replica_count_timeout: ms(1_000),
+                read_lease_drift_percent: None,
             },
             limits: Limits {
                 requests_max: 256,
@@ -237,9 +237,9 @@ impl Options {
                 log_keep_entries: 3,
                 ..Limits::default()
             },
-            work_max: Duration::ZERO,
-            part_ppm: 0,
-            early: false,
+            input_delay_max: Duration::ZERO,
+            partial_batch_ppm: 0,
+            native_fast_paths: false,
             load_max: Duration::ZERO,
             clock_skew_ppm: 0,
             network: NetworkOptions {
@@ -249,7 +249,7 @@ impl Options {
                 straggler_delay_max: Duration::ZERO,
                 loss_ppm: 0,
                 duplicate_ppm: 0,
-                carries_once: false,
+                no_duplicates: false,
                 in_order: true,
                 kib_time: Duration::ZERO,
                 frames: false,
@@ -272,16 +272,20 @@ impl Options {
             nodes: random.pick(&[1, 2, 3, 3, 3, 4, 5, 5, 5, 6, 7]),
             spares: random.pick(&[0, 0, 1, 2, 3]),
             spares_run: true,
-            known_lives: random.chance(300_000),
+            known_incarnations: random.chance(300_000),
             limits: limits(random),
-            work_max: random.pick(&[Duration::ZERO, Duration::from_micros(200), network.delay_max]),
-            part_ppm: random.pick(&[0, 0, 100_000, 500_000]),
+            input_delay_max: random.pick(&[
+                Duration::ZERO,
+                Duration::from_micros(200),
+                network.delay_max,
+            ]),
+            partial_batch_ppm: random.pick(&[0, 0, 100_000, 500_000]),
             clock_skew_ppm,
             disk: disk(random, &timing),
             faults: Some(faults(random, &timing)),
             workload: Some(workload(random, &timing)),
             network,
-            early: random.chance(500_000),
+            native_fast_paths: random.chance(500_000),
             load_max: timing.election_timeout_max * random.pick(&[0, 0, 1, 5]),
             timing,
         }
@@ -289,11 +293,11 @@ impl Options {
 
     /// Like [`Options::swarm`], but any number of nodes may lose their data. The cluster must
     /// either recover or halt.
-    pub fn beyond(seed: u64) -> Self {
+    pub fn with_quorum_loss(seed: u64) -> Self {
         let mut options = Self::swarm(seed);
         if let Some(faults) = &mut options.faults {
-            faults.beyond = true;
-            for fault in [Fault::Wipe, Fault::Damage] {
+            faults.allow_quorum_loss = true;
+            for fault in [Fault::Wipe, Fault::Corruption] {
                 faults.weights[fault as usize] = faults.weights[fault as usize].max(1);
             }
         }
@@ -308,11 +312,11 @@ fn timing(random: &mut Random, clock_skew_ppm: u32) -> Timing {
         heartbeat_interval,
         election_timeout_min,
         election_timeout_max: election_timeout_min * random.pick(&[2, 2, 3]),
-        gathering_max: heartbeat_interval / random.pick(&[1, 6, 100]),
+        batch_delay: heartbeat_interval / random.pick(&[1, 6, 100]),
         request_timeout: election_timeout_min * random.pick(&[1, 4, 15]),
-        copies_wait: heartbeat_interval * 4,
+        replica_count_timeout: heartbeat_interval * 4,
         // Read leases are safe only if the configured drift bound covers the actual skew.
-        lease_drift_percent: random.pick(&[None, Some(clock_skew_ppm.div_ceil(10_000))]),
+        read_lease_drift_percent: random.pick(&[None, Some(clock_skew_ppm.div_ceil(10_000))]),
     }
 }
 
@@ -324,8 +328,8 @@ fn limits(random: &mut Random) -> Limits {
         uncommitted_bytes_max: random.pick(&[2 << 10, 64 << 10, 1 << 20]),
         append_bytes_max: random.pick(&[100, 1 << 10, 64 << 10]),
         append_entries_max: random.pick(&[1, 2, 16, 1_024]),
-        append_messages_max: random.pick(&[1, 2, 8, 64]),
-        append_window_bytes_max: random.pick(&[256, 4 << 10, 1 << 20]),
+        inflight_messages_max: random.pick(&[1, 2, 8, 64]),
+        inflight_bytes_max: random.pick(&[256, 4 << 10, 1 << 20]),
         writes_max: random.pick(&[1, 2, 4, 16]),
         write_bytes_max: random.pick(&[100, 1 << 10, 8 << 20]),
         apply_entries_max: random.pick(&[1, 4, 64, 4_096]),
@@ -348,7 +352,7 @@ fn network(random: &mut Random, timing: &Timing) -> NetworkOptions {
         straggler_delay_max: timing.election_timeout_max * random.pick(&[1, 4]),
         loss_ppm: random.pick(&[0, 0, 1_000, 20_000, 150_000]),
         duplicate_ppm,
-        carries_once: duplicate_ppm == 0 && random.chance(500_000),
+        no_duplicates: duplicate_ppm == 0 && random.chance(500_000),
         in_order: random.chance(500_000),
         kib_time: timing.election_timeout_min * random.pick(&[0, 0, 1, 4]) / 20,
         frames: random.chance(250_000),
@@ -368,14 +372,14 @@ fn faults(random: &mut Random, timing: &Timing) -> FaultOptions {
     let weights = std::array::from_fn(|_| random.pick(&[0, 0, 1, 4]));
     let unit = timing.election_timeout_max;
     FaultOptions {
-        lasting: unit * 30,
-        healing_max: unit * 40,
+        phase_duration: unit * 30,
+        recovery_timeout: unit * 40,
         interval_max: unit * random.pick(&[1, 3, 8]),
         burst_ppm: random.pick(&[0, 300_000, 700_000]),
         duration_max: unit * random.pick(&[1, 3, 10]),
         weights,
         abandon_ppm: random.pick(&[0, 500_000]),
-        beyond: false,
+        allow_quorum_loss: false,
     }
 }
 
@@ -385,12 +389,12 @@ fn workload(random: &mut Random, timing: &Timing) -> WorkloadOptions {
         keys: random.between(1, 5),
         value_bytes_max: random.pick(&[0, 8, 100, 1_000]),
         think_max: timing.heartbeat_interval * random.pick(&[1, 4, 10]),
-        patience: timing.election_timeout_max * random.pick(&[1, 3]),
+        timeout: timing.election_timeout_max * random.pick(&[1, 3]),
         give_up_ppm: random.pick(&[0, 0, 100_000]),
         read_ppm: random.pick(&[100_000, 500_000, 800_000]),
         delete_ppm: random.pick(&[0, 200_000]),
         condition_ppm: random.pick(&[0, 300_000]),
         sessionless_ppm: random.pick(&[0, 0, 100_000]),
-        copies_ppm: random.pick(&[0, 0, 300_000]),
+        count_replicas_ppm: random.pick(&[0, 0, 300_000]),
     }
 }

@@ -8,7 +8,7 @@ use crate::faults::{self, Command, DELAY_MAX};
 use crate::options::{Options, WorkloadOptions};
 use crate::random::mix;
 use crate::sometimes::Sometimes;
-use crate::trace::{print_run, print_sighting};
+use crate::trace::{print_report, print_run};
 use raft_core::time::Instant;
 use raft_core::wal::SEGMENT_BYTES;
 use serde::{Deserialize, Serialize};
@@ -59,17 +59,17 @@ pub enum Failure {
     /// A checker found a property violation.
     Violation(Violation),
     /// A node panicked with this message, usually from a failed internal assertion.
-    Stopped(String),
+    Panic(String),
 }
 
 impl Replay {
     /// Returns the swarm run for `seed`.
-    pub fn of_seed(seed: u64) -> Self {
-        Self::of(Options::swarm(seed))
+    pub fn from_seed(seed: u64) -> Self {
+        Self::from_options(Options::swarm(seed))
     }
 
     /// Returns the run with these options and the fault plan generated from them.
-    pub fn of(options: Options) -> Self {
+    pub fn from_options(options: Options) -> Self {
         let mut replay = Self { commands: faults::plan(&options), options };
         replay.sort();
         replay
@@ -81,7 +81,7 @@ impl Replay {
     }
 
     /// Returns a simulation at the start of this run.
-    pub fn begin(&self) -> Sim {
+    pub fn start(&self) -> Sim {
         Sim::with_commands(self.options.clone(), self.commands.iter().cloned())
     }
 
@@ -95,12 +95,12 @@ impl Replay {
                 let span = if property == Property::Liveness { ".span=5000000" } else { "" };
                 format!(".at={event}-{trace_hash:016x}{span}")
             }
-            Some(Failure::Stopped(_)) if counters.events > 0 => {
-                let mut sim = self.begin();
+            Some(Failure::Panic(_)) if counters.events > 0 => {
+                let mut sim = self.start();
                 (1..counters.events).for_each(|_| _ = sim.step());
                 format!(".at={}-{:016x}", sim.counters().events, sim.trace_hash())
             }
-            Some(Failure::Stopped(_)) | None => String::new(),
+            Some(Failure::Panic(_)) | None => String::new(),
         };
         format!("v1.replay={self}{at}")
     }
@@ -110,12 +110,12 @@ impl Replay {
     ///
     /// # Errors
     /// Returns any error from writing to `out`.
-    pub fn write_sightings(&self, mut out: impl Write) -> io::Result<()> {
-        let mut sim = self.begin();
-        sim.keep_sightings();
+    pub fn write_reports(&self, mut out: impl Write) -> io::Result<()> {
+        let mut sim = self.start();
+        sim.record_reports();
         while sim.step() {
-            for report in sim.take_sightings() {
-                writeln!(out, "{}", print_sighting(&report))?;
+            for report in sim.take_reports() {
+                writeln!(out, "{}", print_report(&report))?;
             }
         }
         let (steps, hash) = (sim.counters().events, sim.trace_hash());
@@ -127,13 +127,13 @@ impl Replay {
     pub fn play(&self) -> Outcome {
         let mut sim = None;
         let panicked = catch_unwind(AssertUnwindSafe(|| {
-            let sim = sim.insert(self.begin());
+            let sim = sim.insert(self.start());
             while sim.step() {}
         }));
         let panicked = panicked.err().map(|panic| {
             let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
             let text = text.or_else(|| panic.downcast_ref::<String>().cloned());
-            Failure::Stopped(text.unwrap_or_else(|| "panic without a message".to_owned()))
+            Failure::Panic(text.unwrap_or_else(|| "panic without a message".to_owned()))
         });
         let violation = || sim.as_ref().and_then(Sim::violation).cloned().map(Failure::Violation);
         Outcome {
@@ -147,7 +147,7 @@ impl Replay {
 }
 
 /// Plays a run. For a sample of seeds, plays it again and reports a failure if the results differ.
-pub fn judge(replay: &Replay) -> Outcome {
+pub fn play_checked(replay: &Replay) -> Outcome {
     let seed = replay.options.seed;
     let mut outcome = replay.play();
     if outcome.failure.is_none() && seed % DETERMINISM_CHECK_EVERY == DETERMINISM_CHECK_EVERY / 2 {
@@ -178,10 +178,8 @@ impl Failure {
         let kind = |text: &str| text.split(':').next().map(str::to_owned);
         match (self, other) {
             (Self::Violation(one), Self::Violation(other)) => one.property == other.property,
-            (Self::Stopped(one), Self::Stopped(other)) => kind(one) == kind(other),
-            (Self::Violation(_), Self::Stopped(_)) | (Self::Stopped(_), Self::Violation(_)) => {
-                false
-            }
+            (Self::Panic(one), Self::Panic(other)) => kind(one) == kind(other),
+            (Self::Violation(_), Self::Panic(_)) | (Self::Panic(_), Self::Violation(_)) => false,
         }
     }
 }
@@ -190,7 +188,7 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Violation(violation) => write!(f, "{violation}"),
-            Self::Stopped(text) => write!(f, "a node panicked: {text}"),
+            Self::Panic(text) => write!(f, "a node panicked: {text}"),
         }
     }
 }
@@ -224,14 +222,14 @@ impl FromStr for Replay {
             w.clients <= CLIENTS_MAX
                 && w.keys <= KEYS_MAX
                 && w.value_bytes_max <= VALUE_BYTES_MAX
-                && w.think_max.max(w.patience) <= DELAY_MAX
+                && w.think_max.max(w.timeout) <= DELAY_MAX
         };
         // Bound the durations that are multiplied or used as ranges, so that they cannot overflow.
         let times = [
             timing.heartbeat_interval,
             timing.election_timeout_max,
             network.delay_max,
-            replay.options.work_max,
+            replay.options.input_delay_max,
             replay.options.load_max,
         ];
         let fits = (1..=NODES_MAX).contains(nodes)
@@ -257,14 +255,14 @@ mod tests {
     #[test]
     fn replay_round_trips_through_its_string() {
         for seed in 0..100 {
-            let replay = Replay::of_seed(seed);
+            let replay = Replay::from_seed(seed);
             assert_eq!(replay.to_string().parse(), Ok(replay));
         }
     }
 
     #[test]
     fn corrupt_replay_is_rejected_with_advice() {
-        let code = Replay::of_seed(1).to_string();
+        let code = Replay::from_seed(1).to_string();
         let changed = code.replacen(|digit| digit != '0', "0", 1);
         for corrupt in
             ["", "0", "zz", "00000000", &code[..100], &format!("{code}00"), &changed, "é"]
@@ -276,7 +274,7 @@ mod tests {
     #[test]
     fn replay_with_out_of_range_skew_or_durations_is_rejected() {
         let is_rejected = |change: fn(&mut Options)| {
-            let mut replay = Replay::of_seed(1);
+            let mut replay = Replay::from_seed(1);
             change(&mut replay.options);
             replay.to_string().parse::<Replay>().is_err()
         };
@@ -287,7 +285,7 @@ mod tests {
 
     #[test]
     fn nondeterministic_run_is_reported() {
-        let outcome = Replay::of_seed(5).play();
+        let outcome = Replay::from_seed(5).play();
         let reports = |again: &Outcome| match outcome.differs(again, 5) {
             Some(Failure::Violation(violation)) => violation.property == Property::Determinism,
             _ => false,
@@ -304,7 +302,7 @@ mod tests {
     fn replay_of_a_seed_matches_the_direct_run() {
         let mut sim = Sim::new(Options::swarm(5));
         while sim.step() {}
-        let outcome = Replay::of_seed(5).play();
+        let outcome = Replay::from_seed(5).play();
         assert_eq!((outcome.trace_hash, &outcome.counters), (sim.trace_hash(), sim.counters()));
     }
 }

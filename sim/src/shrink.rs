@@ -41,7 +41,7 @@ pub fn shrink(replay: &Replay, events_max: u64) -> Option<Shrunk> {
 
 /// Minimizes a list by delta debugging: removes chunks of half its length, then a quarter, down to
 /// single elements. `try_candidate` returns the list to continue with if the candidate still fails.
-pub fn fewer<T: Clone>(
+pub fn minimize<T: Clone>(
     mut all: Vec<T>,
     mut try_candidate: impl FnMut(Vec<T>) -> Option<Vec<T>>,
 ) -> Vec<T> {
@@ -100,7 +100,7 @@ impl Search {
 
     fn drop_commands(&mut self) {
         let commands = self.replay().commands;
-        fewer(commands, |commands| {
+        minimize(commands, |commands| {
             let candidate = Replay { commands, ..self.replay() };
             self.try_candidate(candidate).then(|| self.replay().commands)
         });
@@ -163,10 +163,10 @@ const OPTION_SIMPLIFICATIONS: &[fn(&mut Options)] = &[
     },
     |options| options.limits.snapshot_log_entries = Limits::default().snapshot_log_entries,
     |options| options.clock_skew_ppm = 0,
-    |options| options.part_ppm = 0,
-    |options| options.early = false,
+    |options| options.partial_batch_ppm = 0,
+    |options| options.native_fast_paths = false,
     |options| options.load_max = Duration::ZERO,
-    |options| options.work_max = Duration::ZERO,
+    |options| options.input_delay_max = Duration::ZERO,
     |options| {
         let NetworkOptions { straggler_ppm, loss_ppm, duplicate_ppm, .. } = &mut options.network;
         (*straggler_ppm, *loss_ppm, *duplicate_ppm) = (0, 0, 0);
@@ -196,5 +196,5 @@ const WORKLOAD_SIMPLIFICATIONS: &[fn(&mut WorkloadOptions)] = &[
     |workload| workload.delete_ppm = 0,
     |workload| workload.condition_ppm = 0,
     |workload| workload.sessionless_ppm = 0,
-    |workload| workload.copies_ppm = 0,
+    |workload| workload.count_replicas_ppm = 0,
 ];

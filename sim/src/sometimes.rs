@@ -47,7 +47,7 @@ points! {
     PreVoteRejectedForLog: "a pre-vote was rejected because the candidate's log was behind",
     PreVoteRejectedForLeader: "a pre-vote was rejected because a leader was alive",
     PreVoteRejectedForTerm: "a pre-vote was rejected because its term was stale",
-    VoteRefusedForLog: "a vote was rejected because the candidate's log was behind",
+    VoteRejectedForLog: "a vote was rejected because the candidate's log was behind",
     VoteRejectedForLeader: "a vote was rejected because a leader was alive",
     VoteRejectedForTerm: "a vote was rejected because its term was stale",
     VoteRejectedAlreadyVoted: "a vote was rejected because the node had already voted",
@@ -102,7 +102,7 @@ points! {
     VotedBeforeLoaded: "a node voted before it had loaded its snapshot",
     ElectedBeforeLoaded: "a leader was elected before it had loaded its snapshot",
     CommittedBeforeLoaded: "a node learned of new commits before it had loaded its snapshot",
-    LoadedForNothing: "a node finished loading its snapshot after installing a newer one",
+    LoadedObsoleteSnapshot: "a node finished loading its snapshot after installing a newer one",
     SnapshotResumed: "a new leader resumed its predecessor's snapshot transfer",
     SnapshotChangedMembers: "an installed snapshot changed the configuration",
 
@@ -134,7 +134,7 @@ points! {
     // Incarnations.
     InitialIncarnationsRecorded: "a leader recorded the incarnations of the initial members",
     MemberLost: "a leader detected that a member had lost its data",
-    MemberBack: "a member that had lost its data became a voter again",
+    MemberReadmitted: "a member that had lost its data became a voter again",
     UninitializedNotAdmitted: "an uninitialized node was told that it is not admitted",
     VoteRejectedNotAdmitted: "an unadmitted node was asked for its vote",
     ElectedWithoutLost: "a leader was elected while a voter had lost its data",
@@ -143,7 +143,7 @@ points! {
     TransferStarted: "a leader started a leadership transfer",
     TransferWaited: "a leader waited for the transferee to catch up",
     TransferTimedOut: "a leadership transfer timed out",
-    ElectedAsTold: "a transferee won its election",
+    TransfereeElected: "a transferee won its election",
     TransfereeLost: "a transferee lost its election",
     TransferredBesideOldLeader: "a transferee was elected before the old leader stepped down",
     WriteDuringTransfer: "a write was rejected during a leadership transfer",
@@ -170,12 +170,12 @@ points! {
     SegmentTooShort: "a record was longer than a segment",
     SyncMarkerWritten: "an idle disk appended a sync marker to its log",
     SyncFailed: "a failed fsync stopped a node",
-    DamageFound: "a node detected corruption and started a new incarnation",
-    DamageWithoutEffect: "a node started from a disk whose corruption was harmless",
-    FoundedAgain: "a wiped initial member tried to bootstrap the cluster again",
-    CopyFoundAtStart: "a stale backup was detected at startup",
-    CopyFoundLater: "a stale backup was detected after startup",
-    CopyNotFound: "a node started from a stale backup undetected",
+    CorruptionDetected: "a node detected corruption and started a new incarnation",
+    CorruptionHarmless: "a node started from a disk whose corruption was harmless",
+    BootstrappedAgain: "a wiped initial member tried to bootstrap the cluster again",
+    StaleBackupDetectedAtStart: "a stale backup was detected at startup",
+    StaleBackupDetectedLater: "a stale backup was detected after startup",
+    StaleBackupUndetected: "a node started from a stale backup undetected",
     LossForbidden: "a fault was skipped because too few other nodes held the data",
     GroupCommit: "one sync made several writes durable",
     DiskStalled: "a sync took longer than an election timeout",
@@ -205,7 +205,7 @@ points! {
     Overloaded: "a request was rejected because a node was overloaded",
     NoLeaderKnown: "a node knew no leader",
     GaveUp: "a client gave up",
-    AskedElsewhere: "a client retried a write",
+    WriteRetried: "a client retried a write",
     ReplicatedOnAll: "a write was reported as durable on all voters",
     ReplicatedOnSome: "a write was reported as durable on only some voters",
 
@@ -219,7 +219,7 @@ points! {
     DownAtArrival: "a message arrived at a node that was down",
     OneWay: "a link was cut in one direction only",
     ResumedWithBacklog: "a node resumed with 100 or more queued inputs",
-    TookPart: "a node processed only part of its queued inputs",
+    PartialBatch: "a node processed only part of its queued inputs",
 }
 
 /// How often each point was reached.
@@ -241,7 +241,7 @@ impl Sometimes {
     }
 
     /// The points never reached.
-    pub fn never(&self) -> impl Iterator<Item = Point> + '_ {
+    pub fn unreached(&self) -> impl Iterator<Item = Point> + '_ {
         Point::ALL.iter().copied().filter(|point| self.hits(*point) == 0)
     }
 

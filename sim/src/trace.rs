@@ -8,7 +8,7 @@
 
 use crate::checker::Violation;
 use crate::faults::Command;
-use crate::network::{Cargo, Flight, Place};
+use crate::network::{Endpoint, Flight, Packet};
 use postcard::ser_flavors::Flavor;
 use raft_core::id::{EntryId, NodeId, Term, WriteSeq};
 use raft_core::raft::event::Event;
@@ -54,16 +54,16 @@ pub enum TraceEvent {
     /// A peer message, client request or response reached its recipient.
     Delivered {
         /// The sender.
-        from: Place,
+        from: Endpoint,
         /// The message.
-        cargo: Cargo,
+        packet: Packet,
     },
     /// A message was dropped at the time when it would have arrived.
     Lost {
         /// The sender.
-        from: Place,
+        from: Endpoint,
         /// The message.
-        cargo: Cargo,
+        packet: Packet,
     },
     /// A property was violated, which ends the run.
     Violation(Violation),
@@ -146,11 +146,11 @@ impl Trace {
 
     /// Records an event that a node's Raft state machine reported.
     pub(crate) fn event(&mut self, at: Instant, node: NodeId, event: &Event) {
-        self.record(at, Some(Place::Node(node)), TraceEvent::Raft(event.clone()));
+        self.record(at, Some(Endpoint::Node(node)), TraceEvent::Raft(event.clone()));
     }
 
     /// Records an event at a node or client, or in the cluster as a whole if `place` is `None`.
-    pub(crate) fn record(&mut self, at: Instant, place: Option<Place>, event: TraceEvent) {
+    pub(crate) fn record(&mut self, at: Instant, place: Option<Endpoint>, event: TraceEvent) {
         if !self.is_off {
             self.hasher.add(&(at, place));
             self.hasher.add_event(&event);
@@ -161,22 +161,22 @@ impl Trace {
     /// Records the delivery of a message. Most events are deliveries, so the message is cloned
     /// only if lines are retained.
     pub(crate) fn delivered(&mut self, at: Instant, flight: &Flight) {
-        let Flight { from, to, ref cargo, .. } = *flight;
+        let Flight { from, to, packet: ref cargo, .. } = *flight;
         if !self.is_off {
             self.hasher.add(&(at, Some(to)));
             self.hasher.add_message(true, from, cargo);
-            self.push(at, Some(to), || TraceEvent::Delivered { from, cargo: cargo.clone() });
+            self.push(at, Some(to), || TraceEvent::Delivered { from, packet: cargo.clone() });
         }
     }
 
-    fn push(&mut self, at: Instant, place: Option<Place>, event: impl FnOnce() -> TraceEvent) {
+    fn push(&mut self, at: Instant, place: Option<Endpoint>, event: impl FnOnce() -> TraceEvent) {
         self.count += 1;
         if !self.keep {
             return;
         }
         let (node, client) = match place {
-            Some(Place::Node(node)) => (Some(node), None),
-            Some(Place::Client(client)) => (None, Some(client)),
+            Some(Endpoint::Node(node)) => (Some(node), None),
+            Some(Endpoint::Client(client)) => (None, Some(client)),
             None => (None, None),
         };
         if self.lines.len() == LINES_MAX {
@@ -198,8 +198,8 @@ impl Hasher {
     /// Hashes a tag for the kind of event, and the event's data without any free text.
     fn add_event(&mut self, event: &TraceEvent) {
         match event {
-            TraceEvent::Delivered { from, cargo } => self.add_message(true, *from, cargo),
-            TraceEvent::Lost { from, cargo } => self.add_message(false, *from, cargo),
+            TraceEvent::Delivered { from, packet: cargo } => self.add_message(true, *from, cargo),
+            TraceEvent::Lost { from, packet: cargo } => self.add_message(false, *from, cargo),
             TraceEvent::Raft(event) => self.add(&(1u8, event)),
             TraceEvent::Started { term, last } => self.add(&(2u8, term, last)),
             TraceEvent::Crashed => self.add(&3u8),
@@ -212,12 +212,12 @@ impl Hasher {
         }
     }
 
-    fn add_message(&mut self, delivered: bool, from: Place, cargo: &Cargo) {
+    fn add_message(&mut self, delivered: bool, from: Endpoint, cargo: &Packet) {
         self.add(&(0u8, delivered, from));
         match cargo {
             // Some errors carry free text. Their codes are part of the API and do not change.
-            Cargo::Response { ticket, response: Err(error) }
-            | Cargo::Peer(Envelope {
+            Packet::Response { ticket, response: Err(error) }
+            | Packet::Peer(Envelope {
                 body: PeerBody::Forwarded { ticket, response: Err(error) },
                 ..
             }) => self.add(&(ticket, error.code())),
@@ -266,8 +266,10 @@ impl fmt::Display for TraceEvent {
             Self::NewIncarnation { reason } => write!(f, "becomes a new incarnation: {reason}"),
             Self::Synced(write) => write!(f, "completes an fsync up to write {write}"),
             Self::Command(command) => write!(f, "{command}"),
-            Self::Delivered { from, cargo } => write!(f, "receives from {from}: {cargo}"),
-            Self::Lost { from, cargo } => write!(f, "does not receive from {from}: {cargo}"),
+            Self::Delivered { from, packet: cargo } => write!(f, "receives from {from}: {cargo}"),
+            Self::Lost { from, packet: cargo } => {
+                write!(f, "does not receive from {from}: {cargo}")
+            }
             Self::Violation(violation) => write!(f, "{violation}"),
             Self::Passed => write!(f, "all checks passed"),
         }
@@ -287,7 +289,7 @@ impl fmt::Display for Line {
 
 /// Formats a status report as a line of a trace file, without the newline. This is the format of
 /// `raft-cli --json events`.
-pub fn print_sighting(report: &StatusReport) -> String {
+pub fn print_report(report: &StatusReport) -> String {
     serde_json::to_string(report).expect("status reports always serialize")
 }
 
@@ -295,7 +297,7 @@ pub fn print_sighting(report: &StatusReport) -> String {
 ///
 /// # Errors
 /// Describes what is wrong with the line, and in which column.
-pub fn read_sighting(line: &str) -> Result<StatusReport, String> {
+pub fn read_report(line: &str) -> Result<StatusReport, String> {
     // The caller knows the line number in the file. To serde_json, every line is line 1.
     serde_json::from_str(line)
         .map_err(|error| error.to_string().replace(" at line 1 column ", " in column "))
@@ -348,8 +350,8 @@ mod tests {
     }
 
     fn error_response(error: Error) -> u64 {
-        let cargo = Cargo::Response { ticket: Ticket(1), response: Err(error) };
-        fingerprint(TraceEvent::Delivered { from: Place::Node(NodeId(1)), cargo })
+        let cargo = Packet::Response { ticket: Ticket(1), response: Err(error) };
+        fingerprint(TraceEvent::Delivered { from: Endpoint::Node(NodeId(1)), packet: cargo })
     }
 
     #[test]

@@ -79,7 +79,7 @@ struct InFlight {
 
 /// The state of the scripted client's current operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Asking {
+pub struct PendingOperation {
     /// The operation's position in the history.
     pub operation: usize,
     /// Number of attempts sent.
@@ -136,13 +136,13 @@ impl Workload {
                 keys: 0,
                 value_bytes_max: 0,
                 think_max: Duration::ZERO,
-                patience: options.timing.election_timeout_max * 2,
+                timeout: options.timing.election_timeout_max * 2,
                 give_up_ppm: 0,
                 read_ppm: 0,
                 delete_ppm: 0,
                 condition_ppm: 0,
                 sessionless_ppm: 0,
-                copies_ppm: 0,
+                count_replicas_ppm: 0,
             }),
         }
     }
@@ -157,10 +157,10 @@ impl Workload {
     }
 
     /// Returns the scripted client's current operation, if any.
-    pub(crate) fn pending_operation(&self) -> Option<Asking> {
+    pub(crate) fn pending_operation(&self) -> Option<PendingOperation> {
         let client = &self.clients[0];
         let in_flight = client.in_flight.as_ref()?;
-        Some(Asking {
+        Some(PendingOperation {
             operation: in_flight.operation,
             sent: in_flight.sent,
             node: in_flight.waiting.map(|(_, node)| node),
@@ -254,7 +254,7 @@ impl Workload {
             return self.finish(client, now, None, None);
         }
         let is_write = matches!(in_flight.request, Request::Write { .. });
-        sometimes.hit_if(is_write && in_flight.sent > 0, Point::AskedElsewhere);
+        sometimes.hit_if(is_write && in_flight.sent > 0, Point::WriteRetried);
         self.send_attempt(client, now, nodes)
     }
 
@@ -282,7 +282,7 @@ impl Workload {
             Ok(Reply::Written { revision, existed, .. }) => {
                 known(Outcome::Written { revision: *revision, existed: *existed })
             }
-            Ok(Reply::Item(item @ Item { value: Some(value), modified, .. })) => {
+            Ok(Reply::Item(item @ Item { value: Some(value), mod_revision: modified, .. })) => {
                 self.clients[client].seen = Some(item.clone());
                 known(Outcome::Value { value: value.clone(), revision: *modified })
             }
@@ -310,7 +310,7 @@ impl Workload {
             }
             Err(error) if is_rejected || *error == Error::OutcomeUnknown => {
                 in_flight.error = Some(error.code());
-                let pause = self.random.duration(Duration::ZERO, self.options.patience / 4);
+                let pause = self.random.duration(Duration::ZERO, self.options.timeout / 4);
                 let action = ClientAction { send: None, wake_at: Some(now + pause) };
                 return Ok(Some(ResponseOutcome { action, ended: None }));
             }
@@ -339,8 +339,8 @@ impl Workload {
             read: Read::Get { key: key.clone() },
             consistency: Consistency::Linearizable,
         };
-        let count_copies = self.random.chance(self.options.copies_ppm);
-        let write = |write| Request::Write { session: None, write, count_copies };
+        let count_copies = self.random.chance(self.options.count_replicas_ppm);
+        let write = |write| Request::Write { session: None, write, count_replicas: count_copies };
         let mut request = match call.clone() {
             Call::Get => read,
             Call::Set { value, condition } => {
@@ -397,7 +397,7 @@ impl Workload {
             let seen = self.clients[client].seen.as_ref().filter(|seen| seen.key == key);
             match (random.below(3), seen) {
                 (0, _) | (_, None) => Condition::Absent,
-                (1, Some(seen)) => Condition::Revision(seen.modified),
+                (1, Some(seen)) => Condition::Revision(seen.mod_revision),
                 (_, Some(seen)) => Condition::Value(seen.value.clone().unwrap_or_default()),
             }
         } else {
@@ -439,7 +439,7 @@ impl Workload {
         let node = node.unwrap_or(any);
         let Some(replica) = node.replica() else {
             // The connection is refused: back off without sending.
-            let pause = self.random.duration(Duration::ZERO, self.options.patience / 4);
+            let pause = self.random.duration(Duration::ZERO, self.options.timeout / 4);
             return ClientAction { send: None, wake_at: Some(now + pause) };
         };
         let ticket = self.ticket(client as u64);
@@ -460,7 +460,7 @@ impl Workload {
         (in_flight.waiting, in_flight.error) = (Some((ticket, node.id())), None);
         // Increase the timeout, so that retries do not overload a slow cluster.
         let factor = if is_interactive { in_flight.timeouts + 1 } else { in_flight.sent };
-        let wake_at = Some(now + self.options.patience * factor.min(TIMEOUT_FACTOR_MAX));
+        let wake_at = Some(now + self.options.timeout * factor.min(TIMEOUT_FACTOR_MAX));
         ClientAction { send: Some((node.id(), ticket, in_flight.request.clone())), wake_at }
     }
 

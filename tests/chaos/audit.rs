@@ -118,7 +118,7 @@ async fn list(client: &mut Client, consistency: Consistency) -> Result<Vec<Item>
 fn check_contents(items: &[Item], expectations: Expectations, outcome: &mut Outcome) {
     let state_of = |item: &Item| {
         let value = item.value.as_ref().and_then(value::short).unwrap_or_default();
-        (item.key.clone(), (value, item.modified))
+        (item.key.clone(), (value, item.mod_revision))
     };
     let mut found: BTreeMap<Bytes, (Bytes, Index)> = items.iter().map(state_of).collect();
     let mut lost = 0;
@@ -172,9 +172,9 @@ fn last_read(key: &Bytes, found: KeyState) -> Operation {
 fn read_store_from_disk(cluster: &Cluster, id: usize, commit: Index) -> Result<Store, String> {
     let found = recovery::inspect(&cluster.data_dir(id)).map_err(|error| error.to_string())?;
     let (durable, snapshot) = match found.content {
-        Content::Whole(memory) => (memory.durable, memory.snapshot),
-        Content::Nothing => return Err(format!("the disk of node {id} is empty")),
-        Content::Damaged { why, .. } => {
+        Content::Intact(memory) => (memory.durable, memory.snapshot),
+        Content::Empty => return Err(format!("the disk of node {id} is empty")),
+        Content::Corrupt { reason: why, .. } => {
             return Err(format!("the disk of node {id} is corrupt: {why}"));
         }
     };

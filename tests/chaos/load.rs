@@ -8,7 +8,7 @@ use raft_core::error::Error;
 use raft_core::id::{ClientId, Index, Sequence};
 use raft_core::kv::command::{Condition, Read, Session, Write};
 use raft_core::request::{Consistency, Reply, Request};
-use raft_native::client::{Client, Failure};
+use raft_native::client::{Client, ClientError};
 use raft_sim::linearizability::{Call, Operation, Outcome};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -335,24 +335,24 @@ impl Worker {
     }
 
     /// Classifies a response as executed, not executed or unknown.
-    fn classify(&self, response: Result<Reply, Failure>) -> Classified {
+    fn classify(&self, response: Result<Reply, ClientError>) -> Classified {
         match response {
             Ok(Reply::Written { revision, existed, .. }) => {
                 Ok(Some(Outcome::Written { revision, existed }))
             }
             Ok(Reply::Item(item)) => match item.value.as_ref().and_then(value::short) {
-                Some(value) => Ok(Some(Outcome::Value { value, revision: item.modified })),
+                Some(value) => Ok(Some(Outcome::Value { value, revision: item.mod_revision })),
                 None => {
                     self.report_anomaly(&format!("read a value that no client wrote: {item:?}"))
                 }
             },
-            Err(Failure::Refused(Error::NotFound)) => Ok(Some(Outcome::NotFound)),
-            Err(Failure::Refused(Error::ConditionFailed { revision })) => {
+            Err(ClientError::Api(Error::NotFound)) => Ok(Some(Outcome::NotFound)),
+            Err(ClientError::Api(Error::ConditionFailed { revision })) => {
                 Ok(Some(Outcome::ConditionFailed { revision }))
             }
-            Err(Failure::Refused(Error::OutcomeUnknown)) => Err(()),
-            Err(Failure::Unreachable { .. } | Failure::Refused(Error::DiskFull)) => Ok(None),
-            Err(Failure::Refused(error)) if error.is_retriable() => Ok(None),
+            Err(ClientError::Api(Error::OutcomeUnknown)) => Err(()),
+            Err(ClientError::Unreachable { .. } | ClientError::Api(Error::DiskFull)) => Ok(None),
+            Err(ClientError::Api(error)) if error.is_retriable() => Ok(None),
             other => self.report_anomaly(&format!("unexpected response: {other:?}")),
         }
     }
@@ -395,5 +395,5 @@ fn request(key: &Bytes, call: &Call, session: Option<Session>) -> Request {
             return Request::Read { read: Read::Get { key }, consistency };
         }
     };
-    Request::Write { session, write, count_copies: false }
+    Request::Write { session, write, count_replicas: false }
 }

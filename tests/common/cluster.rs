@@ -27,7 +27,7 @@ pub(crate) struct Cluster {
     pub(crate) nodes: Vec<Node>,
     in_flight: VecDeque<Envelope>,
     /// The most recently sent messages, whether or not they were delivered.
-    pub(crate) said: VecDeque<Envelope>,
+    pub(crate) recently_sent: VecDeque<Envelope>,
     /// Nodes that are partitioned from all others.
     cut: Vec<NodeId>,
     /// The index of the only node that may lose its disk, chosen at the first loss.
@@ -43,7 +43,7 @@ pub(crate) struct Node {
     /// Writes that are not yet durable.
     unsynced: VecDeque<Write>,
     /// The state that survives a crash.
-    disk: Memory,
+    disk: DurableState,
     /// Every write that became durable, in order.
     pub(crate) written: Vec<Write>,
 }
@@ -57,8 +57,8 @@ impl Cluster {
         let config = |id| Config {
             id: NodeId(id),
             incarnation: Incarnation(id),
-            members: if id > initial_members { Vec::new() } else { members.clone() },
-            carries_once: false,
+            initial_members: if id > initial_members { Vec::new() } else { members.clone() },
+            no_duplicates: false,
             seed: id,
             timing: Timing::default(),
             limits: Limits {
@@ -73,7 +73,7 @@ impl Cluster {
         Self {
             nodes: (1..=initial_members + 1).map(|id| Node::new(config(id))).collect(),
             in_flight: VecDeque::new(),
-            said: VecDeque::new(),
+            recently_sent: VecDeque::new(),
             cut: Vec::new(),
             lossy_node: None,
             now: Instant(1),
@@ -82,7 +82,7 @@ impl Cluster {
     }
 
     /// Performs one action, chosen by `tape`.
-    pub(crate) fn play(&mut self, tape: &mut Tape) {
+    pub(crate) fn random_step(&mut self, tape: &mut Tape) {
         let kind = tape.below(32);
         let leader =
             self.nodes.iter().position(|node| node.replica.raft().leader() == Some(node.config.id));
@@ -216,8 +216,8 @@ impl Cluster {
         node.config.seed = seed;
         if let Some(incarnation) = new_incarnation {
             node.config.incarnation = incarnation;
-            node.config.members.clear();
-            node.disk = Memory::default();
+            node.config.initial_members.clear();
+            node.disk = DurableState::default();
             node.written.clear();
         }
         node.replica = node.disk.restore(node.config.clone(), now);
@@ -231,11 +231,11 @@ impl Cluster {
         for take in [Replica::urgent_effects, Replica::effects] {
             let Effects { write, send, .. } = take(&mut node.replica);
             node.unsynced.extend(write);
-            self.said.extend(send.iter().cloned());
+            self.recently_sent.extend(send.iter().cloned());
             self.in_flight.extend(send);
         }
-        while self.said.len() > RECENT_MAX {
-            self.said.pop_front();
+        while self.recently_sent.len() > RECENT_MAX {
+            self.recently_sent.pop_front();
         }
     }
 }
@@ -243,10 +243,10 @@ impl Cluster {
 impl Node {
     fn new(config: Config) -> Self {
         Self {
-            replica: Memory::default().restore(config.clone(), Instant(0)),
+            replica: DurableState::default().restore(config.clone(), Instant(0)),
             config,
             unsynced: VecDeque::new(),
-            disk: Memory::default(),
+            disk: DurableState::default(),
             written: Vec::new(),
         }
     }
@@ -267,7 +267,7 @@ fn random_request(tape: &mut Tape) -> Request {
         condition: condition.clone(),
     };
     let delete = command::Write::Delete { key: key.clone().into(), condition };
-    let write = |write| Request::Write { session: None, write, count_copies: false };
+    let write = |write| Request::Write { session: None, write, count_replicas: false };
     let read = Read::Get { key: key.into() };
     match tape.below(8) {
         0 => Request::Read { read, consistency: Consistency::Linearizable },
@@ -278,15 +278,15 @@ fn random_request(tape: &mut Tape) -> Request {
 
 /// A node's durable state, including the contents of its snapshot.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Memory {
+pub(crate) struct DurableState {
     pub(crate) hard_state: HardState,
     pub(crate) snapshot: Option<Snapshot>,
     pub(crate) entries: Vec<Entry>,
     pub(crate) commit: Index,
 }
 
-impl Memory {
-    pub(crate) fn of(durable: Durable, snapshot: Option<Snapshot>) -> Self {
+impl DurableState {
+    pub(crate) fn new(durable: Durable, snapshot: Option<Snapshot>) -> Self {
         let Durable { hard_state, snapshot: meta, entries, commit } = durable;
         assert_eq!(meta.as_ref(), snapshot.as_ref().map(|snapshot| &snapshot.meta));
         Self { hard_state, snapshot, entries, commit }
@@ -298,13 +298,13 @@ impl Memory {
         let meta = snapshot.as_ref().map(|snapshot| snapshot.meta.clone());
         let durable = Durable { hard_state, snapshot: meta, entries, commit };
         let mut replica = Replica::restore(config, durable, now);
-        snapshot.into_iter().for_each(|snapshot| replica.load(snapshot));
+        snapshot.into_iter().for_each(|snapshot| replica.load_snapshot(snapshot));
         replica
     }
 }
 
 /// The reference model of a disk write: applies `write` to `state` as simply as possible.
-pub(crate) fn apply(state: &mut Memory, write: &Write) {
+pub(crate) fn apply(state: &mut DurableState, write: &Write) {
     state.hard_state = write.hard_state.unwrap_or(state.hard_state);
     let mut log: BTreeMap<u64, Entry> = (base(state) + 1..).zip(state.entries.drain(..)).collect();
     if write.replaces_log {
@@ -319,6 +319,6 @@ pub(crate) fn apply(state: &mut Memory, write: &Write) {
     state.commit = state.commit.max(write.commit);
 }
 
-fn base(state: &Memory) -> u64 {
+fn base(state: &DurableState) -> u64 {
     state.snapshot.as_ref().map_or(0, |snapshot| snapshot.meta.last.index.0)
 }

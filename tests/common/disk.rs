@@ -2,7 +2,7 @@
 
 use raft_core::id::{ClusterId, EntryId, Incarnation, NodeId};
 use raft_core::raft::disk::Durable;
-use raft_core::wal::{Damage, Op, Owner, Replayed, Snapshot, Wal, replay, snapshot};
+use raft_core::wal::{Corruption, Op, Owner, Replayed, Snapshot, Wal, replay, snapshot};
 use std::collections::BTreeMap;
 
 /// The cluster that owns the disk.
@@ -29,13 +29,13 @@ impl Disk {
         node: NodeId,
         incarnation: Incarnation,
         segment_bytes: u64,
-    ) -> Result<Wal, Damage> {
+    ) -> Result<Wal, Corruption> {
         let owner = Owner { cluster: CLUSTER, node, incarnation };
         Ok(Wal::resume(owner, SALT, segment_bytes, &self.replay()?))
     }
 
     /// Replays the WAL.
-    pub(crate) fn replay(&self) -> Result<Replayed, Damage> {
+    pub(crate) fn replay(&self) -> Result<Replayed, Corruption> {
         let segments: Vec<(u64, &[u8])> =
             self.segments.iter().map(|(number, bytes)| (*number, bytes.as_slice())).collect();
         replay(SALT, &segments)
@@ -55,7 +55,7 @@ impl Disk {
     }
 
     /// Executes the operations of a write, recycling retired segments.
-    pub(crate) fn carry_out(&mut self, ops: Vec<Op>) {
+    pub(crate) fn execute(&mut self, ops: Vec<Op>) {
         for op in ops {
             match op {
                 Op::StoreSnapshot(snapshot) => {

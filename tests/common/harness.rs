@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// The timeout for anything that must eventually happen. Only a failing test waits this long.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A cluster of node processes. Dropping it kills the nodes and deletes their data.
 pub(crate) struct Cluster {
@@ -38,7 +38,7 @@ pub(crate) struct Node {
 
 /// The exit code and output of a finished command.
 #[derive(Debug)]
-pub(crate) struct Ran {
+pub(crate) struct CommandOutput {
     pub(crate) code: i32,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
@@ -47,17 +47,17 @@ pub(crate) struct Ran {
 impl Cluster {
     /// Starts three nodes and waits for a leader.
     pub(crate) fn start() -> Self {
-        Self::start_of(3, 0)
+        Self::start_with_size(3, 0)
     }
 
     /// Reserves addresses and an empty directory for three nodes, without starting them.
     pub(crate) fn prepare() -> Self {
-        Self::of(3, 0)
+        Self::with_size(3, 0)
     }
 
     /// Reserves addresses and an empty directory for `initial_members` initial members and
     /// `joiners` nodes that join later, without starting any.
-    pub(crate) fn of(initial_members: usize, joiners: usize) -> Self {
+    pub(crate) fn with_size(initial_members: usize, joiners: usize) -> Self {
         let nodes = initial_members + joiners;
         let ports: Vec<ClaimedPort> = (0..nodes).map(|_| ClaimedPort::new()).collect();
         Self {
@@ -71,8 +71,8 @@ impl Cluster {
     }
 
     /// Like [`Cluster::with_size`], but also starts the initial members and waits for a leader.
-    pub(crate) fn start_of(initial_members: usize, joiners: usize) -> Self {
-        let mut cluster = Self::of(initial_members, joiners);
+    pub(crate) fn start_with_size(initial_members: usize, joiners: usize) -> Self {
+        let mut cluster = Self::with_size(initial_members, joiners);
         for id in 1..=initial_members as u64 {
             cluster.start_node(id);
         }
@@ -157,12 +157,12 @@ impl Cluster {
     /// Sends SIGTERM to a node and waits for it to exit. Returns its exit code and standard output.
     pub(crate) fn terminate(&mut self, id: u64) -> (i32, Vec<String>) {
         kill_process(self.node(id).pid(), Signal::TERM).expect("SIGTERM");
-        let (code, lines, _) = self.wait_for_the_end(id);
+        let (code, lines, _) = self.wait_for_exit(id);
         (code, lines)
     }
 
     /// Waits for a node to exit. Returns its exit code, standard output and standard error.
-    pub(crate) fn wait_for_the_end(&mut self, id: u64) -> (i32, Vec<String>, Vec<String>) {
+    pub(crate) fn wait_for_exit(&mut self, id: u64) -> (i32, Vec<String>, Vec<String>) {
         let mut node = self.nodes[id as usize - 1].take().expect("the node is running");
         let watchdog = Watchdog::start(node.pid());
         let status = node.child.wait().expect("the node exits");
@@ -192,7 +192,8 @@ impl Cluster {
                 let status = status(id);
                 let followers = status["followers"].as_array().into_iter().flatten();
                 let mut matching = followers.filter(|follower| follower["node"] == other);
-                matching.any(|follower| follower["silent_ms"].as_u64().is_some_and(|ms| ms < 100))
+                matching
+                    .any(|follower| follower["last_contact_ms"].as_u64().is_some_and(|ms| ms < 100))
             };
             let mut others = self.running().into_iter().filter(|other| *other != id);
             leader = others
@@ -210,8 +211,11 @@ impl Cluster {
     }
 
     /// Runs `raft-cli` with the addresses of this cluster.
-    pub(crate) fn cli<A: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = A>) -> Ran {
-        Ran::of(cli_command().env("RAFT_CLUSTER", self.list()).args(arguments))
+    pub(crate) fn cli<A: AsRef<OsStr>>(
+        &self,
+        arguments: impl IntoIterator<Item = A>,
+    ) -> CommandOutput {
+        CommandOutput::run(cli_command().env("RAFT_CLUSTER", self.list()).args(arguments))
     }
 
     /// Returns the output of all running nodes, for failure messages.
@@ -244,15 +248,15 @@ pub(crate) fn skipped(what: &str) {
 
 /// Returns whether a `raft-cli` write succeeded. The replica count is not checked, because on a
 /// busy machine the leader may stop waiting before every node has the write.
-pub(crate) fn is_done(output: &Ran) -> bool {
+pub(crate) fn is_committed(output: &CommandOutput) -> bool {
     output.code == 0 && output.stderr.is_empty() && output.stdout.starts_with("OK (committed to ")
 }
 
 /// Polls until `holds` returns true. Panics after [`WAIT_TIMEOUT`].
 pub(crate) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     while !holds() {
-        assert!(Instant::now() < deadline, "timed out after {PATIENCE:?} waiting until {what}");
+        assert!(Instant::now() < deadline, "timed out after {WAIT_TIMEOUT:?} waiting until {what}");
         std::thread::sleep(Duration::from_millis(10));
     }
 }
@@ -289,14 +293,14 @@ fn binary(name: &str) -> PathBuf {
     path
 }
 
-impl Ran {
+impl CommandOutput {
     /// Returns the exit code, standard output and standard error, for a single comparison.
     pub(crate) fn all(&self) -> (i32, &str, &str) {
         (self.code, &self.stdout, &self.stderr)
     }
 
     /// Runs a command to completion. A command that hangs is killed, which fails the test.
-    pub(crate) fn of(command: &mut Command) -> Self {
+    pub(crate) fn run(command: &mut Command) -> Self {
         let piped = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let child = piped.spawn().expect("the command starts");
         let pid = Pid::from_child(&child);
@@ -384,7 +388,7 @@ impl Lines {
     fn wait_for_eof(&self) {
         let (mutex, changed) = &*self.0;
         let printed = mutex.lock().unwrap();
-        let closed = changed.wait_timeout_while(printed, PATIENCE, |printed| !printed.closed);
+        let closed = changed.wait_timeout_while(printed, WAIT_TIMEOUT, |printed| !printed.closed);
         assert!(closed.unwrap().0.closed, "the process exited, but its output is still open");
     }
 
@@ -395,7 +399,7 @@ impl Lines {
 
     /// Returns the first line that matches `wanted`, waiting for it if necessary.
     pub(crate) fn wait_for(&self, what: &str, wanted: impl Fn(&str) -> bool) -> String {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         let (mutex, changed) = &*self.0;
         let mut printed = mutex.lock().unwrap();
         loop {
@@ -405,7 +409,10 @@ impl Lines {
             let left = deadline.saturating_duration_since(Instant::now());
             let lines = printed.lines.join("\n");
             assert!(!printed.closed, "the process exited without printing {what}:\n{lines}");
-            assert!(!left.is_zero(), "timed out after {PATIENCE:?} waiting for {what}:\n{lines}");
+            assert!(
+                !left.is_zero(),
+                "timed out after {WAIT_TIMEOUT:?} waiting for {what}:\n{lines}"
+            );
             printed = changed.wait_timeout(printed, left).unwrap().0;
         }
     }
@@ -420,7 +427,7 @@ impl Watchdog {
     fn start(pid: Pid) -> Self {
         let (done, ended) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
-            if ended.recv_timeout(PATIENCE) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
+            if ended.recv_timeout(WAIT_TIMEOUT) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
                 let _ = kill_process(pid, Signal::KILL);
             }
         });

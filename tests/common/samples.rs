@@ -2,21 +2,21 @@
 
 use raft_core::error::Error;
 use raft_core::id::{
-    ClientId, ClusterId, EntryId, Incarnation, Index, NodeId, Round, Sequence, Start, StreamId,
+    ClientId, ClusterId, EntryId, Incarnation, Index, NodeId, Round, Sequence, StartId, StreamId,
     Term, Ticket,
 };
 use raft_core::kv::command::{Command, Condition, Item, Read, Session, Write};
 use raft_core::raft::disk::DiskHealth;
-use raft_core::raft::event::{Event, RoleName, WhyFollower};
-use raft_core::raft::membership::{Change, Configuration, Goal, Member, Refusal};
+use raft_core::raft::event::{Event, RoleName, StepDownReason};
+use raft_core::raft::membership::{Change, ConfChangeError, Configuration, Goal, Member};
 use raft_core::raft::message::{
-    AppendResult, Body, Entry, Message, Payload, SnapshotMeta, VoteRefusal,
+    AppendResult, Body, Entry, Message, Payload, SnapshotMeta, VoteRejection,
 };
 use raft_core::replica::{Envelope, PeerBody};
 use raft_core::request::{
-    Changed, Consistency, Copies, FollowerStatus, Reply, Request, Response, Status,
+    Changed, Consistency, FollowerStatus, ReplicaCount, Reply, Request, Response, Status,
 };
-use raft_core::telemetry::{Kind, Sent, StatusReport};
+use raft_core::telemetry::{MessageKind, SentMessage, StatusReport};
 use raft_core::time::{ClusterTime, Instant};
 use raft_core::wire::{Frame, Hello, PeerId, VERSION, Welcome};
 
@@ -53,7 +53,7 @@ fn peer_hello() -> (String, Frame) {
         node: NodeId(1),
         to: NodeId(2),
         incarnation: Incarnation(0xa1b2_c3d4),
-        start: Start::new(7, 0x1234),
+        start: StartId::new(7, 0x1234),
         address: "h1:8000".to_owned(),
         bulk: true,
     };
@@ -95,36 +95,36 @@ pub(crate) fn errors() -> Vec<Error> {
         Error::NodeTaken { node: NodeId(3) },
         Error::OlderCopy { node: NodeId(3) },
     ];
-    errors.extend(conf_change_errors().into_iter().map(|reason| Error::Refused { why: reason }));
+    errors.extend(conf_change_errors().into_iter().map(|reason| Error::Refused { reason }));
     errors
 }
 
 /// Returns every reason for rejecting a membership change or a leadership transfer.
-fn conf_change_errors() -> Vec<Refusal> {
+fn conf_change_errors() -> Vec<ConfChangeError> {
     let node = NodeId(3);
     vec![
-        Refusal::InProgress,
-        Refusal::TermNotCommitted,
-        Refusal::AlreadyAMember(node),
-        Refusal::AddressTaken { by: node },
-        Refusal::NotAMember(node),
-        Refusal::AlreadyAVoter(node),
-        Refusal::NotAVoter(node),
-        Refusal::Silent(node),
-        Refusal::Lagging { node, entries: 5000 },
-        Refusal::LosesQuorum { voters: 4, up: 2 },
-        Refusal::LastVoter,
-        Refusal::Full,
-        Refusal::NobodyElse,
-        Refusal::AlreadyLeads(node),
-        Refusal::TransferInProgress,
-        Refusal::TransferTimedOut(node),
+        ConfChangeError::InProgress,
+        ConfChangeError::TermNotCommitted,
+        ConfChangeError::AlreadyAMember(node),
+        ConfChangeError::AddressTaken { by: node },
+        ConfChangeError::NotAMember(node),
+        ConfChangeError::AlreadyAVoter(node),
+        ConfChangeError::NotAVoter(node),
+        ConfChangeError::Silent(node),
+        ConfChangeError::Lagging { node, entries: 5000 },
+        ConfChangeError::LosesQuorum { voters: 4, up: 2 },
+        ConfChangeError::LastVoter,
+        ConfChangeError::Full,
+        ConfChangeError::NoOtherVoter,
+        ConfChangeError::AlreadyLeader(node),
+        ConfChangeError::TransferInProgress,
+        ConfChangeError::TransferTimedOut(node),
     ]
 }
 
 fn peer_bodies() -> Vec<(String, PeerBody)> {
     let raft = |(name, body): (&str, Body)| {
-        let message = Message { term: Term(5), founder: Incarnation(1), body };
+        let message = Message { term: Term(5), cluster_incarnation: Incarnation(1), body };
         (name.to_owned(), PeerBody::Raft(message))
     };
     let mut bodies: Vec<(String, PeerBody)> = messages().into_iter().map(raft).collect();
@@ -139,18 +139,14 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
 fn messages() -> Vec<(&'static str, Body)> {
     let (election_term, last) = (Term(6), EntryId::new(5, 900));
     let (stream, round) = (StreamId(1), Round(77));
-    let request = |pre_vote, transfer| Body::RequestVote {
-        campaign: election_term,
-        pre_vote,
-        transfer,
-        last,
-    };
+    let request =
+        |pre_vote, transfer| Body::RequestVote { election_term, pre_vote, transfer, last };
     let incarnation = Incarnation(7);
     let reply = |pre_vote, rejection| Body::RequestVoteReply {
-        campaign: election_term,
+        election_term,
         pre_vote,
-        life: incarnation,
-        refused: rejection,
+        incarnation,
+        rejection,
     };
     let appended = |result| Body::AppendEntriesReply { stream, round, result };
     let candidate = NodeId(2);
@@ -160,20 +156,23 @@ fn messages() -> Vec<(&'static str, Body)> {
         ("RequestVote pre-vote", request(true, false)),
         ("RequestVote transfer", request(false, true)),
         ("RequestVoteReply granted", reply(false, None)),
-        ("RequestVoteReply stale term", reply(true, Some(VoteRefusal::StaleTerm))),
-        ("RequestVoteReply voted", reply(false, Some(VoteRefusal::AlreadyVoted { candidate }))),
-        ("RequestVoteReply log", reply(true, Some(VoteRefusal::LogBehind { voter_last: last }))),
+        ("RequestVoteReply stale term", reply(true, Some(VoteRejection::StaleTerm))),
+        ("RequestVoteReply voted", reply(false, Some(VoteRejection::AlreadyVoted { candidate }))),
+        ("RequestVoteReply log", reply(true, Some(VoteRejection::LogBehind { voter_last: last }))),
         (
             "RequestVoteReply leader",
-            reply(true, Some(VoteRefusal::LeaderAlive { leader: candidate })),
+            reply(true, Some(VoteRejection::LeaderAlive { leader: candidate })),
         ),
         (
             "RequestVoteReply not admitted",
-            reply(true, Some(VoteRefusal::NotAdmitted { configuration: Index(890) })),
+            reply(true, Some(VoteRejection::NotAdmitted { configuration: Index(890) })),
         ),
-        ("RequestVoteReply read lease", reply(true, Some(VoteRefusal::LeaseMayLast))),
-        ("RequestVoteReply voter not admitted", reply(false, Some(VoteRefusal::TurnedAway))),
-        ("RequestVoteReply other log", reply(false, Some(VoteRefusal::LacksCommitted))),
+        ("RequestVoteReply read lease", reply(true, Some(VoteRejection::ReadLeaseActive))),
+        (
+            "RequestVoteReply voter not admitted",
+            reply(false, Some(VoteRejection::VoterNotAdmitted)),
+        ),
+        ("RequestVoteReply other log", reply(false, Some(VoteRejection::LacksCommitted))),
         (
             "AppendEntries heartbeat",
             Body::AppendEntries {
@@ -197,7 +196,7 @@ fn messages() -> Vec<(&'static str, Body)> {
         ("AppendEntriesReply matched", appended(AppendResult::Matched { match_index: Index(903) })),
         (
             "AppendEntriesReply mismatch",
-            appended(AppendResult::Mismatch { refused: Index(900), hint: EntryId::new(3, 800) }),
+            appended(AppendResult::Mismatch { rejected: Index(900), hint: EntryId::new(3, 800) }),
         ),
         ("AppendEntriesReply stale term", appended(AppendResult::StaleTerm)),
         ("AppendEntriesReply full", appended(AppendResult::Full { match_index: Index(903) })),
@@ -249,7 +248,7 @@ pub(crate) fn configuration() -> Configuration {
         outgoing: [NodeId(1)].into(),
         learners: (3..).map(NodeId).zip(goals).collect(),
         members: [1, 2, 3, 4, 5].map(node).into(),
-        founder: Incarnation(1),
+        cluster_incarnation: Incarnation(1),
     }
 }
 
@@ -266,7 +265,7 @@ fn set(condition: Condition) -> Write {
 }
 
 fn write(write: Write, session: Option<Session>) -> Request {
-    Request::Write { session, write, count_copies: false }
+    Request::Write { session, write, count_replicas: false }
 }
 
 /// Returns a request of every kind.
@@ -283,7 +282,7 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         ("set if revision", write(set(Condition::Revision(Index(5))), None)),
         (
             "delete, and count replicas",
-            Request::Write { session: None, write: delete, count_copies: true },
+            Request::Write { session: None, write: delete, count_replicas: true },
         ),
         ("get", read(Read::Get { key: "name".into() })),
         (
@@ -310,14 +309,22 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
 /// Returns a response of every kind.
 pub(crate) fn responses() -> Vec<(&'static str, Response)> {
     let (revision, existed) = (Index(901), true);
-    let item =
-        |value| Item { key: "name".into(), value, created: Index(800), modified: Index(901) };
+    let item = |value| Item {
+        key: "name".into(),
+        value,
+        create_revision: Index(800),
+        mod_revision: Index(901),
+    };
     let page = |items, next| Ok(Reply::Page { items, next });
     vec![
-        ("written", Ok(Reply::Written { revision, existed, copies: None })),
+        ("written", Ok(Reply::Written { revision, existed, replicas: None })),
         (
             "written, with replicas",
-            Ok(Reply::Written { revision, existed, copies: Some(Copies { have: 2, of: 3 }) }),
+            Ok(Reply::Written {
+                revision,
+                existed,
+                replicas: Some(ReplicaCount { durable: 2, voters: 3 }),
+            }),
         ),
         ("item", Ok(Reply::Item(item(Some("Alice".into()))))),
         ("page", page(vec![item(Some("Alice".into()))], None)),
@@ -337,38 +344,38 @@ fn changed(index: Option<Index>) -> Changed {
 
 fn status_report() -> StatusReport {
     let (term, candidate, election_term) = (Term(5), NodeId(2), Term(6));
-    let reason = VoteRefusal::AlreadyVoted { candidate: NodeId(3) };
+    let reason = VoteRejection::AlreadyVoted { candidate: NodeId(3) };
     let to = EntryId { term, index: Index(901) };
     let kinds = [
-        Kind::PreVote,
-        Kind::Vote,
-        Kind::Granted,
-        Kind::Refused,
-        Kind::Heartbeat,
-        Kind::Entries { count: 300 },
-        Kind::Stored,
-        Kind::Rejected,
-        Kind::Snapshot,
-        Kind::TimeoutNow,
-        Kind::ReadIndex,
-        Kind::Forwarded,
+        MessageKind::PreVote,
+        MessageKind::Vote,
+        MessageKind::VoteGranted,
+        MessageKind::VoteRejected,
+        MessageKind::Heartbeat,
+        MessageKind::Entries { count: 300 },
+        MessageKind::AppendAccepted,
+        MessageKind::AppendRejected,
+        MessageKind::Snapshot,
+        MessageKind::TimeoutNow,
+        MessageKind::ReadIndex,
+        MessageKind::Forwarded,
     ];
     StatusReport {
         at: Instant(2_000_000),
         status: status(),
         events: vec![
-            Event::PreVoteStarted { campaign: election_term },
+            Event::PreVoteStarted { election_term },
             Event::ElectionStarted { term },
-            Event::VoteGranted { candidate, campaign: election_term, pre_vote: true },
-            Event::VoteRefused { candidate, campaign: election_term, pre_vote: false, why: reason },
+            Event::VoteGranted { candidate, election_term, pre_vote: true },
+            Event::VoteRejected { candidate, election_term, pre_vote: false, reason },
             Event::BecameLeader { term },
-            Event::BecameFollower { term, why: WhyFollower::NoQuorum },
+            Event::BecameFollower { term, reason: StepDownReason::NoQuorum },
             Event::LeaderKnown { leader: candidate, term, behind: 7 },
             Event::Committed { to },
         ],
-        sent: kinds.map(|kind| Sent { to: candidate, kind }).into(),
+        sent: kinds.map(|kind| SentMessage { to: candidate, kind }).into(),
         tail: [4, 5, 5].map(Term).into(),
-        left_out: 12,
+        omitted: 12,
         missed: 1,
     }
 }
@@ -390,7 +397,7 @@ fn status() -> Status {
         followers: vec![FollowerStatus {
             node: NodeId(2),
             match_index: Index(901),
-            silent_ms: Some(20),
+            last_contact_ms: Some(20),
         }],
     }
 }

@@ -65,24 +65,24 @@ fn busy_link(steps: u64) -> String {
     let mut options = Options {
         // No fault is injected, since there are no commands. Setting this option avoids the
         // linearizability check that a run without faults performs after every response.
-        faults: swarm.faults.map(|faults| FaultOptions { lasting: secs(1 << 20), ..faults }),
+        faults: swarm.faults.map(|faults| FaultOptions { phase_duration: secs(1 << 20), ..faults }),
         workload: swarm.workload.map(|workload| WorkloadOptions {
             clients: 64,
             keys: 5,
             value_bytes_max: 8,
             think_max: ms(10),
-            patience: secs(60),
+            timeout: secs(60),
             give_up_ppm: 0,
             read_ppm: 0,
             sessionless_ppm: 0,
-            copies_ppm: 0,
+            count_replicas_ppm: 0,
             ..workload
         }),
         ..playground
     };
     (options.limits.snapshot_log_entries, options.limits.log_keep_entries) = (100, 950);
     let replay = Replay { options, commands: Vec::new() };
-    let mut sim = replay.begin();
+    let mut sim = replay.start();
     (0..steps).for_each(|_| assert!(sim.step(), "the run ended early"));
     format!("/#v1.replay={replay}.at={steps}-{:016x}", sim.trace_hash())
 }

@@ -1,6 +1,6 @@
 //! The live view: the page as a real node serves it, showing that node's cluster.
 
-use crate::harness::{Cluster, PATIENCE};
+use crate::harness::{Cluster, WAIT_TIMEOUT};
 use crate::page::Page;
 use crate::{Scenario, scenarios};
 use std::time::{Duration, Instant};
@@ -16,8 +16,8 @@ fn live_view_shows_a_killed_leader_and_its_successor(page: &Page) {
     let browser = &page.browser;
     browser.open(&format!("http://{}/", cluster.address(follower)));
     let role = |id: u64, role: &str| format!(".node.{role}[data-node='{id}']");
-    browser.wait_for(&role(leader, "leader"), PATIENCE);
-    browser.wait_for_text("#attached", "quorum: 3 of 3 heard from", PATIENCE);
+    browser.wait_for(&role(leader, "leader"), WAIT_TIMEOUT);
+    browser.wait_for_text("#attached", "quorum: 3 of 3 heard from", WAIT_TIMEOUT);
     assert!(browser.console().is_empty(), "{:#?}", browser.console());
     let compressed = "const wasm = performance.getEntriesByType('resource').find(e => \
         /wasm$/.test(e.name)); \
@@ -26,16 +26,16 @@ fn live_view_shows_a_killed_leader_and_its_successor(page: &Page) {
 
     cluster.kill(leader);
     let killed = Instant::now();
-    browser.wait_for(&role(leader, "silent"), PATIENCE);
+    browser.wait_for(&role(leader, "silent"), WAIT_TIMEOUT);
     let delay = killed.elapsed();
     assert!(delay < Duration::from_secs(1), "the page noticed the kill only after {delay:?}");
-    browser.wait_for(".node.leader", PATIENCE);
+    browser.wait_for(".node.leader", WAIT_TIMEOUT);
     let successor = browser.attribute(".node.leader", "data-node");
     assert_ne!(successor, leader.to_string());
     browser.click("[data-act='panel:story']");
-    browser.wait_for_text("#story", "stands for election in term ", PATIENCE);
-    browser.wait_for_text("#story", "is not heard from: it crashed", PATIENCE);
-    browser.wait_for_text("#attached", "quorum: 2 of 3 heard from", PATIENCE);
+    browser.wait_for_text("#story", "stands for election in term ", WAIT_TIMEOUT);
+    browser.wait_for_text("#story", "is not heard from: it crashed", WAIT_TIMEOUT);
+    browser.wait_for_text("#attached", "quorum: 2 of 3 heard from", WAIT_TIMEOUT);
     assert!(!browser.script("return document.body.innerHTML").contains("secret"));
 
     // The page probes the dead node with `fetch` and opens no WebSocket, because browsers delay new
@@ -52,7 +52,7 @@ fn live_view_shows_a_killed_leader_and_its_successor(page: &Page) {
     // Pausing freezes the view at the current time. The keys that inject faults have no effect.
     browser.keys("]]]]]");
     browser.click("#play");
-    browser.wait_for("#attached .frozen", PATIENCE);
+    browser.wait_for("#attached .frozen", WAIT_TIMEOUT);
     let fraction = browser.script(
         "const whole = scrub.getBoundingClientRect(); \
          const lines = [...scrub.querySelectorAll('.now')].map((line) => \
@@ -72,21 +72,21 @@ fn live_view_shows_a_killed_leader_and_its_successor(page: &Page) {
     assert_eq!(browser.attribute("#play", "data-runs"), "false");
     browser.click("#play");
     cluster.start_node(leader);
-    browser.wait_for(&role(leader, "follower"), PATIENCE);
-    browser.wait_for_text("#attached", "quorum: 3 of 3 heard from", PATIENCE);
+    browser.wait_for(&role(leader, "follower"), WAIT_TIMEOUT);
+    browser.wait_for_text("#attached", "quorum: 3 of 3 heard from", WAIT_TIMEOUT);
 
     // Fork the cluster into a simulation with the same leader, crash that leader, and go back.
     browser.click("#dock [data-act=fork]");
-    browser.wait_for(&format!(".node.leader[data-node='{successor}']"), PATIENCE);
+    browser.wait_for(&format!(".node.leader[data-node='{successor}']"), WAIT_TIMEOUT);
     assert!(browser.text("#sentence").contains("Keys and values are not copied"));
     browser.click("#dock [data-act=crash-leader]");
-    browser.wait_for(&format!(".node.down[data-node='{successor}']"), PATIENCE);
+    browser.wait_for(&format!(".node.down[data-node='{successor}']"), WAIT_TIMEOUT);
     browser.script("history.back(); return ''");
-    browser.wait_for("#attached .on-air", PATIENCE);
-    browser.wait_for(".node.leader", PATIENCE);
+    browser.wait_for("#attached .on-air", WAIT_TIMEOUT);
+    browser.wait_for(".node.leader", WAIT_TIMEOUT);
     assert_eq!(browser.attribute(".node.leader", "data-node"), successor);
     // The events from before the fork are still listed.
-    browser.wait_for_text("#story", "stands for election in term ", PATIENCE);
+    browser.wait_for_text("#story", "stands for election in term ", WAIT_TIMEOUT);
     // The browser logs failed connections to the killed node. No other message is allowed.
     for line in browser.console() {
         let text = line["message"].as_str().unwrap_or_default();
@@ -98,6 +98,6 @@ fn live_view_shows_a_killed_leader_and_its_successor(page: &Page) {
     let link =
         format!("http://{}/#attach=ws://{}", cluster.address(follower), cluster.address(leader));
     browser.open(&link);
-    browser.wait_for_text("#attached", "quorum: 3 of 3 heard from", PATIENCE);
-    browser.wait_for(&format!(".node.leader[data-node='{successor}']"), PATIENCE);
+    browser.wait_for_text("#attached", "quorum: 3 of 3 heard from", WAIT_TIMEOUT);
+    browser.wait_for(&format!(".node.leader[data-node='{successor}']"), WAIT_TIMEOUT);
 }

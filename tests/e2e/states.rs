@@ -2,7 +2,7 @@
 //! possible a state is defined by an event count, so that it is the same on every machine.
 
 use crate::browser::key;
-use crate::harness::{Cluster, PATIENCE};
+use crate::harness::{Cluster, WAIT_TIMEOUT};
 use crate::page::{Page, TIMEOUT};
 
 /// A run with a leader, a committed write, a crashed node, and a write in flight.
@@ -110,14 +110,14 @@ fn live_cluster_states(page: &Page, visit: &mut dyn FnMut(&str)) {
     assert_eq!(cluster.cli(["set", "x", "1"]).code, 0);
     let follower = cluster.running().into_iter().find(|id| *id != leader).expect("three nodes run");
     browser.open(&format!("http://{}/", cluster.address(follower)));
-    browser.wait_for_text("#attached", "quorum: 3 of 3 heard from", PATIENCE);
+    browser.wait_for_text("#attached", "quorum: 3 of 3 heard from", WAIT_TIMEOUT);
     visit("live");
     browser.keys(&follower.to_string());
     visit("live-inside");
     cluster.kill(leader);
-    browser.wait_for_text("#attached", "quorum: 2 of 3 heard from", PATIENCE);
+    browser.wait_for_text("#attached", "quorum: 2 of 3 heard from", WAIT_TIMEOUT);
     browser.click("#play");
-    browser.wait_for("#attached .frozen", PATIENCE);
+    browser.wait_for("#attached .frozen", WAIT_TIMEOUT);
     visit("live-frozen");
     // Discard the failed connections to the killed node, which the browser logs while the page is
     // open.

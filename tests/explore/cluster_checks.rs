@@ -200,7 +200,7 @@ fn check_progress(leader: &Node, follower: &Node) -> Check {
     let Some(progress) = role.followers.get(&follower.id()) else { return Ok(()) };
     let index = progress.match_index;
     let is_current =
-        progress.life == follower.incarnation() && follower.disk.hard_state.term <= term;
+        progress.incarnation == follower.incarnation() && follower.disk.hard_state.term <= term;
     let Some(chain) = leader.chain_at(index).filter(|_| is_current) else { return Ok(()) };
     ensure(follower.disk.holds(index, chain), "Durability", || {
         format!(

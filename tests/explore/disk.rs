@@ -5,7 +5,7 @@ use crate::chain::ChainId;
 use crate::node_checks::{Check, violation};
 use raft_core::id::{Index, WriteSeq};
 use raft_core::raft::HardState;
-use raft_core::raft::disk::WriteOut;
+use raft_core::raft::disk::WriteBatch;
 use raft_core::raft::message::{Entry, SnapshotMeta};
 use std::collections::VecDeque;
 
@@ -33,7 +33,7 @@ pub(crate) struct Disk {
 #[derive(Clone, Debug)]
 pub(crate) struct Write {
     /// The write as the core issued it.
-    pub(crate) out: WriteOut,
+    pub(crate) out: WriteBatch,
     /// The snapshot, if the write includes one.
     pub(crate) snapshot_data: Option<StoredSnapshot>,
     /// The id of the log prefix that each entry ends.

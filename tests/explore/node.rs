@@ -139,15 +139,15 @@ impl Node {
         let config = Config {
             id,
             incarnation: Incarnation(1),
-            members,
-            carries_once: false,
+            initial_members: members,
+            no_duplicates: false,
             seed: seed(id, 0),
             timing: Timing {
                 heartbeat_interval: STEP,
                 election_timeout_min: STEP,
                 election_timeout_max: STEP,
-                gathering_max: Duration::ZERO,
-                lease_drift_percent: leases.then_some(LEASE_DRIFT_PERCENT),
+                batch_delay: Duration::ZERO,
+                read_lease_drift_percent: leases.then_some(LEASE_DRIFT_PERCENT),
                 ..Timing::default()
             },
             limits: Limits { log_keep_entries: 0, writes_max: 2, ..Limits::default() },
@@ -199,7 +199,7 @@ impl Node {
         let origin = Origin {
             now_us: self.now.0,
             past_us_max: 2 * STEP.as_micros() as u64,
-            has_leases: self.config.timing.lease_drift_percent.is_some(),
+            has_leases: self.config.timing.read_lease_drift_percent.is_some(),
             submitted: submitted.0,
             durable: disk.in_flight.front().map_or(*submitted, |write| write.out.seq.prev()).0,
         };
@@ -247,7 +247,7 @@ impl Node {
             Input::Wipe => {
                 self.disk = Disk::default();
                 // A wiped node must join the cluster, not bootstrap it again.
-                self.config.members.clear();
+                self.config.initial_members.clear();
                 self.config.incarnation.0 += 1;
                 self.restart(chains)?;
                 return Ok(effects);
@@ -347,7 +347,7 @@ impl Node {
         let Disk { hard_state, commit, .. } = self.disk;
         let durable = Durable { hard_state, snapshot: meta, entries: self.disk.read()?, commit };
         self.raft = Raft::restore(self.config.clone(), durable, self.now);
-        self.raft.loaded();
+        self.raft.snapshot_loaded();
         self.submitted = WriteSeq(0);
         self.needs_flush = false;
         self.update_history(chains);
@@ -356,14 +356,14 @@ impl Node {
 
     /// Installs a snapshot received from the leader, as a replica would. It always fits one chunk.
     fn install(&mut self) -> Check {
-        let Some(Chunk { meta, data, .. }) = self.raft.take_received() else { return Ok(()) };
+        let Some(Chunk { meta, data, .. }) = self.raft.take_received_chunk() else { return Ok(()) };
         let chain = data.as_ref().try_into().map(ChainId::from_le_bytes).map_err(|_| {
             violation(
                 "Snapshots",
                 format!("the snapshot up to {} has invalid data {data:?}", meta.last),
             )
         })?;
-        self.raft.install(self.now, meta.clone());
+        self.raft.install_snapshot(self.now, meta.clone());
         self.snapshot_data = Some((meta, chain));
         Ok(())
     }

@@ -46,12 +46,10 @@ pub(crate) fn check_send(node: &Node, to: NodeId, Message { term, body, .. }: &M
         })
     };
     match body {
-        Body::RequestVote { campaign: election_term, pre_vote: false, .. } => {
-            has_voted(*election_term, id)
+        Body::RequestVote { election_term, pre_vote: false, .. } => has_voted(*election_term, id),
+        Body::RequestVoteReply { election_term, pre_vote: false, rejection: None, .. } => {
+            has_voted(*election_term, to)
         }
-        Body::RequestVoteReply {
-            campaign: election_term, pre_vote: false, refused: None, ..
-        } => has_voted(*election_term, to),
         // Skip a reply that was delayed across a term change: it refers to a log that may be gone.
         Body::AppendEntriesReply {
             result: AppendResult::Matched { match_index } | AppendResult::Full { match_index },

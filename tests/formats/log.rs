@@ -4,7 +4,9 @@ use crate::disk::{CLUSTER, Disk, SALT};
 use crate::run::{INCARNATION, NODE, Run, entry, run, runs, snapshot};
 use crate::{flip_every_bit, golden, hex};
 use raft_core::id::Index;
-use raft_core::wal::{Damage, Op, Owner, SEGMENT_HEADER_BYTES, SegmentHeader, Wal, Write, replay};
+use raft_core::wal::{
+    Corruption, Op, Owner, SEGMENT_HEADER_BYTES, SegmentHeader, Wal, Write, replay,
+};
 
 /// The size of a segment header.
 pub(crate) const HEADER: usize = SEGMENT_HEADER_BYTES as usize;
@@ -18,7 +20,7 @@ fn segments_and_records_match_the_golden_file() {
         owner: Owner { cluster: CLUSTER, node: NODE, incarnation: INCARNATION },
         number: 3,
         position: 4096,
-        link: 0xdead_beef,
+        prev_crc: 0xdead_beef,
     };
     assert_eq!(SegmentHeader::decode(&header.encode()), Some(header));
     let mut samples = vec![("segment header".to_owned(), hex(&header.encode()))];
@@ -60,8 +62,8 @@ fn log_continues_after_a_snapshot_that_covers_entries_in_the_same_write() {
     };
     let next = Write { first: Index(9), entries: vec![entry(9, 1)], ..Write::default() };
     for write in [installed, next] {
-        disk.carry_out(wal.append(&write));
-        wal.synced();
+        disk.execute(wal.append(&write));
+        wal.on_synced();
     }
     assert_eq!(disk.recover().unwrap().0.entries, [entry(9, 1)]);
 }
@@ -118,7 +120,7 @@ fn writes_after_a_torn_write_are_discarded() {
                     // The discarded writes must not reappear when the torn write is repeated.
                     if durable.as_ref() == before {
                         let mut wal = run.repair(&mut disk);
-                        disk.carry_out(wal.append(&run.writes[step]));
+                        disk.execute(wal.append(&run.writes[step]));
                         run.assert_recovers(step + 1, &disk);
                     }
                 }
@@ -144,7 +146,7 @@ fn sectors_may_reach_the_disk_in_any_order() {
                     let from = sector * SECTOR;
                     let bytes = bytes[from..bytes.len().min(from + SECTOR)].to_vec();
                     let offset = (start + from) as u64;
-                    disk.carry_out(vec![Op::Write { number, offset, bytes }]);
+                    disk.execute(vec![Op::Write { number, offset, bytes }]);
                 }
                 // The record is also complete if the missing sectors already held the same bytes.
                 let complete = disk.segments[&number][start..].starts_with(without_padding(bytes));
@@ -234,16 +236,16 @@ fn sync_marker_torn_at_any_byte_loses_nothing() {
 fn sync_marker_is_written_once_and_only_when_the_log_is_durable() {
     let run = run(512);
     let (_, mut wal) = run.before[0].clone();
-    assert_eq!(wal.mark(Index(0)), None, "an empty log needs no marker");
+    assert_eq!(wal.append_sync_marker(Index(0)), None, "an empty log needs no marker");
     let _ = wal.append(&run.writes[0]);
-    assert_eq!(wal.mark(Index(0)), None, "unsynced records must not get a marker");
-    wal.synced();
-    assert!(wal.mark(Index(0)).is_some());
-    wal.synced();
-    assert_eq!(wal.mark(Index(0)), None, "one marker is enough");
+    assert_eq!(wal.append_sync_marker(Index(0)), None, "unsynced records must not get a marker");
+    wal.on_synced();
+    assert!(wal.append_sync_marker(Index(0)).is_some());
+    wal.on_synced();
+    assert_eq!(wal.append_sync_marker(Index(0)), None, "one marker is enough");
     let _ = wal.append(&run.writes[1]);
-    wal.synced();
-    assert!(wal.mark(Index(0)).is_some());
+    wal.on_synced();
+    assert!(wal.append_sync_marker(Index(0)).is_some());
 }
 
 #[test]
@@ -264,7 +266,7 @@ fn corruption_is_reported_with_its_location() {
             };
             for segment in disk.segments.keys().copied() {
                 if is_alone || (segment, HEADER) != (newest, newest_start) {
-                    assert_eq!(replay_with_flip(segment, 20), Err(Damage::Header { segment }));
+                    assert_eq!(replay_with_flip(segment, 20), Err(Corruption::Header { segment }));
                 }
             }
             for (segment, start, _) in run.ops[..step].iter().map(|ops| record(ops)) {
@@ -272,20 +274,20 @@ fn corruption_is_reported_with_its_location() {
                 if disk.segments.contains_key(&segment) && (is_alone || !is_newest) {
                     let (found, offset) =
                         (replay_with_flip(segment, start + RECORD_HEADER), start as u64);
-                    assert_eq!(found, Err(Damage::Record { segment, offset }));
+                    assert_eq!(found, Err(Corruption::Record { segment, offset }));
                 }
             }
         }
     }
     assert!(alone > 0, "no run leaves a single record");
     for (corruption, message) in [
-        (Damage::Header { segment: 7 }, "log segment 7 has a corrupt header"),
+        (Corruption::Header { segment: 7 }, "log segment 7 has a corrupt header"),
         (
-            Damage::Record { segment: 7, offset: 64 },
+            Corruption::Record { segment: 7, offset: 64 },
             "log segment 7 has a corrupt record at byte 64",
         ),
-        (Damage::Missing { segment: 7 }, "log segment 7 is missing"),
-        (Damage::Gap { index: Index(7) }, "log entry 7 is missing"),
+        (Corruption::Missing { segment: 7 }, "log segment 7 is missing"),
+        (Corruption::Gap { index: Index(7) }, "log entry 7 is missing"),
     ] {
         assert_eq!(corruption.to_string(), message);
     }
@@ -301,7 +303,7 @@ fn missing_segment_is_detected() {
             for number in others.iter().skip(1) {
                 let mut corrupted = disk.clone();
                 corrupted.segments.remove(number);
-                assert_eq!(corrupted.replay(), Err(Damage::Missing { segment: *number }));
+                assert_eq!(corrupted.replay(), Err(Corruption::Missing { segment: *number }));
             }
             // Losing the oldest segment must be either harmless or detected.
             let mut corrupted = disk.clone();
@@ -311,7 +313,7 @@ fn missing_segment_is_detected() {
             // With only the last segment left, the entries before it are a gap.
             let mut corrupted = disk.clone();
             corrupted.segments.retain(|number, _| number == last);
-            gaps += usize::from(matches!(corrupted.replay(), Err(Damage::Gap { .. })));
+            gaps += usize::from(matches!(corrupted.replay(), Err(Corruption::Gap { .. })));
         }
     }
     assert!(gaps > 0, "no run spreads its entries over several segments");
@@ -396,8 +398,9 @@ impl Run {
     /// The disk before write `step` with a sync marker appended, and the marker's operations.
     fn with_sync_marker(&self, step: usize) -> (Disk, Vec<Op>) {
         let (mut disk, mut wal) = self.before[step].clone();
-        let marker = wal.mark(Index(0)).expect("the log is durable and has no marker");
-        disk.carry_out(marker.clone());
+        let marker =
+            wal.append_sync_marker(Index(0)).expect("the log is durable and has no marker");
+        disk.execute(marker.clone());
         (disk, marker)
     }
 
@@ -420,8 +423,8 @@ impl Run {
         let mut wal = self.repair(disk);
         let again = usize::from(disk.recover().as_ref() == Ok(&self.durable[step + 1]));
         for step in step + again..self.writes.len() {
-            disk.carry_out(wal.append(&self.writes[step]));
-            wal.synced();
+            disk.execute(wal.append(&self.writes[step]));
+            wal.on_synced();
             self.assert_recovers(step + 1, disk);
         }
     }
@@ -493,7 +496,7 @@ fn execute_unsynced(disk: &mut Disk, ops: &[Op]) {
             Op::Retire { .. } => {}
             Op::OpenSegment { number, .. } if newest.unwrap_or_default() + 1 != *number => {}
             Op::Write { number, .. } if !disk.segments.contains_key(number) => {}
-            op => disk.carry_out(vec![op.clone()]),
+            op => disk.execute(vec![op.clone()]),
         }
     }
 }

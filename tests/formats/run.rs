@@ -45,8 +45,8 @@ pub(crate) fn run(segment_bytes: u64) -> Run {
         run.before.push((disk.clone(), wal.clone()));
         run.durable.push(log.clone());
         let ops = wal.append(write);
-        disk.carry_out(ops.clone());
-        wal.synced();
+        disk.execute(ops.clone());
+        wal.on_synced();
         run.ops.push(ops);
         apply(&mut log, write);
     }

@@ -6,7 +6,7 @@ use crate::log::{HEADER, record};
 use crate::run::{INCARNATION, NODE, entry, run, runs};
 use raft_core::id::{Index, Term};
 use raft_core::raft::HardState;
-use raft_core::wal::{Damage, Op, SegmentHeader, Write};
+use raft_core::wal::{Corruption, Op, SegmentHeader, Write};
 use std::collections::BTreeMap;
 
 #[test]
@@ -59,8 +59,8 @@ fn snapshot_stored_in_the_background_is_recorded_and_retires_segments() {
         let (mut disk, mut wal) = run.before[step].clone();
         let snapshot = run.writes[step].snapshot.clone().expect("it has one");
         let meta = snapshot.meta.clone();
-        disk.carry_out(vec![Op::StoreSnapshot(snapshot)]);
-        disk.carry_out(wal.append_stored(meta));
+        disk.execute(vec![Op::StoreSnapshot(snapshot)]);
+        disk.execute(wal.append_stored_snapshot(meta));
         run.assert_recovers(step + 1, &disk);
         assert_eq!(disk.segments.keys().next(), run.before[step + 1].0.segments.keys().next());
     }
@@ -92,20 +92,20 @@ fn commit_index_is_recorded_by_writes_and_sync_markers() {
         let entries = vec![entry(index, 1)];
         let write =
             Write { first: Index(index), entries, commit: Index(index - 1), ..Write::default() };
-        disk.carry_out(wal.append(&write));
-        wal.synced();
+        disk.execute(wal.append(&write));
+        wal.on_synced();
         assert_eq!(commits(&disk), Index(index - 1));
     }
-    disk.carry_out(wal.mark(Index(29)).expect("the log is durable"));
-    wal.synced();
-    assert!(!wal.knows_all_committed(), "another marker will be needed");
+    disk.execute(wal.append_sync_marker(Index(29)).expect("the log is durable"));
+    wal.on_synced();
+    assert!(!wal.is_fully_committed(), "another marker will be needed");
     // The last entry may be committed after the marker was written.
-    disk.carry_out(wal.mark(Index(30)).expect("the commit index has advanced"));
+    disk.execute(wal.append_sync_marker(Index(30)).expect("the commit index has advanced"));
     assert_eq!(commits(&disk), Index(30));
-    assert!(wal.knows_all_committed(), "no further marker is needed");
+    assert!(wal.is_fully_committed(), "no further marker is needed");
     let mut wal = disk.wal(NODE, INCARNATION, 512).expect("the log is intact");
     let hard_state = Some(HardState { term: Term(2), vote: None });
-    disk.carry_out(wal.append(&Write { hard_state, ..Write::default() }));
+    disk.execute(wal.append(&Write { hard_state, ..Write::default() }));
     assert_eq!(commits(&disk), Index(30), "the commit index survives a restart");
 }
 
@@ -116,8 +116,8 @@ fn lost_snapshot_record_is_detected_from_retired_segments() {
     let mut wal = disk.wal(NODE, INCARNATION, 512).expect("an empty disk is valid");
     let mut durably = |disk: &mut Disk, write: &Write| {
         let ops = wal.append(write);
-        disk.carry_out(ops.clone());
-        wal.synced();
+        disk.execute(ops.clone());
+        wal.on_synced();
         ops
     };
     for term in 1.. {
@@ -134,5 +134,5 @@ fn lost_snapshot_record_is_detected_from_retired_segments() {
     let (segment, start, _) = record(&ops);
     assert_eq!((segment, disk.segments.len()), (2, 1), "segment 1 is retired");
     disk.segments.get_mut(&segment).expect("segment 2 exists")[start + 40] ^= 1;
-    assert_eq!(disk.replay(), Err(Damage::Missing { segment: 1 }));
+    assert_eq!(disk.replay(), Err(Corruption::Missing { segment: 1 }));
 }

@@ -78,8 +78,8 @@ fn oversized_part_is_rejected_without_waiting_for_its_data() {
         Decoder::default().push(&[&whole[..HEADER_BYTES], &length.to_le_bytes()].concat())
     };
     assert_eq!(announce(16 << 20), Ok(()));
-    assert_eq!(announce((16 << 20) + 1), Err(SnapshotError::Damaged));
-    assert_eq!(announce(u32::MAX), Err(SnapshotError::Damaged));
+    assert_eq!(announce((16 << 20) + 1), Err(SnapshotError::Corrupt));
+    assert_eq!(announce(u32::MAX), Err(SnapshotError::Corrupt));
 }
 
 /// The driver needs the store back in order to free it in the background.
@@ -100,7 +100,7 @@ fn chunks_of_any_size_concatenate_to_the_same_bytes() {
             let mut encoder = encoder(&store, limit);
             let (mut bytes, mut is_last) = (Vec::new(), false);
             while !is_last {
-                let chunk = encoder.piece(bytes.len() as u64);
+                let chunk = encoder.chunk(bytes.len() as u64);
                 let (chunk, last) = chunk.expect("sequential chunks need no seek");
                 assert!(!chunk.is_empty() && chunk.len() <= limit);
                 bytes.extend_from_slice(&chunk);
@@ -170,7 +170,7 @@ fn chunk_holds_a_bounded_number_of_small_keys() {
     let whole = encode(&meta(), &store);
     let (mut encoder, mut bytes) = (encoder(&store, 512 << 10), 0);
     while bytes < whole.len() {
-        let (chunk, _) = encoder.piece(bytes as u64).expect("sequential chunks need no seek");
+        let (chunk, _) = encoder.chunk(bytes as u64).expect("sequential chunks need no seek");
         let parts = chunk.len() / (4 + key_part(&[0; 4], &[], 1, 1).len());
         assert!(parts <= PARTS_MAX, "{parts} keys in a chunk");
         bytes += chunk.len();
@@ -223,7 +223,7 @@ fn truncated_snapshots_and_trailing_bytes_are_rejected() {
         assert!(decode(&bytes[..length]).is_err(), "{length} of {} bytes pass", bytes.len());
     }
     bytes.push(0);
-    assert_eq!(decode(&bytes), Err(SnapshotError::Damaged));
+    assert_eq!(decode(&bytes), Err(SnapshotError::Corrupt));
 }
 
 #[test]
@@ -247,7 +247,7 @@ fn invalid_part_sequences_are_rejected_despite_a_valid_checksum() {
         ("a part with trailing bytes", &[&start, too_long]),
     ];
     for (what, parts) in wrong {
-        assert_eq!(decode(&snapshot_of(parts)), Err(SnapshotError::Damaged), "{what}");
+        assert_eq!(decode(&snapshot_of(parts)), Err(SnapshotError::Corrupt), "{what}");
     }
 }
 
@@ -321,7 +321,7 @@ fn encoder(store: &Store, limit: usize) -> Encoder {
 
 /// Calls the encoder until it reaches `offset`. Returns the chunk and the number of calls.
 fn seek(encoder: &mut Encoder, offset: u64) -> ((Vec<u8>, bool), usize) {
-    let results = std::iter::repeat_with(|| encoder.piece(offset));
+    let results = std::iter::repeat_with(|| encoder.chunk(offset));
     let mut results = (1..).zip(results).take(2_000);
     let found = results.find_map(|(calls, chunk)| chunk.map(|chunk| (chunk, calls)));
     found.expect("the encoder reaches the offset")

@@ -1,6 +1,6 @@
 //! An in-memory model of a data directory, and of the file operations on it.
 
-use crate::cluster::Memory;
+use crate::cluster::DurableState;
 use crate::recording::SALT;
 use raft_core::id::EntryId;
 use raft_core::raft::message::SnapshotMeta;
@@ -105,7 +105,7 @@ impl Directory {
 
     /// Recovers the durable state and the WAL's tail, as a node does at startup. An error describes
     /// the corruption that was found.
-    pub(crate) fn recover(&self) -> Result<(Memory, Replayed), String> {
+    pub(crate) fn recover(&self) -> Result<(DurableState, Replayed), String> {
         let mut replayed = replay(SALT, &self.segments()).map_err(|error| error.to_string())?;
         let snapshot = match &replayed.snapshot {
             None => None,
@@ -117,7 +117,12 @@ impl Directory {
         };
         let entries = std::mem::take(&mut replayed.entries);
         Ok((
-            Memory { hard_state: replayed.hard_state, snapshot, entries, commit: replayed.commit },
+            DurableState {
+                hard_state: replayed.hard_state,
+                snapshot,
+                entries,
+                commit: replayed.commit,
+            },
             replayed,
         ))
     }

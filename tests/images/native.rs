@@ -6,7 +6,7 @@ use crate::recording::{OWNER, SALT};
 use raft_core::raft::disk::Durable;
 use raft_core::wal::SEGMENT_BYTES;
 use raft_native::storage::identity::{Identity, Origin};
-use raft_native::storage::recovery::{self, Content, StoredSnapshot, Unfit};
+use raft_native::storage::recovery::{self, Content, RecoveryError, StoredSnapshot};
 use std::fs::{self, File};
 use std::path::Path;
 use tempfile::TempDir;
@@ -15,7 +15,7 @@ use tempfile::TempDir;
 #[derive(Debug, PartialEq)]
 pub(crate) enum Outcome {
     /// The identity and durable state were recovered.
-    Recovered(Box<(Identity, cluster::Memory)>),
+    Recovered(Box<(Identity, cluster::DurableState)>),
     /// The directory was rejected, for the given reason.
     Rejected(String),
 }
@@ -30,7 +30,8 @@ pub(crate) fn temp_dir() -> TempDir {
 
 /// Returns the identity of the node that owns the images.
 pub(crate) fn identity() -> Identity {
-    let origin = Origin::Founded(vec!["localhost:8001".to_owned(), "localhost:8002".to_owned()]);
+    let origin =
+        Origin::Bootstrapped(vec!["localhost:8001".to_owned(), "localhost:8002".to_owned()]);
     Identity {
         cluster: OWNER.cluster,
         node: OWNER.node,
@@ -77,25 +78,28 @@ pub(crate) fn inspect(directory: &Path) -> Outcome {
         Err(error) => return Outcome::Rejected(error.to_string()),
     };
     match found.content {
-        Content::Whole(memory) => match read(memory.durable, memory.snapshot) {
+        Content::Intact(memory) => match read(memory.durable, memory.snapshot) {
             Ok(state) => Outcome::Recovered(Box::new((memory.identity, state))),
             Err(error) => Outcome::Rejected(format!("{error:?}")),
         },
-        Content::Damaged { why: reason, .. } => Outcome::Rejected(reason),
-        Content::Nothing => Outcome::Rejected("empty directory".to_owned()),
+        Content::Corrupt { reason, .. } => Outcome::Rejected(reason),
+        Content::Empty => Outcome::Rejected("empty directory".to_owned()),
     }
 }
 
 /// Opens `directory` as a starting node does. Returns the recovered state, and whether a torn tail
 /// was repaired.
-pub(crate) fn open(directory: &Path) -> (cluster::Memory, bool) {
+pub(crate) fn open(directory: &Path) -> (cluster::DurableState, bool) {
     let found = recovery::inspect(directory).expect("the directory is readable");
     let opened = found.open(identity()).expect("the directory is intact");
     let was_torn = opened.repair.is_some();
     (read(opened.durable, opened.snapshot).expect("the snapshot is intact"), was_torn)
 }
 
-fn read(durable: Durable, snapshot: Option<StoredSnapshot>) -> Result<cluster::Memory, Unfit> {
+fn read(
+    durable: Durable,
+    snapshot: Option<StoredSnapshot>,
+) -> Result<cluster::DurableState, RecoveryError> {
     let snapshot = snapshot.map(|snapshot| snapshot.read(|| ())).transpose()?;
-    Ok(cluster::Memory::of(durable, snapshot))
+    Ok(cluster::DurableState::new(durable, snapshot))
 }

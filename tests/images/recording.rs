@@ -5,7 +5,7 @@
 //! background and referenced by a later record, a batch of writes shares one fsync, and obsolete
 //! files are retired after that fsync.
 
-use crate::cluster::{Memory, apply};
+use crate::cluster::{DurableState, apply};
 use crate::directory::{Directory, FileId, Name, Step};
 use crate::tape::Tape;
 use raft_core::id::{ClusterId, EntryId, Incarnation, Index, NodeId};
@@ -34,7 +34,7 @@ pub(crate) struct Recording {
     pub(crate) steps: Vec<Step>,
     pub(crate) records: Vec<Record>,
     /// `states[n]` is the state that recovery must return if the first `n` records are on disk.
-    pub(crate) states: Vec<Memory>,
+    pub(crate) states: Vec<DurableState>,
     /// The sync points, as (number of steps executed, number of durable records).
     durable: Vec<(usize, usize)>,
 }
@@ -177,7 +177,7 @@ impl Driver {
     /// first.
     fn batch(&mut self, snapshot_completes: bool, batch: &[&Write]) {
         if let Some(snapshot) = self.storing.take_if(|_| snapshot_completes) {
-            let ops = self.wal.append_stored(snapshot.meta.clone());
+            let ops = self.wal.append_stored_snapshot(snapshot.meta.clone());
             self.execute_ops(
                 ops,
                 &Write { snapshot: Some(Box::new(snapshot)), ..Write::default() },
@@ -198,7 +198,7 @@ impl Driver {
 
     /// Appends a sync marker if one is needed, as the disk thread does when it is idle.
     fn idle(&mut self) {
-        if let Some(ops) = self.wal.mark(Index(0)) {
+        if let Some(ops) = self.wal.append_sync_marker(Index(0)) {
             self.execute_ops(ops, &Write::default());
             self.sync();
         }
@@ -251,7 +251,7 @@ impl Driver {
         if std::mem::take(&mut self.has_new_names) {
             self.step(Step::SyncDirectory);
         }
-        self.wal.synced();
+        self.wal.on_synced();
         self.recording.durable.push((self.recording.steps.len(), self.recording.records.len()));
         self.open.drain(..self.open.len().saturating_sub(1));
         if let Some((first_needed, snapshot)) = self.retire.take() {

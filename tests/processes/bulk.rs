@@ -1,7 +1,7 @@
 //! Snapshots and large entries use a separate bulk connection, so a stalled transfer does not block
 //! heartbeats or reads.
 
-use crate::harness::{Cluster, Ran, cli_command, join_command, wait_until};
+use crate::harness::{Cluster, CommandOutput, cli_command, join_command, wait_until};
 use crate::load::write_enough_for_snapshot;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -9,7 +9,7 @@ use std::sync::{Arc, Condvar, Mutex};
 
 #[test]
 fn stalled_snapshot_does_not_block_heartbeats_or_reads() {
-    let mut cluster = Cluster::start_of(2, 1);
+    let mut cluster = Cluster::start_with_size(2, 1);
     let gate = add_behind_gate(&mut cluster, 3);
 
     cluster.kill(3);
@@ -39,13 +39,13 @@ fn stalled_snapshot_does_not_block_heartbeats_or_reads() {
 
 #[test]
 fn stalled_large_entry_does_not_block_heartbeats_or_reads() {
-    let mut cluster = Cluster::start_of(1, 1);
+    let mut cluster = Cluster::start_with_size(1, 1);
     let gate = add_behind_gate(&mut cluster, 2);
     assert_eq!(cluster.cli(["set", "name", "Alice"]).code, 0);
     assert_eq!(cluster.leader(), 1);
     let mut set = cli_command();
     set.args(["--cluster", cluster.address(1), "set", "long", &"x".repeat(100_000)]);
-    let writer = std::thread::spawn(move || Ran::of(&mut set));
+    let writer = std::thread::spawn(move || CommandOutput::run(&mut set));
     gate.wait_for_large_frame();
 
     let get = cluster.cli(["--cluster", cluster.address(1), "get", "name"]);

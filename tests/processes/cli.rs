@@ -1,7 +1,7 @@
 //! `raft-cli`: commands, exit codes, and text and JSON output.
 
 use crate::fake::{Action, FakeNode, reject};
-use crate::harness::{Cluster, Ran, cli_command, is_done};
+use crate::harness::{Cluster, CommandOutput, cli_command, is_committed};
 use raft_core::error::Error;
 use raft_core::id::ClusterId;
 use serde_json::{Value, json};
@@ -20,22 +20,22 @@ fn get_set_delete_and_conditional_writes() {
     assert_eq!((missing.code, missing.stdout.as_str()), (3, ""));
     assert!(is_one_line_error(&missing.stderr), "{missing:?}");
     assert_eq!(cli(&["delete", "name"]).all(), (0, "OK (key did not exist)\n", ""));
-    assert!(is_done(&cli(&["set", "name", "Alice", "--if-absent"])));
+    assert!(is_committed(&cli(&["set", "name", "Alice", "--if-absent"])));
     assert_eq!(cli(&["set", "name", "Bob", "--if-absent"]).code, 4);
     assert_eq!(cli(&["set", "name", "Bob", "--if-value", "Carol"]).code, 4);
-    assert!(is_done(&cli(&["set", "name", "Bob", "--if-value", "Alice"])));
+    assert!(is_committed(&cli(&["set", "name", "Bob", "--if-value", "Alice"])));
     let revision = cli(&["--json", "get", "name"]).json()["modified"].to_string();
     assert_eq!(cli(&["set", "name", "Carol", "--if-revision", "1"]).code, 4);
-    assert!(is_done(&cli(&["set", "name", "Carol", "--if-revision", &revision])));
+    assert!(is_committed(&cli(&["set", "name", "Carol", "--if-revision", &revision])));
     assert_eq!(cli(&["get", "name"]).all(), (0, "Carol\n", ""));
     assert_eq!(cli(&["--raw", "get", "name"]).all(), (0, "Carol", ""));
-    assert!(is_done(&cli(&["delete", "name"])));
+    assert!(is_committed(&cli(&["delete", "name"])));
     assert_eq!(cli(&["get", "name"]).code, 3);
 
-    assert!(is_done(&cli(&["set", "offset", "-5"])));
-    assert!(is_done(&cli(&["set", "offset", "--if-value", "-5", "--", "--6"])));
+    assert!(is_committed(&cli(&["set", "offset", "-5"])));
+    assert!(is_committed(&cli(&["set", "offset", "--if-value", "-5", "--", "--6"])));
     assert_eq!(cli(&["get", "offset"]).all(), (0, "--6\n", ""));
-    assert!(is_done(&cli(&["set", "empty", ""])));
+    assert!(is_committed(&cli(&["set", "empty", ""])));
     assert_eq!(cli(&["get", "empty"]).all(), (0, "\n", ""));
 }
 
@@ -73,7 +73,7 @@ fn commands_work_without_the_leaders_address() {
 fn keys_and_values_are_bytes() {
     let cluster = Cluster::start();
     let (key, value) = (OsStr::from_bytes(b"k\xff"), OsStr::from_bytes(b"a\tb\n\xfe"));
-    assert!(is_done(&cluster.cli([OsStr::new("set"), key, value])));
+    assert!(is_committed(&cluster.cli([OsStr::new("set"), key, value])));
     let mut get = cli_command();
     let output = get.env("RAFT_CLUSTER", cluster.list()).args(["--raw", "get"]).arg(key).output();
     assert_eq!(output.unwrap().stdout, b"a\tb\n\xfe");
@@ -220,7 +220,7 @@ fn bind_address_may_differ_from_advertised_address() {
 #[test]
 fn status_does_not_report_a_rejection_as_lost_quorum() {
     let node = FakeNode::rejecting(Error::VersionMismatch { have: 0, want: 1 });
-    let status = Ran::of(cli_command().args(["--cluster", &node.address, "status"]));
+    let status = CommandOutput::run(cli_command().args(["--cluster", &node.address, "status"]));
     let expected = "(version_mismatch)\n  Leader unknown: node 1 rejected the status request\n";
     assert!(status.code == 9 && status.stdout.ends_with(expected), "{status:?}");
 }
@@ -229,8 +229,9 @@ fn status_does_not_report_a_rejection_as_lost_quorum() {
 fn every_error_has_its_exit_code_and_a_one_line_message() {
     let cluster = Cluster::start();
     let fails = |list: &str, arguments: &[&str], code: i32, expected: &str| {
-        let ran =
-            Ran::of(cli_command().args(["--timeout", "3", "--cluster", list]).args(arguments));
+        let ran = CommandOutput::run(
+            cli_command().args(["--timeout", "3", "--cluster", list]).args(arguments),
+        );
         assert_eq!((ran.code, ran.stdout.as_str()), (code, ""), "{ran:?}");
         assert!(is_one_line_error(&ran.stderr) && ran.stderr.contains(expected), "{ran:?}");
     };
@@ -321,7 +322,7 @@ fn is_one_line_error(stderr: &str) -> bool {
     line.starts_with("error: ") && line.contains("; ") && !line.contains('\n')
 }
 
-impl Ran {
+impl CommandOutput {
     /// Asserts success and parses standard output as one JSON object.
     pub(crate) fn json(&self) -> Value {
         assert_eq!((self.code, self.stderr.as_str()), (0, ""), "{self:?}");

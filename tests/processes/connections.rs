@@ -1,12 +1,12 @@
 //! Invalid and hostile traffic on a node's port. The node reports the error, closes the connection
 //! and keeps serving.
 
-use crate::harness::{Cluster, is_done};
+use crate::harness::{Cluster, is_committed};
 use crate::load::block_on;
 use futures_util::{SinkExt, StreamExt};
 use raft_core::bytes::Bytes;
 use raft_core::error::Error;
-use raft_core::id::{ClusterId, Incarnation, NodeId, Start};
+use raft_core::id::{ClusterId, Incarnation, NodeId, StartId};
 use raft_core::replica::{Envelope, PeerBody};
 use raft_core::request::Request;
 use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Frame, Hello, PeerId, VERSION};
@@ -356,7 +356,7 @@ fn peer_id(node: u64, to: u64) -> PeerId {
         node: NodeId(node),
         to: NodeId(to),
         incarnation: Incarnation(1),
-        start: Start::new(1, 0),
+        start: StartId::new(1, 0),
         address: "localhost:1".to_owned(),
         bulk: false,
     }
@@ -435,7 +435,7 @@ async fn assert_closed(stream: &mut TcpStream) {
 /// Asserts that the cluster accepts a write and that every node serves it.
 fn assert_still_serving(cluster: &Cluster) {
     let set = cluster.cli(["set", "name", "Alice"]);
-    assert!(is_done(&set), "{}", cluster.transcript());
+    assert!(is_committed(&set), "{}", cluster.transcript());
     for id in 1..=3 {
         let get = cluster.cli(["--cluster", cluster.address(id), "get", "name"]);
         assert_eq!(get.all(), (0, "Alice\n", ""));

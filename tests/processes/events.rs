@@ -29,7 +29,7 @@ fn failover_is_shown_with_reasons_and_without_keys_or_values() {
 
 #[test]
 fn added_member_is_observed_too() {
-    let mut cluster = Cluster::start_of(3, 1);
+    let mut cluster = Cluster::start_with_size(3, 1);
     let leader = cluster.address(cluster.leader()).to_owned();
     let events = Node::spawn(cli_command().env("RAFT_CLUSTER", leader).arg("events"));
     events.lines.wait_for("the leader's status", |line| line.contains("leader in term "));

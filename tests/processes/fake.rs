@@ -35,7 +35,11 @@ pub(crate) struct FakeNode {
 
 /// Responds that a write succeeded at `revision`.
 pub(crate) fn written(revision: u64) -> Action {
-    Action::Respond(Ok(Reply::Written { revision: Index(revision), existed: false, copies: None }))
+    Action::Respond(Ok(Reply::Written {
+        revision: Index(revision),
+        existed: false,
+        replicas: None,
+    }))
 }
 
 /// Responds with `error`.

@@ -20,13 +20,13 @@ fn failed_write_stops_the_node_without_losing_acknowledged_writes() {
 }
 
 fn assert_exits_on_fault(fault: &str) {
-    let mut cluster = Cluster::start_of(1, 0);
+    let mut cluster = Cluster::start_with_size(1, 0);
     assert_eq!(cluster.cli(["set", "name", "Alice"]).code, 0);
     let Some(tracer) = Tracer::attach(&cluster, 1, fault) else { return };
     let set = cluster.cli(["--timeout", "2", "set", "name", "Bob"]);
     assert!(matches!(set.code, 5 | 6), "{set:?}");
     assert_eq!(set.stdout, "");
-    let (code, _, diagnostics) = cluster.wait_for_the_end(1);
+    let (code, _, diagnostics) = cluster.wait_for_exit(1);
     drop(tracer);
     let log = cluster.data_dir(1).join("segment-0000000000000001.wal");
     let expected = format!(
@@ -89,7 +89,7 @@ fn status_reports_hung_disks_and_the_loss_of_a_write_quorum() {
 /// data. Both contents and name must therefore be fsynced before anything relies on them.
 #[test]
 fn segment_data_and_names_are_durable_before_acknowledgement_or_reuse() {
-    let cluster = Cluster::start_of(1, 0);
+    let cluster = Cluster::start_with_size(1, 0);
     let calls = cluster.dir().join("calls");
     let calls_traced = "trace=pwrite64,fdatasync,fsync,rename";
     // Slow fsyncs cause larger batches, some of which span a segment boundary.
@@ -146,7 +146,7 @@ fn segment_data_and_names_are_durable_before_acknowledgement_or_reuse() {
 /// For a partial page, the kernel would first read the rest from disk while clients wait.
 #[test]
 fn every_log_write_ends_on_a_page_boundary() {
-    let cluster = Cluster::start_of(1, 0);
+    let cluster = Cluster::start_with_size(1, 0);
     let calls = cluster.dir().join("calls");
     let traced = ["-s", "0", "-e", "trace=pwrite64"];
     let Some(tracer) = Tracer::start(&cluster, 1, &traced, &calls) else { return };
@@ -167,7 +167,7 @@ fn every_log_write_ends_on_a_page_boundary() {
 /// everything that it reads as durable.
 #[test]
 fn restarted_node_fsyncs_its_log_before_printing_anything() {
-    let mut cluster = Cluster::start_of(1, 0);
+    let mut cluster = Cluster::start_with_size(1, 0);
     assert_eq!(cluster.cli(["set", "name", "Alice"]).code, 0);
     cluster.kill(1);
     let (calls, node) = (cluster.dir().join("calls"), cluster.command(1));

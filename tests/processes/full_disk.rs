@@ -3,7 +3,7 @@
 use crate::harness::{Cluster, Node, cli_command, skipped, wait_until};
 use crate::load::{Load, block_on, set};
 use raft_core::error::Error;
-use raft_native::client::{Client, Failure};
+use raft_native::client::{Client, ClientError};
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ const VALUE_BYTES: usize = 1 << 19;
 
 #[test]
 fn single_node_with_full_disk_is_read_only_until_space_is_freed() {
-    let mut cluster = Cluster::of(1, 0);
+    let mut cluster = Cluster::with_size(1, 0);
     let Some(disk) = SmallDisk::mount(&cluster.data_dir(1)) else { return };
     cluster.start_node(1);
     cluster.leader();
@@ -27,7 +27,7 @@ fn single_node_with_full_disk_is_read_only_until_space_is_freed() {
         for number in 0..200 {
             match set(&mut client, &format!("key-{number}"), &value).await {
                 Ok(_) => {}
-                Err(Failure::Refused(Error::DiskFull)) => return number,
+                Err(ClientError::Api(Error::DiskFull)) => return number,
                 Err(failure) => panic!("{failure}"),
             }
         }

@@ -80,7 +80,7 @@ fn shutdown_finishes_in_flight_requests_and_accepts_no_new_connections() {
     wait_until("the node stops listening", || TcpStream::connect(&address).is_err());
     stream.write_all(b"Alice").unwrap();
     assert_eq!(status(&mut stream), "HTTP/1.1 200 OK");
-    assert_eq!(cluster.wait_for_the_end(id).0, 0);
+    assert_eq!(cluster.wait_for_exit(id).0, 0);
     assert_eq!(cluster.cli(["get", "name"]).stdout, "Alice\n");
 }
 

@@ -2,12 +2,12 @@
 //! as its old incarnation. It rejoins as a new one and catches up from the leader automatically.
 
 use crate::files::{copy, files, flip_a_bit, segments, write_a_few};
-use crate::harness::{Cluster, Ran, is_done, join_command, wait_until};
+use crate::harness::{Cluster, CommandOutput, is_committed, join_command, wait_until};
 use crate::load::{Load, block_on, write_enough_for_snapshot};
 use crate::membership::start_joining;
 use crate::startup::assert_startup_error;
 use futures_util::{SinkExt, StreamExt};
-use raft_core::id::{ClusterId, Incarnation, NodeId, Start};
+use raft_core::id::{ClusterId, Incarnation, NodeId, StartId};
 use raft_core::wire::{Frame, Hello, PeerId, VERSION};
 use raft_native::storage::identity::Identity;
 use raft_native::transport::PEER_PATH;
@@ -121,7 +121,11 @@ fn node_with_corrupt_or_missing_identity_file_is_identified_by_its_log_and_rejoi
         // The log's header still prevents another node from using the directory.
         let (join, own) = (cluster.address(3), cluster.address(4));
         let other = &mut join_command(4, join, own, &cluster.data_dir(id));
-        assert_startup_error(&Ran::of(other), 9, &format!("belongs to node {id}, not node 4"));
+        assert_startup_error(
+            &CommandOutput::run(other),
+            9,
+            &format!("belongs to node {id}, not node 4"),
+        );
         cluster.start_node(id);
         cluster
             .diagnostics(id)
@@ -212,7 +216,7 @@ fn duplicate_node_id_is_rejected_without_writing_while_the_original_is_alive() {
     // Another node 2 is already connected.
     let first = DuplicateNode::start(&cluster);
     assert_startup_error(
-        &Ran::of(&mut cluster.command(2)),
+        &CommandOutput::run(&mut cluster.command(2)),
         9,
         "another node 2 is connected and alive",
     );
@@ -221,7 +225,7 @@ fn duplicate_node_id_is_rejected_without_writing_while_the_original_is_alive() {
     first.hang();
     cluster.start_node(2);
     cluster.leader();
-    assert!(is_done(&cluster.cli(["set", "a", "b"])));
+    assert!(is_committed(&cluster.cli(["set", "a", "b"])));
 }
 
 #[test]
@@ -251,7 +255,7 @@ fn corruption_on_a_majority_stops_the_cluster_and_is_reported() {
 
 #[test]
 fn sole_initial_member_with_corrupt_log_needs_join_to_recover() {
-    let mut cluster = Cluster::start_of(1, 2);
+    let mut cluster = Cluster::start_with_size(1, 2);
     write_a_few(&cluster);
     for id in [2, 3] {
         start_joining(&mut cluster, id);
@@ -263,7 +267,7 @@ fn sole_initial_member_with_corrupt_log_needs_join_to_recover() {
     cluster.kill(1);
     flip_a_bit(&segments(&cluster.data_dir(1))[0]);
     assert_startup_error(
-        &Ran::of(&mut cluster.command(1)),
+        &CommandOutput::run(&mut cluster.command(1)),
         1,
         "start it with --join and the address of one",
     );
@@ -276,7 +280,7 @@ fn sole_initial_member_with_corrupt_log_needs_join_to_recover() {
 /// The snapshot loads in the background, so the node is already running when it finds corruption.
 #[test]
 fn node_with_corrupt_snapshot_rejoins_unless_it_is_the_sole_initial_member() {
-    let mut cluster = Cluster::start_of(1, 2);
+    let mut cluster = Cluster::start_with_size(1, 2);
     write_enough_for_snapshot(&cluster.addresses()[..1]);
     let snapshot = |cluster: &Cluster, id| files(&cluster.data_dir(id), "snapshot-").pop();
     let is_stored = |cluster: &Cluster, id| {
@@ -286,7 +290,7 @@ fn node_with_corrupt_snapshot_rejoins_unless_it_is_the_sole_initial_member() {
     cluster.kill(1);
     let file = snapshot(&cluster, 1).unwrap();
     flip_a_bit(&file);
-    let ran = Ran::of(&mut cluster.command(1));
+    let ran = CommandOutput::run(&mut cluster.command(1));
     let suggests_join = ran.stderr.contains("start it with --join and the address of one");
     assert!(ran.code == 1 && suggests_join, "{ran:?}");
     flip_a_bit(&file);
@@ -359,7 +363,7 @@ async fn connect_as_node_2(
         node: NodeId(2),
         to: NodeId(to),
         incarnation: Incarnation(1),
-        start: Start::new(1, 0),
+        start: StartId::new(1, 0),
         address: "localhost:1".to_owned(),
         bulk: false,
     };
@@ -373,7 +377,7 @@ async fn connect_as_node_2(
 /// Starts three nodes, with addresses for `joiners` more, and waits until the configuration records
 /// every incarnation. Only then can a node that lost its data be told from one that never ran.
 fn start_admitted(joiners: usize) -> Cluster {
-    let cluster = Cluster::start_of(3, joiners);
+    let cluster = Cluster::start_with_size(3, joiners);
     wait_until("every node knows all incarnations", || {
         let report = cluster.report();
         let mut nodes = report["nodes"].as_array().unwrap().iter();

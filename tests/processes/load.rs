@@ -6,7 +6,7 @@ use raft_core::bytes::Bytes;
 use raft_core::error::Error;
 use raft_core::kv::command::{Condition, Read, Write};
 use raft_core::request::{Consistency, Reply, Request};
-use raft_native::client::{Client, Failure};
+use raft_native::client::{Client, ClientError};
 use raft_sim::linearizability::{Call, Operation, Outcome, check};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -31,14 +31,14 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
 }
 
 /// An unconditional write.
-pub(crate) async fn set(client: &mut Client, key: &str, value: &str) -> Result<Reply, Failure> {
+pub(crate) async fn set(client: &mut Client, key: &str, value: &str) -> Result<Reply, ClientError> {
     client.request(set_request(key, value, Condition::Any)).await
 }
 
 pub(crate) fn set_request(key: &str, value: &str, condition: Condition) -> Request {
     let (key, value) = (Bytes::from(key.to_owned()), Bytes::from(value.to_owned()));
     let write = Write::Set { key, value, condition };
-    Request::Write { session: None, write, count_copies: false }
+    Request::Write { session: None, write, count_replicas: false }
 }
 
 pub(crate) fn get_request(key: &str) -> Request {
@@ -196,7 +196,7 @@ impl<'a> LoadClient<'a> {
         let key = Bytes::from(format!("kept-{}-{}", self.id, self.writes));
         let write =
             Write::Set { key: key.clone(), value: value.clone(), condition: Condition::Absent };
-        let request = Request::Write { session: None, write, count_copies: false };
+        let request = Request::Write { session: None, write, count_replicas: false };
         if self.client.request(request).await.is_ok() {
             self.shared.acknowledged.fetch_add(1, Ordering::Relaxed);
             self.shared.unique_writes.lock().unwrap().insert(key, value);
@@ -263,26 +263,26 @@ fn request(key: &Bytes, call: &Call) -> Request {
             return Request::Read { read: Read::Get { key }, consistency };
         }
     };
-    Request::Write { session: None, write, count_copies: false }
+    Request::Write { session: None, write, count_replicas: false }
 }
 
 /// Classifies a response: `Ok(None)` if not executed, `Err` if the outcome is unknown.
-fn outcome(response: Result<Reply, Failure>) -> Result<Option<Outcome>, ()> {
+fn outcome(response: Result<Reply, ClientError>) -> Result<Option<Outcome>, ()> {
     match response {
         Ok(Reply::Written { revision, existed, .. }) => {
             Ok(Some(Outcome::Written { revision, existed }))
         }
         Ok(Reply::Item(item)) => {
             let value = item.value.expect("get returned no value");
-            Ok(Some(Outcome::Value { value, revision: item.modified }))
+            Ok(Some(Outcome::Value { value, revision: item.mod_revision }))
         }
-        Err(Failure::Refused(Error::NotFound)) => Ok(Some(Outcome::NotFound)),
-        Err(Failure::Refused(Error::ConditionFailed { revision })) => {
+        Err(ClientError::Api(Error::NotFound)) => Ok(Some(Outcome::NotFound)),
+        Err(ClientError::Api(Error::ConditionFailed { revision })) => {
             Ok(Some(Outcome::ConditionFailed { revision }))
         }
-        Err(Failure::Refused(Error::OutcomeUnknown)) => Err(()),
-        Err(Failure::Unreachable { .. }) => Ok(None),
-        Err(Failure::Refused(error)) if error.is_retriable() => Ok(None),
+        Err(ClientError::Api(Error::OutcomeUnknown)) => Err(()),
+        Err(ClientError::Unreachable { .. }) => Ok(None),
+        Err(ClientError::Api(error)) if error.is_retriable() => Ok(None),
         other => panic!("unexpected response: {other:?}"),
     }
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 #[test]
 fn joining_node_is_added_catches_up_and_becomes_a_voter() {
-    let mut cluster = Cluster::start_of(3, 1);
+    let mut cluster = Cluster::start_with_size(3, 1);
     for number in 0..50 {
         assert_eq!(cluster.cli(["set", &format!("key-{number}"), "value"]).code, 0);
     }
@@ -50,7 +50,7 @@ fn joining_node_is_added_catches_up_and_becomes_a_voter() {
 
 #[test]
 fn learner_replicates_writes_and_votes_once_promoted() {
-    let mut cluster = Cluster::start_of(3, 1);
+    let mut cluster = Cluster::start_with_size(3, 1);
     start_joining(&mut cluster, 4);
     let address = cluster.address(4).to_owned();
     let add = cluster.cli(["--json", "member", "add", &address, "--learner"]);
@@ -108,7 +108,7 @@ fn removed_leader_steps_down_and_the_cluster_continues() {
 
 #[test]
 fn a_voter_is_replaced_in_one_step() {
-    let mut cluster = Cluster::start_of(3, 1);
+    let mut cluster = Cluster::start_with_size(3, 1);
     assert_eq!(cluster.cli(["set", "name", "Alice"]).code, 0);
     let leader = cluster.leader();
     let old = leader % 3 + 1;
@@ -139,7 +139,7 @@ fn a_voter_is_replaced_in_one_step() {
 
 #[test]
 fn node_started_at_a_different_address_reports_its_configured_address() {
-    let mut cluster = Cluster::start_of(3, 1);
+    let mut cluster = Cluster::start_with_size(3, 1);
     cluster.leader();
     cluster.terminate(3);
     let (known, other) = (cluster.address(3).to_owned(), cluster.address(4).to_owned());
@@ -152,7 +152,7 @@ fn node_started_at_a_different_address_reports_its_configured_address() {
 /// The wiped node knows only the initial member list, which has the leader's old address.
 #[test]
 fn wiped_node_catches_up_from_a_leader_that_changed_address() {
-    let mut cluster = Cluster::start_of(3, 1);
+    let mut cluster = Cluster::start_with_size(3, 1);
     assert_eq!(cluster.cli(["set", "name", "Alice"]).code, 0);
     assert_eq!(cluster.cli(["member", "remove", "3"]).code, 0);
     cluster.kill(3);
@@ -172,7 +172,7 @@ fn wiped_node_catches_up_from_a_leader_that_changed_address() {
 
 #[test]
 fn invalid_or_unsafe_changes_are_rejected_with_a_reason() {
-    let mut cluster = Cluster::start_of(3, 1);
+    let mut cluster = Cluster::start_with_size(3, 1);
     let leader = cluster.leader();
     let (down, up) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     let own = cluster.address(up).to_owned();
@@ -183,7 +183,7 @@ fn invalid_or_unsafe_changes_are_rejected_with_a_reason() {
     let offline = cluster.cli(["member", "add", cluster.address(4)]);
     assert_eq!(offline.code, 5, "{offline:?}");
     assert!(offline.stderr.contains("start it first"), "{offline:?}");
-    let other_cluster = Cluster::start_of(1, 0);
+    let other_cluster = Cluster::start_with_size(1, 0);
     let foreign = cluster.cli(["member", "add", other_cluster.address(1)]);
     assert_eq!(foreign.code, 9, "{foreign:?}");
     assert!(foreign.stderr.contains("wrong cluster"), "{foreign:?}");
@@ -257,7 +257,7 @@ fn leader_transfers_leadership_on_sigterm() {
 
 #[test]
 fn follower_and_single_node_exit_on_sigterm_without_a_transfer() {
-    let mut alone = Cluster::start_of(1, 0);
+    let mut alone = Cluster::start_with_size(1, 0);
     assert_eq!(alone.terminate(1).0, 0);
     let mut cluster = Cluster::start();
     let leader = cluster.leader();
@@ -292,7 +292,7 @@ fn read_lease_is_linearizable_when_leaders_pause_or_crash() {
 
 #[test]
 fn new_node_receives_a_snapshot_while_writes_continue() {
-    let mut cluster = Cluster::start_of(1, 1);
+    let mut cluster = Cluster::start_with_size(1, 1);
     write_enough_for_snapshot(&cluster.addresses()[..1]);
     wait_until("a snapshot is taken", || {
         let report = cluster.report();

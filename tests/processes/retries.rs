@@ -7,7 +7,7 @@ use raft_core::error::Error;
 use raft_core::id::{ClientId, ClusterId, Index, NodeId, Sequence};
 use raft_core::kv::command::{Condition, Item, Session};
 use raft_core::request::{Reply, Request};
-use raft_native::client::{self, Client, Failure};
+use raft_native::client::{self, Client, ClientError};
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
@@ -25,7 +25,7 @@ fn session_of(request: &Request) -> Session {
     }
 }
 
-fn revision(result: &Result<Reply, Failure>) -> Index {
+fn revision(result: &Result<Reply, ClientError>) -> Index {
     match result {
         Ok(Reply::Written { revision, .. }) => *revision,
         other => panic!("not written: {other:?}"),
@@ -53,7 +53,7 @@ fn rejected_handshake_is_skipped_and_reported_only_if_all_nodes_reject() {
     let mut client = client_of(&[&first, &FakeNode::rejecting(foreign())], LONG_TIMEOUT);
     let since = Instant::now();
     let result = block_on(set(&mut client, "name", "Alice"));
-    assert_eq!(result, Err(Failure::Refused(foreign())));
+    assert_eq!(result, Err(ClientError::Api(foreign())));
     assert!(
         since.elapsed() < LONG_TIMEOUT,
         "the client should fail without waiting for the timeout"
@@ -62,7 +62,7 @@ fn rejected_handshake_is_skipped_and_reported_only_if_all_nodes_reject() {
 
 #[test]
 fn at_most_once_request_is_not_sent_on_a_closed_connection() {
-    let reply = Reply::Written { revision: Index(5), existed: false, copies: None };
+    let reply = Reply::Written { revision: Index(5), existed: false, replicas: None };
     let transferred = Reply::Transferred { leader: NodeId(2) };
     let script = vec![Action::RespondAndClose(Ok(reply)), Action::Respond(Ok(transferred.clone()))];
     let node = FakeNode::start(1, script);
@@ -115,7 +115,7 @@ fn write_rejected_on_every_attempt_is_reported_as_not_executed() {
     for error in [Error::NoQuorum, Error::Overloaded { retry_after_ms: 1 }] {
         let node = FakeNode::start(1, vec![reject(error.clone())]);
         let result = block_on(set(&mut client_of(&[&node], SHORT_TIMEOUT), "name", "Alice"));
-        assert_eq!(result, Err(Failure::Refused(error)));
+        assert_eq!(result, Err(ClientError::Api(error)));
         assert!(node.requests.try_iter().count() > 1, "the write should have been retried");
     }
 }
@@ -125,7 +125,7 @@ fn unanswered_attempt_makes_the_outcome_unknown_despite_later_errors() {
     for later in [Error::NoQuorum, Error::DiskFull, Error::SessionExpired] {
         let node = FakeNode::start(1, vec![Action::Close, reject(later.clone())]);
         let result = block_on(set(&mut client_of(&[&node], SHORT_TIMEOUT), "name", "Alice"));
-        assert_eq!(result, Err(Failure::Refused(Error::OutcomeUnknown)), "{later:?}");
+        assert_eq!(result, Err(ClientError::Api(Error::OutcomeUnknown)), "{later:?}");
     }
 }
 
@@ -138,7 +138,7 @@ fn deterministic_error_is_reported_even_after_an_unanswered_attempt() {
         let node = FakeNode::start(1, vec![Action::Close, reject(response.clone())]);
         let mut client = client_of(&[&node], LONG_TIMEOUT);
         let result = block_on(client.request(set_request("name", "Alice", Condition::Absent)));
-        assert_eq!(result, Err(Failure::Refused(response)));
+        assert_eq!(result, Err(ClientError::Api(response)));
     }
 }
 
@@ -146,14 +146,14 @@ fn deterministic_error_is_reported_even_after_an_unanswered_attempt() {
 fn unanswered_read_does_not_make_the_outcome_unknown() {
     let node = FakeNode::start(1, vec![Action::Close, reject(Error::NoQuorum)]);
     let result = block_on(client_of(&[&node], SHORT_TIMEOUT).request(get_request("name")));
-    assert_eq!(result, Err(Failure::Refused(Error::NoQuorum)));
+    assert_eq!(result, Err(ClientError::Api(Error::NoQuorum)));
 }
 
 #[test]
 fn expired_session_is_replaced_only_if_no_attempt_can_have_taken_effect() {
     let lost = FakeNode::start(1, vec![Action::Close, reject(Error::SessionExpired)]);
     let result = block_on(set(&mut client_of(&[&lost], LONG_TIMEOUT), "name", "Alice"));
-    assert_eq!(result, Err(Failure::Refused(Error::OutcomeUnknown)));
+    assert_eq!(result, Err(ClientError::Api(Error::OutcomeUnknown)));
 
     let node = FakeNode::start(1, vec![reject(Error::SessionExpired), written(5)]);
     let result = block_on(set(&mut client_of(&[&node], LONG_TIMEOUT), "name", "Alice"));
@@ -177,8 +177,8 @@ fn write_retried_on_the_next_leader_applies_once() {
     let mut cluster = Cluster::start();
     let session = Session { client: ClientId(1), opened: Index(0), sequence: Sequence(1) };
     let request = |session| match set_request("counter", "1", Condition::Absent) {
-        Request::Write { write, count_copies, .. } => {
-            Request::Write { session: Some(session), write, count_copies }
+        Request::Write { write, count_replicas: count_copies, .. } => {
+            Request::Write { session: Some(session), write, count_replicas: count_copies }
         }
         other => other,
     };
@@ -196,8 +196,8 @@ fn write_retried_on_the_next_leader_applies_once() {
     // In a different session the same write is not a duplicate, so its condition fails.
     let fresh = Session { client: ClientId(2), ..session };
     let failed = Error::ConditionFailed { revision: Some(revision(&other)) };
-    assert_eq!(request_at(&cluster, next, request(fresh)), Err(Failure::Refused(failed)));
-    let Ok(Reply::Item(Item { value, created, modified, .. })) =
+    assert_eq!(request_at(&cluster, next, request(fresh)), Err(ClientError::Api(failed)));
+    let Ok(Reply::Item(Item { value, create_revision: created, mod_revision: modified, .. })) =
         request_at(&cluster, next, get_request("counter"))
     else {
         panic!("the key is missing");
@@ -227,14 +227,14 @@ fn write_buffered_at_a_paused_leader_applies_once() {
             panic!("the key is missing");
         };
         assert_eq!(
-            (item.value.as_deref(), item.modified),
+            (item.value.as_deref(), item.mod_revision),
             (Some(b"2".as_slice()), revision(&last))
         );
     });
 }
 
 /// Sends a request with a new client that knows only node `id`.
-fn request_at(cluster: &Cluster, id: u64, request: Request) -> Result<Reply, Failure> {
+fn request_at(cluster: &Cluster, id: u64, request: Request) -> Result<Reply, ClientError> {
     let mut client = Client::new(vec![cluster.address(id).to_owned()], LONG_TIMEOUT);
     block_on(client.request(request))
 }

@@ -2,7 +2,7 @@
 
 use crate::fake::FakeNode;
 use crate::files::{contents, flip_a_bit, segments, write_a_few};
-use crate::harness::{Cluster, Ran, join_command, node_command, wait_until};
+use crate::harness::{Cluster, CommandOutput, join_command, node_command, wait_until};
 use raft_core::error::Error;
 use raft_core::wire::VERSION;
 use rustix::fs::{OFlags, fcntl_setfl};
@@ -28,11 +28,15 @@ fn bad_flags_are_rejected_without_creating_the_data_directory() {
         (1, "http://localhost:9001", "http://localhost:9001"),
     ];
     for (id, list, expected) in cases {
-        assert_startup_error(&Ran::of(&mut node_command(id, list, &data_dir)), 2, expected);
+        assert_startup_error(
+            &CommandOutput::run(&mut node_command(id, list, &data_dir)),
+            2,
+            expected,
+        );
         assert!(!data_dir.exists(), "{list}");
     }
     let mut unknown = node_command(1, THREE, &data_dir);
-    assert_startup_error(&Ran::of(unknown.arg("--no-such-flag")), 2, "--no-such-flag");
+    assert_startup_error(&CommandOutput::run(unknown.arg("--no-such-flag")), 2, "--no-such-flag");
     assert!(!data_dir.exists());
 }
 
@@ -63,7 +67,7 @@ fn port_in_use_is_rejected() {
         other = TcpListener::bind(&address).ok();
         other.is_some()
     });
-    let ran = Ran::of(&mut node_command(1, &cluster.list(), &cluster.data_dir(1)));
+    let ran = CommandOutput::run(&mut node_command(1, &cluster.list(), &cluster.data_dir(1)));
     assert_startup_error(&ran, 1, cluster.address(1));
     assert!(!cluster.data_dir(1).exists());
 }
@@ -79,7 +83,7 @@ fn empty_node_neither_bootstraps_nor_joins_next_to_a_peer_of_another_version() {
     for mut command in
         [join_command(1, &older.address, own, &data_dir), node_command(1, &list, &data_dir)]
     {
-        assert_startup_error(&Ran::of(&mut command), 9, "the node speaks 1 and");
+        assert_startup_error(&CommandOutput::run(&mut command), 9, "the node speaks 1 and");
         assert!(!data_dir.exists());
     }
 }
@@ -89,10 +93,10 @@ fn directory_of_another_node_or_cluster_is_rejected_and_untouched() {
     let cluster = stopped_cluster();
     let before = contents(cluster.dir());
     let of_another_node = &mut node_command(2, &cluster.list(), &cluster.data_dir(1));
-    assert_startup_error(&Ran::of(of_another_node), 9, "node 1");
+    assert_startup_error(&CommandOutput::run(of_another_node), 9, "node 1");
     let other_cluster = Cluster::prepare();
     let of_another_cluster = &mut node_command(1, &other_cluster.list(), &cluster.data_dir(1));
-    assert_startup_error(&Ran::of(of_another_cluster), 9, "cluster");
+    assert_startup_error(&CommandOutput::run(of_another_cluster), 9, "cluster");
     assert_eq!(contents(cluster.dir()), before);
 }
 
@@ -103,10 +107,10 @@ fn directory_in_use_by_another_process_is_rejected_and_untouched() {
     cluster.node(1).pause();
     let before = contents(&cluster.data_dir(1));
     let same_port = &mut node_command(1, &cluster.list(), &cluster.data_dir(1));
-    assert_startup_error(&Ran::of(same_port), 1, "port in use");
+    assert_startup_error(&CommandOutput::run(same_port), 1, "port in use");
     let another_port = Cluster::prepare().list();
     let another_port = &mut node_command(1, &another_port, &cluster.data_dir(1));
-    assert_startup_error(&Ran::of(another_port), 1, "in use by another process");
+    assert_startup_error(&CommandOutput::run(another_port), 1, "in use by another process");
     assert_eq!(contents(&cluster.data_dir(1)), before);
     cluster.node(1).resume();
     cluster.leader();
@@ -118,7 +122,7 @@ fn unwritable_directory_is_rejected() {
     let file = cluster.dir().join("file");
     fs::write(&file, "not a directory").unwrap();
     for data_dir in [file.clone(), file.join("node-1"), PathBuf::from("/proc/raft-kv/node-1")] {
-        let ran = Ran::of(&mut node_command(1, &cluster.list(), &data_dir));
+        let ran = CommandOutput::run(&mut node_command(1, &cluster.list(), &data_dir));
         assert_startup_error(&ran, 1, &data_dir.display().to_string());
     }
     assert_eq!(fs::read_to_string(&file).unwrap(), "not a directory");
@@ -126,22 +130,23 @@ fn unwritable_directory_is_rejected() {
 
 #[test]
 fn corruption_that_no_peer_can_repair_is_rejected_and_untouched() {
-    let mut cluster = Cluster::start_of(1, 0);
+    let mut cluster = Cluster::start_with_size(1, 0);
     write_a_few(&cluster);
     cluster.kill(1);
     flip_a_bit(&segments(&cluster.data_dir(1))[0]);
     let before = contents(cluster.dir());
-    assert_startup_error(&Ran::of(&mut cluster.command(1)), 1, "damage");
+    assert_startup_error(&CommandOutput::run(&mut cluster.command(1)), 1, "damage");
     assert_eq!(contents(cluster.dir()), before);
 }
 
 #[test]
 fn join_is_rejected_if_unreachable_or_the_id_or_cluster_does_not_match() {
     let offline = Cluster::prepare();
-    let cluster = Cluster::of(1, 1);
+    let cluster = Cluster::with_size(1, 1);
     let data_dir = cluster.data_dir(2);
-    let join =
-        |id: u64, at: &str, listen: &str| Ran::of(&mut join_command(id, at, listen, &data_dir));
+    let join = |id: u64, at: &str, listen: &str| {
+        CommandOutput::run(&mut join_command(id, at, listen, &data_dir))
+    };
     assert_startup_error(
         &join(2, &offline.list(), cluster.address(2)),
         1,
@@ -149,10 +154,11 @@ fn join_is_rejected_if_unreachable_or_the_id_or_cluster_does_not_match() {
     );
     assert!(!data_dir.exists());
 
-    let mut cluster = Cluster::start_of(1, 1);
+    let mut cluster = Cluster::start_with_size(1, 1);
     let data_dir = cluster.data_dir(2);
-    let join =
-        |id: u64, at: &str, listen: &str| Ran::of(&mut join_command(id, at, listen, &data_dir));
+    let join = |id: u64, at: &str, listen: &str| {
+        CommandOutput::run(&mut join_command(id, at, listen, &data_dir))
+    };
     assert_startup_error(&join(1, &cluster.list(), cluster.address(2)), 9, "choose another --id");
     assert!(!data_dir.exists());
     cluster.start_node(2);
@@ -160,28 +166,32 @@ fn join_is_rejected_if_unreachable_or_the_id_or_cluster_does_not_match() {
         .lines(2)
         .wait_for("the waiting line", |line| line == "[LEARNER] Waiting to be added...");
     cluster.kill(2);
-    let other_cluster = Cluster::start_of(1, 1);
+    let other_cluster = Cluster::start_with_size(1, 1);
     let before = contents(&data_dir);
     let command = &mut node_command(1, &other_cluster.list(), &data_dir);
-    assert_startup_error(&Ran::of(command), 1, "port in use");
+    assert_startup_error(&CommandOutput::run(command), 1, "port in use");
     let command = &mut node_command(1, other_cluster.address(2), &data_dir);
-    assert_startup_error(&Ran::of(command), 9, "belongs to the cluster");
+    assert_startup_error(&CommandOutput::run(command), 9, "belongs to the cluster");
     let another_id = &mut join_command(3, &cluster.list(), cluster.address(2), &data_dir);
-    assert_startup_error(&Ran::of(another_id), 9, "belongs to node 2, not node 3");
+    assert_startup_error(&CommandOutput::run(another_id), 9, "belongs to node 2, not node 3");
     let another_cluster =
         &mut join_command(2, &other_cluster.list(), cluster.address(2), &data_dir);
-    assert_startup_error(&Ran::of(another_cluster), 9, "belongs to the cluster");
+    assert_startup_error(&CommandOutput::run(another_cluster), 9, "belongs to the cluster");
     assert_eq!(contents(&data_dir), before);
 }
 
 #[test]
 fn new_node_with_peers_of_another_cluster_is_rejected_and_writes_nothing() {
     let cluster = Cluster::start();
-    let mut other_cluster = Cluster::of(1, 0);
+    let mut other_cluster = Cluster::with_size(1, 0);
     // The list includes a running node of another cluster.
     let list = format!("{},{}", other_cluster.address(1), cluster.address(2));
     let data_dir = other_cluster.data_dir(1);
-    assert_startup_error(&Ran::of(&mut node_command(1, &list, &data_dir)), 9, "wrong cluster");
+    assert_startup_error(
+        &CommandOutput::run(&mut node_command(1, &list, &data_dir)),
+        9,
+        "wrong cluster",
+    );
     assert!(!data_dir.exists());
     other_cluster.start_node(1);
     other_cluster.leader();
@@ -198,7 +208,7 @@ fn stopped_cluster() -> Cluster {
 }
 
 /// Asserts that the process exited with `code` and one error line that contains `expected`.
-pub(crate) fn assert_startup_error(ran: &Ran, code: i32, expected: &str) {
+pub(crate) fn assert_startup_error(ran: &CommandOutput, code: i32, expected: &str) {
     assert_eq!(ran.code, code, "{ran:?}");
     assert_eq!(ran.stdout, "", "{ran:?}");
     let line = ran.stderr.strip_suffix('\n').unwrap_or_default();

@@ -4,8 +4,8 @@
 use crate::edit::edit;
 use crate::tape::Tape;
 use raft_native::cli;
-use raft_native::error::{EXIT_USAGE, Refusal};
-use raft_native::node::options::{self as args, Place};
+use raft_native::error::{EXIT_USAGE, StartupError};
+use raft_native::node::options::{self as args, BootstrapMode};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 
@@ -93,9 +93,9 @@ fn line(program: &str, own: &[&str], tape: &mut Tape) -> Vec<OsString> {
 
 fn node(line: &[OsString]) {
     match args::parse(line.to_vec()) {
-        Ok(args::Asked::Node(options)) => {
+        Ok(args::Parsed::Run(options)) => {
             assert!(options.id.0 > 0, "{line:?}");
-            if let Place::Founder(addresses) = options.place {
+            if let BootstrapMode::InitialMember(addresses) = options.mode {
                 assert_eq!(
                     addresses.get(options.id.0 as usize - 1),
                     Some(&options.address),
@@ -103,20 +103,20 @@ fn node(line: &[OsString]) {
                 );
             }
         }
-        Ok(args::Asked::Print(text)) => assert!(!text.to_string().is_empty(), "{line:?}"),
+        Ok(args::Parsed::Print(text)) => assert!(!text.to_string().is_empty(), "{line:?}"),
         Err(error) => assert_usage_error(&error, line),
     }
 }
 
 fn client(line: &[OsString]) {
     match cli::args::parse(line.to_vec()) {
-        Ok(cli::args::Asked::Command(_)) => {}
-        Ok(cli::args::Asked::Print(text)) => assert!(!text.to_string().is_empty(), "{line:?}"),
+        Ok(cli::args::Parsed::Command(_)) => {}
+        Ok(cli::args::Parsed::Print(text)) => assert!(!text.to_string().is_empty(), "{line:?}"),
         Err(error) => assert_usage_error(&error, line),
     }
 }
 
-fn assert_usage_error(Refusal { exit, sentence }: &Refusal, line: &[OsString]) {
+fn assert_usage_error(StartupError { exit, message: sentence }: &StartupError, line: &[OsString]) {
     assert_eq!(*exit, EXIT_USAGE, "{line:?}: {sentence}");
     assert!(!sentence.contains('\n') && sentence.contains("; "), "{line:?}: {sentence}");
 }

@@ -5,7 +5,7 @@ use crate::edit::{edit, rest};
 use crate::samples;
 use crate::tape::Tape;
 use raft_core::config::{Config, Limits, Timing};
-use raft_core::id::{ClusterId, Incarnation, NodeId, Start, Ticket};
+use raft_core::id::{ClusterId, Incarnation, NodeId, StartId, Ticket};
 use raft_core::raft::disk::Durable;
 use raft_core::raft::membership::Member;
 use raft_core::replica::{Input, Replica};
@@ -190,9 +190,9 @@ fn run(started: &mpsc::Sender<u16>) {
             salt: 1,
             starts: 1,
             segment: 0,
-            origin: Origin::Founded(vec![ADDRESS.to_owned()]),
+            origin: Origin::Bootstrapped(vec![ADDRESS.to_owned()]),
         };
-        let node = LocalNode::new(identity, Start::new(1, 1), ADDRESS.to_owned(), inbox);
+        let node = LocalNode::new(identity, StartId::new(1, 1), ADDRESS.to_owned(), inbox);
         let api = Arc::new(Api::new(Arc::new(node), &[ADDRESS.to_owned()]));
         let free = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
         let port = free.expect("a port is free").port();
@@ -239,8 +239,8 @@ fn replica() -> Replica {
     let config = Config {
         id,
         incarnation,
-        members: vec![Member { id, address: ADDRESS.to_owned(), incarnation }],
-        carries_once: true,
+        initial_members: vec![Member { id, address: ADDRESS.to_owned(), incarnation }],
+        no_duplicates: true,
         seed: 1,
         timing: Timing::default(),
         limits: Limits::default(),

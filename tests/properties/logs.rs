@@ -1,7 +1,7 @@
 //! WAL replay never panics on any input, and a corrupted log never recovers to a state that was not
 //! written.
 
-use crate::cluster::{Memory, apply};
+use crate::cluster::{DurableState, apply};
 use crate::disk::{CLUSTER, Disk, SALT};
 use crate::edit::{edit, rest};
 use crate::samples;
@@ -52,7 +52,7 @@ fn read(segments: &[(u64, &[u8])]) {
 
 /// Replays records with mutated bodies but valid checksums and positions.
 fn mutated_bodies(tape: &mut Tape) {
-    let header = SegmentHeader { owner: OWNER, number: 1, position: 0, link: 0 };
+    let header = SegmentHeader { owner: OWNER, number: 1, position: 0, prev_crc: 0 };
     let (mut segment, mut link) = (header.encode(), 0);
     let mut wal = Disk::default().wal(NODE, INCARNATION, 1 << 20).expect("an empty disk is valid");
     for write in writes(tape) {
@@ -93,23 +93,23 @@ fn append_record(segment: &mut Vec<u8>, body: &[u8], link: u32) -> u32 {
 fn corrupted_log(tape: &mut Tape) {
     let mut disk = Disk::default();
     let mut wal = disk.wal(NODE, INCARNATION, SEGMENT_BYTES).expect("an empty disk is valid");
-    let (mut states, mut history) = (vec![Memory::default()], Vec::new());
+    let (mut states, mut history) = (vec![DurableState::default()], Vec::new());
     for write in writes(tape) {
-        disk.carry_out(wal.append(&write));
-        wal.synced();
+        disk.execute(wal.append(&write));
+        wal.on_synced();
         let mut state = states.last().expect("not empty").clone();
         apply(&mut state, &write);
         states.push(state);
         history.push(disk.clone());
     }
-    let mark = wal.mark(Index(0)).unwrap_or_default();
-    disk.carry_out(mark.clone());
+    let mark = wal.append_sync_marker(Index(0)).unwrap_or_default();
+    disk.execute(mark.clone());
     let original = disk.clone();
     for _ in 0..1 + tape.below(3) {
         corrupt(&mut disk, &history, tape);
     }
     let Ok((durable, snapshot)) = disk.recover() else { return };
-    let durable = Memory::of(durable, snapshot);
+    let durable = DurableState::new(durable, snapshot);
     let newest = states.last().expect("not empty");
     assert!(states.contains(&durable), "recovered a state that was never written: {durable:?}");
     assert!(
@@ -180,7 +180,7 @@ fn copy(bytes: &mut [u8], at: usize, block: &[u8]) {
 
 /// Generates a valid sequence of writes: terms, votes, entries, conflicts and snapshots.
 fn writes(tape: &mut Tape) -> Vec<Write> {
-    let (mut log, mut writes) = (Memory::default(), Vec::new());
+    let (mut log, mut writes) = (DurableState::default(), Vec::new());
     for _ in 0..1 + tape.below(12) {
         let base = log.snapshot.as_ref().map_or(0, |snapshot| snapshot.meta.last.index.0);
         let last = base + log.entries.len() as u64;
@@ -206,13 +206,13 @@ fn writes(tape: &mut Tape) -> Vec<Write> {
     writes
 }
 
-fn entry(log: &Memory, bytes: usize) -> Entry {
+fn entry(log: &DurableState, bytes: usize) -> Entry {
     let payload =
         if bytes == 0 { Payload::Noop } else { Payload::Command(vec![b'c'; bytes].into()) };
     Entry { term: log.hard_state.term, time: ClusterTime(bytes as u64), payload }
 }
 
-fn snapshot(log: &Memory, index: u64) -> Snapshot {
+fn snapshot(log: &DurableState, index: u64) -> Snapshot {
     let last = EntryId { term: log.hard_state.term, index: Index(index) };
     Snapshot { meta: SnapshotMeta { last, ..samples::meta() }, store: Store::default() }
 }

@@ -27,7 +27,7 @@ const EXPECTED_PANICS: [&str; 3] = [
 pub(crate) fn check(bytes: &[u8]) {
     static QUIET: Once = Once::new();
     QUIET.call_once(silence_expected_panics);
-    let result = panic::catch_unwind(AssertUnwindSafe(|| play(bytes)));
+    let result = panic::catch_unwind(AssertUnwindSafe(|| random_step(bytes)));
     if let Err(payload) = result
         && !is_expected(payload.as_ref())
     {
@@ -35,14 +35,14 @@ pub(crate) fn check(bytes: &[u8]) {
     }
 }
 
-fn play(bytes: &[u8]) {
+fn random_step(bytes: &[u8]) {
     let mut tape = Tape::new(bytes);
     let mut cluster = Cluster::new(1 + tape.below(4) as u64);
     while !tape.is_empty() {
         match tape.below(8) {
             0 => forge_message(&mut cluster, &mut tape),
             1 => forge_snapshot(&mut cluster, &mut tape),
-            _ => cluster.play(&mut tape),
+            _ => cluster.random_step(&mut tape),
         }
     }
 }
@@ -71,15 +71,17 @@ fn forge_snapshot(cluster: &mut Cluster, tape: &mut Tape) {
     };
     let term = from.raft().term().max(to.raft().term());
     let (from, to) = (from.raft().id(), to.raft().id());
-    let cluster_incarnation = state.raft().configuration().founder;
-    let body = PeerBody::Raft(Message { term, founder: cluster_incarnation, body });
+    let cluster_incarnation = state.raft().configuration().cluster_incarnation;
+    let body = PeerBody::Raft(Message { term, cluster_incarnation, body });
     let incarnation = Incarnation(from.0);
     cluster.deliver(Envelope { from, incarnation, to, body });
 }
 
 /// Mutates a previously sent message and delivers it, possibly from another sender.
 fn forge_message(cluster: &mut Cluster, tape: &mut Tape) {
-    let Some(sent) = cluster.said.get(tape.below(cluster.said.len())) else { return };
+    let Some(sent) = cluster.recently_sent.get(tape.below(cluster.recently_sent.len())) else {
+        return;
+    };
     let (from, to) = (sent.from, sent.to);
     let mut bytes = postcard::to_allocvec(sent).expect("messages encode");
     for _ in 0..tape.below(4) {

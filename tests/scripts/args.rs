@@ -165,7 +165,7 @@ impl<'a> Args<'a> {
             }
         };
         let count_replicas = self.named("replicas")?.unwrap_or(false);
-        Ok(Request::Write { session, write, count_copies: count_replicas })
+        Ok(Request::Write { session, write, count_replicas })
     }
 
     fn condition(&mut self) -> Result<Condition, String> {
@@ -183,7 +183,7 @@ impl<'a> Args<'a> {
         let mut limits = Limits::default();
         for (name, limit) in [
             ("append_entries_max", &mut limits.append_entries_max),
-            ("inflight_messages_max", &mut limits.append_messages_max),
+            ("inflight_messages_max", &mut limits.inflight_messages_max),
             ("sessions_max", &mut limits.sessions_max),
             ("snapshot_chunk_bytes", &mut limits.snapshot_chunk_bytes),
             ("uncommitted_bytes_max", &mut limits.uncommitted_bytes_max),
@@ -194,7 +194,7 @@ impl<'a> Args<'a> {
             ("list_bytes_max", &mut limits.list_bytes_max),
             ("append_bytes_max", &mut limits.append_bytes_max),
             ("apply_entries_max", &mut limits.apply_entries_max),
-            ("inflight_bytes_max", &mut limits.append_window_bytes_max),
+            ("inflight_bytes_max", &mut limits.inflight_bytes_max),
             ("writes_max", &mut limits.writes_max),
             ("write_bytes_max", &mut limits.write_bytes_max),
             ("log_keep_bytes", &mut limits.log_keep_bytes),

@@ -101,8 +101,8 @@ impl Cluster {
         let config = Config {
             id,
             incarnation: member(id).incarnation,
-            members,
-            carries_once: self.no_duplicates,
+            initial_members: members,
+            no_duplicates: self.no_duplicates,
             seed: id.0,
             timing: self.timing.clone(),
             limits: self.limits.clone(),
@@ -130,7 +130,7 @@ impl Cluster {
     /// Replaces a freshly created node with one that starts with `write` on its disk.
     pub(crate) fn set_initial_state(&mut self, id: NodeId, write: &Write) -> Result<(), String> {
         let node = self.node(id)?;
-        node.disk.carry_out(node.wal.append(write));
+        node.disk.execute(node.wal.append(write));
         *node = Node::start(node.config.clone(), std::mem::take(&mut node.disk), Instant(0));
         Ok(())
     }
@@ -273,7 +273,7 @@ impl Cluster {
         node.disk = Disk::default();
         node.config.incarnation.0 += 100;
         if detected {
-            node.config.members.clear();
+            node.config.initial_members.clear();
         }
         Ok(())
     }
@@ -311,7 +311,10 @@ impl Cluster {
         // Give every start of every node a distinct seed.
         node.config.seed += 1_000;
         let mut replica = Replica::restore(node.config.clone(), durable, now);
-        snapshot.filter(|_| is_loaded).into_iter().for_each(|snapshot| replica.load(snapshot));
+        snapshot
+            .filter(|_| is_loaded)
+            .into_iter()
+            .for_each(|snapshot| replica.load_snapshot(snapshot));
         node.replica = Some(replica);
         self.record(format!("n{id} restarts with {shown}"));
         Ok(())
@@ -322,7 +325,7 @@ impl Cluster {
         let node = self.node(id)?;
         let ((_, snapshot), replica) = (node.disk.recover()?, node.replica.as_mut());
         if let (Some(snapshot), Some(replica)) = (snapshot, replica) {
-            replica.load(snapshot);
+            replica.load_snapshot(snapshot);
             self.record(format!("n{id} loaded its snapshot"));
         }
         Ok(())
@@ -348,10 +351,10 @@ impl Node {
         let count = writes.min(self.unsynced.len());
         let mut newest = None;
         for write in self.unsynced.drain(..count) {
-            self.disk.carry_out(self.wal.append(&write));
+            self.disk.execute(self.wal.append(&write));
             newest = Some(write.seq);
         }
-        self.wal.synced();
+        self.wal.on_synced();
         newest
     }
 }

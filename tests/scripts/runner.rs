@@ -75,14 +75,14 @@ fn setup(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(), S
         return cluster.set_initial_state(id, &initial_state(args)?);
     }
     let (size, leader) = (args.named("nodes")?.unwrap_or(3), args.named("leader")?);
-    let mut timing = Timing { gathering_max: Duration::ZERO, ..Timing::default() };
+    let mut timing = Timing { batch_delay: Duration::ZERO, ..Timing::default() };
     if let Some(timeout) = args.text("request_timeout") {
         timing.request_timeout = duration(timeout)?;
     }
     if let Some(delay) = args.text("batch_delay") {
-        timing.gathering_max = duration(delay)?;
+        timing.batch_delay = duration(delay)?;
     }
-    timing.lease_drift_percent = args.named("read_lease_drift")?;
+    timing.read_lease_drift_percent = args.named("read_lease_drift")?;
     let knows_incarnations = !args.flag("bootstrap");
     let no_duplicates = args.flag("no_duplicates");
     *cluster = Cluster::new(size, knows_incarnations, no_duplicates, timing, args.limits()?);
@@ -205,7 +205,7 @@ fn clock(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(), S
     }
     let id = args.node()?;
     let raft = cluster.replica(id)?.raft();
-    let due = match (name, raft.election_due()) {
+    let due = match (name, raft.election_deadline()) {
         ("timeout", Some(due)) => due,
         ("timeout", None) => return Err(format!("node {id} is the leader; use `heartbeat`")),
         ("heartbeat", None) => raft.deadline(),

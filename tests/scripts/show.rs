@@ -181,10 +181,10 @@ pub(crate) fn response(response: &Response) -> String {
             parts.extend(next.as_ref().map(|after| format!("more after {}", display(after))));
             if parts.is_empty() { "nothing".to_owned() } else { parts.join(", ") }
         }
-        Ok(Reply::Written { revision, existed, copies: replicas }) => {
+        Ok(Reply::Written { revision, existed, replicas }) => {
             let key = if *existed { "the key existed" } else { "the key did not exist" };
             let replicas =
-                replicas.map(|count| format!(", on {}/{} replicas", count.have, count.of));
+                replicas.map(|count| format!(", on {}/{} replicas", count.durable, count.voters));
             format!("done at revision {revision}, {key}{}", replicas.unwrap_or_default())
         }
     }
@@ -192,7 +192,7 @@ pub(crate) fn response(response: &Response) -> String {
 
 fn item(item: &Item) -> String {
     let value = item.value.as_ref().map(|value| format!("={}", display(value)));
-    format!("{}{} (revision {})", display(&item.key), value.unwrap_or_default(), item.modified)
+    format!("{}{} (revision {})", display(&item.key), value.unwrap_or_default(), item.mod_revision)
 }
 
 /// Formats the state that a node recovers from its disk.

@@ -127,10 +127,10 @@ fn applying_an_uncommitted_entry_is_detected() {
 fn granting_a_vote_before_it_is_durable_is_detected() {
     let mut cluster = Fixture::new();
     let vote = Body::RequestVoteReply {
-        campaign: Term(3),
+        election_term: Term(3),
         pre_vote: false,
-        life: Incarnation::UNKNOWN,
-        refused: None,
+        incarnation: Incarnation::UNKNOWN,
+        rejection: None,
     };
     assert_eq!(violated(cluster.send(1, 3, vote.clone())), Property::DurablePromises);
     cluster.sync(1, 3, &[]);
@@ -161,7 +161,7 @@ fn losing_a_synced_entry_in_a_restart_is_detected() {
         entries: entries.iter().map(|term| entry(*term)).collect(),
         commit: Index(0),
     };
-    let started = cluster.checker.started(NodeId(1), &found(&[3]));
+    let started = cluster.checker.on_start(NodeId(1), &found(&[3]));
     assert_eq!(violated(started.map(drop)), Property::Recovery);
 }
 
@@ -216,7 +216,8 @@ fn requesting_votes_before_the_own_vote_is_durable_is_detected() {
     let mut cluster = Fixture::new();
     cluster.vote(1, 3, 5).unwrap();
     let last = EntryId::default();
-    let request = Body::RequestVote { campaign: Term(5), pre_vote: false, transfer: false, last };
+    let request =
+        Body::RequestVote { election_term: Term(5), pre_vote: false, transfer: false, last };
     // The term is durable, but the durable vote is for another node.
     assert_eq!(violated(cluster.send(1, 5, request)), Property::DurablePromises);
 }

@@ -145,7 +145,7 @@ impl Live {
         self.make_room(id);
         let Some(was) = self.nodes.get_mut(&id) else { return Ok(()) };
         let before = was.heard_at.replace(at);
-        let disk = was.seen.last().map_or(DiskHealth::Well, |seen| seen.disk);
+        let disk = was.seen.last().map_or(DiskHealth::Healthy, |seen| seen.disk);
         let comes = before.is_none() || was.spell().role == Role::Silent;
         if comes {
             let says = format!("is heard from: {}", words::status(status));
@@ -157,7 +157,7 @@ impl Live {
         }
         // By the status and not by events, for who comes later.
         if status.disk != disk {
-            self.tell(id, status.term, Told::of(status.disk.news(), "", Turn::Fault));
+            self.tell(id, status.term, Told::of(status.disk.describe_change(), "", Turn::Fault));
         }
         for event in sighting.events.iter().filter(|it| !matches!(it, Event::DiskFull { .. })) {
             self.event(id, status.leader == Some(id), event);
@@ -186,10 +186,11 @@ impl Live {
     /// The number of a node's cluster, if that is the one that is watched; else 0. Another one is
     /// watched from when it has a leader, and the one before has none.
     fn cluster_of(&mut self, status: &Status) -> u32 {
-        let founder = status.configuration.founder;
+        let founder = status.configuration.cluster_incarnation;
         let is_led = |(id, node): (&NodeId, &Node)| {
-            let is_led =
-                |seen: &Seen| seen.members.founder == self.founder && seen.leader.is_some();
+            let is_led = |seen: &Seen| {
+                seen.members.cluster_incarnation == self.founder && seen.leader.is_some()
+            };
             *id != status.node && !node.is_silent(self.now) && node.seen.last().is_some_and(is_led)
         };
         let is_new =
@@ -318,7 +319,7 @@ impl Live {
         };
         let told_in = match event {
             // A follower enters a later term without an event of its own.
-            Event::VoteGranted { campaign: term, pre_vote: false, .. }
+            Event::VoteGranted { election_term: term, pre_vote: false, .. }
             | Event::LeaderKnown { term, .. } => *term,
             _ => term,
         };

@@ -28,7 +28,7 @@ use raft_core::raft::message::{Body, Payload};
 use raft_core::raft::{self, Raft, quorum};
 use raft_core::replica::{Envelope, PeerBody, Replica};
 use raft_core::time::{Instant, micros};
-use raft_sim::{Cargo, Flight, Place, Sim};
+use raft_sim::{Endpoint, Flight, Packet, Sim};
 use std::time::Duration;
 
 /// How a visitor looks at a run.
@@ -104,7 +104,7 @@ pub fn scene(run: &Run, view: &View) -> Scene {
     let mut scene = Scene {
         now: sim.now(),
         links: links(sim, view, &stage),
-        everywhere: trouble(sim.trouble_of_all()),
+        everywhere: trouble(sim.network_degradation()),
         sides: sides(sim, members),
         joint: members.and_then(joint),
         outlook: chance::outlook(sim),
@@ -113,7 +113,7 @@ pub fn scene(run: &Run, view: &View) -> Scene {
         crowd: None,
         logs: logs::of(run, view, &nodes),
         requests: client::requests(run),
-        asks_first: sim.asks_first(),
+        asks_first: sim.preferred_node(),
         group: match view.picked {
             Some(Picked::Group(group)) => Some(group),
             _ => None,
@@ -217,10 +217,10 @@ impl Stage {
         place.map_or_else(|| self.layout.center(), |place| self.places[place])
     }
 
-    fn rim(&self, place: Place) -> (Point, f64) {
+    fn rim(&self, place: Endpoint) -> (Point, f64) {
         match place {
-            Place::Node(node) => (self.at(node), self.layout.radius),
-            Place::Client(_) => (self.layout.client(), self.layout.client_radius()),
+            Endpoint::Node(node) => (self.at(node), self.layout.radius),
+            Endpoint::Client(_) => (self.layout.client(), self.layout.client_radius()),
         }
     }
 
@@ -257,7 +257,7 @@ fn node(
         applied: Index(0),
         selected: view.has_picked(id),
         standing: standing(sim, members, id),
-        is_stranger: members.is_some_and(|members| members.is_stranger(id, node.life())),
+        is_stranger: members.is_some_and(|members| members.is_unadmitted(id, node.incarnation())),
         awaits: None,
         machine: Machine {
             frozen: node.is_paused(),
@@ -324,7 +324,7 @@ pub(crate) fn joint(members: &Configuration) -> Option<[Vec<NodeId>; 2]> {
 /// Microseconds until the node stands for election or, if it leads, until it steps down because it
 /// has heard from no quorum; none of one that will not stand. `now` is what its own clock shows.
 fn patience_us(sim: &Sim, raft: &Raft, now: Instant) -> Option<u64> {
-    if let Some(due) = raft.election_due() {
+    if let Some(due) = raft.election_deadline() {
         return raft.can_campaign().then(|| due.0.saturating_sub(now.0));
     }
     let raft::Role::Leader(leader) = raft.role() else { return None };
@@ -356,8 +356,8 @@ fn ballots(sim: &Sim, stage: &Stage, raft: &Raft, outwards: Point) -> Vec<Ballot
     let is_coming = |voter: NodeId| {
         sim.flights().filter_map(envelope).any(|envelope| {
             let answer = matches!(&envelope.body, PeerBody::Raft(message) if matches!(message.body,
-                Body::RequestVoteReply { campaign, pre_vote, refused: None, .. }
-                    if campaign == candidate.campaign && pre_vote == candidate.pre_vote));
+                Body::RequestVoteReply { election_term, pre_vote, rejection: None, .. }
+                    if election_term == candidate.election_term && pre_vote == candidate.pre_vote));
             envelope.from == voter && envelope.to == raft.id() && answer
         })
     };
@@ -376,16 +376,17 @@ fn ballots(sim: &Sim, stage: &Stage, raft: &Raft, outwards: Point) -> Vec<Ballot
 }
 
 fn envelope(flight: &Flight) -> Option<&Envelope> {
-    match &flight.cargo {
-        Cargo::Peer(envelope) => Some(envelope),
-        Cargo::Request { .. } | Cargo::Response { .. } => None,
+    match &flight.packet {
+        Packet::Peer(envelope) => Some(envelope),
+        Packet::Request { .. } | Packet::Response { .. } => None,
     }
 }
 
 fn links(sim: &Sim, view: &View, stage: &Stage) -> Vec<Link> {
     let traffic = |from: NodeId, to: NodeId| {
-        let along =
-            |flight: &&Flight| flight.from == Place::Node(from) && flight.to == Place::Node(to);
+        let along = |flight: &&Flight| {
+            flight.from == Endpoint::Node(from) && flight.to == Endpoint::Node(to)
+        };
         // Where messages are shown one by one, nobody counts them.
         if view.fast { sim.flights().filter(along).count() } else { 0 }
     };
@@ -395,8 +396,8 @@ fn links(sim: &Sim, view: &View, stage: &Stage) -> Vec<Link> {
             pair: (a, b),
             cut_there: sim.is_cut(a, b),
             cut_back: sim.is_cut(b, a),
-            there: trouble(sim.trouble(a, b)),
-            back: trouble(sim.trouble(b, a)),
+            there: trouble(sim.link_degradation(a, b)),
+            back: trouble(sim.link_degradation(b, a)),
             traffic: (traffic(a, b), traffic(b, a)),
             selected: view.picked == Some(Picked::Link(a, b)),
         })
@@ -430,7 +431,7 @@ fn sides(sim: &Sim, members: Option<&Configuration>) -> Vec<Side> {
         }
         let quorum = members.is_some_and(|members| {
             let can = |node: &raft_sim::Node| {
-                !node.is_paused() && !members.is_stranger(node.id(), node.life())
+                !node.is_paused() && !members.is_unadmitted(node.id(), node.incarnation())
             };
             members.has_quorum(|id| {
                 nodes.contains(&id) && sim.nodes().any(|node| node.id() == id && can(node))

@@ -316,7 +316,7 @@ impl Record {
         self.open.retain(|place| {
             let operation = &history[*place];
             // A client has one operation at a time: with its next it has given this one up.
-            let next = history.since(self.invoked).find(|next| next.client == operation.client);
+            let next = history.iter_from(self.invoked).find(|next| next.client == operation.client);
             let Some(end) = operation.returned.or(next.map(|next| next.invoked)) else {
                 return true;
             };

@@ -316,10 +316,10 @@ impl Moment {
                 if known.is_some() {
                     self.disks.remove(&node.id());
                 }
-            } else if known.is_none_or(|(life, _)| *life != node.life())
+            } else if known.is_none_or(|(life, _)| *life != node.incarnation())
                 && let Some(durable) = node.on_disk()
             {
-                self.disks.insert(node.id(), (node.life(), Rc::new(durable)));
+                self.disks.insert(node.id(), (node.incarnation(), Rc::new(durable)));
             }
         }
     }

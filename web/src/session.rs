@@ -63,10 +63,10 @@ impl Session {
     pub fn begin(&self) -> Sim {
         whatif::make(self.what_if);
         match (&self.replay, self.cluster) {
-            (Some(word), _) => word.parse::<Replay>().expect("it was read before").begin(),
+            (Some(word), _) => word.parse::<Replay>().expect("it was read before").start(),
             (None, Cluster::Playground(nodes)) => {
                 let mut options = Options::playground(self.seed, nodes);
-                options.timing.lease_drift_percent = self.lease;
+                options.timing.read_lease_drift_percent = self.lease;
                 Sim::new(options)
             }
             (None, Cluster::Swarm) => Sim::new(Options::swarm(self.seed)),
@@ -185,14 +185,14 @@ mod tests {
     use raft_core::id::NodeId;
     use raft_core::kv::command::Condition;
     use raft_core::raft::membership::Goal;
-    use raft_sim::Fate;
+    use raft_sim::MessageAction;
     use std::time::Duration;
 
     /// Every command that a visitor, or trouble that is drawn, can give.
     fn commands() -> Vec<Command> {
         let (id, ms) = (NodeId, Duration::from_millis);
         let (from, to, node) = (id(1), id(9), id(3));
-        let message = |fate| Command::Message { id: u64::MAX, fate };
+        let message = |fate| Command::Message { id: u64::MAX, action: fate };
         let (key, value) = (|| "kö.~-=#".into(), || "".into());
         let write_if = |condition| Command::WriteIf { key: key(), value: value(), condition };
         vec![
@@ -233,19 +233,19 @@ mod tests {
             Command::Lose(Some(1_000_000)),
             Command::Lose(None),
             Command::Slow(ms(700)),
-            message(Fate::Drop),
-            message(Fate::Hold),
-            message(Fate::Release),
-            message(Fate::Delay(ms(700))),
-            message(Fate::Duplicate),
-            message(Fate::Deliver),
+            message(MessageAction::Drop),
+            message(MessageAction::Hold),
+            message(MessageAction::Release),
+            message(MessageAction::Delay(ms(700))),
+            message(MessageAction::Duplicate),
+            message(MessageAction::Deliver),
             Command::Write { key: key(), value: value() },
             write_if(Condition::Absent),
             write_if(Condition::Value("old".into())),
             Command::Delete { key: key() },
             Command::Read { key: key() },
-            Command::AskFirst(Some(node)),
-            Command::AskFirst(None),
+            Command::PreferNode(Some(node)),
+            Command::PreferNode(None),
         ]
     }
 
@@ -338,10 +338,10 @@ mod tests {
 
     #[test]
     fn run_that_a_test_found_is_a_link() {
-        let replay = Replay::of_seed(7);
+        let replay = Replay::from_seed(7);
         let session = Session::from_link(&format!("v1.replay={replay}")).unwrap();
         assert_eq!(Session::from_link(&session.to_link()), Ok(session.clone()));
-        let (mut sim, mut same) = (session.begin(), replay.begin());
+        let (mut sim, mut same) = (session.begin(), replay.start());
         for _ in 0..500 {
             assert_eq!((sim.step(), sim.trace_hash()), (same.step(), same.trace_hash()));
         }

@@ -6,11 +6,11 @@ use crate::scene::{Happening, Role, Turn};
 use crate::wording::{self, Worded};
 use raft_core::error::Error;
 use raft_core::id::{Index, NodeId, Term};
-use raft_core::raft::event::{Event, WhyFollower};
-use raft_core::raft::message::VoteRefusal;
+use raft_core::raft::event::{Event, StepDownReason};
+use raft_core::raft::message::VoteRejection;
 use raft_core::request::Response;
 use raft_sim::trace::{Line, TraceEvent};
-use raft_sim::{Cargo, Command, Place, Sim};
+use raft_sim::{Command, Endpoint, Packet, Sim};
 
 /// Why a leader refuses its vote. The core says of it what it says of a follower: that it hears
 /// from the leader.
@@ -31,14 +31,14 @@ pub(crate) fn happening(
         }
         // Without a workload, client 1 is the operator, who changes members and transfers
         // leadership.
-        TraceEvent::Lost { from: Place::Client(1), .. } if sim.options().workload.is_none() => {
+        TraceEvent::Lost { from: Endpoint::Client(1), .. } if sim.options().workload.is_none() => {
             let why = "nobody sends it again".to_owned();
             Told { why, ..Told::of("never gets what you asked of it as leader", "", Turn::Members) }
         }
-        TraceEvent::Delivered { cargo: Cargo::Response { response, .. }, .. } => {
+        TraceEvent::Delivered { packet: Packet::Response { response, .. }, .. } => {
             of_response(sim, response, false)
         }
-        TraceEvent::Lost { cargo: Cargo::Response { response, .. }, .. } => {
+        TraceEvent::Lost { packet: Packet::Response { response, .. }, .. } => {
             of_response(sim, response, true)
         }
         TraceEvent::Violation(violation) => Told {
@@ -95,11 +95,11 @@ fn of_command(sim: &Sim, command: &Command, seen: impl Fn(NodeId) -> Option<Spel
 }
 
 fn of_response(sim: &Sim, response: &Response, is_lost: bool) -> Told {
-    let refusal = sim.refusal().filter(|_| matches!(response, Err(Error::Refused { .. })));
+    let refusal = sim.last_rejection().filter(|_| matches!(response, Err(Error::Refused { .. })));
     let why = refusal.map(|refusal| Worded(refusal).to_string()).unwrap_or_default();
     let lost = if is_lost { " lost on its way" } else { "" };
     let says = format!("answer{lost}: {}", Worded(response));
-    let will_retry = sim.asking().is_some_and(|it| it.sent > 1 || it.error.is_some());
+    let will_retry = sim.pending_operation().is_some_and(|it| it.sent > 1 || it.error.is_some());
     let is_final = sim.options().workload.is_none() && (!will_retry || refusal.is_some());
     let turn = if is_final { Turn::Answered } else { Turn::Detail };
     Told { says, why, by: "client", turn, ..Told::default() }
@@ -131,7 +131,7 @@ fn of_event(
     let (machine, before) = (sim.nodes().find(|other| other.id() == node)?, seen(node));
     // A leader that commits its own removal has stepped down by the end of the step.
     let led = |term| before.is_some_and(|was| (was.role, was.term) == (Role::Leader, term));
-    if matches!(event, Event::Committed { to } if !machine.leads() && !led(to.term)) {
+    if matches!(event, Event::Committed { to } if !machine.is_leader() && !led(to.term)) {
         return None;
     }
     let others = sim.nodes().map(raft_sim::Node::id).filter(|other| *other != node);
@@ -171,7 +171,7 @@ impl Told {
         };
         let mut why = match (event, &before) {
             (
-                Event::VoteRefused { why: VoteRefusal::LeaderAlive { .. }, .. },
+                Event::VoteRejected { reason: VoteRejection::LeaderAlive { .. }, .. },
                 Some(Spell { role: Role::Leader, .. }),
             ) => I_LEAD.to_owned(),
             _ => wording::reason(event).unwrap_or_else(|| usual.to_owned()),
@@ -204,7 +204,8 @@ impl Told {
                 }
             }
             Event::BecameFollower {
-                why: WhyFollower::NoQuorum | WhyFollower::DiskStalled, ..
+                reason: StepDownReason::NoQuorum | StepDownReason::DiskStalled,
+                ..
             } => Turn::SteppedDown,
             Event::BecameFollower { .. } => match before {
                 Some(Spell { role: Role::Leader, .. }) => Turn::SteppedDown,
@@ -225,9 +226,9 @@ impl Told {
             | Event::ForeignLeader { .. } => Turn::Members,
             Event::VoteGranted { pre_vote: false, .. } => Turn::Voted,
             Event::VoteGranted { .. }
-            | Event::VoteRefused { .. }
+            | Event::VoteRejected { .. }
             | Event::LeaderKnown { .. }
-            | Event::ToldToStand { .. } => Turn::Detail,
+            | Event::TimeoutNowReceived { .. } => Turn::Detail,
         };
         let told = Self { says, why, turn, ..Self::default() };
         match *event {

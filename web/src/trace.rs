@@ -9,7 +9,7 @@ use crate::play::Play;
 use crate::session::Session;
 use raft_core::telemetry::StatusReport;
 use raft_core::time::Instant;
-use raft_sim::trace::{print_run, print_sighting, read_run, read_sighting};
+use raft_sim::trace::{print_report, print_run, read_report, read_run};
 
 /// The longest trace that is read or written, in bytes: a run of some 20,000 sightings, and what a
 /// browser takes in within a second or two.
@@ -35,11 +35,11 @@ pub fn print(session: &Session, steps: u64) -> (String, bool) {
         }
         has_room
     };
-    play.sim.keep_sightings();
+    play.sim.record_reports();
     let mut is_whole = true;
     while is_whole && play.steps < steps && play.step(session) {
-        let shown = play.sim.take_sightings();
-        is_whole = shown.iter().all(|sighting| add(&print_sighting(sighting)));
+        let shown = play.sim.take_reports();
+        is_whole = shown.iter().all(|sighting| add(&print_report(sighting)));
     }
     if is_whole {
         let seen = Some(Seen::of(play.steps, play.sim.trace_hash(), None));
@@ -114,7 +114,7 @@ fn moment(line: &str) -> Result<(u64, Option<StatusReport>), String> {
     if let Some(at) = alone.and_then(|at| at.parse().ok()) {
         return Ok((at, None));
     }
-    let sighting = read_sighting(line)?;
+    let sighting = read_report(line)?;
     believe(&sighting)?;
     let members = sighting.status.configuration.members.len();
     if members > NODES_MAX {

@@ -6,14 +6,14 @@
 use raft_core::id::EntryId;
 use raft_core::id::NodeId;
 use raft_core::kv::command::{Condition, Item, Read};
-use raft_core::raft::event::{Event, WhyFollower};
-use raft_core::raft::membership::{Configuration, Goal, Refusal};
-use raft_core::raft::message::VoteRefusal;
+use raft_core::raft::event::{Event, StepDownReason};
+use raft_core::raft::membership::{ConfChangeError, Configuration, Goal};
+use raft_core::raft::message::VoteRejection;
 use raft_core::request::{Reply, Request, Response};
 use raft_core::time::micros;
-use raft_sim::display::Short;
-use raft_sim::faults::Damage;
-use raft_sim::{Command, Fate, Property, Violation};
+use raft_sim::display::Abbreviated;
+use raft_sim::faults::CorruptionKind;
+use raft_sim::{Command, MessageAction, Property, Violation};
 use std::fmt;
 use std::time::Duration;
 
@@ -25,11 +25,11 @@ pub struct Worded<'a, T>(pub &'a T);
 /// The reason that an event carries, or `None` if it has none.
 pub(crate) fn reason(event: &Event) -> Option<String> {
     Some(match event {
-        Event::VoteRefused { why: VoteRefusal::StaleTerm, .. } => {
+        Event::VoteRejected { reason: VoteRejection::StaleTerm, .. } => {
             "I am in a later term than you (§5.1)".to_owned()
         }
-        Event::VoteRefused { why, .. } => Worded(why).to_string(),
-        Event::BecameFollower { why, .. } => Worded(why).to_string(),
+        Event::VoteRejected { reason: why, .. } => Worded(why).to_string(),
+        Event::BecameFollower { reason: why, .. } => Worded(why).to_string(),
         Event::ConfigurationAdopted { configuration, .. } => {
             format!("{} (§6)", Worded(&**configuration))
         }
@@ -81,16 +81,16 @@ impl fmt::Display for Worded<'_, Event> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let pre = |pre_vote: &bool| if *pre_vote { "pre-vote" } else { "vote" };
         match self.0 {
-            Event::PreVoteStarted { campaign } => {
+            Event::PreVoteStarted { election_term: campaign } => {
                 write!(f, "asks for pre-votes for term {campaign} (thesis §9.6)")
             }
             Event::ElectionStarted { term } => {
                 write!(f, "stands for election in term {term} (§5.2)")
             }
-            Event::VoteGranted { candidate, campaign, pre_vote } => {
+            Event::VoteGranted { candidate, election_term: campaign, pre_vote } => {
                 write!(f, "grants node {candidate} its {} for term {campaign}", pre(pre_vote))
             }
-            Event::VoteRefused { candidate, campaign, pre_vote, .. } => {
+            Event::VoteRejected { candidate, election_term: campaign, pre_vote, .. } => {
                 write!(f, "refuses node {candidate} its {} for term {campaign}", pre(pre_vote))
             }
             Event::BecameLeader { term } => write!(f, "leads term {term} (§5.2)"),
@@ -129,7 +129,7 @@ impl fmt::Display for Worded<'_, Event> {
             }
             Event::TransferStarted { to } => write!(f, "hands over to node {to} (thesis §3.10)"),
             Event::TransferTimedOut { .. } => write!(f, "leads on"),
-            Event::ToldToStand { leader } => {
+            Event::TimeoutNowReceived { leader } => {
                 write!(f, "is told by leader {leader} to stand for election (thesis §3.10)")
             }
             Event::NotAdmitted { by } => write!(f, "learns from node {by} that it is not admitted"),
@@ -149,46 +149,52 @@ impl fmt::Display for Worded<'_, Event> {
     }
 }
 
-impl fmt::Display for Worded<'_, WhyFollower> {
+impl fmt::Display for Worded<'_, StepDownReason> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            WhyFollower::LaterTerm { from } => write!(f, "node {from} is in a later term (§5.1)"),
-            WhyFollower::LeaderHeard { leader } => {
+            StepDownReason::LaterTerm { from } => {
+                write!(f, "node {from} is in a later term (§5.1)")
+            }
+            StepDownReason::LeaderHeard { leader } => {
                 write!(f, "node {leader} leads this term (§5.2)")
             }
-            WhyFollower::NoQuorum => {
+            StepDownReason::NoQuorum => {
                 write!(f, "no quorum answered for an election timeout (thesis §6.2)")
             }
-            WhyFollower::DiskStalled => {
+            StepDownReason::DiskStalled => {
                 write!(f, "the disk finished no write for an election timeout")
             }
-            WhyFollower::NotAdmitted { by } => write!(f, "node {by} says that it is not admitted"),
-            WhyFollower::Removed => write!(f, "it is no voter any more (thesis §4.2.2)"),
+            StepDownReason::NotAdmitted { by } => {
+                write!(f, "node {by} says that it is not admitted")
+            }
+            StepDownReason::Removed => write!(f, "it is no voter any more (thesis §4.2.2)"),
         }
     }
 }
 
-impl fmt::Display for Worded<'_, VoteRefusal> {
+impl fmt::Display for Worded<'_, VoteRejection> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            VoteRefusal::StaleTerm => write!(f, "I am in a later term (§5.1)"),
-            VoteRefusal::AlreadyVoted { candidate } => {
+            VoteRejection::StaleTerm => write!(f, "I am in a later term (§5.1)"),
+            VoteRejection::AlreadyVoted { candidate } => {
                 write!(f, "I voted for node {candidate} in this term (§5.2)")
             }
-            VoteRefusal::LogBehind { voter_last } => {
+            VoteRejection::LogBehind { voter_last } => {
                 write!(
                     f,
                     "my log ends at {}, which is more up to date (§5.4.1)",
                     Worded(voter_last)
                 )
             }
-            VoteRefusal::LeaderAlive { leader } => {
+            VoteRejection::LeaderAlive { leader } => {
                 write!(f, "I hear from leader {leader} (thesis §4.2.3)")
             }
-            VoteRefusal::NotAdmitted { .. } => write!(f, "you are not admitted to this cluster"),
-            VoteRefusal::LeaseMayLast => write!(f, "a leader's lease may last (thesis §6.4.1)"),
-            VoteRefusal::TurnedAway => write!(f, "I am not admitted to this cluster"),
-            VoteRefusal::LacksCommitted => {
+            VoteRejection::NotAdmitted { .. } => write!(f, "you are not admitted to this cluster"),
+            VoteRejection::ReadLeaseActive => {
+                write!(f, "a leader's lease may last (thesis §6.4.1)")
+            }
+            VoteRejection::VoterNotAdmitted => write!(f, "I am not admitted to this cluster"),
+            VoteRejection::LacksCommitted => {
                 write!(f, "your log lacks what is committed here (§5.4.3)")
             }
         }
@@ -213,52 +219,54 @@ impl fmt::Display for Worded<'_, Configuration> {
     }
 }
 
-impl fmt::Display for Worded<'_, Refusal> {
+impl fmt::Display for Worded<'_, ConfChangeError> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            Refusal::InProgress => {
+            ConfChangeError::InProgress => {
                 write!(f, "another change of the members is in progress; try again when it is done")
             }
-            Refusal::TermNotCommitted => {
+            ConfChangeError::TermNotCommitted => {
                 write!(f, "the leader is new and has committed nothing yet; try again in a moment")
             }
-            Refusal::AlreadyAMember(node) => {
+            ConfChangeError::AlreadyAMember(node) => {
                 write!(f, "node {node} is a member already; see `member list`")
             }
-            Refusal::AddressTaken { by } => {
+            ConfChangeError::AddressTaken { by } => {
                 write!(f, "node {by} has that address; give the new node another")
             }
-            Refusal::NotAMember(node) => write!(f, "node {node} is no member; see `member list`"),
-            Refusal::AlreadyAVoter(node) => {
+            ConfChangeError::NotAMember(node) => {
+                write!(f, "node {node} is no member; see `member list`")
+            }
+            ConfChangeError::AlreadyAVoter(node) => {
                 write!(f, "node {node} is a voter already; nothing is to be done")
             }
-            Refusal::NotAVoter(node) => {
+            ConfChangeError::NotAVoter(node) => {
                 write!(f, "node {node} is no voter; name one, or promote it first")
             }
-            Refusal::Silent(node) => {
+            ConfChangeError::Silent(node) => {
                 write!(f, "node {node} is not heard from; start it, and see that it can be reached")
             }
-            Refusal::Lagging { node, entries } => {
+            ConfChangeError::Lagging { node, entries } => {
                 let entries = if *entries == 1 { "1 entry" } else { &format!("{entries} entries") };
                 write!(f, "node {node} is lagging by {entries}; try again when it has caught up")
             }
-            Refusal::LosesQuorum { voters, up } => write!(
+            ConfChangeError::LosesQuorum { voters, up } => write!(
                 f,
                 "it would lose the quorum, of {voters} voters left only {up} would be up and \
                  not behind; start or wait for the others first"
             ),
-            Refusal::LastVoter => write!(f, "the last voter cannot go; add another first"),
-            Refusal::Full => {
+            ConfChangeError::LastVoter => write!(f, "the last voter cannot go; add another first"),
+            ConfChangeError::Full => {
                 write!(f, "there are as many members as there can be; remove one first")
             }
-            Refusal::NobodyElse => write!(f, "no other voter is up; start one first"),
-            Refusal::AlreadyLeads(node) => {
+            ConfChangeError::NoOtherVoter => write!(f, "no other voter is up; start one first"),
+            ConfChangeError::AlreadyLeader(node) => {
                 write!(f, "node {node} leads already; nothing is to be done")
             }
-            Refusal::TransferInProgress => {
+            ConfChangeError::TransferInProgress => {
                 write!(f, "leadership is being handed over; try again in a moment")
             }
-            Refusal::TransferTimedOut(node) => write!(
+            ConfChangeError::TransferTimedOut(node) => write!(
                 f,
                 "node {node} did not take over in time, the leader leads on; \
                  see that it is up and try again"
@@ -313,18 +321,20 @@ impl fmt::Display for Worded<'_, Command> {
             Command::ReplayMessages => write!(f, "let old messages arrive once more"),
             Command::FailSync(node) => write!(f, "let the next sync of node {node} fail"),
             Command::Wipe(node) => write!(f, "wipe node {node}"),
-            Command::Damage { node, damage, selector } => {
+            Command::Corrupt { node, kind: damage, selector } => {
                 let what = match damage {
-                    Damage::FlipBit => "flip a bit",
-                    Damage::ZeroSector => "zero a sector",
-                    Damage::StaleSector => "put an old sector",
-                    Damage::Truncate => "truncate a file",
-                    Damage::Vanish => "lose a file",
+                    CorruptionKind::FlipBit => "flip a bit",
+                    CorruptionKind::ZeroSector => "zero a sector",
+                    CorruptionKind::StaleSector => "put an old sector",
+                    CorruptionKind::Truncate => "truncate a file",
+                    CorruptionKind::DeleteFile => "lose a file",
                 };
                 write!(f, "{what} on the disk of node {node} (place {selector})")
             }
-            Command::Copy(node) => write!(f, "copy the disk of node {node}"),
-            Command::PutBack(node) => write!(f, "put back the copy of the disk of node {node}"),
+            Command::BackUp(node) => write!(f, "copy the disk of node {node}"),
+            Command::RestoreBackup(node) => {
+                write!(f, "put back the copy of the disk of node {node}")
+            }
             Command::Add { node, goal: Goal::Stay } => write!(f, "add node {node} as a learner"),
             Command::Add { node, .. } => write!(f, "add node {node}"),
             Command::Promote(node) => write!(f, "promote node {node}"),
@@ -337,15 +347,15 @@ impl fmt::Display for Worded<'_, Command> {
                 nodes.iter().try_for_each(|node| write!(f, " {node}"))
             }
             Command::Write { key, value } => {
-                write!(f, "set {}={}", Short(key), Short(value))
+                write!(f, "set {}={}", Abbreviated(key), Abbreviated(value))
             }
-            Command::Read { key } => write!(f, "get {}", Short(key)),
-            Command::AskFirst(Some(node)) => write!(f, "let the client ask node {node} first"),
-            Command::AskFirst(None) => write!(f, "let the client ask any node"),
+            Command::Read { key } => write!(f, "get {}", Abbreviated(key)),
+            Command::PreferNode(Some(node)) => write!(f, "let the client ask node {node} first"),
+            Command::PreferNode(None) => write!(f, "let the client ask any node"),
             Command::WriteIf { key, value, condition } => {
-                write!(f, "set {}={}{}", Short(key), Short(value), Worded(condition))
+                write!(f, "set {}={}{}", Abbreviated(key), Abbreviated(value), Worded(condition))
             }
-            Command::Delete { key } => write!(f, "delete {}", Short(key)),
+            Command::Delete { key } => write!(f, "delete {}", Abbreviated(key)),
             Command::SetClock { node, rate_ppm } => {
                 write!(
                     f,
@@ -366,14 +376,20 @@ impl fmt::Display for Worded<'_, Command> {
             Command::LossyLink { from, to, ppm } => {
                 write!(f, "lose {ppm} in a million of {from}->{to}")
             }
-            Command::Message { id, fate: Fate::Drop } => write!(f, "drop message {id}"),
-            Command::Message { id, fate: Fate::Hold } => write!(f, "hold message {id}"),
-            Command::Message { id, fate: Fate::Release } => write!(f, "release message {id}"),
-            Command::Message { id, fate: Fate::Delay(by) } => {
+            Command::Message { id, action: MessageAction::Drop } => write!(f, "drop message {id}"),
+            Command::Message { id, action: MessageAction::Hold } => write!(f, "hold message {id}"),
+            Command::Message { id, action: MessageAction::Release } => {
+                write!(f, "release message {id}")
+            }
+            Command::Message { id, action: MessageAction::Delay(by) } => {
                 write!(f, "delay message {id} {}", Delay(*by))
             }
-            Command::Message { id, fate: Fate::Duplicate } => write!(f, "duplicate message {id}"),
-            Command::Message { id, fate: Fate::Deliver } => write!(f, "deliver message {id} now"),
+            Command::Message { id, action: MessageAction::Duplicate } => {
+                write!(f, "duplicate message {id}")
+            }
+            Command::Message { id, action: MessageAction::Deliver } => {
+                write!(f, "deliver message {id} now")
+            }
             Command::EndFaults => write!(f, "end all faults"),
         }
     }
@@ -384,7 +400,7 @@ impl fmt::Display for Worded<'_, Condition> {
         match self.0 {
             Condition::Any => Ok(()),
             Condition::Absent => write!(f, " if absent"),
-            Condition::Value(value) => write!(f, " if it is {}", Short(value)),
+            Condition::Value(value) => write!(f, " if it is {}", Abbreviated(value)),
             Condition::Revision(revision) => write!(f, " if at revision {revision}"),
         }
     }
@@ -395,8 +411,10 @@ impl fmt::Display for Worded<'_, Request> {
         match self.0 {
             Request::Write { session, write, .. } => {
                 match write.value() {
-                    Some(value) => write!(f, "set {}={}", Short(write.key()), Short(value))?,
-                    None => write!(f, "delete {}", Short(write.key()))?,
+                    Some(value) => {
+                        write!(f, "set {}={}", Abbreviated(write.key()), Abbreviated(value))?
+                    }
+                    None => write!(f, "delete {}", Abbreviated(write.key()))?,
                 }
                 write!(f, "{}", Worded(write.condition()))?;
                 match session {
@@ -404,9 +422,9 @@ impl fmt::Display for Worded<'_, Request> {
                     None => Ok(()),
                 }
             }
-            Request::Read { read: Read::Get { key }, .. } => write!(f, "get {}", Short(key)),
+            Request::Read { read: Read::Get { key }, .. } => write!(f, "get {}", Abbreviated(key)),
             Request::Read { read: Read::List { prefix, .. }, .. } => {
-                write!(f, "list {}", Short(prefix))
+                write!(f, "list {}", Abbreviated(prefix))
             }
             Request::Status => write!(f, "status"),
             Request::Change { .. } => write!(f, "change of the members"),
@@ -419,8 +437,12 @@ impl fmt::Display for Worded<'_, Response> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Ok(Reply::Written { revision, .. }) => write!(f, "written as entry {revision}"),
-            Ok(Reply::Item(Item { value, modified, .. })) => {
-                write!(f, "{}, from entry {modified}", Short(value.as_deref().unwrap_or_default()))
+            Ok(Reply::Item(Item { value, mod_revision: modified, .. })) => {
+                write!(
+                    f,
+                    "{}, from entry {modified}",
+                    Abbreviated(value.as_deref().unwrap_or_default())
+                )
             }
             Ok(Reply::Page { items, .. }) => write!(f, "{} keys", items.len()),
             Ok(Reply::Status(status)) => write!(f, "status of node {}", status.node),

@@ -105,7 +105,7 @@ fn shows(name: &str, scene: &Scene) -> bool {
                 && leaders().count() < running(&scene.before).filter(|node| leads(node)).count()
         }
         "refused" => scene.ends_with(|event| {
-            matches!(event, Event::VoteRefused { pre_vote: false, .. })
+            matches!(event, Event::VoteRejected { pre_vote: false, .. })
                 && event.to_string().contains("log")
         }),
         "overwritten" => {
@@ -142,7 +142,7 @@ fn shows(name: &str, scene: &Scene) -> bool {
         "snapshot" => scene.ends_with(|event| matches!(event, Event::SnapshotInstalled { .. })),
         "handed-over" => {
             let told = scene.events().rev().find_map(|(node, event)| match event {
-                Event::ToldToStand { .. } => Some(node),
+                Event::TimeoutNowReceived { .. } => Some(node),
                 _ => None,
             });
             scene.ends_with(|event| matches!(event, Event::BecameLeader { .. }))

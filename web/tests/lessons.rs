@@ -182,7 +182,7 @@ fn task_that_is_done_to_the_wrong_node_is_not_done_and_says_so() {
         assert_eq!(course.astray(branches.run()), None, "{name} {place}: nothing is done yet");
         let id = |leads: bool| {
             let mut nodes = branches.run().sim().nodes();
-            nodes.find(|node| node.leads() == leads).expect("both roles").id().to_string()
+            nodes.find(|node| node.is_leader() == leads).expect("both roles").id().to_string()
         };
         let commands = does.replace("{leader}", &id(true)).replace("{follower}", &id(false));
         act(&mut branches, &commands);
@@ -235,7 +235,7 @@ fn help_goes_on_with_the_follower_that_the_visitor_has_left() {
 fn change_that_a_new_leader_refused_can_be_asked_for_again() {
     let _turn = turn();
     let (mut course, mut branches) = Course::at(lesson::named("joint").unwrap(), 0);
-    while !branches.run().sim().nodes().any(|node| node.leads()) {
+    while !branches.run().sim().nodes().any(|node| node.is_leader()) {
         branches.run_mut().step();
     }
     act(&mut branches, "restart-4~replace-1-4");

@@ -74,8 +74,8 @@ fn any_link_is_refused_in_a_sentence_or_can_be_played() {
 fn link_to_a_run_that_failed_opens_the_moment_at_which_it_failed() {
     // No cluster heals while its disks take an hour for a sync.
     let mut options = Options::swarm(11);
-    options.faults.as_mut().expect("a swarm has faults").healing_max = Duration::from_secs(5);
-    let mut replay = Replay::of(options);
+    options.faults.as_mut().expect("a swarm has faults").recovery_timeout = Duration::from_secs(5);
+    let mut replay = Replay::from_options(options);
     let end = replay.commands.iter().find(|(_, command)| *command == Command::EndFaults);
     let end = end.expect("faults end").0;
     replay.commands.retain(|(at, _)| *at <= end);
@@ -94,7 +94,7 @@ fn link_to_a_run_that_failed_opens_the_moment_at_which_it_failed() {
         "what does not happen is seen over seconds"
     );
     // Of a run that goes well there is no such moment.
-    assert_eq!(Link::read(&Replay::of_seed(1).link()).expect("a good link").seen, None);
+    assert_eq!(Link::read(&Replay::from_seed(1).link()).expect("a good link").seen, None);
 }
 
 /// A good link with a few letters changed, parts taken from elsewhere, or numbers that are not

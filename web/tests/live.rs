@@ -13,10 +13,10 @@ mod sightings;
 
 use raft_core::id::{EntryId, Incarnation, Index, NodeId, Term};
 use raft_core::raft::Raft;
-use raft_core::raft::event::{Event, RoleName, WhyFollower};
+use raft_core::raft::event::{Event, RoleName, StepDownReason};
 use raft_core::raft::membership::{Goal, Member};
 use raft_core::replica::Replica;
-use raft_core::telemetry::{EVENTS_MAX, Kind, Sent, StatusReport};
+use raft_core::telemetry::{EVENTS_MAX, MessageKind, SentMessage, StatusReport};
 use raft_core::time::Instant;
 use raft_web::draw::{panels, stage, timeline};
 use raft_web::link::Link;
@@ -105,7 +105,7 @@ fn who_was_never_heard_from_here_is_as_the_others_say() {
     }
     // Its leader does not hear them, or it knows of no leader: then they are gone.
     let mut deaf = sighting(1, 1, 4, 7);
-    deaf.status.followers.iter_mut().for_each(|follower| follower.silent_ms = Some(5_000));
+    deaf.status.followers.iter_mut().for_each(|follower| follower.last_contact_ms = Some(5_000));
     let mut led_by_nobody = sighting(1, 2, 4, 7);
     led_by_nobody.status.leader = None;
     for sighting in [deaf, led_by_nobody] {
@@ -157,17 +157,17 @@ fn an_election_is_told_in_its_order_with_reasons() {
     let mut wins = sighting(3, 3, 5, 8);
     let to = EntryId { term: Term(5), index: Index(8) };
     wins.events = vec![
-        Event::PreVoteStarted { campaign: Term(5) },
+        Event::PreVoteStarted { election_term: Term(5) },
         Event::ElectionStarted { term: Term(5) },
         Event::BecameLeader { term: Term(5) },
         Event::Committed { to },
         Event::Committed { to },
     ];
     live.take_in(ms(1_400), wins).unwrap();
-    let why = WhyFollower::LaterTerm { from: NodeId(3) };
+    let why = StepDownReason::LaterTerm { from: NodeId(3) };
     let mut follows = sighting(1, 3, 5, 8);
     follows.events = vec![
-        Event::BecameFollower { term: Term(5), why },
+        Event::BecameFollower { term: Term(5), reason: why },
         Event::LeaderKnown { leader: NodeId(3), term: Term(5), behind: 0 },
         Event::Committed { to },
     ];
@@ -205,14 +205,14 @@ fn a_leader_that_hands_over_is_not_doubted_and_one_that_knows_of_no_other_is() {
 fn what_was_missed_is_said() {
     let mut live = Live::default();
     live.take_in(ms(1), sighting(1, 1, 1, 2)).unwrap();
-    live.take_in(ms(60), StatusReport { missed: 12, left_out: 3, ..sighting(1, 1, 1, 2) }).unwrap();
+    live.take_in(ms(60), StatusReport { missed: 12, omitted: 3, ..sighting(1, 1, 1, 2) }).unwrap();
     let gaps: Vec<Turn> = live.scene(&view(None)).story.iter().map(|told| told.turn).collect();
     assert_eq!(gaps, [Turn::Gap, Turn::Started]);
     assert_eq!(live.state().last().map(String::as_str), Some("1 gap in what was seen"));
     live.stay(ms(30));
     assert!(live.state().iter().all(|words| !words.contains("gap")), "not before it");
     let events = vec![Event::BecameLeader { term: Term(1) }; EVENTS_MAX];
-    live.take_in(ms(90), StatusReport { left_out: 500, ..sighting(1, 1, 1, 2) }).unwrap();
+    live.take_in(ms(90), StatusReport { omitted: 500, ..sighting(1, 1, 1, 2) }).unwrap();
     live.take_in(ms(140), StatusReport { events, ..sighting(1, 1, 1, 2) }).unwrap();
     live.follow();
     assert_eq!(live.state().last().map(String::as_str), Some("2 gaps in what was seen"));
@@ -243,12 +243,12 @@ fn looking_back_shows_what_was_and_goes_on_keeping_what_is() {
 #[test]
 fn messages_are_sampled_and_fly_for_a_moment() {
     let mut live = Live::default();
-    let sent = |kind| Sent { to: NodeId(2), kind };
+    let sent = |kind| SentMessage { to: NodeId(2), kind };
     for at in (0..10_000).step_by(50) {
         let heartbeats = vec![
-            sent(Kind::Heartbeat),
-            sent(Kind::Heartbeat),
-            Sent { to: NodeId(99), ..sent(Kind::Vote) },
+            sent(MessageKind::Heartbeat),
+            sent(MessageKind::Heartbeat),
+            SentMessage { to: NodeId(99), ..sent(MessageKind::Vote) },
         ];
         live.take_in(ms(at), StatusReport { sent: heartbeats, ..sighting(1, 1, 1, 2) }).unwrap();
     }
@@ -264,10 +264,21 @@ fn messages_are_sampled_and_fly_for_a_moment() {
 #[test]
 fn history_is_bounded_however_long_and_busy() {
     let mut live = Live::default();
-    let kinds = [Kind::PreVote, Kind::Vote, Kind::Granted, Kind::Refused, Kind::Heartbeat];
-    let more = [Kind::Entries { count: 1 }, Kind::Stored, Kind::Rejected, Kind::Snapshot];
-    let sent = kinds.into_iter().chain(more).map(|kind| Sent { to: NodeId(1), kind });
-    let sent: Vec<Sent> = sent.collect();
+    let kinds = [
+        MessageKind::PreVote,
+        MessageKind::Vote,
+        MessageKind::VoteGranted,
+        MessageKind::VoteRejected,
+        MessageKind::Heartbeat,
+    ];
+    let more = [
+        MessageKind::Entries { count: 1 },
+        MessageKind::AppendAccepted,
+        MessageKind::AppendRejected,
+        MessageKind::Snapshot,
+    ];
+    let sent = kinds.into_iter().chain(more).map(|kind| SentMessage { to: NodeId(1), kind });
+    let sent: Vec<SentMessage> = sent.collect();
     for n in 0..60_000_u64 {
         let (node, term) = (1 + n % 2, Term(n));
         let mut seen = sighting(node, node, n, n);
@@ -419,7 +430,7 @@ fn what_no_node_could_have_shown_is_not_taken_in() {
     let wrong = [
         wrong(|sighting| sighting.status.last_index = Index(u64::MAX)),
         wrong(|sighting| sighting.status.commit_index = Index(1 << 60)),
-        wrong(|sighting| (sighting.missed, sighting.left_out) = (u64::MAX, 1)),
+        wrong(|sighting| (sighting.missed, sighting.omitted) = (u64::MAX, 1)),
         wrong(|sighting| {
             sighting.status.last_index = Index(20);
             sighting.tail = vec![Term(1); 13];
@@ -443,7 +454,7 @@ fn who_is_not_heard_by_the_leader_does_not_count_for_the_quorum() {
     for silent_ms in [Some(5_000), None] {
         let mut leader = sighting(2, 2, 4, 7);
         let follower = leader.status.followers.iter_mut().find(|its| its.node == NodeId(3));
-        follower.unwrap().silent_ms = silent_ms;
+        follower.unwrap().last_contact_ms = silent_ms;
         live.take_in(ms(1_000), leader).unwrap();
         assert_eq!(live.state()[0], "quorum: 2 of 3 heard from");
         assert!(live.quorum().holds);

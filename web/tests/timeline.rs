@@ -331,12 +331,13 @@ fn crowded(patience: Duration, give_up_ppm: u32) -> Branches {
     let workload = Options::swarm(1).workload.map(|workload| WorkloadOptions {
         clients: 64,
         think_max: Duration::from_millis(10),
-        patience,
+        timeout: patience,
         give_up_ppm,
         ..workload
     });
     let lasting = Duration::from_secs(60);
-    let faults = Options::swarm(1).faults.map(|faults| FaultOptions { lasting, ..faults });
+    let faults =
+        Options::swarm(1).faults.map(|faults| FaultOptions { phase_duration: lasting, ..faults });
     let options = Options { workload, faults, ..Options::playground(1, 3) };
     played(&format!("v1.replay={}", Replay { options, commands: vec![] }), 20_000)
 }

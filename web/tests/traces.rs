@@ -11,7 +11,7 @@ use raft_core::raft::event::{Event, RoleName};
 use raft_core::telemetry::StatusReport;
 use raft_core::time::Instant;
 use raft_sim::replay::Replay;
-use raft_sim::trace::{read_frame, read_run, read_sighting};
+use raft_sim::trace::{read_frame, read_report, read_run};
 use raft_web::draw::timeline;
 use raft_web::live::Live;
 use raft_web::look::View;
@@ -46,7 +46,7 @@ fn sightings(text: &str) -> Vec<(Instant, StatusReport)> {
 #[test]
 fn what_watchers_are_shown_is_a_line_of_a_trace_in_a_frame() {
     for line in good().lines().filter(|line| read_run(line).is_none()) {
-        let sighting = read_sighting(line).expect("a good trace");
+        let sighting = read_report(line).expect("a good trace");
         assert_eq!(read_frame(&format!("{{\"status_report\":{line}}}")), Some(sighting));
     }
     assert_eq!(read_frame("{\"goodbye\":\"not_found\"}"), None);
@@ -59,11 +59,11 @@ fn trace_of_a_run_leads_back_to_the_run() {
     let end = trace::run(&format!("{text}\n")).expect("an empty line is nothing");
     assert_eq!((end.session, end.seen.is_some()), (session(link), true));
     let mut printed = Vec::new();
-    Replay::of_seed(1).write_sightings(&mut printed).expect("memory takes all");
+    Replay::from_seed(1).write_reports(&mut printed).expect("memory takes all");
     let printed = String::from_utf8(printed).expect("it is text");
     assert_eq!(
         trace::run(&printed).and_then(|run| run.session.replay),
-        Some(Replay::of_seed(1).to_string())
+        Some(Replay::from_seed(1).to_string())
     );
     // Another simulator plays it otherwise, and what it showed is all there is.
     assert_eq!(trace::run(&text.replace("seed=2", "seed=3")), None);
@@ -128,12 +128,12 @@ fn whoever_is_up_shows_something_every_half_second_and_whoever_is_not_shows_noth
 fn writing_a_trace_changes_nothing_in_the_run() {
     let session = Session::new(3, Cluster::Swarm);
     let (mut plain, mut shown) = (Play::begin(&session), Play::begin(&session));
-    shown.sim.keep_sightings();
+    shown.sim.record_reports();
     while plain.steps < 2_000 && plain.step(&session) {
         shown.step(&session);
     }
     assert_eq!(plain.sim.trace_hash(), shown.sim.trace_hash());
-    assert!(!shown.sim.take_sightings().is_empty() && shown.sim.take_sightings().is_empty());
+    assert!(!shown.sim.take_reports().is_empty() && shown.sim.take_reports().is_empty());
 }
 
 #[test]
@@ -260,5 +260,5 @@ fn any_trace_is_refused_in_a_sentence_or_shown() {
         }
     }
     assert!(shown > TRACES / 10 && shown < TRACES, "{shown} of {TRACES} were shown");
-    assert!(read_sighting("{}").is_err());
+    assert!(read_report("{}").is_err());
 }

@@ -127,9 +127,9 @@ fn link_to_a_run_in_which_a_node_stops_opens_one_event_before() {
 
     let _turn = turn();
     inject(Some(Bug::LateMessageTruncates));
-    let stops = |replay: &Replay| matches!(replay.play().failure, Some(Failure::Stopped(_)));
+    let stops = |replay: &Replay| matches!(replay.play().failure, Some(Failure::Panic(_)));
     let replay =
-        (0..100).map(Replay::of_seed).find(stops).expect("a node finds its commits cut off");
+        (0..100).map(Replay::from_seed).find(stops).expect("a node finds its commits cut off");
     let link = Link::read(&replay.link()).expect("a good link");
     let (mut sim, seen) = (replay.begin(), link.seen.expect("a moment"));
     (0..seen.steps).for_each(|_| assert!(sim.step()));

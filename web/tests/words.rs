@@ -10,7 +10,7 @@ mod messages;
 
 use raft_core::id::{Index, NodeId};
 use raft_core::time::Instant;
-use raft_sim::{Cargo, Flight};
+use raft_sim::{Flight, Packet};
 use raft_web::draw::{panels, stage};
 use raft_web::hunt;
 use raft_web::look::{self, View};
@@ -216,7 +216,7 @@ fn members_do_not_change_by_what_only_a_crashed_leader_knows() {
 fn message_is_not_promised_to_a_node_that_it_cannot_reach() {
     let arrives = |deed| {
         let run = after(&[(deed, 0)]);
-        let to_leader = raft_sim::Place::Node(NodeId(4));
+        let to_leader = raft_sim::Endpoint::Node(NodeId(4));
         let flight = run.sim().flights().find(|flight| flight.to == to_leader).expect("an answer");
         fact(&run, Picked::Message(flight.id), "arrives").value
     };
@@ -306,8 +306,8 @@ fn change_that_never_gets_to_the_leader_is_told() {
 fn message_that_is_held_outlives_a_cut_and_is_let_go_by_a_repair() {
     let mut run = after(&[("set-x-2", 0)]);
     let far = |run: &Run| {
-        let is_far = |flight: &&Flight| flight.share_ppm_at(run.sim().now()) > 800_000;
-        let is_peer = |flight: &&Flight| matches!(flight.cargo, Cargo::Peer(_));
+        let is_far = |flight: &&Flight| flight.progress_ppm_at(run.sim().now()) > 800_000;
+        let is_peer = |flight: &&Flight| matches!(flight.packet, Packet::Peer(_));
         run.sim().flights().filter(is_peer).find(is_far).map(|flight| flight.id)
     };
     while far(&run).is_none() {

@@ -89,7 +89,7 @@ fn wal_append(bencher: Bencher) {
     bencher.counter(ItemsCount::new(BATCH)).bench_local(|| {
         write.seq = WriteSeq(write.seq.0 + 1);
         let ops = wal.append(&write);
-        wal.synced();
+        wal.on_synced();
         write.first = Index(write.first.0 + BATCH);
         ops
     });

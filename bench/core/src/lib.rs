@@ -125,8 +125,8 @@ impl Node {
         let config = Config {
             id: NodeId(id),
             incarnation,
-            members: members.collect(),
-            carries_once: true,
+            initial_members: members.collect(),
+            no_duplicates: true,
             seed: id,
             timing: Timing::default(),
             limits: Limits::default(),
@@ -146,8 +146,10 @@ impl Node {
         // A real node stores snapshots outside the log, on another thread.
         let stored = write.snapshot.take();
         let mut ops = self.wal.append(&write);
-        ops.extend(stored.into_iter().flat_map(|snapshot| self.wal.append_stored(snapshot.meta)));
-        self.wal.synced();
+        ops.extend(
+            stored.into_iter().flat_map(|snapshot| self.wal.append_stored_snapshot(snapshot.meta)),
+        );
+        self.wal.on_synced();
         std::hint::black_box(ops);
         self.replica.step(now, Input::Persisted(seq));
         self.has_effects = true;
@@ -168,7 +170,7 @@ pub fn puts(clients: u64, round: u64, keys: u64, value_bytes: usize) -> Vec<Vec<
                 value: Bytes::from(vec![client as u8; value_bytes]),
                 condition: Condition::Any,
             };
-            let request = Request::Write { session: Some(session), write, count_copies: false };
+            let request = Request::Write { session: Some(session), write, count_replicas: false };
             Frame::Request { id: round, request }.encode()
         })
         .collect()

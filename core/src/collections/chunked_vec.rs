@@ -49,11 +49,14 @@ impl<T> ChunkedVec<T> {
 
     /// Iterates over all items.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &T> + ExactSizeIterator {
-        self.since(0)
+        self.iter_from(0)
     }
 
     /// Iterates over the items from index `first` on.
-    pub fn since(&self, first: usize) -> impl DoubleEndedIterator<Item = &T> + ExactSizeIterator {
+    pub fn iter_from(
+        &self,
+        first: usize,
+    ) -> impl DoubleEndedIterator<Item = &T> + ExactSizeIterator {
         (first..self.len()).map(|index| &self[index])
     }
 
@@ -121,7 +124,7 @@ impl<T: Clone> ChunkedVec<T> {
     /// # Panics
     ///
     /// If there are fewer than `count` items.
-    pub fn take_first(&mut self, count: usize) -> Self {
+    pub fn take_front(&mut self, count: usize) -> Self {
         let mut taken = Self::default();
         if count >= self.sealed_len {
             std::mem::swap(self, &mut taken);
@@ -191,7 +194,7 @@ mod tests {
             let (list, model) = &mut pairs[below(2)];
             let index = below(model.len() + 1);
             match below(6) {
-                0 => assert_eq!(list.take_first(index), model.drain(..index).collect()),
+                0 => assert_eq!(list.take_front(index), model.drain(..index).collect()),
                 1 => {
                     list.truncate(index);
                     model.truncate(index);
@@ -207,7 +210,9 @@ mod tests {
                 }),
             }
             for (list, model) in &pairs {
-                assert!(list.iter().eq(model) && list.since(index).eq(model.iter().skip(index)));
+                assert!(
+                    list.iter().eq(model) && list.iter_from(index).eq(model.iter().skip(index))
+                );
                 assert_eq!((list.last(), list.is_empty()), (model.last(), model.is_empty()));
                 assert_eq!(list.get(model.len()), None);
             }
@@ -231,7 +236,7 @@ mod tests {
             std::iter::repeat_n(item.clone(), 9 * CHUNK_LEN + 5).collect();
         let clone = list.clone();
         assert_eq!(copies(), list.len() + 5);
-        drop((clone, list.take_first(CHUNK_LEN + 7)));
+        drop((clone, list.take_front(CHUNK_LEN + 7)));
         assert_eq!(copies(), list.len());
     }
 }

@@ -80,7 +80,7 @@ impl<K: Ord, V> Queue<K, V> {
     }
 
     /// Removes the front element if its key is at most `key`.
-    pub fn take_up_to(&mut self, key: K) -> Option<V> {
+    pub fn pop_up_to(&mut self, key: K) -> Option<V> {
         self.0.pop_front_if(|(other, _)| *other <= key).map(|(_, value)| value)
     }
 }

@@ -117,9 +117,9 @@ pub struct Item {
     #[serde(with = "text::option")]
     pub value: Option<Bytes>,
     /// The revision that created the key.
-    pub created: Index,
+    pub create_revision: Index,
     /// The revision that last modified the key.
-    pub modified: Index,
+    pub mod_revision: Index,
 }
 
 /// The payload of a log entry: a write and its session.

@@ -108,7 +108,7 @@ impl Sessions {
     }
 
     /// The sequence number and log index of each session's latest write, in client ID order.
-    pub fn newest(&self) -> impl Iterator<Item = (ClientId, Sequence, Index)> {
+    pub fn latest_writes(&self) -> impl Iterator<Item = (ClientId, Sequence, Index)> {
         self.by_client.iter().map(|(client, known)| (*client, known.sequence, known.last_used))
     }
 

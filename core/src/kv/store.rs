@@ -162,7 +162,7 @@ impl Store {
         std::iter::from_fn(move || {
             if next == Self::PREFETCH_BATCH {
                 batch = std::array::from_fn(|_| keys.next());
-                let prefetched = batch.map(|key| key.map(|(_, record)| record.value.touch()));
+                let prefetched = batch.map(|key| key.map(|(_, record)| record.value.prefetch()));
                 std::hint::black_box(prefetched);
                 next = 0;
             }
@@ -207,8 +207,8 @@ fn item(key: Bytes, record: &Record, key_only: bool) -> Item {
     Item {
         key,
         value: (!key_only).then(|| record.value.clone()),
-        created: record.create_revision,
-        modified: record.mod_revision,
+        create_revision: record.create_revision,
+        mod_revision: record.mod_revision,
     }
 }
 
@@ -343,12 +343,12 @@ mod tests {
         let _ = apply(&mut store, 1, None, set("a", "1", Condition::Any));
         let _ = apply(&mut store, 2, None, set("a", "2", Condition::Any));
         let item = store.iter().next().unwrap();
-        assert_eq!((item.created, item.modified), (Index(1), Index(2)));
+        assert_eq!((item.create_revision, item.mod_revision), (Index(1), Index(2)));
         let delete = Write::Delete { key: "a".into(), condition: Condition::Any };
         assert_eq!(apply(&mut store, 3, None, delete.clone()), written(3, true));
         assert_eq!(apply(&mut store, 4, None, delete), written(4, false));
         let _ = apply(&mut store, 5, None, set("a", "3", Condition::Any));
-        assert_eq!(store.iter().next().unwrap().created, Index(5));
+        assert_eq!(store.iter().next().unwrap().create_revision, Index(5));
     }
 
     #[test]

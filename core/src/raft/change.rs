@@ -5,8 +5,8 @@
 use crate::error::Error;
 use crate::id::{EntryId, Incarnation, Index, NodeId};
 use crate::injected::{Bug, injected};
-use crate::raft::event::{Event, WhyFollower};
-use crate::raft::membership::{Change, Configuration, Goal, Refusal};
+use crate::raft::event::{Event, StepDownReason};
+use crate::raft::membership::{Change, ConfChangeError, Configuration, Goal};
 use crate::raft::message::{Body, Entry, Payload};
 use crate::raft::progress::{Mode, Progress};
 use crate::raft::{Raft, Role};
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 /// The effect that a membership change would have.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Outlook {
+pub struct ChangePreview {
     /// The current configuration.
     pub before: Configuration,
     /// The configuration after the change.
@@ -32,19 +32,22 @@ impl Raft {
     ///
     /// [`Error::NotLeader`] on a follower or candidate, [`Error::Refused`] if the change is invalid
     /// or unsafe right now, and [`Error::DiskFull`] if the leader's disk is full.
-    pub fn look_at_change(&mut self, now: Instant, change: &Change) -> Result<Outlook, Error> {
+    pub fn preview_change(
+        &mut self,
+        now: Instant,
+        change: &Change,
+    ) -> Result<ChangePreview, Error> {
         self.now = self.now.max(now);
         let Role::Leader(_) = &self.role else {
             return Err(Error::NotLeader { hint: self.leader() });
         };
-        let next =
-            self.next_configuration(change).map_err(|reason| Error::Refused { why: reason })?;
+        let next = self.next_configuration(change).map_err(|reason| Error::Refused { reason })?;
         if self.disk.is_full {
             return Err(Error::DiskFull);
         }
         let before = self.configuration().clone();
         let up = before.members.keys().copied().filter(|node| self.is_up(*node)).collect();
-        Ok(Outlook { before, next, up })
+        Ok(ChangePreview { before, next, up })
     }
 
     /// Proposes `change`. As with [`Raft::propose`], it has succeeded once the returned entry is
@@ -53,15 +56,19 @@ impl Raft {
     /// # Errors
     ///
     /// The same as for [`Raft::preview_change`].
-    pub fn change(&mut self, now: Instant, change: &Change) -> Result<(EntryId, Outlook), Error> {
+    pub fn change(
+        &mut self,
+        now: Instant,
+        change: &Change,
+    ) -> Result<(EntryId, ChangePreview), Error> {
         let before = self.begin_step(now);
-        let preview = self.look_at_change(now, change)?;
+        let preview = self.preview_change(now, change)?;
         let id = self.append(Payload::Configuration(Box::new(preview.next.clone())));
         before.check(self);
         Ok((id, preview))
     }
 
-    fn next_configuration(&self, change: &Change) -> Result<Configuration, Refusal> {
+    fn next_configuration(&self, change: &Change) -> Result<Configuration, ConfChangeError> {
         self.check_can_change()?;
         let next = self.configuration().after(change, self.config.limits.members_max)?;
         if let Change::Promote(node) = change
@@ -76,54 +83,57 @@ impl Raft {
     }
 
     /// Checks the safety rules for starting any configuration change (thesis §4.1).
-    fn check_can_change(&self) -> Result<(), Refusal> {
-        let Role::Leader(leader) = &self.role else { return Err(Refusal::TermNotCommitted) };
+    fn check_can_change(&self) -> Result<(), ConfChangeError> {
+        let Role::Leader(leader) = &self.role else {
+            return Err(ConfChangeError::TermNotCommitted);
+        };
         let (index, latest) = self.configurations.latest();
         // The leader must first commit an entry of its own term. Otherwise leaders of two terms
         // could each commit a change, with disjoint majorities (Ongaro's erratum, raft-dev 2015).
         if self.commit < leader.term_start && !injected(Bug::ChangesBeforeOwnCommit) {
-            return Err(Refusal::TermNotCommitted);
+            return Err(ConfChangeError::TermNotCommitted);
         }
         // Only one change may be in progress at a time.
         let is_pending = *index > self.commit || latest.is_joint();
         if is_pending && !injected(Bug::ConcurrentChanges) {
-            return Err(Refusal::InProgress);
+            return Err(ConfChangeError::InProgress);
         }
         match leader.transfer {
-            Some(_) => Err(Refusal::TransferInProgress),
+            Some(_) => Err(ConfChangeError::TransferInProgress),
             None => Ok(()),
         }
     }
 
     /// Checks that `node` is responsive and nearly up-to-date. A lagging node would stall commits
     /// if a quorum came to depend on it (thesis §4.2.1).
-    fn check_caught_up(&self, node: NodeId) -> Result<(), Refusal> {
+    fn check_caught_up(&self, node: NodeId) -> Result<(), ConfChangeError> {
         let Role::Leader(leader) = &self.role else { return Ok(()) };
         let Some(progress) = leader.followers.get(&node) else { return Ok(()) };
         // Stricter than `is_up`, so that a node that has just crashed is not counted on.
         let silence_max = self.config.timing.heartbeat_interval * 3;
         if progress.heard_at.is_none_or(|at| self.now - at > silence_max) {
-            return Err(Refusal::Silent(node));
+            return Err(ConfChangeError::Silent(node));
         }
         let entries = self.log.last_index().0 - progress.match_index.0;
         // A learner must have the latest configuration, so that it knows it is a member. A voter
         // knows that already, and the last change may have committed without it.
         let (index, latest) = self.configurations.latest();
         let knows_membership = latest.is_voter(node) || progress.match_index >= *index;
-        let is_replicating = progress.mode == Mode::Replicate && knows_membership && !progress.lost;
+        let is_replicating =
+            progress.mode == Mode::Replicate && knows_membership && !progress.log_reverted;
         let limits = &self.config.limits;
         let is_behind = !is_replicating || entries > limits.promotion_lag_max || {
             // Count only committed entries, since the voters may lack the others too.
             let missing = progress.match_index.next().0..=self.commit.0;
             let missing = missing.filter_map(|index| self.log.entry(Index(index)));
-            missing.map(Entry::size).sum::<usize>() > limits.append_window_bytes_max
+            missing.map(Entry::size).sum::<usize>() > limits.inflight_bytes_max
         };
-        if is_behind { Err(Refusal::Lagging { node, entries }) } else { Ok(()) }
+        if is_behind { Err(ConfChangeError::Lagging { node, entries }) } else { Ok(()) }
     }
 
     /// Checks that `next` would have a working quorum. Being up is not enough: a voter that is
     /// receiving a snapshot or has just lost its data responds, but cannot help to commit.
-    fn check_quorum_after(&self, next: &Configuration) -> Result<(), Refusal> {
+    fn check_quorum_after(&self, next: &Configuration) -> Result<(), ConfChangeError> {
         let can_commit = |voter| {
             self.check_caught_up(voter).is_ok() && self.unadmitted_incarnation(voter).is_none()
         };
@@ -132,7 +142,7 @@ impl Raft {
         }
         let up = next.voters.iter().filter(|voter| can_commit(**voter)).count();
         let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
-        Err(Refusal::LosesQuorum { voters: count(next.voters.len()), up: count(up) })
+        Err(ConfChangeError::LosesQuorum { voters: count(next.voters.len()), up: count(up) })
     }
 
     /// Whether `node` is this leader, or has responded to it within the maximum election timeout.
@@ -173,8 +183,8 @@ impl Raft {
         let mut incarnations: BTreeMap<NodeId, Incarnation> = leader
             .followers
             .iter()
-            .filter(|(_, progress)| progress.life != Incarnation::UNKNOWN)
-            .map(|(node, progress)| (*node, progress.life))
+            .filter(|(_, progress)| progress.incarnation != Incarnation::UNKNOWN)
+            .map(|(node, progress)| (*node, progress.incarnation))
             .collect();
         incarnations.insert(self.id(), self.config.incarnation);
         let known = unknown.iter().filter(|node| incarnations.contains_key(node)).count();
@@ -191,7 +201,8 @@ impl Raft {
         let (node, incarnation) = leader.followers.iter().find_map(|(node, progress)| {
             let unadmitted =
                 self.unadmitted_incarnation(*node).filter(|_| has_waited && !self.is_up(*node));
-            let incarnation = if progress.lost { Some(progress.life) } else { unadmitted };
+            let incarnation =
+                if progress.log_reverted { Some(progress.incarnation) } else { unadmitted };
             incarnation.map(|incarnation| (*node, incarnation))
         })?;
         let next = self.configuration().with_readmitted(node, incarnation);
@@ -223,7 +234,7 @@ impl Raft {
     /// term are committed (thesis §4.2.2). It either removed itself, or was elected as a non-voter
     /// because it had the only up-to-date log. Sends TimeoutNow first, so that the cluster does
     /// not wait for an election timeout.
-    pub fn go_if_removed(&mut self) {
+    pub fn step_down_if_removed(&mut self) {
         let (index, latest) = self.configurations.latest();
         let is_leader = matches!(self.role, Role::Leader(_));
         let has_committed = || self.log.term_at(self.commit) == Some(self.term());
@@ -233,7 +244,7 @@ impl Raft {
         if let Some(successor) = self.best_transferee() {
             self.send(successor, Body::TimeoutNow);
         }
-        self.become_follower(self.term(), WhyFollower::Removed);
+        self.become_follower(self.term(), StepDownReason::Removed);
     }
 }
 
@@ -248,7 +259,8 @@ impl Raft {
         leader.followers.retain(|node, progress| {
             configuration.members.get(node).is_some_and(|member| {
                 let is_unrecorded = member.incarnation == Incarnation::UNKNOWN;
-                !progress.lost && (is_unrecorded || progress.life == member.incarnation)
+                !progress.log_reverted
+                    && (is_unrecorded || progress.incarnation == member.incarnation)
             }) || injected(Bug::SameStreamAfterRejoin)
         });
         // New followers get a new stream, so that replies still in flight from an earlier

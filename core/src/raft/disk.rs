@@ -27,7 +27,7 @@ pub struct Durable {
 
 /// One disk write: a batch of the changes since the previous write.
 #[derive(Clone, Debug)]
-pub struct WriteOut {
+pub struct WriteBatch {
     /// The sequence number to pass to [`Raft::persisted`] once the write is durable.
     pub seq: WriteSeq,
     /// The term and vote, if they changed.
@@ -50,7 +50,7 @@ pub struct WriteOut {
 pub enum DiskHealth {
     /// No problem is known. A hung disk is detected only once it has something to write.
     #[default]
-    Well,
+    Healthy,
     /// The disk has no free space for commands.
     Full,
     /// A write has been in flight for the maximum election timeout. Writing a leader's snapshot is
@@ -60,9 +60,9 @@ pub enum DiskHealth {
 
 impl DiskHealth {
     /// Describes a change to this condition, as a phrase that follows the node's name.
-    pub fn news(self) -> &'static str {
+    pub fn describe_change(self) -> &'static str {
         match self {
-            Self::Well => "has a working disk again",
+            Self::Healthy => "has a working disk again",
             Self::Full => "has a full disk and takes no writes",
             Self::Hung => "has a hung disk",
         }
@@ -96,7 +96,7 @@ impl Raft {
     pub fn persisted(&mut self, now: Instant, seq: WriteSeq) {
         let before = self.begin_step(now);
         let seq = seq.min(self.disk.submitted);
-        while self.disk.in_flight.take_up_to(seq).is_some() {}
+        while self.disk.in_flight.pop_up_to(seq).is_some() {}
         if self.disk.installing.is_some_and(|write| write <= seq) && !self.disk_is_stalled() {
             self.disk.installing = None;
         }
@@ -128,7 +128,7 @@ impl Raft {
     /// crash, because they were never acknowledged.
     pub(super) fn discard_unwritable_entries(&mut self) {
         let kept = self.log.submitted().max(self.commit);
-        if self.disk.is_full && !self.log.has_unwritten(true) && kept < self.log.last_index() {
+        if self.disk.is_full && !self.log.has_unstable(true) && kept < self.log.last_index() {
             self.log.truncate_after(kept);
             self.drop_configurations(kept.next());
         }
@@ -172,7 +172,7 @@ impl Raft {
         match (self.disk.is_full, self.disk_is_stalled() && self.disk.installing.is_none()) {
             (true, _) => DiskHealth::Full,
             (false, true) => DiskHealth::Hung,
-            (false, false) => DiskHealth::Well,
+            (false, false) => DiskHealth::Healthy,
         }
     }
 
@@ -183,13 +183,13 @@ impl Raft {
 
     /// Batches pending changes into the next write (group commit). Returns `None` if there is
     /// nothing to write or too many writes are in flight.
-    pub(super) fn next_write(&mut self) -> Option<WriteOut> {
+    pub(super) fn next_write(&mut self) -> Option<WriteBatch> {
         let snapshot_index = self.snapshot_last().index;
         let (disk, limits) = (&mut self.disk, &self.config.limits);
         // A local snapshot is written together with or after the last entry it includes.
         let is_covered = |log: &Log| log.submitted() >= snapshot_index;
         let has_work = disk.hard_state_changed
-            || self.log.has_unwritten(disk.is_full)
+            || self.log.has_unstable(disk.is_full)
             || (disk.snapshot_changed && (disk.log_replaced || is_covered(&self.log)));
         if !has_work || disk.in_flight.len() >= limits.writes_max {
             return None;
@@ -202,7 +202,7 @@ impl Raft {
             disk.installing = Some(disk.submitted);
         }
         let snapshot_is_ready = disk.log_replaced || is_covered(&self.log);
-        Some(WriteOut {
+        Some(WriteBatch {
             seq: disk.submitted,
             hard_state: std::mem::take(&mut disk.hard_state_changed).then_some(self.hard_state),
             snapshot: snapshot_is_ready && std::mem::take(&mut disk.snapshot_changed),

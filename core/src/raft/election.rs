@@ -7,9 +7,9 @@
 
 use crate::id::{EntryId, Index, NodeId, Round, StreamId, Term};
 use crate::injected::{Bug, injected};
-use crate::raft::event::{Event, WhyFollower};
+use crate::raft::event::{Event, StepDownReason};
 use crate::raft::incarnation::Sender;
-use crate::raft::message::{Body, Entry, Payload, VoteRefusal};
+use crate::raft::message::{Body, Entry, Payload, VoteRejection};
 use crate::raft::reads::LeaderReads;
 use crate::raft::replication::Leader;
 use crate::raft::{Candidate, HardState, Raft, Role};
@@ -83,9 +83,9 @@ impl Raft {
         match &mut self.role {
             Role::Follower(follower) => {
                 follower.leader = None;
-                follower.election_due = deadline;
+                follower.election_deadline = deadline;
             }
-            Role::Candidate(candidate) => candidate.election_due = deadline,
+            Role::Candidate(candidate) => candidate.election_deadline = deadline,
             Role::Leader(_) => {}
         }
     }
@@ -95,7 +95,8 @@ impl Raft {
     /// persist their votes.
     pub(super) fn extend_campaign_after_fsync(&mut self) {
         let earliest = self.now + self.config.timing.election_timeout_min;
-        if matches!(&self.role, Role::Candidate(candidate) if candidate.election_due < earliest) {
+        if matches!(&self.role, Role::Candidate(candidate) if candidate.election_deadline < earliest)
+        {
             self.restart_election_timer();
         }
     }
@@ -106,25 +107,22 @@ impl Raft {
         let (id, election_term) = (self.id(), self.term().next());
         let (pre_vote, transfer) = (kind == Campaign::PreVote, kind == Campaign::Transfer);
         if pre_vote {
-            self.output.events.push(Event::PreVoteStarted { campaign: election_term });
+            self.output.events.push(Event::PreVoteStarted { election_term });
         } else {
             self.set_hard_state(HardState { term: election_term, vote: Some(id) });
             self.output.events.push(Event::ElectionStarted { term: election_term });
         }
         self.role = Role::Candidate(Candidate {
-            campaign: election_term,
+            election_term,
             pre_vote,
             transfer,
             votes: BTreeMap::from([(id, true)]),
-            election_due: self.random_election_deadline(),
+            election_deadline: self.random_election_deadline(),
         });
         let last = self.log.last();
         let others: Vec<NodeId> = self.configuration().all_voters().filter(|v| *v != id).collect();
         for voter in others {
-            self.send(
-                voter,
-                Body::RequestVote { campaign: election_term, pre_vote, transfer, last },
-            );
+            self.send(voter, Body::RequestVote { election_term, pre_vote, transfer, last });
         }
         // A single voter is its own quorum.
         self.tally_votes();
@@ -136,10 +134,10 @@ impl Raft {
         from: NodeId,
         election_term: Term,
         pre_vote: bool,
-        rejection: Option<VoteRefusal>,
+        rejection: Option<VoteRejection>,
     ) {
         if let Role::Candidate(candidate) = &mut self.role
-            && (candidate.campaign, candidate.pre_vote) == (election_term, pre_vote)
+            && (candidate.election_term, candidate.pre_vote) == (election_term, pre_vote)
         {
             candidate.votes.insert(from, rejection.is_none());
             self.tally_votes();
@@ -212,7 +210,7 @@ impl Raft {
         let is_disruptive =
             self.is_known_non_member(request) || self.live_leader(request).is_some();
         if election_term > self.term() && !pre_vote && !is_disruptive {
-            self.become_follower(election_term, WhyFollower::LaterTerm { from: candidate });
+            self.become_follower(election_term, StepDownReason::LaterTerm { from: candidate });
         }
 
         let rejection = self.check_vote(request).err();
@@ -221,41 +219,41 @@ impl Raft {
             Some(reason) => self.reject_vote(request, reason),
         }
         let reply = Body::RequestVoteReply {
-            campaign: election_term,
+            election_term,
             pre_vote,
-            life: sender.incarnation,
-            refused: rejection,
+            incarnation: sender.incarnation,
+            rejection,
         };
         self.send(candidate, reply);
     }
 
     /// The voting rules. Returns the first reason to reject the request, if there is one.
-    fn check_vote(&self, request: VoteRequest) -> Result<(), VoteRefusal> {
+    fn check_vote(&self, request: VoteRequest) -> Result<(), VoteRejection> {
         let VoteRequest { sender, election_term, pre_vote, transfer, last } = request;
 
         // Tell a removed or wiped node that it is not a member, whatever its term.
         if self.is_known_non_member(request) {
             let configuration = self.configurations.latest().0;
-            return Err(VoteRefusal::NotAdmitted { configuration });
+            return Err(VoteRejection::NotAdmitted { configuration });
         }
 
         // §5.1: reject a stale term. A pre-vote must be for a term that has not started yet.
         if election_term < self.term() || (pre_vote && election_term == self.term()) {
-            return Err(VoteRefusal::StaleTerm);
+            return Err(VoteRejection::StaleTerm);
         }
 
         // Thesis §4.2.3 and §6.4.1: do not help depose a leader that is alive or may hold a read
         // lease, unless that leader asked for this election.
         if let Some(leader) = self.live_leader(request) {
-            return Err(VoteRefusal::LeaderAlive { leader });
+            return Err(VoteRejection::LeaderAlive { leader });
         }
         if self.is_bound_by_read_lease() && !transfer {
-            return Err(VoteRefusal::LeaseMayLast);
+            return Err(VoteRejection::ReadLeaseActive);
         }
 
         // A node that is not admitted has no vote.
         if self.incarnations.not_admitted {
-            return Err(VoteRefusal::TurnedAway);
+            return Err(VoteRejection::VoterNotAdmitted);
         }
 
         // §5.2: at most one vote per term.
@@ -263,7 +261,7 @@ impl Raft {
             && let Some(candidate) = self.vote()
             && candidate != sender.id
         {
-            return Err(VoteRefusal::AlreadyVoted { candidate });
+            return Err(VoteRejection::AlreadyVoted { candidate });
         }
 
         // §5.4.1: the candidate's log must be at least as up-to-date as ours. `EntryId` compares
@@ -273,14 +271,14 @@ impl Raft {
             // On `LogBehind`, the candidate would assume that our newer log may admit us, and
             // would fail to report a lost quorum.
             if self.is_listed_as_other_incarnation() {
-                return Err(VoteRefusal::TurnedAway);
+                return Err(VoteRejection::VoterNotAdmitted);
             }
-            return Err(VoteRefusal::LogBehind { voter_last });
+            return Err(VoteRejection::LogBehind { voter_last });
         }
 
         // §5.4.3: a log from another cluster lacks our committed entries, however recent it looks.
         if sender.is_foreign {
-            return Err(VoteRefusal::LacksCommitted);
+            return Err(VoteRejection::LacksCommitted);
         }
         Ok(())
     }
@@ -290,18 +288,14 @@ impl Raft {
     fn grant_vote(&mut self, request: VoteRequest) {
         let VoteRequest { sender: Sender { id: candidate, .. }, election_term, pre_vote, .. } =
             request;
-        self.output.events.push(Event::VoteGranted {
-            candidate,
-            campaign: election_term,
-            pre_vote,
-        });
+        self.output.events.push(Event::VoteGranted { candidate, election_term, pre_vote });
         if !pre_vote {
             if self.vote().is_none() {
                 self.set_hard_state(HardState { term: self.term(), vote: Some(candidate) });
             }
             let deadline = self.random_election_deadline();
             if let Role::Follower(follower) = &mut self.role {
-                follower.election_due = deadline;
+                follower.election_deadline = deadline;
             }
         } else if injected(Bug::NoStickiness) {
             self.restart_election_timer();
@@ -309,16 +303,16 @@ impl Raft {
     }
 
     /// Records a rejection. After `LogBehind`, this node may be the only one that can win.
-    fn reject_vote(&mut self, request: VoteRequest, reason: VoteRefusal) {
-        if matches!(reason, VoteRefusal::LogBehind { .. }) {
+    fn reject_vote(&mut self, request: VoteRequest, reason: VoteRejection) {
+        if matches!(reason, VoteRejection::LogBehind { .. }) {
             self.incarnations.may_be_only_electable =
                 self.configuration().members.contains_key(&self.id());
         }
-        self.output.events.push(Event::VoteRefused {
+        self.output.events.push(Event::VoteRejected {
             candidate: request.sender.id,
-            campaign: request.election_term,
+            election_term: request.election_term,
             pre_vote: request.pre_vote,
-            why: reason,
+            reason,
         });
     }
 
@@ -356,7 +350,7 @@ impl Raft {
     /// a restart, the node assumes that it acknowledged a leader just before it started.
     fn is_bound_by_read_lease(&self) -> bool {
         let timing = &self.config.timing;
-        timing.lease_drift_percent.is_some()
+        timing.read_lease_drift_percent.is_some()
             && self.now - self.leader_heard_at < timing.election_timeout_min
     }
 }

@@ -3,7 +3,7 @@
 
 use crate::id::{EntryId, Index, NodeId, Term};
 use crate::raft::membership::Configuration;
-use crate::raft::message::VoteRefusal;
+use crate::raft::message::VoteRejection;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -29,7 +29,7 @@ pub enum Event {
     /// The election timeout expired and the node started a pre-vote (thesis §9.6).
     PreVoteStarted {
         /// The term it would campaign for.
-        campaign: Term,
+        election_term: Term,
     },
     /// The node incremented its term and started an election (§5.2).
     ElectionStarted {
@@ -41,20 +41,20 @@ pub enum Event {
         /// The candidate that requested it.
         candidate: NodeId,
         /// The term being campaigned for.
-        campaign: Term,
+        election_term: Term,
         /// Whether it was a pre-vote.
         pre_vote: bool,
     },
     /// The node rejected a request for a vote or pre-vote.
-    VoteRefused {
+    VoteRejected {
         /// The candidate that requested it.
         candidate: NodeId,
         /// The term being campaigned for.
-        campaign: Term,
+        election_term: Term,
         /// Whether it was a pre-vote.
         pre_vote: bool,
         /// The rule that the request failed.
-        why: VoteRefusal,
+        reason: VoteRejection,
     },
     /// The node won an election.
     BecameLeader {
@@ -66,7 +66,7 @@ pub enum Event {
         /// The node's term afterwards.
         term: Term,
         /// Why it stepped down.
-        why: WhyFollower,
+        reason: StepDownReason,
     },
     /// A follower learned the leader of its term.
     LeaderKnown {
@@ -127,7 +127,7 @@ pub enum Event {
         to: NodeId,
     },
     /// The node received TimeoutNow and campaigns immediately (thesis §3.10).
-    ToldToStand {
+    TimeoutNowReceived {
         /// The leader.
         leader: NodeId,
     },
@@ -164,7 +164,7 @@ pub enum Event {
 /// Why a leader or candidate became a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum WhyFollower {
+pub enum StepDownReason {
     /// It saw a higher term (§5.1).
     LaterTerm {
         /// The sender of the message with that term.
@@ -199,7 +199,7 @@ impl fmt::Display for RoleName {
     }
 }
 
-impl fmt::Display for WhyFollower {
+impl fmt::Display for StepDownReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::LaterTerm { from } => write!(f, "node {from} has a higher term (§5.1)"),
@@ -218,16 +218,16 @@ impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = |pre_vote: &bool| if *pre_vote { "pre-vote" } else { "vote" };
         match self {
-            Self::PreVoteStarted { campaign: election_term } => {
+            Self::PreVoteStarted { election_term } => {
                 write!(f, "requests pre-votes for term {election_term} (thesis §9.6)")
             }
             Self::ElectionStarted { term } => {
                 write!(f, "starts an election for term {term} (§5.2)")
             }
-            Self::VoteGranted { candidate, campaign: election_term, pre_vote } => {
+            Self::VoteGranted { candidate, election_term, pre_vote } => {
                 write!(f, "grants node {candidate} its {} for term {election_term}", kind(pre_vote))
             }
-            Self::VoteRefused { candidate, campaign: election_term, pre_vote, why: reason } => {
+            Self::VoteRejected { candidate, election_term, pre_vote, reason } => {
                 write!(
                     f,
                     "rejects node {candidate}'s {} request for term {election_term}: {reason}",
@@ -235,7 +235,7 @@ impl fmt::Display for Event {
                 )
             }
             Self::BecameLeader { term } => write!(f, "leads term {term} (§5.2)"),
-            Self::BecameFollower { term, why: reason } => {
+            Self::BecameFollower { term, reason } => {
                 write!(f, "becomes a follower in term {term}: {reason}")
             }
             Self::LeaderKnown { leader, term, behind: 0 } => {
@@ -272,7 +272,7 @@ impl fmt::Display for Event {
             Self::TransferTimedOut { to } => {
                 write!(f, "remains leader: the transfer to node {to} timed out (thesis §3.10)")
             }
-            Self::ToldToStand { leader } => {
+            Self::TimeoutNowReceived { leader } => {
                 write!(f, "receives TimeoutNow from leader {leader} (thesis §3.10)")
             }
             Self::NotAdmitted { by } => write!(f, "learns from node {by} that it is not admitted"),

@@ -3,7 +3,7 @@
 
 use crate::id::{EntryId, Index, NodeId, Round, StreamId};
 use crate::injected::{Bug, injected};
-use crate::raft::event::{Event, WhyFollower};
+use crate::raft::event::{Event, StepDownReason};
 use crate::raft::message::{AppendResult, Body, Entry};
 use crate::raft::{Raft, Role};
 
@@ -59,7 +59,7 @@ impl Raft {
         let is_compacted = prev.index < self.log.base().index;
         if !is_compacted && self.log.term_at(prev.index) != Some(prev.term) {
             let hint = self.log.conflict_hint(prev);
-            let result = AppendResult::Mismatch { refused: prev.index, hint };
+            let result = AppendResult::Mismatch { rejected: prev.index, hint };
             self.mark_round_replied(round);
             return self.send(from, Body::AppendEntriesReply { stream, round, result });
         }
@@ -101,14 +101,14 @@ impl Raft {
     ) -> bool {
         let term = self.term();
         if matches!(self.role, Role::Candidate(_)) {
-            self.become_follower(term, WhyFollower::LeaderHeard { leader });
+            self.become_follower(term, StepDownReason::LeaderHeard { leader });
         }
         self.refresh_own_admission();
         let (now, deadline) = (self.now, self.random_election_deadline());
         let Role::Follower(follower) = &mut self.role else {
             panic!("Election Safety is broken: node {leader} and this node both lead term {term}");
         };
-        (follower.heard_at, follower.election_due) = (now, deadline);
+        (follower.heard_at, follower.election_deadline) = (now, deadline);
         follower.leader_commit = follower.leader_commit.max(commit);
         (self.leader_heard_at, self.has_followed) = (now, true);
         match follower.leader {

@@ -17,8 +17,8 @@
 
 use crate::id::{EntryId, Incarnation, Index, NodeId, StreamId, Term};
 use crate::injected::{Bug, injected};
-use crate::raft::event::{Event, WhyFollower};
-use crate::raft::message::{AppendResult, Body, Message, VoteRefusal};
+use crate::raft::event::{Event, StepDownReason};
+use crate::raft::message::{AppendResult, Body, Message, VoteRejection};
 use crate::raft::{Raft, Role};
 use crate::time::Instant;
 use std::collections::BTreeMap;
@@ -77,8 +77,10 @@ impl Raft {
         };
         let is_unadmitted = match progress {
             // Until the log records an initial member's incarnation, the first to respond counts.
-            Some(progress) => progress.life != Incarnation::UNKNOWN && progress.life != incarnation,
-            None => self.configuration().is_stranger(node, incarnation),
+            Some(progress) => {
+                progress.incarnation != Incarnation::UNKNOWN && progress.incarnation != incarnation
+            }
+            None => self.configuration().is_unadmitted(node, incarnation),
         };
         if injected(Bug::TrustsAnyIncarnation) {
             return false;
@@ -147,9 +149,9 @@ impl Raft {
     pub(super) fn on_unadmitted_vote_reply(
         &mut self,
         node: NodeId,
-        rejection: Option<VoteRefusal>,
+        rejection: Option<VoteRejection>,
     ) {
-        let is_lost = matches!(rejection, None | Some(VoteRefusal::TurnedAway));
+        let is_lost = matches!(rejection, None | Some(VoteRejection::VoterNotAdmitted));
         if let Some(peer) = self.incarnations.unadmitted.get_mut(&node) {
             peer.lost_until = is_lost.then_some(self.now + self.config.timing.election_timeout_max);
             self.report_if_quorum_lost();
@@ -161,7 +163,7 @@ impl Raft {
         self.refresh_own_admission();
         let configuration = &self.configurations.latest().1;
         let unadmitted = &mut self.incarnations.unadmitted;
-        unadmitted.retain(|node, peer| configuration.is_stranger(*node, peer.incarnation));
+        unadmitted.retain(|node, peer| configuration.is_unadmitted(*node, peer.incarnation));
     }
 }
 
@@ -174,7 +176,8 @@ impl Raft {
     /// leader of this cluster has the committed entry that names the cluster incarnation.
     pub(super) fn is_foreign(&self, cluster_incarnation: Incarnation) -> bool {
         let committed = self.configurations.0.iter().rfind(|(index, _)| *index <= self.commit);
-        let own = committed.map_or(Incarnation::UNKNOWN, |(_, committed)| committed.founder);
+        let own =
+            committed.map_or(Incarnation::UNKNOWN, |(_, committed)| committed.cluster_incarnation);
         own != Incarnation::UNKNOWN && own != cluster_incarnation
     }
 
@@ -185,7 +188,7 @@ impl Raft {
     /// later one leads another cluster. That cluster is ignored from then on, or the two would
     /// depose each other's leaders forever.
     pub(super) fn ignore_foreign_leader(&mut self, node: NodeId, message: &Message) -> bool {
-        let cluster = message.founder;
+        let cluster = message.cluster_incarnation;
         let is_current = message.term >= self.term();
         let is_bootstrapped = cluster != Incarnation::UNKNOWN;
         let is_reported = is_bootstrapped && cluster == self.incarnations.foreign_cluster;
@@ -203,7 +206,7 @@ impl Raft {
     pub(super) fn restore_admission(&mut self) {
         let (id, incarnation) = (self.id(), self.config.incarnation);
         let is_admitted = self.configurations.0.iter().any(|(_, configuration)| {
-            configuration.members.contains_key(&id) && !configuration.is_stranger(id, incarnation)
+            configuration.members.contains_key(&id) && !configuration.is_unadmitted(id, incarnation)
         });
         self.incarnations.not_admitted = !is_admitted;
     }
@@ -223,7 +226,7 @@ impl Raft {
         self.output.events.push(Event::NotAdmitted { by });
         // A follower keeps its state, because it may have requests in flight to its leader.
         if !matches!(self.role, Role::Follower(_)) {
-            self.become_follower(self.term(), WhyFollower::NotAdmitted { by });
+            self.become_follower(self.term(), StepDownReason::NotAdmitted { by });
         }
     }
 
@@ -254,7 +257,7 @@ impl Raft {
 
     /// Whether this node's own configuration lists a different incarnation under its id.
     pub(super) fn is_listed_as_other_incarnation(&self) -> bool {
-        self.configuration().is_stranger(self.id(), self.config.incarnation)
+        self.configuration().is_unadmitted(self.id(), self.config.incarnation)
     }
 }
 

@@ -95,7 +95,7 @@ impl Log {
     pub fn slice(&self, first: Index, entries_max: usize, bytes_max: usize) -> Vec<Entry> {
         let (mut slice, mut bytes) = (Vec::new(), 0);
         let Some(position) = self.position(first) else { return slice };
-        for entry in self.entries.since(position).take(entries_max) {
+        for entry in self.entries.iter_from(position).take(entries_max) {
             bytes += entry.size();
             if bytes > bytes_max && !slice.is_empty() {
                 break;
@@ -193,7 +193,7 @@ impl Log {
         let Some(term) = self.term_at(index) else { return ChunkedVec::default() };
         let count = (index.0 - self.base.index.0) as usize;
         self.base = EntryId { term, index };
-        self.entries.take_first(count)
+        self.entries.take_front(count)
     }
 
     /// Replaces the whole log with a snapshot that ends at `base`, and returns the old entries.
@@ -229,14 +229,14 @@ impl Log {
     }
 
     /// Whether there are unstable entries that the disk can accept now.
-    pub fn has_unwritten(&self, is_full: bool) -> bool {
+    pub fn has_unstable(&self, is_full: bool) -> bool {
         let next = self.entry(self.submitted.max(self.base.index).next());
         next.is_some_and(|next| !is_full || !next.payload.is_command())
     }
 
     /// Records that all writes up to `seq` are durable.
     pub fn persisted(&mut self, seq: WriteSeq) {
-        while let Some(last) = self.in_flight.take_up_to(seq) {
+        while let Some(last) = self.in_flight.pop_up_to(seq) {
             self.durable = self.durable.max(last);
         }
     }
@@ -333,7 +333,7 @@ mod tests {
                             vec![entry(term); rng.next_u32() as usize % 4],
                         );
                     }
-                    1 if log.has_unwritten(false) => {
+                    1 if log.has_unstable(false) => {
                         seq = seq.next();
                         let (first, entries) =
                             log.take_unstable(seq, 40 * (1 + rng.next_u32() as usize % 4), false);

@@ -9,7 +9,7 @@
 //! directory.
 
 pub use crate::config::Member;
-pub use crate::error::Refusal;
+pub use crate::error::ConfChangeError;
 
 use crate::collections::sorted;
 use crate::id::{Incarnation, Index, NodeId};
@@ -68,7 +68,7 @@ pub struct Configuration {
     /// The incarnation of the leader that bootstrapped the cluster by first recording its members'
     /// incarnations; [`Incarnation::UNKNOWN`] until then. It never changes afterwards, and
     /// distinguishes clusters that were bootstrapped with the same addresses.
-    pub founder: Incarnation,
+    pub cluster_incarnation: Incarnation,
 }
 
 /// A requested membership change.
@@ -98,7 +98,7 @@ pub enum Change {
 
 impl Configuration {
     /// The configuration that a cluster bootstraps with: all `members` are voters.
-    pub fn founding(members: &[Member]) -> Self {
+    pub fn initial(members: &[Member]) -> Self {
         Self {
             voters: members.iter().map(|member| member.id).collect(),
             members: members.iter().map(|member| (member.id, member.clone())).collect(),
@@ -117,7 +117,7 @@ impl Configuration {
     }
 
     /// Whether `node` is a member whose admitted incarnation is known and is not `incarnation`.
-    pub fn is_stranger(&self, node: NodeId, incarnation: Incarnation) -> bool {
+    pub fn is_unadmitted(&self, node: NodeId, incarnation: Incarnation) -> bool {
         let admitted = self.members.get(&node).map(|member| member.incarnation);
         admitted.is_some_and(|admitted| admitted != Incarnation::UNKNOWN && admitted != incarnation)
     }
@@ -152,7 +152,7 @@ impl Configuration {
     ///
     /// Fails if the change does not fit the current members, would remove the last voter, or would
     /// exceed `members_max`.
-    pub fn after(&self, change: &Change, members_max: usize) -> Result<Self, Refusal> {
+    pub fn after(&self, change: &Change, members_max: usize) -> Result<Self, ConfChangeError> {
         let mut next = self.clone();
         match change {
             Change::Add { member, goal } => next.add_learner(member, *goal, members_max)?,
@@ -162,9 +162,9 @@ impl Configuration {
             Change::Promote(node) => {
                 let Some(goal) = next.learners.remove(node) else {
                     return Err(if self.voters.contains(node) {
-                        Refusal::AlreadyAVoter(*node)
+                        ConfChangeError::AlreadyAVoter(*node)
                     } else {
-                        Refusal::NotAMember(*node)
+                        ConfChangeError::NotAMember(*node)
                     });
                 };
                 next.voters.insert(*node);
@@ -182,7 +182,7 @@ impl Configuration {
             }
             Change::Remove(node) => {
                 if next.members.remove(node).is_none() {
-                    return Err(Refusal::NotAMember(*node));
+                    return Err(ConfChangeError::NotAMember(*node));
                 }
                 next.learners.remove(node);
                 next.voters.remove(node);
@@ -190,7 +190,7 @@ impl Configuration {
                 // later added with the same id.
                 next.cancel_replacement(*node, Goal::Vote);
                 if next.voters.is_empty() {
-                    return Err(Refusal::LastVoter);
+                    return Err(ConfChangeError::LastVoter);
                 }
             }
         }
@@ -220,8 +220,8 @@ impl Configuration {
         leader: Incarnation,
     ) -> Self {
         let mut next = self.clone();
-        if next.founder == Incarnation::UNKNOWN {
-            next.founder = leader;
+        if next.cluster_incarnation == Incarnation::UNKNOWN {
+            next.cluster_incarnation = leader;
         }
         for member in next.members.values_mut() {
             if member.incarnation == Incarnation::UNKNOWN
@@ -251,24 +251,24 @@ impl Configuration {
         member: &Member,
         goal: Goal,
         members_max: usize,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ConfChangeError> {
         if let Goal::Replace(old) = goal
             && !self.voters.contains(&old)
         {
             return Err(if self.members.contains_key(&old) {
-                Refusal::NotAVoter(old)
+                ConfChangeError::NotAVoter(old)
             } else {
-                Refusal::NotAMember(old)
+                ConfChangeError::NotAMember(old)
             });
         }
         if self.members.contains_key(&member.id) {
-            return Err(Refusal::AlreadyAMember(member.id));
+            return Err(ConfChangeError::AlreadyAMember(member.id));
         }
         if let Some(other) = self.members.values().find(|other| other.address == member.address) {
-            return Err(Refusal::AddressTaken { by: other.id });
+            return Err(ConfChangeError::AddressTaken { by: other.id });
         }
         if self.members.len() >= members_max {
-            return Err(Refusal::Full);
+            return Err(ConfChangeError::Full);
         }
         if let Goal::Replace(old) = goal {
             // The latest replacement request wins.

@@ -39,7 +39,7 @@ impl Payload {
 impl Entry {
     /// Prefetches both ends of a command into the CPU cache. Its value lies between them and is not
     /// needed for decoding.
-    pub(crate) fn touch(&self) {
+    pub(crate) fn prefetch(&self) {
         if let Payload::Command(bytes) = &self.payload {
             std::hint::black_box((bytes.first().copied(), bytes.last().copied()));
         }
@@ -72,7 +72,7 @@ pub struct Message {
     /// The sender's current term (§5.1).
     pub term: Term,
     /// The [`Configuration::cluster_incarnation`] in the sender's latest configuration.
-    pub founder: Incarnation,
+    pub cluster_incarnation: Incarnation,
     /// The request or reply.
     pub body: Body,
 }
@@ -83,7 +83,7 @@ pub enum Body {
     /// A candidate requests a vote (§5.2) or a pre-vote (thesis §9.6).
     RequestVote {
         /// The term being campaigned for: the sender's term, or the next one in a pre-vote.
-        campaign: Term,
+        election_term: Term,
         /// Whether this is a pre-vote, which changes neither the voter's term nor its vote.
         pre_vote: bool,
         /// Whether the leader requested this election, which overrides leader stickiness (thesis
@@ -95,13 +95,13 @@ pub enum Body {
     /// The reply to RequestVote.
     RequestVoteReply {
         /// Copied from the request.
-        campaign: Term,
+        election_term: Term,
         /// Copied from the request.
         pre_vote: bool,
         /// The candidate's incarnation, so that a later one does not count this vote.
-        life: Incarnation,
+        incarnation: Incarnation,
         /// Why the vote was rejected, or `None` if it was granted.
-        refused: Option<VoteRefusal>,
+        rejection: Option<VoteRejection>,
     },
     /// The leader replicates entries. Without entries, this is a heartbeat or a probe (§5.3).
     AppendEntries {
@@ -183,7 +183,7 @@ impl Body {
 /// Why a voter rejected a vote or pre-vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum VoteRefusal {
+pub enum VoteRejection {
     /// The voter is in a later term (§5.1).
     StaleTerm,
     /// The voter already voted for another candidate in this term (§5.2).
@@ -207,9 +207,9 @@ pub enum VoteRefusal {
         configuration: Index,
     },
     /// A leader may still hold a read lease that relies on the voter (thesis §6.4.1).
-    LeaseMayLast,
+    ReadLeaseActive,
     /// The voter itself is not admitted, so it has no vote.
-    TurnedAway,
+    VoterNotAdmitted,
     /// The candidate's log lacks the voter's committed cluster incarnation, although it looks
     /// up-to-date: it belongs to another cluster.
     LacksCommitted,
@@ -226,7 +226,7 @@ pub enum AppendResult {
     /// The consistency check failed: the follower's log does not contain `prev` (§5.3).
     Mismatch {
         /// The index of the rejected `prev`.
-        refused: Index,
+        rejected: Index,
         /// The follower's last entry that could still match; see
         /// [`Log::conflict_hint`](super::log::Log::conflict_hint).
         hint: EntryId,
@@ -241,7 +241,7 @@ pub enum AppendResult {
     },
 }
 
-impl fmt::Display for VoteRefusal {
+impl fmt::Display for VoteRejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::StaleTerm => write!(f, "the candidate's term is stale (§5.1)"),
@@ -255,8 +255,8 @@ impl fmt::Display for VoteRefusal {
                 write!(f, "leader {leader} is still active (thesis §4.2.3)")
             }
             Self::NotAdmitted { .. } => write!(f, "the candidate is not admitted to this cluster"),
-            Self::LeaseMayLast => write!(f, "a read lease may still be active (thesis §6.4.1)"),
-            Self::TurnedAway => write!(f, "the voter is not admitted to this cluster"),
+            Self::ReadLeaseActive => write!(f, "a read lease may still be active (thesis §6.4.1)"),
+            Self::VoterNotAdmitted => write!(f, "the voter is not admitted to this cluster"),
             Self::LacksCommitted => {
                 write!(f, "the candidate's log lacks committed entries (§5.4.3)")
             }
@@ -269,17 +269,12 @@ impl fmt::Display for Message {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let term = self.term;
         match &self.body {
-            Body::RequestVote { campaign: election_term, pre_vote, transfer, last } => {
+            Body::RequestVote { election_term, pre_vote, transfer, last } => {
                 let name = if *pre_vote { "PreVote" } else { "RequestVote" };
                 let suffix = if *transfer { " transfer" } else { "" };
                 write!(f, "{name} t{election_term} last={last}{suffix}")
             }
-            Body::RequestVoteReply {
-                campaign: election_term,
-                pre_vote,
-                refused: rejection,
-                ..
-            } => {
+            Body::RequestVoteReply { election_term, pre_vote, rejection, .. } => {
                 let name = if *pre_vote { "PreVoteReply" } else { "RequestVoteReply" };
                 match rejection {
                     None => write!(f, "{name} t{election_term} granted"),
@@ -297,7 +292,7 @@ impl fmt::Display for Message {
                 AppendResult::Matched { match_index } => {
                     write!(f, "AppendEntriesReply t{term} match={match_index}")
                 }
-                AppendResult::Mismatch { refused: rejected, hint } => {
+                AppendResult::Mismatch { rejected, hint } => {
                     write!(f, "AppendEntriesReply t{term} mismatch at {rejected} hint={hint}")
                 }
                 AppendResult::StaleTerm => write!(f, "AppendEntriesReply t{term} stale term"),

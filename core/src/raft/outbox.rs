@@ -47,7 +47,7 @@ impl Outbox {
     /// Releases the messages that were waiting for writes up to `seq`.
     pub fn persisted(&mut self, seq: WriteSeq) {
         self.durable = self.durable.max(seq);
-        while let Some(message) = self.held.take_up_to(seq) {
+        while let Some(message) = self.held.pop_up_to(seq) {
             self.ready.push(message);
         }
     }
@@ -69,8 +69,11 @@ mod tests {
         let mut outbox = Outbox::default();
         outbox.hold_until(WriteSeq(1));
         for _ in 0..2 * HELD_MAX {
-            let message =
-                Message { term: Term(1), founder: Incarnation(1), body: Body::TimeoutNow };
+            let message = Message {
+                term: Term(1),
+                cluster_incarnation: Incarnation(1),
+                body: Body::TimeoutNow,
+            };
             outbox.send(NodeId(2), message);
         }
         assert!(outbox.take().next().is_none());

@@ -24,9 +24,9 @@ pub struct Progress {
     /// The current replication stream. Replies from other streams are ignored.
     pub stream: StreamId,
     /// The follower's incarnation. [`Incarnation::UNKNOWN`] until an initial member first responds.
-    pub life: Incarnation,
+    pub incarnation: Incarnation,
     /// Whether the follower has lost entries that it had acknowledged.
-    pub lost: bool,
+    pub log_reverted: bool,
     /// Whether the follower's last reply reported a full disk.
     pub is_full: bool,
     /// The highest index known to match the leader's log and to be durable on the follower.
@@ -65,7 +65,7 @@ pub enum Mode {
     /// The point where the logs match is unknown. The leader searches with one probe at a time.
     Probe {
         /// Whether a probe is in flight. If so, the next one waits for a reply or a heartbeat.
-        asked: bool,
+        sent: bool,
     },
     /// The logs match, so entries are pipelined without waiting for replies (thesis §10.2.2).
     Replicate,
@@ -83,13 +83,13 @@ impl Progress {
     pub fn new(stream: StreamId, incarnation: Incarnation, last: Index) -> Self {
         Self {
             stream,
-            life: incarnation,
-            lost: false,
+            incarnation,
+            log_reverted: false,
             is_full: false,
             match_round: Round(0),
             match_index: Index(0),
             next_index: last.next(),
-            mode: Mode::Probe { asked: false },
+            mode: Mode::Probe { sent: false },
             round: Round(0),
             heard_at: None,
             is_straggler: false,
@@ -113,10 +113,10 @@ impl Progress {
     }
 
     /// Whether the mode and the in-flight limits allow sending more entries.
-    pub fn has_room(&self, limits: &Limits) -> bool {
+    pub fn can_send(&self, limits: &Limits) -> bool {
         self.mode == Mode::Replicate
-            && self.inflights.len() < limits.append_messages_max
-            && self.inflight_bytes < limits.append_window_bytes_max
+            && self.inflights.len() < limits.inflight_messages_max
+            && self.inflight_bytes < limits.inflight_bytes_max
     }
 
     /// Whether a heartbeat could be delayed for long behind the entries in flight. Returns `false`
@@ -133,8 +133,8 @@ impl Progress {
     pub fn batch_deadline(&self, last: Index, config: &Config) -> Option<Instant> {
         let unsent = last.next().0.saturating_sub(self.next_index.0);
         let is_batching = self.is_straggler && (1..BATCH_ENTRIES_MAX).contains(&unsent);
-        let deadline = || self.sent_all_at + config.timing.gathering_max;
-        (is_batching && self.has_room(&config.limits)).then(deadline)
+        let deadline = || self.sent_all_at + config.timing.batch_delay;
+        (is_batching && self.can_send(&config.limits)).then(deadline)
     }
 
     /// Records a sent AppendEntries with `bytes` bytes of entries that end at index `last`.
@@ -155,7 +155,7 @@ impl Progress {
     /// Records an acknowledgement up to `match_index`, made in `round`. Returns whether the match
     /// index advanced.
     pub fn on_matched(&mut self, match_index: Index, round: Round) -> bool {
-        while let Some(bytes) = self.inflights.take_up_to(match_index) {
+        while let Some(bytes) = self.inflights.pop_up_to(match_index) {
             self.inflight_bytes -= bytes;
             self.advanced_at = self.heard_at;
         }
@@ -189,14 +189,14 @@ impl Progress {
 
     /// Records a log reversion. The follower's acknowledgements no longer count.
     pub fn on_log_reverted(&mut self) {
-        self.lost = true;
+        self.log_reverted = true;
         self.match_index = Index(0);
     }
 
     /// Returns to probing, with `index` (but at least `match_index`) as the previous entry.
     pub fn back_off(&mut self, index: Index) {
         self.next_index = index.max(self.match_index).next();
-        self.mode = Mode::Probe { asked: false };
+        self.mode = Mode::Probe { sent: false };
         self.inflights.clear();
         self.inflight_bytes = 0;
     }
@@ -208,7 +208,7 @@ impl Progress {
         match &mut self.mode {
             Mode::Replicate => {
                 self.back_off(self.match_index);
-                self.mode = Mode::Probe { asked: true };
+                self.mode = Mode::Probe { sent: true };
             }
             // The follower discarded the chunk, so resend it once there is free space.
             Mode::Snapshot { chunks, .. } => chunks.rewind(),
@@ -228,7 +228,7 @@ impl Progress {
 
     /// The byte offset of the next chunk to send, if one may be sent now.
     pub fn next_chunk(&mut self, now: Instant, config: &Config) -> Option<u64> {
-        let window_max = config.limits.append_window_bytes_max as u64;
+        let window_max = config.limits.inflight_bytes_max as u64;
         match &mut self.mode {
             // A follower with a full disk would discard the chunk.
             Mode::Snapshot { chunks, .. } if !self.is_full => {
@@ -257,7 +257,7 @@ impl Progress {
             && *last == snapshot
         {
             chunks.on_reply(next_offset, round, current_round);
-            self.snapshot_bytes = Some(chunks.arrived);
+            self.snapshot_bytes = Some(chunks.acked);
         }
     }
 
@@ -286,15 +286,15 @@ mod tests {
 
     #[test]
     fn acknowledgement_frees_its_bytes_of_the_inflight_limit() {
-        let limits = Limits { append_window_bytes_max: 100, ..Limits::default() };
+        let limits = Limits { inflight_bytes_max: 100, ..Limits::default() };
         let mut progress = Progress::new(StreamId::default(), Incarnation(1), Index(0));
         progress.on_matched(Index(0), Round::default());
         progress.on_sent(Index(1), 60);
         progress.on_sent(Index(2), 60);
-        assert!(!progress.has_room(&limits));
+        assert!(!progress.can_send(&limits));
         progress.on_matched(Index(1), Round::default());
-        assert!(progress.has_room(&limits));
+        assert!(progress.can_send(&limits));
         progress.on_sent(Index(3), 60);
-        assert!(!progress.has_room(&limits));
+        assert!(!progress.can_send(&limits));
     }
 }

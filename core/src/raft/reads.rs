@@ -174,7 +174,7 @@ impl Raft {
     /// Confirms new reads without a round while the read lease is valid, since no other leader can
     /// have been elected (thesis §6.4.1).
     pub(super) fn confirm_reads_by_lease(&mut self) {
-        if self.lease_left(self.now).is_zero() {
+        if self.read_lease_remaining(self.now).is_zero() {
             return;
         }
         let Role::Leader(leader) = &mut self.role else { return };
@@ -188,9 +188,9 @@ impl Raft {
     /// A follower that receives a round neither votes nor campaigns for the minimum election
     /// timeout. The read lease therefore runs for that long from the start of the latest round that
     /// a quorum has echoed, shortened to allow for a slow clock here and a fast one there.
-    pub fn lease_left(&self, now: Instant) -> Duration {
+    pub fn read_lease_remaining(&self, now: Instant) -> Duration {
         let timing = &self.config.timing;
-        let drift = timing.lease_drift_percent.or(injected(Bug::ReadsLocally).then_some(0));
+        let drift = timing.read_lease_drift_percent.or(injected(Bug::ReadsLocally).then_some(0));
         let (Role::Leader(leader), Some(drift)) = (&self.role, drift) else {
             return Duration::ZERO;
         };
@@ -219,7 +219,7 @@ impl Raft {
         {
             let reads = &mut leader.reads;
             let quorum_round = reads.quorum_round;
-            while let Some(read) = reads.waiting.take_up_to(quorum_round) {
+            while let Some(read) = reads.waiting.pop_up_to(quorum_round) {
                 confirmed.push(read);
             }
         }
@@ -319,7 +319,7 @@ impl LeaderReads {
             None => Round(0),
         });
         self.quorum_round = self.quorum_round.max(echoed.unwrap_or_default());
-        while let Some(at) = self.unconfirmed.take_up_to(self.quorum_round) {
+        while let Some(at) = self.unconfirmed.pop_up_to(self.quorum_round) {
             self.quorum_at = at;
         }
     }

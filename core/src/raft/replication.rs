@@ -8,11 +8,11 @@
 use crate::error::Error;
 use crate::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId};
 use crate::injected::{Bug, injected};
-use crate::raft::event::{Event, WhyFollower};
+use crate::raft::event::{Event, StepDownReason};
 use crate::raft::message::{AppendResult, Body, Entry, Message, Payload};
 use crate::raft::progress::{Mode, Progress};
 use crate::raft::reads::LeaderReads;
-use crate::raft::snapshot::ChunkWanted;
+use crate::raft::snapshot::ChunkRequest;
 use crate::raft::transfer::Transfer;
 use crate::raft::{Raft, Role};
 use crate::time::{ClusterTime, Instant, micros};
@@ -130,12 +130,12 @@ impl Raft {
         if is_stalled {
             // The followers can commit without this disk, but the stall may never end
             // (hashicorp/raft #503).
-            self.become_follower(self.term(), WhyFollower::DiskStalled);
+            self.become_follower(self.term(), StepDownReason::DiskStalled);
         } else if round_timed_out && !has_active_quorum && !injected(Bug::NoCheckQuorum) {
             // CheckQuorum (thesis §6.2): followers that still hear this leader would never elect
             // another (openraft #2080). A round can be queued behind many entries, so recent
             // replies to older rounds count too.
-            self.become_follower(self.term(), WhyFollower::NoQuorum);
+            self.become_follower(self.term(), StepDownReason::NoQuorum);
         } else if self.now >= leader.heartbeat_deadline {
             leader.heartbeat_deadline = self.now + self.config.timing.heartbeat_interval;
             leader.reads.begin_round(self.now);
@@ -147,14 +147,15 @@ impl Raft {
     /// Whether `voter` is this leader, or has responded recently and has not lost its log.
     fn is_active(&self, voter: NodeId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        self.is_up(voter) && leader.followers.get(&voter).is_none_or(|progress| !progress.lost)
+        self.is_up(voter)
+            && leader.followers.get(&voter).is_none_or(|progress| !progress.log_reverted)
     }
 
     /// Sends each follower what its [`Mode`] calls for: a probe, new entries or a snapshot chunk.
     /// If a round has begun, also sends heartbeats.
     pub(super) fn send_entries(&mut self) {
         let (id, term) = (self.id(), self.term());
-        let cluster_incarnation = self.configuration().founder;
+        let cluster_incarnation = self.configuration().cluster_incarnation;
         let (limits, log, commit) = (&self.config.limits, &self.log, self.commit);
         let Role::Leader(leader) = &mut self.role else { return };
         let is_new_round = leader.reads.take_unsent_round(self.now);
@@ -172,7 +173,7 @@ impl Raft {
             let stream = progress.stream;
             let mut send = |prev: EntryId, entries: Vec<Entry>| {
                 let body = Body::AppendEntries { stream, round, prev, commit, entries };
-                self.outbox.send(*node, Message { term, founder: cluster_incarnation, body });
+                self.outbox.send(*node, Message { term, cluster_incarnation, body });
             };
             let prev_of = |next: Index| {
                 let index = next.prev();
@@ -187,8 +188,8 @@ impl Raft {
             }
             match &mut progress.mode {
                 // A probe is in flight. It may be lost, so the next round sends another.
-                Mode::Probe { asked: true } if !is_new_round => {}
-                Mode::Probe { asked: sent } => {
+                Mode::Probe { sent: true } if !is_new_round => {}
+                Mode::Probe { sent } => {
                     *sent = true;
                     // A follower with a full disk stays in this mode. It can still store no-ops and
                     // configurations, which a new leader may need it to acknowledge.
@@ -206,7 +207,7 @@ impl Raft {
                 Mode::Snapshot { last, .. } => {
                     let last = *last;
                     let offset = progress.next_chunk(self.now, &self.config);
-                    let chunk = offset.map(|offset| ChunkWanted { to: *node, last, offset });
+                    let chunk = offset.map(|offset| ChunkRequest { to: *node, last, offset });
                     self.output.chunks.extend(chunk);
                 }
                 Mode::Replicate => {
@@ -214,7 +215,7 @@ impl Raft {
                     let is_batching = progress
                         .batch_deadline(last, &self.config)
                         .is_some_and(|deadline| self.now < deadline);
-                    while !is_batching && progress.has_room(limits) && progress.next_index <= last {
+                    while !is_batching && progress.can_send(limits) && progress.next_index <= last {
                         let next = progress.next_index;
                         let entries =
                             log.slice(next, limits.append_entries_max, limits.append_bytes_max);
@@ -260,7 +261,7 @@ impl Raft {
                 self.on_match(from, round, match_index, false);
             }
             AppendResult::Full { match_index } => self.on_match(from, round, match_index, true),
-            AppendResult::Mismatch { refused: rejected, hint } => {
+            AppendResult::Mismatch { rejected, hint } => {
                 self.on_mismatch(from, round, rejected, hint);
             }
             AppendResult::StaleTerm => {}
@@ -331,9 +332,9 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else { return false };
         let current = leader.followers.get_mut(&from).filter(|progress| progress.stream == stream);
         let Some(progress) = current else { return false };
-        progress.life = incarnation;
+        progress.incarnation = incarnation;
         progress.on_reply(self.now, self.config.timing.election_timeout_max);
-        if progress.lost {
+        if progress.log_reverted {
             return false;
         }
         // A round that has not begun yet cannot have been echoed in this term.

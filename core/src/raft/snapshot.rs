@@ -20,7 +20,7 @@ const ABANDON_AFTER_TIMEOUTS: u32 = 200;
 
 /// A request to the caller for a chunk of the latest snapshot; see [`Raft::send_chunk`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ChunkWanted {
+pub struct ChunkRequest {
     /// The follower that needs the chunk.
     pub to: NodeId,
     /// The snapshot's last entry, which identifies it.
@@ -73,7 +73,7 @@ impl Raft {
         self.disk.snapshot_changed = true;
         self.output.events.push(Event::SnapshotTaken { last });
         let compacted = self.log.compact(self.compaction_index(applied));
-        self.output.forgotten.push(compacted);
+        self.output.compacted.push(compacted);
         self.configurations.0 = self.configurations.since(self.log.base().index).to_vec();
         before.check(self);
         Some(meta)
@@ -96,7 +96,7 @@ impl Raft {
             (entries, bytes) = (entries + 1, bytes + entry.size());
             let is_recent = entries <= limits.log_keep_entries && bytes <= limits.log_keep_bytes;
             let is_needed = slowest.is_some_and(|matched| index > matched);
-            if !is_recent && (!is_needed || self.is_too_long(entries, bytes)) {
+            if !is_recent && (!is_needed || self.exceeds_retention_limit(entries, bytes)) {
                 break;
             }
             index = index.prev();
@@ -108,7 +108,7 @@ impl Raft {
     /// times the snapshot threshold, but at least as many bytes as a follower has received of a
     /// snapshot, since resending that would cost more. Always `true` unless this node is the
     /// leader.
-    pub fn is_too_long(&self, entries: u64, bytes: usize) -> bool {
+    pub fn exceeds_retention_limit(&self, entries: u64, bytes: usize) -> bool {
         let Role::Leader(leader) = &self.role else { return true };
         let limits = &self.config.limits;
         let is_over_limit = entries >= limits.snapshot_log_entries.saturating_mul(4)
@@ -134,11 +134,11 @@ impl Raft {
     /// request if flow control allows another chunk now.
     pub fn send_chunk(
         &mut self,
-        request: ChunkWanted,
+        request: ChunkRequest,
         data: Bytes,
         done: bool,
-    ) -> Option<ChunkWanted> {
-        let ChunkWanted { to, last, offset } = request;
+    ) -> Option<ChunkRequest> {
+        let ChunkRequest { to, last, offset } = request;
         let Role::Leader(leader) = &mut self.role else { return None };
         let progress = leader.followers.get_mut(&to)?;
         let meta = self.snapshot.clone().filter(|meta| meta.last == last)?;
@@ -149,7 +149,7 @@ impl Raft {
         let (stream, round) = (progress.stream, leader.reads.round());
         let meta = Box::new(meta);
         self.send(to, Body::InstallSnapshot { stream, round, meta, offset, data, done });
-        next.map(|offset| ChunkWanted { offset, ..request })
+        next.map(|offset| ChunkRequest { offset, ..request })
     }
 
     /// Handles InstallSnapshot from the leader of the current term (Figure 13).
@@ -197,7 +197,7 @@ impl Raft {
 
     /// Takes the chunk received in the last step, for the caller to decode. The caller then calls
     /// [`Raft::install_snapshot`] after the last chunk, or [`Raft::reject_snapshot`] on an error.
-    pub fn take_received(&mut self) -> Option<Chunk> {
+    pub fn take_received_chunk(&mut self) -> Option<Chunk> {
         self.received_chunk.take()
     }
 
@@ -207,11 +207,11 @@ impl Raft {
     }
 
     /// Replaces the log and the configuration with a fully received and decoded snapshot.
-    pub fn install(&mut self, now: Instant, meta: SnapshotMeta) {
+    pub fn install_snapshot(&mut self, now: Instant, meta: SnapshotMeta) {
         let before = self.begin_step(now);
         let last = meta.last;
         let compacted = self.log.reset(last, self.commit);
-        self.output.forgotten.push(compacted);
+        self.output.compacted.push(compacted);
         self.commit = last.index;
         let configuration = self.configuration().clone();
         if !injected(Bug::SnapshotLeavesConfiguration) {
@@ -231,7 +231,7 @@ impl Raft {
     }
 
     /// Abandons a snapshot that could not be decoded. The transfer restarts from the beginning.
-    pub fn reject(&mut self, meta: &SnapshotMeta) {
+    pub fn reject_snapshot(&mut self, meta: &SnapshotMeta) {
         self.incoming_snapshot = None;
         self.output.events.push(Event::SnapshotRejected { last: meta.last });
     }

@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::id::NodeId;
 use crate::raft::election::Campaign;
 use crate::raft::event::Event;
-use crate::raft::membership::Refusal;
+use crate::raft::membership::ConfChangeError;
 use crate::raft::message::Body;
 use crate::raft::progress::Progress;
 use crate::raft::{Raft, Role};
@@ -52,25 +52,25 @@ impl Raft {
     }
 
     pub(super) fn begin_transfer(&mut self, to: Option<NodeId>) -> Result<NodeId, Error> {
-        let reject = |reason| Err(Error::Refused { why: reason });
+        let reject = |reason| Err(Error::Refused { reason });
         let Role::Leader(leader) = &self.role else {
             return Err(Error::NotLeader { hint: self.leader() });
         };
         if leader.transfer.is_some() {
-            return reject(Refusal::TransferInProgress);
+            return reject(ConfChangeError::TransferInProgress);
         }
         let is_explicit = to.is_some();
         let to = match to {
-            Some(to) if to == self.id() => return reject(Refusal::AlreadyLeads(to)),
+            Some(to) if to == self.id() => return reject(ConfChangeError::AlreadyLeader(to)),
             // A learner could not win the election (hashicorp/raft PR 308).
             Some(to) if !self.configuration().voters.contains(&to) => {
-                return reject(Refusal::NotAVoter(to));
+                return reject(ConfChangeError::NotAVoter(to));
             }
-            Some(to) if self.is_silent(to) => return reject(Refusal::Silent(to)),
+            Some(to) if self.is_silent(to) => return reject(ConfChangeError::Silent(to)),
             Some(to) => to,
             None => match self.best_transferee() {
                 Some(to) => to,
-                None => return reject(Refusal::NobodyElse),
+                None => return reject(ConfChangeError::NoOtherVoter),
             },
         };
         let deadline = self.now + self.config.timing.election_timeout_max;
@@ -170,7 +170,7 @@ impl Raft {
     /// are enabled, because TimeoutNow would cost the leader its read lease for the whole term.
     fn transfer_if_loading(&mut self) {
         let is_leader = matches!(self.role, Role::Leader(_));
-        let uses_read_leases = self.config.timing.lease_drift_percent.is_some();
+        let uses_read_leases = self.config.timing.read_lease_drift_percent.is_some();
         if is_leader
             && self.is_loading
             && !uses_read_leases
@@ -196,7 +196,7 @@ impl Raft {
         if !is_from_leader || !self.can_campaign() || self.disk_is_stalled() {
             return;
         }
-        self.output.events.push(Event::ToldToStand { leader: from });
+        self.output.events.push(Event::TimeoutNowReceived { leader: from });
         self.become_candidate(Campaign::Transfer);
     }
 }

@@ -4,7 +4,7 @@ use crate::collections::queue::Queue;
 use crate::error::Error;
 use crate::id::{EntryId, Index, NodeId, Term, Ticket};
 use crate::kv::command::{Read, Session, Written};
-use crate::raft::change::Outlook;
+use crate::raft::change::ChangePreview;
 use crate::raft::reads::{ConfirmedRead, ReadToken};
 use crate::request::Response;
 use crate::time::Instant;
@@ -68,7 +68,7 @@ pub(super) struct Pending {
     /// Writes proposed in the current term, each with its `count_replicas` flag.
     writes: Queue<EntryId, (Origin, bool)>,
     /// Membership changes proposed in the current term.
-    changes: Queue<EntryId, (Origin, Outlook)>,
+    changes: Queue<EntryId, (Origin, ChangePreview)>,
     transfers: Vec<PendingTransfer>,
     /// Linearizable reads in arrival order, which is also deadline order.
     reads: Queue<ReadToken, PendingRead>,
@@ -123,11 +123,11 @@ impl Pending {
         self.writes.take(id)
     }
 
-    pub(super) fn add_change(&mut self, id: EntryId, origin: Origin, preview: Outlook) {
+    pub(super) fn add_change(&mut self, id: EntryId, origin: Origin, preview: ChangePreview) {
         self.changes.push(id, (origin, preview));
     }
 
-    pub(super) fn take_change(&mut self, id: EntryId) -> Option<(Origin, Outlook)> {
+    pub(super) fn take_change(&mut self, id: EntryId) -> Option<(Origin, ChangePreview)> {
         self.changes.take(id)
     }
 

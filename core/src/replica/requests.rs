@@ -1,7 +1,7 @@
 //! Routes client requests: serves them locally, proposes them as leader, or forwards them to the
 //! leader. Also completes or fails the requests that are pending.
 
-use crate::error::{Error, Refusal};
+use crate::error::{ConfChangeError, Error};
 use crate::id::{ClientId, NodeId, Sequence, Ticket};
 use crate::kv::command::{Command, Read, Session, Write};
 use crate::kv::store::Store;
@@ -9,7 +9,7 @@ use crate::raft::Role;
 use crate::raft::message::Payload;
 use crate::replica::pending::{Origin, PendingCount, PendingForward, PendingTransfer};
 use crate::replica::{PeerBody, Replica};
-use crate::request::{Consistency, Copies, Reply, Request, Response};
+use crate::request::{Consistency, ReplicaCount, Reply, Request, Response};
 use rand_core::Rng as _;
 
 /// The retry delay suggested while the snapshot is still loading, in milliseconds.
@@ -28,7 +28,7 @@ const FORWARDED_BYTES_MAX: usize = 16 << 20;
 impl Replica {
     /// Handles a request from a client, or one forwarded by a peer.
     pub(super) fn on_request(&mut self, origin: Origin, request: Request) {
-        if let Err(error) = request.check(&self.config.limits) {
+        if let Err(error) = request.validate(&self.config.limits) {
             return self.respond(origin, Err(error));
         }
         match &request {
@@ -48,7 +48,7 @@ impl Replica {
                 self.respond(origin, Err(Error::NotLeader { hint: self.raft.leader() }));
             }
             Request::Change { change, dry_run: true } => {
-                let preview = self.raft.look_at_change(self.now, change);
+                let preview = self.raft.preview_change(self.now, change);
                 self.respond(origin, preview.map(|preview| Reply::changed(preview, None)));
             }
             Request::Read { .. }
@@ -74,7 +74,7 @@ impl Replica {
                         self.handle_as_leader(origin, request);
                     }
                     (
-                        Request::Write { session, write, count_copies: count_replicas },
+                        Request::Write { session, write, count_replicas },
                         Some(leader),
                         Origin::Client(ticket),
                     ) => self.forward(leader, ticket, session, write, count_replicas),
@@ -99,7 +99,7 @@ impl Replica {
     /// Proposes a write or a membership change, or starts a leadership transfer.
     fn handle_as_leader(&mut self, origin: Origin, request: Request) {
         match request {
-            Request::Write { session, write, count_copies: count_replicas } => {
+            Request::Write { session, write, count_replicas } => {
                 let payload = Payload::Command(Command { session, write }.encode());
                 match self.raft.propose(self.now, payload) {
                     Ok(id) => self.pending.add_write(id, origin, count_replicas),
@@ -146,11 +146,7 @@ impl Replica {
             deadline,
         };
         let ticket = self.pending.add_forward(forwarded);
-        let request = Request::Write {
-            session: session.or(lent_session),
-            write,
-            count_copies: count_replicas,
-        };
+        let request = Request::Write { session: session.or(lent_session), write, count_replicas };
         self.send(leader, PeerBody::Forward { ticket, request: Box::new(request) });
     }
 
@@ -205,7 +201,7 @@ impl Replica {
                 Some(leader) if leader != self.config.id => Ok(Reply::Transferred { leader }),
                 // Check the deadline too: a leader with a full disk may have started a new attempt.
                 Some(_) if self.raft.transfer_target().is_none() || self.now >= deadline => {
-                    Err(Error::Refused { why: Refusal::TransferTimedOut(to) })
+                    Err(Error::Refused { reason: ConfChangeError::TransferTimedOut(to) })
                 }
                 None if self.now >= deadline => Err(Error::OutcomeUnknown),
                 _ => {
@@ -273,7 +269,8 @@ impl Replica {
                 self.pending.add_count(count);
                 continue;
             }
-            let reply = Reply::written(count.written, Some(Copies { have: replicas, of: voters }));
+            let reply =
+                Reply::written(count.written, Some(ReplicaCount { durable: replicas, voters }));
             self.respond(count.origin, Ok(reply));
         }
     }

@@ -40,9 +40,9 @@ pub struct Tail {
     /// page cache after a failed fsync, so the driver rewrites it before syncing.
     pub synced: u64,
     /// The checksum of the last record.
-    pub link: u32,
+    pub prev_crc: u32,
     /// The index after the last entry.
-    pub end: Index,
+    pub next_index: Index,
     /// Whether an unacknowledged write left a torn tail: partial data at `offset`, or later
     /// segments that never came into use. The driver must zero that data and remove those segments
     /// before writing.
@@ -51,7 +51,7 @@ pub struct Tail {
 
 /// Loss of data that was once durable, which makes the WAL unusable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Damage {
+pub enum Corruption {
     /// The header of a segment that was in use is unreadable.
     Header {
         /// The segment number.
@@ -76,7 +76,7 @@ pub enum Damage {
     },
 }
 
-impl fmt::Display for Damage {
+impl fmt::Display for Corruption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Header { segment } => write!(f, "log segment {segment} has a corrupt header"),
@@ -89,7 +89,7 @@ impl fmt::Display for Damage {
     }
 }
 
-impl std::error::Error for Damage {}
+impl std::error::Error for Corruption {}
 
 /// Replays a WAL written with `salt`. `segments` holds each segment's number and contents, in
 /// ascending order. The caller must check that the headers name the right owner.
@@ -98,7 +98,7 @@ impl std::error::Error for Damage {}
 ///
 /// [`Corruption`] if data that was once durable is unreadable or missing. A torn tail is not an
 /// error; see [`Tail::torn`]. No input causes a panic.
-pub fn replay(salt: u32, segments: &[(u64, &[u8])]) -> Result<Replayed, Damage> {
+pub fn replay(salt: u32, segments: &[(u64, &[u8])]) -> Result<Replayed, Corruption> {
     let mut replay = Replay::new(salt);
     segments.iter().try_for_each(|(number, bytes)| replay.push(*number, bytes))?;
     replay.finish()
@@ -114,7 +114,7 @@ pub struct Replay {
     segment_count: usize,
     /// Set if the valid log ended before the last segment. That is only a torn tail, unless a later
     /// record proves that the missing part was durable; then this is the error to report.
-    early_end: Option<Damage>,
+    early_end: Option<Corruption>,
     /// Whether a torn write follows the last valid record in its segment.
     has_torn_write: bool,
 }
@@ -130,7 +130,7 @@ impl Replay {
     /// # Errors
     ///
     /// As for [`replay`].
-    pub fn push(&mut self, number: u64, bytes: &[u8]) -> Result<(), Damage> {
+    pub fn push(&mut self, number: u64, bytes: &[u8]) -> Result<(), Corruption> {
         let last = std::mem::replace(&mut self.last_segment, number);
         let is_first = self.segment_count == 0;
         self.segment_count += 1;
@@ -150,7 +150,7 @@ impl Replay {
             // later segment) was written after it was synced.
             let records = bytes.get(SEGMENT_HEADER_BYTES as usize..).unwrap_or_default();
             let was_in_use = is_first && number > 1;
-            let corruption = Damage::Header { segment: number };
+            let corruption = Corruption::Header { segment: number };
             if was_in_use || proves_durable_beyond(records, salt, tail.position, tail.position) {
                 return Err(corruption);
             }
@@ -158,15 +158,16 @@ impl Replay {
             return Ok(());
         };
         if is_first {
-            (tail.position, tail.link) = (header.position, header.link);
-        } else if number != last + 1 || (header.position, header.link) != (tail.position, tail.link)
+            (tail.position, tail.prev_crc) = (header.position, header.prev_crc);
+        } else if number != last + 1
+            || (header.position, header.prev_crc) != (tail.position, tail.prev_crc)
         {
             // This segment does not continue the log. Cut the log before it, unless the missing
             // part was once durable.
             let corruption = if number == last + 1 {
-                Damage::Record { segment: last, offset: tail.offset }
+                Corruption::Record { segment: last, offset: tail.offset }
             } else {
-                Damage::Missing { segment: last + 1 }
+                Corruption::Missing { segment: last + 1 }
             };
             if segment_proves_durable_beyond(bytes, salt, tail.position) {
                 return Err(corruption);
@@ -182,7 +183,7 @@ impl Replay {
         let rest = bytes.get(tail.offset as usize..).unwrap_or_default();
         let has_records = max_synced(rest, salt, tail.position).is_some();
         if has_records && proves_durable_beyond(rest, salt, tail.position, tail.position) {
-            return Err(Damage::Record { segment: number, offset: tail.offset });
+            return Err(Corruption::Record { segment: number, offset: tail.offset });
         }
         // A torn write may have left nothing while a later write survived intact. That later record
         // must be erased too, or it could become valid again.
@@ -195,17 +196,17 @@ impl Replay {
     /// # Errors
     ///
     /// As for [`replay`].
-    pub fn finish(mut self) -> Result<Replayed, Damage> {
+    pub fn finish(mut self) -> Result<Replayed, Corruption> {
         let tail = &mut self.replayed.tail;
         if let (None, Some((segment, _))) = (&self.early_end, tail.segments.last()) {
-            let corruption = Damage::Record { segment: *segment, offset: tail.offset };
+            let corruption = Corruption::Record { segment: *segment, offset: tail.offset };
             // Segments are retired only after a record is durable in a remaining one. So if the
             // only segment left is not the first ever, it cannot be empty.
             let is_empty = tail.offset == SEGMENT_HEADER_BYTES;
             if self.segment_count == 1 && *segment > 1 && is_empty {
                 return Err(corruption);
             }
-            if injected(Bug::TornTailIsDamage) && self.has_torn_write {
+            if injected(Bug::TornTailIsCorruption) && self.has_torn_write {
                 return Err(corruption);
             }
         }
@@ -218,19 +219,19 @@ impl Replay {
 }
 
 /// Replays a segment's records, stopping at the first that is invalid or breaks the checksum chain.
-fn replay_segment(replayed: &mut Replayed, salt: u32, bytes: &[u8]) -> Result<(), Damage> {
+fn replay_segment(replayed: &mut Replayed, salt: u32, bytes: &[u8]) -> Result<(), Corruption> {
     loop {
         let tail = &mut replayed.tail;
         let rest = bytes.get(tail.offset as usize..).unwrap_or_default();
         let Some(record) = record::decode(rest, salt, tail.position) else { return Ok(()) };
-        if record.prev_crc != tail.link {
+        if record.prev_crc != tail.prev_crc {
             return Ok(());
         }
         let Record { crc, synced, bytes: length, body, .. } = record;
         tail.offset += length as u64;
         tail.position += length as u64;
         tail.synced = synced;
-        tail.link = crc;
+        tail.prev_crc = crc;
         if let Some((_, last)) = tail.segments.last_mut()
             && !body.entries.is_empty()
         {
@@ -242,7 +243,7 @@ fn replay_segment(replayed: &mut Replayed, salt: u32, bytes: &[u8]) -> Result<()
 
 /// Applies one record to the recovered state. Entries may start beyond the snapshot seen so far,
 /// because a later snapshot may have retired the segments with the earlier ones.
-fn apply_record(replayed: &mut Replayed, body: Body<'_>) -> Result<(), Damage> {
+fn apply_record(replayed: &mut Replayed, body: Body<'_>) -> Result<(), Corruption> {
     replayed.commit = body.commit;
     if let Some(hard_state) = body.hard_state {
         replayed.hard_state = hard_state;
@@ -261,7 +262,7 @@ fn apply_record(replayed: &mut Replayed, body: Body<'_>) -> Result<(), Damage> {
     }
     let is_empty = replayed.entries.is_empty();
     if !is_empty && body.first > replayed.next_index() {
-        return Err(Damage::Gap { index: replayed.next_index() });
+        return Err(Corruption::Gap { index: replayed.next_index() });
     }
     if body.entries.is_empty() {
         // A record without entries can still give the next index, in case earlier segments are
@@ -295,17 +296,17 @@ impl Replayed {
     }
 
     /// Checks that the entries start right after the snapshot.
-    fn finish(mut self) -> Result<Self, Damage> {
+    fn finish(mut self) -> Result<Self, Corruption> {
         // Segments are retired only once a record naming a snapshot is durable in a remaining one.
         let first_segment = self.tail.segments.first().map_or(1, |(number, _)| *number);
         if first_segment > 1 && self.snapshot.is_none() {
-            return Err(Damage::Missing { segment: 1 });
+            return Err(Corruption::Missing { segment: 1 });
         }
         let last = self.snapshot.as_ref().map(|snapshot| snapshot.last).unwrap_or_default();
         self.drop_covered(last);
-        self.tail.end = self.next_index();
+        self.tail.next_index = self.next_index();
         if self.first > last.index.next() {
-            Err(Damage::Gap { index: last.index.next() })
+            Err(Corruption::Gap { index: last.index.next() })
         } else {
             Ok(self)
         }
@@ -323,7 +324,7 @@ fn segment_proves_durable_beyond(segment: &[u8], salt: u32, position: u64) -> bo
 /// durable beyond `position`.
 fn proves_durable_beyond(bytes: &[u8], salt: u32, start: u64, position: u64) -> bool {
     let is_durable = max_synced(bytes, salt, start).is_some_and(|synced| synced > position);
-    is_durable && !injected(Bug::DamageIsTornTail)
+    is_durable && !injected(Bug::CorruptionIsTornTail)
 }
 
 /// Scans `bytes`, which start at log position `start`, for valid records at any aligned offset.

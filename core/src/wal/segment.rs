@@ -34,7 +34,7 @@ pub struct SegmentHeader {
     /// The position of its first record in the whole log, in bytes.
     pub position: u64,
     /// The checksum of the last record in the previous segment.
-    pub link: u32,
+    pub prev_crc: u32,
 }
 
 impl SegmentHeader {
@@ -46,7 +46,7 @@ impl SegmentHeader {
         let Owner { cluster, node, incarnation } = self.owner;
         let numbers = [cluster.0, node.0, incarnation.0, self.number, self.position];
         numbers.iter().for_each(|number| bytes.extend_from_slice(&number.to_le_bytes()));
-        bytes.extend_from_slice(&self.link.to_le_bytes());
+        bytes.extend_from_slice(&self.prev_crc.to_le_bytes());
         bytes.extend_from_slice(&crc32(0, &bytes).to_le_bytes());
         bytes
     }
@@ -69,7 +69,7 @@ impl SegmentHeader {
             },
             number: number(40),
             position: number(48),
-            link: u32::from_le_bytes(bytes[56..60].try_into().expect("four bytes")),
+            prev_crc: u32::from_le_bytes(bytes[56..60].try_into().expect("four bytes")),
         })
     }
 }

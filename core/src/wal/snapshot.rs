@@ -56,7 +56,7 @@ pub enum SnapshotError {
     /// The snapshot has this unsupported format version.
     Version(u8),
     /// The data is truncated, malformed or fails its checksum.
-    Damaged,
+    Corrupt,
 }
 
 impl fmt::Display for SnapshotError {
@@ -66,7 +66,7 @@ impl fmt::Display for SnapshotError {
             Self::Version(have) => {
                 write!(f, "unsupported snapshot version {have}, expected {VERSION}")
             }
-            Self::Damaged => write!(f, "corrupt snapshot"),
+            Self::Corrupt => write!(f, "corrupt snapshot"),
         }
     }
 }
@@ -76,7 +76,7 @@ impl std::error::Error for SnapshotError {}
 /// Encodes a whole snapshot. The encoding is canonical: equal states give equal bytes.
 pub fn encode(meta: &SnapshotMeta, store: &Store) -> Vec<u8> {
     let snapshot = Snapshot { meta: meta.clone(), store: store.clone() };
-    let (bytes, _) = Encoder::new(snapshot, usize::MAX).piece(0).expect("offset 0 needs no seek");
+    let (bytes, _) = Encoder::new(snapshot, usize::MAX).chunk(0).expect("offset 0 needs no seek");
     bytes
 }
 

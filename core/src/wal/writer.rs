@@ -42,7 +42,7 @@ impl Wal {
     /// Creates a writer that continues a replayed (possibly empty) WAL. `salt` must be the one used
     /// for the replay. New segments are `segment_bytes` long.
     pub fn resume(owner: Owner, salt: u32, segment_bytes: u64, replayed: &Replayed) -> Self {
-        let Tail { segments, offset, length, position, link: prev_crc, end: next_index, .. } =
+        let Tail { segments, offset, length, position, prev_crc, next_index, .. } =
             replayed.tail.clone();
         Self {
             owner,
@@ -82,7 +82,7 @@ impl Wal {
 
     /// Returns the operations that record a local snapshot as the latest. The driver has already
     /// stored its file in the background, so that log writes did not have to wait for it.
-    pub fn append_stored(&mut self, snapshot: SnapshotMeta) -> Vec<Op> {
+    pub fn append_stored_snapshot(&mut self, snapshot: SnapshotMeta) -> Vec<Op> {
         let mut ops = Vec::new();
         self.append_record(Body { snapshot: Some(snapshot), ..Body::default() }, &mut ops);
         ops
@@ -96,7 +96,7 @@ impl Wal {
     /// request waits for it.
     ///
     /// Returns `None` if the log is empty, has unsynced records, or ends in an up-to-date marker.
-    pub fn mark(&mut self, commit: Index) -> Option<Vec<Op>> {
+    pub fn append_sync_marker(&mut self, commit: Index) -> Option<Vec<Op>> {
         let is_redundant = self.ends_in_marker && commit <= self.commit;
         if is_redundant || self.segments.is_empty() || self.synced != self.position {
             return None;
@@ -108,7 +108,7 @@ impl Wal {
     }
 
     /// Whether the recorded commit index covers every entry in the log.
-    pub fn knows_all_committed(&self) -> bool {
+    pub fn is_fully_committed(&self) -> bool {
         self.commit.next() >= self.next_index
     }
 
@@ -164,7 +164,7 @@ impl Wal {
     }
 
     /// Reports that all operations so far are durable. Later records carry this position.
-    pub fn synced(&mut self) {
+    pub fn on_synced(&mut self) {
         self.synced = self.position;
     }
 
@@ -187,7 +187,7 @@ impl Wal {
             owner: self.owner,
             number,
             position: self.position,
-            link: self.prev_crc,
+            prev_crc: self.prev_crc,
         };
         self.segments.push((number, Index(0)));
         self.offset = SEGMENT_HEADER_BYTES;

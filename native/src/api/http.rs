@@ -244,8 +244,8 @@ async fn get(
     let value = body::Bytes::copy_from_slice(&item.value.unwrap_or_default());
     let mut response = content("application/octet-stream", value);
     let headers = response.headers_mut();
-    headers.insert(HeaderName::from_static("raft-revision"), item.modified.0.into());
-    headers.insert(HeaderName::from_static("raft-created"), item.created.0.into());
+    headers.insert(HeaderName::from_static("raft-revision"), item.mod_revision.0.into());
+    headers.insert(HeaderName::from_static("raft-created"), item.create_revision.0.into());
     Ok(response)
 }
 
@@ -269,7 +269,7 @@ async fn delete(
 }
 
 async fn write(inbox: &Inbox, write: Write) -> Result<HttpResponse, Error> {
-    let request = request::Request::Write { session: None, write, count_copies: false };
+    let request = request::Request::Write { session: None, write, count_replicas: false };
     match call(inbox, request).await? {
         Reply::Written { revision, existed, .. } => {
             let body = serde_json::json!({ "revision": revision, "existed": existed });

@@ -4,7 +4,7 @@
 
 use raft_core::error::Error;
 use raft_core::replica::Effects;
-use raft_core::telemetry::{Collected, StatusReport};
+use raft_core::telemetry::{Collector, StatusReport};
 use raft_core::time::Instant;
 use std::future::pending;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub struct Observers(Sender<Arc<StatusReport>>);
 /// The driver's progress towards the next report.
 #[derive(Debug, Default)]
 pub struct PendingReport {
-    collector: Collected,
+    collector: Collector,
     /// When the last report was published. `None` while there are no observers.
     last_published: Option<Instant>,
 }
@@ -58,7 +58,7 @@ impl Observers {
         next: &mut PendingReport,
         effects: &Effects,
         now: Instant,
-        build_report: impl FnOnce(&mut Collected) -> StatusReport,
+        build_report: impl FnOnce(&mut Collector) -> StatusReport,
     ) {
         if self.0.receiver_count() == 0 {
             if next.last_published.is_some() {
@@ -132,12 +132,12 @@ mod tests {
             applied_index: Index(0),
             snapshot_index: Index(0),
             keys: 0,
-            disk: DiskHealth::Well,
+            disk: DiskHealth::Healthy,
             configuration: Configuration::default(),
             followers: Vec::new(),
         };
         let (events, sent, tail) = (Vec::new(), Vec::new(), Vec::new());
-        StatusReport { at, status, events, sent, tail, left_out: 0, missed: 0 }
+        StatusReport { at, status, events, sent, tail, omitted: 0, missed: 0 }
     }
 
     #[tokio::test]

@@ -6,7 +6,9 @@
 use crate::api::Api;
 use crate::api::observers::{Subscription, next_report};
 use crate::inbox::{Inbound, Replies};
-use crate::net::websocket::{self, Fault, Form, PingLimiter, Socket, invalid, with_send_timeout};
+use crate::net::websocket::{
+    self, ConnectionError, Encoding, PingLimiter, Socket, invalid, with_send_timeout,
+};
 use crate::transport::PEER_PATH;
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use hashbrown::HashMap;
@@ -58,19 +60,21 @@ pub const CLIENT_READ_BUFFER_BYTES: usize = 8 << 10;
 pub async fn serve_client(api: Arc<Api>, mut socket: Socket) {
     let (error, encoding) = match handshake(&api, &mut socket).await {
         Ok(encoding) => (Connection::new(&api, encoding).run(&mut socket).await, encoding),
-        Err(error) => (error, Form::Binary),
+        Err(error) => (error, Encoding::Binary),
     };
     match error {
-        Fault::Foul(error) => websocket::close_with_error(socket, encoding, error).await,
-        Fault::Gone(_) => websocket::acknowledge_close(socket).await,
+        ConnectionError::Protocol(error) => {
+            websocket::close_with_error(socket, encoding, error).await
+        }
+        ConnectionError::Closed(_) => websocket::acknowledge_close(socket).await,
     }
 }
 
-async fn handshake(api: &Api, socket: &mut Socket) -> Result<Form, Fault> {
+async fn handshake(api: &Api, socket: &mut Socket) -> Result<Encoding, ConnectionError> {
     let (hello, encoding) = api.node.receive_hello(socket).await?;
     if hello.peer.is_some() {
         let reason = format!("this endpoint is for clients; peers connect to {PEER_PATH}");
-        return Err(Fault::Foul(Error::Denied { reason }));
+        return Err(ConnectionError::Protocol(Error::Denied { reason }));
     }
     api.node.send_welcome(socket, encoding).await.map(|()| encoding)
 }
@@ -79,7 +83,7 @@ async fn handshake(api: &Api, socket: &mut Socket) -> Result<Form, Fault> {
 struct Connection<'a> {
     api: &'a Api,
     /// The encoding of the client's hello, used for all responses.
-    encoding: Form,
+    encoding: Encoding,
     /// The requests in flight, by id, with the bytes that each counts for.
     in_flight: HashMap<u64, usize>,
     in_flight_bytes: usize,
@@ -91,7 +95,7 @@ struct Connection<'a> {
 }
 
 impl<'a> Connection<'a> {
-    fn new(api: &'a Api, encoding: Form) -> Self {
+    fn new(api: &'a Api, encoding: Encoding) -> Self {
         let (replies, responses) = mpsc::channel(IN_FLIGHT_MAX);
         Self {
             api,
@@ -105,7 +109,7 @@ impl<'a> Connection<'a> {
         }
     }
 
-    async fn run(mut self, socket: &mut Socket) -> Fault {
+    async fn run(mut self, socket: &mut Socket) -> ConnectionError {
         let mut ready = Vec::new();
         let mut last_received = Instant::now();
         let mut keepalive = interval_at(tokio::time::Instant::now() + PING_INTERVAL, PING_INTERVAL);
@@ -118,7 +122,7 @@ impl<'a> Connection<'a> {
                 }
                 () = self.api.limits.shutting_down(), if self.in_flight.is_empty() => {
                     websocket::close_for_shutdown(socket).await;
-                    return Fault::Gone("node is shutting down".to_owned());
+                    return ConnectionError::Closed("node is shutting down".to_owned());
                 }
                 received = socket.next(), if self.may_read() => {
                     last_received = Instant::now();
@@ -135,7 +139,7 @@ impl<'a> Connection<'a> {
                 _ = keepalive.tick() => {
                     // A client that is waiting for responses has no reason to send anything.
                     if self.in_flight.is_empty() && last_received.elapsed() > SILENCE_TIMEOUT {
-                        return Fault::Gone("keepalive timed out".to_owned());
+                        return ConnectionError::Closed("keepalive timed out".to_owned());
                     }
                     self.renew_read_limit(socket);
                     let ping = Message::Ping(Vec::new().into());
@@ -154,7 +158,7 @@ impl<'a> Connection<'a> {
         &mut self,
         socket: &mut Socket,
         mut received: Option<Result<Message, tungstenite::Error>>,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), ConnectionError> {
         let mut requests = Vec::with_capacity(BATCH_CAPACITY);
         let result = loop {
             match self.read_request(socket, received) {
@@ -182,32 +186,33 @@ impl<'a> Connection<'a> {
         &mut self,
         socket: &mut Socket,
         received: Option<Result<Message, tungstenite::Error>>,
-    ) -> Result<Option<(u64, Request)>, Fault> {
+    ) -> Result<Option<(u64, Request)>, ConnectionError> {
         let bytes =
             received.as_ref().and_then(|message| message.as_ref().ok()).map_or(0, Message::len);
         match websocket::decode(received)? {
-            Some((Frame::Goodbye(error), _)) => Err(Fault::Gone(error.to_string())),
-            Some(_) if self.subscription.is_some() => {
-                Err(Fault::Foul(invalid("an observer cannot send frames; use another connection")))
-            }
+            Some((Frame::Goodbye(error), _)) => Err(ConnectionError::Closed(error.to_string())),
+            Some(_) if self.subscription.is_some() => Err(ConnectionError::Protocol(invalid(
+                "an observer cannot send frames; use another connection",
+            ))),
             Some((Frame::Request { id, request }, _)) => {
                 websocket::refund(socket, bytes);
                 let bytes = bytes + page_bytes_max(&request);
                 if self.in_flight.insert(id, bytes).is_some() {
                     let reason = format!("request id {id} is already in flight; use unique ids");
-                    return Err(Fault::Foul(Error::Invalid { reason }));
+                    return Err(ConnectionError::Protocol(Error::Invalid { reason }));
                 }
                 self.in_flight_bytes += bytes;
                 Ok(Some((id, request)))
             }
             Some((Frame::Observe, _)) => {
-                self.subscription = Some(self.api.observers.subscribe().map_err(Fault::Foul)?);
+                self.subscription =
+                    Some(self.api.observers.subscribe().map_err(ConnectionError::Protocol)?);
                 self.renew_read_limit(socket);
                 Ok(None)
             }
-            Some(_) => {
-                Err(Fault::Foul(invalid("unexpected frame; send a request or an observe frame")))
-            }
+            Some(_) => Err(ConnectionError::Protocol(invalid(
+                "unexpected frame; send a request or an observe frame",
+            ))),
             None => self.pings.count().map(|()| None),
         }
     }
@@ -217,7 +222,7 @@ impl<'a> Connection<'a> {
         &mut self,
         socket: &mut Socket,
         ready: &mut Vec<(u64, Response)>,
-    ) -> Result<(), Fault> {
+    ) -> Result<(), ConnectionError> {
         for (id, response) in ready.drain(..) {
             self.in_flight_bytes -= self.in_flight.remove(&id).unwrap_or_default();
             let frame = websocket::encode(&Frame::Response { id, response }, self.encoding);

@@ -2,8 +2,8 @@
 //! and the `raft-bench` package implements it for etcd, so both are measured by the same generator.
 
 use super::Load;
-use crate::client::{Connection, Failure};
-use crate::net::websocket::{self, Fault};
+use crate::client::{ClientError, Connection};
+use crate::net::websocket::{self, ConnectionError};
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use raft_core::bytes::Bytes;
 use raft_core::error::Error;
@@ -24,7 +24,7 @@ pub trait LoadConnection: Sized + Send + 'static {
         address: &str,
         load: &Load,
         clients: usize,
-    ) -> impl Future<Output = Result<Self, Failure>> + Send;
+    ) -> impl Future<Output = Result<Self, ClientError>> + Send;
 
     /// Sends a request for a client. It may stay buffered until [`LoadConnection::receive`].
     ///
@@ -75,13 +75,13 @@ pub struct LoadResponse {
 /// A connection to a raft-kv node.
 pub struct NodeConnection {
     connection: Connection,
-    form: websocket::Form,
+    form: websocket::Encoding,
     /// Each client's session, with the sequence number of its latest write.
     sessions: Vec<Session>,
 }
 
 impl LoadConnection for NodeConnection {
-    async fn connect(address: &str, load: &Load, clients: usize) -> Result<Self, Failure> {
+    async fn connect(address: &str, load: &Load, clients: usize) -> Result<Self, ClientError> {
         let deadline = Instant::now() + CONNECT_TIMEOUT;
         let connection =
             Connection::open(address, None, load.form, deadline, CONNECT_TIMEOUT).await?;
@@ -99,7 +99,7 @@ impl LoadConnection for NodeConnection {
                 let session = &mut self.sessions[client];
                 session.sequence = session.sequence.next();
                 let write = Write::Set { key, value, condition: Condition::Any };
-                Request::Write { session: Some(*session), write, count_copies: false }
+                Request::Write { session: Some(*session), write, count_replicas: false }
             }
         };
         let frame = Frame::Request { id: client as u64, request };
@@ -125,8 +125,8 @@ impl LoadConnection for NodeConnection {
                 }
                 Ok(Some((Frame::Goodbye(error), _))) => return Err(error.to_string()),
                 Ok(_) => {}
-                Err(Fault::Gone(reason)) => return Err(reason),
-                Err(Fault::Foul(error)) => return Err(error.to_string()),
+                Err(ConnectionError::Closed(reason)) => return Err(reason),
+                Err(ConnectionError::Protocol(error)) => return Err(error.to_string()),
             }
             match self.connection.socket.next().now_or_never() {
                 Some(next) => received = next,

@@ -2,7 +2,7 @@
 
 use super::connection::{LoadConnection, LoadRequest, LoadResponse};
 use super::{KeyOrder, Load, Operation, WorkerStats, histogram};
-use crate::client::Failure;
+use crate::client::ClientError;
 use raft_core::bytes::Bytes;
 use rand_core::{Rng, SeedableRng};
 use rand_pcg::Pcg32;
@@ -45,7 +45,7 @@ impl<C: LoadConnection> Worker<C> {
         clients: usize,
         keys: KeyOrder,
         completed: Arc<AtomicU64>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, ClientError> {
         let current = index % addresses.len();
         let seed = getrandom::u64().expect("OS random number generator failed");
         let mut rng = Pcg32::seed_from_u64(seed);

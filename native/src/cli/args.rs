@@ -2,7 +2,7 @@
 
 use super::values::{node_id, seconds};
 use super::{bench, events, member};
-use crate::error::Refusal;
+use crate::error::StartupError;
 use crate::net::address::Addresses;
 use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand};
@@ -210,7 +210,7 @@ pub(super) struct ConditionArgs {
 
 /// A successfully parsed command line.
 #[derive(Debug)]
-pub enum Asked {
+pub enum Parsed {
     /// A command to run.
     Command(Box<Cli>),
     /// Help or version text to print.
@@ -221,14 +221,14 @@ pub enum Asked {
 ///
 /// # Errors
 /// A usage error, condensed from clap's output to one line.
-pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Asked, Refusal> {
+pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed, StartupError> {
     match Cli::try_parse_from(command_line) {
-        Ok(cli) => Ok(Asked::Command(Box::new(cli))),
+        Ok(cli) => Ok(Parsed::Command(Box::new(cli))),
         Err(error) => match error.kind() {
             ErrorKind::DisplayHelp
             | ErrorKind::DisplayVersion
-            | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => Ok(Asked::Print(error)),
-            _ => Err(Refusal::of_arguments(&error, "raft-cli")),
+            | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => Ok(Parsed::Print(error)),
+            _ => Err(StartupError::from_clap(&error, "raft-cli")),
         },
     }
 }

@@ -5,8 +5,8 @@ use super::output::{Output, print};
 use super::values::seconds;
 use crate::bench::connection::NodeConnection;
 use crate::bench::{self, CLIENTS_PER_CONNECTION, Load, Operation, Report};
-use crate::client::Failure;
-use crate::net::websocket::Form;
+use crate::client::ClientError;
+use crate::net::websocket::Encoding;
 use clap::Args;
 use raft_core::error::Error;
 use serde_json::json;
@@ -75,7 +75,7 @@ pub(super) async fn run(
         value_bytes: bench.value_bytes as usize,
         warm_up: Duration::from_secs(1),
         duration: bench.seconds,
-        form: if bench.json_frames { Form::Text } else { Form::Binary },
+        form: if bench.json_frames { Encoding::Text } else { Encoding::Binary },
     };
     let (leader, address) = bench::leader(cluster, timeout).await?;
     let addresses = if bench.all_nodes { cluster.to_vec() } else { vec![address] };
@@ -158,7 +158,7 @@ fn require_success(report: &Report) -> Result<(), CliError> {
         .into_iter()
         .find(|error| Some(error.code()) == most_frequent)
         .unwrap_or(Error::NoQuorum);
-    Err(Failure::Refused(error).into())
+    Err(ClientError::Api(error).into())
 }
 
 /// Overwrites the progress line on standard error, if that is a terminal.

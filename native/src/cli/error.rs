@@ -1,6 +1,6 @@
 //! Errors and exit codes of `raft-cli`.
 
-use crate::client::Failure;
+use crate::client::ClientError;
 use raft_core::error::Error;
 use raft_core::request::Reply;
 use std::io;
@@ -8,7 +8,7 @@ use std::io;
 /// Why a command failed.
 pub(super) enum CliError {
     /// A request to the cluster failed.
-    Request(Failure),
+    Request(ClientError),
     /// Writing to standard output failed.
     Output(io::Error),
     /// Any other error. `code` is the stable code for `--json`.
@@ -20,12 +20,12 @@ impl CliError {
     pub(super) fn unexpected_reply(reply: &Reply) -> Self {
         let reason =
             format!("unexpected reply ({reply:?}); use the same version of raft-cli and raft-kv");
-        Self::Request(Failure::Refused(Error::Invalid { reason }))
+        Self::Request(ClientError::Api(Error::Invalid { reason }))
     }
 }
 
-impl From<Failure> for CliError {
-    fn from(failure: Failure) -> Self {
+impl From<ClientError> for CliError {
+    fn from(failure: ClientError) -> Self {
         Self::Request(failure)
     }
 }
@@ -37,8 +37,8 @@ impl From<io::Error> for CliError {
 }
 
 /// Maps an error to its exit code. Keep in sync with the list in `raft-cli --help`.
-pub(super) fn exit_code(failure: &Failure) -> u8 {
-    let Failure::Refused(error) = failure else { return 5 };
+pub(super) fn exit_code(failure: &ClientError) -> u8 {
+    let ClientError::Api(error) = failure else { return 5 };
     match error {
         Error::Invalid { .. } => 2,
         Error::NotFound => 3,

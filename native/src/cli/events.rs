@@ -2,8 +2,8 @@
 
 use super::error::CliError;
 use super::output::{Output, print};
-use crate::client::{Connection, Failure};
-use crate::net::websocket::{self, Fault, Form, next_frame};
+use crate::client::{ClientError, Connection};
+use crate::net::websocket::{self, ConnectionError, Encoding, next_frame};
 use futures_util::SinkExt;
 use raft_core::id::NodeId;
 use raft_core::raft::disk::DiskHealth;
@@ -52,7 +52,7 @@ const ADDRESSES_MAX: usize = 64;
 enum Update {
     Report(Box<StatusReport>),
     /// The connection was lost or could not be established.
-    Disconnected(Failure),
+    Disconnected(ClientError),
 }
 
 pub(super) async fn run(addresses: &[String], all: bool, output: &Output) -> Result<(), CliError> {
@@ -96,10 +96,10 @@ pub(super) async fn run(addresses: &[String], all: bool, output: &Output) -> Res
             }
             Update::Disconnected(failure) if view.state.set(ConnectionState::Disconnected) => {
                 let (code, message) = match failure {
-                    Failure::Unreachable { reason, .. } => {
+                    ClientError::Unreachable { reason, .. } => {
                         ("unreachable", format!("unreachable: {reason}"))
                     }
-                    Failure::Refused(error) => {
+                    ClientError::Api(error) => {
                         (error.code(), format!("rejected the connection: {error}"))
                     }
                 };
@@ -169,7 +169,7 @@ impl NodeView {
         }
         // Disk health comes from the status, since its event may predate our connection.
         if std::mem::replace(&mut self.disk, report.status.disk) != self.disk {
-            lines.push(self.disk.news().to_owned());
+            lines.push(self.disk.describe_change().to_owned());
         }
         let is_shown = |event: &&Event| match event {
             Event::Committed { .. } => all,
@@ -208,15 +208,16 @@ async fn observe_forever(address: String, updates: mpsc::Sender<(String, Update)
 }
 
 /// Forwards a node's reports until the connection fails, and returns the failure.
-async fn observe(address: &str, updates: &mpsc::Sender<(String, Update)>) -> Failure {
-    let unreachable = |reason: String| Failure::Unreachable { address: address.to_owned(), reason };
+async fn observe(address: &str, updates: &mpsc::Sender<(String, Update)>) -> ClientError {
+    let unreachable =
+        |reason: String| ClientError::Unreachable { address: address.to_owned(), reason };
     let deadline = Instant::now() + CONNECT_TIMEOUT;
-    let opened = Connection::open(address, None, Form::Binary, deadline, CONNECT_TIMEOUT).await;
+    let opened = Connection::open(address, None, Encoding::Binary, deadline, CONNECT_TIMEOUT).await;
     let mut socket = match opened {
         Ok(connection) => connection.socket,
         Err(failure) => return failure,
     };
-    if let Err(error) = socket.send(websocket::encode(&Frame::Observe, Form::Binary)).await {
+    if let Err(error) = socket.send(websocket::encode(&Frame::Observe, Encoding::Binary)).await {
         return unreachable(error.to_string());
     }
     // Count one-second timeouts instead of using one long one. If this process was suspended, a
@@ -229,10 +230,10 @@ async fn observe(address: &str, updates: &mpsc::Sender<(String, Update)>) -> Fai
                 // The receiver is dropped only when the process exits.
                 let _ = updates.send((address.to_owned(), Update::Report(report))).await;
             }
-            Ok(Ok((Frame::Goodbye(error), _))) => return Failure::Refused(error),
+            Ok(Ok((Frame::Goodbye(error), _))) => return ClientError::Api(error),
             Ok(Ok(_)) => {}
-            Ok(Err(Fault::Foul(error))) => return unreachable(error.to_string()),
-            Ok(Err(Fault::Gone(reason))) => return unreachable(reason),
+            Ok(Err(ConnectionError::Protocol(error))) => return unreachable(error.to_string()),
+            Ok(Err(ConnectionError::Closed(reason))) => return unreachable(reason),
             Err(_) => silent_seconds += 1,
         }
     }

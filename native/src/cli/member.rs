@@ -4,7 +4,7 @@ use super::error::CliError;
 use super::output::{Output, print};
 use super::status::ClusterStatus;
 use super::values::node_id;
-use crate::client::{self, Client, Failure};
+use crate::client::{self, Client, ClientError};
 use crate::net::address::Address;
 use clap::Subcommand;
 use raft_core::error::Error;
@@ -136,7 +136,7 @@ pub(super) async fn run(
     match client.request(request).await {
         Ok(Reply::Changed(changed)) => print_change(&change, &changed, output),
         Ok(reply) => Err(CliError::unexpected_reply(&reply)),
-        Err(Failure::Refused(Error::OutcomeUnknown)) => Err(outcome_unknown(
+        Err(ClientError::Api(Error::OutcomeUnknown)) => Err(outcome_unknown(
             "outcome unknown: the change may or may not take effect; check raft-cli member list",
         )),
         Err(failure) => Err(failure.into()),
@@ -156,7 +156,7 @@ pub(super) async fn transfer(
             Ok(print(|out| writeln!(out, "OK (node {leader} is the leader)"))?)
         }
         Ok(reply) => Err(CliError::unexpected_reply(&reply)),
-        Err(Failure::Refused(Error::OutcomeUnknown)) => Err(outcome_unknown(
+        Err(ClientError::Api(Error::OutcomeUnknown)) => Err(outcome_unknown(
             "outcome unknown: leadership may have changed; check raft-cli status",
         )),
         Err(failure) => Err(failure.into()),
@@ -180,7 +180,7 @@ async fn identify_new_node(
     // Any request makes the client learn the cluster ID.
     client.request(Request::Status).await?;
     let welcome = match client::welcome(&address, timeout).await {
-        Err(Failure::Unreachable { reason, .. }) => {
+        Err(ClientError::Unreachable { reason, .. }) => {
             let message = format!(
                 "no node is reachable at {address} ({reason}): nothing was changed; \
                  start it first with raft-kv --id N --join ... --listen {address}"
@@ -192,7 +192,7 @@ async fn identify_new_node(
     match client.cluster() {
         Some(want) if want != welcome.cluster => {
             let error = Error::ClusterMismatch { have: welcome.cluster, want };
-            Err(Failure::Refused(error).into())
+            Err(ClientError::Api(error).into())
         }
         _ => Ok(Member { id: welcome.node, address, incarnation: welcome.incarnation }),
     }
@@ -369,7 +369,7 @@ mod tests {
 
     #[test]
     fn fault_tolerance_describes_the_completed_change() {
-        let three = Configuration::founding(&[member(1), member(2), member(3)]);
+        let three = Configuration::initial(&[member(1), member(2), member(3)]);
         let after = |change: Change| {
             FaultTolerance::of(&final_configuration(&three.after(&change, 9).unwrap())).text
         };

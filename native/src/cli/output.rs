@@ -1,10 +1,10 @@
 //! Text and JSON output of `raft-cli`.
 
 use super::error::exit_code;
-use crate::client::Failure;
+use crate::client::ClientError;
 use raft_core::id::{Index, NodeId};
 use raft_core::kv::command::Item;
-use raft_core::request::Copies;
+use raft_core::request::ReplicaCount;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
@@ -40,7 +40,7 @@ impl Output {
         &self,
         revision: Index,
         existed: bool,
-        replicas: Option<Copies>,
+        replicas: Option<ReplicaCount>,
         is_delete: bool,
     ) -> io::Result<()> {
         if self.json {
@@ -49,7 +49,9 @@ impl Output {
         }
         print(|out| match replicas {
             _ if is_delete && !existed => writeln!(out, "OK (key did not exist)"),
-            Some(Copies { have, of }) => writeln!(out, "OK (committed to {have}/{of} nodes)"),
+            Some(ReplicaCount { durable: have, voters: of }) => {
+                writeln!(out, "OK (committed to {have}/{of} nodes)")
+            }
             None => writeln!(out, "OK (committed)"),
         })
     }
@@ -111,18 +113,18 @@ impl Output {
     }
 
     /// Prints the error of a failed request and returns its exit code.
-    pub(super) fn failure(&self, failure: &Failure) -> ExitCode {
+    pub(super) fn failure(&self, failure: &ClientError) -> ExitCode {
         let code = exit_code(failure);
         if !self.json {
             return self.error(failure.code(), &failure.to_string(), code);
         }
         // Include the error's own fields, such as the current revision of a failed condition.
         let mut object = match failure {
-            Failure::Refused(error) => match serde_json::to_value(error) {
+            ClientError::Api(error) => match serde_json::to_value(error) {
                 Ok(Value::Object(tagged)) => tagged.into_iter().next().map(|(_, fields)| fields),
                 _ => None,
             },
-            Failure::Unreachable { .. } => None,
+            ClientError::Unreachable { .. } => None,
         }
         .filter(Value::is_object)
         .unwrap_or_else(|| json!({}));

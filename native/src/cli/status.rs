@@ -2,7 +2,7 @@
 
 use super::error::CliError;
 use super::output::{Output, print};
-use crate::client::{self, Failure};
+use crate::client::{self, ClientError};
 use futures_util::future::join_all;
 use raft_core::error::Error;
 use raft_core::id::{ClusterId, Incarnation, NodeId};
@@ -32,7 +32,7 @@ struct NodeStatus {
     address: String,
     /// [`Incarnation::UNKNOWN`] if the node did not respond.
     incarnation: Incarnation,
-    result: Result<Status, Failure>,
+    result: Result<Status, ClientError>,
 }
 
 pub(super) async fn run(
@@ -52,7 +52,10 @@ pub(super) async fn run(
 impl ClusterStatus {
     /// Queries `addresses` concurrently, then any members that they do not cover. Fails if the
     /// nodes belong to different clusters.
-    pub(super) async fn fetch(addresses: &[String], timeout: Duration) -> Result<Self, Failure> {
+    pub(super) async fn fetch(
+        addresses: &[String],
+        timeout: Duration,
+    ) -> Result<Self, ClientError> {
         let timeout = timeout.min(STATUS_TIMEOUT);
         let mut this = Self { nodes: Vec::new() };
         let mut cluster = None;
@@ -87,7 +90,7 @@ impl ClusterStatus {
         addresses: &[String],
         timeout: Duration,
         cluster: &mut Option<ClusterId>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ClientError> {
         let results =
             join_all(addresses.iter().map(|address| client::status(address, timeout))).await;
         for ((address, result), position) in addresses.iter().zip(results).zip(1..) {
@@ -97,7 +100,7 @@ impl ClusterStatus {
                 let have = welcome.cluster;
                 let want = *cluster.get_or_insert(have);
                 if have != want {
-                    return Err(Failure::Refused(Error::ClusterMismatch { have, want }));
+                    return Err(ClientError::Api(Error::ClusterMismatch { have, want }));
                 }
             }
             let result = result.map(|(_, status)| status);
@@ -137,7 +140,7 @@ impl ClusterStatus {
     /// Fails the command when no node returned a status. Prefers a rejection to a network error.
     pub(super) fn fail(self) -> Result<(), CliError> {
         let failures = self.nodes.into_iter().filter_map(|node| node.result.err());
-        let failure = failures.max_by_key(|failure| matches!(failure, Failure::Refused(_)));
+        let failure = failures.max_by_key(|failure| matches!(failure, ClientError::Api(_)));
         failure.map_or(Ok(()), |failure| Err(CliError::Request(failure)))
     }
 
@@ -161,7 +164,7 @@ impl ClusterStatus {
             return Some(self.why_no_leader());
         };
         let is_unreachable_leader = |node: &NodeStatus| {
-            node.id == id && matches!(node.result, Err(Failure::Unreachable { .. }))
+            node.id == id && matches!(node.result, Err(ClientError::Unreachable { .. }))
         };
         if self.nodes.iter().any(is_unreachable_leader) {
             return Some(format!(
@@ -179,11 +182,11 @@ impl ClusterStatus {
         let is_in_contact = |id| {
             let mut followers = self.leader().into_iter().flat_map(|leader| &leader.followers);
             followers.any(|peer| {
-                peer.node == id && peer.silent_ms.is_some_and(|ms| ms <= CONTACT_TIMEOUT_MS)
+                peer.node == id && peer.last_contact_ms.is_some_and(|ms| ms <= CONTACT_TIMEOUT_MS)
             }) || self.statuses().any(|status| status.leader == Some(id))
         };
         let can_persist =
-            |id| disk(id).map_or_else(|| is_in_contact(id), |disk| disk == DiskHealth::Well);
+            |id| disk(id).map_or_else(|| is_in_contact(id), |disk| disk == DiskHealth::Healthy);
         self.most_recent().is_some_and(|Status { configuration, .. }| {
             configuration.has_quorum(|id| disk(id).is_some())
                 && !configuration.has_quorum(can_persist)
@@ -205,7 +208,7 @@ impl ClusterStatus {
 
     /// A node whose cluster incarnation differs from the most up-to-date node's.
     fn foreign_node(&self) -> Option<NodeId> {
-        let cluster_incarnation = |status: &Status| status.configuration.founder;
+        let cluster_incarnation = |status: &Status| status.configuration.cluster_incarnation;
         let expected = cluster_incarnation(self.most_recent()?);
         if expected == Incarnation::UNKNOWN {
             return None;
@@ -224,7 +227,7 @@ impl ClusterStatus {
     fn why_no_leader(&self) -> String {
         // Nodes that rejected our request are up, and may have a leader.
         let rejecting =
-            self.nodes.iter().filter(|node| matches!(node.result, Err(Failure::Refused(_))));
+            self.nodes.iter().filter(|node| matches!(node.result, Err(ClientError::Api(_))));
         if let Some(nodes) = list_nodes(rejecting.map(|node| node.id)) {
             return format!("Leader unknown: {nodes} rejected the status request");
         }
@@ -292,16 +295,16 @@ impl ClusterStatus {
                             log += ", not a member";
                         }
                         log += match status.disk {
-                            DiskHealth::Well => "",
+                            DiskHealth::Healthy => "",
                             DiskHealth::Full => ", full disk",
                             DiskHealth::Hung => ", hung disk",
                         };
                         writeln!(out, "  Node {id}: {role:<9} ({log}){mark}")?;
                     }
-                    Err(Failure::Unreachable { .. }) => {
+                    Err(ClientError::Unreachable { .. }) => {
                         writeln!(out, "  Node {id}: {:<9} (unreachable)", "DOWN")?;
                     }
-                    Err(Failure::Refused(error)) => {
+                    Err(ClientError::Api(error)) => {
                         writeln!(out, "  Node {id}: {:<9} ({})", "REJECTED", error.code())?;
                     }
                 }

@@ -1,6 +1,6 @@
 //! The node's single TCP port, shared by clients and peers.
 
-use crate::error::Refusal;
+use crate::error::StartupError;
 use crate::net::limits::{ConnectionLimits, ConnectionPermit};
 use std::collections::BTreeSet;
 use std::io;
@@ -37,9 +37,9 @@ impl Listener {
     ///
     /// # Errors
     /// The host does not resolve, the port is in use, or no address can be bound.
-    pub fn bind(address: &str) -> Result<Self, Refusal> {
+    pub fn bind(address: &str) -> Result<Self, StartupError> {
         let resolved = address.to_socket_addrs().map_err(|error| {
-            Refusal::other(format!("cannot resolve {address} ({error}); check the host name"))
+            StartupError::other(format!("cannot resolve {address} ({error}); check the host name"))
         })?;
         let (mut bound, mut failure) = (Vec::new(), None);
         // The resolver may return an address twice.
@@ -69,7 +69,11 @@ impl Listener {
     ///
     /// # Errors
     /// The port cannot be listened on.
-    pub fn serve<H, F>(&mut self, limits: &Arc<ConnectionLimits>, handler: H) -> Result<(), Refusal>
+    pub fn serve<H, F>(
+        &mut self,
+        limits: &Arc<ConnectionLimits>,
+        handler: H,
+    ) -> Result<(), StartupError>
     where
         H: Fn(TcpStream, ConnectionPermit) -> F + Clone + Send + 'static,
         F: Future<Output = ()> + Send + 'static,
@@ -127,14 +131,14 @@ async fn accept_loop<F: Future<Output = ()> + Send + 'static>(
     }
 }
 
-fn port_in_use(address: &str) -> Refusal {
-    Refusal::other(format!(
+fn port_in_use(address: &str) -> StartupError {
+    StartupError::other(format!(
         "port in use: {address} is taken by another process; stop it or choose another port"
     ))
 }
 
-fn cannot_listen(address: &str, error: &io::Error) -> Refusal {
-    Refusal::other(format!(
+fn cannot_listen(address: &str, error: &io::Error) -> StartupError {
+    StartupError::other(format!(
         "cannot listen on {address} ({error}); give --bind an address of this machine, such as \
          0.0.0.0:8001"
     ))

@@ -48,7 +48,7 @@ const CLOSE_REASON_BYTES_MAX: usize = 123;
 
 /// The encoding of a frame in a WebSocket message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub enum Encoding {
     /// A version byte followed by postcard.
     Binary,
     /// JSON.
@@ -57,11 +57,11 @@ pub enum Form {
 
 /// The reason why a connection yields no more frames.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum ConnectionError {
     /// The connection was closed or lost. Holds a human-readable reason.
-    Gone(String),
+    Closed(String),
     /// The remote side violated the protocol. It is sent this error and disconnected.
-    Foul(Error),
+    Protocol(Error),
 }
 
 /// A rate limit for pings and pongs. They are 6 bytes each and bypass the driver, so no other
@@ -78,13 +78,15 @@ impl PingLimiter {
     ///
     /// # Errors
     /// The rate is far above what a keepalive needs.
-    pub fn count(&mut self) -> Result<(), Fault> {
+    pub fn count(&mut self) -> Result<(), ConnectionError> {
         if self.window_start.is_none_or(|window_start| window_start.elapsed() > PING_WINDOW) {
             *self = Self { window_start: Some(Instant::now()), count: 0 };
         }
         self.count += 1;
         if self.count > PINGS_MAX {
-            Err(Fault::Foul(invalid("too many pings or pongs; one a second is plenty")))
+            Err(ConnectionError::Protocol(invalid(
+                "too many pings or pongs; one a second is plenty",
+            )))
         } else {
             Ok(())
         }
@@ -129,7 +131,7 @@ pub fn config(frame_bytes_max: usize, read_buffer_bytes: usize) -> WebSocketConf
 pub async fn with_send_timeout(
     limit: Duration,
     sending: impl Future<Output = Result<(), tungstenite::Error>>,
-) -> Result<(), Fault> {
+) -> Result<(), ConnectionError> {
     let mut sending = pin!(sending);
     // Most sends only fill a buffer and complete at once, so avoid the cost of a timer.
     let sent = match poll_immediate(&mut sending).await {
@@ -137,16 +139,16 @@ pub async fn with_send_timeout(
         None => timeout(limit, sending).await,
     };
     match sent {
-        Ok(sent) => sent.map_err(|error| Fault::Gone(error.to_string())),
-        Err(_) => Err(Fault::Gone("send timed out".to_owned())),
+        Ok(sent) => sent.map_err(|error| ConnectionError::Closed(error.to_string())),
+        Err(_) => Err(ConnectionError::Closed("send timed out".to_owned())),
     }
 }
 
 /// Encodes a frame as a WebSocket message.
-pub fn encode(frame: &Frame, encoding: Form) -> Message {
+pub fn encode(frame: &Frame, encoding: Encoding) -> Message {
     match encoding {
-        Form::Binary => Message::Binary(frame.encode().into()),
-        Form::Text => {
+        Encoding::Binary => Message::Binary(frame.encode().into()),
+        Encoding::Text => {
             Message::Text(serde_json::to_string(frame).expect("frames always encode").into())
         }
     }
@@ -158,37 +160,44 @@ pub fn encode(frame: &Frame, encoding: Form) -> Message {
 /// The connection has ended, or the message is not a valid frame.
 pub fn decode(
     received: Option<Result<Message, tungstenite::Error>>,
-) -> Result<Option<(Frame, Form)>, Fault> {
+) -> Result<Option<(Frame, Encoding)>, ConnectionError> {
     match received {
         Some(Ok(Message::Binary(bytes))) => match Frame::decode(&bytes) {
-            Ok(frame) => Ok(Some((frame, Form::Binary))),
+            Ok(frame) => Ok(Some((frame, Encoding::Binary))),
             Err(DecodeError::Version(want)) => {
-                Err(Fault::Foul(Error::VersionMismatch { have: VERSION, want }))
+                Err(ConnectionError::Protocol(Error::VersionMismatch { have: VERSION, want }))
             }
-            Err(error) => Err(Fault::Foul(invalid(&format!("{error}; see docs/formats.md")))),
+            Err(error) => {
+                Err(ConnectionError::Protocol(invalid(&format!("{error}; see docs/formats.md"))))
+            }
         },
         Some(Ok(Message::Text(text))) => match serde_json::from_str(&text) {
-            Ok(frame) => Ok(Some((frame, Form::Text))),
-            Err(error) => Err(Fault::Foul(invalid(&format!(
+            Ok(frame) => Ok(Some((frame, Encoding::Text))),
+            Err(error) => Err(ConnectionError::Protocol(invalid(&format!(
                 "invalid JSON frame ({error}); see docs/formats.md"
             )))),
         },
         Some(Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_))) => Ok(None),
         Some(Ok(Message::Close(Some(close)))) => {
-            Err(Fault::Gone(format!("connection closed: {}", close.reason)))
+            Err(ConnectionError::Closed(format!("connection closed: {}", close.reason)))
         }
-        Some(Ok(Message::Close(None))) | None => Err(Fault::Gone("connection closed".to_owned())),
+        Some(Ok(Message::Close(None))) | None => {
+            Err(ConnectionError::Closed("connection closed".to_owned()))
+        }
         Some(Err(tungstenite::Error::Capacity(CapacityError::MessageTooLong {
             size,
             max_size,
-        }))) => Err(Fault::Foul(Error::TooLarge { limit: max_size as u64, actual: size as u64 })),
-        Some(Err(tungstenite::Error::Io(error))) => Err(Fault::Gone(error.to_string())),
+        }))) => Err(ConnectionError::Protocol(Error::TooLarge {
+            limit: max_size as u64,
+            actual: size as u64,
+        })),
+        Some(Err(tungstenite::Error::Io(error))) => Err(ConnectionError::Closed(error.to_string())),
         Some(Err(tungstenite::Error::Protocol(ProtocolError::ResetWithoutClosingHandshake))) => {
-            Err(Fault::Gone("connection closed".to_owned()))
+            Err(ConnectionError::Closed("connection closed".to_owned()))
         }
-        Some(Err(error)) => {
-            Err(Fault::Foul(invalid(&format!("{error}; use the WebSocket protocol (RFC 6455)"))))
-        }
+        Some(Err(error)) => Err(ConnectionError::Protocol(invalid(&format!(
+            "{error}; use the WebSocket protocol (RFC 6455)"
+        )))),
     }
 }
 
@@ -196,7 +205,7 @@ pub fn decode(
 ///
 /// # Errors
 /// As for [`decode`], or the remote side floods the connection with pings.
-pub async fn next_frame(socket: &mut Socket) -> Result<(Frame, Form), Fault> {
+pub async fn next_frame(socket: &mut Socket) -> Result<(Frame, Encoding), ConnectionError> {
     let mut pings = PingLimiter::default();
     loop {
         match decode(socket.next().await)? {
@@ -213,9 +222,9 @@ pub async fn next_frame(socket: &mut Socket) -> Result<(Frame, Form), Fault> {
 ///
 /// # Errors
 /// As for [`next_frame`].
-pub async fn answer_to_hello(socket: &mut Socket) -> Result<Frame, Fault> {
+pub async fn receive_hello_response(socket: &mut Socket) -> Result<Frame, ConnectionError> {
     match next_frame(socket).await {
-        Err(Fault::Foul(Error::VersionMismatch { have: ours, want: theirs })) => {
+        Err(ConnectionError::Protocol(Error::VersionMismatch { have: ours, want: theirs })) => {
             Ok(Frame::Goodbye(Error::VersionMismatch { have: theirs, want: ours }))
         }
         response => response.map(|(frame, _)| frame),
@@ -223,7 +232,7 @@ pub async fn answer_to_hello(socket: &mut Socket) -> Result<Frame, Fault> {
 }
 
 /// Sends `error` in a goodbye frame and closes the connection.
-pub async fn close_with_error(mut socket: Socket, encoding: Form, error: Error) {
+pub async fn close_with_error(mut socket: Socket, encoding: Encoding, error: Error) {
     let close =
         CloseFrame { code: close_code(&error), reason: truncate_reason(error.to_string()).into() };
     let goodbye = encode(&Frame::Goodbye(error), encoding);
@@ -289,7 +298,7 @@ mod tests {
     #[test]
     fn both_encodings_round_trip() {
         let frame = Frame::Goodbye(Error::NotFound);
-        for encoding in [Form::Binary, Form::Text] {
+        for encoding in [Encoding::Binary, Encoding::Text] {
             let message = encode(&frame, encoding);
             assert_eq!(decode(Some(Ok(message))), Ok(Some((frame.clone(), encoding))));
         }
@@ -304,11 +313,14 @@ mod tests {
         ];
         for message in messages {
             let error = decode(Some(Ok(message)));
-            assert!(matches!(error, Err(Fault::Foul(Error::Invalid { .. }))), "{error:?}");
+            assert!(
+                matches!(error, Err(ConnectionError::Protocol(Error::Invalid { .. }))),
+                "{error:?}"
+            );
         }
         let newer = decode(Some(Ok(Message::Binary(vec![VERSION + 1].into()))));
         let mismatch = Error::VersionMismatch { have: VERSION, want: VERSION + 1 };
-        assert_eq!(newer, Err(Fault::Foul(mismatch)));
+        assert_eq!(newer, Err(ConnectionError::Protocol(mismatch)));
     }
 
     #[test]

@@ -11,8 +11,8 @@
 //! the peers.
 
 use crate::client;
-use crate::error::Refusal;
-use crate::node::options::{NodeOptions, Place};
+use crate::error::StartupError;
+use crate::node::options::{BootstrapMode, NodeOptions};
 use crate::storage::identity::{Identity, Origin};
 use crate::storage::recovery::{self, Content, Inspected, Opened};
 use crate::transport::SILENCE_TIMEOUT;
@@ -20,7 +20,7 @@ use crate::transport::handshake::hello;
 use crate::transport::probe::{PROBE_TIMEOUT, probe_peers};
 use futures_util::future::join_all;
 use raft_core::error::Error;
-use raft_core::id::{ClusterId, Incarnation, NodeId, Process, Start};
+use raft_core::id::{ClusterId, Incarnation, NodeId, Process, StartId};
 use raft_core::raft::membership::Configuration;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -38,7 +38,7 @@ pub struct Bootstrapped {
     /// The data directory and the recovered state.
     pub opened: Opened,
     /// Identifies this process in its hellos.
-    pub start: Start,
+    pub start: StartId,
     /// The known addresses of the cluster.
     pub addresses: Vec<String>,
     /// A message for the operator if the directory was repaired or quarantined.
@@ -63,16 +63,18 @@ struct KnownCluster {
 pub async fn bootstrap(
     options: &NodeOptions,
     data_loss: Option<&str>,
-) -> Result<Bootstrapped, Refusal> {
+) -> Result<Bootstrapped, StartupError> {
     let inspected = recovery::inspect(&options.data_dir)?;
-    let expected_cluster = match &options.place {
-        Place::Founder(addresses) => Some(ClusterId::of(addresses)),
-        Place::Join(_) => None,
+    let expected_cluster = match &options.mode {
+        BootstrapMode::InitialMember(addresses) => Some(ClusterId::of(addresses)),
+        BootstrapMode::Join(_) => None,
     };
     inspected.check_owner(options.id, expected_cluster)?;
     let known = KnownCluster::discover(options, &inspected).await?;
     inspected.check_owner(options.id, Some(known.cluster))?;
-    if let (Content::Whole(_), Place::Join(addresses)) = (&inspected.content, &options.place) {
+    if let (Content::Intact(_), BootstrapMode::Join(addresses)) =
+        (&inspected.content, &options.mode)
+    {
         // Reject a --join for another cluster, or the node would silently rejoin its old one.
         let responding = cluster_ids(addresses).await;
         if !responding.contains(&known.cluster) {
@@ -83,15 +85,15 @@ pub async fn bootstrap(
     let mut peers = known.members;
     peers.retain(|(id, address)| *id != options.id && *address != options.address);
     let mut data_loss = match &inspected.content {
-        Content::Damaged { why: reason, .. } => Some(reason.clone()),
-        Content::Whole(_) => data_loss.map(str::to_owned),
-        Content::Nothing => None,
+        Content::Corrupt { reason, .. } => Some(reason.clone()),
+        Content::Intact(_) => data_loss.map(str::to_owned),
+        Content::Empty => None,
     };
     let random_start = random()? as u32;
     let deadline = Instant::now() + SILENCE_TIMEOUT;
     let (identity, start) = loop {
         let identity = identity(options, known.cluster, &inspected, data_loss.as_deref())?;
-        let start = Start::new(identity.starts, random_start);
+        let start = StartId::new(identity.starts, random_start);
         // The recipient is a placeholder, which the probe replaces for each peer.
         let hello = hello(&identity, start, &options.address, options.id, false);
         let responses = probe_peers(&hello, &peers).await;
@@ -107,15 +109,15 @@ pub async fn bootstrap(
             data_loss = Some(Process::OLDER_COPY.to_owned());
         } else if let Some(taken) = rejections.iter().find(is_taken) {
             if Instant::now() >= deadline {
-                return Err(Refusal::identity(taken.to_string()));
+                return Err(StartupError::identity(taken.to_string()));
             }
             sleep(PROBE_RETRY_DELAY).await;
-        } else if let (Content::Nothing, Place::Founder(_), Some(foreign)) =
-            (&inspected.content, &options.place, rejections.iter().find(is_foreign))
+        } else if let (Content::Empty, BootstrapMode::InitialMember(_), Some(foreign)) =
+            (&inspected.content, &options.mode, rejections.iter().find(is_foreign))
             // One welcome is enough: another cluster may have taken over a dead member's address.
             && !is_welcome
         {
-            return Err(Refusal::identity(foreign.to_string()));
+            return Err(StartupError::identity(foreign.to_string()));
         } else {
             break (identity, start);
         }
@@ -138,8 +140,8 @@ pub async fn bootstrap(
 impl KnownCluster {
     /// Takes the members from the data directory if it is intact, and otherwise from the flags or
     /// from a `--join` address.
-    async fn discover(options: &NodeOptions, inspected: &Inspected) -> Result<Self, Refusal> {
-        if let Content::Whole(recovered) = &inspected.content {
+    async fn discover(options: &NodeOptions, inspected: &Inspected) -> Result<Self, StartupError> {
+        if let Content::Intact(recovered) = &inspected.content {
             let cluster = recovered.identity.cluster;
             let configuration = recovered.configuration().filter(|last| !last.members.is_empty());
             let members: Vec<(NodeId, String)> = match configuration {
@@ -152,19 +154,19 @@ impl KnownCluster {
             };
             let mut addresses = addresses_of(&members);
             if addresses.is_empty()
-                && let Place::Join(join) = &options.place
+                && let BootstrapMode::Join(join) = &options.mode
             {
                 addresses.clone_from(join);
             }
             return Ok(Self { cluster, members, addresses });
         }
-        match &options.place {
-            Place::Founder(addresses) => Ok(Self {
+        match &options.mode {
+            BootstrapMode::InitialMember(addresses) => Ok(Self {
                 cluster: ClusterId::of(addresses),
                 members: (1..).map(NodeId).zip(addresses.iter().cloned()).collect(),
                 addresses: addresses.clone(),
             }),
-            Place::Join(addresses) => {
+            BootstrapMode::Join(addresses) => {
                 let (cluster, configuration) = fetch_configuration(addresses).await?;
                 check_id_and_address(options, &configuration)?;
                 let members = members_of(&configuration);
@@ -183,23 +185,25 @@ async fn cluster_ids(addresses: &[String]) -> Vec<ClusterId> {
 }
 
 /// Fetches the cluster id and configuration from the first address that responds.
-async fn fetch_configuration(addresses: &[String]) -> Result<(ClusterId, Configuration), Refusal> {
+async fn fetch_configuration(
+    addresses: &[String],
+) -> Result<(ClusterId, Configuration), StartupError> {
     let mut reason = "no address is given".to_owned();
     let mut mismatch = None;
     for address in addresses {
         match client::status(address, JOIN_TIMEOUT).await {
             Ok((welcome, status)) => return Ok((welcome.cluster, status.configuration)),
-            Err(client::Failure::Unreachable { reason: cause, .. }) => reason = cause,
-            Err(client::Failure::Refused(error @ Error::VersionMismatch { .. })) => {
+            Err(client::ClientError::Unreachable { reason: cause, .. }) => reason = cause,
+            Err(client::ClientError::Api(error @ Error::VersionMismatch { .. })) => {
                 mismatch = Some(error);
             }
-            Err(client::Failure::Refused(error)) => reason = error.to_string(),
+            Err(client::ClientError::Api(error)) => reason = error.to_string(),
         }
     }
     if let Some(error) = mismatch {
-        return Err(Refusal::identity(error.to_string()));
+        return Err(StartupError::identity(error.to_string()));
     }
-    Err(Refusal::other(format!(
+    Err(StartupError::other(format!(
         "no node answers at --join {} ({reason}); start one of them or check the addresses",
         addresses.join(",")
     )))
@@ -209,17 +213,17 @@ async fn fetch_configuration(addresses: &[String]) -> Result<(ClusterId, Configu
 fn check_id_and_address(
     options: &NodeOptions,
     configuration: &Configuration,
-) -> Result<(), Refusal> {
+) -> Result<(), StartupError> {
     let NodeOptions { id, address, .. } = options;
     for member in configuration.members.values() {
         if member.id == *id && member.address != *address {
-            return Err(Refusal::identity(format!(
+            return Err(StartupError::identity(format!(
                 "node {id} of this cluster is at {}; choose another --id, or listen there",
                 member.address
             )));
         }
         if member.id != *id && member.address == *address {
-            return Err(Refusal::identity(format!(
+            return Err(StartupError::identity(format!(
                 "{address} is the address of node {} of this cluster; choose another --listen",
                 member.id
             )));
@@ -234,13 +238,15 @@ fn identity(
     cluster: ClusterId,
     inspected: &Inspected,
     data_loss: Option<&str>,
-) -> Result<Identity, Refusal> {
-    let origin = match (&inspected.content, &options.place, data_loss) {
-        (Content::Whole(recovered), _, None) => return Ok(recovered.identity.clone().started()),
-        (_, Place::Founder(addresses), Some(reason)) if addresses.len() == 1 => {
+) -> Result<Identity, StartupError> {
+    let origin = match (&inspected.content, &options.mode, data_loss) {
+        (Content::Intact(recovered), _, None) => return Ok(recovered.identity.clone().started()),
+        (_, BootstrapMode::InitialMember(addresses), Some(reason)) if addresses.len() == 1 => {
             return Err(inspected.sole_member_error(reason));
         }
-        (Content::Nothing, Place::Founder(addresses), _) => Origin::Founded(addresses.clone()),
+        (Content::Empty, BootstrapMode::InitialMember(addresses), _) => {
+            Origin::Bootstrapped(addresses.clone())
+        }
         _ => Origin::Joined,
     };
     Ok(Identity {
@@ -266,8 +272,8 @@ fn addresses_of(members: &[(NodeId, String)]) -> Vec<String> {
 ///
 /// # Errors
 /// The operating system provides none.
-pub fn random() -> Result<u64, Refusal> {
+pub fn random() -> Result<u64, StartupError> {
     getrandom::u64().map_err(|error| {
-        Refusal::other(format!("cannot get random numbers ({error}); see getrandom(2)"))
+        StartupError::other(format!("cannot get random numbers ({error}); see getrandom(2)"))
     })
 }

@@ -14,7 +14,7 @@ use crate::node::clock::Clock;
 use crate::node::loader::SnapshotLoader;
 use crate::node::transcript::Transcript;
 use crate::storage::identity::Identity;
-use crate::storage::recovery::Unfit;
+use crate::storage::recovery::RecoveryError;
 use crate::storage::writer::{DiskState, WriterHandle, exit_on_disk_error};
 use crate::transport::LocalNode;
 use crate::transport::links::Links;
@@ -24,7 +24,7 @@ use raft_core::id::Ticket;
 use raft_core::raft::event::Event;
 use raft_core::raft::membership::{Configuration, Member};
 use raft_core::replica::{Effects, Input, Replica};
-use raft_core::telemetry::Collected;
+use raft_core::telemetry::Collector;
 use std::future::{poll_fn, ready};
 use std::mem::replace;
 use std::sync::Arc;
@@ -190,11 +190,13 @@ impl Driver {
                 Inbound::Client { requests, replies } => {
                     self.batcher.add(now, (requests, replies));
                 }
-                Inbound::SnapshotLoaded(Ok(snapshot)) => self.replica.load(*snapshot),
+                Inbound::SnapshotLoaded(Ok(snapshot)) => self.replica.load_snapshot(*snapshot),
                 Inbound::SnapshotLoaded(Err(error)) if self.replica.raft().is_loading() => {
                     match error {
-                        Unfit::Corrupt(reason) => drop(self.node.data_loss.set(reason)),
-                        Unfit::Unreadable(file, error) => exit_on_disk_error("read", &file, &error),
+                        RecoveryError::Corrupt(reason) => drop(self.node.data_loss.set(reason)),
+                        RecoveryError::Unreadable(file, error) => {
+                            exit_on_disk_error("read", &file, &error)
+                        }
                     }
                 }
                 // A snapshot from the leader has already replaced the unreadable one.
@@ -214,7 +216,7 @@ impl Driver {
     /// Executes the replica's effects. Never blocks.
     fn execute(&mut self, effects: Effects) {
         let now = self.clock.now();
-        let build_report = |collector: &mut Collected| collector.take(now, &self.replica);
+        let build_report = |collector: &mut Collector| collector.take(now, &self.replica);
         self.api.observers.publish(&mut self.next_report, &effects, now, build_report);
         let Effects { write, send, reply, events, dropped } = effects;
         if !dropped.is_empty() {

@@ -1,6 +1,6 @@
 //! The command-line flags of `raft-kv`.
 
-use crate::error::Refusal;
+use crate::error::StartupError;
 use crate::net::address::{Address, Addresses, parse_bind_address};
 use clap::Parser;
 use clap::error::ErrorKind;
@@ -73,9 +73,9 @@ struct Args {
 
 /// A parsed command line.
 #[derive(Debug)]
-pub enum Asked {
+pub enum Parsed {
     /// Run a node.
-    Node(NodeOptions),
+    Run(NodeOptions),
     /// Print the help text or the version.
     Print(clap::Error),
 }
@@ -90,7 +90,7 @@ pub struct NodeOptions {
     /// The address to listen on.
     pub bind: String,
     /// How the node finds its cluster.
-    pub place: Place,
+    pub mode: BootstrapMode,
     /// The data directory.
     pub data_dir: PathBuf,
     /// The assumed bound on clock drift for read leases. `None` disables them.
@@ -99,9 +99,9 @@ pub struct NodeOptions {
 
 /// How a node finds its cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum BootstrapMode {
     /// `--cluster`: the node is one of the initial members, which have these addresses.
-    Founder(Vec<String>),
+    InitialMember(Vec<String>),
     /// `--join`: the node discovers a running cluster through these addresses.
     Join(Vec<String>),
 }
@@ -110,15 +110,15 @@ pub enum Place {
 ///
 /// # Errors
 /// A one-line usage error.
-pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Asked, Refusal> {
+pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed, StartupError> {
     let args = match Args::try_parse_from(command_line) {
         Ok(args) => args,
         Err(error)
             if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) =>
         {
-            return Ok(Asked::Print(error));
+            return Ok(Parsed::Print(error));
         }
-        Err(error) => return Err(Refusal::of_arguments(&error, "raft-kv")),
+        Err(error) => return Err(StartupError::from_clap(&error, "raft-kv")),
     };
     let Args { id, cluster, join, listen, bind, data_dir, lease_reads } = args;
     let (mode, address) = match (cluster, join, listen) {
@@ -126,28 +126,23 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Asked, 
             let nodes = addresses.len();
             let Some(own) = id.checked_sub(1).and_then(|index| addresses.get(index as usize))
             else {
-                return Err(Refusal::usage(format!(
+                return Err(StartupError::usage(format!(
                     "--id {id} is outside the list of {nodes} addresses; give a number from 1 to \
                      {nodes}"
                 )));
             };
             let own = own.clone();
-            (Place::Founder(addresses), own)
+            (BootstrapMode::InitialMember(addresses), own)
         }
-        (None, Some(Addresses(join)), Some(Address(own))) if id > 0 => (Place::Join(join), own),
-        _ => return Err(Refusal::usage("--id 0 is invalid; node ids start at 1".to_owned())),
+        (None, Some(Addresses(join)), Some(Address(own))) if id > 0 => {
+            (BootstrapMode::Join(join), own)
+        }
+        _ => return Err(StartupError::usage("--id 0 is invalid; node ids start at 1".to_owned())),
     };
     let data_dir = data_dir.unwrap_or_else(|| format!("raft-data/node-{id}").into());
     let bind = bind.unwrap_or_else(|| address.clone());
     let (id, read_lease_drift_percent) = (NodeId(id), lease_reads);
-    Ok(Asked::Node(NodeOptions {
-        id,
-        address,
-        bind,
-        place: mode,
-        data_dir,
-        read_lease_drift_percent,
-    }))
+    Ok(Parsed::Run(NodeOptions { id, address, bind, mode, data_dir, read_lease_drift_percent }))
 }
 
 #[cfg(test)]
@@ -158,12 +153,12 @@ mod tests {
     const THREE: &str = "localhost:8001,localhost:8002,localhost:8003";
     const ONE: &str = "localhost:8001";
 
-    fn parse_args(args: &[&str]) -> Result<Asked, Refusal> {
+    fn parse_args(args: &[&str]) -> Result<Parsed, StartupError> {
         parse(std::iter::once("raft-kv").chain(args.iter().copied()).map(OsString::from))
     }
 
     fn options(args: &[&str]) -> NodeOptions {
-        let Ok(Asked::Node(options)) = parse_args(args) else { panic!("{args:?}") };
+        let Ok(Parsed::Run(options)) = parse_args(args) else { panic!("{args:?}") };
         options
     }
 
@@ -210,17 +205,17 @@ mod tests {
         ] {
             let error = parse_args(&args).unwrap_err();
             assert_eq!(error.exit, EXIT_USAGE, "{args:?}");
-            assert!(!error.sentence.contains('\n'), "{error}");
-            assert!(error.sentence.contains("; "), "{error}");
-            assert!(!error.sentence.starts_with("error"), "{error}");
+            assert!(!error.message.contains('\n'), "{error}");
+            assert!(error.message.contains("; "), "{error}");
+            assert!(!error.message.starts_with("error"), "{error}");
         }
     }
 
     #[test]
     fn help_and_version_do_not_start_a_node() {
-        let Ok(Asked::Print(help)) = parse_args(&["--help"]) else { panic!() };
+        let Ok(Parsed::Print(help)) = parse_args(&["--help"]) else { panic!() };
         assert!(help.to_string().contains("Examples:"));
-        let Ok(Asked::Print(version)) = parse_args(&["--version"]) else { panic!() };
+        let Ok(Parsed::Print(version)) = parse_args(&["--version"]) else { panic!() };
         assert!(version.to_string().starts_with("raft-kv "));
     }
 }

@@ -89,7 +89,7 @@ impl Transcript {
                 (self.is_leader, self.is_behind, self.printed_leader) = (true, false, None);
                 Some(format!("[LEADER] Elected! Term: {term}"))
             }
-            Event::BecameFollower { term, why: reason } if self.is_leader || self.is_candidate => {
+            Event::BecameFollower { term, reason } if self.is_leader || self.is_candidate => {
                 (self.is_leader, self.is_candidate) = (false, false);
                 info!(%term, "stepping down: {reason}");
                 // Skip the line if a more specific one follows, about a leader or the membership.
@@ -188,7 +188,7 @@ impl Transcript {
 
 impl Membership {
     fn of(node: NodeId, incarnation: Incarnation, configuration: &Configuration) -> Self {
-        if configuration.is_stranger(node, incarnation) {
+        if configuration.is_unadmitted(node, incarnation) {
             Self::NonMember
         } else if configuration.is_voter(node) {
             Self::Voter
@@ -205,7 +205,7 @@ mod tests {
     use super::*;
     use crate::storage::identity::Origin;
     use raft_core::id::{ClusterId, Index};
-    use raft_core::raft::event::WhyFollower;
+    use raft_core::raft::event::StepDownReason;
     use raft_core::raft::membership::{Change, Goal, Member};
 
     fn member(id: u64, incarnation: u64) -> Member {
@@ -217,7 +217,7 @@ mod tests {
     }
 
     fn three() -> Configuration {
-        Configuration::founding(&[member(1, 1), member(2, 2), member(3, 3)])
+        Configuration::initial(&[member(1, 1), member(2, 2), member(3, 3)])
     }
 
     fn adopted(configuration: Configuration) -> Event {
@@ -248,14 +248,17 @@ mod tests {
     }
 
     fn became_follower() -> Event {
-        Event::BecameFollower { term: Term(2), why: WhyFollower::LaterTerm { from: NodeId(2) } }
+        Event::BecameFollower {
+            term: Term(2),
+            reason: StepDownReason::LaterTerm { from: NodeId(2) },
+        }
     }
 
     #[test]
     fn won_election_prints_two_lines_and_pre_vote_none() {
         let term = Term(1);
         let events = [
-            Event::PreVoteStarted { campaign: term },
+            Event::PreVoteStarted { election_term: term },
             Event::ElectionStarted { term },
             Event::BecameLeader { term },
         ];
@@ -330,8 +333,8 @@ mod tests {
 
     #[test]
     fn new_incarnation_does_not_inherit_the_vote_of_the_old_one() {
-        let old = Configuration::founding(&[member(1, 11), member(2, 2), member(3, 3)]);
-        let unknown = Configuration::founding(&[member(1, 0), member(2, 0), member(3, 0)]);
+        let old = Configuration::initial(&[member(1, 11), member(2, 2), member(3, 3)]);
+        let unknown = Configuration::initial(&[member(1, 0), member(2, 0), member(3, 0)]);
         let as_learner = old.with_readmitted(NodeId(1), Incarnation(1));
         let lines = transcript_of(
             1,

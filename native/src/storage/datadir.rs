@@ -11,7 +11,7 @@
 //!
 //! The lock is on the directory itself, so that a rejected start leaves no lock file behind.
 
-use crate::error::Refusal;
+use crate::error::StartupError;
 use crate::storage::identity::Identity;
 use raft_core::id::EntryId;
 use std::fs::{self, File, TryLockError};
@@ -108,7 +108,7 @@ impl DataDir {
     }
 
     /// Durably creates a missing directory and its ancestors, and locks it.
-    pub(super) fn create(path: &Path) -> Result<Self, Refusal> {
+    pub(super) fn create(path: &Path) -> Result<Self, StartupError> {
         let missing: Vec<&Path> = path
             .ancestors()
             .take_while(|path| !path.as_os_str().is_empty() && !path.exists())
@@ -123,7 +123,7 @@ impl DataDir {
         let dir = Self::lock(path)?;
         match fs::read_dir(path).map_err(failed)?.next() {
             None => Ok(dir),
-            Some(_) => Err(Refusal::other(format!(
+            Some(_) => Err(StartupError::other(format!(
                 "data directory {} was just created by another process; start the node again",
                 path.display()
             ))),
@@ -131,17 +131,17 @@ impl DataDir {
     }
 
     /// Opens and locks an existing directory.
-    pub(super) fn lock(path: &Path) -> Result<Self, Refusal> {
+    pub(super) fn lock(path: &Path) -> Result<Self, StartupError> {
         let handle = File::open(path).map_err(|error| io_error("open", path, &error))?;
         if !path.is_dir() {
-            return Err(Refusal::other(format!(
+            return Err(StartupError::other(format!(
                 "{} is not a directory; choose another --data-dir",
                 path.display()
             )));
         }
         match handle.try_lock() {
             Ok(()) => Ok(Self { path: path.to_owned(), handle }),
-            Err(TryLockError::WouldBlock) => Err(Refusal::other(format!(
+            Err(TryLockError::WouldBlock) => Err(StartupError::other(format!(
                 "data directory {} is in use by another process; stop it or choose another \
                  --data-dir",
                 path.display()
@@ -187,11 +187,14 @@ pub fn fill_with_zeros(file: &mut File, from: u64, to: u64) -> io::Result<()> {
 }
 
 /// The error for an I/O failure at startup. `verb` completes "cannot ... data directory".
-pub(super) fn io_error(verb: &str, path: &Path, error: &io::Error) -> Refusal {
+pub(super) fn io_error(verb: &str, path: &Path, error: &io::Error) -> StartupError {
     let advice = if is_full(error) {
         "free some space there, then start the node again"
     } else {
         "make it readable and writable or choose another --data-dir"
     };
-    Refusal::other(format!("cannot {verb} data directory {} ({error}); {advice}", path.display()))
+    StartupError::other(format!(
+        "cannot {verb} data directory {} ({error}); {advice}",
+        path.display()
+    ))
 }

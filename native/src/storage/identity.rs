@@ -30,7 +30,7 @@ pub struct Identity {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// As an initial member. Holds the addresses of all initial members, ordered by node id.
-    Founded(Vec<String>),
+    Bootstrapped(Vec<String>),
     /// By joining later, or by replacing a lost incarnation. A leader has to admit it.
     Joined,
 }
@@ -48,7 +48,7 @@ impl Identity {
     /// The cluster's initial members and their addresses. Empty for an incarnation that joined.
     pub fn initial_members(&self) -> impl Iterator<Item = (NodeId, &str)> {
         let addresses = match &self.origin {
-            Origin::Founded(addresses) => addresses.as_slice(),
+            Origin::Bootstrapped(addresses) => addresses.as_slice(),
             Origin::Joined => &[],
         };
         (1..).map(NodeId).zip(addresses.iter().map(String::as_str))
@@ -68,7 +68,7 @@ impl Identity {
     pub fn encode(&self) -> String {
         let Self { cluster, node, incarnation, salt, starts, segment, origin } = self;
         let origin = match origin {
-            Origin::Founded(addresses) => format!("founded-by {}", addresses.join(",")),
+            Origin::Bootstrapped(addresses) => format!("founded-by {}", addresses.join(",")),
             Origin::Joined => "joined".to_owned(),
         };
         let lines = format!(
@@ -111,7 +111,7 @@ impl Identity {
             "joined" => Origin::Joined,
             line => {
                 let addresses = line.strip_prefix("founded-by ")?;
-                Origin::Founded(addresses.split(',').map(str::to_owned).collect())
+                Origin::Bootstrapped(addresses.split(',').map(str::to_owned).collect())
             }
         };
         Some(Self { cluster, node, incarnation, salt, starts, segment, origin })
@@ -138,7 +138,7 @@ mod tests {
             salt: 0x1a2b_3c4d,
             starts: 7,
             segment: 12,
-            origin: Origin::Founded(addresses),
+            origin: Origin::Bootstrapped(addresses),
         }
     }
 

@@ -9,9 +9,9 @@
 mod listing;
 mod state;
 
-pub use state::{RecoveredState, StoredSnapshot, Unfit};
+pub use state::{RecoveredState, RecoveryError, StoredSnapshot};
 
-use crate::error::Refusal;
+use crate::error::StartupError;
 use crate::storage::datadir::{DataDir, IDENTITY, QUARANTINE_PREFIX, io_error, retry_if_full};
 use crate::storage::identity::{Identity, IdentityError};
 use listing::Listing;
@@ -40,15 +40,15 @@ pub struct Inspected {
 #[derive(Debug)]
 pub enum Content {
     /// The directory is missing or holds no node state.
-    Nothing,
+    Empty,
     /// Everything that the incarnation made durable is present.
-    Whole(Box<RecoveredState>),
+    Intact(Box<RecoveredState>),
     /// Durable state is missing or corrupt.
-    Damaged {
+    Corrupt {
         /// The owner according to the readable files. At least one names it, and none disagrees.
         owner: (ClusterId, NodeId),
         /// A human-readable description of the corruption.
-        why: String,
+        reason: String,
     },
 }
 
@@ -78,7 +78,7 @@ pub struct Opened {
 /// # Errors
 /// The directory is unreadable, locked, of another format version, or holds foreign files, or it is
 /// corrupt and its owner cannot be determined. Other corruption is reported as a [`Content`].
-pub fn inspect(path: &Path) -> Result<Inspected, Refusal> {
+pub fn inspect(path: &Path) -> Result<Inspected, StartupError> {
     let is_missing =
         path.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
     let (dir, listing) = if is_missing {
@@ -90,7 +90,7 @@ pub fn inspect(path: &Path) -> Result<Inspected, Refusal> {
     };
     let content = match &dir {
         Some(dir) => Content::read(dir, &listing)?,
-        None => Content::Nothing,
+        None => Content::Empty,
     };
     Ok(Inspected { path: path.to_owned(), dir, listing, content })
 }
@@ -100,34 +100,38 @@ impl Inspected {
     ///
     /// # Errors
     /// It belongs to another node or cluster.
-    pub fn check_owner(&self, node: NodeId, cluster: Option<ClusterId>) -> Result<(), Refusal> {
+    pub fn check_owner(
+        &self,
+        node: NodeId,
+        cluster: Option<ClusterId>,
+    ) -> Result<(), StartupError> {
         let owner = match &self.content {
-            Content::Nothing => return Ok(()),
-            Content::Whole(recovered) => (recovered.identity.cluster, recovered.identity.node),
-            Content::Damaged { owner, .. } => *owner,
+            Content::Empty => return Ok(()),
+            Content::Intact(recovered) => (recovered.identity.cluster, recovered.identity.node),
+            Content::Corrupt { owner, .. } => *owner,
         };
         let path = self.path.display();
         if let Some(wanted) = cluster
             && owner.0 != wanted
         {
             let initial_members = match &self.content {
-                Content::Whole(recovered) => {
+                Content::Intact(recovered) => {
                     recovered.identity.initial_members().map(|(_, at)| at).collect()
                 }
-                Content::Nothing | Content::Damaged { .. } => Vec::new(),
+                Content::Empty | Content::Corrupt { .. } => Vec::new(),
             };
             let cluster = if initial_members.is_empty() {
                 owner.0.to_string()
             } else {
                 initial_members.join(",")
             };
-            return Err(Refusal::identity(format!(
+            return Err(StartupError::identity(format!(
                 "data directory {path} belongs to the cluster {cluster}; check --cluster or \
                  --join, or choose another --data-dir"
             )));
         }
         if owner.1 != node {
-            return Err(Refusal::identity(format!(
+            return Err(StartupError::identity(format!(
                 "data directory {path} belongs to node {}, not node {node}; check --id or choose \
                  another --data-dir",
                 owner.1
@@ -141,7 +145,7 @@ impl Inspected {
     ///
     /// # Errors
     /// The directory is corrupt or cannot be written.
-    pub fn open(self, identity: Identity) -> Result<Opened, Refusal> {
+    pub fn open(self, identity: Identity) -> Result<Opened, StartupError> {
         let Self { path, dir, listing, content } = self;
         let failed = |error: io::Error| io_error("write to", &path, &error);
         let dir = match dir {
@@ -149,9 +153,9 @@ impl Inspected {
             None => DataDir::create(&path)?,
         };
         let recovered = match content {
-            Content::Whole(recovered) => Some(recovered),
-            Content::Nothing => None,
-            Content::Damaged { why: reason, .. } => {
+            Content::Intact(recovered) => Some(recovered),
+            Content::Empty => None,
+            Content::Corrupt { reason, .. } => {
                 return Err(corruption_error(&path, &reason, KEEP_FOR_REPAIR));
             }
         };
@@ -189,7 +193,7 @@ impl Inspected {
     ///
     /// # Errors
     /// The directory cannot be written.
-    pub fn quarantine_and_open(self, identity: Identity) -> Result<Opened, Refusal> {
+    pub fn quarantine_and_open(self, identity: Identity) -> Result<Opened, StartupError> {
         let Self { path, dir, listing, .. } = self;
         let failed = |error: io::Error| io_error("write to", &path, &error);
         let dir = match dir {
@@ -220,7 +224,7 @@ impl Inspected {
 
     /// The error for a corrupt or stale directory of a node that was started as a one-node cluster.
     /// The cluster may have grown since, but only the untrusted directory could tell where it is.
-    pub fn sole_member_error(&self, reason: &str) -> Refusal {
+    pub fn sole_member_error(&self, reason: &str) -> StartupError {
         corruption_error(
             &self.path,
             reason,
@@ -230,17 +234,17 @@ impl Inspected {
 }
 
 impl Content {
-    fn read(dir: &DataDir, listing: &Listing) -> Result<Self, Refusal> {
+    fn read(dir: &DataDir, listing: &Listing) -> Result<Self, StartupError> {
         let path = dir.path();
         if listing.is_empty() {
             return match listing.foreign.first() {
-                Some(name) => Err(Refusal::other(format!(
+                Some(name) => Err(StartupError::other(format!(
                     "{} is not empty and is not a raft-kv data directory (it contains {}); choose \
                      another --data-dir",
                     path.display(),
                     name.display()
                 ))),
-                None => Ok(Self::Nothing),
+                None => Ok(Self::Empty),
             };
         }
         let Some(file) = &listing.identity else {
@@ -253,15 +257,17 @@ impl Content {
                 let mut segments = listing.segments.iter().map(|(_, file)| file);
                 if let Some(file) = segments.find(|file| read_header(file).is_some_and(is_foreign))
                 {
-                    return Err(Refusal::identity(format!(
+                    return Err(StartupError::identity(format!(
                         "{} belongs to another data directory; restore the original file",
                         file.display()
                     )));
                 }
                 match RecoveredState::read(dir, listing, identity) {
-                    Ok(recovered) => Ok(Self::Whole(Box::new(recovered))),
-                    Err(Unfit::Corrupt(reason)) => Ok(Self::Damaged { owner, why: reason }),
-                    Err(Unfit::Unreadable(file, error)) => Err(io_error("read", &file, &error)),
+                    Ok(recovered) => Ok(Self::Intact(Box::new(recovered))),
+                    Err(RecoveryError::Corrupt(reason)) => Ok(Self::Corrupt { owner, reason }),
+                    Err(RecoveryError::Unreadable(file, error)) => {
+                        Err(io_error("read", &file, &error))
+                    }
                 }
             }
             None => Self::without_identity(path, listing, "its identity file is corrupt"),
@@ -270,7 +276,11 @@ impl Content {
 
     /// Classifies a directory whose identity file is lost. The owner is taken from the segment
     /// headers and the quarantined files.
-    fn without_identity(path: &Path, listing: &Listing, reason: &str) -> Result<Self, Refusal> {
+    fn without_identity(
+        path: &Path,
+        listing: &Listing,
+        reason: &str,
+    ) -> Result<Self, StartupError> {
         let quarantined = listing.quarantined.iter();
         let mut owners = Vec::new();
         for file in listing.segments.iter().map(|(_, file)| file).chain(quarantined) {
@@ -283,7 +293,7 @@ impl Content {
         }
         owners.dedup();
         match owners[..] {
-            [owner] => Ok(Self::Damaged { owner, why: reason.to_owned() }),
+            [owner] => Ok(Self::Corrupt { owner, reason: reason.to_owned() }),
             [] => Err(corruption_error(
                 path,
                 &format!("{reason}, and no other file names its owner"),
@@ -299,7 +309,7 @@ impl Content {
 }
 
 /// Reads an identity file. Returns `None` if it is corrupt.
-fn read_identity(file: &Path) -> Result<Option<Identity>, Refusal> {
+fn read_identity(file: &Path) -> Result<Option<Identity>, StartupError> {
     let bytes = match fs::read(file) {
         Err(error) if state::is_data_loss(&error) => return Ok(None),
         read => read.map_err(|error| io_error("read", file, &error))?,
@@ -308,7 +318,7 @@ fn read_identity(file: &Path) -> Result<Option<Identity>, Refusal> {
     {
         Ok(identity) => Ok(Some(identity)),
         Err(IdentityError::Corrupt) => Ok(None),
-        Err(IdentityError::Version(version)) => Err(Refusal::identity(format!(
+        Err(IdentityError::Version(version)) => Err(StartupError::identity(format!(
             "data directory {} has format {version}; use the version of raft-kv that created it",
             file.parent().unwrap_or(file).display()
         ))),
@@ -326,8 +336,8 @@ fn remove(files: &[PathBuf]) -> io::Result<()> {
     files.iter().try_for_each(fs::remove_file)
 }
 
-fn corruption_error(path: &Path, reason: &str, advice: &str) -> Refusal {
-    Refusal::other(format!(
+fn corruption_error(path: &Path, reason: &str, advice: &str) -> StartupError {
+    StartupError::other(format!(
         "data directory {} is corrupt: {reason}; nothing was removed; {advice}",
         path.display()
     ))

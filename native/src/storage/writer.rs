@@ -199,11 +199,11 @@ impl Writer {
         // A sync marker is optional, so it must not use up the reserve of a full disk.
         if (is_idle || is_shutdown) && !self.preallocator.is_full() {
             let commit = Index(self.commit.load(Ordering::Relaxed));
-            let ops = self.wal.mark(commit).unwrap_or_default();
+            let ops = self.wal.append_sync_marker(commit).unwrap_or_default();
             self.execute(ops)?;
             self.sync()?;
             // If some entries are not yet known to be committed, another marker follows later.
-            self.is_marked = self.wal.knows_all_committed();
+            self.is_marked = self.wal.is_fully_committed();
         }
         self.publish(durable, self.preallocator.is_full());
         Ok(!is_shutdown)
@@ -336,7 +336,7 @@ impl Writer {
                     .or_else(Failure::ignore_if_full)?;
             }
         }
-        self.wal.synced();
+        self.wal.on_synced();
         while self.segments.len() > 1 {
             self.segments.pop_first();
         }
@@ -381,7 +381,7 @@ impl Writer {
             SnapshotSave::Running(thread) if is_shutdown || thread.is_finished() => {
                 match join_snapshot(thread).map_err(|failed| *failed) {
                     Ok(meta) => {
-                        let ops = self.wal.append_stored(meta);
+                        let ops = self.wal.append_stored_snapshot(meta);
                         self.execute(ops)
                     }
                     Err((snapshot, failure)) if failure.is_full() => {
@@ -432,7 +432,7 @@ fn write_snapshot(snapshot: &Snapshot, file: &mut File) -> io::Result<()> {
     let mut encoder = Encoder::new(snapshot.clone(), SNAPSHOT_CHUNK_BYTES);
     let mut offset = 0;
     loop {
-        let (chunk, is_last) = encoder.piece(offset).expect("sequential chunks are always ready");
+        let (chunk, is_last) = encoder.chunk(offset).expect("sequential chunks are always ready");
         file.write_all(&chunk)?;
         file.sync_data()?;
         offset += chunk.len() as u64;

@@ -3,7 +3,7 @@
 use crate::client::CLIENT_PATH;
 use crate::inbox::Inbound;
 use crate::net::address::Address;
-use crate::net::websocket::{self, Fault, Form, Socket, invalid};
+use crate::net::websocket::{self, ConnectionError, Encoding, Socket, invalid};
 use crate::transport::registry::Registration;
 use crate::transport::{LocalNode, PING_INTERVAL, SILENCE_TIMEOUT};
 use futures_util::StreamExt;
@@ -27,20 +27,22 @@ const LARGE_FRAME_BYTES: usize = 512 << 10;
 /// the remote side has been accepted as a peer.
 pub async fn serve_peer(node: Arc<LocalNode>, mut socket: Socket, on_admitted: impl FnOnce()) {
     let error = match node.receive_hello(&mut socket).await {
-        Ok((hello, Form::Binary)) => match admit(&node, hello) {
+        Ok((hello, Encoding::Binary)) => match admit(&node, hello) {
             Ok((peer, registration)) => {
                 on_admitted();
                 receive_batches(&node, &mut socket, peer, registration).await
             }
-            Err(error) => Fault::Foul(error),
+            Err(error) => ConnectionError::Protocol(error),
         },
-        Ok((_, Form::Text)) => Fault::Foul(invalid("peers cannot use JSON; send binary frames")),
+        Ok((_, Encoding::Text)) => {
+            ConnectionError::Protocol(invalid("peers cannot use JSON; send binary frames"))
+        }
         Err(error) => error,
     };
 
     debug!(?error, "inbound peer connection ended");
-    if let Fault::Foul(error) = error {
-        websocket::close_with_error(socket, Form::Binary, error).await;
+    if let ConnectionError::Protocol(error) = error {
+        websocket::close_with_error(socket, Encoding::Binary, error).await;
     }
 }
 
@@ -80,8 +82,8 @@ async fn receive_batches(
     socket: &mut Socket,
     peer: PeerId,
     mut registration: Registration,
-) -> Fault {
-    if let Err(error) = node.send_welcome(socket, Form::Binary).await {
+) -> ConnectionError {
+    if let Err(error) = node.send_welcome(socket, Encoding::Binary).await {
         return error;
     }
     node.inbox
@@ -93,12 +95,12 @@ async fn receive_batches(
         let received = tokio::select! {
             biased;
             () = registration.replaced() => {
-                return Fault::Gone("replaced by a newer connection".to_owned());
+                return ConnectionError::Closed("replaced by a newer connection".to_owned());
             }
             received = socket.next() => received,
             _ = keepalive.tick() => {
                 if last_received.elapsed() > SILENCE_TIMEOUT {
-                    return Fault::Gone("keepalive timed out".to_owned());
+                    return ConnectionError::Closed("keepalive timed out".to_owned());
                 }
                 continue;
             }
@@ -107,9 +109,11 @@ async fn receive_batches(
         let is_large = matches!(&received, Some(Ok(message)) if message.len() >= LARGE_FRAME_BYTES);
         let envelopes = match websocket::decode(received) {
             Ok(Some((Frame::Peer(envelopes), _))) => envelopes,
-            Ok(Some((Frame::Goodbye(error), _))) => return Fault::Gone(error.to_string()),
+            Ok(Some((Frame::Goodbye(error), _))) => {
+                return ConnectionError::Closed(error.to_string());
+            }
             Ok(Some(_)) => {
-                return Fault::Foul(invalid(
+                return ConnectionError::Protocol(invalid(
                     "unexpected frame; a peer may only send message batches",
                 ));
             }
@@ -124,7 +128,7 @@ async fn receive_batches(
                 == (peer.node, peer.incarnation, node.identity.node)
         };
         if !envelopes.iter().all(is_authentic) {
-            return Fault::Foul(Error::Denied {
+            return ConnectionError::Protocol(Error::Denied {
                 reason: format!(
                     "wrong sender, incarnation or recipient; node {} may only send its own \
                      messages to this node",

@@ -1,6 +1,8 @@
 //! Outbound connections to one peer: dialing, reconnecting with backoff, and sending batches.
 
-use crate::net::websocket::{self, Fault, Form, HANDSHAKE_TIMEOUT, Socket, with_send_timeout};
+use crate::net::websocket::{
+    self, ConnectionError, Encoding, HANDSHAKE_TIMEOUT, Socket, with_send_timeout,
+};
 use crate::transport::{LocalNode, PEER_PATH, PING_INTERVAL, SILENCE_TIMEOUT};
 use futures_util::{SinkExt, StreamExt};
 use raft_core::config::Timing;
@@ -178,11 +180,11 @@ impl LinkError {
     }
 }
 
-impl From<Fault> for LinkError {
-    fn from(error: Fault) -> Self {
+impl From<ConnectionError> for LinkError {
+    fn from(error: ConnectionError) -> Self {
         match error {
-            Fault::Gone(reason) => Self::network(reason),
-            Fault::Foul(error) => Self::rejected(error),
+            ConnectionError::Closed(reason) => Self::network(reason),
+            ConnectionError::Protocol(error) => Self::rejected(error),
         }
     }
 }
@@ -265,18 +267,18 @@ pub(super) async fn send_hello(
     hello: Hello,
     address: &str,
     stream: TcpStream,
-) -> Result<(Socket, Frame), Fault> {
-    let closed = |error: tungstenite::Error| Fault::Gone(error.to_string());
+) -> Result<(Socket, Frame), ConnectionError> {
+    let closed = |error: tungstenite::Error| ConnectionError::Closed(error.to_string());
     // Batches are flushed explicitly, so Nagle's algorithm would only add latency.
-    stream.set_nodelay(true).map_err(|error| Fault::Gone(error.to_string()))?;
+    stream.set_nodelay(true).map_err(|error| ConnectionError::Closed(error.to_string()))?;
     let url = format!("ws://{address}{PEER_PATH}");
     let config = websocket::config(PEER_FRAME_BYTES_MAX, READ_BUFFER_BYTES);
     let upgraded =
         tokio_tungstenite::client_async_with_config(url, websocket::stream(stream), Some(config))
             .await;
     let (mut socket, _) = upgraded.map_err(closed)?;
-    socket.send(websocket::encode(&Frame::Hello(hello), Form::Binary)).await.map_err(closed)?;
-    let frame = websocket::answer_to_hello(&mut socket).await?;
+    socket.send(websocket::encode(&Frame::Hello(hello), Encoding::Binary)).await.map_err(closed)?;
+    let frame = websocket::receive_hello_response(&mut socket).await?;
     Ok((socket, frame))
 }
 
@@ -357,8 +359,8 @@ fn encode_batch(mut batch: Vec<Envelope>, queued_at: Instant, messages: &mut Vec
     let is_forwarded = |envelope: &Envelope| matches!(envelope.body, PeerBody::Forward { .. });
     let forwarded_at = batch.iter().all(is_forwarded).then_some(queued_at);
     let frame = Frame::Peer(batch);
-    let bytes =
-        tungstenite::Bytes::from(frame.encode_behind(HEADER_BYTES_MAX)).slice(HEADER_BYTES_MAX..);
+    let bytes = tungstenite::Bytes::from(frame.encode_with_headroom(HEADER_BYTES_MAX))
+        .slice(HEADER_BYTES_MAX..);
     match frame {
         _ if bytes.len() <= PEER_FRAME_BYTES_MAX => {
             messages.push(Outgoing { message: Message::Binary(bytes), forwarded_at });
@@ -408,7 +410,7 @@ mod tests {
     fn forward(ticket: u64, value_bytes: usize) -> Envelope {
         let value = vec![0; value_bytes].into();
         let write = Write::Set { key: "key".into(), value, condition: Condition::Any };
-        let request = Request::Write { session: None, write, count_copies: false };
+        let request = Request::Write { session: None, write, count_replicas: false };
         let body = PeerBody::Forward { ticket: Ticket(ticket), request: Box::new(request) };
         Envelope { from: NodeId(1), incarnation: Incarnation(1), to: NodeId(2), body }
     }
@@ -422,7 +424,8 @@ mod tests {
             commit: Index(0),
             entries: vec![entry; entries],
         };
-        let body = PeerBody::Raft(Raft { term: Term(1), founder: Incarnation(1), body });
+        let body =
+            PeerBody::Raft(Raft { term: Term(1), cluster_incarnation: Incarnation(1), body });
         Envelope { from: NodeId(1), incarnation: Incarnation(1), to: NodeId(2), body }
     }
 

@@ -1,12 +1,12 @@
 //! The handshake of peer and client connections: the dialing side sends a [`Hello`], and the node
 //! responds with a [`Welcome`].
 
-use crate::net::websocket::{self, Fault, Form, HANDSHAKE_TIMEOUT, Socket, invalid};
+use crate::net::websocket::{self, ConnectionError, Encoding, HANDSHAKE_TIMEOUT, Socket, invalid};
 use crate::storage::identity::Identity;
 use crate::transport::LocalNode;
 use futures_util::SinkExt;
 use raft_core::error::Error;
-use raft_core::id::{Index, NodeId, Start};
+use raft_core::id::{Index, NodeId, StartId};
 use raft_core::request::{Reply, Request};
 use raft_core::wire::{Frame, Hello, PeerId, VERSION, Welcome};
 use std::sync::atomic::Ordering;
@@ -16,7 +16,7 @@ use tokio::time::timeout;
 const HELLO_BYTES_MAX: u64 = 16 << 10;
 
 /// Builds the hello that a node with this identity sends to peer `to`.
-pub fn hello(identity: &Identity, start: Start, address: &str, to: NodeId, bulk: bool) -> Hello {
+pub fn hello(identity: &Identity, start: StartId, address: &str, to: NodeId, bulk: bool) -> Hello {
     let Identity { cluster, node, incarnation, .. } = *identity;
     let peer = PeerId { node, to, incarnation, start, address: address.to_owned(), bulk };
     Hello { version: VERSION, cluster: Some(cluster), peer: Some(peer) }
@@ -32,28 +32,36 @@ impl LocalNode {
     ///
     /// # Errors
     /// No hello arrives in time, or it names another protocol version or cluster.
-    pub async fn receive_hello(&self, socket: &mut Socket) -> Result<(Hello, Form), Fault> {
+    pub async fn receive_hello(
+        &self,
+        socket: &mut Socket,
+    ) -> Result<(Hello, Encoding), ConnectionError> {
         websocket::set_read_limit(socket, Some(HELLO_BYTES_MAX));
         let first = timeout(HANDSHAKE_TIMEOUT, websocket::next_frame(socket)).await;
         websocket::set_read_limit(socket, None);
         let (hello, encoding) = match first {
             Ok(Ok((Frame::Hello(hello), encoding))) => (hello, encoding),
             Ok(Ok(_)) => {
-                return Err(Fault::Foul(invalid("unexpected first frame; send a hello first")));
+                return Err(ConnectionError::Protocol(invalid(
+                    "unexpected first frame; send a hello first",
+                )));
             }
             Ok(Err(error)) => return Err(error),
             Err(_) => {
                 let reason = "handshake timed out; send a hello within 5 seconds";
-                return Err(Fault::Foul(invalid(reason)));
+                return Err(ConnectionError::Protocol(invalid(reason)));
             }
         };
         if hello.version != VERSION {
             let error = Error::VersionMismatch { have: VERSION, want: hello.version };
-            return Err(Fault::Foul(error));
+            return Err(ConnectionError::Protocol(error));
         }
         match hello.cluster {
             Some(want) if want != self.identity.cluster => {
-                Err(Fault::Foul(Error::ClusterMismatch { have: self.identity.cluster, want }))
+                Err(ConnectionError::Protocol(Error::ClusterMismatch {
+                    have: self.identity.cluster,
+                    want,
+                }))
             }
             _ => Ok((hello, encoding)),
         }
@@ -63,11 +71,15 @@ impl LocalNode {
     ///
     /// # Errors
     /// The replica reports no status, or the send fails.
-    pub async fn send_welcome(&self, socket: &mut Socket, encoding: Form) -> Result<(), Fault> {
+    pub async fn send_welcome(
+        &self,
+        socket: &mut Socket,
+        encoding: Encoding,
+    ) -> Result<(), ConnectionError> {
         let status = match self.inbox.call(Request::Status).await {
             Ok(Reply::Status(status)) => status,
-            Ok(_) => return Err(Fault::Foul(Error::OutcomeUnknown)),
-            Err(error) => return Err(Fault::Foul(error)),
+            Ok(_) => return Err(ConnectionError::Protocol(Error::OutcomeUnknown)),
+            Err(error) => return Err(ConnectionError::Protocol(error)),
         };
         let welcome = Frame::Welcome(Welcome {
             version: VERSION,

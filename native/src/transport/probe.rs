@@ -3,7 +3,7 @@
 //! A peer rejects the hello if another process with the same id is running, if the data directory
 //! is a stale copy, or if the peer belongs to another cluster.
 
-use crate::net::websocket::Fault;
+use crate::net::websocket::ConnectionError;
 use crate::transport::dial::send_hello;
 use futures_util::future::join_all;
 use raft_core::error::Error;
@@ -38,8 +38,8 @@ pub async fn probe_peers(hello: &Hello, peers: &[(NodeId, String)]) -> Vec<Resul
 async fn probe(target: SocketAddr, address: &str, hello: Hello) -> Option<Result<(), Error>> {
     let stream = TcpStream::connect(target).await.ok()?;
     match send_hello(hello, address, stream).await {
-        Ok((_, Frame::Goodbye(error))) | Err(Fault::Foul(error)) => Some(Err(error)),
+        Ok((_, Frame::Goodbye(error))) | Err(ConnectionError::Protocol(error)) => Some(Err(error)),
         Ok(_) => Some(Ok(())),
-        Err(Fault::Gone(_)) => None,
+        Err(ConnectionError::Closed(_)) => None,
     }
 }

@@ -88,7 +88,7 @@ impl PeerRegistry {
         if entry.connections.iter().flatten().any(is_other_alive) {
             return Err(Error::NodeTaken { node });
         }
-        if entry.last_process.is_some_and(|last| process.is_copy_from_before(last)) {
+        if entry.last_process.is_some_and(|last| process.is_stale_copy_of(last)) {
             return Err(Error::OlderCopy { node });
         }
         let (_replaced, replaced) = oneshot::channel();
@@ -167,13 +167,13 @@ impl Drop for Registration {
 mod tests {
     use super::*;
     use futures_util::FutureExt;
-    use raft_core::id::{Incarnation, Start};
+    use raft_core::id::{Incarnation, StartId};
 
     const NODE: NodeId = NodeId(2);
 
     /// The process of the `count`-th start of an incarnation, distinguished by `random`.
     fn peer(incarnation: u64, count: u32, random: u32) -> PeerId {
-        let (incarnation, start) = (Incarnation(incarnation), Start::new(count, random));
+        let (incarnation, start) = (Incarnation(incarnation), StartId::new(count, random));
         PeerId {
             node: NODE,
             to: NodeId(1),

@@ -29,8 +29,12 @@ pub(super) fn check_node(view: &View<'_>, disk_is_full: bool, limits: &Limits) -
     let since =
         (view.snapshot.index.next().0..=view.applied.0).filter_map(|i| view.log.entry(Index(i)));
     let bytes = since.map(Entry::size).sum::<usize>() as u64;
-    let transferred =
-        view.leads.into_iter().flat_map(BTreeMap::values).filter_map(|p| p.snapshot_bytes).max();
+    let transferred = view
+        .followers
+        .into_iter()
+        .flat_map(BTreeMap::values)
+        .filter_map(|p| p.snapshot_bytes)
+        .max();
     ensure(bytes < transferred.unwrap_or_default(), Property::Bounds, || {
         format!("the log of node {node} has grown by {entries} entries since its snapshot")
     })
@@ -79,36 +83,32 @@ pub(super) fn check_message(
             ensure(fits, Property::Bounds, || {
                 format!("leader {node} sends {} entries of {bytes} bytes at once", entries.len())
             })?;
-            let progress = view.leads.and_then(|followers| followers.get(&to));
+            let progress = view.followers.and_then(|followers| followers.get(&to));
             // Skip a follower that lost its data, whose progress is reset in this step or soon
             // after. Also skip probes: they may carry small entries to a full disk while the match
             // index is unknown.
             let is_counted =
-                |p: &&Progress| p.stream == *stream && !p.lost && p.mode == Mode::Replicate;
+                |p: &&Progress| p.stream == *stream && !p.log_reverted && p.mode == Mode::Replicate;
             let Some(progress) = progress.filter(is_counted) else { return Ok(()) };
             let before = (progress.match_index.next().0..=prev.index.0)
                 .filter_map(|index| view.log.entry(Index(index)));
             let in_flight: usize = before.map(Entry::size).sum();
-            ensure(in_flight <= limits.append_window_bytes_max, Property::Bounds, || {
+            ensure(in_flight <= limits.inflight_bytes_max, Property::Bounds, || {
                 format!(
                     "leader {node} exceeds its window with {in_flight} bytes in flight to node {to}"
                 )
             })
         }
         Body::InstallSnapshot { data, offset, .. } => {
-            let mode = view.leads.and_then(|followers| followers.get(&to)).map(|p| p.mode);
+            let mode = view.followers.and_then(|followers| followers.get(&to)).map(|p| p.mode);
             if let Some(Mode::Snapshot { chunks, .. }) = mode {
-                let in_flight = offset.saturating_sub(chunks.arrived);
-                ensure(
-                    in_flight <= limits.append_window_bytes_max as u64,
-                    Property::Bounds,
-                    || {
-                        format!(
-                            "leader {node} exceeds its window with {in_flight} snapshot bytes in \
+                let in_flight = offset.saturating_sub(chunks.acked);
+                ensure(in_flight <= limits.inflight_bytes_max as u64, Property::Bounds, || {
+                    format!(
+                        "leader {node} exceeds its window with {in_flight} snapshot bytes in \
                              flight to node {to}"
-                        )
-                    },
-                )?;
+                    )
+                })?;
             }
             ensure(data.len() <= limits.snapshot_chunk_bytes, Property::Bounds, || {
                 format!("leader {node} sends {} bytes of its snapshot at once", data.len())

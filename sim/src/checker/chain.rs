@@ -1,7 +1,7 @@
 //! Hash chains over log entries, which let the checker compare whole logs in constant time.
 
 use crate::checker::fingerprint::fingerprint;
-use crate::checker::violation::{Broken, Check, Property, ensure};
+use crate::checker::violation::{Check, CheckFailure, Property, ensure};
 use raft_core::collections::chunked_vec::ChunkedVec;
 use raft_core::id::{EntryId, Index, NodeId, Term};
 use raft_core::raft::log::Log;
@@ -46,7 +46,7 @@ impl Chains {
         initial_config: &'a Configuration,
     ) -> impl Iterator<Item = &'a Configuration> {
         let initial_config = (id == EntryId::default()).then_some(initial_config);
-        let links = self.0.since((id.index.0 as usize).saturating_sub(1)).flatten();
+        let links = self.0.iter_from((id.index.0 as usize).saturating_sub(1)).flatten();
         initial_config.into_iter().chain(links.filter_map(|link| match &link.entry.payload {
             Payload::Configuration(configuration) => Some(&**configuration),
             Payload::Noop | Payload::Command(_) => None,
@@ -95,10 +95,10 @@ impl Chains {
 
 impl TrackedLog {
     /// An empty log that starts after `base`, as after a restart or an installed snapshot.
-    pub(super) fn starting_at(base: EntryId, chains: &Chains) -> Result<Self, Broken> {
+    pub(super) fn starting_at(base: EntryId, chains: &Chains) -> Result<Self, CheckFailure> {
         let Some(chain) = chains.chain(base) else {
             let facts = format!("a log starts after {base}, which never appeared in any log");
-            return Err(Broken { property: Property::LogMatching, facts });
+            return Err(CheckFailure { property: Property::LogMatching, facts });
         };
         Ok(Self { base: (base, chain), entries: ChunkedVec::default() })
     }
@@ -126,7 +126,7 @@ impl TrackedLog {
         node: NodeId,
         log: &Log,
         chains: &mut Chains,
-    ) -> Result<Index, Broken> {
+    ) -> Result<Index, CheckFailure> {
         self.update_base(log.base(), chains)?;
         let mut same = self.last().min(log.last_index());
         // Find the common prefix. By Log Matching, equal index and term imply an equal prefix.
@@ -166,7 +166,7 @@ impl TrackedLog {
         if base != self.base()
             && let Some((_, chain)) = self.at(base.index)
         {
-            self.entries.take_first((base.index.0 - self.base.0.index.0) as usize);
+            self.entries.take_front((base.index.0 - self.base.0.index.0) as usize);
             self.base = (base, chain);
         }
     }

@@ -1,7 +1,7 @@
 //! A model of a node's disk as plain data. The checker compares it with what the node acknowledges,
 //! and with what the node recovers after a crash.
 
-use crate::checker::violation::{Broken, Check, Property, ensure};
+use crate::checker::violation::{Check, CheckFailure, Property, ensure};
 use raft_core::collections::queue::Queue;
 use raft_core::id::{EntryId, Index, NodeId, Term, WriteSeq};
 use raft_core::raft::HardState;
@@ -66,7 +66,7 @@ impl DiskModel {
 
     /// Makes all writes up to `seq` durable.
     pub(super) fn synced(&mut self, node: NodeId, seq: WriteSeq) -> Check {
-        while let Some(pending) = self.in_flight.take_up_to(seq) {
+        while let Some(pending) = self.in_flight.pop_up_to(seq) {
             self.apply(node, pending)?;
         }
         Ok(())
@@ -108,7 +108,11 @@ impl DiskModel {
 
     /// Checks that `found` equals the synced state plus some prefix of the unsynced writes, and
     /// advances the model to it.
-    pub(super) fn restarted(&mut self, node: NodeId, found: &Durable) -> Result<Restart, Broken> {
+    pub(super) fn restarted(
+        &mut self,
+        node: NodeId,
+        found: &Durable,
+    ) -> Result<Restart, CheckFailure> {
         let synced = self.to_string();
         let in_flight = self.in_flight.len();
         while !self.matches(found) {
@@ -117,7 +121,7 @@ impl DiskModel {
                 let facts = format!(
                     "node {node} recovers {recovered}; it had synced {synced}, and written {self}"
                 );
-                return Err(Broken { property: Property::Recovery, facts });
+                return Err(CheckFailure { property: Property::Recovery, facts });
             };
             self.apply(node, pending)?;
         }

@@ -16,7 +16,8 @@ pub(crate) fn check_foreign_leader(node: &Replica, now: Instant) -> Check {
     let (to, foreign, term) = (raft.id(), Incarnation(u64::MAX), raft.term().next());
     let (stream, round, time) = (StreamId(1), Round(1), ClusterTime(0));
     let last = EntryId { term, index: raft.log().last_index().next() };
-    let configuration = Configuration { founder: foreign, ..raft.configuration().clone() };
+    let configuration =
+        Configuration { cluster_incarnation: foreign, ..raft.configuration().clone() };
     let meta = SnapshotMeta { last, time, configuration };
     let data = snapshot::encode(&meta, &Store::default()).into();
     let entries = vec![Entry { term, time, payload: Payload::Noop }];
@@ -28,7 +29,7 @@ pub(crate) fn check_foreign_leader(node: &Replica, now: Instant) -> Check {
     ];
     bodies.into_iter().try_for_each(|body| {
         let (mut clone, from) = (node.clone(), NodeId(to.0 + 1));
-        let body = PeerBody::Raft(Message { term, founder: foreign, body });
+        let body = PeerBody::Raft(Message { term, cluster_incarnation: foreign, body });
         clone.step(now, Input::Peer(Envelope { from, incarnation: foreign, to, body }));
         let is_ignored = clone.raft().term() == raft.term() && clone.raft().log() == raft.log();
         ensure(is_ignored, Property::Membership, || {

@@ -1,6 +1,6 @@
 //! Checks that peer messages survive an encoding round trip.
 
-use crate::checker::{Broken, Property};
+use crate::checker::{CheckFailure, Property};
 use raft_core::replica::Envelope;
 
 /// Encodes a message for the simulated network.
@@ -9,12 +9,12 @@ pub(crate) fn encode(envelope: &Envelope) -> Vec<u8> {
 }
 
 /// Decodes `bytes` and checks that the result equals `sent`.
-pub(crate) fn decode_sent(sent: &Envelope, bytes: &[u8]) -> Result<Envelope, Broken> {
+pub(crate) fn decode_sent(sent: &Envelope, bytes: &[u8]) -> Result<Envelope, CheckFailure> {
     match postcard::from_bytes(bytes) {
         Ok(decoded) if decoded == *sent => Ok(decoded),
         other => {
             let facts = format!("{sent:?} decodes as {other:?}");
-            Err(Broken { property: Property::Frames, facts })
+            Err(CheckFailure { property: Property::Frames, facts })
         }
     }
 }
@@ -33,7 +33,11 @@ mod tests {
             from: NodeId(1),
             incarnation: Incarnation(1),
             to: NodeId(2),
-            body: PeerBody::Raft(Message { term: Term(3), founder: Incarnation(1), body }),
+            body: PeerBody::Raft(Message {
+                term: Term(3),
+                cluster_incarnation: Incarnation(1),
+                body,
+            }),
         };
         let bytes = encode(&sent);
         assert_eq!(decode_sent(&sent, &bytes), Ok(sent.clone()));

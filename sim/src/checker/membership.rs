@@ -82,8 +82,8 @@ pub(super) fn check_proposed(
 /// Checks a node whose timer has just fired: if it is still leader, a quorum must have responded
 /// recently. A leader that cannot commit would otherwise keep its followers from electing another
 /// (thesis §6.2).
-pub(crate) fn check_answered(view: &View<'_>, now: Instant, timing: &Timing) -> Check {
-    let Some(followers) = view.leads else { return Ok(()) };
+pub(crate) fn check_quorum_active(view: &View<'_>, now: Instant, timing: &Timing) -> Check {
+    let Some(followers) = view.followers else { return Ok(()) };
     let mut uncommitted = view.commit.next().0..=view.log.last_index().0;
     if uncommitted.any(|index| view.log.configuration_at(Index(index)).is_some()) {
         // A pending change may need voters that have had no time to respond yet.
@@ -92,7 +92,7 @@ pub(crate) fn check_answered(view: &View<'_>, now: Instant, timing: &Timing) -> 
     let timeout = timing.election_timeout_max * 2;
     let has_responded = |voter: NodeId| {
         let heard_at = followers.get(&voter).and_then(|progress| progress.heard_at);
-        voter == view.node || heard_at.max(view.leads_since).is_some_and(|at| now - at <= timeout)
+        voter == view.node || heard_at.max(view.leader_since).is_some_and(|at| now - at <= timeout)
     };
     ensure(has_quorum(view.configuration, has_responded), Property::CheckQuorum, || {
         format!("leader {} does not step down although no quorum responds", view.node)

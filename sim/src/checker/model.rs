@@ -94,7 +94,9 @@ impl ReferenceModel {
         }
         let items_match =
             self.store.iter().zip(&self.map).all(|(item, (key, (value, revision)))| {
-                item.key == *key && item.value.as_ref() == Some(value) && item.modified == *revision
+                item.key == *key
+                    && item.value.as_ref() == Some(value)
+                    && item.mod_revision == *revision
             });
         ensure(items_match && self.store.len() == self.map.len(), Property::ExactlyOnce, || {
             format!("after entry {index}, the store differs from the reference model")
@@ -177,7 +179,7 @@ impl ReferenceModel {
     pub(super) fn check_response(&self, operation: &Operation, newest: Index) -> Check {
         let Operation { key, call, result, .. } = operation;
         let since = |index: Index| {
-            self.effects.since(self.effects.partition_point(|effect| effect.index < index))
+            self.effects.iter_from(self.effects.partition_point(|effect| effect.index < index))
         };
         let at = |revision| since(revision).next().filter(|e| e.index == revision && e.key == *key);
         let holds = match result {

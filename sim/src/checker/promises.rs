@@ -23,15 +23,13 @@ pub(super) fn check_message(
         format!("node {node} sends a message in term {term}, but its disk holds {disk}")
     })?;
     match body {
-        Body::RequestVote { campaign: election_term, pre_vote: false, .. } => {
+        Body::RequestVote { election_term, pre_vote: false, .. } => {
             let has_voted = durable.term > *election_term || durable.vote == Some(node);
             ensure(has_voted, Property::DurablePromises, || {
                 format!("node {node} requests votes, but its disk holds {disk}")
             })
         }
-        Body::RequestVoteReply {
-            campaign: election_term, pre_vote: false, refused: None, ..
-        } => {
+        Body::RequestVoteReply { election_term, pre_vote: false, rejection: None, .. } => {
             let has_voted = durable.term > *election_term || durable.vote == Some(to);
             ensure(has_voted, Property::DurablePromises, || {
                 format!(
@@ -58,12 +56,12 @@ pub(super) fn check_message(
 /// Checks the revision in a response to a client or to a forwarding node. A leader must have
 /// applied it. A follower that relays the response may lag, so there it need only be committed.
 pub(super) fn check_response(view: &View<'_>, response: &Response, committed: Index) -> Check {
-    let (Ok(Reply::Written { revision, .. }) | Ok(Reply::Item(Item { modified: revision, .. }))) =
-        response
+    let (Ok(Reply::Written { revision, .. })
+    | Ok(Reply::Item(Item { mod_revision: revision, .. }))) = response
     else {
         return Ok(());
     };
-    let known = if view.leads.is_some() { view.applied } else { committed };
+    let known = if view.followers.is_some() { view.applied } else { committed };
     ensure(*revision <= known, Property::DurablePromises, || {
         format!(
             "node {} responds with revision {revision}, which is not yet committed and applied",
@@ -92,17 +90,17 @@ pub(super) fn check_replica_count(
     response: &Response,
     has: impl Fn(NodeId, Index) -> bool,
 ) -> Check {
-    let Ok(Reply::Written { revision, copies: Some(reported), .. }) = response else {
+    let Ok(Reply::Written { revision, replicas: Some(reported), .. }) = response else {
         return Ok(());
     };
     let voters = || view.configuration.all_voters();
     let (actual, total) =
         (voters().filter(|voter| has(*voter, *revision)).count(), voters().count());
-    let holds = reported.have as usize <= actual && reported.of as usize == total;
-    ensure(holds || view.leads.is_none(), Property::DurablePromises, || {
+    let holds = reported.durable as usize <= actual && reported.voters as usize == total;
+    ensure(holds || view.followers.is_none(), Property::DurablePromises, || {
         format!(
             "leader {} reports entry {revision} on {} of {} voters, actually {actual} of {total}",
-            view.node, reported.have, reported.of
+            view.node, reported.durable, reported.voters
         )
     })
 }

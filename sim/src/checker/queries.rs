@@ -24,7 +24,7 @@ impl Checker {
     }
 
     /// Whether a node's disk holds exactly this term and vote.
-    pub fn has_voted_as(&self, node: NodeId, hard_state: HardState) -> bool {
+    pub fn has_hard_state(&self, node: NodeId, hard_state: HardState) -> bool {
         self.nodes.get(&node).is_some_and(|tracked| tracked.disk.hard_state == hard_state)
     }
 
@@ -34,7 +34,7 @@ impl Checker {
     ///
     /// Allows for unsynced entries being lost, uncommitted entries being replaced, and missing
     /// committed entries being in flight to the node.
-    pub fn may_act_by(&self, node: NodeId) -> (EntryId, Vec<EntryId>) {
+    pub fn possible_campaign_states(&self, node: NodeId) -> (EntryId, Vec<EntryId>) {
         let Some(tracked) = self.nodes.get(&node) else { return Default::default() };
         let TrackedNode { log, disk, commit, .. } = &**tracked;
         let on_disk = disk.last_id();
@@ -62,12 +62,12 @@ impl Checker {
 
     /// Whether the commit index on a node's disk covers a configuration that names the cluster
     /// incarnation.
-    pub fn knows_founder(&self, node: NodeId) -> bool {
+    pub fn knows_cluster_incarnation(&self, node: NodeId) -> bool {
         let index = self.nodes.get(&node).map(|tracked| tracked.disk.commit).unwrap_or_default();
         let last =
             index.0.checked_sub(1).and_then(|position| self.committed.get(position as usize));
         let id = EntryId { term: last.map(|entry| entry.term).unwrap_or_default(), index };
-        self.configuration(id).founder != Incarnation::UNKNOWN
+        self.configuration(id).cluster_incarnation != Incarnation::UNKNOWN
     }
 
     /// The id of the latest configuration entry at or before `id`; the default id if there is none.

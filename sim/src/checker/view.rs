@@ -20,9 +20,9 @@ pub struct View<'a> {
     /// The candidate it voted for in the current term.
     pub vote: Option<NodeId>,
     /// The replication progress of each follower, if the node is leader.
-    pub leads: Option<&'a BTreeMap<NodeId, Progress>>,
+    pub followers: Option<&'a BTreeMap<NodeId, Progress>>,
     /// When it became leader, if it is leader.
-    pub leads_since: Option<Instant>,
+    pub leader_since: Option<Instant>,
     /// The commit index.
     pub commit: Index,
     /// The index of the last applied entry.
@@ -47,11 +47,11 @@ impl<'a> View<'a> {
             node: raft.id(),
             term: raft.term(),
             vote: raft.vote(),
-            leads: match raft.role() {
+            followers: match raft.role() {
                 Role::Leader(leader) => Some(&leader.followers),
                 Role::Follower(_) | Role::Candidate(_) => None,
             },
-            leads_since: match raft.role() {
+            leader_since: match raft.role() {
                 Role::Leader(leader) => Some(leader.since()),
                 Role::Follower(_) | Role::Candidate(_) => None,
             },

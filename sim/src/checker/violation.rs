@@ -139,7 +139,7 @@ pub struct Violation {
 
 /// A failed check. The simulator turns it into a [`Violation`] by adding time, event and seed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Broken {
+pub struct CheckFailure {
     /// The violated property.
     pub property: Property,
     /// The evidence; see [`Violation::facts`].
@@ -147,11 +147,11 @@ pub struct Broken {
 }
 
 /// The result of a check.
-pub type Check = Result<(), Broken>;
+pub type Check = Result<(), CheckFailure>;
 
 /// Fails with `property` unless `holds`. Builds the evidence only on failure.
 pub(crate) fn ensure(holds: bool, property: Property, facts: impl FnOnce() -> String) -> Check {
-    if holds { Ok(()) } else { Err(Broken { property, facts: facts() }) }
+    if holds { Ok(()) } else { Err(CheckFailure { property, facts: facts() }) }
 }
 
 impl fmt::Display for Violation {

@@ -3,9 +3,9 @@
 use crate::checker::Check;
 use crate::clock::{Clock, TRUE_RATE_PPM};
 use crate::cluster::Sim;
-use crate::faults::{Command, DELAY_MAX, Fate, RATE_PPM_MAX, RATE_PPM_MIN};
+use crate::faults::{Command, DELAY_MAX, MessageAction, RATE_PPM_MAX, RATE_PPM_MIN};
 use crate::linearizability::Call;
-use crate::network::{Cargo, Flight, Place};
+use crate::network::{Endpoint, Flight, Packet};
 use crate::queue::Event;
 use crate::trace::TraceEvent;
 use raft_core::bytes::Bytes;
@@ -91,7 +91,7 @@ impl Sim {
                 self.with_node(node, |sim, index| sim.fill_disk(index, is_full))
             }
             // No new faults are injected after the fault phase.
-            Command::ReplayMessages if self.is_recovering || self.options.network.carries_once => {
+            Command::ReplayMessages if self.is_recovering || self.options.network.no_duplicates => {
                 Ok(())
             }
             Command::ReplayMessages => {
@@ -107,11 +107,11 @@ impl Sim {
                 Ok(())
             }),
             Command::Wipe(node) => self.with_node(node, Self::wipe),
-            Command::Damage { node, damage, selector } => {
+            Command::Corrupt { node, kind: damage, selector } => {
                 self.with_node(node, |sim, index| sim.corrupt_disk(index, damage, selector))
             }
-            Command::Copy(node) => self.with_node(node, Self::back_up),
-            Command::PutBack(node) => self.with_node(node, Self::restore_backup),
+            Command::BackUp(node) => self.with_node(node, Self::back_up),
+            Command::RestoreBackup(node) => self.with_node(node, Self::restore_backup),
             Command::Add { .. }
             | Command::Promote(_)
             | Command::Remove(_)
@@ -129,7 +129,7 @@ impl Sim {
                 self.script(key, Call::Get);
                 Ok(())
             }
-            Command::AskFirst(node) => {
+            Command::PreferNode(node) => {
                 self.workload.prefer_node(node);
                 Ok(())
             }
@@ -154,7 +154,7 @@ impl Sim {
                 self.network.lose_on(from, to, ppm);
                 Ok(())
             }
-            Command::Message { id, fate } => {
+            Command::Message { id, action: fate } => {
                 self.intercept(id, fate);
                 Ok(())
             }
@@ -183,7 +183,7 @@ impl Sim {
     pub(super) fn is_leader(&self, index: usize) -> bool {
         let term = |index: usize| {
             let node = &self.nodes[index];
-            node.replica().filter(|_| node.leads()).map(|replica| replica.raft().term())
+            node.replica().filter(|_| node.is_leader()).map(|replica| replica.raft().term())
         };
         term(index).is_some() && term(index) == (0..self.nodes.len()).filter_map(term).max()
     }
@@ -194,9 +194,9 @@ impl Sim {
             return Ok(());
         }
         let id = node.id;
-        let writes = node.disk.has_writes_under_way();
+        let writes = node.disk.has_writes_in_flight();
         self.idle_disk(index);
-        self.coverage.crashes(self.now, &self.nodes, id, writes);
+        self.coverage.on_crash(self.now, &self.nodes, id, writes);
         let node = &mut self.nodes[index];
         node.clear_memory();
         node.disk.crash(&mut self.disk_random);
@@ -204,7 +204,7 @@ impl Sim {
         let keys = [node.run.take(), wake, node.synced.take(), node.loaded.take()];
         keys.into_iter().for_each(|key| self.queue.cancel(key));
         self.counters.crashes += 1;
-        self.trace.record(self.now, Some(Place::Node(id)), TraceEvent::Crashed);
+        self.trace.record(self.now, Some(Endpoint::Node(id)), TraceEvent::Crashed);
         for client in self.workload.clients_waiting_for(id) {
             self.schedule_client(client, self.now);
         }
@@ -229,8 +229,8 @@ impl Sim {
     fn resume(&mut self, index: usize) -> Check {
         let node = &mut self.nodes[index];
         let Some(since) = node.paused.take() else { return Ok(()) };
-        node.disk.did_not_rest(self.now);
-        self.coverage.resumes(self.now, node, since, self.options.timing.election_timeout_min);
+        node.disk.reset_idle_timer(self.now);
+        self.coverage.on_resume(self.now, node, since, self.options.timing.election_timeout_min);
         // Process the inputs that arrived during the pause before the timer that expired in it.
         self.queue.cancel(node.run.take());
         self.queue.cancel(node.wake.take().map(|(_, key)| key));
@@ -299,7 +299,7 @@ impl Sim {
     /// reacts exactly as it would to a real timeout.
     fn fire_timer(&mut self, index: usize) -> Check {
         let node = &self.nodes[index];
-        let deadline = node.replica().and_then(|replica| replica.raft().election_due());
+        let deadline = node.replica().and_then(|replica| replica.raft().election_deadline());
         match deadline.filter(|deadline| *deadline > node.time(self.now)) {
             Some(deadline) => self.set_clock(index, node.clock.restarted(self.now, deadline)),
             None => Ok(()),
@@ -321,22 +321,26 @@ impl Sim {
     }
 
     /// Applies `action` to the message with this ID, if it is in flight or held.
-    fn intercept(&mut self, id: u64, action: Fate) {
+    fn intercept(&mut self, id: u64, action: MessageAction) {
         let flight = self.queue.take_flight(id).or_else(|| self.network.take_held(id));
         let Some(mut flight) = flight else { return };
         flight.checkpoint(self.now);
         match action {
             // No new faults are injected after the fault phase.
-            Fate::Drop | Fate::Hold | Fate::Delay(_) | Fate::Duplicate if self.is_recovering => {}
-            Fate::Duplicate if self.options.network.carries_once => {}
-            Fate::Drop => flight.lost = true,
-            Fate::Hold => return self.network.hold(*flight),
-            Fate::Delay(by) => flight.arrives_at = flight.arrives_at + by.min(DELAY_MAX),
-            Fate::Duplicate => self.duplicate(&flight),
-            Fate::Release => flight.held = false,
-            Fate::Deliver => (flight.arrives_at, flight.lost) = (self.now, false),
+            MessageAction::Drop
+            | MessageAction::Hold
+            | MessageAction::Delay(_)
+            | MessageAction::Duplicate
+                if self.is_recovering => {}
+            MessageAction::Duplicate if self.options.network.no_duplicates => {}
+            MessageAction::Drop => flight.lost = true,
+            MessageAction::Hold => return self.network.hold(*flight),
+            MessageAction::Delay(by) => flight.arrives_at = flight.arrives_at + by.min(DELAY_MAX),
+            MessageAction::Duplicate => self.duplicate(&flight),
+            MessageAction::Release => flight.held = false,
+            MessageAction::Deliver => (flight.arrives_at, flight.lost) = (self.now, false),
         }
-        if flight.held && matches!(action, Fate::Delay(_) | Fate::Duplicate) {
+        if flight.held && matches!(action, MessageAction::Delay(_) | MessageAction::Duplicate) {
             self.network.hold(*flight)
         } else {
             self.schedule_arrival(flight)
@@ -345,11 +349,11 @@ impl Sim {
 
     fn release_held_messages(&mut self) {
         let held: Vec<u64> = self.network.held().map(|flight| flight.id).collect();
-        held.into_iter().for_each(|id| self.intercept(id, Fate::Release));
+        held.into_iter().for_each(|id| self.intercept(id, MessageAction::Release));
     }
 
     fn duplicate(&mut self, flight: &Flight) {
-        if matches!(flight.cargo, Cargo::Peer(_)) {
+        if matches!(flight.packet, Packet::Peer(_)) {
             let copy = self.network.duplicate(self.now, flight);
             self.counters.messages += 1;
             self.workload.expect_duplicates();

@@ -32,7 +32,7 @@ pub struct Counters {
     /// Restarts that found and truncated a torn write at the end of the log.
     pub torn_tails: u64,
     /// Incarnations that ended because their data was lost.
-    pub lives_lost: u64,
+    pub incarnations_lost: u64,
     /// Runs that ended with the cluster correctly halted after a majority lost its data.
     pub halts: u64,
     /// Snapshots taken.
@@ -58,7 +58,7 @@ impl Counters {
         self.syncs += other.syncs;
         self.crashes += other.crashes;
         self.torn_tails += other.torn_tails;
-        self.lives_lost += other.lives_lost;
+        self.incarnations_lost += other.incarnations_lost;
         self.halts += other.halts;
         self.snapshots_taken += other.snapshots_taken;
         self.snapshots_installed += other.snapshots_installed;

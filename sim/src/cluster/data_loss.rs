@@ -4,8 +4,8 @@
 use crate::checker::Check;
 use crate::cluster::Sim;
 use crate::cluster::fault_atlas::Loss;
-use crate::faults::Damage;
-use crate::network::Place;
+use crate::faults::CorruptionKind;
+use crate::network::Endpoint;
 use crate::node::Node;
 use crate::sometimes::Point;
 use crate::trace::TraceEvent;
@@ -40,7 +40,7 @@ impl Sim {
             return Ok(());
         }
         self.crash(index)?;
-        self.coverage.sometimes.hit_if(bootstraps, Point::FoundedAgain);
+        self.coverage.sometimes.hit_if(bootstraps, Point::BootstrappedAgain);
         self.reset_incarnation(index, bootstraps);
         Ok(())
     }
@@ -49,7 +49,7 @@ impl Sim {
     pub(super) fn corrupt_disk(
         &mut self,
         index: usize,
-        corruption: Damage,
+        corruption: CorruptionKind,
         selector: u32,
     ) -> Check {
         // A node that bootstrapped alone refuses to start after corruption, even if the cluster has
@@ -60,12 +60,12 @@ impl Sim {
             return Ok(());
         }
         self.crash(index)?;
-        self.nodes[index].disk.damage(corruption, selector);
+        self.nodes[index].disk.corrupt(corruption, selector);
         Ok(())
     }
 
     pub(super) fn back_up(&mut self, index: usize) -> Check {
-        self.nodes[index].disk.keep_copy();
+        self.nodes[index].disk.take_backup();
         Ok(())
     }
 
@@ -75,9 +75,9 @@ impl Sim {
     pub(super) fn restore_backup(&mut self, index: usize) -> Check {
         let node = &self.nodes[index];
         // If no other node could supply the data again, recovery would need a human.
-        let is_eligible = !node.disk.is_damaged() && !self.is_irreparable(index);
-        let Some(disk) = node.disk.put_back().filter(|_| is_eligible) else { return Ok(()) };
-        let Ok(found) = disk.look() else { return Ok(()) };
+        let is_eligible = !node.disk.is_corrupt() && !self.is_irreparable(index);
+        let Some(disk) = node.disk.restore_backup().filter(|_| is_eligible) else { return Ok(()) };
+        let Ok(found) = disk.read() else { return Ok(()) };
         let found = found.durable;
         let id = node.id;
         let is_detected = self.atlas().is_stale_start_detected(index, disk.starts() + 1);
@@ -86,7 +86,7 @@ impl Sim {
         } else {
             // An undetected rollback must not undo a vote or remove uncommitted entries, whose
             // acknowledgements a leader might still count.
-            self.checker.has_voted_as(id, found.hard_state)
+            self.checker.has_hard_state(id, found.hard_state)
                 && self.checker.last_on_disk(id).index <= self.checker.committed()
                 && self.atlas().may_lose(index, Loss::RolledBack(last_entry(&found)))
         };
@@ -95,18 +95,18 @@ impl Sim {
             return Ok(());
         }
         self.crash(index)?;
-        self.coverage.sometimes.hit_if(is_detected, Point::CopyFoundAtStart);
-        self.coverage.sometimes.hit_if(!is_detected, Point::CopyNotFound);
+        self.coverage.sometimes.hit_if(is_detected, Point::StaleBackupDetectedAtStart);
+        self.coverage.sometimes.hit_if(!is_detected, Point::StaleBackupUndetected);
         let from = &mut self.nodes[index].last_before_rollback;
         *from = self.checker.last_on_disk(id).max(*from);
-        self.checker.set_back(id, &found);
+        self.checker.on_restore(id, &found);
         self.nodes[index].disk = disk;
         self.start(index)
     }
 
     /// Discards the node's untrustworthy data and restarts it as an unadmitted incarnation.
     pub(super) fn start_new_incarnation(&mut self, index: usize, reason: &str) -> Check {
-        let node = Some(Place::Node(self.nodes[index].id));
+        let node = Some(Endpoint::Node(self.nodes[index].id));
         if self.is_irreparable(index) {
             self.trace.record(
                 self.now,
@@ -131,14 +131,14 @@ impl Sim {
     /// leader, and the loss was reported if any node was able to detect it.
     pub(super) fn has_halted(&self) -> bool {
         let atlas = self.atlas();
-        let no_leader = !self.nodes.iter().any(Node::leads);
+        let no_leader = !self.nodes.iter().any(Node::is_leader);
         let no_quorum = !atlas.has_intact_quorum(&|node| self.nodes[self.index_of(node)].abandoned);
         // Only a node that believes it is a voter campaigns, and so learns of the loss. It detects
         // a loss only as an incarnation that differs from its configuration, so it misses restored
         // backups and initial members whose incarnation it never learned.
         let sees_loss = |own: &Configuration, voter: NodeId| {
             let looks_intact =
-                |other| !own.is_stranger(other, self.nodes[self.index_of(other)].life());
+                |other| !own.is_unadmitted(other, self.nodes[self.index_of(other)].incarnation());
             own.is_voter(voter) && !own.has_quorum(looks_intact)
         };
         let can_report = |configuration: &Configuration, voter: NodeId| {
@@ -157,8 +157,11 @@ impl Sim {
     /// the current one and report a quorum loss that is not real.
     pub(super) fn record_stale_vote_response(&mut self, envelope: &Envelope) {
         let Envelope { from, incarnation, to, body } = envelope;
-        if let PeerBody::Raft(Message { body: Body::RequestVoteReply { campaign, .. }, .. }) = body
-            && *incarnation != self.nodes[self.index_of(*from)].life()
+        if let PeerBody::Raft(Message {
+            body: Body::RequestVoteReply { election_term: campaign, .. },
+            ..
+        }) = body
+            && *incarnation != self.nodes[self.index_of(*from)].incarnation()
         {
             let index = self.index_of(*to);
             let known = &mut self.nodes[index].stale_response_term;
@@ -168,12 +171,12 @@ impl Sim {
 
     /// Erases the node's disk and assigns it a new incarnation.
     fn reset_incarnation(&mut self, index: usize, is_initial_member: bool) {
-        self.counters.lives_lost += 1;
-        let incarnation = Incarnation(LATER_INCARNATIONS_BASE + self.counters.lives_lost);
+        self.counters.incarnations_lost += 1;
+        let incarnation = Incarnation(LATER_INCARNATIONS_BASE + self.counters.incarnations_lost);
         let node = &mut self.nodes[index];
         node.disk = node.disk.wiped(incarnation, is_initial_member);
         node.last_before_rollback = EntryId::default();
-        self.checker.wiped(node.id, incarnation);
+        self.checker.on_wipe(node.id, incarnation);
     }
 
     /// Models the connection handshake when a message arrives. Returns whether `to` rejects `from`
@@ -195,7 +198,7 @@ impl Sim {
     /// Restarts a running node as a new incarnation after a peer reported its directory as stale.
     pub(super) fn restart_stale_node(&mut self, node: NodeId) -> Check {
         let index = self.index_of(node);
-        self.coverage.sometimes.hit(Point::CopyFoundLater);
+        self.coverage.sometimes.hit(Point::StaleBackupDetectedLater);
         self.crash(index)?;
         self.start_new_incarnation(index, Process::OLDER_COPY)
     }
@@ -205,7 +208,7 @@ impl Sim {
         let node = &mut self.nodes[index];
         // Marks may not use the reserve of a full disk, and a paused node writes none.
         if !node.disk_is_full && !node.is_paused() {
-            node.disk.rest(self.now, &mut self.coverage.sometimes);
+            node.disk.run_idle_work(self.now, &mut self.coverage.sometimes);
         }
     }
 }

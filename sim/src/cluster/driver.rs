@@ -1,8 +1,10 @@
 //! The simulated node driver: starts replicas, feeds them inputs and executes their effects.
 
-use crate::checker::{Broken, Check, Property, View, check_answered, check_foreign_leader, ensure};
+use crate::checker::{
+    Check, CheckFailure, Property, View, check_foreign_leader, check_quorum_active, ensure,
+};
 use crate::cluster::Sim;
-use crate::network::{Cargo, Place};
+use crate::network::{Endpoint, Packet};
 use crate::queue::Event;
 use crate::random::mix;
 use crate::sometimes::Point;
@@ -19,14 +21,14 @@ impl Sim {
     /// its peers, and becomes a new incarnation if the directory is corrupt or stale.
     pub(super) fn start(&mut self, index: usize) -> Check {
         let node = &self.nodes[index];
-        let found = match node.disk.look() {
-            Err(error) if node.disk.is_damaged() => {
-                self.coverage.sometimes.hit(Point::DamageFound);
+        let found = match node.disk.read() {
+            Err(error) if node.disk.is_corrupt() => {
+                self.coverage.sometimes.hit(Point::CorruptionDetected);
                 return self.start_new_incarnation(index, &error);
             }
             Err(error) => {
                 let facts = format!("after a crash, node {} cannot start: {error}", node.id);
-                return Err(Broken { property: Property::Recovery, facts });
+                return Err(CheckFailure { property: Property::Recovery, facts });
             }
             Ok(_) if self.atlas().is_stale_start_detected(index, node.disk.starts() + 1) => {
                 return self.start_new_incarnation(index, Process::OLDER_COPY);
@@ -34,36 +36,44 @@ impl Sim {
             Ok(found) => found,
         };
         let node = &mut self.nodes[index];
-        self.coverage.sometimes.hit_if(node.disk.is_damaged(), Point::DamageWithoutEffect);
+        self.coverage.sometimes.hit_if(node.disk.is_corrupt(), Point::CorruptionHarmless);
         let recovered = node.disk.open(self.now, found, &mut self.coverage.sometimes);
-        if recovered.is_haunted {
+        if recovered.has_stale_record {
             let facts = format!("node {} has a torn write that could reappear", node.id);
-            return Err(Broken { property: Property::Recovery, facts });
+            return Err(CheckFailure { property: Property::Recovery, facts });
         }
         self.counters.torn_tails += u64::from(recovered.torn);
-        let restart = self.checker.started(node.id, &recovered.durable)?;
+        let restart = self.checker.on_start(node.id, &recovered.durable)?;
         node.starts += 1;
         node.clock = node.clock.restarted(self.now, self.clocks.origin(self.now));
-        self.coverage.started(self.now, node, &recovered.durable, restart);
+        self.coverage.on_start(self.now, node, &recovered.durable, restart);
         let config = Config {
             id: node.id,
-            incarnation: node.life(),
-            members: if node.disk.is_founder() { self.members.clone() } else { Vec::new() },
-            carries_once: self.options.network.carries_once,
+            incarnation: node.incarnation(),
+            initial_members: if node.disk.is_initial_member() {
+                self.members.clone()
+            } else {
+                Vec::new()
+            },
+            no_duplicates: self.options.network.no_duplicates,
             seed: mix(self.options.seed ^ mix(node.id.0) ^ mix(node.starts << 32)),
             timing: self.options.timing.clone(),
             limits: self.options.limits.clone(),
         };
         let now = node.clock.read(self.now);
-        let silent_since = if self.options.early {
-            config.timing.silent_since(recovered.durable.hard_state.term, now)
+        let silent_since = if self.options.native_fast_paths {
+            config.timing.election_timer_start(recovered.durable.hard_state.term, now)
         } else {
             now
         };
         let replica = Replica::restore(config, recovered.durable, silent_since);
         let (term, last) = (replica.raft().term(), replica.raft().log().last());
-        self.trace.record(self.now, Some(Place::Node(node.id)), TraceEvent::Started { term, last });
-        if self.checker.knows_founder(node.id) {
+        self.trace.record(
+            self.now,
+            Some(Endpoint::Node(node.id)),
+            TraceEvent::Started { term, last },
+        );
+        if self.checker.knows_cluster_incarnation(node.id) {
             check_foreign_leader(&replica, silent_since)?;
         }
         node.replica = Some(replica);
@@ -90,7 +100,7 @@ impl Sim {
         if self.nodes[index].run.is_some() || self.nodes[index].is_paused() {
             return Ok(());
         }
-        if self.options.work_max.is_zero() {
+        if self.options.input_delay_max.is_zero() {
             return self.run(index, false);
         }
         self.schedule_run(index);
@@ -100,7 +110,7 @@ impl Sim {
     fn schedule_run(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         if node.run.is_none() {
-            let work = self.random.duration(Duration::ZERO, self.options.work_max);
+            let work = self.random.duration(Duration::ZERO, self.options.input_delay_max);
             node.run = Some(self.queue.at(self.now + work, Event::Run(node.id)));
         }
     }
@@ -112,20 +122,20 @@ impl Sim {
             return Ok(());
         }
         let waiting = node.waiting();
-        let count = if !wake && self.random.chance(self.options.part_ppm) {
+        let count = if !wake && self.random.chance(self.options.partial_batch_ppm) {
             waiting.min(self.random.between(1, waiting.max(1) as u64) as usize)
         } else {
             waiting
         };
-        self.coverage.sometimes.hit_if(count < waiting, Point::TookPart);
+        self.coverage.sometimes.hit_if(count < waiting, Point::PartialBatch);
         node.work(self.now, count, wake);
         if wake && let Some(replica) = &node.replica {
-            check_answered(&View::of(replica), node.time(self.now), &self.options.timing)?;
+            check_quorum_active(&View::of(replica), node.time(self.now), &self.options.timing)?;
         }
         if node.waiting() > 0 {
             self.schedule_run(index);
         }
-        if self.options.early {
+        if self.options.native_fast_paths {
             self.execute_effects(index, Replica::urgent_effects)?;
         }
         self.execute_effects(index, Replica::effects)
@@ -144,7 +154,7 @@ impl Sim {
             self.trace.event(self.now, id, event);
             match event {
                 RaftEvent::BecameLeader { .. } => self.counters.elections += 1,
-                RaftEvent::ToldToStand { .. } => self.operator.transfer_campaigns += 1,
+                RaftEvent::TimeoutNowReceived { .. } => self.operator.transfer_campaigns += 1,
                 RaftEvent::QuorumLost { lost } => {
                     self.is_loss_reported = true;
                     // The report may be wrong if the node has an outdated configuration, or if it
@@ -173,9 +183,9 @@ impl Sim {
             }
         }
         let sometimes = &mut self.coverage.sometimes;
-        self.checker.stepped(&View::of(replica), &effects, sometimes)?;
+        self.checker.on_step(&View::of(replica), &effects, sometimes)?;
         self.counters.commits = self.checker.committed().0;
-        self.coverage.stepped(&self.nodes, id, self.network.has_cuts(), &effects);
+        self.coverage.on_step(&self.nodes, id, self.network.has_cuts(), &effects);
         let commit = replica.raft().durable_commit();
         self.nodes[index].disk.note_commit(self.now, commit);
         if let Some(write) = effects.write {
@@ -184,12 +194,12 @@ impl Sim {
             self.begin_sync(index);
         }
         for envelope in effects.send {
-            let to = Place::Node(envelope.to);
-            self.send(Place::Node(id), to, Cargo::Peer(envelope))?;
+            let to = Endpoint::Node(envelope.to);
+            self.send(Endpoint::Node(id), to, Packet::Peer(envelope))?;
         }
         for (ticket, response) in effects.reply {
-            let client = Place::Client(self.workload.client_of(ticket));
-            self.send(Place::Node(id), client, Cargo::Response { ticket, response })?;
+            let client = Endpoint::Client(self.workload.client_of(ticket));
+            self.send(Endpoint::Node(id), client, Packet::Response { ticket, response })?;
         }
         self.schedule_timer(index);
         Ok(())
@@ -205,7 +215,7 @@ impl Sim {
         }
         self.queue.cancel(node.wake.take().map(|(_, key)| key));
         if deadline != Instant::MAX {
-            let late = self.random.duration(Duration::ZERO, self.options.work_max);
+            let late = self.random.duration(Duration::ZERO, self.options.input_delay_max);
             let key = self
                 .queue
                 .at(node.clock.true_time(deadline).max(self.now) + late, Event::Wake(node.id));
@@ -235,9 +245,9 @@ impl Sim {
         let seq = node.disk.finish_sync(self.now, &mut self.coverage.sometimes);
         let id = node.id;
         self.counters.syncs += 1;
-        self.trace.record(self.now, Some(Place::Node(id)), TraceEvent::Synced(seq));
-        self.checker.synced(id, seq)?;
-        self.coverage.synced(id, seq);
+        self.trace.record(self.now, Some(Endpoint::Node(id)), TraceEvent::Synced(seq));
+        self.checker.on_sync(id, seq)?;
+        self.coverage.on_sync(id, seq);
         self.begin_sync(index);
         self.deliver(id, Input::Persisted(seq))
     }

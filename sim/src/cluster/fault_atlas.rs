@@ -12,9 +12,9 @@
 //! Runs that allow quorum loss skip the first condition, and check that the cluster halts instead.
 
 use crate::cluster::Sim;
-use crate::network::Cargo;
+use crate::network::Packet;
 use crate::node::Node;
-use raft_core::id::{EntryId, Incarnation, NodeId, Process, Start};
+use raft_core::id::{EntryId, Incarnation, NodeId, Process, StartId};
 use raft_core::raft::Role;
 use raft_core::raft::membership::{Change, Configuration, Goal};
 use raft_core::replica::Input;
@@ -60,7 +60,7 @@ impl FaultAtlas<'_> {
 
     /// Returns whether this run lets any number of nodes lose their data.
     pub(super) fn allows_quorum_loss(self) -> bool {
-        self.sim.options.faults.as_ref().is_some_and(|faults| faults.beyond)
+        self.sim.options.faults.as_ref().is_some_and(|faults| faults.allow_quorum_loss)
     }
 
     /// Returns whether every configuration that may take effect has a quorum of intact voters,
@@ -111,9 +111,9 @@ impl FaultAtlas<'_> {
         let admitted = configuration.members.get(&voter).map(|member| member.incarnation);
         let is_admitted = match admitted {
             Some(Incarnation::UNKNOWN) => node.is_first_incarnation(),
-            admitted => admitted == Some(node.life()),
+            admitted => admitted == Some(node.incarnation()),
         };
-        is_admitted && !node.disk.is_damaged() && !self.is_rolled_back(node)
+        is_admitted && !node.disk.is_corrupt() && !self.is_rolled_back(node)
     }
 
     /// Returns whether a node runs from a restored backup that a peer has detected or may detect.
@@ -122,7 +122,7 @@ impl FaultAtlas<'_> {
             let role = other.replica().map(|replica| replica.raft().role());
             let saw_log_revert = match role {
                 Some(Role::Leader(leader)) => {
-                    leader.followers.get(&node.id).is_some_and(|f| f.lost)
+                    leader.followers.get(&node.id).is_some_and(|f| f.log_reverted)
                 }
                 _ => false,
             };
@@ -139,9 +139,9 @@ impl FaultAtlas<'_> {
         let mut queued = self.sim.nodes.iter().flat_map(|node| node.inbox());
         let mut in_flight = self.sim.flights();
         queued.any(|input| matches!(input, Input::Client { request, .. } if is_change(request)))
-            || in_flight.any(|flight| match &flight.cargo {
-                Cargo::Request { request, .. } => is_change(request),
-                Cargo::Peer(_) | Cargo::Response { .. } => false,
+            || in_flight.any(|flight| match &flight.packet {
+                Packet::Request { request, .. } => is_change(request),
+                Packet::Peer(_) | Packet::Response { .. } => false,
             })
     }
 
@@ -164,7 +164,7 @@ impl FaultAtlas<'_> {
                 admitted => {
                     let keeps_incarnation =
                         node.id != victim.id || matches!(loss, Loss::RolledBack(_));
-                    keeps_incarnation && admitted == Some(node.life())
+                    keeps_incarnation && admitted == Some(node.incarnation())
                 }
             };
             vote_counts && last_entry(node) <= candidate_last
@@ -173,14 +173,14 @@ impl FaultAtlas<'_> {
             // The candidate's last entry, and the configuration entries it might campaign under.
             let (last, configuration_ids) = match (candidate.id == victim.id, loss) {
                 (false, _) if checker.holds(candidate.id, committed) => return true,
-                (false, _) => checker.may_act_by(candidate.id),
+                (false, _) => checker.possible_campaign_states(candidate.id),
                 (true, Loss::Detected) => return true,
                 (true, Loss::Wiped) => (EntryId::default(), vec![EntryId::default()]),
                 (true, Loss::RolledBack(last)) => (last, vec![checker.configured_by(last)]),
             };
             configuration_ids.into_iter().all(|id| {
                 let may_bootstrap = candidate.has_initial_members
-                    && (candidate.disk.is_founder() || candidate.id == victim.id);
+                    && (candidate.disk.is_initial_member() || candidate.id == victim.id);
                 let has_no_configuration = id == EntryId::default() && !may_bootstrap;
                 let configuration = checker.configuration(id);
                 let elects =
@@ -195,8 +195,8 @@ impl FaultAtlas<'_> {
     pub(super) fn is_stale_start_detected(self, index: usize, start_count: u64) -> bool {
         let Sim { nodes, network, .. } = self.sim;
         let node = &nodes[index];
-        let start = Start::new(start_count as u32, u32::MAX);
-        let process = Process { incarnation: node.life(), start };
+        let start = StartId::new(start_count as u32, u32::MAX);
+        let process = Process { incarnation: node.incarnation(), start };
         nodes.iter().any(|other| {
             let is_responsive = other.is_up() && !other.is_paused();
             is_responsive

@@ -1,7 +1,7 @@
 //! The end-of-run checks. After the fault phase, the cluster must elect a leader, converge and
 //! answer all pending requests in time, and the client history must be linearizable.
 
-use crate::checker::{Broken, Check, Property, View};
+use crate::checker::{Check, CheckFailure, Property, View};
 use crate::cluster::Sim;
 use crate::linearizability::certificate::{Effect, certify};
 use crate::linearizability::{self, Operation};
@@ -33,7 +33,7 @@ impl Sim {
 
     /// Starts a recovery period and schedules the liveness check at its end.
     pub(super) fn begin_recovery_period(&mut self) {
-        if let Some(timeout) = self.options.faults.as_ref().map(|faults| faults.healing_max) {
+        if let Some(timeout) = self.options.faults.as_ref().map(|faults| faults.recovery_timeout) {
             self.recovery_deadline = self.now + timeout;
             self.lags.push(self.lag());
             self.queue.at(self.recovery_deadline, Event::LivenessCheck);
@@ -65,7 +65,7 @@ impl Sim {
             "the cluster did not recover in time; {pending} operations have no outcome:{}",
             self.describe_nodes()
         );
-        Err(Broken { property: Property::Liveness, facts })
+        Err(CheckFailure { property: Property::Liveness, facts })
     }
 
     /// Returns how far the lowest commit index among members trails the most up-to-date log.
@@ -87,13 +87,13 @@ impl Sim {
             let is_member = members.as_ref().is_some_and(|members| members.contains_key(&node.id));
             let is_checked = is_member && !node.abandoned;
             let Some(replica) = node.replica().filter(|_| is_checked) else { continue };
-            let found = node.disk.look();
-            let found = found.map_err(|error| Broken {
+            let found = node.disk.read();
+            let found = found.map_err(|error| CheckFailure {
                 property: Property::Recovery,
                 facts: format!("the disk of node {} cannot be read: {error}", node.id),
             })?;
             let state = found.snapshot.map(|snapshot| snapshot.store).unwrap_or_default();
-            self.checker.check_whole(&View::of(replica), &found.durable, &state)?;
+            self.checker.check_final(&View::of(replica), &found.durable, &state)?;
         }
         self.check_history()?;
         self.trace.record(self.now, None, TraceEvent::Passed);
@@ -109,7 +109,7 @@ impl Sim {
         match linearizability::check(self.workload.history().iter()) {
             Ok(()) | Err(linearizability::Violation::Undecided { .. }) => Ok(()),
             Err(found) => {
-                Err(Broken { property: Property::Linearizability, facts: found.to_string() })
+                Err(CheckFailure { property: Property::Linearizability, facts: found.to_string() })
             }
         }
     }
@@ -137,7 +137,7 @@ impl Sim {
             (Err(facts), Ok(())) => format!("{facts}; but each key on its own is linearizable"),
             (Err(facts), Err(found)) => format!("{facts}; {found}"),
         };
-        Err(Broken { property: Property::Linearizability, facts })
+        Err(CheckFailure { property: Property::Linearizability, facts })
     }
 
     /// Returns whether the cluster has converged: all members that are not abandoned follow one
@@ -159,7 +159,7 @@ impl Sim {
             let awaits_promotion =
                 configuration.learners.get(&member.id).is_some_and(|g| *g != Goal::Stay);
             node.abandoned
-                || (member.incarnation == node.life()
+                || (member.incarnation == node.incarnation()
                     && !awaits_promotion
                     && node.replica().is_some_and(|o| is_idle(o) && state(o) == state(leader)))
         };
@@ -185,7 +185,7 @@ impl Sim {
                 " node {} (incarnation {}) is {} in term {}, last entry {last}, durable {}, \
                  commit {}, applied {}, {};",
                 node.id,
-                node.life(),
+                node.incarnation(),
                 raft.role_name(),
                 raft.term(),
                 raft.log().durable(),
@@ -200,7 +200,7 @@ impl Sim {
 
 #[cfg(test)]
 mod tests {
-    use crate::{Cargo, Command, Options, Property, Sim};
+    use crate::{Command, Options, Packet, Property, Sim};
     use raft_core::error::Error;
     use raft_core::id::{Index, Ticket};
     use raft_core::kv::command::Item;
@@ -212,9 +212,9 @@ mod tests {
         let mut sim = Sim::new(Options::playground(1, 1));
         sim.command(command);
         loop {
-            let request = sim.flights().find_map(|flight| match flight.cargo {
-                Cargo::Request { ticket, .. } => Some(ticket),
-                Cargo::Peer(_) | Cargo::Response { .. } => None,
+            let request = sim.flights().find_map(|flight| match flight.packet {
+                Packet::Request { ticket, .. } => Some(ticket),
+                Packet::Peer(_) | Packet::Response { .. } => None,
             });
             match request {
                 Some(ticket) => return (sim, ticket),
@@ -232,8 +232,8 @@ mod tests {
         let item = |value: &'static str| Item {
             key: "k".into(),
             value: Some(value.into()),
-            created: Index(1),
-            modified: Index(1),
+            create_revision: Index(1),
+            mod_revision: Index(1),
         };
         let check = |response: Response| {
             let (mut sim, ticket) = with_request_in_flight(Command::Read { key: "k".into() });
@@ -259,7 +259,7 @@ mod tests {
     fn playground_checks_its_history_after_every_response() {
         let check = |existed: bool| {
             let (mut sim, ticket) = with_request_in_flight(write());
-            let reply = Reply::Written { revision: Index(2), existed, copies: None };
+            let reply = Reply::Written { revision: Index(2), existed, replicas: None };
             sim.workload.handle_response(0, sim.now, ticket, &Ok(reply)).expect("valid response");
             sim.check_history_so_far()
         };

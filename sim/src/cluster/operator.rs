@@ -4,10 +4,10 @@
 use crate::checker::Check;
 use crate::cluster::{Sim, address};
 use crate::faults::Command;
-use crate::network::{Cargo, Place};
+use crate::network::{Endpoint, Packet};
 use raft_core::error::Error;
 use raft_core::id::NodeId;
-use raft_core::raft::membership::{Change, Member, Refusal};
+use raft_core::raft::membership::{Change, ConfChangeError, Member};
 use raft_core::request::{Reply, Request, Response};
 
 /// Results of the operator's requests.
@@ -18,7 +18,7 @@ pub(super) struct Operator {
     /// Campaigns started because a leader transferred its leadership.
     pub(super) transfer_campaigns: u64,
     /// Why the last request was rejected, if it was.
-    pub(super) last_rejection: Option<Refusal>,
+    pub(super) last_rejection: Option<ConfChangeError>,
 }
 
 impl Sim {
@@ -30,7 +30,7 @@ impl Sim {
         };
         let member = |id: NodeId| {
             let node = self.nodes.iter().find(|node| node.id == id);
-            node.map(|node| Member { id, address: address(id), incarnation: node.life() })
+            node.map(|node| Member { id, address: address(id), incarnation: node.incarnation() })
         };
         let change = |change| Request::Change { change, dry_run: false };
         let request = match command {
@@ -48,32 +48,32 @@ impl Sim {
         let Some(request) = request else { return Ok(()) };
         let operator = self.workload.operator();
         let ticket = self.workload.ticket(operator);
-        let to = Place::Node(self.nodes[index].id);
-        self.send(Place::Client(operator), to, Cargo::Request { ticket, request })
+        let to = Endpoint::Node(self.nodes[index].id);
+        self.send(Endpoint::Client(operator), to, Packet::Request { ticket, request })
     }
 
     pub(super) fn handle_operator_response(&mut self, response: &Response) {
         match response {
             Ok(Reply::Changed(_)) => self.operator.changes += 1,
             Ok(Reply::Transferred { .. }) => self.operator.transfers += 1,
-            Err(Error::Refused { why }) => self.coverage.refused(why),
+            Err(Error::Refused { reason: why }) => self.coverage.on_change_rejected(why),
             _ => {}
         }
         self.operator.last_rejection = match response {
-            Err(Error::Refused { why }) => Some(*why),
+            Err(Error::Refused { reason: why }) => Some(*why),
             _ => None,
         };
     }
 
-    pub(super) fn is_operator(&self, endpoint: Place) -> bool {
-        endpoint == Place::Client(self.workload.operator())
+    pub(super) fn is_operator(&self, endpoint: Endpoint) -> bool {
+        endpoint == Endpoint::Client(self.workload.operator())
     }
 
     /// Returns whether an operator request may be delivered: only during the fault phase, and only
     /// if the cluster can survive the change.
-    pub(super) fn allows_operator_request(&self, packet: &Cargo) -> bool {
+    pub(super) fn allows_operator_request(&self, packet: &Packet) -> bool {
         match packet {
-            Cargo::Request { request: Request::Change { change, .. }, .. } => {
+            Packet::Request { request: Request::Change { change, .. }, .. } => {
                 !self.is_recovering && self.atlas().may_change(change)
             }
             _ => !self.is_recovering,

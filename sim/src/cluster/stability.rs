@@ -2,7 +2,7 @@
 //! fault is that one voter stops receiving from the leader for a while. Neither that voter nor
 //! removed nodes may depose the leader (thesis §4.2.3).
 
-use crate::checker::{Broken, Check, Property};
+use crate::checker::{Check, CheckFailure, Property};
 use crate::cluster::Sim;
 use crate::faults::Command;
 use crate::options::{NetworkOptions, Options};
@@ -39,7 +39,7 @@ impl Sim {
         self.stability = Some(StabilityPhase {
             elections: self.counters.elections,
             transfer_campaigns: self.operator.transfer_campaigns,
-            incarnations_lost: self.counters.lives_lost,
+            incarnations_lost: self.counters.incarnations_lost,
             saw_stale_message: false,
             until,
         });
@@ -95,7 +95,7 @@ impl Sim {
         }
         let is_disturbed = saw_stale_message
             || self.operator.transfer_campaigns > transfer_campaigns
-            || self.counters.lives_lost > incarnations_lost;
+            || self.counters.incarnations_lost > incarnations_lost;
         if kept_leader || is_disturbed {
             // An effect of the fault phase arrived late: a write is still in flight, leadership was
             // transferred, or a stale data directory was detected. Start a new recovery period.
@@ -109,7 +109,7 @@ impl Sim {
             self.counters.elections - elections,
             self.describe_nodes()
         );
-        Err(Broken { property: Property::Stability, facts })
+        Err(CheckFailure { property: Property::Stability, facts })
     }
 }
 
@@ -117,8 +117,8 @@ impl Sim {
 /// leader has the slowest clock and the follower the fastest.
 fn is_network_timely(options: &Options) -> bool {
     let Options { timing, network, .. } = options;
-    let steps = if options.part_ppm > 0 { 8 } else { 4 };
-    let round_trip = network.delay_max.max(network.delay_min) * 2 + options.work_max * steps;
+    let steps = if options.partial_batch_ppm > 0 { 8 } else { 4 };
+    let round_trip = network.delay_max.max(network.delay_min) * 2 + options.input_delay_max * steps;
     let (slowest, fastest) =
         (1_000_000 - options.clock_skew_ppm, 1_000_000 + options.clock_skew_ppm);
     let heartbeat = timing.heartbeat_interval * 1_000_000 / slowest;

@@ -2,7 +2,7 @@
 
 use crate::cluster::Sim;
 use raft_core::replica::Effects;
-use raft_core::telemetry::{Collected, StatusReport};
+use raft_core::telemetry::{Collector, StatusReport};
 use raft_core::time::Instant;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ const IDLE_REPORT_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct ReportRecorder {
     reports: Vec<StatusReport>,
     /// Per node, the effects since its last report.
-    collected: Vec<Collected>,
+    collected: Vec<Collector>,
     /// Per node, its start count and the time of its last report.
     last: Vec<Option<(u64, Instant)>>,
 }
@@ -29,18 +29,18 @@ impl ReportRecorder {
 
 impl Sim {
     /// Starts recording status reports. They accumulate until [`Sim::take_reports`] is called.
-    pub fn keep_sightings(&mut self) {
+    pub fn record_reports(&mut self) {
         let nodes = self.nodes.len();
         self.recorder = Some(ReportRecorder {
             reports: Vec::new(),
-            collected: vec![Collected::default(); nodes],
+            collected: vec![Collector::default(); nodes],
             last: vec![None; nodes],
         });
     }
 
     /// Returns the status reports recorded since the last call, in time order. All timestamps are
     /// in true simulated time, not in the nodes' own clocks.
-    pub fn take_sightings(&mut self) -> Vec<StatusReport> {
+    pub fn take_reports(&mut self) -> Vec<StatusReport> {
         self.recorder
             .as_mut()
             .map(|recorder| std::mem::take(&mut recorder.reports))

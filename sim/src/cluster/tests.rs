@@ -1,8 +1,8 @@
 //! Tests of the interactive commands.
 
-use crate::faults::{Fate, RATE_PPM_MAX};
+use crate::faults::{MessageAction, RATE_PPM_MAX};
 use crate::trace::TraceEvent;
-use crate::{Cargo, Command, Flight, Options, Place, Sim};
+use crate::{Command, Endpoint, Flight, Options, Packet, Sim};
 use raft_core::id::NodeId;
 use raft_core::kv::command::Condition;
 use raft_core::raft::event::RoleName;
@@ -22,12 +22,12 @@ fn with_leader() -> Sim {
 }
 
 fn leader(sim: &Sim) -> Option<NodeId> {
-    sim.nodes().find(|node| node.leads()).map(|node| node.id())
+    sim.nodes().find(|node| node.is_leader()).map(|node| node.id())
 }
 
 fn follower(sim: &Sim) -> NodeId {
     sim.nodes()
-        .find(|node| node.is_up() && !node.leads())
+        .find(|node| node.is_up() && !node.is_leader())
         .map(|node| node.id())
         .expect("three nodes")
 }
@@ -45,13 +45,13 @@ fn run_until(sim: &mut Sim, condition: impl Fn(&Sim) -> bool) {
 /// Runs until a new peer message is sent, and returns it.
 fn next_peer_message(sim: &mut Sim) -> Flight {
     let last = sim.flights().map(|flight| flight.id).max().unwrap_or_default();
-    let is_new = |flight: &&Flight| flight.id > last && matches!(flight.cargo, Cargo::Peer(_));
+    let is_new = |flight: &&Flight| flight.id > last && matches!(flight.packet, Packet::Peer(_));
     run_until(sim, |sim| sim.flights().any(|flight| is_new(&flight)));
     sim.flights().find(is_new).cloned().expect("just seen")
 }
 
-fn fate(sim: &mut Sim, id: u64, fate: Fate) {
-    sim.command(Command::Message { id, fate });
+fn fate(sim: &mut Sim, id: u64, fate: MessageAction) {
+    sim.command(Command::Message { id, action: fate });
 }
 
 fn flight(sim: &Sim, id: u64) -> Option<&Flight> {
@@ -73,7 +73,7 @@ fn dropped_message_does_not_arrive() {
     let mut sim = with_leader();
     let message = next_peer_message(&mut sim);
     assert!(is_delivered(&mut sim.clone(), &message));
-    fate(&mut sim, message.id, Fate::Drop);
+    fate(&mut sim, message.id, MessageAction::Drop);
     assert!(!is_delivered(&mut sim, &message));
 }
 
@@ -82,17 +82,17 @@ fn held_message_makes_no_progress_until_released() {
     let mut sim = with_leader();
     let message = next_peer_message(&mut sim);
     sim.run_until(message.sent_at + (message.arrives_at - message.sent_at) / 2);
-    let progress = flight(&sim, message.id).expect("in flight").share_ppm_at(sim.now());
+    let progress = flight(&sim, message.id).expect("in flight").progress_ppm_at(sim.now());
     assert!((400_000..600_000).contains(&progress), "{progress}");
-    fate(&mut sim, message.id, Fate::Hold);
+    fate(&mut sim, message.id, MessageAction::Hold);
     sim.run_until(sim.now() + Duration::from_secs(10));
     let held = flight(&sim, message.id).expect("held");
-    assert_eq!((held.held, held.share_ppm_at(sim.now())), (true, progress));
-    fate(&mut sim, message.id, Fate::Release);
+    assert_eq!((held.held, held.progress_ppm_at(sim.now())), (true, progress));
+    fate(&mut sim, message.id, MessageAction::Release);
     let released = flight(&sim, message.id).expect("in flight again");
     let left = message.arrives_at - message.sent_at - (message.arrives_at - message.sent_at) / 2;
     assert_eq!(
-        (released.share_ppm_at(sim.now()), released.arrives_at),
+        (released.progress_ppm_at(sim.now()), released.arrives_at),
         (progress, sim.now() + left)
     );
     assert!(is_delivered(&mut sim, &message));
@@ -102,7 +102,7 @@ fn held_message_makes_no_progress_until_released() {
 fn delayed_message_arrives_later_by_the_delay() {
     let mut sim = with_leader();
     let message = next_peer_message(&mut sim);
-    fate(&mut sim, message.id, Fate::Delay(Duration::from_secs(2)));
+    fate(&mut sim, message.id, MessageAction::Delay(Duration::from_secs(2)));
     run_until(&mut sim, |sim| flight(sim, message.id).is_none());
     assert_eq!(sim.now(), message.arrives_at + Duration::from_secs(2));
 }
@@ -111,23 +111,25 @@ fn delayed_message_arrives_later_by_the_delay() {
 fn only_peer_messages_are_duplicated() {
     let mut sim = with_leader();
     let message = next_peer_message(&mut sim);
-    let copies = |sim: &Sim, of: &Cargo| sim.flights().filter(|flight| flight.cargo == *of).count();
-    fate(&mut sim, message.id, Fate::Duplicate);
-    assert_eq!(copies(&sim, &message.cargo), 2);
+    let copies =
+        |sim: &Sim, of: &Packet| sim.flights().filter(|flight| flight.packet == *of).count();
+    fate(&mut sim, message.id, MessageAction::Duplicate);
+    assert_eq!(copies(&sim, &message.packet), 2);
     sim.command(Command::Read { key: "k".into() });
-    let client_message =
-        |sim: &Sim| sim.flights().find(|flight| matches!(flight.from, Place::Client(_))).cloned();
+    let client_message = |sim: &Sim| {
+        sim.flights().find(|flight| matches!(flight.from, Endpoint::Client(_))).cloned()
+    };
     run_until(&mut sim, |sim| client_message(sim).is_some());
     let request = client_message(&sim).expect("just seen");
-    fate(&mut sim, request.id, Fate::Duplicate);
-    assert_eq!(copies(&sim, &request.cargo), 1);
+    fate(&mut sim, request.id, MessageAction::Duplicate);
+    assert_eq!(copies(&sim, &request.packet), 1);
 }
 
 #[test]
 fn delivered_message_is_the_next_event() {
     let mut sim = with_leader();
     let message = next_peer_message(&mut sim);
-    fate(&mut sim, message.id, Fate::Deliver);
+    fate(&mut sim, message.id, MessageAction::Deliver);
     let now = sim.now();
     run_until(&mut sim, |sim| flight(sim, message.id).is_none());
     assert_eq!(sim.now(), now);
@@ -137,7 +139,13 @@ fn delivered_message_is_the_next_event() {
 fn action_on_an_unknown_message_is_ignored() {
     let mut sim = with_leader();
     let mut same = sim.clone();
-    let fates = [Fate::Drop, Fate::Hold, Fate::Release, Fate::Duplicate, Fate::Deliver];
+    let fates = [
+        MessageAction::Drop,
+        MessageAction::Hold,
+        MessageAction::Release,
+        MessageAction::Duplicate,
+        MessageAction::Deliver,
+    ];
     fates.into_iter().for_each(|what| fate(&mut sim, u64::MAX, what));
     assert!(sim.flights().eq(same.flights()) && sim.step() == same.step());
 }
@@ -149,8 +157,10 @@ fn slow_and_lossy_links_affect_one_direction_only() {
     let by = Duration::from_secs(1);
     sim.command(Command::SlowLink { from: leader, to: other, by });
     sim.command(Command::LossyLink { from: other, to: leader, ppm: 1_000_000 });
-    let (there, back) =
-        ((Place::Node(leader), Place::Node(other)), (Place::Node(other), Place::Node(leader)));
+    let (there, back) = (
+        (Endpoint::Node(leader), Endpoint::Node(other)),
+        (Endpoint::Node(other), Endpoint::Node(leader)),
+    );
     let last = sim.flights().map(|flight| flight.id).max().unwrap_or_default();
     let mut seen = [0, 0];
     for _ in 0..2_000 {
@@ -170,8 +180,8 @@ fn slow_and_lossy_links_affect_one_direction_only() {
     }
     assert!(seen.iter().all(|seen| *seen > 0), "{seen:?}");
     sim.command(Command::HealAll);
-    assert_eq!(sim.trouble(leader, other), Default::default());
-    assert_eq!(sim.trouble(other, leader), Default::default());
+    assert_eq!(sim.link_degradation(leader, other), Default::default());
+    assert_eq!(sim.link_degradation(other, leader), Default::default());
 }
 
 #[test]
@@ -179,13 +189,13 @@ fn all_messages_take_longer_until_all_links_are_healed() {
     let mut sim = with_leader();
     let by = Duration::from_secs(1);
     sim.command(Command::Slow(by));
-    assert_eq!(sim.trouble_of_all(), (by, 0));
+    assert_eq!(sim.network_degradation(), (by, 0));
     let last = sim.flights().map(|flight| flight.id).max().unwrap_or_default();
     run_until(&mut sim, |sim| sim.flights().filter(|flight| flight.id > last).count() > 1);
     let sent = sim.flights().filter(|flight| flight.id > last);
     assert!(sent.into_iter().all(|flight| flight.arrives_at - flight.sent_at > by));
     sim.command(Command::HealAll);
-    assert_eq!(sim.trouble_of_all(), (Duration::ZERO, 0));
+    assert_eq!(sim.network_degradation(), (Duration::ZERO, 0));
 }
 
 #[test]
@@ -273,16 +283,16 @@ fn scripted_client_writes_conditionally_and_deletes() {
 fn scripted_client_uses_the_preferred_node_unless_it_is_down() {
     let read = |sim: &mut Sim| {
         sim.command(Command::Read { key: "k".into() });
-        let target = |sim: &Sim| sim.asking().and_then(|asking| asking.node);
+        let target = |sim: &Sim| sim.pending_operation().and_then(|asking| asking.node);
         run_until(sim, |sim| target(sim).is_some());
         let first = target(sim);
-        run_until(sim, |sim| sim.asking().is_none());
+        run_until(sim, |sim| sim.pending_operation().is_none());
         first
     };
     let cluster = with_leader();
     for node in cluster.nodes().filter(|node| node.is_up()).map(|node| node.id()) {
         let mut sim = cluster.clone();
-        sim.command(Command::AskFirst(Some(node)));
+        sim.command(Command::PreferNode(Some(node)));
         assert_eq!(read(&mut sim), Some(node));
         sim.command(Command::Crash(node));
         assert_ne!(read(&mut sim), Some(node));
@@ -302,7 +312,7 @@ fn started_spare_can_be_added_as_a_voter() {
     sim.command(Command::Restart(spare));
     sim.command(Command::Add { node: spare, goal: Goal::Vote });
     run_until(&mut sim, |sim| {
-        let leader = sim.nodes().find(|node| node.leads()).and_then(|node| node.replica());
+        let leader = sim.nodes().find(|node| node.is_leader()).and_then(|node| node.replica());
         leader.is_some_and(|replica| replica.raft().configuration().is_voter(spare))
     });
     // Adding a node that does not exist is ignored.

@@ -1,13 +1,13 @@
 //! Coverage points for client requests and responses.
 
-use crate::coverage::{Watch, node_index};
+use crate::coverage::{Coverage, node_index};
 use crate::sometimes::Point;
 use raft_core::error::Error;
 use raft_core::id::{NodeId, Ticket};
 use raft_core::raft::Raft;
 use raft_core::raft::event::RoleName;
 use raft_core::replica::{Effects, PeerBody};
-use raft_core::request::{Consistency, Copies, Reply, Request, Response};
+use raft_core::request::{Consistency, ReplicaCount, Reply, Request, Response};
 use std::collections::BTreeMap;
 
 /// The reads and writes that nodes have received and not yet responded to.
@@ -39,7 +39,7 @@ impl PendingRequests {
     }
 }
 
-impl Watch {
+impl Coverage {
     /// Observes a client request arriving at a node.
     pub(super) fn on_request(
         &mut self,
@@ -72,7 +72,10 @@ impl Watch {
         let mut reads = 0;
         for (ticket, response) in &effects.reply {
             match response {
-                Ok(Reply::Written { copies: Some(Copies { have, of }), .. }) => {
+                Ok(Reply::Written {
+                    replicas: Some(ReplicaCount { durable: have, voters: of }),
+                    ..
+                }) => {
                     s.hit_if(have == of, Point::ReplicatedOnAll);
                     s.hit_if(have < of, Point::ReplicatedOnSome);
                 }

@@ -1,12 +1,12 @@
 //! Coverage points for membership changes, leadership transfers and full disks.
 
-use crate::coverage::{Watch, node_index};
+use crate::coverage::{Coverage, node_index};
 use crate::node::Node;
 use crate::sometimes::Point;
 use raft_core::id::{Incarnation, Index, NodeId, Term};
 use raft_core::raft::Raft;
 use raft_core::raft::event::{Event, RoleName};
-use raft_core::raft::membership::{Configuration, Refusal};
+use raft_core::raft::membership::{ConfChangeError, Configuration};
 use std::collections::BTreeSet;
 
 /// The membership history needed to detect points.
@@ -19,7 +19,7 @@ pub(super) struct MembershipHistory {
     joint_since: Option<Term>,
 }
 
-impl Watch {
+impl Coverage {
     /// Observes an event about membership, leadership transfer or disk space.
     pub(super) fn on_membership_event(
         &mut self,
@@ -65,7 +65,7 @@ impl Watch {
                 s.hit_if(target != Some(raft.log().last()), Point::TransferWaited);
             }
             Event::TransferTimedOut { .. } => s.hit(Point::TransferTimedOut),
-            Event::ToldToStand { .. } => tracked.is_transferee = true,
+            Event::TimeoutNowReceived { .. } => tracked.is_transferee = true,
             Event::DiskFull { is_full: true } => s.hit(Point::DiskFilled),
             Event::DiskFull { is_full: false } => s.hit(Point::DiskSpaceFreed),
             _ => {}
@@ -91,7 +91,7 @@ impl Watch {
         }
         for promoted in after.voters.iter().filter(|voter| !before.voters.contains(voter)) {
             s.hit(Point::LearnerPromoted);
-            s.hit_if(members.lost.remove(promoted), Point::MemberBack);
+            s.hit_if(members.lost.remove(promoted), Point::MemberReadmitted);
         }
         let unknown = |configuration: &Configuration| {
             configuration.members.values().any(|m| m.incarnation == Incarnation::UNKNOWN)
@@ -116,14 +116,14 @@ impl Watch {
     }
 
     /// Observes the rejection of a membership change or a leadership transfer.
-    pub(crate) fn refused(&mut self, reason: &Refusal) {
+    pub(crate) fn on_change_rejected(&mut self, reason: &ConfChangeError) {
         let s = &mut self.sometimes;
         match reason {
-            Refusal::InProgress => s.hit(Point::ChangeInProgress),
-            Refusal::TermNotCommitted => s.hit(Point::ChangeTooEarly),
-            Refusal::LosesQuorum { .. } => s.hit(Point::ChangeLosesQuorum),
-            Refusal::Lagging { .. } => s.hit(Point::ChangeLagging),
-            Refusal::LastVoter => s.hit(Point::ChangeOfLastVoter),
+            ConfChangeError::InProgress => s.hit(Point::ChangeInProgress),
+            ConfChangeError::TermNotCommitted => s.hit(Point::ChangeTooEarly),
+            ConfChangeError::LosesQuorum { .. } => s.hit(Point::ChangeLosesQuorum),
+            ConfChangeError::Lagging { .. } => s.hit(Point::ChangeLagging),
+            ConfChangeError::LastVoter => s.hit(Point::ChangeOfLastVoter),
             _ => {}
         }
     }

@@ -1,7 +1,7 @@
 //! Coverage points for messages, detected when they are sent, delivered or dropped.
 
-use crate::coverage::{Watch, node_index};
-use crate::network::{Cargo, Flight, Place};
+use crate::coverage::{Coverage, node_index};
+use crate::network::{Endpoint, Flight, Packet};
 use crate::node::Node;
 use crate::sometimes::{Point, Sometimes};
 use raft_core::id::{EntryId, Index, NodeId};
@@ -10,7 +10,7 @@ use raft_core::raft::progress::Mode;
 use raft_core::raft::{Raft, Role};
 use raft_core::replica::{Effects, Envelope, PeerBody};
 
-impl Watch {
+impl Coverage {
     /// Observes the messages and responses that a node sends after a step.
     pub(super) fn on_send(&mut self, raft: &Raft, effects: &Effects) {
         let mut last_recipient = None;
@@ -28,7 +28,7 @@ impl Watch {
                     last_recipient = if entries.is_empty() { last_recipient } else { Some(*to) };
                 }
                 Body::AppendEntriesReply {
-                    result: AppendResult::Mismatch { refused: rejected, hint },
+                    result: AppendResult::Mismatch { rejected, hint },
                     ..
                 } => on_conflict_hint(s, raft, *rejected, *hint),
                 Body::ReadIndex { number } => {
@@ -43,7 +43,7 @@ impl Watch {
 
     /// Observes a message that is not delivered, because its recipient is down or its link is
     /// `cut`. `one_way` tells whether the reverse direction still works.
-    pub(crate) fn missed(&mut self, flight: &Flight, is_down: bool, cut: bool, one_way: bool) {
+    pub(crate) fn on_drop(&mut self, flight: &Flight, is_down: bool, cut: bool, one_way: bool) {
         let s = &mut self.sometimes;
         s.hit_if(is_down, Point::DownAtArrival);
         s.hit_if(cut && !flight.lost, Point::CutInFlight);
@@ -51,27 +51,27 @@ impl Watch {
     }
 
     /// Observes a message delivered to a running node.
-    pub(crate) fn arrives(&mut self, nodes: &[Node], flight: &Flight) {
-        let Place::Node(to) = flight.to else { return };
+    pub(crate) fn on_deliver(&mut self, nodes: &[Node], flight: &Flight) {
+        let Endpoint::Node(to) = flight.to else { return };
         let Some(replica) = nodes[node_index(to)].replica() else { return };
-        if let Place::Node(from) = flight.from {
+        if let Endpoint::Node(from) = flight.from {
             let newest = self.newest.entry((from, to)).or_default();
             self.sometimes.hit_if(*newest > flight.id, Point::Reordered);
             *newest = flight.id.max(*newest);
             let crashed_at = self.nodes[node_index(from)].crashed_at;
             self.sometimes.hit_if(crashed_at > flight.sent_at, Point::SentBeforeCrash);
         }
-        match &flight.cargo {
-            Cargo::Peer(Envelope { from, body: PeerBody::Raft(message), .. }) => {
+        match &flight.packet {
+            Packet::Peer(Envelope { from, body: PeerBody::Raft(message), .. }) => {
                 self.on_raft_message(to, replica.raft(), *from, message, flight);
             }
-            Cargo::Peer(Envelope { body: PeerBody::Forward { request, .. }, .. }) => {
+            Packet::Peer(Envelope { body: PeerBody::Forward { request, .. }, .. }) => {
                 self.on_forward(request);
             }
-            Cargo::Request { ticket, request } => {
+            Packet::Request { ticket, request } => {
                 self.on_request(to, replica.raft(), *ticket, request);
             }
-            Cargo::Peer(_) | Cargo::Response { .. } => {}
+            Packet::Peer(_) | Packet::Response { .. } => {}
         }
     }
 
@@ -100,8 +100,7 @@ impl Watch {
                 s.hit_if(is_current && has_all(raft, *prev, entries), Point::AppendOfKnown);
             }
             Body::AppendEntriesReply {
-                result: AppendResult::Mismatch { refused: rejected, .. },
-                ..
+                result: AppendResult::Mismatch { rejected, .. }, ..
             } if is_current && is_probing(raft, from) => {
                 let before = tracked.rejections.insert(from, (raft.term(), *rejected));
                 let twice = before.is_some_and(|(term, at)| term == raft.term() && *rejected < at);

@@ -8,7 +8,7 @@
 use crate::disk::files::Files;
 use crate::disk::pages::Pages;
 use crate::disk::{Disk, SECTOR_BYTES};
-use crate::faults::Damage;
+use crate::faults::CorruptionKind;
 use crate::random::{Purpose, Random};
 use raft_core::bytes::Bytes;
 use raft_core::id::EntryId;
@@ -37,8 +37,8 @@ impl Disk {
     /// Corrupts the disk of a stopped node, at a location drawn from `seed`. Returns whether
     /// anything changed. Does nothing if the corruption would be undetectable or the disk is
     /// already unreadable.
-    pub(crate) fn damage(&mut self, kind: Damage, seed: u32) -> bool {
-        let Ok(found) = self.look() else { return false };
+    pub(crate) fn corrupt(&mut self, kind: CorruptionKind, seed: u32) -> bool {
+        let Ok(found) = self.read() else { return false };
         // The check for stale records is meaningless on a corrupt log, so disable it.
         self.interrupted.clear();
         let random = &mut Random::new(seed.into(), Purpose::Disk);
@@ -74,19 +74,24 @@ impl Disk {
         self.synced.segments.values().any(|file| SegmentHeader::decode(&file.read()).is_some())
     }
 
-    fn corrupt_snapshot(&mut self, name: EntryId, kind: Damage, random: &mut Random) -> bool {
+    fn corrupt_snapshot(
+        &mut self,
+        name: EntryId,
+        kind: CorruptionKind,
+        random: &mut Random,
+    ) -> bool {
         let original = self.synced.snapshots[&name].to_vec();
         let bytes = match kind {
-            Damage::Vanish => None,
-            Damage::FlipBit => Some(with_flipped_bit(&original, 0..original.len(), random)),
-            Damage::ZeroSector => {
+            CorruptionKind::DeleteFile => None,
+            CorruptionKind::FlipBit => Some(with_flipped_bit(&original, 0..original.len(), random)),
+            CorruptionKind::ZeroSector => {
                 let sector = sector(&original, 0..original.len(), random);
                 Some(with_replaced(&original, sector.clone(), &vec![0; sector.len()]))
             }
-            Damage::Truncate => {
+            CorruptionKind::Truncate => {
                 Some(original[..random.below(original.len() as u64) as usize].to_vec())
             }
-            Damage::StaleSector => {
+            CorruptionKind::StaleSector => {
                 // Replace the whole file with an older snapshot.
                 let backup =
                     self.backup.as_ref().into_iter().flat_map(|backup| backup.snapshots.values());
@@ -107,7 +112,7 @@ impl Disk {
         &mut self,
         number: u64,
         records: &[Record],
-        kind: Damage,
+        kind: CorruptionKind,
         random: &mut Random,
     ) -> bool {
         let original = self.synced.segments[&number].read();
@@ -120,25 +125,25 @@ impl Disk {
         let used = 0..end.min(original.len());
         let within = if random.chance(100_000) { 0..original.len() } else { used };
         let (hit, bytes) = match kind {
-            Damage::Vanish => (0..original.len(), None),
-            Damage::FlipBit => {
+            CorruptionKind::DeleteFile => (0..original.len(), None),
+            CorruptionKind::FlipBit => {
                 let bytes = with_flipped_bit(&original, within, random);
                 let at =
                     (0..original.len()).find(|at| bytes[*at] != original[*at]).unwrap_or_default();
                 (at..at + 1, Some(bytes))
             }
-            Damage::Truncate => {
+            CorruptionKind::Truncate => {
                 let length = within.start + random.below(within.len() as u64) as usize;
                 (length..original.len(), Some(original[..length].to_vec()))
             }
-            Damage::ZeroSector => {
+            CorruptionKind::ZeroSector => {
                 let sector = sector(&original, within, random);
                 (
                     sector.clone(),
                     Some(with_replaced(&original, sector.clone(), &vec![0; sector.len()])),
                 )
             }
-            Damage::StaleSector => {
+            CorruptionKind::StaleSector => {
                 let sector = sector(&original, within, random);
                 let stale_bytes = self.stale_bytes(number, sector.clone(), random);
                 (sector.clone(), Some(with_replaced(&original, sector, &stale_bytes)))

@@ -1,7 +1,7 @@
 //! Human-readable descriptions of commands.
 
-use crate::display::{OnlyIf, Short};
-use crate::faults::{Command, Damage, Fate};
+use crate::display::{Abbreviated, DisplayCondition};
+use crate::faults::{Command, CorruptionKind, MessageAction};
 use raft_core::raft::membership::Goal;
 use raft_core::time::micros;
 use std::fmt;
@@ -49,18 +49,18 @@ impl fmt::Display for Command {
             Self::ReplayMessages => write!(f, "redeliver old messages"),
             Self::FailSync(node) => write!(f, "fail the next fsync of node {node}"),
             Self::Wipe(node) => write!(f, "wipe node {node}"),
-            Self::Damage { node, damage, selector } => {
+            Self::Corrupt { node, kind: damage, selector } => {
                 let what = match damage {
-                    Damage::FlipBit => "flip a bit",
-                    Damage::ZeroSector => "zero a sector",
-                    Damage::StaleSector => "revert a sector",
-                    Damage::Truncate => "truncate a file",
-                    Damage::Vanish => "delete a file",
+                    CorruptionKind::FlipBit => "flip a bit",
+                    CorruptionKind::ZeroSector => "zero a sector",
+                    CorruptionKind::StaleSector => "revert a sector",
+                    CorruptionKind::Truncate => "truncate a file",
+                    CorruptionKind::DeleteFile => "delete a file",
                 };
                 write!(f, "{what} on the disk of node {node} (selector {selector})")
             }
-            Self::Copy(node) => write!(f, "back up the disk of node {node}"),
-            Self::PutBack(node) => write!(f, "restore the backup of node {node}"),
+            Self::BackUp(node) => write!(f, "back up the disk of node {node}"),
+            Self::RestoreBackup(node) => write!(f, "restore the backup of node {node}"),
             Self::Add { node, goal: Goal::Stay } => write!(f, "add node {node} as a learner"),
             Self::Add { node, .. } => write!(f, "add node {node}"),
             Self::Promote(node) => write!(f, "promote node {node}"),
@@ -73,15 +73,21 @@ impl fmt::Display for Command {
                 nodes.iter().try_for_each(|node| write!(f, " {node}"))
             }
             Self::Write { key, value } => {
-                write!(f, "set {}={}", Short(key), Short(value))
+                write!(f, "set {}={}", Abbreviated(key), Abbreviated(value))
             }
-            Self::Read { key } => write!(f, "get {}", Short(key)),
-            Self::AskFirst(Some(node)) => write!(f, "let the client ask node {node} first"),
-            Self::AskFirst(None) => write!(f, "let the client ask any node"),
+            Self::Read { key } => write!(f, "get {}", Abbreviated(key)),
+            Self::PreferNode(Some(node)) => write!(f, "let the client ask node {node} first"),
+            Self::PreferNode(None) => write!(f, "let the client ask any node"),
             Self::WriteIf { key, value, condition } => {
-                write!(f, "set {}={}{}", Short(key), Short(value), OnlyIf(condition))
+                write!(
+                    f,
+                    "set {}={}{}",
+                    Abbreviated(key),
+                    Abbreviated(value),
+                    DisplayCondition(condition)
+                )
             }
-            Self::Delete { key } => write!(f, "delete {}", Short(key)),
+            Self::Delete { key } => write!(f, "delete {}", Abbreviated(key)),
             Self::SetClock { node, rate_ppm } => {
                 write!(
                     f,
@@ -98,14 +104,20 @@ impl fmt::Display for Command {
             Self::LossyLink { from, to, ppm } => {
                 write!(f, "drop {ppm} messages per million on {from}->{to}")
             }
-            Self::Message { id, fate: Fate::Drop } => write!(f, "drop message {id}"),
-            Self::Message { id, fate: Fate::Hold } => write!(f, "hold message {id}"),
-            Self::Message { id, fate: Fate::Release } => write!(f, "release message {id}"),
-            Self::Message { id, fate: Fate::Delay(by) } => {
+            Self::Message { id, action: MessageAction::Drop } => write!(f, "drop message {id}"),
+            Self::Message { id, action: MessageAction::Hold } => write!(f, "hold message {id}"),
+            Self::Message { id, action: MessageAction::Release } => {
+                write!(f, "release message {id}")
+            }
+            Self::Message { id, action: MessageAction::Delay(by) } => {
                 write!(f, "delay message {id} by {} us", micros(*by))
             }
-            Self::Message { id, fate: Fate::Duplicate } => write!(f, "duplicate message {id}"),
-            Self::Message { id, fate: Fate::Deliver } => write!(f, "deliver message {id} now"),
+            Self::Message { id, action: MessageAction::Duplicate } => {
+                write!(f, "duplicate message {id}")
+            }
+            Self::Message { id, action: MessageAction::Deliver } => {
+                write!(f, "deliver message {id} now")
+            }
             Self::EndFaults => write!(f, "end all faults"),
         }
     }

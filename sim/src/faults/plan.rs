@@ -1,6 +1,6 @@
 //! Generates a run's fault schedule from its seed.
 
-use crate::faults::{Command, Damage};
+use crate::faults::{Command, CorruptionKind};
 use crate::options::{Fault, Options};
 use crate::random::{Purpose, Random};
 use raft_core::id::NodeId;
@@ -16,7 +16,7 @@ const STORM_ROUNDS_MAX: u64 = 8;
 pub(crate) fn plan(options: &Options) -> Vec<(Instant, Command)> {
     let Some(faults) = &options.faults else { return Vec::new() };
     let random = &mut Random::new(options.seed, Purpose::Faults);
-    let end = Instant(0) + faults.lasting;
+    let end = Instant(0) + faults.phase_duration;
     let mut plan = Vec::new();
     if random.chance(faults.abandon_ppm) {
         plan.push((end, Command::Abandon(pick_abandoned(options, random))));
@@ -108,20 +108,22 @@ fn fault(options: &Options, random: &mut Random, kind: Fault) -> (Command, Comma
         }
         Fault::FailSync => (Command::FailSync(node), Command::Restart(node)),
         Fault::Wipe => (Command::Wipe(node), Command::Restart(node)),
-        Fault::Damage => {
+        Fault::Corruption => {
             let kinds = [
-                Damage::FlipBit,
-                Damage::ZeroSector,
-                Damage::StaleSector,
-                Damage::Truncate,
-                Damage::Vanish,
+                CorruptionKind::FlipBit,
+                CorruptionKind::ZeroSector,
+                CorruptionKind::StaleSector,
+                CorruptionKind::Truncate,
+                CorruptionKind::DeleteFile,
             ];
             let selector = random.below(1 << 32) as u32;
-            let damage = Command::Damage { node, damage: random.pick(&kinds), selector };
+            let damage = Command::Corrupt { node, kind: random.pick(&kinds), selector };
             (damage, Command::Restart(node))
         }
-        Fault::PutBack if random.chance(500_000) => (Command::Copy(node), Command::PutBack(node)),
-        Fault::PutBack => (Command::PutBack(node), Command::Copy(node)),
+        Fault::RestoreBackup if random.chance(500_000) => {
+            (Command::BackUp(node), Command::RestoreBackup(node))
+        }
+        Fault::RestoreBackup => (Command::RestoreBackup(node), Command::BackUp(node)),
         Fault::Members if random.chance(500_000) => membership_change(random, node, other),
         // Pair an initial member with a spare, which makes the change more likely to be valid.
         Fault::Members => {

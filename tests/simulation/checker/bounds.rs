@@ -37,7 +37,7 @@ fn too_many_bytes_in_a_message_are_detected() {
 
 #[test]
 fn too_many_bytes_in_flight_to_a_follower_are_detected() {
-    let limits = Limits { append_window_bytes_max: 2 * entry(2).size(), ..Limits::default() };
+    let limits = Limits { inflight_bytes_max: 2 * entry(2).size(), ..Limits::default() };
     let mut cluster = Fixture::with(limits);
     cluster.elect(1, 2, &[2, 2, 2, 2]).unwrap();
     cluster.sync(1, 2, &[2, 2, 2, 2]);

@@ -5,7 +5,7 @@ use raft_core::error::Error;
 use raft_core::id::{Index, Ticket};
 use raft_core::kv::command::Condition;
 use raft_core::replica::Effects;
-use raft_core::request::{Copies, Reply};
+use raft_core::request::{ReplicaCount, Reply};
 use raft_sim::checker::Property;
 use raft_sim::linearizability::{Call, Operation, Outcome};
 
@@ -13,7 +13,7 @@ use raft_sim::linearizability::{Call, Operation, Outcome};
 fn a_response_before_its_entry_is_applied_is_detected() {
     let mut cluster = Fixture::new();
     cluster.commit(1, 2, &[2]).unwrap();
-    let reply = Reply::Written { revision: Index(1), existed: false, copies: None };
+    let reply = Reply::Written { revision: Index(1), existed: false, replicas: None };
     let effects = Effects { reply: vec![(Ticket(1), Ok(reply))], ..Effects::default() };
     let leader = Node { commit: 1, leads: true, ..Node::new(1, 2, &[2]) };
     assert_eq!(violated(cluster.step(leader.clone(), &effects)), Property::DurablePromises);
@@ -26,8 +26,8 @@ fn a_wrong_replica_count_is_detected() {
     cluster.elect(1, 2, &[2]).unwrap();
     [1, 2].into_iter().for_each(|id| cluster.sync(id, 2, &[2]));
     let reply_with = |have, of| {
-        let copies = Some(Copies { have, of });
-        let reply = Reply::Written { revision: Index(1), existed: false, copies };
+        let copies = Some(ReplicaCount { durable: have, voters: of });
+        let reply = Reply::Written { revision: Index(1), existed: false, replicas: copies };
         Effects { reply: vec![(Ticket(1), Ok(reply))], ..Effects::default() }
     };
     let leader = Node { commit: 1, applied: 1, leads: true, ..Node::new(1, 2, &[2]) };
@@ -53,14 +53,17 @@ fn a_stale_read_is_detected() {
         returned: Some(11),
         result: Some(Outcome::Value { value: value.into(), revision: Index(revision) }),
     };
-    cluster.checker.answered(&read("new", 2), Index(2)).unwrap();
-    cluster.checker.answered(&read("old", 1), Index(1)).unwrap();
+    cluster.checker.on_response(&read("new", 2), Index(2)).unwrap();
+    cluster.checker.on_response(&read("old", 1), Index(1)).unwrap();
     let nothing = Operation { result: Some(Outcome::NotFound), ..read("", 0) };
-    cluster.checker.answered(&nothing, Index(0)).unwrap();
+    cluster.checker.on_response(&nothing, Index(0)).unwrap();
     for (stale, newest) in
         [(read("old", 1), 2), (read("new", 1), 1), (read("old", 2), 2), (nothing, 1)]
     {
-        assert_eq!(violated(cluster.checker.answered(&stale, Index(newest))), Property::FreshReads);
+        assert_eq!(
+            violated(cluster.checker.on_response(&stale, Index(newest))),
+            Property::FreshReads
+        );
     }
 }
 
@@ -76,9 +79,9 @@ fn an_acknowledged_write_missing_from_the_log_is_detected() {
         returned: Some(11),
         result: Some(Outcome::Written { revision: Index(1), existed }),
     };
-    cluster.checker.answered(&written("v", false), Index(0)).unwrap();
+    cluster.checker.on_response(&written("v", false), Index(0)).unwrap();
     for wrong in [written("v", true), written("w", false)] {
-        assert_eq!(violated(cluster.checker.answered(&wrong, Index(0))), Property::ExactlyOnce);
+        assert_eq!(violated(cluster.checker.on_response(&wrong, Index(0))), Property::ExactlyOnce);
     }
 }
 
@@ -101,8 +104,8 @@ fn a_read_served_before_earlier_commits_are_applied_is_detected() {
         ..Effects::default()
     };
     let follower = |applied| Node { commit: 2, applied, ..Node::new(2, 2, &[2, 2]) };
-    cluster.checker.asked(Ticket(7));
-    cluster.checker.asked(Ticket(8));
+    cluster.checker.on_read_request(Ticket(7));
+    cluster.checker.on_read_request(Ticket(8));
     assert_eq!(violated(cluster.step(follower(1), &response(7))), Property::FreshReads);
     cluster.step(follower(2), &response(8)).unwrap();
 }

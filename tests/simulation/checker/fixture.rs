@@ -97,7 +97,7 @@ impl Fixture {
             incarnation: Incarnation::UNKNOWN,
         };
         let members: Vec<Member> = (1..=3).map(member).collect();
-        let configuration = Configuration::founding(&members);
+        let configuration = Configuration::initial(&members);
         let mut cluster = Self {
             checker: Checker::new(configuration.clone(), limits.clone()),
             limits,
@@ -113,7 +113,7 @@ impl Fixture {
     /// Replaces the checker with a new one whose initial configuration is `self.configuration`.
     pub(crate) fn bootstrap(&mut self) {
         self.checker = Checker::new(self.configuration.clone(), self.limits.clone());
-        (1..=3).for_each(|id| self.checker.wiped(NodeId(id), Incarnation(id)));
+        (1..=3).for_each(|id| self.checker.on_wipe(NodeId(id), Incarnation(id)));
     }
 
     /// Shows the checker a step without output.
@@ -146,10 +146,10 @@ impl Fixture {
         self.write(voter, term, candidate, Vec::new());
         let node = Node { term, vote: candidate, leads: false, ..self.nodes[&voter].clone() };
         let body = Body::RequestVoteReply {
-            campaign: Term(term),
+            election_term: Term(term),
             pre_vote: false,
-            life: incarnation,
-            refused: None,
+            incarnation,
+            rejection: None,
         };
         self.step(node, &send_effects(voter, candidate, term, body))
     }
@@ -193,14 +193,14 @@ impl Fixture {
         let node = self.nodes[&id].clone();
         let leads = node.leads && node.term == term;
         self.step(Node { term, vote, leads, ..node }, &effects).unwrap();
-        self.checker.synced(NodeId(id), seq).unwrap();
+        self.checker.on_sync(NodeId(id), seq).unwrap();
     }
 
     /// Like [`Fixture::show`], but lets the node's vote change within a term.
     pub(crate) fn show_exactly(&mut self, node: Node) -> Check {
         let log = log(&node);
         let view = view(&node, &log, &self.configuration, &self.followers);
-        self.checker.stepped(&view, &Effects::default(), &mut Sometimes::default())
+        self.checker.on_step(&view, &Effects::default(), &mut Sometimes::default())
     }
 
     /// Makes node `id`, in `term` and with an empty log, send `body` to node 2.
@@ -229,7 +229,7 @@ impl Fixture {
         let found = Durable { hard_state, snapshot: None, entries, commit: Index(0) };
         let log = log(&node);
         let view = view(&node, &log, &self.configuration, &self.followers);
-        self.checker.check_whole(&view, &found, &Store::default())
+        self.checker.check_final(&view, &found, &Store::default())
     }
 
     /// Shows the checker a step. Within a term, the node keeps its previous vote.
@@ -240,14 +240,18 @@ impl Fixture {
         }
         let log = log(&node);
         let view = view(&node, &log, &self.configuration, &self.followers);
-        self.checker.stepped(&view, effects, &mut Sometimes::default())?;
+        self.checker.on_step(&view, effects, &mut Sometimes::default())?;
         self.nodes.insert(node.id, node);
         Ok(())
     }
 }
 
 pub(crate) fn send_effects(from: u64, to: u64, term: u64, body: Body) -> Effects {
-    let body = PeerBody::Raft(Message { term: Term(term), founder: Incarnation::UNKNOWN, body });
+    let body = PeerBody::Raft(Message {
+        term: Term(term),
+        cluster_incarnation: Incarnation::UNKNOWN,
+        body,
+    });
     let (from, to, incarnation) = (NodeId(from), NodeId(to), Incarnation(from));
     Effects { send: vec![Envelope { from, incarnation, to, body }], ..Effects::default() }
 }
@@ -272,8 +276,8 @@ fn view<'a>(
         node: NodeId(node.id),
         term: Term(node.term),
         vote: Some(NodeId(node.vote)),
-        leads: node.leads.then_some(followers),
-        leads_since: None,
+        followers: node.leads.then_some(followers),
+        leader_since: None,
         commit: Index(node.commit),
         applied: Index(node.applied),
         snapshot: node.snapshot,

@@ -3,7 +3,7 @@
 use crate::hunt::{Found, LASTING, Spent, Wanted, first, in_trouble};
 use crate::session::{Cluster, Session};
 use raft_core::time::Instant;
-use raft_sim::shrink::fewer;
+use raft_sim::shrink::minimize;
 
 /// The smallest cluster that is tried: with fewer nodes there is nothing to learn about majorities.
 const NODES_MIN: u64 = 3;
@@ -74,7 +74,7 @@ impl<T: FnMut(&Spent)> Search<'_, T> {
     }
 
     fn drop_commands(&mut self, run: &mut Found, by: Instant) {
-        fewer(run.session.commands.clone(), |commands| {
+        minimize(run.session.commands.clone(), |commands| {
             *run = self.try_out(Session { commands, ..run.session.clone() }, by)?;
             Some(run.session.commands.clone())
         });

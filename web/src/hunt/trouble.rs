@@ -35,7 +35,8 @@ pub fn in_trouble(seed: u64, nodes: u64, wanted: &Wanted) -> Session {
     let [reads, changes] = [1, 2].map(|bit| wanted.is_failure() && seed & bit != 0);
     let spares = u64::from(changes && nodes < PLAYGROUND_NODES_MAX);
     let faults = Some(faults(changes));
-    let mut replay = Replay::of(Options { spares, faults, ..Options::playground(seed, nodes) });
+    let mut replay =
+        Replay::from_options(Options { spares, faults, ..Options::playground(seed, nodes) });
     let commands = &mut replay.commands;
     commands.retain(|(at, command)| *at < LASTING && !matches!(command, Command::EndFaults));
     let mut add = |at, command| commands.push((at, command));
@@ -48,7 +49,7 @@ pub fn in_trouble(seed: u64, nodes: u64, wanted: &Wanted) -> Session {
         let node = NodeId(1);
         add(Instant(0), Command::SetClock { node, rate_ppm: SLOW_PPM });
         add(Instant(0), Command::FireTimer(node));
-        add(Instant(0), Command::AskFirst(Some(node)));
+        add(Instant(0), Command::PreferNode(Some(node)));
     }
     let turns = (1_u32..).map(|number| (Instant(0) + ASK_INTERVAL * number, number));
     for (at, number) in turns.take_while(|(at, _)| *at < LASTING) {
@@ -74,13 +75,13 @@ fn faults(changes: bool) -> FaultOptions {
         _ => 0,
     });
     FaultOptions {
-        lasting: LASTING - Instant(0),
-        healing_max: Duration::ZERO,
+        phase_duration: LASTING - Instant(0),
+        recovery_timeout: Duration::ZERO,
         interval_max: Duration::from_secs(5),
         burst_ppm: 200_000,
         duration_max: Duration::from_secs(12),
         weights,
         abandon_ppm: 0,
-        beyond: false,
+        allow_quorum_loss: false,
     }
 }

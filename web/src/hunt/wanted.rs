@@ -36,13 +36,13 @@ pub const ALL: &[Wanted] = wanted! {
     "three-rounds" "an election takes three rounds" Sign::Rounds(3),
     "two-leaders" "two nodes believe that they lead" Sign::At(Point::ElectedBesideOldLeader),
     "deposed" "a leader that reaches no majority steps down" Sign::At(Point::LeaderLostQuorum),
-    "refused" "a candidate is refused, since its log is behind" Sign::At(Point::VoteRefusedForLog),
+    "refused" "a candidate is refused, since its log is behind" Sign::At(Point::VoteRejectedForLog),
     "overwritten" "a former leader loses entries that it made" Sign::At(Point::TruncatedOwn),
     "shorter-log" "the shorter log wins, since its last term is later" Sign::At(Point::ElectedWithShorterLog),
     "figure-8" "an entry of an older term is committed by a later one" Sign::At(Point::CommittedIndirectly),
     "snapshot" "a snapshot is installed" Sign::At(Point::SnapshotInstalled),
-    "handed-over" "leadership is handed over" Sign::At(Point::ElectedAsTold),
-    "back" "a node that lost its disk gets its vote back" Sign::At(Point::MemberBack),
+    "handed-over" "leadership is handed over" Sign::At(Point::TransfereeElected),
+    "back" "a node that lost its disk gets its vote back" Sign::At(Point::MemberReadmitted),
     "check-fails" "a check fails" Sign::CheckFails,
 };
 

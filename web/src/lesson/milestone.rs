@@ -10,7 +10,7 @@ use raft_core::raft::message::{AppendResult, Body};
 use raft_core::replica::{Envelope, PeerBody, Replica};
 use raft_core::time::Instant;
 use raft_sim::linearizability::{Call, Operation};
-use raft_sim::{Cargo, Command, Flight};
+use raft_sim::{Command, Flight, Packet};
 
 /// Something that can be so of a run. Those that name a happening are about what happened since
 /// then.
@@ -249,14 +249,16 @@ impl Milestone {
                 ids().any(|id| ids().all(|other| other == id || sim.is_cut(id, other)))
             }
             Self::PreCandidate => has_role(Role::PreCandidate) > 0,
-            Self::SlowLeader => sim.nodes().any(|node| node.leads() && node.slow_sync().is_some()),
+            Self::SlowLeader => {
+                sim.nodes().any(|node| node.is_leader() && node.slow_sync().is_some())
+            }
             Self::LeaderSnapshot => leader().is_some_and(|it| it.snapshot_last().index > Index(0)),
             Self::Unaware => nodes().any(|node| node.raft().term() == Term(0)),
             Self::AskedAway => run.given().iter().any(|(_, command)| match (command, leader()) {
-                (Command::AskFirst(Some(id)), Some(leader)) => sim.is_cut(leader.id(), *id),
+                (Command::PreferNode(Some(id)), Some(leader)) => sim.is_cut(leader.id(), *id),
                 _ => false,
             }),
-            Self::AsksLeader => leader().is_some_and(|it| sim.asks_first() == Some(it.id())),
+            Self::AsksLeader => leader().is_some_and(|it| sim.preferred_node() == Some(it.id())),
             Self::TwoLeaders => has_role(Role::Leader) > 1,
             Self::Candidates(n) => has_role(Role::Candidate) >= *n,
             Self::Elected(n) => elected() >= *n,
@@ -359,7 +361,7 @@ fn do_differ(run: &Run) -> bool {
 }
 
 fn is_mismatch(flight: &Flight) -> bool {
-    let Cargo::Peer(Envelope { body: PeerBody::Raft(message), .. }) = &flight.cargo else {
+    let Packet::Peer(Envelope { body: PeerBody::Raft(message), .. }) = &flight.packet else {
         return false;
     };
     matches!(message.body, Body::AppendEntriesReply { result: AppendResult::Mismatch { .. }, .. })

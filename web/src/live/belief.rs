@@ -21,7 +21,7 @@ pub fn believe(sighting: &StatusReport) -> Result<(), String> {
     ];
     let numbers = indexes.map(|Index(index)| index);
     let numbers = numbers.into_iter().chain([sighting.at.0, status.term.0, status.keys]);
-    if numbers.chain([sighting.left_out, sighting.missed]).any(|number| number > NUMBER_MAX) {
+    if numbers.chain([sighting.omitted, sighting.missed]).any(|number| number > NUMBER_MAX) {
         return Err("a number is too large".to_owned());
     }
     let tail = sighting.tail.len() as u64;

@@ -189,8 +189,8 @@ impl Plan {
             }
             if !node.is_up {
                 has.push(format!("node {} is down", node.id));
-            } else if node.disk != DiskHealth::Well {
-                has.push(format!("node {} {}", node.id, node.disk.news()));
+            } else if node.disk != DiskHealth::Healthy {
+                has.push(format!("node {} {}", node.id, node.disk.describe_change()));
             }
         }
         if !self.leads {
@@ -204,7 +204,7 @@ impl Plan {
     fn write(&self, run: &mut Run, entries: u64) -> Vec<u64> {
         let (mut apart, end) = (Vec::new(), last(run) + entries);
         // What goes to a node that is apart comes late, or never.
-        run.act(Command::AskFirst(Some(self.leader)));
+        run.act(Command::PreferNode(Some(self.leader)));
         for left in (0..=entries).rev() {
             let late = self.nodes.iter().filter(|node| self.behind(node).min(entries) == left);
             let late: Vec<NodeId> = late.map(|node| node.id).collect();
@@ -219,7 +219,7 @@ impl Plan {
                 run.act(Command::Write { key: "entry".into(), value });
             }
         }
-        run.act(Command::AskFirst(None));
+        run.act(Command::PreferNode(None));
         let replicas = run.sim().nodes().filter_map(raft_sim::Node::replica);
         let lasts = replicas.map(|replica| replica.raft().log().last_index().0).collect();
         for node in self.nodes.iter().filter(|node| !node.is_up) {
@@ -227,7 +227,7 @@ impl Plan {
         }
         for &Sketch { id: node, disk, .. } in &self.nodes {
             run.act(match disk {
-                DiskHealth::Well => continue,
+                DiskHealth::Healthy => continue,
                 DiskHealth::Full => Command::FullDisk { node, is_full: true },
                 DiskHealth::Hung => Command::SlowDisk { node, sync: Some(look::HUNG) },
             });

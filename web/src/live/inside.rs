@@ -102,7 +102,7 @@ fn facts_of(seen: &Seen, stayed: Duration) -> Vec<Fact> {
         fact("applied", up_to(seen.applied)),
     ];
     let ailment = match seen.disk {
-        DiskHealth::Well => None,
+        DiskHealth::Healthy => None,
         DiskHealth::Full => Some("full: it stores no more writes"),
         DiskHealth::Hung => Some("hung: a write has waited for an election timeout"),
     };
@@ -114,7 +114,7 @@ fn facts_of(seen: &Seen, stayed: Duration) -> Vec<Fact> {
     }
     for follower in &seen.followers {
         let lag = seen.last.0.saturating_sub(follower.match_index.0);
-        let heard = match follower.silent_ms.map(Duration::from_millis) {
+        let heard = match follower.last_contact_ms.map(Duration::from_millis) {
             None => "not heard in this term".to_owned(),
             Some(silent) if silent <= SILENCE_MAX => "answers".to_owned(),
             Some(silent) => format!("heard {} ago", ms(silent.saturating_add(stayed))),

@@ -63,7 +63,7 @@ impl Live {
     /// How the disk of a node is, if that answers.
     pub(super) fn disk(&self, id: NodeId, at: Instant) -> DiskHealth {
         let heard = self.nodes.get(&id).filter(|node| !node.is_silent(at));
-        heard.and_then(|node| node.at(at)).map_or(DiskHealth::Well, |seen| seen.disk)
+        heard.and_then(|node| node.at(at)).map_or(DiskHealth::Healthy, |seen| seen.disk)
     }
 
     /// Whether nobody listened at a moment, or had done so again for less than `since`.
@@ -138,7 +138,7 @@ impl Live {
             return None;
         }
         let follower = seen.followers.iter().find(|follower| follower.node == id)?;
-        match follower.silent_ms {
+        match follower.last_contact_ms {
             Some(silent_ms) => Some(Duration::from_millis(silent_ms) <= SILENCE_MAX),
             None => (at - spell.from > SILENCE_MAX).then_some(false),
         }

@@ -4,7 +4,7 @@
 use crate::record::{Arrow, bound};
 use crate::scene::Kind;
 use raft_core::id::{NodeId, Term};
-use raft_core::telemetry::{self, Sent};
+use raft_core::telemetry::{self, SentMessage};
 use raft_core::time::Instant;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,9 +37,9 @@ impl Samples {
         from: NodeId,
         term: Term,
         has_stored: bool,
-        sent: impl Iterator<Item = &'a Sent>,
+        sent: impl Iterator<Item = &'a SentMessage>,
     ) {
-        for Sent { to, kind } in sent {
+        for SentMessage { to, kind } in sent {
             let (kind, answer) = match self::kind(*kind) {
                 // The answer to a heartbeat is no other, and says nothing new.
                 (Kind::Append(_), Some(true)) if !has_stored => (Kind::Heartbeat, Some(true)),
@@ -96,18 +96,20 @@ impl Samples {
 }
 
 /// What a message is and, for an answer, whether it is a yes.
-fn kind(kind: telemetry::Kind) -> (Kind, Option<bool>) {
+fn kind(kind: telemetry::MessageKind) -> (Kind, Option<bool>) {
     match kind {
-        telemetry::Kind::PreVote => (Kind::PreVote, None),
-        telemetry::Kind::Vote => (Kind::Vote, None),
-        telemetry::Kind::TimeoutNow => (Kind::HandOver, None),
-        telemetry::Kind::Granted => (Kind::Vote, Some(true)),
-        telemetry::Kind::Refused => (Kind::Vote, Some(false)),
-        telemetry::Kind::Heartbeat => (Kind::Heartbeat, None),
-        telemetry::Kind::Entries { count } => (Kind::Append(count as usize), None),
-        telemetry::Kind::Stored => (Kind::Append(1), Some(true)),
-        telemetry::Kind::Rejected => (Kind::Append(1), Some(false)),
-        telemetry::Kind::Snapshot => (Kind::Snapshot, None),
-        telemetry::Kind::ReadIndex | telemetry::Kind::Forwarded => (Kind::Forward, None),
+        telemetry::MessageKind::PreVote => (Kind::PreVote, None),
+        telemetry::MessageKind::Vote => (Kind::Vote, None),
+        telemetry::MessageKind::TimeoutNow => (Kind::HandOver, None),
+        telemetry::MessageKind::VoteGranted => (Kind::Vote, Some(true)),
+        telemetry::MessageKind::VoteRejected => (Kind::Vote, Some(false)),
+        telemetry::MessageKind::Heartbeat => (Kind::Heartbeat, None),
+        telemetry::MessageKind::Entries { count } => (Kind::Append(count as usize), None),
+        telemetry::MessageKind::AppendAccepted => (Kind::Append(1), Some(true)),
+        telemetry::MessageKind::AppendRejected => (Kind::Append(1), Some(false)),
+        telemetry::MessageKind::Snapshot => (Kind::Snapshot, None),
+        telemetry::MessageKind::ReadIndex | telemetry::MessageKind::Forwarded => {
+            (Kind::Forward, None)
+        }
     }
 }

@@ -73,7 +73,7 @@ impl Seen {
         let is_silent = |silent_ms: u64| Duration::from_millis(silent_ms) > SILENCE_MAX;
         let has = |seen: &Self| {
             let followers = seen.followers.iter();
-            followers.map(|f| (f.node, f.match_index, f.silent_ms.map(is_silent))).collect()
+            followers.map(|f| (f.node, f.match_index, f.last_contact_ms.map(is_silent))).collect()
         };
         let (these, those): (Vec<_>, Vec<_>) = (has(self), has(other));
         self.stands_as(other)

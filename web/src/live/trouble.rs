@@ -59,7 +59,7 @@ impl Live {
         let here = self.here();
         let stores = |id| {
             let answers = [self.answers(id, here), self.is_heard_by_leader(id, here)];
-            self.disk(id, here) == DiskHealth::Well && !answers.contains(&Some(false))
+            self.disk(id, here) == DiskHealth::Healthy && !answers.contains(&Some(false))
         };
         self.best(here).is_some_and(|best| !best.members.has_quorum(stores))
     }

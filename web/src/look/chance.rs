@@ -29,7 +29,8 @@ pub(super) fn could_win(sim: &Sim, node: NodeId) -> bool {
 
 /// Whether any node that runs leads or could win, each by the members that it knows.
 pub(super) fn outlook(sim: &Sim) -> Outlook {
-    if sim.nodes().any(|node| !node.is_paused() && (node.leads() || could_win(sim, node.id()))) {
+    if sim.nodes().any(|node| !node.is_paused() && (node.is_leader() || could_win(sim, node.id())))
+    {
         Outlook::Open
     } else if sim.flights().any(|flight| brings_entries(sim, flight)) {
         Outlook::EntriesUnderWay
@@ -59,7 +60,7 @@ fn count(sim: &Sim, node: NodeId, heeds_cuts: bool) -> Option<Chance> {
         // A vote counts once it is on disk, its own too.
         answers
             && voter.slow_sync().is_none_or(|sync| sync < super::HUNG)
-            && !members.is_stranger(voter.id(), voter.life())
+            && !members.is_unadmitted(voter.id(), voter.incarnation())
             && voter.replica().is_some_and(|replica| replica.raft().log().last() <= last)
     };
     let votes = |id: NodeId| sim.nodes().any(|voter| voter.id() == id && grants(voter));

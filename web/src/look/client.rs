@@ -5,8 +5,8 @@ use crate::scene::Request;
 use crate::wording::Worded;
 use raft_core::kv::command::Command;
 use raft_core::raft::message::Payload;
-use raft_sim::Asking;
-use raft_sim::display::Short;
+use raft_sim::PendingOperation;
+use raft_sim::display::Abbreviated;
 use raft_sim::linearizability::{Call, Operation, Outcome};
 
 /// The most client requests shown.
@@ -19,8 +19,8 @@ const ENTRIES_MAX: u64 = 64;
 /// What it asked for, newest first.
 pub(super) fn requests(run: &Run) -> Vec<Request> {
     let sim = run.sim();
-    let asking = sim.asking();
-    let places = sim.commanded().iter().rev().take(REQUESTS_MAX);
+    let asking = sim.pending_operation();
+    let places = sim.scripted_operations().iter().rev().take(REQUESTS_MAX);
     let asked = places.map(|place| (*place, &sim.history()[*place]));
     let request = |(id, operation): (usize, &Operation)| match &asking {
         Some(asking) if asking.operation == id => Request {
@@ -36,10 +36,10 @@ pub(super) fn requests(run: &Run) -> Vec<Request> {
 
 /// What a client asks, in a few words.
 pub(crate) fn asks(operation: &Operation) -> String {
-    let key = Short(&operation.key);
+    let key = Abbreviated(&operation.key);
     match &operation.call {
         Call::Set { value, condition } => {
-            format!("{key} = {}{}", Short(value), Worded(condition))
+            format!("{key} = {}{}", Abbreviated(value), Worded(condition))
         }
         Call::Delete { condition } => format!("delete {key}{}", Worded(condition)),
         Call::Get => format!("get {key}"),
@@ -47,7 +47,7 @@ pub(crate) fn asks(operation: &Operation) -> String {
 }
 
 /// How far the question has come that the client waits for.
-fn under_way(run: &Run, asking: &Asking) -> String {
+fn under_way(run: &Run, asking: &PendingOperation) -> String {
     let again = match asking.sent {
         0 | 1 => String::new(),
         sent => format!(", asked {sent} times"),
@@ -66,7 +66,7 @@ fn under_way(run: &Run, asking: &Asking) -> String {
 }
 
 /// A write that has become an entry: how many disks hold it, and whether that is enough.
-fn in_log(run: &Run, asking: &Asking) -> Option<String> {
+fn in_log(run: &Run, asking: &PendingOperation) -> Option<String> {
     asking.session?;
     let leader = super::latest_leader(run.sim())?.raft();
     let last = leader.log().last_index();
@@ -98,7 +98,9 @@ fn request(id: u64, operation: &Operation) -> Request {
         (Some(Outcome::Value { value, .. }), _) if value.is_empty() => {
             (Some(true), format!("an empty value{took}"))
         }
-        (Some(Outcome::Value { value, .. }), _) => (Some(true), format!("{}{took}", Short(value))),
+        (Some(Outcome::Value { value, .. }), _) => {
+            (Some(true), format!("{}{took}", Abbreviated(value)))
+        }
         (Some(Outcome::NotFound), _) => (Some(true), format!("no such key{took}")),
         (Some(Outcome::ConditionFailed { .. }), _) => (Some(false), "condition failed".to_owned()),
         (None, Some(_)) => (Some(false), "refused".to_owned()),

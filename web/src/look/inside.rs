@@ -20,9 +20,9 @@ use raft_core::raft::{self, Raft};
 use raft_core::replica::Replica;
 use raft_core::request::Reply;
 use raft_core::time::{Instant, micros};
-use raft_sim::display::Short;
+use raft_sim::display::Abbreviated;
 use raft_sim::trace::TraceEvent;
-use raft_sim::{Command, Flight, Node, Place};
+use raft_sim::{Command, Endpoint, Flight, Node};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -133,13 +133,14 @@ fn near(run: &Run, id: NodeId) -> Vec<Near> {
         let (low, high) = (id.min(node.id()), id.max(node.id()));
         Near { act: format!("link:{low}-{high}"), words: format!("link {low}–{high}") }
     };
-    let mine = |flight: &&Flight| flight.from == Place::Node(id) || flight.to == Place::Node(id);
+    let mine =
+        |flight: &&Flight| flight.from == Endpoint::Node(id) || flight.to == Endpoint::Node(id);
     let message = |flight: &Flight| {
         let (kind, answer, _) = message::kind(sim, flight);
         let answer = if answer.is_some() { ", answered" } else { "" };
-        let name = |place: Place| match place {
-            Place::Node(node) => node.to_string(),
-            Place::Client(client) => format!("client {client}"),
+        let name = |place: Endpoint| match place {
+            Endpoint::Node(node) => node.to_string(),
+            Endpoint::Client(client) => format!("client {client}"),
         };
         let words =
             format!("{}{answer}, {} to {}", kind.word(), name(flight.from), name(flight.to));
@@ -184,11 +185,12 @@ fn up(run: &Run, node: &Node, replica: &Replica) -> Vec<Fact> {
     if log.last_index().0 == log.base().index.0 {
         facts[3].value = "empty".to_owned();
     }
-    if node.leads() && run.sim().options().timing.lease_drift_percent.is_some() {
-        let lease = match micros(raft.lease_left(node.time(run.sim().now()))).div_ceil(1_000) {
-            0 => "none now: it asks a majority before it answers a read".to_owned(),
-            ms => format!("{ms} ms left by its own clock: so long it answers reads alone"),
-        };
+    if node.is_leader() && run.sim().options().timing.read_lease_drift_percent.is_some() {
+        let lease =
+            match micros(raft.read_lease_remaining(node.time(run.sim().now()))).div_ceil(1_000) {
+                0 => "none now: it asks a majority before it answers a read".to_owned(),
+                ms => format!("{ms} ms left by its own clock: so long it answers reads alone"),
+            };
         facts.insert(1, fact("lease", lease));
     }
     let percent = (node.clock_rate_ppm() + 5_000) / 10_000;
@@ -230,7 +232,7 @@ fn followers(run: &Run, node: &Node, raft: &Raft) -> Vec<Fact> {
             Mode::Probe { .. } => "asks where the logs agree".to_owned(),
             Mode::Replicate => "sends as entries come".to_owned(),
             Mode::Snapshot { chunks, .. } => {
-                format!("sends a snapshot, from byte {} on", chunks.arrived)
+                format!("sends a snapshot, from byte {} on", chunks.acked)
             }
         };
         let heard = progress.heard_at.map_or_else(
@@ -250,7 +252,7 @@ fn store(replica: &Replica) -> Vec<Fact> {
         .take(KEYS_MAX)
         .map(|item| {
             let value = item.value.as_deref().unwrap_or_default();
-            format!("{} = {}", Short(&item.key), Short(value))
+            format!("{} = {}", Abbreviated(&item.key), Abbreviated(value))
         })
         .collect();
     if store.len() > KEYS_MAX {
@@ -259,7 +261,7 @@ fn store(replica: &Replica) -> Vec<Fact> {
     if keys.is_empty() {
         keys.push("empty".to_owned());
     }
-    let sessions = store.sessions().newest().take(SESSIONS_MAX);
+    let sessions = store.sessions().latest_writes().take(SESSIONS_MAX);
     let sessions = sessions.map(|(client, number, at)| {
         fact("session", format!("client {:x}: write {number} was decided by entry {at}", client.0))
     });
@@ -315,7 +317,7 @@ fn group(run: &Run, group: Group) -> Inside {
     });
     let leader = |node: &Node| {
         let side = if group.has(node.id()) { "one of them" } else { "on the other side" };
-        node.leads().then(|| fact("leader", format!("node {}, {side}", node.id())))
+        node.is_leader().then(|| fact("leader", format!("node {}, {side}", node.id())))
     };
     let mut facts = vec![fact("votes", votes)];
     facts.extend(run.sim().nodes().filter_map(leader));
@@ -339,7 +341,7 @@ fn link(run: &Run, a: NodeId, b: NodeId) -> Option<Inside> {
         return None;
     }
     let way = |from: NodeId, to: NodeId| {
-        let (by, loss_ppm) = sim.trouble(from, to);
+        let (by, loss_ppm) = sim.link_degradation(from, to);
         let mut words = if sim.is_cut(from, to) {
             "cut: nothing gets through".to_owned()
         } else {
@@ -351,14 +353,14 @@ fn link(run: &Run, a: NodeId, b: NodeId) -> Option<Inside> {
         if loss_ppm > 0 {
             words.push_str(&format!(", loses {} %", loss_ppm.div_ceil(10_000)));
         }
-        let ends = (Place::Node(from), Place::Node(to));
+        let ends = (Endpoint::Node(from), Endpoint::Node(to));
         let on_it = sim.flights().filter(|flight| (flight.from, flight.to) == ends).count();
         format!("{from} to {to}: {words}; {on_it} under way")
     };
     let told = run.record().happenings_before(run.steps());
     let why = newest(told, WHY_MAX, &|told| told.command().is_some_and(|it| touches(it, a, b)));
     let mut facts = vec![fact("there", way(a, b)), fact("back", way(b, a))];
-    let (later, loss_ppm) = sim.trouble_of_all();
+    let (later, loss_ppm) = sim.network_degradation();
     if !later.is_zero() || loss_ppm > 0 {
         let (later_ms, percent) = (micros(later) / 1_000, loss_ppm.div_ceil(10_000));
         facts.push(fact("all links", format!("{later_ms} ms later than usual, lose {percent} %")));
@@ -385,7 +387,7 @@ fn touches(command: &Command, a: NodeId, b: NodeId) -> bool {
 fn named_entry(happening: &Happening) -> Option<Index> {
     match happening.response() {
         Some(Ok(Reply::Written { revision, .. })) => return Some(*revision),
-        Some(Ok(Reply::Item(item))) => return Some(item.modified),
+        Some(Ok(Reply::Item(item))) => return Some(item.mod_revision),
         _ => {}
     }
     match happening.event.as_ref()? {
@@ -464,7 +466,7 @@ fn message(run: &Run, id: u64) -> Option<Inside> {
     let flight = sim.flights().find(|flight| flight.id == id)?;
     let (_, _, term) = message::kind(sim, flight);
     let ms = |from: Instant, to: Instant| format!("{} ms", to.0.saturating_sub(from.0) / 1_000);
-    let (says, rule) = meaning::of(&flight.cargo);
+    let (says, rule) = meaning::of(&flight.packet);
     let mut facts = vec![
         fact("says", says),
         fact("the rule", rule),
@@ -474,16 +476,16 @@ fn message(run: &Run, id: u64) -> Option<Inside> {
             match (flight.from, flight.to) {
                 _ if flight.lost => "never: it will be lost".to_owned(),
                 _ if flight.held => "when it is let go".to_owned(),
-                (Place::Node(from), Place::Node(to)) if sim.is_cut(from, to) => {
+                (Endpoint::Node(from), Endpoint::Node(to)) if sim.is_cut(from, to) => {
                     "never, unless its link is healed first".to_owned()
                 }
-                (_, Place::Node(to)) if run.on_disk(to).is_some() => {
+                (_, Endpoint::Node(to)) if run.on_disk(to).is_some() => {
                     format!("never, unless node {to} is started first")
                 }
                 _ => format!("in {}", ms(sim.now(), flight.arrives_at)),
             },
         ),
-        fact("in short", flight.cargo.to_string()),
+        fact("in short", flight.packet.to_string()),
     ];
     if term.0 > 0 {
         facts.insert(2, fact("term", term.to_string()));
@@ -491,7 +493,7 @@ fn message(run: &Run, id: u64) -> Option<Inside> {
     // What its sender did at that moment, and last before.
     let told = run.record().happenings_before(run.steps());
     let its = |told: &Happening| {
-        told.node.map(Place::Node) == Some(flight.from) && told.at <= flight.sent_at
+        told.node.map(Endpoint::Node) == Some(flight.from) && told.at <= flight.sent_at
     };
     Some(Inside {
         title: format!("Message {id}, from {} to {}", flight.from, flight.to),

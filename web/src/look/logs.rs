@@ -12,7 +12,7 @@ use raft_core::raft::Role;
 use raft_core::raft::disk::Durable;
 use raft_core::raft::message::{Entry, Payload};
 use raft_core::replica::Replica;
-use raft_sim::display::Short;
+use raft_sim::display::Abbreviated;
 
 /// The logs of these nodes.
 pub(super) fn of(run: &Run, view: &View, nodes: &[Node]) -> Logs {
@@ -20,7 +20,7 @@ pub(super) fn of(run: &Run, view: &View, nodes: &[Node]) -> Logs {
     let last = logs.iter().flatten().map(Log::last).max().unwrap_or_default();
     let indexes = view.log_indexes(last);
     let is_picked = |node: &&raft_sim::Node| view.picked == Some(Picked::Node(node.id()));
-    let picked = run.sim().nodes().find(is_picked).filter(|node| node.leads());
+    let picked = run.sim().nodes().find(is_picked).filter(|node| node.is_leader());
     let picked = picked.and_then(raft_sim::Node::replica);
     let leader = picked.or(latest_leader(run.sim())).map(|leader| leader.raft().role());
     let row = |(node, log): (&Node, &Option<Log<'_>>)| {
@@ -133,8 +133,10 @@ pub(super) fn says(entry: &Entry) -> String {
             Some(Command { write, .. }) => {
                 let doubt = if *write.condition() == Condition::Any { "" } else { "?" };
                 match write.value() {
-                    Some(value) => format!("{doubt}{}={}", Short(write.key()), Short(value)),
-                    None => format!("{doubt}−{}", Short(write.key())),
+                    Some(value) => {
+                        format!("{doubt}{}={}", Abbreviated(write.key()), Abbreviated(value))
+                    }
+                    None => format!("{doubt}−{}", Abbreviated(write.key())),
                 }
             }
             None => "command".to_owned(),

@@ -5,33 +5,33 @@ use crate::story::I_LEAD;
 use crate::wording::Worded;
 use raft_core::error::Error;
 use raft_core::id::{EntryId, NodeId};
-use raft_core::raft::message::{AppendResult, Body, Entry, Message, VoteRefusal};
+use raft_core::raft::message::{AppendResult, Body, Entry, Message, VoteRejection};
 use raft_core::replica::{Envelope, PeerBody};
 use raft_core::request::{Reply, Response};
-use raft_sim::Cargo;
-use raft_sim::display::Short;
+use raft_sim::Packet;
+use raft_sim::display::Abbreviated;
 
 /// The most entries of a message that are named.
 const ENTRIES_MAX: usize = 4;
 
 /// What it says, and the rule for which it is sent.
-pub(super) fn of(cargo: &Cargo) -> (String, &'static str) {
+pub(super) fn of(cargo: &Packet) -> (String, &'static str) {
     let (of_client, passed_on) = (
         "A client asks any node, and again if it gets no answer (§8).",
         "A follower passes to the leader what only a leader can do (thesis §6.2).",
     );
     match cargo {
-        Cargo::Peer(Envelope { from, body: PeerBody::Raft(message), .. }) => {
+        Packet::Peer(Envelope { from, body: PeerBody::Raft(message), .. }) => {
             of_raft(*from, message)
         }
-        Cargo::Peer(Envelope { body: PeerBody::Forward { request, .. }, .. }) => {
+        Packet::Peer(Envelope { body: PeerBody::Forward { request, .. }, .. }) => {
             (Worded(&**request).to_string(), passed_on)
         }
-        Cargo::Peer(Envelope { body: PeerBody::Forwarded { response, .. }, .. }) => {
+        Packet::Peer(Envelope { body: PeerBody::Forwarded { response, .. }, .. }) => {
             (answer(response), passed_on)
         }
-        Cargo::Request { request, .. } => (Worded(request).to_string(), of_client),
-        Cargo::Response { response, .. } => (
+        Packet::Request { request, .. } => (Worded(request).to_string(), of_client),
+        Packet::Response { response, .. } => (
             answer(response),
             "A client is shown only what is committed; else it is told what went wrong (§8).",
         ),
@@ -42,8 +42,8 @@ fn answer(response: &Response) -> String {
     match response {
         Ok(Reply::Written { revision, .. }) => format!("It is written, as entry {revision}."),
         Ok(Reply::Item(item)) => {
-            let value = Short(item.value.as_deref().unwrap_or_default());
-            format!("{} is {value}, since entry {}.", Short(&item.key), item.modified)
+            let value = Abbreviated(item.value.as_deref().unwrap_or_default());
+            format!("{} is {value}, since entry {}.", Abbreviated(&item.key), item.mod_revision)
         }
         Ok(_) => Worded(response).to_string(),
         Err(Error::NotFound) => "There is no such key.".to_owned(),
@@ -66,21 +66,23 @@ fn of_raft(from: NodeId, message: &Message) -> (String, &'static str) {
     let of_read =
         "A follower answers a read once it has applied what the leader names (thesis §6.4).";
     match &message.body {
-        Body::RequestVote { campaign, pre_vote, last, .. } => {
+        Body::RequestVote { election_term: campaign, pre_vote, last, .. } => {
             let asks = if *pre_vote { "Would" } else { "Will" };
             let log = with("ends with", *last, "is empty");
             let says = format!("{asks} you vote for me in term {campaign}? My log {log}.");
             (says, of_vote(*pre_vote))
         }
-        Body::RequestVoteReply { campaign, pre_vote, refused, .. } => {
+        Body::RequestVoteReply {
+            election_term: campaign, pre_vote, rejection: refused, ..
+        } => {
             let does = if *pre_vote { "would vote" } else { "vote" };
             let says = match refused {
                 None => format!("Yes, I {does} for you in term {campaign}."),
-                Some(VoteRefusal::LogBehind { voter_last }) => {
+                Some(VoteRejection::LogBehind { voter_last }) => {
                     let log = with("ends with", *voter_last, "is empty");
                     format!("No, yours is behind my log, which {log}.")
                 }
-                Some(VoteRefusal::LeaderAlive { leader }) if *leader == from => {
+                Some(VoteRejection::LeaderAlive { leader }) if *leader == from => {
                     format!("No, {I_LEAD}.")
                 }
                 Some(why) => format!("No, {}.", Worded(why)),
@@ -135,7 +137,7 @@ fn of_result(result: AppendResult) -> (String, &'static str) {
                 "From such answers a leader learns what a majority has, and that it is heard (§5.3).",
             )
         }
-        AppendResult::Mismatch { refused, hint } => (
+        AppendResult::Mismatch { rejected: refused, hint } => (
             format!(
                 "I lack your entry {refused}. Try {}.",
                 with("after", hint, "from the beginning")

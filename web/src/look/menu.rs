@@ -10,7 +10,7 @@ use crate::session::print_commands;
 use raft_core::id::NodeId;
 use raft_core::raft::membership::Goal;
 use raft_sim::options::PLAYGROUND_NODES_MAX;
-use raft_sim::{Command, Fate};
+use raft_sim::{Command, MessageAction};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -102,7 +102,7 @@ pub(super) fn tries(run: &Run, scene: &Scene) -> Menu {
 
 /// Loss and delay of all links alike: each time the next level, and then none again.
 fn add_all_links(menu: &mut Menu, run: &Run) {
-    let (later, loss_ppm) = run.sim().trouble_of_all();
+    let (later, loss_ppm) = run.sim().network_degradation();
     let flight = Duration::from_micros(super::usual_flight_us(run).max(10));
     let loss = LOSS_PERCENT.map(|percent| percent * 10_000).into_iter().find(|ppm| *ppm > loss_ppm);
     let delay = DELAY_FLIGHTS.map(|times| flight * times).into_iter().find(|delay| *delay > later);
@@ -292,7 +292,7 @@ fn add_client(menu: &mut Menu, scene: &Scene, id: NodeId) {
     let on = scene.asks_first == Some(id);
     let means =
         "What you write and read goes to this node first, and elsewhere if it gets no answer";
-    let ask = [Command::AskFirst(Some(id)), Command::AskFirst(None)];
+    let ask = [Command::PreferNode(Some(id)), Command::PreferNode(None)];
     menu.switch(on, "Ask it first", means, ask);
 }
 
@@ -356,21 +356,21 @@ fn of_link(link: &Link, flight: Duration) -> Menu {
 
 fn of_message(message: &Message, flight: Duration) -> Menu {
     let id = message.id;
-    let fate = |fate| Command::Message { id, fate };
+    let fate = |fate| Command::Message { id, action: fate };
     let mut menu = Menu::of(format!("Message {id}"));
     let means = "It does not arrive; nobody is told";
-    menu.add("Drop", means, vec![fate(Fate::Drop)]).key = "D";
-    let hold = [fate(Fate::Hold), fate(Fate::Release)];
+    menu.add("Drop", means, vec![fate(MessageAction::Drop)]).key = "D";
+    let hold = [fate(MessageAction::Hold), fate(MessageAction::Release)];
     menu.switch(message.held, "Hold", "It stays where it is until you let it go", hold).key = "Z";
-    menu.add("Delay", "It takes a round trip longer", vec![fate(Fate::Delay(flight * 2))]);
+    menu.add("Delay", "It takes a round trip longer", vec![fate(MessageAction::Delay(flight * 2))]);
     let means = if message.can_double {
         "It arrives once more, a little later"
     } else {
         "That is for messages between nodes"
     };
-    let double = menu.add("Duplicate", means, vec![fate(Fate::Duplicate)]);
+    let double = menu.add("Duplicate", means, vec![fate(MessageAction::Duplicate)]);
     (double.key, double.enabled) = ("U", message.can_double);
-    menu.add("Deliver now", "It arrives at this moment", vec![fate(Fate::Deliver)]);
+    menu.add("Deliver now", "It arrives at this moment", vec![fate(MessageAction::Deliver)]);
     menu.items.iter_mut().for_each(|item| item.enabled &= !message.lost);
     menu
 }
@@ -422,6 +422,8 @@ fn repair(scene: &Scene) -> Vec<Command> {
         }
     }
     let held = scene.messages.iter().filter(|message| message.held);
-    commands.extend(held.map(|message| Command::Message { id: message.id, fate: Fate::Release }));
+    commands.extend(
+        held.map(|message| Command::Message { id: message.id, action: MessageAction::Release }),
+    );
     commands
 }

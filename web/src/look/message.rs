@@ -8,20 +8,20 @@ use raft_core::raft;
 use raft_core::raft::message::{AppendResult, Body};
 use raft_core::replica::{Envelope, PeerBody};
 use raft_core::time::Instant;
-use raft_sim::{Cargo, Flight, Place, Sim};
+use raft_sim::{Endpoint, Flight, Packet, Sim};
 
 /// A flight as it is seen at the moment; `None` once it has been lost.
 pub(super) fn message(sim: &Sim, view: &View, stage: &Stage, flight: &Flight) -> Option<Message> {
     let (kind, answer, term) = kind(sim, flight);
     // One that is held is not lost to a cut before it is let go.
     let cut = match (flight.from, flight.to) {
-        (Place::Node(from), Place::Node(to)) if !flight.held => sim.is_cut(from, to),
+        (Endpoint::Node(from), Endpoint::Node(to)) if !flight.held => sim.is_cut(from, to),
         _ => false,
     };
     let share = if view.still { 0.5 } else { way(flight, sim.now()) };
     // What is lost gets half-way, falls there, and is gone; what a command drops falls where it is.
-    let turned = f64::from(flight.share_ppm) / 1e6;
-    let falls_at = if flight.lost && flight.share_ppm > 0 { turned } else { 0.5 };
+    let turned = f64::from(flight.progress_ppm) / 1e6;
+    let falls_at = if flight.lost && flight.progress_ppm > 0 { turned } else { 0.5 };
     let lost = (flight.lost || cut) && share >= falls_at;
     if lost && share > falls_at + (1.0 - falls_at) / 2.0 {
         return None;
@@ -45,8 +45,8 @@ pub(super) fn message(sim: &Sim, view: &View, stage: &Stage, flight: &Flight) ->
         heading: lane.heading,
         lost,
         held: flight.held,
-        late: flight.share_ppm > 0 && !flight.held && !flight.lost,
-        can_double: matches!(flight.cargo, Cargo::Peer(_)),
+        late: flight.progress_ppm > 0 && !flight.held && !flight.lost,
+        can_double: matches!(flight.packet, Packet::Peer(_)),
         selected: view.picked == Some(Picked::Message(flight.id)),
     })
 }
@@ -54,35 +54,37 @@ pub(super) fn message(sim: &Sim, view: &View, stage: &Stage, flight: &Flight) ->
 /// What a message under way says, in one line.
 pub fn says(sim: &Sim, id: u64) -> Option<String> {
     let flight = sim.flights().find(|flight| flight.id == id)?;
-    Some(format!("{} to {}: {}", flight.from, flight.to, meaning::of(&flight.cargo).0))
+    Some(format!("{} to {}: {}", flight.from, flight.to, meaning::of(&flight.packet).0))
 }
 
 /// How much of its way a message has behind it, from 0 to 1.
 fn way(flight: &Flight, now: Instant) -> f64 {
-    f64::from(flight.share_ppm_at(now)) / 1e6
+    f64::from(flight.progress_ppm_at(now)) / 1e6
 }
 
 /// What a flight is, what it answers, and the term it speaks in.
 pub(crate) fn kind(sim: &Sim, flight: &Flight) -> (Kind, Option<bool>, Term) {
-    let message = match &flight.cargo {
-        Cargo::Request { .. } => return (Kind::Forward, None, Term(0)),
-        Cargo::Response { response, .. } => {
+    let message = match &flight.packet {
+        Packet::Request { .. } => return (Kind::Forward, None, Term(0)),
+        Packet::Response { response, .. } => {
             return (Kind::Forward, Some(response.is_ok()), Term(0));
         }
-        Cargo::Peer(Envelope { body: PeerBody::Forward { .. }, .. }) => {
+        Packet::Peer(Envelope { body: PeerBody::Forward { .. }, .. }) => {
             return (Kind::Forward, None, Term(0));
         }
-        Cargo::Peer(Envelope { body: PeerBody::Forwarded { response, .. }, .. }) => {
+        Packet::Peer(Envelope { body: PeerBody::Forwarded { response, .. }, .. }) => {
             return (Kind::Forward, Some(response.is_ok()), Term(0));
         }
-        Cargo::Peer(Envelope { body: PeerBody::Raft(message), .. }) => message,
+        Packet::Peer(Envelope { body: PeerBody::Raft(message), .. }) => message,
     };
     let vote = |pre_vote: bool| if pre_vote { Kind::PreVote } else { Kind::Vote };
     let (kind, answer, term) = match &message.body {
-        Body::RequestVote { pre_vote, campaign, .. } => (vote(*pre_vote), None, *campaign),
-        Body::RequestVoteReply { pre_vote, refused, campaign, .. } => {
-            (vote(*pre_vote), Some(refused.is_none()), *campaign)
+        Body::RequestVote { pre_vote, election_term: campaign, .. } => {
+            (vote(*pre_vote), None, *campaign)
         }
+        Body::RequestVoteReply {
+            pre_vote, rejection: refused, election_term: campaign, ..
+        } => (vote(*pre_vote), Some(refused.is_none()), *campaign),
         Body::AppendEntries { entries, .. } => match entries.len() {
             0 => (Kind::Heartbeat, None, message.term),
             entries => (Kind::Append(entries), None, message.term),
@@ -108,7 +110,7 @@ pub(crate) fn kind(sim: &Sim, flight: &Flight) -> (Kind, Option<bool>, Term) {
 
 /// Whether an acknowledgement tells the leader of entries it did not know to be on that disk.
 fn is_news(sim: &Sim, flight: &Flight, match_index: Index) -> bool {
-    let (Place::Node(from), Place::Node(to)) = (flight.from, flight.to) else { return false };
+    let (Endpoint::Node(from), Endpoint::Node(to)) = (flight.from, flight.to) else { return false };
     let leader = sim.nodes().find(|node| node.id() == to).and_then(raft_sim::Node::replica);
     match leader.map(|replica| replica.raft().role()) {
         Some(raft::Role::Leader(leader)) => {

@@ -7,7 +7,7 @@ use crate::run::Run;
 use crate::scene::timeline::{Flag, Lane, Tab, Timeline, Versus, Window};
 use crate::scene::{Happening, Kind, Standing, Turn};
 use raft_core::time::Instant;
-use raft_sim::{Flight, Place, Sim};
+use raft_sim::{Endpoint, Flight, Sim};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -107,7 +107,7 @@ fn arrows(run: &Run, window: Window) -> (Vec<Arrow>, bool) {
 }
 
 fn under_way(sim: &Sim, flight: &Flight) -> Option<Arrow> {
-    let (Place::Node(_), Place::Node(_)) = (flight.from, flight.to) else { return None };
+    let (Endpoint::Node(_), Endpoint::Node(_)) = (flight.from, flight.to) else { return None };
     Arrow::of(sim, flight).map(|arrow| Arrow { step: u64::MAX, ..arrow })
 }
 

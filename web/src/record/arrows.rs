@@ -6,7 +6,7 @@ use crate::scene::Kind;
 use raft_core::collections::chunked_vec::ChunkedVec;
 use raft_core::id::{NodeId, Term};
 use raft_core::time::Instant;
-use raft_sim::{Flight, Place, Sim};
+use raft_sim::{Endpoint, Flight, Sim};
 use std::time::Duration;
 
 /// The most messages kept: as many as there are in about as many events, in 8 MiB.
@@ -50,7 +50,9 @@ pub(super) struct Arrows {
 impl Arrow {
     /// The message of a flight that is about to end, if it is between nodes.
     pub fn of(sim: &Sim, flight: &Flight) -> Option<Self> {
-        let (Place::Node(from), Place::Node(to)) = (flight.from, flight.to) else { return None };
+        let (Endpoint::Node(from), Endpoint::Node(to)) = (flight.from, flight.to) else {
+            return None;
+        };
         let (kind, answer, term) = look::message::kind(sim, flight);
         let (sent, arrived) = (flight.sent_at, flight.arrives_at);
         let lost = flight.lost || sim.is_cut(from, to);
@@ -64,7 +66,7 @@ impl Arrows {
         self.all.push(arrow);
         if self.all.len() > ARROWS_MAX {
             self.forgotten =
-                self.all.take_first(ARROWS_MAX / 100).last().map(|arrow| arrow.arrived);
+                self.all.take_front(ARROWS_MAX / 100).last().map(|arrow| arrow.arrived);
         }
     }
 
@@ -77,7 +79,7 @@ impl Arrows {
     pub(super) fn between(&self, from: Instant, until: Instant) -> impl Iterator<Item = &Arrow> {
         let latest = until + self.longest;
         let arrows =
-            self.all.since(self.before(from)).take_while(move |arrow| arrow.arrived <= latest);
+            self.all.iter_from(self.before(from)).take_while(move |arrow| arrow.arrived <= latest);
         arrows.filter(move |arrow| arrow.sent <= until)
     }
 

@@ -7,7 +7,7 @@ use raft_sim::{Node, Sim};
 /// Returns the leaders, the node that acted last, and the first committed entry that one of these
 /// nodes has lost or overwritten. `sim` is the cluster at the moment of the violation.
 pub(super) fn find(sim: &Sim, last_active: Option<NodeId>) -> Vec<Picked> {
-    let nodes = || sim.nodes().filter(|node| node.leads() || Some(node.id()) == last_active);
+    let nodes = || sim.nodes().filter(|node| node.is_leader() || Some(node.id()) == last_active);
     let entry = nodes().filter_map(|node| first_conflict(sim, node)).min();
     nodes().map(|node| Picked::Node(node.id())).chain(entry.map(Picked::Entry)).collect()
 }
@@ -19,7 +19,7 @@ fn first_conflict(sim: &Sim, node: &Node) -> Option<Index> {
     let indexes = (log.base().index.next().0..).map(Index);
     indexes.map_while(|index| Some((index, sim.committed_term(index)?))).find_map(
         |(index, committed)| {
-            let conflicts = log.term_at(index).map_or(node.leads(), |term| term != committed);
+            let conflicts = log.term_at(index).map_or(node.is_leader(), |term| term != committed);
             conflicts.then_some(index)
         },
     )

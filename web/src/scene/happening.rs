@@ -5,7 +5,7 @@ use raft_core::raft::event::Event;
 use raft_core::request::Response;
 use raft_core::time::Instant;
 use raft_sim::trace::TraceEvent;
-use raft_sim::{Cargo, Command};
+use raft_sim::{Command, Packet};
 
 /// Something that happened.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,8 +56,8 @@ impl Happening {
     /// The response to a client that this describes, if any, whether it was delivered or lost.
     pub fn response(&self) -> Option<&Response> {
         match self.event.as_ref()? {
-            TraceEvent::Delivered { cargo: Cargo::Response { response, .. }, .. }
-            | TraceEvent::Lost { cargo: Cargo::Response { response, .. }, .. } => Some(response),
+            TraceEvent::Delivered { packet: Packet::Response { response, .. }, .. }
+            | TraceEvent::Lost { packet: Packet::Response { response, .. }, .. } => Some(response),
             _ => None,
         }
     }

@@ -10,7 +10,7 @@ use raft_core::kv::command::Condition;
 use raft_core::raft::membership::Goal;
 use raft_core::time::micros;
 use raft_sim::faults::{DELAY_MAX, RATE_PPM_MAX, RATE_PPM_MIN};
-use raft_sim::{Command, Fate};
+use raft_sim::{Command, MessageAction};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -66,14 +66,14 @@ pub(super) fn print(command: &Command) -> Option<String> {
         Command::Lose(Some(ppm)) => ("lose", &[ppm.into()]),
         Command::Lose(None) => ("lose", &[]),
         Command::Slow(by) => ("slow", &[micros(by)]),
-        Command::Message { id, fate: Fate::Drop } => ("drop", &[id]),
-        Command::Message { id, fate: Fate::Hold } => ("hold", &[id]),
-        Command::Message { id, fate: Fate::Release } => ("release", &[id]),
-        Command::Message { id, fate: Fate::Delay(by) } => ("delay", &[id, micros(by)]),
-        Command::Message { id, fate: Fate::Duplicate } => ("double", &[id]),
-        Command::Message { id, fate: Fate::Deliver } => ("deliver", &[id]),
-        Command::AskFirst(Some(node)) => ("ask", &[node.0]),
-        Command::AskFirst(None) => ("ask", &[]),
+        Command::Message { id, action: MessageAction::Drop } => ("drop", &[id]),
+        Command::Message { id, action: MessageAction::Hold } => ("hold", &[id]),
+        Command::Message { id, action: MessageAction::Release } => ("release", &[id]),
+        Command::Message { id, action: MessageAction::Delay(by) } => ("delay", &[id, micros(by)]),
+        Command::Message { id, action: MessageAction::Duplicate } => ("double", &[id]),
+        Command::Message { id, action: MessageAction::Deliver } => ("deliver", &[id]),
+        Command::PreferNode(Some(node)) => ("ask", &[node.0]),
+        Command::PreferNode(None) => ("ask", &[]),
         _ => return print_request(command),
     };
     Some(numbers.iter().fold(verb.to_owned(), |text, number| format!("{text}-{number}")))
@@ -103,7 +103,7 @@ pub(super) fn read(text: &str) -> Option<Command> {
     let (first, last) = (*parts.first().unwrap_or(&""), *parts.last().unwrap_or(&""));
     let (one, other) = (node(first), parts.get(1).and_then(|id| node(id)));
     let (by, ppm) = (stretch(last), share(last));
-    let message = |fate| Some(Command::Message { id: first.parse().ok()?, fate });
+    let message = |fate| Some(Command::Message { id: first.parse().ok()?, action: fate });
     Some(match (verb, &*parts) {
         ("crash", [_]) => Command::Crash(one?),
         ("crashleader", []) => Command::CrashLeader,
@@ -146,12 +146,12 @@ pub(super) fn read(text: &str) -> Option<Command> {
         ("lose", [_]) => Command::Lose(Some(ppm?)),
         ("lose", []) => Command::Lose(None),
         ("slow", [_]) => Command::Slow(by?),
-        ("drop", [_]) => message(Fate::Drop)?,
-        ("hold", [_]) => message(Fate::Hold)?,
-        ("release", [_]) => message(Fate::Release)?,
-        ("delay", [_, _]) => message(Fate::Delay(by?))?,
-        ("double", [_]) => message(Fate::Duplicate)?,
-        ("deliver", [_]) => message(Fate::Deliver)?,
+        ("drop", [_]) => message(MessageAction::Drop)?,
+        ("hold", [_]) => message(MessageAction::Hold)?,
+        ("release", [_]) => message(MessageAction::Release)?,
+        ("delay", [_, _]) => message(MessageAction::Delay(by?))?,
+        ("double", [_]) => message(MessageAction::Duplicate)?,
+        ("deliver", [_]) => message(MessageAction::Deliver)?,
         ("set", [key, value]) => {
             Command::Write { key: named(key)?, value: from_plain(value)?.into() }
         }
@@ -161,8 +161,8 @@ pub(super) fn read(text: &str) -> Option<Command> {
         }
         ("delete", [key]) => Command::Delete { key: named(key)? },
         ("get", [key]) => Command::Read { key: named(key)? },
-        ("ask", [_]) => Command::AskFirst(Some(one?)),
-        ("ask", []) => Command::AskFirst(None),
+        ("ask", [_]) => Command::PreferNode(Some(one?)),
+        ("ask", []) => Command::PreferNode(None),
         _ => return None,
     })
 }

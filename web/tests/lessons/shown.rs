@@ -98,7 +98,7 @@ fn message_that_a_task_waits_for_has_left_its_sender() {
         let place = lesson.steps.iter().position(|step| step.title == title).unwrap();
         let (_, branches) = Course::at(lesson, place);
         let run = branches.run();
-        let share = goal.message(run).unwrap().share_ppm_at(run.sim().now());
+        let share = goal.message(run).unwrap().progress_ppm_at(run.sim().now());
         assert!((150_000..850_000).contains(&share), "{name}: {share} millionths of its way");
     }
 }

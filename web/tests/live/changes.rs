@@ -113,7 +113,7 @@ fn moment_that_is_looked_back_at_knows_nothing_of_later_ones() {
     let mut live = Live::default();
     for at in (0..9_000).step_by(250) {
         let mut leader = sighting(2, 2, 4, 7);
-        leader.status.followers[0].silent_ms = Some(at);
+        leader.status.followers[0].last_contact_ms = Some(at);
         live.take_in(ms(at), leader).unwrap();
     }
     live.stay(ms(3_000));
@@ -196,7 +196,7 @@ fn fork_names_the_leader_that_has_stepped_down_and_guesses_none() {
 /// A node of the cluster of these nodes, which this life has founded.
 fn of_cluster(founder: u64, nodes: u64, mut seen: StatusReport) -> StatusReport {
     seen.status.configuration = founded(1..=nodes);
-    seen.status.configuration.founder = Incarnation(founder);
+    seen.status.configuration.cluster_incarnation = Incarnation(founder);
     seen
 }
 
@@ -359,7 +359,7 @@ fn vote_is_told_in_the_term_that_it_is_for() {
     let mut seen = sighting(1, 3, 5, 7);
     seen.events.push(Event::VoteGranted {
         candidate: NodeId(3),
-        campaign: Term(5),
+        election_term: Term(5),
         pre_vote: false,
     });
     live.take_in(ms(200), seen).unwrap();

@@ -109,7 +109,7 @@ fn follower_that_was_seen_later_than_its_leader_has_the_leaders_entries() {
 fn follower_that_was_wiped_lacks_all_whatever_its_leader_believes() {
     let mut live = Live::default();
     let mut leader = sighting(2, 2, 4, 7);
-    leader.status.configuration.founder = Incarnation(11);
+    leader.status.configuration.cluster_incarnation = Incarnation(11);
     live.take_in(ms(1), leader).unwrap();
     live.take_in(ms(2), sighting(1, 2, 4, 0)).unwrap();
     assert_eq!(live.sentence(), "Node 2 leads term 4. Node 1 lacks 7 committed entries.");
@@ -124,7 +124,7 @@ fn learner_that_is_gone_is_missed() {
             seen.status.configuration.voters.remove(&NodeId(3));
             seen.status.configuration.learners.insert(NodeId(3), Goal::Stay);
             let learner = seen.status.followers.iter_mut().filter(|it| it.node == NodeId(3));
-            learner.for_each(|learner| learner.silent_ms = Some(at.saturating_sub(750)));
+            learner.for_each(|learner| learner.last_contact_ms = Some(at.saturating_sub(750)));
             live.take_in(ms(at), seen).unwrap();
         }
         assert!(at >= 1_000 || !live.sentence().contains("Learner"));

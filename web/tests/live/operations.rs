@@ -6,7 +6,7 @@ use crate::{forked, raft, view};
 use raft_core::id::{Incarnation, Index, NodeId};
 use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::event::{Event, RoleName};
-use raft_core::telemetry::{Kind, Sent, StatusReport};
+use raft_core::telemetry::{MessageKind, SentMessage, StatusReport};
 use raft_web::live::{Live, Quorum};
 use raft_web::{draw, look};
 use std::time::Duration;
@@ -181,7 +181,9 @@ fn fork_says_that_a_change_of_members_does_not_go_on() {
 #[test]
 fn majority_that_is_wiped_is_not_taken_for_a_backup() {
     let mut live = Live::default();
-    heard(&mut live, &[1, 2, 3], |seen| seen.status.configuration.founder = Incarnation(2));
+    heard(&mut live, &[1, 2, 3], |seen| {
+        seen.status.configuration.cluster_incarnation = Incarnation(2)
+    });
     [1, 2, 3].into_iter().for_each(|id| live.lose(live.end(), NodeId(id)));
     heard(&mut live, &[1, 3], |seen| {
         *seen = sighting(seen.status.node.0, 2, 0, 0);
@@ -209,7 +211,7 @@ fn leader_that_this_page_has_lost_leads_on_if_it_is_answered() {
         let mut live = Live::default();
         heard(&mut live, &[1, 2, 3], |_| {});
         [2, 3].into_iter().for_each(|id| live.lose(live.end(), NodeId(id)));
-        let answer = Sent { to: NodeId(2), kind: Kind::Stored };
+        let answer = SentMessage { to: NodeId(2), kind: MessageKind::AppendAccepted };
         heard(&mut live, &[1], |seen| seen.sent.extend(is_answered.then_some(answer)));
         assert!(live.sentence().starts_with(words), "{}", live.sentence());
         assert_eq!(raft(&forked(&live).0, 2).is_some(), is_answered);
@@ -258,7 +260,7 @@ fn node_that_its_leader_does_not_hear_hides_no_full_disk() {
     let mut live = Live::default();
     heard(&mut live, &[1, 2, 3], |seen| {
         full(&[3])(seen);
-        seen.status.followers.iter_mut().take(1).for_each(|it| it.silent_ms = Some(5_000));
+        seen.status.followers.iter_mut().take(1).for_each(|it| it.last_contact_ms = Some(5_000));
     });
     let said = live.sentence();
     assert!(said.starts_with("Node 1 answers here, but its leader does not hear"), "{said}");
@@ -285,7 +287,11 @@ fn node_that_its_leader_does_not_hear_is_no_outage_and_hides_none() {
         let mut live = Live::default();
         heard(&mut live, &[1, 2, 3], |seen| {
             seen.status.last_index = Index(last);
-            seen.status.followers.iter_mut().take(1).for_each(|it| it.silent_ms = Some(5_000));
+            seen.status
+                .followers
+                .iter_mut()
+                .take(1)
+                .for_each(|it| it.last_contact_ms = Some(5_000));
         });
         assert!(live.sentence().starts_with(words), "{}", live.sentence());
         assert_eq!(alarm(&live).is_some(), last > 40);

@@ -26,7 +26,7 @@ pub(crate) fn founded(nodes: impl Iterator<Item = u64>) -> Configuration {
         address: format!("localhost:{}", 8_000 + id),
         incarnation: Incarnation(id),
     };
-    Configuration::founding(&nodes.map(member).collect::<Vec<Member>>())
+    Configuration::initial(&nodes.map(member).collect::<Vec<Member>>())
 }
 
 /// A node that follows `leader`, or is the leader, with `last` entries of that term, all committed.
@@ -35,7 +35,7 @@ pub(crate) fn sighting(node: u64, leader: u64, term: u64, last: u64) -> StatusRe
     let follower = |id: u64| FollowerStatus {
         node: NodeId(id),
         match_index: Index(last),
-        silent_ms: Some(10),
+        last_contact_ms: Some(10),
     };
     let followers = (1..=NODES).filter(|id| leads && *id != node).map(follower).collect();
     let status = Status {
@@ -48,14 +48,14 @@ pub(crate) fn sighting(node: u64, leader: u64, term: u64, last: u64) -> StatusRe
         commit_index: Index(last),
         applied_index: Index(last),
         snapshot_index: Index(0),
-        disk: DiskHealth::Well,
+        disk: DiskHealth::Healthy,
         keys: 1,
         configuration: members(),
         followers,
     };
     let tail = (1..=last.min(12)).map(|_| Term(term)).collect();
     let at = Instant(0);
-    StatusReport { at, status, events: Vec::new(), sent: Vec::new(), tail, left_out: 0, missed: 0 }
+    StatusReport { at, status, events: Vec::new(), sent: Vec::new(), tail, omitted: 0, missed: 0 }
 }
 
 /// The page is awake until then, and hears nothing.
@@ -79,7 +79,7 @@ pub(crate) fn healthy(
             let mut seen = sighting(*node, leader, term, 7);
             for follower in &mut seen.status.followers {
                 if !nodes.contains(&follower.node.0) {
-                    follower.silent_ms = Some(5_000);
+                    follower.last_contact_ms = Some(5_000);
                 }
             }
             live.take_in(ms(at), seen).unwrap();

@@ -62,7 +62,7 @@ fn answers_to_the_client_say_what_went_wrong() {
 #[test]
 fn answer_that_is_dropped_is_not_told_as_heard() {
     let mut run = after(&[("set-x-2", 0)]);
-    let is_answer = |flight: &&Flight| matches!(flight.cargo, Cargo::Response { .. });
+    let is_answer = |flight: &&Flight| matches!(flight.packet, Packet::Response { .. });
     let id = (0..200).find_map(|_| {
         run.step();
         run.sim().flights().find(is_answer).map(|flight| flight.id)

@@ -19,7 +19,7 @@ const BACKOFF_MAX: u32 = 3;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChunkWindow {
     /// The follower has acknowledged everything before this offset.
-    pub arrived: u64,
+    pub acked: u64,
     /// The leader's round when `acked` was set. Replies to older chunks cannot carry a later round.
     acked_round: Round,
     /// The value of `acked` at the last rewind. The window grows with the bytes acknowledged since.
@@ -38,7 +38,7 @@ impl ChunkWindow {
     /// A transfer that starts in `round`.
     pub(super) fn new(round: Round) -> Self {
         Self {
-            arrived: 0,
+            acked: 0,
             acked_round: round,
             rewound_at: 0,
             latest: 0,
@@ -64,8 +64,8 @@ impl ChunkWindow {
             self.deadline = Some(now + timeout * (1 << self.backoff));
             self.backoff = (self.backoff + 1).min(BACKOFF_MAX);
         }
-        let window = window_max.min((self.arrived - self.rewound_at) / WINDOW_DIVISOR);
-        self.latest = self.next.take_if(|next| *next - self.arrived <= window)?;
+        let window = window_max.min((self.acked - self.rewound_at) / WINDOW_DIVISOR);
+        self.latest = self.next.take_if(|next| *next - self.acked <= window)?;
         Some(self.latest)
     }
 
@@ -79,16 +79,16 @@ impl ChunkWindow {
     /// Records that the follower, in `round`, expects the chunk at `offset`.
     pub(super) fn on_reply(&mut self, offset: u64, round: Round, current_round: Round) {
         // A lower offset in a newer round is not a delayed reply: the follower lost its progress.
-        let lost_progress = offset < self.arrived && round > self.acked_round;
-        if offset > self.arrived || lost_progress {
-            (self.arrived, self.acked_round, self.deadline) = (offset, current_round, None);
+        let lost_progress = offset < self.acked && round > self.acked_round;
+        if offset > self.acked || lost_progress {
+            (self.acked, self.acked_round, self.deadline) = (offset, current_round, None);
             self.backoff = self.backoff.saturating_sub(2);
             if lost_progress {
                 self.rewind();
             } else if offset > self.latest {
                 self.next = Some(offset);
             }
-        } else if offset == self.arrived && self.latest > offset {
+        } else if offset == self.acked && self.latest > offset {
             // A chunk arrived out of order. After the rewind only one chunk is in flight, so a
             // duplicate of this reply does not cause a second retransmission.
             self.rewind();
@@ -97,8 +97,8 @@ impl ChunkWindow {
 
     /// Treats all chunks in flight as lost, and restarts from `acked` with a window of one chunk.
     pub(super) fn rewind(&mut self) {
-        (self.rewound_at, self.latest) = (self.arrived, self.arrived);
-        (self.next, self.deadline) = (Some(self.arrived), None);
+        (self.rewound_at, self.latest) = (self.acked, self.acked);
+        (self.next, self.deadline) = (Some(self.acked), None);
     }
 
     /// Rewinds and resets the backoff after an outage, which says nothing about the link's latency.

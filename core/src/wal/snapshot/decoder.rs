@@ -62,13 +62,13 @@ impl Decoder {
         {
             let length = u32::from_le_bytes(*length) as usize;
             if length > PART_BYTES_MAX {
-                return Err(SnapshotError::Damaged);
+                return Err(SnapshotError::Corrupt);
             }
             let Some(part) = rest.get(..length) else { break };
             if length == 0 {
                 self.next = Next::Checksum;
             } else if !add_part(part, &mut self.decoded) {
-                return Err(SnapshotError::Damaged);
+                return Err(SnapshotError::Corrupt);
             }
             consumed += LENGTH_BYTES + length;
         }
@@ -90,7 +90,7 @@ impl Decoder {
             {
                 Ok(Snapshot { meta, store: Store::new(keys, sessions) })
             }
-            (Next::Part | Next::Checksum, _) => Err(SnapshotError::Damaged),
+            (Next::Part | Next::Checksum, _) => Err(SnapshotError::Corrupt),
         }
     }
 }

@@ -61,7 +61,7 @@ impl Encoder {
     /// the limit. If those blocks do not reach `offset`, it returns `None` and the caller should
     /// call again. That happens when a leader resumes a transfer begun by another leader, and never
     /// at offset 0 or at the end of a previously returned chunk.
-    pub fn piece(&mut self, offset: u64) -> Option<(Vec<u8>, bool)> {
+    pub fn chunk(&mut self, offset: u64) -> Option<(Vec<u8>, bool)> {
         let end = offset.saturating_add(self.limit as u64);
         let mut block =
             self.checkpoints.partition_point(|checkpoint| checkpoint.offset <= offset) - 1;

@@ -123,7 +123,7 @@ mod tests {
 
     fn writes(count: u64) -> ClientRequests {
         let write = Write::Delete { key: "k".into(), condition: Condition::default() };
-        let request = Request::Write { session: None, write, count_copies: false };
+        let request = Request::Write { session: None, write, count_replicas: false };
         ((0..count).map(|id| (id, request.clone())).collect(), mpsc::channel(1).0)
     }
 

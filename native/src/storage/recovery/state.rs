@@ -8,7 +8,8 @@ use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::{Payload, SnapshotMeta};
 use raft_core::wal::snapshot::{Decoder, SnapshotError};
 use raft_core::wal::{
-    Damage, Replay, Replayed, SEGMENT_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader, Snapshot, Tail,
+    Corruption, Replay, Replayed, SEGMENT_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader, Snapshot,
+    Tail,
 };
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -42,7 +43,7 @@ pub struct StoredSnapshot {
 
 /// The reason why state cannot be recovered.
 #[derive(Debug)]
-pub enum Unfit {
+pub enum RecoveryError {
     /// A file cannot be read now, but may be readable later, for example after a permission fix.
     Unreadable(PathBuf, io::Error),
     /// Durable data is lost. Holds a human-readable description.
@@ -54,12 +55,12 @@ impl RecoveredState {
         dir: &DataDir,
         listing: &Listing,
         identity: Identity,
-    ) -> Result<Self, Unfit> {
-        let corrupt = |corruption: Damage| Unfit::Corrupt(corruption.to_string());
+    ) -> Result<Self, RecoveryError> {
+        let corrupt = |corruption: Corruption| RecoveryError::Corrupt(corruption.to_string());
         // A lost log must not be mistaken for an empty one.
         let last = listing.segments.last().map_or(0, |(number, _)| *number);
         if last < identity.segment {
-            return Err(Unfit::Corrupt(format!("log segment {} is missing", last + 1)));
+            return Err(RecoveryError::Corrupt(format!("log segment {} is missing", last + 1)));
         }
         // Read one segment at a time, reusing the buffer.
         let (mut replay, mut bytes) = (Replay::new(identity.salt), Vec::new());
@@ -70,7 +71,7 @@ impl RecoveredState {
             // A segment is filled and synced before it gets its name, so a crash cannot shorten it.
             // The missing part may have held the end of the log.
             if (length as u64) < SEGMENT_BYTES {
-                return Err(Unfit::Corrupt(format!("{} is truncated", file.display())));
+                return Err(RecoveryError::Corrupt(format!("{} is truncated", file.display())));
             }
             replay.push(*number, &bytes).map_err(corrupt)?;
         }
@@ -139,12 +140,12 @@ impl RecoveredState {
 }
 
 impl StoredSnapshot {
-    fn open(dir: &DataDir, meta: &SnapshotMeta) -> Result<Self, Unfit> {
+    fn open(dir: &DataDir, meta: &SnapshotMeta) -> Result<Self, RecoveryError> {
         let path = dir.snapshot(meta.last);
         match File::open(&path) {
             Ok(file) => Ok(Self { path, file, meta: meta.clone() }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                Err(Unfit::Corrupt(format!("{} is missing", path.display())))
+                Err(RecoveryError::Corrupt(format!("{} is missing", path.display())))
             }
             Err(error) => Err(read_error(&path, error)),
         }
@@ -160,8 +161,9 @@ impl StoredSnapshot {
     ///
     /// # Errors
     /// The file is unreadable or corrupt, or is not the snapshot that the log refers to.
-    pub fn read(mut self, before_chunk: impl Fn()) -> Result<Snapshot, Unfit> {
-        let invalid = |reason: &str| Unfit::Corrupt(format!("{}: {reason}", self.path.display()));
+    pub fn read(mut self, before_chunk: impl Fn()) -> Result<Snapshot, RecoveryError> {
+        let invalid =
+            |reason: &str| RecoveryError::Corrupt(format!("{}: {reason}", self.path.display()));
         let corrupt = |error: SnapshotError| invalid(&error.to_string());
         let (mut decoder, mut chunk) = (Decoder::default(), vec![0; READ_CHUNK_BYTES]);
         loop {
@@ -198,11 +200,11 @@ fn rewrite_unconfirmed_tail(file: &File, tail: &Tail) -> io::Result<()> {
     file.write_all_at(&bytes, from)
 }
 
-fn read_error(file: &Path, error: io::Error) -> Unfit {
+fn read_error(file: &Path, error: io::Error) -> RecoveryError {
     if is_data_loss(&error) {
-        Unfit::Corrupt(format!("{} is no longer readable ({error})", file.display()))
+        RecoveryError::Corrupt(format!("{} is no longer readable ({error})", file.display()))
     } else {
-        Unfit::Unreadable(file.to_owned(), error)
+        RecoveryError::Unreadable(file.to_owned(), error)
     }
 }
 

@@ -25,7 +25,7 @@ fn identity(node: u64) -> Identity {
         salt: 7,
         starts: 1,
         segment: 0,
-        origin: Origin::Founded(initial_members()),
+        origin: Origin::Bootstrapped(initial_members()),
     }
 }
 
@@ -47,7 +47,7 @@ fn names(path: &Path, prefix: &str) -> Vec<String> {
 }
 
 /// Inspects the directory and checks that it belongs to `wanted`.
-fn inspect_as(path: &Path, wanted: &Identity) -> Result<Inspected, Refusal> {
+fn inspect_as(path: &Path, wanted: &Identity) -> Result<Inspected, StartupError> {
     let inspected = inspect(path)?;
     inspected.check_owner(wanted.node, Some(wanted.cluster))?;
     Ok(inspected)
@@ -57,7 +57,7 @@ fn inspect_as(path: &Path, wanted: &Identity) -> Result<Inspected, Refusal> {
 fn open(path: &Path, first: &Identity) -> Opened {
     let inspected = inspect_as(path, first).unwrap();
     let identity = match &inspected.content {
-        Content::Whole(recovered) => recovered.identity.clone().started(),
+        Content::Intact(recovered) => recovered.identity.clone().started(),
         _ => first.clone(),
     };
     inspected.open(identity).unwrap()
@@ -68,8 +68,8 @@ fn assert_rejected(path: &Path, wanted: &Identity, exit: u8, text: &str) {
     let before = content(path);
     let error = inspect_as(path, wanted).unwrap_err();
     assert_eq!(error.exit, exit, "{error}");
-    assert!(error.sentence.contains(text), "{error}");
-    assert!(error.sentence.contains("; "), "{error}");
+    assert!(error.message.contains(text), "{error}");
+    assert!(error.message.contains("; "), "{error}");
     assert_eq!(content(path), before, "{error}");
 }
 
@@ -77,7 +77,7 @@ fn assert_rejected(path: &Path, wanted: &Identity, exit: u8, text: &str) {
 fn assert_corrupt(path: &Path, text: &str) {
     let before = content(path);
     let inspected = inspect_as(path, &identity(1)).unwrap();
-    let Content::Damaged { why: reason, .. } = &inspected.content else {
+    let Content::Corrupt { reason, .. } = &inspected.content else {
         panic!("{:?}", inspected.content)
     };
     assert!(reason.contains(text), "{reason}");
@@ -185,7 +185,7 @@ fn plain_file_or_foreign_directory_is_rejected() {
     fs::write(&file, "mine").unwrap();
     assert_rejected(directory.path(), &identity(1), EXIT_OTHER, "not empty");
     let error = inspect(&file).unwrap_err();
-    assert!(error.sentence.contains("not a directory"), "{error}");
+    assert!(error.message.contains("not a directory"), "{error}");
 }
 
 #[test]
@@ -228,7 +228,7 @@ fn corruption_is_detected_in_records_headers_and_identity() {
         assert_corrupt(directory.path(), "missing");
         fs::write(file, original).unwrap();
     }
-    assert!(matches!(inspect(directory.path()).unwrap().content, Content::Whole(_)));
+    assert!(matches!(inspect(directory.path()).unwrap().content, Content::Intact(_)));
 }
 
 #[test]
@@ -254,14 +254,14 @@ fn missing_snapshot_is_detected_at_once_and_corrupt_one_on_load() {
     let directory = used_directory(true);
     let file = directory.path().join(&names(directory.path(), "snapshot-")[0]);
     let read = || match inspect(directory.path()).unwrap().content {
-        Content::Whole(recovered) => recovered.snapshot.unwrap().read(|| ()),
+        Content::Intact(recovered) => recovered.snapshot.unwrap().read(|| ()),
         content => panic!("{content:?}"),
     };
     assert_eq!(read().unwrap().meta.last, EntryId::new(3, 1));
     let original = fs::read(&file).unwrap();
     overwrite(&file, 20, &[original[20] ^ 0x40]);
     assert!(
-        matches!(read(), Err(Unfit::Corrupt(reason)) if reason.ends_with("a damaged snapshot"))
+        matches!(read(), Err(RecoveryError::Corrupt(reason)) if reason.ends_with("a damaged snapshot"))
     );
     fs::remove_file(&file).unwrap();
     assert_corrupt(directory.path(), "missing");

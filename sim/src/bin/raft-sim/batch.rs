@@ -2,7 +2,7 @@
 
 #![expect(clippy::disallowed_types, reason = "measures how fast this machine runs seeds")]
 
-use raft_sim::replay::{Failure, Outcome, Replay, judge};
+use raft_sim::replay::{Failure, Outcome, Replay, play_checked};
 use raft_sim::{Counters, Sometimes};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -64,7 +64,7 @@ impl Batch {
                 for _ in 0..workers {
                     scope.spawn(|| {
                         while let Some(seed) = { lock().take_seed(seed_from, until) } {
-                            let outcome = judge(&replay_for(seed));
+                            let outcome = play_checked(&replay_for(seed));
                             lock().add(seed, outcome);
                         }
                     });
@@ -109,7 +109,8 @@ pub(crate) fn quietly<T>(work: impl FnOnce() -> T) -> T {
 
 impl fmt::Display for Batch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Counters { simulated_us, events, faults, lives_lost, halts, .. } = &self.counters;
+        let Counters { simulated_us, events, faults, incarnations_lost: lives_lost, halts, .. } =
+            &self.counters;
         let Counters { elections, commits, .. } = &self.counters;
         let (seeds, violations) = (self.seeds, self.failed.len());
         let hours = *simulated_us as f64 / 3_600e6;

@@ -61,8 +61,11 @@ fn main() -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let many = args.seeds.map(Until::Seeds).or(args.minutes.map(Until::Minutes));
-    let replay_for =
-        if args.beyond { |seed| Replay::of(Options::beyond(seed)) } else { Replay::of_seed };
+    let replay_for = if args.beyond {
+        |seed| Replay::from_options(Options::with_quorum_loss(seed))
+    } else {
+        Replay::from_seed
+    };
     match (args.seed, &args.replay, many) {
         (Some(seed), None, None) => run_one(&replay_for(seed), &args),
         (None, Some(replay), None) => run_one(replay, &args),
@@ -108,7 +111,7 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Args, String> {
 
 fn run_one(replay: &Replay, args: &Args) -> ExitCode {
     let printed = match (args.json, args.trace) {
-        (true, _) => replay.write_sightings(BufWriter::new(std::io::stdout().lock())),
+        (true, _) => replay.write_reports(BufWriter::new(std::io::stdout().lock())),
         (false, true) => print_trace(replay),
         (false, false) => Ok(()),
     };
@@ -131,7 +134,7 @@ fn run_one(replay: &Replay, args: &Args) -> ExitCode {
 
 fn print_trace(replay: &Replay) -> std::io::Result<()> {
     let mut out = BufWriter::new(std::io::stdout().lock());
-    let mut sim = replay.begin();
+    let mut sim = replay.start();
     sim.keep_trace(true);
     let mut printed = 0;
     loop {
@@ -159,7 +162,7 @@ fn summarize(batch: &Batch, replay_for: fn(u64) -> Replay, args: &Args) -> ExitC
         print_points(&batch.sometimes);
     }
     if passed && !beyond && batch.seeds >= SEEDS_FOR_ALL_POINTS {
-        for point in batch.sometimes.never() {
+        for point in batch.sometimes.unreached() {
             eprintln!("error: {} seeds never reached {point:?} ({point})", batch.seeds);
             passed = false;
         }
@@ -199,7 +202,7 @@ fn report(replay: &Replay, failure: &Failure, should_shrink: bool) {
     eprintln!("\nReplay it:    cargo run --release -p raft-sim -- --trace --replay {replay}");
     eprintln!("On the page:  http://localhost:8001/#{}", quietly(|| replay.link()));
     eprintln!("Build the page from the same code: cargo xtask web --serve 8001");
-    if matches!(failure, Failure::Stopped(_)) {
+    if matches!(failure, Failure::Panic(_)) {
         eprintln!("The link opens one event before the node's panic, which also stops the page.");
     }
     eprintln!();
