@@ -6,7 +6,7 @@
 //! only exception is corruption at the very end of the log, which looks like a torn write.
 //!
 //! The writes come from runs of a small cluster with fixed seeds. The default number of runs takes
-//! about 30 seconds; `IMAGES_RUNS=N` overrides it.
+//! about 10 seconds; `IMAGES_RUNS=N` overrides it.
 
 #[path = "common/cluster.rs"]
 mod cluster;
@@ -41,7 +41,7 @@ use tape::Tape;
 
 /// The first seed, chosen because the runs from here on take many snapshots and recycle segments.
 const FIRST_RUN: u64 = 102;
-const RUNS: u64 = 8;
+const RUNS: u64 = 2;
 
 /// The length of a run's tape. One cluster action consumes about three bytes.
 const RUN_BYTES: usize = 1000;

@@ -162,7 +162,7 @@ impl fmt::Display for Error {
             Self::DiskFull => {
                 write!(f, "disk full: the request was not executed; free disk space on the node")
             }
-            Self::Refused { reason: why } => write!(f, "rejected: {why}"),
+            Self::Refused { reason } => write!(f, "rejected: {reason}"),
             Self::NodeTaken { node } => {
                 write!(f, "another process is already connected as node {node}; stop one of them")
             }

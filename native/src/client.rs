@@ -292,8 +292,8 @@ fn is_at_most_once(request: &Request) -> bool {
 fn is_transient(error: &Error) -> bool {
     match error {
         Error::OutcomeUnknown => true,
-        Error::Refused { reason: why } => matches!(
-            why,
+        Error::Refused { reason } => matches!(
+            reason,
             ConfChangeError::InProgress
                 | ConfChangeError::TermNotCommitted
                 | ConfChangeError::TransferInProgress

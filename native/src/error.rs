@@ -17,7 +17,7 @@ pub const EXIT_IDENTITY: u8 = 9;
 pub struct StartupError {
     /// The exit code of the process.
     pub exit: u8,
-    /// One line of the form `problem happened; problem to do`.
+    /// One line of the form `what happened; what to do`.
     pub message: String,
 }
 

@@ -241,7 +241,7 @@ impl Coverage {
                 s.hit_if(again, Point::VoteRepeated);
                 s.hit_if(raft.is_loading(), Point::VotedBeforeLoaded);
             }
-            Event::VoteRejected { pre_vote, reason: why, .. } => match (why, pre_vote) {
+            Event::VoteRejected { pre_vote, reason, .. } => match (reason, pre_vote) {
                 (VoteRejection::VoterNotAdmitted, _) => s.hit(Point::VoteRejectedNotAdmitted),
                 (VoteRejection::ReadLeaseActive, _) => s.hit(Point::VoteRejectedForReadLease),
                 (VoteRejection::LogBehind { .. }, true) => s.hit(Point::PreVoteRejectedForLog),
@@ -258,7 +258,7 @@ impl Coverage {
                 s.hit_if(raft.is_loading(), Point::ElectedBeforeLoaded);
                 self.on_elected(nodes, node, raft, *term, has_cuts);
             }
-            Event::BecameFollower { reason: why, .. } => {
+            Event::BecameFollower { reason, .. } => {
                 let led = tracked.role == Some(RoleName::Leader);
                 (tracked.in_pre_vote, tracked.in_election) = (false, false);
                 s.hit_if(std::mem::take(&mut tracked.is_transferee), Point::TransfereeLost);
@@ -266,7 +266,7 @@ impl Coverage {
                     std::mem::take(&mut tracked.led_through_pause),
                     Point::PausedLeaderDeposed,
                 );
-                match why {
+                match reason {
                     StepDownReason::LaterTerm { .. } if led => s.hit(Point::LeaderHeardOfLaterTerm),
                     StepDownReason::LaterTerm { .. } => s.hit(Point::CandidateHeardOfLaterTerm),
                     StepDownReason::LeaderHeard { .. } => s.hit(Point::CandidateHeardLeader),

@@ -75,10 +75,10 @@ impl fmt::Display for DisplayResponse<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Ok(Reply::Written { revision, .. }) => write!(f, "written at revision {revision}"),
-            Ok(Reply::Item(Item { value, mod_revision: modified, .. })) => {
+            Ok(Reply::Item(Item { value, mod_revision, .. })) => {
                 write!(
                     f,
-                    "{} of revision {modified}",
+                    "{} of revision {mod_revision}",
                     Abbreviated(value.as_deref().unwrap_or_default())
                 )
             }

@@ -277,8 +277,8 @@ impl Command {
             Self::SetClock { rate_ppm, .. } => u64::from(*rate_ppm) != TRUE_RATE_PPM,
             Self::Slow(by) | Self::SlowLink { by, .. } => !by.is_zero(),
             Self::LossyLink { ppm, .. } => *ppm > 0,
-            Self::Message { action: fate, .. } => {
-                !matches!(fate, MessageAction::Release | MessageAction::Deliver)
+            Self::Message { action, .. } => {
+                !matches!(action, MessageAction::Release | MessageAction::Deliver)
             }
             Self::Restart(_)
             | Self::RestartAll

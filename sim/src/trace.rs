@@ -161,11 +161,11 @@ impl Trace {
     /// Records the delivery of a message. Most events are deliveries, so the message is cloned
     /// only if lines are retained.
     pub(crate) fn delivered(&mut self, at: Instant, flight: &Flight) {
-        let Flight { from, to, packet: ref cargo, .. } = *flight;
+        let Flight { from, to, ref packet, .. } = *flight;
         if !self.is_off {
             self.hasher.add(&(at, Some(to)));
-            self.hasher.add_message(true, from, cargo);
-            self.push(at, Some(to), || TraceEvent::Delivered { from, packet: cargo.clone() });
+            self.hasher.add_message(true, from, packet);
+            self.push(at, Some(to), || TraceEvent::Delivered { from, packet: packet.clone() });
         }
     }
 
@@ -198,8 +198,8 @@ impl Hasher {
     /// Hashes a tag for the kind of event, and the event's data without any free text.
     fn add_event(&mut self, event: &TraceEvent) {
         match event {
-            TraceEvent::Delivered { from, packet: cargo } => self.add_message(true, *from, cargo),
-            TraceEvent::Lost { from, packet: cargo } => self.add_message(false, *from, cargo),
+            TraceEvent::Delivered { from, packet } => self.add_message(true, *from, packet),
+            TraceEvent::Lost { from, packet } => self.add_message(false, *from, packet),
             TraceEvent::Raft(event) => self.add(&(1u8, event)),
             TraceEvent::Started { term, last } => self.add(&(2u8, term, last)),
             TraceEvent::Crashed => self.add(&3u8),
@@ -212,16 +212,16 @@ impl Hasher {
         }
     }
 
-    fn add_message(&mut self, delivered: bool, from: Endpoint, cargo: &Packet) {
+    fn add_message(&mut self, delivered: bool, from: Endpoint, packet: &Packet) {
         self.add(&(0u8, delivered, from));
-        match cargo {
+        match packet {
             // Some errors carry free text. Their codes are part of the API and do not change.
             Packet::Response { ticket, response: Err(error) }
             | Packet::Peer(Envelope {
                 body: PeerBody::Forwarded { ticket, response: Err(error) },
                 ..
             }) => self.add(&(ticket, error.code())),
-            _ => self.add(cargo),
+            _ => self.add(packet),
         }
     }
 
@@ -266,9 +266,9 @@ impl fmt::Display for TraceEvent {
             Self::NewIncarnation { reason } => write!(f, "becomes a new incarnation: {reason}"),
             Self::Synced(write) => write!(f, "completes an fsync up to write {write}"),
             Self::Command(command) => write!(f, "{command}"),
-            Self::Delivered { from, packet: cargo } => write!(f, "receives from {from}: {cargo}"),
-            Self::Lost { from, packet: cargo } => {
-                write!(f, "does not receive from {from}: {cargo}")
+            Self::Delivered { from, packet } => write!(f, "receives from {from}: {packet}"),
+            Self::Lost { from, packet } => {
+                write!(f, "does not receive from {from}: {packet}")
             }
             Self::Violation(violation) => write!(f, "{violation}"),
             Self::Passed => write!(f, "all checks passed"),
@@ -350,8 +350,8 @@ mod tests {
     }
 
     fn error_response(error: Error) -> u64 {
-        let cargo = Packet::Response { ticket: Ticket(1), response: Err(error) };
-        fingerprint(TraceEvent::Delivered { from: Endpoint::Node(NodeId(1)), packet: cargo })
+        let packet = Packet::Response { ticket: Ticket(1), response: Err(error) };
+        fingerprint(TraceEvent::Delivered { from: Endpoint::Node(NodeId(1)), packet })
     }
 
     #[test]

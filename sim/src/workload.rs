@@ -282,9 +282,9 @@ impl Workload {
             Ok(Reply::Written { revision, existed, .. }) => {
                 known(Outcome::Written { revision: *revision, existed: *existed })
             }
-            Ok(Reply::Item(item @ Item { value: Some(value), mod_revision: modified, .. })) => {
+            Ok(Reply::Item(item @ Item { value: Some(value), mod_revision, .. })) => {
                 self.clients[client].seen = Some(item.clone());
-                known(Outcome::Value { value: value.clone(), revision: *modified })
+                known(Outcome::Value { value: value.clone(), revision: *mod_revision })
             }
             Err(Error::NotFound) => known(Outcome::NotFound),
             Err(Error::ConditionFailed { revision }) => {

@@ -174,8 +174,8 @@ fn read_store_from_disk(cluster: &Cluster, id: usize, commit: Index) -> Result<S
     let (durable, snapshot) = match found.content {
         Content::Intact(memory) => (memory.durable, memory.snapshot),
         Content::Empty => return Err(format!("the disk of node {id} is empty")),
-        Content::Corrupt { reason: why, .. } => {
-            return Err(format!("the disk of node {id} is corrupt: {why}"));
+        Content::Corrupt { reason, .. } => {
+            return Err(format!("the disk of node {id} is corrupt: {reason}"));
         }
     };
     let (mut last, mut store) = match snapshot.map(|snapshot| snapshot.read(|| ())) {

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// The timeout for anything that must eventually happen. Only a failing test waits this long.
-pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A cluster of node processes. Dropping it kills the nodes and deletes their data.
 pub(crate) struct Cluster {

@@ -61,7 +61,7 @@ fn add_behind_gate(cluster: &mut Cluster, id: u64) -> Gate {
     start_behind_gate(cluster, id);
     cluster.lines(id).wait_for("the waiting line", |line| line.contains("Waiting to be added"));
     assert_eq!(cluster.cli(["member", "add", &advertised]).code, 0);
-    cluster.lines(id).wait_for("the promotion", |line| line == "[FOLLOWER] Votes from now on");
+    cluster.lines(id).wait_for("the promotion", |line| line == "[FOLLOWER] Promoted to voter");
     gate
 }
 

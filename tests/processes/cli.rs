@@ -24,7 +24,7 @@ fn get_set_delete_and_conditional_writes() {
     assert_eq!(cli(&["set", "name", "Bob", "--if-absent"]).code, 4);
     assert_eq!(cli(&["set", "name", "Bob", "--if-value", "Carol"]).code, 4);
     assert!(is_committed(&cli(&["set", "name", "Bob", "--if-value", "Alice"])));
-    let revision = cli(&["--json", "get", "name"]).json()["modified"].to_string();
+    let revision = cli(&["--json", "get", "name"]).json()["mod_revision"].to_string();
     assert_eq!(cli(&["set", "name", "Carol", "--if-revision", "1"]).code, 4);
     assert!(is_committed(&cli(&["set", "name", "Carol", "--if-revision", &revision])));
     assert_eq!(cli(&["get", "name"]).all(), (0, "Carol\n", ""));
@@ -152,11 +152,11 @@ fn json_output_has_stable_fields() {
     let cluster = Cluster::start();
     let set = cluster.cli(["--json", "set", "name", "Alice"]).json();
     assert_eq!(set["existed"], false);
-    assert_eq!(set["replicas"], json!({ "have": 3, "of": 3 }));
+    assert_eq!(set["replicas"], json!({ "durable": 3, "voters": 3 }));
     let get = cluster.cli(["get", "name", "--json"]).json();
     let expected = json!({
         "key": "name", "value": "Alice", "node": 1,
-        "created": set["revision"], "modified": set["revision"],
+        "create_revision": set["revision"], "mod_revision": set["revision"],
     });
     assert_eq!(get, expected);
     let delete = cluster.cli(["delete", "name", "--json"]).json();
@@ -256,7 +256,7 @@ fn every_error_has_its_exit_code_and_a_one_line_message() {
     // Errors that real nodes rarely return. Most are retried until the timeout, so run in parallel.
     let offline = Cluster::prepare();
     let responses = [
-        (reject(Error::NoQuorum), 5, "no majority"),
+        (reject(Error::NoQuorum), 5, "no quorum"),
         (reject(Error::OutcomeUnknown), 6, "may or may not"),
         (Action::Ignore, 6, "may or may not"),
         (reject(Error::Denied { reason: "no; use a token".to_owned() }), 7, "use a token"),
@@ -265,7 +265,7 @@ fn every_error_has_its_exit_code_and_a_one_line_message() {
     ];
     let foreign = Error::ClusterMismatch { have: ClusterId(1), want: ClusterId(2) };
     let handshake_errors = [
-        (Error::VersionMismatch { have: 0, want: 1 }, 9, "version, the node speaks 0 and"),
+        (Error::VersionMismatch { have: 0, want: 1 }, 9, "version: the node uses version 0, not"),
         (foreign, 9, "wrong cluster"),
     ];
     std::thread::scope(|scope| {

@@ -299,7 +299,7 @@ fn observer_over_the_limit_is_rejected() {
             }
         };
         assert_eq!(observers.len(), 16);
-        assert!(rejection.contains("16 watch this node already"), "{rejection}");
+        assert!(rejection.contains("too many observers (limit 16)"), "{rejection}");
     });
 }
 

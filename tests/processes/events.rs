@@ -17,7 +17,7 @@ fn failover_is_shown_with_reasons_and_without_keys_or_values() {
     cluster.kill(leader);
     let is_gone = format!("node {leader}  unreachable: ");
     events.lines.wait_for("the disconnect", |line| line.contains(&is_gone));
-    events.lines.wait_for("a campaign", |line| line.contains("stands for election in term "));
+    events.lines.wait_for("a campaign", |line| line.contains("starts an election for term "));
     let leads = |line: &str| line.contains("leads term ") && line.ends_with(" (§5.2)");
     events.lines.wait_for("the next leader", leads);
     cluster.start_node(leader);

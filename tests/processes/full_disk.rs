@@ -35,8 +35,11 @@ fn single_node_with_full_disk_is_read_only_until_space_is_freed() {
     });
     let rejected = cluster.cli(["set", "name", "Alice"]);
     assert_eq!((rejected.code, rejected.stdout.as_str()), (8, ""), "{rejected:?}");
-    assert!(rejected.stderr.starts_with("error: disk full, nothing was done; "), "{rejected:?}");
-    let full = |line: &str| line == "[LEADER] Disk full: read-only until there is room";
+    assert!(
+        rejected.stderr.starts_with("error: disk full: the request was not executed; "),
+        "{rejected:?}"
+    );
+    let full = |line: &str| line == "[LEADER] Disk full: read-only until space is freed";
     cluster.lines(1).wait_for("the full disk", full);
     assert_eq!(cluster.cli(["get", "key-0"]).code, 0);
     let status = cluster.cli(["status"]).stdout;
@@ -56,7 +59,7 @@ fn single_node_with_full_disk_is_read_only_until_space_is_freed() {
     events.lines.wait_for("the full disk", is_disk_full);
 
     disk.grow();
-    let has_space = |line: &str| line == "[LEADER] Disk has room again: takes writes";
+    let has_space = |line: &str| line == "[LEADER] Disk space available: accepting writes";
     cluster.lines(1).wait_for("free space", has_space);
     events.lines.wait_for("free space", |line| line.ends_with("a working disk again"));
     assert_eq!(events.lines.all().iter().filter(|line| is_disk_full(line)).count(), 1);
@@ -91,7 +94,7 @@ fn leader_with_full_disk_transfers_leadership_and_catches_up_later() {
     disk.grow();
     cluster
         .lines(1)
-        .wait_for("free space", |line| line.ends_with("] Disk has room again: takes writes"));
+        .wait_for("free space", |line| line.ends_with("] Disk space available: accepting writes"));
     load.stop_and_check();
     wait_until("node 1 has caught up", || {
         let report = cluster.report();

@@ -21,7 +21,7 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::{WebSocketStream, client_async};
 
 const WAITING_LINE: &str = "[LEARNER] Waiting to be added...";
-const VOTER_LINE: &str = "[FOLLOWER] Votes from now on";
+const VOTER_LINE: &str = "[FOLLOWER] Promoted to voter";
 
 #[test]
 fn wiped_node_rejoins_as_a_new_incarnation() {
@@ -68,7 +68,8 @@ fn node_with_corrupt_log_rejoins_and_no_acknowledged_write_is_lost() {
         flip_a_bit(&segments(&cluster.data_dir(id))[0]);
         cluster.start_node(id);
         cluster.diagnostics(id).wait_for("the corruption report", |line| {
-            line.contains("is damaged at byte") && line.contains("set aside as damaged-*")
+            line.contains("has a corrupt record at byte")
+                && line.contains("quarantined as damaged-*")
         });
         cluster.lines(id).wait_for("the waiting line", |line| line == WAITING_LINE);
         cluster.lines(id).wait_for("the promotion", |line| line == VOTER_LINE);
@@ -102,7 +103,7 @@ fn corruption_of_the_last_record_of_an_idle_log_is_detected() {
     cluster.start_node(1);
     cluster
         .diagnostics(1)
-        .wait_for("the corruption report", |line| line.contains("is damaged at byte"));
+        .wait_for("the corruption report", |line| line.contains("has a corrupt record at byte"));
     wait_for_readmission(&cluster, 1, before);
 }
 
@@ -153,7 +154,7 @@ fn second_cluster_on_the_same_addresses_does_not_take_over_a_node_of_the_first()
     assert_eq!(cluster.cli(["set", "name", "Bob"]).code, 0);
     cluster.start_node(3);
     cluster.diagnostics(3).wait_for("the cluster mismatch", |line| {
-        line.contains("leads another cluster that was founded under the name of this one")
+        line.contains("leads another cluster that was bootstrapped with the same addresses")
     });
     assert_eq!(cluster.cli(own).all(), (0, "Alice\n", ""));
     let status = cluster.cli(["status"]).stdout;
@@ -185,7 +186,7 @@ fn stale_data_directory_is_detected_at_startup() {
     cluster.start_node(1);
     cluster
         .diagnostics(1)
-        .wait_for("the stale directory report", |line| line.contains("an older copy"));
+        .wait_for("the stale directory report", |line| line.contains("stale copy"));
     wait_for_readmission(&cluster, 1, before);
     assert_replicas_agree(&cluster);
 }
@@ -202,7 +203,7 @@ fn stale_data_directory_is_detected_when_peers_respond_only_later() {
     cluster.node(3).resume();
     cluster
         .diagnostics(1)
-        .wait_for("the stale directory report", |line| line.contains("set aside"));
+        .wait_for("the stale directory report", |line| line.contains("quarantined"));
     wait_for_readmission(&cluster, 1, before);
     assert_replicas_agree(&cluster);
 }
@@ -218,7 +219,7 @@ fn duplicate_node_id_is_rejected_without_writing_while_the_original_is_alive() {
     assert_startup_error(
         &CommandOutput::run(&mut cluster.command(2)),
         9,
-        "another node 2 is connected and alive",
+        "another process is already connected as node 2",
     );
     assert!(!cluster.data_dir(2).exists());
     // It hangs: its connections stay open but carry no traffic.
@@ -240,7 +241,7 @@ fn corruption_on_a_majority_stops_the_cluster_and_is_reported() {
     [3, 1, 2].into_iter().for_each(|id| cluster.start_node(id));
     let line =
         cluster.diagnostics(3).wait_for("the lost quorum", |line| line.starts_with("error: "));
-    assert!(line.contains("nodes 1 and 2 have lost what they knew"), "{line}");
+    assert!(line.contains("nodes 1 and 2 lost their data"), "{line}");
     assert!(line.contains("; "), "{line}");
     let set = cluster.cli(["--timeout", "1", "set", "name", "Alice"]);
     // On a busy machine the rejection may not arrive in time, leaving the outcome unknown (6).
@@ -309,7 +310,7 @@ fn node_with_corrupt_snapshot_rejoins_unless_it_is_the_sole_initial_member() {
     cluster.start_node(3);
     cluster
         .diagnostics(3)
-        .wait_for("the corruption report", |line| line.contains("is a damaged snapshot"));
+        .wait_for("the corruption report", |line| line.contains("corrupt snapshot"));
     wait_for_readmission(&cluster, 3, before);
 }
 

@@ -31,11 +31,11 @@ fn joining_node_is_added_catches_up_and_becomes_a_voter() {
     let done = dry_run_output.replace("Dry run", "OK");
     assert_eq!(add.all(), (0, done.as_str(), ""));
 
-    cluster.lines(4).wait_for("the promotion", |line| line == "[FOLLOWER] Votes from now on");
+    cluster.lines(4).wait_for("the promotion", |line| line == "[FOLLOWER] Promoted to voter");
     let lines = cluster.lines(4).all();
     let index = |wanted: &str| lines.iter().position(|line| line.starts_with(wanted)).unwrap();
     assert!(index("[LEARNER] Catching up... (") < index("[LEARNER] Caught up! Leader is node "));
-    assert!(index("[LEARNER] Caught up!") < index("[FOLLOWER] Votes"));
+    assert!(index("[LEARNER] Caught up!") < index("[FOLLOWER] Promoted"));
     cluster.leader();
     let set = cluster.cli(["set", "name", "Alice"]);
     assert_eq!(set.all(), (0, "OK (committed to 4/4 nodes)\n", ""));
@@ -79,7 +79,7 @@ fn learner_replicates_writes_and_votes_once_promoted() {
                     All nodes are up\n";
     assert_eq!(promote.all(), (0, expected, ""));
     assert_eq!(cluster.cli(["set", "name", "Bob"]).stdout, "OK (committed to 4/4 nodes)\n");
-    assert_rejected(&cluster, &["member", "promote", "4"], "node 4 is a voter already");
+    assert_rejected(&cluster, &["member", "promote", "4"], "node 4 is already a voter");
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn a_voter_is_replaced_in_one_step() {
         replace.stdout.contains("  3 voters -> 3 voters: quorum 2, can lose 1\n"),
         "{replace:?}"
     );
-    cluster.lines(4).wait_for("the promotion", |line| line == "[FOLLOWER] Votes from now on");
+    cluster.lines(4).wait_for("the promotion", |line| line == "[FOLLOWER] Promoted to voter");
     wait_until("the old voter is removed", || {
         let members = members(&cluster);
         members.len() == 3 && !members.contains(&old)
@@ -160,7 +160,7 @@ fn wiped_node_catches_up_from_a_leader_that_changed_address() {
     cluster.start_as(3, join_command(3, cluster.address(1), &new, &dir));
     cluster.lines(3).wait_for("the waiting line", |line| line.ends_with("Waiting to be added..."));
     assert_eq!(cluster.cli(["member", "add", &new]).code, 0);
-    let votes = |line: &str| line == "[FOLLOWER] Votes from now on";
+    let votes = |line: &str| line == "[FOLLOWER] Promoted to voter";
     cluster.lines(3).wait_for("the promotion", votes);
     assert_eq!(cluster.cli(["--cluster", &new, "transfer", "3"]).code, 0);
 
@@ -176,10 +176,10 @@ fn invalid_or_unsafe_changes_are_rejected_with_a_reason() {
     let leader = cluster.leader();
     let (down, up) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     let own = cluster.address(up).to_owned();
-    assert_rejected(&cluster, &["member", "add", &own], &format!("node {up} is a member already"));
-    assert_rejected(&cluster, &["member", "remove", "9"], "node 9 is no member");
-    assert_rejected(&cluster, &["transfer", "9"], "node 9 is no voter");
-    assert_rejected(&cluster, &["transfer", &leader.to_string()], "leads already");
+    assert_rejected(&cluster, &["member", "add", &own], &format!("node {up} is already a member"));
+    assert_rejected(&cluster, &["member", "remove", "9"], "node 9 is not a member");
+    assert_rejected(&cluster, &["transfer", "9"], "node 9 is not a voter");
+    assert_rejected(&cluster, &["transfer", &leader.to_string()], "is already the leader");
     let offline = cluster.cli(["member", "add", cluster.address(4)]);
     assert_eq!(offline.code, 5, "{offline:?}");
     assert!(offline.stderr.contains("start it first"), "{offline:?}");
@@ -232,7 +232,8 @@ fn leader_transfers_leadership_on_sigterm() {
         let signalled_at = Instant::now();
         let (code, lines) = cluster.terminate(leader);
         assert_eq!(code, 0);
-        let is_transfer = |line: &String| line.starts_with("[LEADER] Handing over to node ");
+        let is_transfer =
+            |line: &String| line.starts_with("[LEADER] Transferring leadership to node ");
         let is_new_leader = |line: &String| line.starts_with("[FOLLOWER] Leader is node ");
         match lines.iter().position(is_transfer) {
             // It exits after hearing from its successor, so no election timeout is needed.
@@ -263,7 +264,7 @@ fn follower_and_single_node_exit_on_sigterm_without_a_transfer() {
     let leader = cluster.leader();
     let (code, lines) = cluster.terminate(leader % 3 + 1);
     assert_eq!(code, 0);
-    assert!(!lines.iter().any(|line| line.contains("Handing over")), "{lines:?}");
+    assert!(!lines.iter().any(|line| line.contains("Transferring leadership")), "{lines:?}");
     assert_eq!(cluster.leader(), leader);
 }
 
@@ -302,7 +303,7 @@ fn new_node_receives_a_snapshot_while_writes_continue() {
     start_joining(&mut cluster, 2);
     let address = cluster.address(2).to_owned();
     assert_eq!(cluster.cli(["member", "add", &address]).code, 0);
-    cluster.lines(2).wait_for("the promotion", |line| line == "[FOLLOWER] Votes from now on");
+    cluster.lines(2).wait_for("the promotion", |line| line == "[FOLLOWER] Promoted to voter");
     let report = cluster.report();
     let status = &report["nodes"][1]["status"];
     assert!(status["snapshot_index"].as_u64().is_some_and(|index| index > 20_000), "{status}");
@@ -348,6 +349,6 @@ fn members(cluster: &Cluster) -> Vec<String> {
 fn assert_rejected(cluster: &Cluster, arguments: &[&str], expected: &str) {
     let ran = cluster.cli(arguments);
     assert_eq!((ran.code, ran.stdout.as_str()), (1, ""), "{arguments:?}: {ran:?}");
-    assert!(ran.stderr.starts_with("error: refused, "), "{ran:?}");
+    assert!(ran.stderr.starts_with("error: rejected: "), "{ran:?}");
     assert!(ran.stderr.contains(expected) && ran.stderr.contains("; "), "{ran:?}");
 }

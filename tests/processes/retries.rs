@@ -197,13 +197,13 @@ fn write_retried_on_the_next_leader_applies_once() {
     let fresh = Session { client: ClientId(2), ..session };
     let failed = Error::ConditionFailed { revision: Some(revision(&other)) };
     assert_eq!(request_at(&cluster, next, request(fresh)), Err(ClientError::Api(failed)));
-    let Ok(Reply::Item(Item { value, create_revision: created, mod_revision: modified, .. })) =
+    let Ok(Reply::Item(Item { value, create_revision, mod_revision, .. })) =
         request_at(&cluster, next, get_request("counter"))
     else {
         panic!("the key is missing");
     };
     assert_eq!(value.as_deref(), Some(b"2".as_slice()));
-    assert_eq!((created, modified), (revision(&first), revision(&other)));
+    assert_eq!((create_revision, mod_revision), (revision(&first), revision(&other)));
 }
 
 #[test]

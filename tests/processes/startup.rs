@@ -83,7 +83,7 @@ fn empty_node_neither_bootstraps_nor_joins_next_to_a_peer_of_another_version() {
     for mut command in
         [join_command(1, &older.address, own, &data_dir), node_command(1, &list, &data_dir)]
     {
-        assert_startup_error(&CommandOutput::run(&mut command), 9, "the node speaks 1 and");
+        assert_startup_error(&CommandOutput::run(&mut command), 9, "the node uses version 1, not");
         assert!(!data_dir.exists());
     }
 }
@@ -135,7 +135,7 @@ fn corruption_that_no_peer_can_repair_is_rejected_and_untouched() {
     cluster.kill(1);
     flip_a_bit(&segments(&cluster.data_dir(1))[0]);
     let before = contents(cluster.dir());
-    assert_startup_error(&CommandOutput::run(&mut cluster.command(1)), 1, "damage");
+    assert_startup_error(&CommandOutput::run(&mut cluster.command(1)), 1, "corrupt");
     assert_eq!(contents(cluster.dir()), before);
 }
 

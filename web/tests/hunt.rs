@@ -2,7 +2,8 @@
 #![cfg(not(target_arch = "wasm32"))]
 
 use raft_core::id::{Index, NodeId};
-use raft_core::raft::event::Event;
+use raft_core::raft::event::{Event, StepDownReason};
+use raft_core::raft::message::VoteRejection;
 use raft_core::replica::Replica;
 use raft_sim::trace::Line;
 use raft_sim::{Node, Sim};
@@ -100,13 +101,21 @@ fn shows(name: &str, scene: &Scene) -> bool {
         }
         "two-leaders" => leaders().count() == 2,
         "deposed" => {
-            let stands_down = |event: &Event| event.to_string().contains("no quorum answered");
+            let stands_down = |event: &Event| {
+                matches!(event, Event::BecameFollower { reason: StepDownReason::NoQuorum, .. })
+            };
             scene.ends_with(stands_down)
                 && leaders().count() < running(&scene.before).filter(|node| leads(node)).count()
         }
         "refused" => scene.ends_with(|event| {
-            matches!(event, Event::VoteRejected { pre_vote: false, .. })
-                && event.to_string().contains("log")
+            matches!(
+                event,
+                Event::VoteRejected {
+                    pre_vote: false,
+                    reason: VoteRejection::LogBehind { .. },
+                    ..
+                }
+            )
         }),
         "overwritten" => {
             let removed = scene.events().rev().find_map(|(node, event)| match event {

@@ -45,10 +45,7 @@ fn right_code_passes_every_scenario() {
 }
 
 #[test]
-#[cfg_attr(
-    not(injected_bugs),
-    ignore = "this build makes no mistakes; cargo xtask injected-bugs --slice"
-)]
+#[cfg_attr(not(injected_bugs), ignore = "needs injected bugs: cargo xtask verify injected-bugs")]
 fn every_mistake_is_caught_in_its_scenario() {
     let _turn = turn();
     for what_if in whatif::ALL {
@@ -80,10 +77,7 @@ fn every_mistake_is_caught_in_its_scenario() {
 }
 
 #[test]
-#[cfg_attr(
-    not(injected_bugs),
-    ignore = "this build makes no mistakes; cargo xtask injected-bugs --slice"
-)]
+#[cfg_attr(not(injected_bugs), ignore = "needs injected bugs: cargo xtask verify injected-bugs")]
 fn search_finds_a_link_to_a_failed_check_that_the_right_code_passes() {
     let _turn = turn();
     let wanted = hunt::named("check-fails").expect("it can be looked for");

@@ -36,7 +36,7 @@ change to the core, and before a release.
   licences        licences, duplicates and sources of the dependencies
   docs            rustdoc without warnings
   fuzz-targets    the fuzz targets compile
-  long-tests      tests marked as ignored: crash images, small explorations
+  crash-images    recovery from every crash point of 16 runs
   seeds           2 minutes of simulated seeds
   explore         1 minute of the large explorations
   injected-bugs   the simulator and the page catch every injected bug
@@ -70,7 +70,7 @@ const VERIFY: &[Step] = &[
     Step { name: "licences", run: deny::without_advisories },
     Step { name: "docs", run: docs },
     Step { name: "fuzz-targets", run: check_fuzz_targets },
-    Step { name: "long-tests", run: long_tests },
+    Step { name: "crash-images", run: crash_images },
     Step { name: "seeds", run: || soak::run(&["--minutes", "2"]) },
     Step { name: "explore", run: || explore::run(&["--minutes", "1"]) },
     Step { name: "injected-bugs", run: || injected::run(&[]).and_then(|()| injected::in_page()) },
@@ -169,8 +169,6 @@ fn check_fuzz_targets() -> Result {
     )
 }
 
-fn long_tests() -> Result {
-    tools::fault_injection()?;
-    // The `explore` step runs the large explorations, with a time limit.
-    run::run(cargo_test().args(["--no-fail-fast", "--", "--ignored", "--skip", explore::TEST]))
+fn crash_images() -> Result {
+    run::run(cargo_test().args(["--test", "images"]).env("IMAGES_RUNS", "16"))
 }

@@ -16,7 +16,7 @@ prints the shortest trace to it and exits 1. M is a whole number.
 ";
 
 /// The name of the ignored test that runs the large explorations.
-pub(crate) const TEST: &str = "large_bounds";
+const TEST: &str = "large_bounds";
 
 pub(crate) fn run(arguments: &[&str]) -> run::Result {
     // Without default features, cargo builds neither the node nor the simulator.

@@ -95,8 +95,7 @@ impl Raft {
     /// persist their votes.
     pub(super) fn extend_campaign_after_fsync(&mut self) {
         let earliest = self.now + self.config.timing.election_timeout_min;
-        if matches!(&self.role, Role::Candidate(candidate) if candidate.election_deadline < earliest)
-        {
+        if matches!(&self.role, Role::Candidate(own) if own.election_deadline < earliest) {
             self.restart_election_timer();
         }
     }
@@ -267,7 +266,8 @@ impl Raft {
         // §5.4.1: the candidate's log must be at least as up-to-date as ours. `EntryId` compares
         // by term first, then by index.
         let voter_last = self.log.last();
-        if last < voter_last || (injected(Bug::ComparesLength) && last.index < voter_last.index) {
+        let is_behind = last < voter_last;
+        if is_behind || (injected(Bug::ComparesLength) && last.index < voter_last.index) {
             // On `LogBehind`, the candidate would assume that our newer log may admit us, and
             // would fail to report a lost quorum.
             if self.is_listed_as_other_incarnation() {

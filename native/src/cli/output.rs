@@ -49,8 +49,8 @@ impl Output {
         }
         print(|out| match replicas {
             _ if is_delete && !existed => writeln!(out, "OK (key did not exist)"),
-            Some(ReplicaCount { durable: have, voters: of }) => {
-                writeln!(out, "OK (committed to {have}/{of} nodes)")
+            Some(ReplicaCount { durable, voters }) => {
+                writeln!(out, "OK (committed to {durable}/{voters} nodes)")
             }
             None => writeln!(out, "OK (committed)"),
         })

@@ -107,8 +107,8 @@ impl Sim {
                 Ok(())
             }),
             Command::Wipe(node) => self.with_node(node, Self::wipe),
-            Command::Corrupt { node, kind: damage, selector } => {
-                self.with_node(node, |sim, index| sim.corrupt_disk(index, damage, selector))
+            Command::Corrupt { node, kind, selector } => {
+                self.with_node(node, |sim, index| sim.corrupt_disk(index, kind, selector))
             }
             Command::BackUp(node) => self.with_node(node, Self::back_up),
             Command::RestoreBackup(node) => self.with_node(node, Self::restore_backup),
@@ -154,8 +154,8 @@ impl Sim {
                 self.network.lose_on(from, to, ppm);
                 Ok(())
             }
-            Command::Message { id, action: fate } => {
-                self.intercept(id, fate);
+            Command::Message { id, action } => {
+                self.intercept(id, action);
                 Ok(())
             }
             Command::EndFaults => self.end_faults(),

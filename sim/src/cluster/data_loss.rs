@@ -158,14 +158,13 @@ impl Sim {
     pub(super) fn record_stale_vote_response(&mut self, envelope: &Envelope) {
         let Envelope { from, incarnation, to, body } = envelope;
         if let PeerBody::Raft(Message {
-            body: Body::RequestVoteReply { election_term: campaign, .. },
-            ..
+            body: Body::RequestVoteReply { election_term, .. }, ..
         }) = body
             && *incarnation != self.nodes[self.index_of(*from)].incarnation()
         {
             let index = self.index_of(*to);
             let known = &mut self.nodes[index].stale_response_term;
-            *known = (*known).max(*campaign);
+            *known = (*known).max(*election_term);
         }
     }
 

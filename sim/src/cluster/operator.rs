@@ -56,11 +56,11 @@ impl Sim {
         match response {
             Ok(Reply::Changed(_)) => self.operator.changes += 1,
             Ok(Reply::Transferred { .. }) => self.operator.transfers += 1,
-            Err(Error::Refused { reason: why }) => self.coverage.on_change_rejected(why),
+            Err(Error::Refused { reason }) => self.coverage.on_change_rejected(reason),
             _ => {}
         }
         self.operator.last_rejection = match response {
-            Err(Error::Refused { reason: why }) => Some(*why),
+            Err(Error::Refused { reason }) => Some(*reason),
             _ => None,
         };
     }

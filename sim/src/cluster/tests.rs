@@ -50,8 +50,8 @@ fn next_peer_message(sim: &mut Sim) -> Flight {
     sim.flights().find(is_new).cloned().expect("just seen")
 }
 
-fn fate(sim: &mut Sim, id: u64, fate: MessageAction) {
-    sim.command(Command::Message { id, action: fate });
+fn action(sim: &mut Sim, id: u64, action: MessageAction) {
+    sim.command(Command::Message { id, action });
 }
 
 fn flight(sim: &Sim, id: u64) -> Option<&Flight> {
@@ -73,7 +73,7 @@ fn dropped_message_does_not_arrive() {
     let mut sim = with_leader();
     let message = next_peer_message(&mut sim);
     assert!(is_delivered(&mut sim.clone(), &message));
-    fate(&mut sim, message.id, MessageAction::Drop);
+    action(&mut sim, message.id, MessageAction::Drop);
     assert!(!is_delivered(&mut sim, &message));
 }
 
@@ -84,11 +84,11 @@ fn held_message_makes_no_progress_until_released() {
     sim.run_until(message.sent_at + (message.arrives_at - message.sent_at) / 2);
     let progress = flight(&sim, message.id).expect("in flight").progress_ppm_at(sim.now());
     assert!((400_000..600_000).contains(&progress), "{progress}");
-    fate(&mut sim, message.id, MessageAction::Hold);
+    action(&mut sim, message.id, MessageAction::Hold);
     sim.run_until(sim.now() + Duration::from_secs(10));
     let held = flight(&sim, message.id).expect("held");
     assert_eq!((held.held, held.progress_ppm_at(sim.now())), (true, progress));
-    fate(&mut sim, message.id, MessageAction::Release);
+    action(&mut sim, message.id, MessageAction::Release);
     let released = flight(&sim, message.id).expect("in flight again");
     let left = message.arrives_at - message.sent_at - (message.arrives_at - message.sent_at) / 2;
     assert_eq!(
@@ -102,7 +102,7 @@ fn held_message_makes_no_progress_until_released() {
 fn delayed_message_arrives_later_by_the_delay() {
     let mut sim = with_leader();
     let message = next_peer_message(&mut sim);
-    fate(&mut sim, message.id, MessageAction::Delay(Duration::from_secs(2)));
+    action(&mut sim, message.id, MessageAction::Delay(Duration::from_secs(2)));
     run_until(&mut sim, |sim| flight(sim, message.id).is_none());
     assert_eq!(sim.now(), message.arrives_at + Duration::from_secs(2));
 }
@@ -113,7 +113,7 @@ fn only_peer_messages_are_duplicated() {
     let message = next_peer_message(&mut sim);
     let copies =
         |sim: &Sim, of: &Packet| sim.flights().filter(|flight| flight.packet == *of).count();
-    fate(&mut sim, message.id, MessageAction::Duplicate);
+    action(&mut sim, message.id, MessageAction::Duplicate);
     assert_eq!(copies(&sim, &message.packet), 2);
     sim.command(Command::Read { key: "k".into() });
     let client_message = |sim: &Sim| {
@@ -121,7 +121,7 @@ fn only_peer_messages_are_duplicated() {
     };
     run_until(&mut sim, |sim| client_message(sim).is_some());
     let request = client_message(&sim).expect("just seen");
-    fate(&mut sim, request.id, MessageAction::Duplicate);
+    action(&mut sim, request.id, MessageAction::Duplicate);
     assert_eq!(copies(&sim, &request.packet), 1);
 }
 
@@ -129,7 +129,7 @@ fn only_peer_messages_are_duplicated() {
 fn delivered_message_is_the_next_event() {
     let mut sim = with_leader();
     let message = next_peer_message(&mut sim);
-    fate(&mut sim, message.id, MessageAction::Deliver);
+    action(&mut sim, message.id, MessageAction::Deliver);
     let now = sim.now();
     run_until(&mut sim, |sim| flight(sim, message.id).is_none());
     assert_eq!(sim.now(), now);
@@ -146,7 +146,7 @@ fn action_on_an_unknown_message_is_ignored() {
         MessageAction::Duplicate,
         MessageAction::Deliver,
     ];
-    fates.into_iter().for_each(|what| fate(&mut sim, u64::MAX, what));
+    fates.into_iter().for_each(|what| action(&mut sim, u64::MAX, what));
     assert!(sim.flights().eq(same.flights()) && sim.step() == same.step());
 }
 

@@ -72,12 +72,9 @@ impl Coverage {
         let mut reads = 0;
         for (ticket, response) in &effects.reply {
             match response {
-                Ok(Reply::Written {
-                    replicas: Some(ReplicaCount { durable: have, voters: of }),
-                    ..
-                }) => {
-                    s.hit_if(have == of, Point::ReplicatedOnAll);
-                    s.hit_if(have < of, Point::ReplicatedOnSome);
+                Ok(Reply::Written { replicas: Some(ReplicaCount { durable, voters }), .. }) => {
+                    s.hit_if(durable == voters, Point::ReplicatedOnAll);
+                    s.hit_if(durable < voters, Point::ReplicatedOnSome);
                 }
                 Err(Error::ConditionFailed { .. }) => s.hit(Point::ConditionFailed),
                 Err(Error::Overloaded { .. }) => {

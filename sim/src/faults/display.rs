@@ -49,8 +49,8 @@ impl fmt::Display for Command {
             Self::ReplayMessages => write!(f, "redeliver old messages"),
             Self::FailSync(node) => write!(f, "fail the next fsync of node {node}"),
             Self::Wipe(node) => write!(f, "wipe node {node}"),
-            Self::Corrupt { node, kind: damage, selector } => {
-                let what = match damage {
+            Self::Corrupt { node, kind, selector } => {
+                let what = match kind {
                     CorruptionKind::FlipBit => "flip a bit",
                     CorruptionKind::ZeroSector => "zero a sector",
                     CorruptionKind::StaleSector => "revert a sector",

@@ -117,8 +117,8 @@ fn fault(options: &Options, random: &mut Random, kind: Fault) -> (Command, Comma
                 CorruptionKind::DeleteFile,
             ];
             let selector = random.below(1 << 32) as u32;
-            let damage = Command::Corrupt { node, kind: random.pick(&kinds), selector };
-            (damage, Command::Restart(node))
+            let corrupt = Command::Corrupt { node, kind: random.pick(&kinds), selector };
+            (corrupt, Command::Restart(node))
         }
         Fault::RestoreBackup if random.chance(500_000) => {
             (Command::BackUp(node), Command::RestoreBackup(node))

@@ -25,16 +25,16 @@ fn a_wrong_replica_count_is_detected() {
     let mut cluster = Fixture::new();
     cluster.elect(1, 2, &[2]).unwrap();
     [1, 2].into_iter().for_each(|id| cluster.sync(id, 2, &[2]));
-    let reply_with = |have, of| {
-        let copies = Some(ReplicaCount { durable: have, voters: of });
-        let reply = Reply::Written { revision: Index(1), existed: false, replicas: copies };
+    let reply_with = |durable, voters| {
+        let replicas = Some(ReplicaCount { durable, voters });
+        let reply = Reply::Written { revision: Index(1), existed: false, replicas };
         Effects { reply: vec![(Ticket(1), Ok(reply))], ..Effects::default() }
     };
     let leader = Node { commit: 1, applied: 1, leads: true, ..Node::new(1, 2, &[2]) };
     cluster.step(leader.clone(), &reply_with(2, 3)).unwrap();
-    for (have, of) in [(3, 3), (2, 2)] {
+    for (durable, voters) in [(3, 3), (2, 2)] {
         assert_eq!(
-            violated(cluster.step(leader.clone(), &reply_with(have, of))),
+            violated(cluster.step(leader.clone(), &reply_with(durable, voters))),
             Property::DurablePromises
         );
     }

@@ -216,8 +216,12 @@ fn corruption_is_detected_in_records_headers_and_identity() {
     let identity = directory.path().join(IDENTITY);
     // The second record confirms that the first was durable.
     let cases = [
-        (&segment(&directory, 1), SEGMENT_HEADER_BYTES + 40, "log segment 1 is damaged at byte 64"),
-        (&segment(&directory, 1), 20, "log segment 1 has a damaged header"),
+        (
+            &segment(&directory, 1),
+            SEGMENT_HEADER_BYTES + 40,
+            "log segment 1 has a corrupt record at byte 64",
+        ),
+        (&segment(&directory, 1), 20, "log segment 1 has a corrupt header"),
         (&identity, 30, "identity file is corrupt"),
     ];
     for (file, offset, text) in cases {
@@ -261,7 +265,7 @@ fn missing_snapshot_is_detected_at_once_and_corrupt_one_on_load() {
     let original = fs::read(&file).unwrap();
     overwrite(&file, 20, &[original[20] ^ 0x40]);
     assert!(
-        matches!(read(), Err(RecoveryError::Corrupt(reason)) if reason.ends_with("a damaged snapshot"))
+        matches!(read(), Err(RecoveryError::Corrupt(why)) if why.ends_with("corrupt snapshot"))
     );
     fs::remove_file(&file).unwrap();
     assert_corrupt(directory.path(), "missing");
