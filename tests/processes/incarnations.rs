@@ -288,7 +288,8 @@ fn node_with_corrupt_snapshot_rejoins_unless_it_is_the_sole_initial_member() {
         snapshot(cluster, id).is_some_and(|file| file.extension().is_some_and(|end| end == "snap"))
     };
     wait_until("a snapshot is stored", || is_stored(&cluster, 1));
-    cluster.kill(1);
+    // A graceful stop logs the snapshot. After a kill the node might not depend on the file yet.
+    cluster.terminate(1);
     let file = snapshot(&cluster, 1).unwrap();
     flip_a_bit(&file);
     let ran = CommandOutput::run(&mut cluster.command(1));
@@ -305,7 +306,7 @@ fn node_with_corrupt_snapshot_rejoins_unless_it_is_the_sole_initial_member() {
     }
     wait_until("a snapshot is stored", || is_stored(&cluster, 3));
     let before = incarnation_of(&cluster, 3);
-    cluster.kill(3);
+    cluster.terminate(3);
     flip_a_bit(&snapshot(&cluster, 3).unwrap());
     cluster.start_node(3);
     cluster

@@ -189,7 +189,7 @@ fn invalid_or_unsafe_changes_are_rejected_with_a_reason() {
     assert!(foreign.stderr.contains("wrong cluster"), "{foreign:?}");
 
     cluster.kill(down);
-    let expected = "would lose the quorum, of 2 voters left only 1 would be up";
+    let expected = "of 2 remaining voters only 1 would be up";
     wait_until("the leader notices that the node is down", || {
         let remove = cluster.cli(["member", "remove", &up.to_string(), "--dry-run"]);
         remove.code == 1 && remove.stderr.contains(expected)
