@@ -22,6 +22,8 @@
 //! - The *synced* position: how much of the log was durable when the record was written. An
 //!   unreadable record below any synced position is corruption. One beyond all of them is a *torn
 //!   tail*: a write that was never acknowledged and can be discarded.
+//!
+//! Data with a valid checksum that cannot be decoded is neither: it is [`Unsupported`].
 
 mod record;
 mod replay;
@@ -29,7 +31,7 @@ mod segment;
 pub mod snapshot;
 mod writer;
 
-pub use replay::{Corruption, Replay, Replayed, Tail, replay};
+pub use replay::{Replay, ReplayError, Replayed, Tail, replay};
 pub use segment::{Owner, SEGMENT_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader};
 pub use writer::Wal;
 
@@ -37,6 +39,29 @@ use crate::id::{EntryId, Index, WriteSeq};
 use crate::kv::store::Store;
 use crate::raft::HardState;
 use crate::raft::message::{Entry, SnapshotMeta};
+use std::fmt;
+
+/// Stored data whose checksum is valid but whose content is unknown. Another version of raft-kv
+/// wrote it and can still read it, so it must never be discarded as torn or corrupt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Unsupported {
+    /// The format version that the data names. It equals `supported` if the data has an unknown
+    /// variant or field.
+    pub found: u32,
+    /// The format version that this build reads and writes.
+    pub supported: u32,
+}
+
+impl fmt::Display for Unsupported {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { found, supported } = self;
+        if found == supported {
+            write!(f, "format version {found} with content that this build does not know")
+        } else {
+            write!(f, "format version {found}, but this build supports only version {supported}")
+        }
+    }
+}
 
 /// One atomic disk write: everything that changed since the previous write.
 #[derive(Clone, Debug, Default, PartialEq)]

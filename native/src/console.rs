@@ -6,6 +6,7 @@
 //! A diagnostic is one line, `level: message field=value`. `RUST_LOG` selects levels and modules,
 //! for example `warn` or `raft_native::transport=debug`. The default level is `info`.
 
+use crate::error::StartupError;
 use std::fmt;
 use std::io::{self, Write};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -104,6 +105,11 @@ pub fn print_fatal(line: String) {
     }
 }
 
+/// Prints `error` and ends the process at once, from any thread.
+pub fn exit_with(error: &StartupError) -> ! {
+    print_fatal(format!("error: {error}"));
+    std::process::exit(error.exit.into());
+}
 /// Parses the value of `RUST_LOG`. Modules that it does not cover log at level `info`.
 fn parse_filter(directives: &str) -> Result<Targets, ParseError> {
     let filter = if directives.is_empty() { Targets::new() } else { directives.parse()? };

@@ -2,7 +2,7 @@
 
 use raft_core::id::{ClusterId, EntryId, Incarnation, NodeId};
 use raft_core::raft::disk::Durable;
-use raft_core::wal::{Corruption, Op, Owner, Replayed, Snapshot, Wal, replay, snapshot};
+use raft_core::wal::{Op, Owner, ReplayError, Replayed, Snapshot, Wal, replay, snapshot};
 use std::collections::BTreeMap;
 
 /// The cluster that owns the disk.
@@ -29,13 +29,13 @@ impl Disk {
         node: NodeId,
         incarnation: Incarnation,
         segment_bytes: u64,
-    ) -> Result<Wal, Corruption> {
+    ) -> Result<Wal, ReplayError> {
         let owner = Owner { cluster: CLUSTER, node, incarnation };
         Ok(Wal::resume(owner, SALT, segment_bytes, &self.replay()?))
     }
 
     /// Replays the WAL.
-    pub(crate) fn replay(&self) -> Result<Replayed, Corruption> {
+    pub(crate) fn replay(&self) -> Result<Replayed, ReplayError> {
         let segments: Vec<(u64, &[u8])> =
             self.segments.iter().map(|(number, bytes)| (*number, bytes.as_slice())).collect();
         replay(SALT, &segments)

@@ -5,7 +5,7 @@ use crate::run::{INCARNATION, NODE, Run, entry, run, runs, snapshot};
 use crate::{flip_every_bit, golden, hex};
 use raft_core::id::Index;
 use raft_core::wal::{
-    Corruption, Op, Owner, SEGMENT_HEADER_BYTES, SegmentHeader, Wal, Write, replay,
+    Op, Owner, ReplayError, SEGMENT_HEADER_BYTES, SegmentHeader, Wal, Write, replay,
 };
 
 /// The size of a segment header.
@@ -266,7 +266,7 @@ fn corruption_is_reported_with_its_location() {
             };
             for segment in disk.segments.keys().copied() {
                 if is_alone || (segment, HEADER) != (newest, newest_start) {
-                    assert_eq!(replay_with_flip(segment, 20), Err(Corruption::Header { segment }));
+                    assert_eq!(replay_with_flip(segment, 20), Err(ReplayError::Header { segment }));
                 }
             }
             for (segment, start, _) in run.ops[..step].iter().map(|ops| record(ops)) {
@@ -274,20 +274,20 @@ fn corruption_is_reported_with_its_location() {
                 if disk.segments.contains_key(&segment) && (is_alone || !is_newest) {
                     let (found, offset) =
                         (replay_with_flip(segment, start + RECORD_HEADER), start as u64);
-                    assert_eq!(found, Err(Corruption::Record { segment, offset }));
+                    assert_eq!(found, Err(ReplayError::Record { segment, offset }));
                 }
             }
         }
     }
     assert!(alone > 0, "no run leaves a single record");
     for (corruption, message) in [
-        (Corruption::Header { segment: 7 }, "log segment 7 has a corrupt header"),
+        (ReplayError::Header { segment: 7 }, "log segment 7 has a corrupt header"),
         (
-            Corruption::Record { segment: 7, offset: 64 },
+            ReplayError::Record { segment: 7, offset: 64 },
             "log segment 7 has a corrupt record at byte 64",
         ),
-        (Corruption::Missing { segment: 7 }, "log segment 7 is missing"),
-        (Corruption::Gap { index: Index(7) }, "log entry 7 is missing"),
+        (ReplayError::Missing { segment: 7 }, "log segment 7 is missing"),
+        (ReplayError::Gap { index: Index(7) }, "log entry 7 is missing"),
     ] {
         assert_eq!(corruption.to_string(), message);
     }
@@ -303,7 +303,7 @@ fn missing_segment_is_detected() {
             for number in others.iter().skip(1) {
                 let mut corrupted = disk.clone();
                 corrupted.segments.remove(number);
-                assert_eq!(corrupted.replay(), Err(Corruption::Missing { segment: *number }));
+                assert_eq!(corrupted.replay(), Err(ReplayError::Missing { segment: *number }));
             }
             // Losing the oldest segment must be either harmless or detected.
             let mut corrupted = disk.clone();
@@ -313,7 +313,7 @@ fn missing_segment_is_detected() {
             // With only the last segment left, the entries before it are a gap.
             let mut corrupted = disk.clone();
             corrupted.segments.retain(|number, _| number == last);
-            gaps += usize::from(matches!(corrupted.replay(), Err(Corruption::Gap { .. })));
+            gaps += usize::from(matches!(corrupted.replay(), Err(ReplayError::Gap { .. })));
         }
     }
     assert!(gaps > 0, "no run spreads its entries over several segments");

@@ -6,7 +6,7 @@ use crate::log::{HEADER, record};
 use crate::run::{INCARNATION, NODE, entry, run, runs};
 use raft_core::id::{Index, Term};
 use raft_core::raft::HardState;
-use raft_core::wal::{Corruption, Op, SegmentHeader, Write};
+use raft_core::wal::{Op, ReplayError, SegmentHeader, Write};
 use std::collections::BTreeMap;
 
 #[test]
@@ -134,5 +134,5 @@ fn lost_snapshot_record_is_detected_from_retired_segments() {
     let (segment, start, _) = record(&ops);
     assert_eq!((segment, disk.segments.len()), (2, 1), "segment 1 is retired");
     disk.segments.get_mut(&segment).expect("segment 2 exists")[start + 40] ^= 1;
-    assert_eq!(disk.replay(), Err(Corruption::Missing { segment: 1 }));
+    assert_eq!(disk.replay(), Err(ReplayError::Missing { segment: 1 }));
 }

@@ -11,12 +11,16 @@
 //! | 16..24 | synced position                   |
 //! | 24..28 | checksum of the previous record   |
 //! | 28     | version, followed by 3 zero bytes |
+//!
+//! Every version keeps the length, checksum, position and version at these offsets, so that a
+//! record of another version is not mistaken for a torn write.
 
 use crate::binary;
 use crate::checksum::crc32;
 use crate::id::Index;
 use crate::raft::HardState;
 use crate::raft::message::{Entry, SnapshotMeta};
+use crate::wal::Unsupported;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 
@@ -82,36 +86,45 @@ pub(crate) fn encode(
     (record, crc)
 }
 
-/// Decodes the record at the start of `bytes`. Returns `None` unless it is a valid record of this
-/// log (by `salt`), written for `position`.
-pub(crate) fn decode(bytes: &[u8], salt: u32, position: u64) -> Option<Record> {
-    let header = bytes.get(..HEADER_BYTES)?;
+/// Decodes the record at the start of `bytes`. Returns `None` unless it is an intact record of this
+/// log (by `salt`), written for `position`. Fails if it is intact but has unknown content.
+pub(crate) fn decode(
+    bytes: &[u8],
+    salt: u32,
+    position: u64,
+) -> Result<Option<Record>, Unsupported> {
+    let Some(header) = bytes.get(..HEADER_BYTES) else { return Ok(None) };
     let u32_at = |at: usize| u32::from_le_bytes(header[at..at + 4].try_into().expect("four bytes"));
     let u64_at =
         |at: usize| u64::from_le_bytes(header[at..at + 8].try_into().expect("eight bytes"));
-    // Cheap checks first: recovery probes many offsets for records.
-    if u64_at(8) != position || header[28] != VERSION {
-        return None;
+    // Cheap checks first: recovery probes many offsets for records. No format has version 0.
+    if u64_at(8) != position || header[28] == 0 {
+        return Ok(None);
     }
-    let whole = bytes.get(..HEADER_BYTES.checked_add(u32_at(0) as usize)?)?;
-    if checksum(salt, whole) != u32_at(4) {
-        return None;
+    let whole = HEADER_BYTES.checked_add(u32_at(0) as usize).and_then(|end| bytes.get(..end));
+    let Some(whole) = whole.filter(|whole| checksum(salt, whole) == u32_at(4)) else {
+        return Ok(None);
+    };
+    let unsupported = Unsupported { found: header[28].into(), supported: VERSION.into() };
+    if header[28..] != [VERSION, 0, 0, 0] {
+        return Err(unsupported);
     }
-    let (body, rest) = postcard::take_from_bytes(&whole[HEADER_BYTES..]).ok()?;
-    let body: Body<'_> = body;
+    let Ok((body, [])) = postcard::take_from_bytes::<Body<'_>>(&whole[HEADER_BYTES..]) else {
+        return Err(unsupported);
+    };
     // Reject indexes so high that arithmetic on them would overflow.
     let last = body.snapshot.as_ref().map_or(body.first, |meta| meta.last.index.max(body.first));
-    if !rest.is_empty() || last.0.checked_add(body.entries.len() as u64 + 1).is_none() {
-        return None;
+    if last.0.checked_add(body.entries.len() as u64 + 1).is_none() {
+        return Err(unsupported);
     }
-    Some(Record {
+    Ok(Some(Record {
         position,
         synced: u64_at(16),
         prev_crc: u32_at(24),
         crc: u32_at(4),
         body,
         bytes: whole.len().next_multiple_of(ALIGN),
-    })
+    }))
 }
 
 /// Whether `bytes` start with a header written for `position`, even if the record is incomplete.
@@ -137,7 +150,7 @@ mod tests {
     const SALT: u32 = 7;
 
     fn read(body: &Body<'_>) -> Option<Body<'static>> {
-        decode(&encode(body, SALT, 8, 8, 0).0, SALT, 8).map(|record| record.body)
+        decode(&encode(body, SALT, 8, 8, 0).0, SALT, 8).ok().flatten().map(|record| record.body)
     }
 
     #[test]
@@ -161,25 +174,27 @@ mod tests {
 
     /// The position check matters because a recycled segment is full of otherwise valid records.
     #[test]
-    fn record_with_another_position_or_version_is_rejected() {
-        let (mut bytes, _) = encode(&Body::default(), SALT, 8, 8, 0);
-        assert!(decode(&bytes, SALT, 8).is_some());
-        assert_eq!(decode(&bytes, SALT, 16), None);
-        bytes[28] = VERSION + 1;
-        let crc = checksum(SALT, &bytes[..HEADER_BYTES + binary::length(&Body::default())]);
-        bytes[4..8].copy_from_slice(&crc.to_le_bytes());
-        assert_eq!(decode(&bytes, SALT, 8), None);
+    fn record_with_another_position_or_salt_is_ignored() {
+        let (bytes, _) = encode(&Body::default(), SALT, 8, 8, 0);
+        assert!(matches!(decode(&bytes, SALT, 8), Ok(Some(_))));
+        assert_eq!(decode(&bytes, SALT, 16), Ok(None));
+        assert_eq!(decode(&bytes, SALT + 1, 8), Ok(None));
     }
 
     #[test]
-    fn record_with_another_salt_or_trailing_bytes_is_rejected() {
-        let (mut bytes, _) = encode(&Body::default(), SALT, 8, 8, 0);
-        assert!(decode(&bytes, SALT, 8).is_some());
-        assert_eq!(decode(&bytes, SALT + 1, 8), None, "a record of another log");
-        let length = u32::from_le_bytes(bytes[..4].try_into().unwrap()) + 1;
-        bytes[..4].copy_from_slice(&length.to_le_bytes());
-        let crc = checksum(SALT, &bytes[..HEADER_BYTES + length as usize]);
-        bytes[4..8].copy_from_slice(&crc.to_le_bytes());
-        assert_eq!(decode(&bytes, SALT, 8), None);
+    fn unknown_content_is_unsupported_only_with_a_valid_checksum() {
+        let (original, _) = encode(&Body::default(), SALT, 8, 8, 0);
+        // A trailing byte, the version, a reserved byte, and an unknown variant of `hard_state`.
+        for (offset, add, found) in
+            [(0, 1, VERSION), (28, 1, VERSION + 1), (29, 1, VERSION), (HEADER_BYTES, 9, VERSION)]
+        {
+            let mut bytes = original.clone();
+            bytes[offset] += add;
+            assert_eq!(decode(&bytes, SALT, 8), Ok(None), "byte {offset}");
+            let crc = checksum(SALT, &bytes[..HEADER_BYTES + usize::from(bytes[0])]);
+            bytes[4..8].copy_from_slice(&crc.to_le_bytes());
+            let unsupported = Unsupported { found: found.into(), supported: VERSION.into() };
+            assert_eq!(decode(&bytes, SALT, 8), Err(unsupported), "byte {offset}");
+        }
     }
 }

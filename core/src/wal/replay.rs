@@ -4,6 +4,7 @@ use crate::id::{EntryId, Index};
 use crate::injected::{Bug, injected};
 use crate::raft::HardState;
 use crate::raft::message::{Entry, SnapshotMeta};
+use crate::wal::Unsupported;
 use crate::wal::record::{self, ALIGN, Body, Record};
 use crate::wal::segment::{SEGMENT_HEADER_BYTES, SegmentHeader};
 use std::fmt;
@@ -49,9 +50,10 @@ pub struct Tail {
     pub torn: bool,
 }
 
-/// Loss of data that was once durable, which makes the WAL unusable.
+/// Why a WAL is unusable. Every variant but `Unsupported` is corruption: the loss of data that was
+/// once durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Corruption {
+pub enum ReplayError {
     /// The header of a segment that was in use is unreadable.
     Header {
         /// The segment number.
@@ -74,9 +76,17 @@ pub enum Corruption {
         /// The first missing index.
         index: Index,
     },
+    /// Another version wrote a segment header or a record. Nothing is lost.
+    Unsupported(Unsupported),
 }
 
-impl fmt::Display for Corruption {
+impl From<Unsupported> for ReplayError {
+    fn from(format: Unsupported) -> Self {
+        Self::Unsupported(format)
+    }
+}
+
+impl fmt::Display for ReplayError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Header { segment } => write!(f, "log segment {segment} has a corrupt header"),
@@ -85,20 +95,21 @@ impl fmt::Display for Corruption {
             }
             Self::Missing { segment } => write!(f, "log segment {segment} is missing"),
             Self::Gap { index } => write!(f, "log entry {index} is missing"),
+            Self::Unsupported(format) => write!(f, "the log has {format}"),
         }
     }
 }
 
-impl std::error::Error for Corruption {}
+impl std::error::Error for ReplayError {}
 
 /// Replays a WAL written with `salt`. `segments` holds each segment's number and contents, in
 /// ascending order. The caller must check that the headers name the right owner.
 ///
 /// # Errors
 ///
-/// [`Corruption`] if data that was once durable is unreadable or missing. A torn tail is not an
-/// error; see [`Tail::torn`]. No input causes a panic.
-pub fn replay(salt: u32, segments: &[(u64, &[u8])]) -> Result<Replayed, Corruption> {
+/// If data that was once durable is unreadable or missing, or has an unknown format. A torn tail is
+/// not an error; see [`Tail::torn`]. No input causes a panic.
+pub fn replay(salt: u32, segments: &[(u64, &[u8])]) -> Result<Replayed, ReplayError> {
     let mut replay = Replay::new(salt);
     segments.iter().try_for_each(|(number, bytes)| replay.push(*number, bytes))?;
     replay.finish()
@@ -114,7 +125,7 @@ pub struct Replay {
     segment_count: usize,
     /// Set if the valid log ended before the last segment. That is only a torn tail, unless a later
     /// record proves that the missing part was durable; then this is the error to report.
-    early_end: Option<Corruption>,
+    early_end: Option<ReplayError>,
     /// Whether a torn write follows the last valid record in its segment.
     has_torn_write: bool,
 }
@@ -130,14 +141,15 @@ impl Replay {
     /// # Errors
     ///
     /// As for [`replay`].
-    pub fn push(&mut self, number: u64, bytes: &[u8]) -> Result<(), Corruption> {
+    pub fn push(&mut self, number: u64, bytes: &[u8]) -> Result<(), ReplayError> {
+        SegmentHeader::check_format(bytes)?;
         let last = std::mem::replace(&mut self.last_segment, number);
         let is_first = self.segment_count == 0;
         self.segment_count += 1;
         let salt = self.salt;
         let tail = &mut self.replayed.tail;
         if let Some(corruption) = &self.early_end {
-            return if segment_proves_durable_beyond(bytes, salt, tail.position) {
+            return if segment_proves_durable_beyond(bytes, salt, tail.position)? {
                 Err(corruption.clone())
             } else {
                 Ok(())
@@ -150,8 +162,8 @@ impl Replay {
             // later segment) was written after it was synced.
             let records = bytes.get(SEGMENT_HEADER_BYTES as usize..).unwrap_or_default();
             let was_in_use = is_first && number > 1;
-            let corruption = Corruption::Header { segment: number };
-            if was_in_use || proves_durable_beyond(records, salt, tail.position, tail.position) {
+            let corruption = ReplayError::Header { segment: number };
+            if proves_durable_beyond(records, salt, tail.position, tail.position)? || was_in_use {
                 return Err(corruption);
             }
             self.early_end = Some(corruption);
@@ -165,11 +177,11 @@ impl Replay {
             // This segment does not continue the log. Cut the log before it, unless the missing
             // part was once durable.
             let corruption = if number == last + 1 {
-                Corruption::Record { segment: last, offset: tail.offset }
+                ReplayError::Record { segment: last, offset: tail.offset }
             } else {
-                Corruption::Missing { segment: last + 1 }
+                ReplayError::Missing { segment: last + 1 }
             };
-            if segment_proves_durable_beyond(bytes, salt, tail.position) {
+            if segment_proves_durable_beyond(bytes, salt, tail.position)? {
                 return Err(corruption);
             }
             self.early_end = Some(corruption);
@@ -181,9 +193,9 @@ impl Replay {
         replay_segment(&mut self.replayed, salt, bytes)?;
         let tail = &self.replayed.tail;
         let rest = bytes.get(tail.offset as usize..).unwrap_or_default();
-        let has_records = max_synced(rest, salt, tail.position).is_some();
-        if has_records && proves_durable_beyond(rest, salt, tail.position, tail.position) {
-            return Err(Corruption::Record { segment: number, offset: tail.offset });
+        let has_records = max_synced(rest, salt, tail.position)?.is_some();
+        if has_records && proves_durable_beyond(rest, salt, tail.position, tail.position)? {
+            return Err(ReplayError::Record { segment: number, offset: tail.offset });
         }
         // A torn write may have left nothing while a later write survived intact. That later record
         // must be erased too, or it could become valid again.
@@ -196,10 +208,10 @@ impl Replay {
     /// # Errors
     ///
     /// As for [`replay`].
-    pub fn finish(mut self) -> Result<Replayed, Corruption> {
+    pub fn finish(mut self) -> Result<Replayed, ReplayError> {
         let tail = &mut self.replayed.tail;
         if let (None, Some((segment, _))) = (&self.early_end, tail.segments.last()) {
-            let corruption = Corruption::Record { segment: *segment, offset: tail.offset };
+            let corruption = ReplayError::Record { segment: *segment, offset: tail.offset };
             // Segments are retired only after a record is durable in a remaining one. So if the
             // only segment left is not the first ever, it cannot be empty.
             let is_empty = tail.offset == SEGMENT_HEADER_BYTES;
@@ -219,11 +231,11 @@ impl Replay {
 }
 
 /// Replays a segment's records, stopping at the first that is invalid or breaks the checksum chain.
-fn replay_segment(replayed: &mut Replayed, salt: u32, bytes: &[u8]) -> Result<(), Corruption> {
+fn replay_segment(replayed: &mut Replayed, salt: u32, bytes: &[u8]) -> Result<(), ReplayError> {
     loop {
         let tail = &mut replayed.tail;
         let rest = bytes.get(tail.offset as usize..).unwrap_or_default();
-        let Some(record) = record::decode(rest, salt, tail.position) else { return Ok(()) };
+        let Some(record) = record::decode(rest, salt, tail.position)? else { return Ok(()) };
         if record.prev_crc != tail.prev_crc {
             return Ok(());
         }
@@ -243,7 +255,7 @@ fn replay_segment(replayed: &mut Replayed, salt: u32, bytes: &[u8]) -> Result<()
 
 /// Applies one record to the recovered state. Entries may start beyond the snapshot seen so far,
 /// because a later snapshot may have retired the segments with the earlier ones.
-fn apply_record(replayed: &mut Replayed, body: Body<'_>) -> Result<(), Corruption> {
+fn apply_record(replayed: &mut Replayed, body: Body<'_>) -> Result<(), ReplayError> {
     replayed.commit = body.commit;
     if let Some(hard_state) = body.hard_state {
         replayed.hard_state = hard_state;
@@ -262,7 +274,7 @@ fn apply_record(replayed: &mut Replayed, body: Body<'_>) -> Result<(), Corruptio
     }
     let is_empty = replayed.entries.is_empty();
     if !is_empty && body.first > replayed.next_index() {
-        return Err(Corruption::Gap { index: replayed.next_index() });
+        return Err(ReplayError::Gap { index: replayed.next_index() });
     }
     if body.entries.is_empty() {
         // A record without entries can still give the next index, in case earlier segments are
@@ -296,17 +308,17 @@ impl Replayed {
     }
 
     /// Checks that the entries start right after the snapshot.
-    fn finish(mut self) -> Result<Self, Corruption> {
+    fn finish(mut self) -> Result<Self, ReplayError> {
         // Segments are retired only once a record naming a snapshot is durable in a remaining one.
         let first_segment = self.tail.segments.first().map_or(1, |(number, _)| *number);
         if first_segment > 1 && self.snapshot.is_none() {
-            return Err(Corruption::Missing { segment: 1 });
+            return Err(ReplayError::Missing { segment: 1 });
         }
         let last = self.snapshot.as_ref().map(|snapshot| snapshot.last).unwrap_or_default();
         self.drop_covered(last);
         self.tail.next_index = self.next_index();
         if self.first > last.index.next() {
-            Err(Corruption::Gap { index: last.index.next() })
+            Err(ReplayError::Gap { index: last.index.next() })
         } else {
             Ok(self)
         }
@@ -314,22 +326,31 @@ impl Replayed {
 }
 
 /// Whether a record in `segment` proves that the log was durable beyond `position`.
-fn segment_proves_durable_beyond(segment: &[u8], salt: u32, position: u64) -> bool {
+fn segment_proves_durable_beyond(
+    segment: &[u8],
+    salt: u32,
+    position: u64,
+) -> Result<bool, Unsupported> {
     let records = segment.get(SEGMENT_HEADER_BYTES as usize..).unwrap_or_default();
     SegmentHeader::decode(segment)
-        .is_some_and(|header| proves_durable_beyond(records, salt, header.position, position))
+        .map_or(Ok(false), |header| proves_durable_beyond(records, salt, header.position, position))
 }
 
 /// Whether a record in `bytes`, which start at log position `start`, proves that the log was
 /// durable beyond `position`.
-fn proves_durable_beyond(bytes: &[u8], salt: u32, start: u64, position: u64) -> bool {
-    let is_durable = max_synced(bytes, salt, start).is_some_and(|synced| synced > position);
-    is_durable && !injected(Bug::CorruptionIsTornTail)
+fn proves_durable_beyond(
+    bytes: &[u8],
+    salt: u32,
+    start: u64,
+    position: u64,
+) -> Result<bool, Unsupported> {
+    let is_durable = max_synced(bytes, salt, start)?.is_some_and(|synced| synced > position);
+    Ok(is_durable && !injected(Bug::CorruptionIsTornTail))
 }
 
 /// Scans `bytes`, which start at log position `start`, for valid records at any aligned offset.
 /// Returns their highest synced position, or `None` if there are no records.
-fn max_synced(bytes: &[u8], salt: u32, start: u64) -> Option<u64> {
+fn max_synced(bytes: &[u8], salt: u32, start: u64) -> Result<Option<u64>, Unsupported> {
     // Compare only the position field first, because a recycled segment is full of stale records.
     let (positions, _) =
         bytes.get(record::POSITION_OFFSET..).unwrap_or_default().as_chunks::<ALIGN>();
@@ -337,9 +358,9 @@ fn max_synced(bytes: &[u8], salt: u32, start: u64) -> Option<u64> {
     for (slot, field) in positions.iter().enumerate() {
         let position = start.wrapping_add((slot * ALIGN) as u64);
         if u64::from_le_bytes(*field) == position {
-            let record = record::decode(&bytes[slot * ALIGN..], salt, position);
+            let record = record::decode(&bytes[slot * ALIGN..], salt, position)?;
             synced = synced.max(record.map(|record| record.synced));
         }
     }
-    synced
+    Ok(synced)
 }

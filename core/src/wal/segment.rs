@@ -2,7 +2,7 @@
 
 use crate::checksum::crc32;
 use crate::id::{ClusterId, Incarnation, NodeId};
-use crate::wal::record;
+use crate::wal::{Unsupported, record};
 
 /// The default segment length in bytes: large enough that opening a segment is rare, and small
 /// enough that recycling keeps disk usage low.
@@ -12,6 +12,9 @@ pub const SEGMENT_BYTES: u64 = 16 << 20;
 pub const SEGMENT_HEADER_BYTES: u64 = 64;
 
 const MAGIC: &[u8; 8] = b"RAFTKVWL";
+
+/// The version and the reserved bytes after it.
+const FORMAT: [u8; 8] = [record::VERSION, 0, 0, 0, 0, 0, 0, 0];
 
 /// The node that a WAL belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +45,7 @@ impl SegmentHeader {
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(SEGMENT_HEADER_BYTES as usize);
         bytes.extend_from_slice(MAGIC);
-        bytes.extend_from_slice(&[record::VERSION, 0, 0, 0, 0, 0, 0, 0]);
+        bytes.extend_from_slice(&FORMAT);
         let Owner { cluster, node, incarnation } = self.owner;
         let numbers = [cluster.0, node.0, incarnation.0, self.number, self.position];
         numbers.iter().for_each(|number| bytes.extend_from_slice(&number.to_le_bytes()));
@@ -51,17 +54,28 @@ impl SegmentHeader {
         bytes
     }
 
+    /// Checks that `bytes` do not start with the header of another version. Every version keeps the
+    /// magic number, the version and the checksum at the same offsets.
+    ///
+    /// # Errors
+    ///
+    /// If the checksum is valid but the format is unknown.
+    pub fn check_format(bytes: &[u8]) -> Result<(), Unsupported> {
+        match verified(bytes) {
+            Some(bytes) if bytes[8..16] != FORMAT => {
+                Err(Unsupported { found: bytes[8].into(), supported: record::VERSION.into() })
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Decodes the header at the start of `bytes`. Returns `None` if it is truncated, or if its
     /// magic number, version or checksum is wrong.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let bytes = bytes.get(..SEGMENT_HEADER_BYTES as usize)?;
-        let (content, crc) = bytes.split_at(SEGMENT_HEADER_BYTES as usize - 4);
+        let bytes = verified(bytes)?;
         let number =
             |at: usize| u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"));
-        let valid = content.starts_with(MAGIC)
-            && content[8] == record::VERSION
-            && crc == crc32(0, content).to_le_bytes();
-        valid.then(|| Self {
+        (bytes[8..16] == FORMAT).then(|| Self {
             owner: Owner {
                 cluster: ClusterId(number(16)),
                 node: NodeId(number(24)),
@@ -72,4 +86,11 @@ impl SegmentHeader {
             prev_crc: u32::from_le_bytes(bytes[56..60].try_into().expect("four bytes")),
         })
     }
+}
+
+/// The header at the start of `bytes`, if it has the magic number and a valid checksum.
+fn verified(bytes: &[u8]) -> Option<&[u8]> {
+    let bytes = bytes.get(..SEGMENT_HEADER_BYTES as usize)?;
+    let (content, crc) = bytes.split_at(SEGMENT_HEADER_BYTES as usize - 4);
+    (content.starts_with(MAGIC) && crc == crc32(0, content).to_le_bytes()).then_some(bytes)
 }

@@ -7,9 +7,11 @@
 
 mod decoder;
 mod encoder;
+mod format_check;
 
 pub use decoder::Decoder;
 pub use encoder::Encoder;
+pub use format_check::FormatCheck;
 
 use crate::error::Error;
 use crate::id::{ClientId, Index, Sequence};

@@ -65,6 +65,7 @@ pub async fn bootstrap(
     data_loss: Option<&str>,
 ) -> Result<Bootstrapped, StartupError> {
     let inspected = recovery::inspect(&options.data_dir)?;
+    inspected.check_commands()?;
     let expected_cluster = match &options.mode {
         BootstrapMode::InitialMember(addresses) => Some(ClusterId::of(addresses)),
         BootstrapMode::Join(_) => None,

@@ -8,13 +8,13 @@ mod batching;
 use crate::api::Api;
 use crate::api::observers::PendingReport;
 use crate::background;
-use crate::console::Console;
+use crate::console::{Console, exit_with};
 use crate::inbox::{INBOX_CAPACITY, Inbound, Replies};
 use crate::node::clock::Clock;
 use crate::node::loader::SnapshotLoader;
 use crate::node::transcript::Transcript;
 use crate::storage::identity::Identity;
-use crate::storage::recovery::RecoveryError;
+use crate::storage::recovery::{RecoveryError, unsupported_error};
 use crate::storage::writer::{DiskState, WriterHandle, exit_on_disk_error};
 use crate::transport::LocalNode;
 use crate::transport::links::Links;
@@ -194,6 +194,9 @@ impl Driver {
                 Inbound::SnapshotLoaded(Err(error)) if self.replica.raft().is_loading() => {
                     match error {
                         RecoveryError::Corrupt(reason) => drop(self.node.data_loss.set(reason)),
+                        RecoveryError::Unsupported(file, format) => {
+                            exit_with(&unsupported_error(&file, format))
+                        }
                         RecoveryError::Unreadable(file, error) => {
                             exit_on_disk_error("read", &file, &error)
                         }

@@ -1,10 +1,10 @@
 //! The identity file: a short, human-readable record of which node owns a data directory.
 
 use raft_core::id::{ClusterId, Incarnation, NodeId};
-use raft_core::wal::Owner;
+use raft_core::wal::{Owner, Unsupported};
 
 /// The format version of the whole data directory, stored on the first line.
-const VERSION: &str = "4";
+pub(super) const VERSION: u32 = 4;
 
 /// The content of the `identity` file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,9 +38,9 @@ pub enum Origin {
 /// The reason why an identity file cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IdentityError {
-    /// The directory has this other format version.
-    Version(String),
-    /// The checksum or the syntax is wrong.
+    /// The checksum is valid, but the version or a line is unknown.
+    Unsupported(Unsupported),
+    /// The checksum is wrong, or the text is not an identity file.
     Corrupt,
 }
 
@@ -90,11 +90,11 @@ impl Identity {
         if crc != crc_line(lines) {
             return Err(IdentityError::Corrupt);
         }
-        match lines.lines().next().and_then(|line| line.strip_prefix("raft-kv ")) {
-            Some(VERSION) => Self::parse_fields(lines).ok_or(IdentityError::Corrupt),
-            Some(other) => Err(IdentityError::Version(other.to_owned())),
-            None => Err(IdentityError::Corrupt),
-        }
+        let version = lines.lines().next().and_then(|line| line.strip_prefix("raft-kv "));
+        let found = version.ok_or(IdentityError::Corrupt)?.parse().ok();
+        let identity = Self::parse_fields(lines).filter(|_| found == Some(VERSION));
+        let unsupported = Unsupported { found: found.unwrap_or(VERSION), supported: VERSION };
+        identity.ok_or(IdentityError::Unsupported(unsupported))
     }
 
     fn parse_fields(lines: &str) -> Option<Self> {
@@ -114,7 +114,8 @@ impl Identity {
                 Origin::Bootstrapped(addresses.split(',').map(str::to_owned).collect())
             }
         };
-        Some(Self { cluster, node, incarnation, salt, starts, segment, origin })
+        let identity = Self { cluster, node, incarnation, salt, starts, segment, origin };
+        lines.next().is_none().then_some(identity)
     }
 }
 
@@ -178,11 +179,19 @@ mod tests {
     }
 
     #[test]
-    fn another_version_is_distinguished_from_corruption() {
-        let text = identity().encode().replace("raft-kv 4", "raft-kv 5");
-        assert_eq!(Identity::decode(&text), Err(IdentityError::Corrupt));
-        let (lines, _) = text.split_at(text.len() - CRC_LINE_BYTES);
-        let newer = lines.to_owned() + &crc_line(lines);
-        assert_eq!(Identity::decode(&newer), Err(IdentityError::Version("5".to_owned())));
+    fn unknown_version_or_line_is_distinguished_from_corruption() {
+        let current = format!("raft-kv {VERSION}");
+        for (from, to, found) in [
+            (&*current, format!("raft-kv {}", VERSION + 1), VERSION + 1),
+            (&*current, format!("raft-kv {}", VERSION - 1), VERSION - 1),
+            ("founded-by", "restored-from".to_owned(), VERSION),
+            ("crc32", "zone b\ncrc32".to_owned(), VERSION),
+        ] {
+            let text = identity().encode().replace(from, &to);
+            assert_eq!(Identity::decode(&text), Err(IdentityError::Corrupt));
+            let (lines, _) = text.split_at(text.len() - CRC_LINE_BYTES);
+            let error = IdentityError::Unsupported(Unsupported { found, supported: VERSION });
+            assert_eq!(Identity::decode(&(lines.to_owned() + &crc_line(lines))), Err(error));
+        }
     }
 }

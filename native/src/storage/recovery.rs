@@ -1,23 +1,28 @@
 //! Crash recovery and corruption handling at startup, in two steps.
 //!
 //! 1. [`inspect`] locks and reads the directory and classifies it as empty, intact or corrupt. It
-//!    changes nothing, so the start can still be rejected.
+//!    changes nothing, so the start can still be rejected. Data of another version is not
+//!    corruption, and always rejects the start.
 //! 2. [`Inspected::open`] continues the stored incarnation, after clearing what a crash left
 //!    behind. Corruption is never repaired in place: [`Inspected::quarantine_and_open`] starts an
 //!    empty incarnation, which catches up from the leader.
 
+mod format;
 mod listing;
 mod state;
 
+pub use format::unsupported_error;
 pub use state::{RecoveredState, RecoveryError, StoredSnapshot};
 
 use crate::error::StartupError;
 use crate::storage::datadir::{DataDir, IDENTITY, QUARANTINE_PREFIX, io_error, retry_if_full};
-use crate::storage::identity::{Identity, IdentityError};
+use crate::storage::identity::{Identity, IdentityError, VERSION};
 use listing::Listing;
 use raft_core::id::{ClusterId, NodeId};
+use raft_core::kv::command::Command;
 use raft_core::raft::disk::Durable;
-use raft_core::wal::{Replayed, SEGMENT_HEADER_BYTES, SegmentHeader};
+use raft_core::raft::message::Payload;
+use raft_core::wal::{Replayed, SEGMENT_HEADER_BYTES, SegmentHeader, Unsupported};
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -96,6 +101,20 @@ pub fn inspect(path: &Path) -> Result<Inspected, StartupError> {
 }
 
 impl Inspected {
+    /// Checks that every command in the log can be applied. The log stores commands as opaque
+    /// bytes, so an unknown one would otherwise stop the node only after it has taken part.
+    ///
+    /// # Errors
+    /// Another version wrote a command that this one does not know.
+    pub fn check_commands(&self) -> Result<(), StartupError> {
+        let Content::Intact(recovered) = &self.content else { return Ok(()) };
+        let mut payloads = recovered.durable.entries.iter().map(|entry| &entry.payload);
+        if payloads.any(|payload| matches!(payload, Payload::Command(bytes) if Command::decode(bytes).is_none())) {
+            let unsupported = Unsupported { found: VERSION, supported: VERSION };
+            return Err(unsupported_error(&self.path, unsupported));
+        }
+        Ok(())
+    }
     /// Checks that the directory is empty or belongs to `node` and, if given, to `cluster`.
     ///
     /// # Errors
@@ -247,10 +266,12 @@ impl Content {
                 None => Ok(Self::Empty),
             };
         }
-        let Some(file) = &listing.identity else {
+        let identity = listing.identity.as_deref().map(read_identity).transpose()?;
+        format::check_headers(listing)?;
+        let Some(identity) = identity else {
             return Self::without_identity(path, listing, "its identity file is missing");
         };
-        match read_identity(file)? {
+        match identity {
             Some(identity) => {
                 let owner = (identity.cluster, identity.node);
                 let is_foreign = |header: SegmentHeader| header.owner != identity.owner();
@@ -265,6 +286,9 @@ impl Content {
                 match RecoveredState::read(dir, listing, identity) {
                     Ok(recovered) => Ok(Self::Intact(Box::new(recovered))),
                     Err(RecoveryError::Corrupt(reason)) => Ok(Self::Corrupt { owner, reason }),
+                    Err(RecoveryError::Unsupported(file, format)) => {
+                        Err(unsupported_error(&file, format))
+                    }
                     Err(RecoveryError::Unreadable(file, error)) => {
                         Err(io_error("read", &file, &error))
                     }
@@ -318,18 +342,20 @@ fn read_identity(file: &Path) -> Result<Option<Identity>, StartupError> {
     {
         Ok(identity) => Ok(Some(identity)),
         Err(IdentityError::Corrupt) => Ok(None),
-        Err(IdentityError::Version(version)) => Err(StartupError::identity(format!(
-            "data directory {} has format {version}; use the version of raft-kv that created it",
-            file.parent().unwrap_or(file).display()
-        ))),
+        Err(IdentityError::Unsupported(format)) => Err(unsupported_error(file, format)),
     }
 }
 
 /// Reads a segment's header. Returns `None` if the file does not start with a valid one.
 fn read_header(file: &Path) -> Option<SegmentHeader> {
-    let mut bytes = [0; SEGMENT_HEADER_BYTES as usize];
-    File::open(file).and_then(|mut file| file.read_exact(&mut bytes)).ok()?;
-    SegmentHeader::decode(&bytes)
+    SegmentHeader::decode(&read_prefix(file, SEGMENT_HEADER_BYTES))
+}
+
+/// Reads up to `length` bytes from the start of a file. Errors are left to whoever reads all of it.
+fn read_prefix(file: &Path, length: u64) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let _ = File::open(file).and_then(|file| file.take(length).read_to_end(&mut bytes));
+    bytes
 }
 
 fn remove(files: &[PathBuf]) -> io::Result<()> {

@@ -5,7 +5,7 @@ use crate::random::Random;
 use crate::sometimes::{Point, Sometimes};
 use raft_core::bytes::Bytes;
 use raft_core::id::EntryId;
-use raft_core::wal::{self, Corruption, Op, Replayed, SEGMENT_HEADER_BYTES, Snapshot, snapshot};
+use raft_core::wal::{self, Op, ReplayError, Replayed, SEGMENT_HEADER_BYTES, Snapshot, snapshot};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -59,7 +59,7 @@ impl Files {
     }
 
     /// Replays the log as a starting node would.
-    pub(super) fn replay(&self, salt: u32) -> Result<Replayed, Corruption> {
+    pub(super) fn replay(&self, salt: u32) -> Result<Replayed, ReplayError> {
         let mut replay = wal::Replay::new(salt);
         for (number, segment) in &self.segments {
             replay.push(*number, &segment.read())?;

@@ -1,5 +1,6 @@
 //! Reads an incarnation's durable state from its log and snapshot, and clears a torn tail.
 
+use super::format::unsupported_snapshot;
 use super::listing::Listing;
 use crate::storage::datadir::{DataDir, fill_with_zeros};
 use crate::storage::identity::Identity;
@@ -8,8 +9,8 @@ use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::{Payload, SnapshotMeta};
 use raft_core::wal::snapshot::{Decoder, SnapshotError};
 use raft_core::wal::{
-    Corruption, Replay, Replayed, SEGMENT_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader, Snapshot,
-    Tail,
+    Replay, ReplayError, Replayed, SEGMENT_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader, Snapshot,
+    Tail, Unsupported,
 };
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -48,6 +49,8 @@ pub enum RecoveryError {
     Unreadable(PathBuf, io::Error),
     /// Durable data is lost. Holds a human-readable description.
     Corrupt(String),
+    /// Another version of raft-kv wrote this file.
+    Unsupported(PathBuf, Unsupported),
 }
 
 impl RecoveredState {
@@ -56,7 +59,10 @@ impl RecoveredState {
         listing: &Listing,
         identity: Identity,
     ) -> Result<Self, RecoveryError> {
-        let corrupt = |corruption: Corruption| RecoveryError::Corrupt(corruption.to_string());
+        let failed = |file: &Path, error| match error {
+            ReplayError::Unsupported(format) => RecoveryError::Unsupported(file.to_owned(), format),
+            corruption => RecoveryError::Corrupt(corruption.to_string()),
+        };
         // A lost log must not be mistaken for an empty one.
         let last = listing.segments.last().map_or(0, |(number, _)| *number);
         if last < identity.segment {
@@ -73,9 +79,9 @@ impl RecoveredState {
             if (length as u64) < SEGMENT_BYTES {
                 return Err(RecoveryError::Corrupt(format!("{} is truncated", file.display())));
             }
-            replay.push(*number, &bytes).map_err(corrupt)?;
+            replay.push(*number, &bytes).map_err(|error| failed(file, error))?;
         }
-        let mut replayed = replay.finish().map_err(corrupt)?;
+        let mut replayed = replay.finish().map_err(|error| failed(dir.path(), error))?;
         let meta = replayed.snapshot.clone();
         let snapshot = meta.as_ref().map(|meta| StoredSnapshot::open(dir, meta)).transpose()?;
         let entries = std::mem::take(&mut replayed.entries);
@@ -160,16 +166,21 @@ impl StoredSnapshot {
     /// memory use. Calls `before_chunk` before each read.
     ///
     /// # Errors
-    /// The file is unreadable or corrupt, or is not the snapshot that the log refers to.
-    pub fn read(mut self, before_chunk: impl Fn()) -> Result<Snapshot, RecoveryError> {
+    /// The file is unreadable, corrupt or of another version, or is not the snapshot that the log
+    /// refers to.
+    pub fn read(self, before_chunk: impl Fn()) -> Result<Snapshot, RecoveryError> {
         let invalid =
             |reason: &str| RecoveryError::Corrupt(format!("{}: {reason}", self.path.display()));
-        let corrupt = |error: SnapshotError| invalid(&error.to_string());
+        let corrupt = |error: SnapshotError| match unsupported_snapshot(&self.file) {
+            Ok(Some(format)) => RecoveryError::Unsupported(self.path.clone(), format),
+            Ok(None) => invalid(&error.to_string()),
+            Err(error) => read_error(&self.path, error),
+        };
         let (mut decoder, mut chunk) = (Decoder::default(), vec![0; READ_CHUNK_BYTES]);
         loop {
             before_chunk();
             let length =
-                self.file.read(&mut chunk).map_err(|error| read_error(&self.path, error))?;
+                (&self.file).read(&mut chunk).map_err(|error| read_error(&self.path, error))?;
             if length == 0 {
                 break;
             }

@@ -189,14 +189,9 @@ fn plain_file_or_foreign_directory_is_rejected() {
 }
 
 #[test]
-fn newer_format_or_unknown_owner_is_rejected() {
+fn directory_without_a_known_owner_is_rejected() {
     let directory = used_directory(false);
     let file = directory.path().join(IDENTITY);
-    let original = fs::read_to_string(&file).unwrap();
-    let lines = original.replace("raft-kv 4", "raft-kv 5");
-    let (lines, _) = lines.split_once("crc32").unwrap();
-    fs::write(&file, format!("{lines}crc32 {:08x}\n", crc32fast::hash(lines.as_bytes()))).unwrap();
-    assert_rejected(directory.path(), &identity(1), EXIT_IDENTITY, "format 5");
     fs::write(&file, "").unwrap();
     fs::remove_file(segment(&directory, 1)).unwrap();
     assert_rejected(directory.path(), &identity(1), EXIT_OTHER, "no other file names its owner");
@@ -384,5 +379,92 @@ fn partial_files_from_a_crash_are_removed() {
     drop(open(directory.path(), &identity(1)));
     for name in left {
         assert!(!directory.path().join(name).exists(), "{name}");
+    }
+}
+
+#[test]
+fn identity_of_another_version_is_rejected() {
+    let directory = used_directory(false);
+    let file = directory.path().join(IDENTITY);
+    let original = fs::read_to_string(&file).unwrap();
+    for (found, age) in [(VERSION - 1, "an older"), (VERSION + 1, "a newer")] {
+        let text = original.replace(&format!("raft-kv {VERSION}"), &format!("raft-kv {found}"));
+        let (lines, _) = text.split_once("crc32").unwrap();
+        let crc = crc32fast::hash(lines.as_bytes());
+        fs::write(&file, format!("{lines}crc32 {crc:08x}\n")).unwrap();
+        let error = inspect(directory.path()).unwrap_err();
+        assert!(error.message.contains(age), "{error}");
+        let text = format!("version {found}, but this build supports only version {VERSION}");
+        assert_rejected(directory.path(), &identity(1), EXIT_IDENTITY, &text);
+    }
+}
+
+/// Replaces the last four bytes with the checksum of the others.
+fn seal(bytes: &mut [u8]) {
+    let (content, crc) = bytes.split_last_chunk_mut().unwrap();
+    *crc = crc32fast::hash(content).to_le_bytes();
+}
+
+#[test]
+fn segment_of_another_version_is_rejected_even_without_an_identity() {
+    let directory = used_directory(false);
+    let mut header = read_prefix(&segment(&directory, 1), SEGMENT_HEADER_BYTES);
+    header[8] = 99;
+    seal(&mut header);
+    overwrite(&segment(&directory, 1), 0, &header);
+    assert_rejected(directory.path(), &identity(1), EXIT_IDENTITY, "version 99");
+    fs::remove_file(directory.path().join(IDENTITY)).unwrap();
+    assert_rejected(directory.path(), &identity(1), EXIT_IDENTITY, "version 99");
+}
+
+#[test]
+fn unknown_record_at_or_after_the_end_of_the_log_is_not_a_torn_tail() {
+    for gap in [0, 64] {
+        let directory = used_directory(false);
+        let tail = open(directory.path(), &identity(1)).replayed.tail;
+        let version = read_prefix(&segment(&directory, 1), SEGMENT_HEADER_BYTES)[8];
+        let mut record = [0; 33];
+        record[8..16].copy_from_slice(&(tail.position + gap).to_le_bytes());
+        record[24..28].copy_from_slice(&tail.prev_crc.to_le_bytes());
+        (record[0], record[28], record[32]) = (1, version, 99);
+        let mut crc = crc32fast::Hasher::new_with_initial(identity(1).salt);
+        crc.update(&[&record[..4], &record[8..]].concat());
+        record[4..8].copy_from_slice(&crc.finalize().to_le_bytes());
+        overwrite(&segment(&directory, 1), tail.offset + gap, &record);
+        assert_rejected(directory.path(), &identity(1), EXIT_IDENTITY, "does not know");
+    }
+}
+
+#[test]
+fn unknown_command_is_rejected() {
+    let directory = used_directory(false);
+    let mut inspected = inspect(directory.path()).unwrap();
+    assert_eq!(inspected.check_commands(), Ok(()));
+    let Content::Intact(recovered) = &mut inspected.content else { panic!("{inspected:?}") };
+    recovered.durable.entries[1].payload = Payload::Command(vec![0, 99].into());
+    assert_eq!(inspected.check_commands().unwrap_err().exit, EXIT_IDENTITY);
+}
+
+#[test]
+fn unknown_snapshot_is_unsupported_only_with_a_valid_checksum() {
+    let directory = used_directory(true);
+    let file = directory.path().join(&names(directory.path(), "snapshot-")[0]);
+    let original = fs::read(&file).unwrap();
+    let stored = || match inspect(directory.path()).unwrap().content {
+        Content::Intact(recovered) => recovered.snapshot.unwrap(),
+        content => panic!("{content:?}"),
+    };
+    // The version, and the variant of the first part.
+    for (offset, text) in [(7, "version 99"), (12, "does not know")] {
+        let mut bytes = original.clone();
+        bytes[offset] = 99;
+        fs::write(&file, &bytes).unwrap();
+        assert!(matches!(stored().read(|| ()), Err(RecoveryError::Corrupt(_))));
+        // Opened before the change, so that only the background load can notice it.
+        let opened_earlier = stored();
+        seal(&mut bytes);
+        fs::write(&file, &bytes).unwrap();
+        assert!(matches!(opened_earlier.read(|| ()), Err(RecoveryError::Unsupported(..))));
+        assert_rejected(directory.path(), &identity(1), EXIT_IDENTITY, text);
     }
 }

@@ -1,0 +1,60 @@
+//! Detects files that another version of raft-kv wrote, and words the error for all of them.
+
+use super::listing::Listing;
+use super::read_prefix;
+use crate::error::StartupError;
+use raft_core::wal::snapshot::{Decoder, FormatCheck};
+use raft_core::wal::{SEGMENT_HEADER_BYTES, SegmentHeader, Unsupported};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+/// How much of a snapshot is decoded before the node starts. Decoding takes milliseconds.
+const SNAPSHOT_PREFIX_BYTES: u64 = 1 << 20;
+
+/// The error for a file or directory of another version.
+pub fn unsupported_error(path: &Path, format: Unsupported) -> StartupError {
+    let (age, advice) = if format.found < format.supported {
+        ("an older", "start that version, and use it to copy the keys to a new cluster")
+    } else {
+        ("a newer", "start that version or a later one")
+    };
+    StartupError::identity(format!(
+        "{} was written by {age} version of raft-kv than {} ({format}); the data is intact and was \
+         left as it is; {advice}",
+        path.display(),
+        env!("CARGO_PKG_VERSION"),
+    ))
+}
+
+/// Checks the start of every segment and snapshot. This precedes all checks for corruption, which
+/// would lead to the quarantine of these files.
+pub(super) fn check_headers(listing: &Listing) -> Result<(), StartupError> {
+    for (_, file) in &listing.segments {
+        SegmentHeader::check_format(&read_prefix(file, SEGMENT_HEADER_BYTES))
+            .map_err(|format| unsupported_error(file, format))?;
+    }
+    for file in &listing.snapshots {
+        // Corruption and read errors are reported when the snapshot is loaded.
+        if Decoder::default().push(&read_prefix(file, SNAPSHOT_PREFIX_BYTES)).is_err()
+            && let Ok(Some(format)) = File::open(file).and_then(|file| unsupported_snapshot(&file))
+        {
+            return Err(unsupported_error(file, format));
+        }
+    }
+    Ok(())
+}
+
+/// The format of a snapshot that cannot be decoded, or `None` if it is corrupt.
+pub(super) fn unsupported_snapshot(file: &File) -> io::Result<Option<Unsupported>> {
+    let (mut check, mut chunk, mut offset) = (FormatCheck::default(), vec![0; 64 << 10], 0);
+    loop {
+        let length = file.read_at(&mut chunk, offset)?;
+        if length == 0 {
+            return Ok(check.finish());
+        }
+        check.push(&chunk[..length]);
+        offset += length as u64;
+    }
+}
