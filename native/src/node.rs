@@ -55,6 +55,7 @@ enum Exit {
 
 /// Runs `raft-kv` with the arguments of the process.
 pub fn main() -> ExitCode {
+    ignore_signals();
     let result = match options::parse(std::env::args_os()) {
         Ok(Parsed::Print(text)) => {
             // The reader may have closed the pipe.
@@ -278,6 +279,18 @@ fn restore(
 
 fn new_runtime() -> Result<Runtime, StartupError> {
     runtime::Builder::new_current_thread().enable_all().build().map_err(cannot_start)
+}
+
+/// Keeps a closed terminal, log rotation or a request to reload from killing the process. The Rust
+/// runtime already ignores SIGPIPE.
+fn ignore_signals() {
+    // Without a runtime the node cannot start either, and reports that later.
+    let Ok(runtime) = new_runtime() else { return };
+    let _context = runtime.enter();
+    for kind in [SignalKind::hangup(), SignalKind::user_defined1(), SignalKind::user_defined2()] {
+        // Tokio's handler stays installed for the life of the process.
+        let _ = signal(kind);
+    }
 }
 
 /// SIGINT and SIGTERM.

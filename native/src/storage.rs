@@ -2,10 +2,13 @@
 //!
 //! At startup, [`recovery`] reads the directory, detects corruption and repairs the effects of a
 //! crash. The [`writer`] thread then owns it, with segments supplied by `preallocate`. [`datadir`]
-//! defines the file names and durable file operations, and [`identity`] the identity file.
+//! has the durable file operations, `name` the file names, and [`identity`] the identity file.
+//! `live_files` detects files that are removed while the node runs.
 
 pub mod datadir;
 pub mod identity;
+mod live_files;
+mod name;
 mod preallocate;
 pub mod recovery;
 pub mod writer;

@@ -16,6 +16,7 @@ mod http;
 mod incarnations;
 mod load;
 mod membership;
+mod operator;
 mod readme;
 mod retries;
 mod startup;

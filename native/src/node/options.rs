@@ -29,7 +29,7 @@ rejoins empty and catches up from the leader before it votes again.
 Diagnostics go to standard error. RUST_LOG sets their level (default: info).
 
 Exit codes:
-  0  stopped by SIGINT or SIGTERM; a leader transfers leadership first
+  0  stopped by SIGINT or SIGTERM; a leader transfers leadership first (SIGHUP is ignored)
   1  other errors: port in use, disk failure, directory locked, unwritable or unrecoverable
   2  usage: unknown flag, bad value, id outside the list
   9  data directory of another node, cluster or version, or node id already in use";

@@ -6,23 +6,28 @@
 //! | `segment-<number>.wal` | a log segment |
 //! | `snapshot-<term>-<index>.snap` | a snapshot |
 //! | `spare-<number>.wal` | a preallocated segment |
-//! | `damaged-*` | quarantined files of earlier incarnations, kept until this one is a voter |
-//! | `*.tmp` | a file that is being created or deleted; removed after a crash |
+//! | `damaged-<name>` | a file of an earlier incarnation, kept until this one is a voter |
+//! | `<name>.tmp` | a file that is being created or deleted; removed after a crash |
 //!
 //! The lock is on the directory itself, so that a rejected start leaves no lock file behind.
 
 use crate::error::StartupError;
 use crate::storage::identity::Identity;
+use crate::storage::name::{IDENTITY, Name, own_files};
 use raft_core::id::EntryId;
-use std::fs::{self, File, TryLockError};
+use rustix::fs::OFlags;
+use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
 use std::io::{self, Seek, SeekFrom, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use tracing::warn;
 
-/// The name of the identity file.
-pub(super) const IDENTITY: &str = "identity";
+/// Files and directories are for their owner alone, because they hold all keys and values.
+const FILE_MODE: u32 = 0o600;
+const DIRECTORY_MODE: u32 = 0o700;
 
-/// The name prefix of quarantined files.
-pub(super) const QUARANTINE_PREFIX: &str = "damaged-";
+/// The permission bits of the group and of other users.
+const SHARED_BITS: u32 = 0o077;
 
 /// An open, exclusively locked data directory.
 #[derive(Debug)]
@@ -30,6 +35,8 @@ pub struct DataDir {
     path: PathBuf,
     /// Holds the lock, and is used to fsync the directory.
     handle: File,
+    /// The device and inode number of `handle`.
+    inode: (u64, u64),
 }
 
 impl DataDir {
@@ -53,6 +60,29 @@ impl DataDir {
         &self.path
     }
 
+    /// Fails if the path no longer leads to the locked directory. Whatever is there now is not the
+    /// node's, and must not be changed.
+    pub(super) fn check_in_place(&self) -> io::Result<()> {
+        let now = fs::metadata(&self.path)?;
+        let is_same = (now.dev(), now.ino()) == self.inode;
+        if is_same { Ok(()) } else { Err(io::Error::other("the directory was replaced")) }
+    }
+
+    /// Makes the node's files private, in case they were copied here with a wider mode. The mode of
+    /// an existing directory is the operator's choice, so it only causes a warning.
+    pub(super) fn restrict_access(&self) -> io::Result<()> {
+        for (_, file) in own_files(&self.path)? {
+            if file.metadata()?.mode() & SHARED_BITS != 0 {
+                // Some file systems have no modes, and only a file's owner may change its mode.
+                let _ = fs::set_permissions(file, Permissions::from_mode(FILE_MODE));
+            }
+        }
+        if self.handle.metadata()?.mode() & SHARED_BITS != 0 {
+            let path = self.path.display();
+            warn!("other users have access to data directory {path}; restrict it with chmod 700");
+        }
+        Ok(())
+    }
     /// Fsyncs the directory, which makes earlier creations, renames and deletions durable.
     pub fn sync(&self) -> io::Result<()> {
         self.handle.sync_all()
@@ -64,8 +94,9 @@ impl DataDir {
         path: &Path,
         write: impl FnOnce(&mut File) -> io::Result<()>,
     ) -> io::Result<()> {
+        self.check_in_place()?;
         let temporary = path.with_added_extension("tmp");
-        let stored = File::create(&temporary).and_then(|mut file| {
+        let stored = create_private(&temporary).and_then(|mut file| {
             write(&mut file)?;
             file.sync_all()?;
             fs::rename(&temporary, path)
@@ -88,13 +119,8 @@ impl DataDir {
 
     /// Lists the quarantined files.
     pub fn quarantined_files(&self) -> io::Result<Vec<PathBuf>> {
-        let names = fs::read_dir(&self.path)?.map(|entry| Ok(entry?.path()));
-        let is_quarantined = |path: &PathBuf| {
-            path.file_name().is_some_and(|name| {
-                name.as_encoded_bytes().starts_with(QUARANTINE_PREFIX.as_bytes())
-            })
-        };
-        names.filter(|path| path.as_ref().map_or(true, is_quarantined)).collect()
+        let files = own_files(&self.path)?.filter(|(name, _)| *name == Name::Quarantined);
+        Ok(files.map(|(_, file)| file).collect())
     }
 
     /// Writes the identity file. On a full disk, deletes one of `spares` to make space.
@@ -114,7 +140,7 @@ impl DataDir {
             .take_while(|path| !path.as_os_str().is_empty() && !path.exists())
             .collect();
         let failed = |error: io::Error| io_error("create", path, &error);
-        fs::create_dir_all(path).map_err(failed)?;
+        DirBuilder::new().recursive(true).mode(DIRECTORY_MODE).create(path).map_err(failed)?;
         for created in missing {
             let parent = created.parent().filter(|parent| !parent.as_os_str().is_empty());
             let parent = File::open(parent.unwrap_or(Path::new("."))).map_err(failed)?;
@@ -132,15 +158,18 @@ impl DataDir {
 
     /// Opens and locks an existing directory.
     pub(super) fn lock(path: &Path) -> Result<Self, StartupError> {
-        let handle = File::open(path).map_err(|error| io_error("open", path, &error))?;
-        if !path.is_dir() {
+        // Opening a FIFO would block, so check the type first.
+        let failed = |error| io_error("open", path, &error);
+        if !fs::metadata(path).map_err(failed)?.is_dir() {
             return Err(StartupError::other(format!(
                 "{} is not a directory; choose another --data-dir",
                 path.display()
             )));
         }
+        let handle = File::open(path).map_err(failed)?;
+        let inode = handle.metadata().map(|it| (it.dev(), it.ino())).map_err(failed)?;
         match handle.try_lock() {
-            Ok(()) => Ok(Self { path: path.to_owned(), handle }),
+            Ok(()) => Ok(Self { path: path.to_owned(), handle, inode }),
             Err(TryLockError::WouldBlock) => Err(StartupError::other(format!(
                 "data directory {} is in use by another process; stop it or choose another \
                  --data-dir",
@@ -151,6 +180,12 @@ impl DataDir {
     }
 }
 
+/// Creates or truncates a file that only its owner can access. Does not follow a symbolic link.
+pub(super) fn create_private(path: &Path) -> io::Result<File> {
+    let mut options = File::options();
+    options.write(true).create(true).truncate(true).mode(FILE_MODE);
+    options.custom_flags(OFlags::NOFOLLOW.bits() as i32).open(path)
+}
 /// Whether `error` means that the disk is full or a quota is exceeded.
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)

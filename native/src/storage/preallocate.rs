@@ -3,13 +3,15 @@
 //! A *spare* is a full-length file that is ready to become a segment. With spares, switching
 //! segments does not wait for allocation, and a full disk is detected while a reserve is left.
 
-use crate::storage::datadir::{DataDir, fill_with_zeros, is_full};
+use crate::storage::datadir::{DataDir, create_private, fill_with_zeros, is_full};
+use crate::storage::name::{Name, own_files};
 use raft_core::id::EntryId;
 use raft_core::wal::SEGMENT_BYTES;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::{Errno, retry_on_intr};
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
@@ -253,6 +255,7 @@ impl Preallocator {
 }
 
 fn run_task(dir: &DataDir, task: Task) -> io::Result<TaskOutput> {
+    dir.check_in_place()?;
     match task {
         Task::Create(path) => {
             create_spare(&path)?;
@@ -260,7 +263,7 @@ fn run_task(dir: &DataDir, task: Task) -> io::Result<TaskOutput> {
         }
         Task::Retire(retirement) => retire(dir, &retirement),
         Task::DeleteChunk(path) => {
-            // A file that cannot be truncated, such as a directory, must not stop the node.
+            // A file that cannot be truncated must not stop the node.
             let has_more = delete_chunk(&path).unwrap_or_else(|_| {
                 let _ = fs::remove_file(&path);
                 false
@@ -278,14 +281,12 @@ fn run_task(dir: &DataDir, task: Task) -> io::Result<TaskOutput> {
 fn retire(dir: &DataDir, retirement: &Retirement) -> io::Result<TaskOutput> {
     let needed = retirement.snapshot.map(|last| dir.snapshot(last));
     let (mut old, mut done) = (Vec::new(), TaskOutput::default());
-    for entry in fs::read_dir(dir.path())? {
-        let path = entry?.path();
-        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let number = name.strip_prefix("segment-").and_then(|name| name.strip_suffix(".wal"));
-        let is_snapshot = name.starts_with("snapshot-") && name.ends_with(".snap");
-        if let Some(number) = number.and_then(|hex| u64::from_str_radix(hex, 16).ok()) {
+    for (name, path) in own_files(dir.path())? {
+        if let Name::Segment(number) = name {
             old.push(number);
-        } else if is_snapshot && needed.as_ref().is_some_and(|needed| path < *needed) {
+        } else if matches!(name, Name::Snapshot(_))
+            && needed.as_ref().is_some_and(|needed| path < *needed)
+        {
             // Names sort by term and index. A later snapshot is one that is about to be logged.
             let obsolete = path.with_added_extension("tmp");
             fs::rename(path, &obsolete)?;
@@ -298,7 +299,8 @@ fn retire(dir: &DataDir, retirement: &Retirement) -> io::Result<TaskOutput> {
     for number in old {
         let spare = dir.spare(number);
         fs::rename(dir.segment(number), &spare)?;
-        let is_kept = done.spares.len() < retirement.keep;
+        // Recycling a file with a hard link would overwrite someone's backup.
+        let is_kept = done.spares.len() < retirement.keep && spare.metadata()?.nlink() == 1;
         if is_kept { &mut done.spares } else { &mut done.obsolete }.push(spare);
     }
     dir.sync()?;
@@ -308,11 +310,13 @@ fn retire(dir: &DataDir, retirement: &Retirement) -> io::Result<TaskOutput> {
 /// Truncates a file by one chunk, or deletes it if only one is left. Returns whether it still
 /// exists.
 fn delete_chunk(path: &Path) -> io::Result<bool> {
-    let file = File::options().write(true).open(path)?;
-    let length = file.metadata()?.len().saturating_sub(DELETE_CHUNK_BYTES);
-    if length == 0 {
+    let metadata = path.symlink_metadata()?;
+    let length = metadata.len().saturating_sub(DELETE_CHUNK_BYTES);
+    // Truncating a file with a hard link would destroy someone's backup.
+    if length == 0 || metadata.nlink() > 1 {
         return fs::remove_file(path).map(|()| false);
     }
+    let file = File::options().write(true).open(path)?;
     file.set_len(length)?;
     file.sync_all().map(|()| true)
 }
@@ -320,7 +324,7 @@ fn delete_chunk(path: &Path) -> io::Result<bool> {
 /// Creates a spare whose content, but not yet its name, is durable. Cleans up on failure.
 fn create_spare(path: &Path) -> io::Result<()> {
     let temporary = path.with_added_extension("tmp");
-    let created = File::create(&temporary).and_then(|mut file| {
+    let created = create_private(&temporary).and_then(|mut file| {
         reserve(&file)?;
         for offset in (0..SEGMENT_BYTES).step_by(CREATE_CHUNK_BYTES as usize) {
             fill_with_zeros(&mut file, offset, offset + CREATE_CHUNK_BYTES)?;
@@ -389,5 +393,15 @@ mod tests {
         assert_eq!(length(), 1);
         assert!(!delete_chunk(&path).unwrap());
         assert!(!path.exists());
+    }
+
+    #[test]
+    fn deletion_leaves_a_hard_link_intact() {
+        let directory = tempfile::tempdir().unwrap();
+        let [path, backup] = ["obsolete", "backup"].map(|name| directory.path().join(name));
+        File::create(&path).unwrap().set_len(2 * DELETE_CHUNK_BYTES).unwrap();
+        fs::hard_link(&path, &backup).unwrap();
+        assert!(!delete_chunk(&path).unwrap());
+        assert_eq!(backup.metadata().unwrap().len(), 2 * DELETE_CHUNK_BYTES);
     }
 }

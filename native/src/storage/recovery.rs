@@ -15,13 +15,14 @@ pub use format::unsupported_error;
 pub use state::{RecoveredState, RecoveryError, StoredSnapshot};
 
 use crate::error::StartupError;
-use crate::storage::datadir::{DataDir, IDENTITY, QUARANTINE_PREFIX, io_error, retry_if_full};
+use crate::storage::datadir::{DataDir, io_error, retry_if_full};
 use crate::storage::identity::{Identity, IdentityError, VERSION};
+use crate::storage::name::{IDENTITY, QUARANTINE_PREFIX};
 use listing::Listing;
 use raft_core::id::{ClusterId, NodeId};
 use raft_core::kv::command::Command;
 use raft_core::raft::disk::Durable;
-use raft_core::raft::message::Payload;
+use raft_core::raft::message::{Entry, Payload};
 use raft_core::wal::{Replayed, SEGMENT_HEADER_BYTES, SegmentHeader, Unsupported};
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -81,8 +82,8 @@ pub struct Opened {
 /// Locks and reads a data directory without modifying it.
 ///
 /// # Errors
-/// The directory is unreadable, locked, of another format version, or holds foreign files, or it is
-/// corrupt and its owner cannot be determined. Other corruption is reported as a [`Content`].
+/// The directory is unreadable, locked or of another version, a name is taken by a non-file, or it
+/// is corrupt and its owner cannot be determined. Other corruption is reported as a [`Content`].
 pub fn inspect(path: &Path) -> Result<Inspected, StartupError> {
     let is_missing =
         path.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
@@ -108,8 +109,11 @@ impl Inspected {
     /// Another version wrote a command that this one does not know.
     pub fn check_commands(&self) -> Result<(), StartupError> {
         let Content::Intact(recovered) = &self.content else { return Ok(()) };
-        let mut payloads = recovered.durable.entries.iter().map(|entry| &entry.payload);
-        if payloads.any(|payload| matches!(payload, Payload::Command(bytes) if Command::decode(bytes).is_none())) {
+        let is_unknown = |entry: &Entry| match &entry.payload {
+            Payload::Command(bytes) => Command::decode(bytes).is_none(),
+            Payload::Noop | Payload::Configuration(_) => false,
+        };
+        if recovered.durable.entries.iter().any(is_unknown) {
             let unsupported = Unsupported { found: VERSION, supported: VERSION };
             return Err(unsupported_error(&self.path, unsupported));
         }
@@ -189,6 +193,7 @@ impl Inspected {
             remove(&std::mem::take(&mut spares)).map_err(failed)?;
         }
         dir.write_identity(&identity, &mut spares).map_err(failed)?;
+        dir.restrict_access().map_err(failed)?;
         let mut opened = Opened {
             dir,
             identity,
@@ -229,6 +234,7 @@ impl Inspected {
             fs::rename(file, quarantined).and_then(|()| dir.sync()).map_err(failed)?;
         }
         dir.write_identity(&identity, &mut Vec::new()).map_err(failed)?;
+        dir.restrict_access().map_err(failed)?;
         Ok(Opened {
             dir,
             identity,
@@ -255,16 +261,15 @@ impl Inspected {
 impl Content {
     fn read(dir: &DataDir, listing: &Listing) -> Result<Self, StartupError> {
         let path = dir.path();
+        if let Some(file) = listing.irregular.first() {
+            return Err(StartupError::other(format!(
+                "{} is not a regular file, but raft-kv needs that name; move it away or choose \
+                 another --data-dir",
+                file.display()
+            )));
+        }
         if listing.is_empty() {
-            return match listing.foreign.first() {
-                Some(name) => Err(StartupError::other(format!(
-                    "{} is not empty and is not a raft-kv data directory (it contains {}); choose \
-                     another --data-dir",
-                    path.display(),
-                    name.display()
-                ))),
-                None => Ok(Self::Empty),
-            };
+            return Ok(Self::Empty);
         }
         let identity = listing.identity.as_deref().map(read_identity).transpose()?;
         format::check_headers(listing)?;

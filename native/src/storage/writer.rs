@@ -2,11 +2,15 @@
 //! commit), and reports how far the log is durable and whether the disk is full.
 //!
 //! On a full disk the writer retries until there is free space. Any other I/O error terminates the
-//! process: the state after a failed fsync is unknown, and a retry can falsely succeed.
+//! process: the state after a failed fsync is unknown, and a retry can falsely succeed. So
+//! does the removal of a file that recovery needs, which is checked after every fsync.
 
 use crate::background;
-use crate::console::print_fatal;
+use crate::console::exit_with;
+use crate::error::StartupError;
 use crate::storage::datadir::{DataDir, is_full};
+use crate::storage::live_files::{Fingerprint, LiveFiles};
+use crate::storage::name::{IDENTITY, Name};
 use crate::storage::preallocate::Preallocator;
 use raft_core::id::{EntryId, Index, WriteSeq};
 use raft_core::raft::message::SnapshotMeta;
@@ -26,6 +30,9 @@ use tokio::sync::watch;
 
 /// How often to poll background work. Also the idle time after which a sync marker is appended.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How often an idle writer checks that its files are still in place.
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The retry interval for a write that failed on a full disk.
 const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
@@ -110,6 +117,9 @@ pub fn start(
     let open = |number| File::options().write(true).open(dir.segment(number));
     let writer = Writer {
         segments: current.zip(current.map(open).transpose()?).into_iter().collect(),
+        live_files: LiveFiles::new(&dir)?,
+        last_written: None,
+        last_synced: None,
         preallocator: Preallocator::start(&dir, spares)?,
         dir,
         wal,
@@ -137,6 +147,10 @@ struct Writer {
     report: watch::Sender<DiskState>,
     /// The open segments: the current one, and its predecessors until the next fsync.
     segments: BTreeMap<u64, File>,
+    live_files: LiveFiles,
+    /// The latest record, and the latest one before the current batch.
+    last_written: Option<Fingerprint>,
+    last_synced: Option<Fingerprint>,
     preallocator: Preallocator,
     snapshot_save: SnapshotSave,
     /// Whether the log ends in a sync marker that covers all entries as committed. The marker lets
@@ -169,14 +183,32 @@ impl Writer {
             match self.run_batch() {
                 Ok(true) => {}
                 Ok(false) | Err(Failure::Shutdown) => return self.preallocator.stop(),
-                Err(Failure::Io { path, error }) => exit_on_disk_error("write", &path, &error),
+                Err(Failure::Io { path, error }) => {
+                    // A removed directory is the better explanation.
+                    self.exit_if_files_are_lost();
+                    exit_on_disk_error("write", &path, &error)
+                }
             }
+        }
+    }
+
+    /// Ends the process if a restart would not find what the node has written.
+    fn exit_if_files_are_lost(&self) {
+        if let Some(path) = self.live_files.find_lost(&self.dir, self.last_synced) {
+            exit_with(&StartupError::other(format!(
+                "{} was removed, replaced or made unreadable while the node was running; put the \
+                 original back if it was moved, and start the node again",
+                path.display()
+            )));
         }
     }
 
     /// Waits for jobs and executes them as one batch. Returns `false` on shutdown.
     fn run_batch(&mut self) -> Result<bool, Failure> {
         let (first, is_shutdown, is_idle) = self.next_job();
+        if is_idle {
+            self.exit_if_files_are_lost();
+        }
         self.poll_preallocator()?;
         self.poll_snapshot_save(is_shutdown)?;
         let mut jobs: Vec<Job> = first.into_iter().chain(self.deferred.drain(..)).collect();
@@ -221,7 +253,7 @@ impl Writer {
         let must_poll = self.preallocator.needs_polling()
             || !matches!(self.snapshot_save, SnapshotSave::Idle)
             || (!self.is_marked && !self.preallocator.is_full());
-        match self.jobs.recv_timeout(if must_poll { POLL_INTERVAL } else { Duration::MAX }) {
+        match self.jobs.recv_timeout(if must_poll { POLL_INTERVAL } else { IDLE_CHECK_INTERVAL }) {
             Ok(job) => (Some(job), false, false),
             Err(RecvTimeoutError::Timeout) => (None, false, true),
             Err(RecvTimeoutError::Disconnected) => (None, true, false),
@@ -260,6 +292,7 @@ impl Writer {
                     // Copy-on-write file systems need free space even for a preallocated segment.
                     self.retry_while_full(|writer| writer.write(number, offset, &bytes))?;
                     (self.has_unsynced, self.is_marked) = (true, false);
+                    self.last_written = Fingerprint::of(number, offset, &bytes);
                 }
                 Op::Retire { segment, snapshot } => self.retire = Some((segment, snapshot)),
             }
@@ -307,9 +340,11 @@ impl Writer {
         let path = self.dir.segment(number);
         let mut open = || {
             let spare = self.preallocator.take()?;
+            self.dir.check_in_place()?;
             fs::rename(&spare, &path).inspect_err(|_| self.preallocator.put_back(spare))?;
             let file = File::options().write(true).open(&path)?;
             file.write_all_at(header, 0)?;
+            self.live_files.track(Name::Segment(number), path.clone())?;
             Ok(file)
         };
         let file = open().map_err(|error| Failure::new(&path, error))?;
@@ -326,6 +361,8 @@ impl Writer {
         for (number, file) in &self.segments {
             file.sync_data().map_err(|error| Failure::new(&self.dir.segment(*number), error))?;
         }
+        self.exit_if_files_are_lost();
+        self.last_synced = self.last_written;
         let dir_error = |error| Failure::new(self.dir.path(), error);
         if std::mem::take(&mut self.is_dir_dirty) {
             self.dir.sync().map_err(dir_error)?;
@@ -334,6 +371,9 @@ impl Writer {
                     .record_log_created()
                     .map_err(dir_error)
                     .or_else(Failure::ignore_if_full)?;
+                self.live_files
+                    .track(Name::Identity, self.dir.path().join(IDENTITY))
+                    .map_err(dir_error)?;
             }
         }
         self.wal.on_synced();
@@ -341,6 +381,12 @@ impl Writer {
             self.segments.pop_first();
         }
         if let Some((segment, snapshot)) = self.retire.take() {
+            self.live_files.retire(segment, snapshot);
+            if let Some(last) = snapshot {
+                self.live_files
+                    .track(Name::Snapshot(last), self.dir.snapshot(last))
+                    .map_err(dir_error)?;
+            }
             self.preallocator.retire(segment, snapshot);
         }
         Ok(())
@@ -468,10 +514,8 @@ impl Failure {
 /// Reports a disk error on standard error and exits the process with code 1.
 pub fn exit_on_disk_error(verb: &str, path: &Path, error: &io::Error) -> ! {
     let path = path.display();
-    let line =
-        format!("error: cannot {verb} {path} ({error}); check the disk, then start the node again");
-    print_fatal(line);
-    std::process::exit(1);
+    let line = format!("cannot {verb} {path} ({error}); check the disk, then start the node again");
+    exit_with(&StartupError::other(line))
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! Classifies the files of a data directory by name.
 
-use crate::storage::datadir::{IDENTITY, QUARANTINE_PREFIX};
+use crate::storage::name::{self, Name, QUARANTINE_PREFIX};
 use raft_core::wal::SEGMENT_BYTES;
-use std::fs;
+
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -18,40 +18,22 @@ pub(super) struct Listing {
     pub(super) temporary: Vec<PathBuf>,
     /// Quarantined files of earlier incarnations.
     pub(super) quarantined: Vec<PathBuf>,
-    /// Files that raft-kv did not create.
-    pub(super) foreign: Vec<PathBuf>,
+    /// Directories, links and special files that occupy one of the node's names.
+    pub(super) irregular: Vec<PathBuf>,
 }
 
 impl Listing {
     pub(super) fn read(path: &Path) -> io::Result<Self> {
         let mut listing = Self::default();
-        let is_own = |name: &str| {
-            ["identity", "snapshot-", "spare-"].iter().any(|prefix| name.starts_with(prefix))
-        };
-        for entry in fs::read_dir(path)? {
-            let entry = entry?;
-            let (name, file) = (entry.file_name(), entry.path());
-            let name = name.to_str().unwrap_or_default();
-            let segment = name.strip_prefix("segment-").and_then(|name| name.strip_suffix(".wal"));
-            if name == IDENTITY {
-                listing.identity = Some(file);
-            } else if name.starts_with(QUARANTINE_PREFIX) {
-                listing.quarantined.push(file);
-            } else if name.strip_suffix(".tmp").is_some_and(is_own) {
-                listing.temporary.push(file);
-            } else if let Some(number) = segment.and_then(|hex| u64::from_str_radix(hex, 16).ok()) {
-                listing.segments.push((number, file));
-            } else if name.starts_with("snapshot-") {
-                listing.snapshots.push(file);
-            } else if name.starts_with("spare-") {
-                if entry.metadata()?.len() >= SEGMENT_BYTES {
-                    listing.spares.push(file);
-                } else {
-                    listing.temporary.push(file);
-                }
-            } else if name != "lost+found" {
-                // Ignoring lost+found lets the root of an ext4 file system be a data directory.
-                listing.foreign.push(file);
+        for (name, file, kind) in name::entries(path)? {
+            match name {
+                _ if !kind.is_file() => listing.irregular.push(file),
+                Name::Identity => listing.identity = Some(file),
+                Name::Segment(number) => listing.segments.push((number, file)),
+                Name::Snapshot(_) => listing.snapshots.push(file),
+                Name::Spare if file.metadata()?.len() >= SEGMENT_BYTES => listing.spares.push(file),
+                Name::Spare | Name::Temporary => listing.temporary.push(file),
+                Name::Quarantined => listing.quarantined.push(file),
             }
         }
         listing.segments.sort();

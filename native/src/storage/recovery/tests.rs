@@ -9,8 +9,11 @@ use raft_core::time::ClusterTime;
 use raft_core::wal::{SEGMENT_BYTES, Snapshot, Wal, Write as WalWrite};
 use rustix::fs::{Timespec, Timestamps, futimens};
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::io::{Seek, SeekFrom, Write};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
+use std::os::unix::net::UnixListener;
 use tempfile::TempDir;
 
 fn initial_members() -> Vec<String> {
@@ -90,7 +93,10 @@ fn noop(term: u64) -> Entry {
 
 /// A directory of node 1 with term 3, two entries and optionally a snapshot of the first entry.
 fn used_directory(with_snapshot: bool) -> TempDir {
-    let directory = tempfile::tempdir().unwrap();
+    use_directory(tempfile::tempdir().unwrap(), with_snapshot)
+}
+
+fn use_directory(directory: TempDir, with_snapshot: bool) -> TempDir {
     let opened = open(directory.path(), &identity(1));
     let wal = Wal::resume(identity(1).owner(), 7, SEGMENT_BYTES, &opened.replayed);
     let (disk, mut state, thread) = writer::start(opened.dir, wal, None, opened.spares, 4).unwrap();
@@ -179,11 +185,10 @@ fn locked_directory_is_rejected() {
 }
 
 #[test]
-fn plain_file_or_foreign_directory_is_rejected() {
+fn plain_file_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("notes.txt");
     fs::write(&file, "mine").unwrap();
-    assert_rejected(directory.path(), &identity(1), EXIT_OTHER, "not empty");
     let error = inspect(&file).unwrap_err();
     assert!(error.message.contains("not a directory"), "{error}");
 }
@@ -369,9 +374,9 @@ fn partial_files_from_a_crash_are_removed() {
     let left = [
         "spare-0000000000000000.wal.tmp",
         "identity.tmp",
-        "snapshot-x.snap.tmp",
-        "snapshot-of-no-record.snap",
-        "spare-short.wal",
+        "snapshot-0000000000000003-0000000000000002.snap.tmp",
+        "snapshot-0000000000000003-0000000000000002.snap",
+        "spare-0000000000000009.wal",
     ];
     for name in left {
         fs::write(directory.path().join(name), "half").unwrap();
@@ -467,4 +472,62 @@ fn unknown_snapshot_is_unsupported_only_with_a_valid_checksum() {
         assert!(matches!(opened_earlier.read(|| ()), Err(RecoveryError::Unsupported(..))));
         assert_rejected(directory.path(), &identity(1), EXIT_IDENTITY, text);
     }
+}
+
+#[test]
+fn foreign_entries_survive_first_start_restart_retirement_and_quarantine() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path();
+    let names: [&[u8]; 12] = [
+        b"snapshot-0-before-upgrade.snap",
+        b"snapshot-0000000000000001-0000000000000001.snap.bak",
+        b"segment-1.wal",
+        b"segment-+000000000000001.wal",
+        b"segment-000000000000000A.wal",
+        b"segment-0000000000000001.wal.tmp",
+        b"spare-parts.txt",
+        b"identity-old.tmp",
+        b"damaged-report.txt",
+        b"damaged-identity.txt",
+        b"damaged-\xff",
+        b".keep",
+    ];
+    let files = names.map(|name| path.join(OsStr::from_bytes(name)));
+    files.iter().for_each(|file| fs::write(file, "mine").unwrap());
+    let others = ["lost+found", "snapshot-archive", "spare-link", "damaged-socket"];
+    others[..2].iter().for_each(|name| fs::create_dir(path.join(name)).unwrap());
+    symlink("nowhere", path.join(others[2])).unwrap();
+    UnixListener::bind(path.join(others[3])).unwrap();
+
+    let directory = use_directory(directory, true);
+    let path = directory.path();
+    assert!(!open(path, &identity(1)).has_quarantined_files);
+    let opened = inspect(path).unwrap().quarantine_and_open(next_incarnation()).unwrap();
+    remove(&opened.dir.quarantined_files().unwrap()).unwrap();
+    files.iter().for_each(|file| assert_eq!(fs::read(file).unwrap(), b"mine"));
+    assert_eq!(fs::read_dir(path).unwrap().count(), files.len() + others.len() + 1);
+}
+
+#[test]
+fn directory_or_link_with_one_of_the_nodes_names_is_rejected() {
+    for name in [IDENTITY, "identity.tmp", "segment-0000000000000001.wal", "damaged-identity"] {
+        for create in [|path| fs::create_dir::<PathBuf>(path), |path| symlink("nowhere", path)] {
+            let directory = tempfile::tempdir().unwrap();
+            create(directory.path().join(name)).unwrap();
+            let error = inspect(directory.path()).unwrap_err();
+            assert!(error.message.contains(&format!("{name} is not a regular file")), "{error}");
+        }
+    }
+}
+
+#[test]
+fn start_makes_own_files_private_and_leaves_other_modes() {
+    let directory = used_directory(false);
+    let paths = [segment(&directory, 1), directory.path().join("notes"), directory.path().into()];
+    fs::write(&paths[1], "mine").unwrap();
+    for path in &paths {
+        fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    open(directory.path(), &identity(1));
+    assert_eq!(paths.map(|path| path.metadata().unwrap().mode() & 0o777), [0o600, 0o755, 0o755]);
 }
