@@ -68,6 +68,7 @@ impl Workload {
             warm_up: Duration::ZERO,
             duration,
             form: if self.json { Encoding::Text } else { Encoding::Binary },
+            leader: None,
         }
     }
 }

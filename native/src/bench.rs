@@ -3,22 +3,25 @@
 //! take as little CPU as possible from a cluster on the same machine.
 
 pub mod connection;
+pub mod leader;
 mod worker;
 
-use crate::client::{self, ClientError};
+use crate::client::ClientError;
 use crate::net::websocket::Encoding;
 use clap::ValueEnum;
 use connection::LoadConnection;
 use hdrhistogram::Histogram;
-use raft_core::id::NodeId;
+use leader::Leader;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval_at};
 use worker::Worker;
+pub(crate) use worker::key;
 
 /// Upper bound of the latency histogram, in microseconds. Larger values are clamped.
 const LATENCY_US_MAX: u64 = 60_000_000;
@@ -62,6 +65,9 @@ pub struct Load {
     pub duration: Duration,
     /// Frame encoding: binary or JSON.
     pub form: Encoding,
+    /// If set, connections move to each new leader. Otherwise a lost connection is replaced by one
+    /// to the next address.
+    pub leader: Option<watch::Receiver<Leader>>,
 }
 
 /// The results of a benchmark run.
@@ -73,6 +79,9 @@ pub struct Report {
     pub latency_us: Histogram<u64>,
     /// Number of failed requests by error code.
     pub failed: BTreeMap<&'static str, u64>,
+    /// The longest time in which no request of any client succeeded, including the warm-up. Unlike
+    /// the latencies, it reveals an outage.
+    pub longest_gap: Duration,
 }
 
 /// How workers choose keys, and when they stop.
@@ -84,30 +93,24 @@ enum KeyOrder {
     Sequential { next: Arc<AtomicU64> },
 }
 
-/// Returns the leader's ID and address. Prefers its address in `cluster` to the advertised one.
-///
-/// # Errors
-/// If no node in `cluster` is reachable or none knows a leader.
-pub async fn leader(
-    cluster: &[String],
-    timeout: Duration,
-) -> Result<(NodeId, String), ClientError> {
-    let mut failure = ClientError::Api(raft_core::error::Error::NotLeader { hint: None });
-    let mut advertised = None;
-    for address in cluster {
-        match client::status(address, timeout).await {
-            Ok((_, status)) if status.leader == Some(status.node) => {
-                return Ok((status.node, address.clone()));
-            }
-            Ok((_, status)) => {
-                let member = status.leader.and_then(|id| status.configuration.members.get(&id));
-                advertised =
-                    advertised.or(member.map(|member| (member.id, member.address.clone())));
-            }
-            Err(error) => failure = error,
-        }
+/// What the workers of one run record together.
+#[derive(Debug)]
+struct Progress {
+    began: Instant,
+    /// Successful requests since the last progress report.
+    completed: AtomicU64,
+    /// When the current gap started, in microseconds since `began`.
+    gap_start_us: AtomicU64,
+    longest_gap_us: AtomicU64,
+}
+
+impl Progress {
+    /// Ends the current gap, because a request has succeeded or the run is over.
+    fn end_gap(&self, now: Instant) {
+        let now_us = (now - self.began).as_micros() as u64;
+        let start_us = self.gap_start_us.fetch_max(now_us, Ordering::Relaxed);
+        self.longest_gap_us.fetch_max(now_us.saturating_sub(start_us), Ordering::Relaxed);
     }
-    advertised.ok_or(failure)
 }
 
 impl Operation {
@@ -162,28 +165,30 @@ impl Load {
         keys: &KeyOrder,
         mut progress: impl FnMut(u64),
     ) -> Result<Report, ClientError> {
-        let completed = Arc::new(AtomicU64::new(0));
         let mut connected = Vec::with_capacity(self.connections);
         for index in 0..self.connections {
             let clients = self.clients / self.connections
                 + usize::from(index < self.clients % self.connections);
-            let worker = Worker::<C>::connect(
-                self,
-                addresses,
-                index,
-                clients,
-                keys.clone(),
-                completed.clone(),
-            );
-            connected.push(worker.await?);
+            connected
+                .push(Worker::<C>::connect(self, addresses, index, clients, keys.clone()).await?);
         }
-        let start = Instant::now() + self.warm_up;
+        let shared = Arc::new(Progress {
+            began: Instant::now(),
+            completed: 0.into(),
+            gap_start_us: 0.into(),
+            longest_gap_us: 0.into(),
+        });
+        let start = shared.began + self.warm_up;
         let mut workers = JoinSet::new();
         for worker in connected {
-            workers.spawn(worker.run(start));
+            workers.spawn(worker.run(start, shared.clone()));
         }
-        let mut report =
-            Report { elapsed: Duration::ZERO, latency_us: histogram(), failed: BTreeMap::new() };
+        let mut report = Report {
+            elapsed: Duration::ZERO,
+            latency_us: histogram(),
+            failed: BTreeMap::new(),
+            longest_gap: Duration::ZERO,
+        };
         let mut second = interval_at(Instant::now() + SECOND, SECOND);
         loop {
             tokio::select! {
@@ -191,10 +196,12 @@ impl Load {
                     Some(stats) => report.add(&stats.expect("worker panicked")),
                     None => break,
                 },
-                _ = second.tick() => progress(completed.swap(0, Ordering::Relaxed)),
+                _ = second.tick() => progress(shared.completed.swap(0, Ordering::Relaxed)),
             }
         }
         report.elapsed = start.elapsed();
+        shared.end_gap(Instant::now());
+        report.longest_gap = Duration::from_micros(shared.longest_gap_us.load(Ordering::Relaxed));
         Ok(report)
     }
 }

@@ -10,6 +10,7 @@ use raft_core::kv::command::Session;
 use raft_core::raft::membership::ConfChangeError;
 use raft_core::request::{Reply, Request, Response, Status};
 use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Frame, Hello, VERSION, Welcome};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 use std::{fmt, io};
@@ -126,6 +127,8 @@ impl Client {
         let mut last_error = None;
         let mut rejected_handshakes = 0;
         let mut backoff = BACKOFF_MIN;
+        // By address index: when an overloaded node wants to be tried again.
+        let mut not_before = BTreeMap::new();
         // A request that cannot be retried gets the whole timeout for its only attempt.
         let mut attempt_timeout =
             if at_most_once { self.timeout } else { ATTEMPT_TIMEOUT_MIN.max(self.timeout / 3) };
@@ -174,9 +177,20 @@ impl Client {
                     failure
                 }
             };
+            if let ClientError::Api(Error::Overloaded { retry_after_ms }) = failure {
+                let delay = Duration::from_millis(retry_after_ms).min(self.timeout);
+                not_before.insert(self.current, Instant::now() + delay);
+            }
             // Switch nodes even if we are about to give up: it helps the next request.
             self.switch_node();
+            // Skip the nodes that will not be ready in time.
+            for _ in 1..self.addresses.len() {
+                if not_before.get(&self.current).is_some_and(|at| *at >= deadline) {
+                    self.switch_node();
+                }
+            }
             let retry_at = Instant::now() + backoff;
+            let retry_at = not_before.get(&self.current).map_or(retry_at, |at| retry_at.max(*at));
             if retry_at >= deadline {
                 let error = if in_doubt { Some(Error::OutcomeUnknown) } else { last_error };
                 return Err(error.map_or(failure, ClientError::Api));

@@ -1,6 +1,6 @@
 //! Membership changes, leadership transfer and graceful shutdown.
 
-use crate::harness::{Cluster, cli_command, join_command, wait_until};
+use crate::harness::{Cluster, CommandOutput, cli_command, join_command, wait_until};
 use crate::load::{Load, block_on, write_enough_for_snapshot};
 use raft_core::config::Timing;
 use raft_core::id::NodeId;
@@ -180,7 +180,7 @@ fn invalid_or_unsafe_changes_are_rejected_with_a_reason() {
     assert_rejected(&cluster, &["member", "remove", "9"], "node 9 is not a member");
     assert_rejected(&cluster, &["transfer", "9"], "node 9 is not a voter");
     assert_rejected(&cluster, &["transfer", &leader.to_string()], "is already the leader");
-    let offline = cluster.cli(["member", "add", cluster.address(4)]);
+    let offline = cluster.cli(["--timeout", "2", "member", "add", cluster.address(4)]);
     assert_eq!(offline.code, 5, "{offline:?}");
     assert!(offline.stderr.contains("start it first"), "{offline:?}");
     let other_cluster = Cluster::start_with_size(1, 0);
@@ -351,4 +351,26 @@ fn assert_rejected(cluster: &Cluster, arguments: &[&str], expected: &str) {
     assert_eq!((ran.code, ran.stdout.as_str()), (1, ""), "{arguments:?}: {ran:?}");
     assert!(ran.stderr.starts_with("error: rejected: "), "{ran:?}");
     assert!(ran.stderr.contains(expected) && ran.stderr.contains("; "), "{ran:?}");
+}
+
+#[test]
+fn member_add_waits_for_a_node_that_is_starting() {
+    let mut cluster = Cluster::start_with_size(1, 1);
+    let mut add = cli_command();
+    add.args([
+        "--cluster",
+        &cluster.list(),
+        "--timeout",
+        "30",
+        "member",
+        "add",
+        cluster.address(2),
+    ]);
+    // Make the first attempt fail for certain, before the node starts.
+    let placeholder = std::net::TcpListener::bind(cluster.address(2)).unwrap();
+    let add = std::thread::spawn(move || CommandOutput::run(&mut add));
+    drop((placeholder.accept().unwrap(), placeholder));
+    cluster.start_node(2);
+    let added = add.join().unwrap();
+    assert_eq!(added.code, 0, "{added:?}");
 }

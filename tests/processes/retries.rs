@@ -238,3 +238,15 @@ fn request_at(cluster: &Cluster, id: u64, request: Request) -> Result<Reply, Cli
     let mut client = Client::new(vec![cluster.address(id).to_owned()], LONG_TIMEOUT);
     block_on(client.request(request))
 }
+
+#[test]
+fn overloaded_node_is_not_retried_before_the_time_it_asks_for() {
+    let error = Error::Overloaded { retry_after_ms: u64::MAX };
+    let busy = FakeNode::start(1, vec![reject(error.clone())]);
+    let result = block_on(set(&mut client_of(&[&busy], LONG_TIMEOUT), "name", "Alice"));
+    assert_eq!((result, busy.requests.try_iter().count()), (Err(ClientError::Api(error)), 1));
+
+    let other = FakeNode::start(2, vec![reject(Error::NoQuorum), written(5)]);
+    let result = block_on(set(&mut client_of(&[&busy, &other], LONG_TIMEOUT), "name", "Alice"));
+    assert_eq!((result.is_ok(), busy.requests.try_iter().count()), (true, 1));
+}

@@ -1,15 +1,17 @@
 //! A worker drives one connection and the closed-loop clients that share it.
 
 use super::connection::{LoadConnection, LoadRequest, LoadResponse};
-use super::{KeyOrder, Load, Operation, WorkerStats, histogram};
+use super::leader::Leader;
+use super::{KeyOrder, Load, Operation, Progress, WorkerStats, histogram};
 use crate::client::ClientError;
 use raft_core::bytes::Bytes;
 use rand_core::{Rng, SeedableRng};
 use rand_pcg::Pcg32;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 /// A connection that delivers no response for this long is considered lost. Nodes time requests out
@@ -32,8 +34,6 @@ pub(super) struct Worker<C> {
     keys: KeyOrder,
     rng: Pcg32,
     value: Bytes,
-    /// Successful requests of all workers since the last progress report.
-    completed: Arc<AtomicU64>,
     stats: WorkerStats,
 }
 
@@ -44,16 +44,15 @@ impl<C: LoadConnection> Worker<C> {
         index: usize,
         clients: usize,
         keys: KeyOrder,
-        completed: Arc<AtomicU64>,
     ) -> Result<Self, ClientError> {
-        let current = index % addresses.len();
+        let (mut load, current) = (load.clone(), index % addresses.len());
         let seed = getrandom::u64().expect("OS random number generator failed");
         let mut rng = Pcg32::seed_from_u64(seed);
         let mut value = vec![0; load.value_bytes];
         rng.fill_bytes(&mut value);
         Ok(Self {
-            connection: C::connect(&addresses[current], load, clients).await?,
-            load: load.clone(),
+            connection: C::connect(&target(&mut load, &addresses[current]), &load, clients).await?,
+            load,
             addresses: addresses.to_vec(),
             current,
             sent_at: vec![None; clients],
@@ -61,23 +60,24 @@ impl<C: LoadConnection> Worker<C> {
             keys,
             rng,
             value: value.into(),
-            completed,
             stats: WorkerStats { latency_us: histogram(), failed: BTreeMap::new() },
         })
     }
 
-    /// Sends requests until the keys or the time run out, reconnecting to the next node when the
-    /// connection is lost. Records latencies only from `start` on.
-    pub(super) async fn run(mut self, start: Instant) -> WorkerStats {
-        while self.exchange(start).await.is_err() {
+    /// Sends requests until the keys or the time run out, reconnecting when the connection is lost
+    /// or the leader changes. Records latencies only from `start` on.
+    pub(super) async fn run(mut self, start: Instant, progress: Arc<Progress>) -> WorkerStats {
+        while self.exchange(start, &progress).await.is_err() {
             let lost = self.sent_at.iter_mut().filter_map(Option::take).count();
-            *self.stats.failed.entry("connection_lost").or_default() += lost as u64;
+            if lost > 0 {
+                *self.stats.failed.entry("connection_lost").or_default() += lost as u64;
+            }
             self.backing_off.clear();
             let lost_at = Instant::now();
             loop {
                 self.current = (self.current + 1) % self.addresses.len();
-                let address = &self.addresses[self.current];
-                match C::connect(address, &self.load, self.sent_at.len()).await {
+                let address = target(&mut self.load, &self.addresses[self.current]);
+                match C::connect(&address, &self.load, self.sent_at.len()).await {
                     Ok(connection) => break self.connection = connection,
                     Err(_) if self.should_give_up(lost_at) => return self.stats,
                     Err(_) => sleep(BACKOFF).await,
@@ -88,7 +88,7 @@ impl<C: LoadConnection> Worker<C> {
     }
 
     /// Runs the closed loop until all clients have finished. Fails if the connection is lost.
-    async fn exchange(&mut self, start: Instant) -> Result<(), String> {
+    async fn exchange(&mut self, start: Instant, progress: &Progress) -> Result<(), String> {
         for client in 0..self.sent_at.len() {
             self.send_next(client, Instant::now()).await?;
         }
@@ -100,9 +100,17 @@ impl<C: LoadConnection> Worker<C> {
             }
             tokio::select! {
                 biased;
+                Some(()) = leader_change(&mut self.load.leader) => {
+                    return Err("the leader has changed".to_owned());
+                }
                 received = timeout(RESPONSE_TIMEOUT, self.connection.receive(&mut responses)) => {
                     received.map_err(|_| "timed out".to_owned())??;
                     let now = Instant::now();
+                    let successes = responses.iter().filter(|it| it.result.is_ok()).count();
+                    if successes > 0 {
+                        progress.completed.fetch_add(successes as u64, Ordering::Relaxed);
+                        progress.end_gap(now);
+                    }
                     for response in responses.drain(..) {
                         self.handle_response(response, now, start).await?;
                     }
@@ -132,7 +140,6 @@ impl<C: LoadConnection> Worker<C> {
         };
         match result {
             Ok(()) => {
-                self.completed.fetch_add(1, Ordering::Relaxed);
                 if now >= start {
                     self.stats.latency_us.saturating_record((now - sent_at).as_micros() as u64);
                 }
@@ -183,9 +190,21 @@ impl<C: LoadConnection> Worker<C> {
     }
 }
 
+/// The address to connect to: the current leader's if the load follows it, or else `address`.
+fn target(load: &mut Load, address: &str) -> String {
+    match &mut load.leader {
+        Some(leader) => leader.borrow_and_update().address.clone(),
+        None => address.to_owned(),
+    }
+}
+
+/// Waits for a new leader. Returns `None` if the load does not follow the leader.
+async fn leader_change(leader: &mut Option<watch::Receiver<Leader>>) -> Option<()> {
+    leader.as_mut()?.changed().await.ok()
+}
 /// Equivalent to `format!("bench/{number:010}")` but cheaper, since the load generator may share
 /// CPUs with the cluster.
-fn key(mut number: u64) -> Bytes {
+pub(crate) fn key(mut number: u64) -> Bytes {
     const PREFIX: &[u8] = b"bench/";
     let digits = 10.max(number.max(1).ilog10() as usize + 1);
     Bytes::filled(PREFIX.len() + digits, |key| {

@@ -1,14 +1,17 @@
 //! `raft-cli bench`: measures a cluster's throughput and latency.
 
-use super::error::CliError;
+use super::error::{CliError, exit_code};
 use super::output::{Output, print};
 use super::values::seconds;
 use crate::bench::connection::NodeConnection;
+use crate::bench::leader::Leader;
 use crate::bench::{self, CLIENTS_PER_CONNECTION, Load, Operation, Report};
-use crate::client::ClientError;
+use crate::client::{Client, ClientError};
 use crate::net::websocket::Encoding;
 use clap::Args;
 use raft_core::error::Error;
+use raft_core::kv::command::{self, Condition, Read};
+use raft_core::request::{Consistency, Request};
 use serde_json::json;
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
@@ -20,7 +23,9 @@ Examples:
   raft-cli bench mixed --value-bytes 4096 --seconds 30
   raft-cli --json bench put | jq .ops_per_second
 Writes keys named bench/0000000000, bench/0000000001, ... and does not delete them.
-Each client sends its next request when the previous one completes (a closed loop).";
+Each client sends its next request when the previous one completes (a closed loop).
+Clients follow a new leader. The longest gap is the longest time without a successful request.
+Fails if no request succeeded, or if requests still fail --timeout after the end of the run.";
 
 #[derive(Args, Debug)]
 pub(super) struct Bench {
@@ -67,6 +72,7 @@ pub(super) async fn run(
     let clients = bench.clients as usize;
     let connections =
         bench.connections.map_or(clients.div_ceil(CLIENTS_PER_CONNECTION), |n| n as usize);
+    let leader = Leader::find(cluster, timeout).await?;
     let load = Load {
         operation: bench.operation,
         clients,
@@ -76,10 +82,11 @@ pub(super) async fn run(
         warm_up: Duration::from_secs(1),
         duration: bench.seconds,
         form: if bench.json_frames { Encoding::Text } else { Encoding::Binary },
+        leader: (!bench.all_nodes).then(|| leader.clone().follow()),
     };
-    let (leader, address) = bench::leader(cluster, timeout).await?;
-    let addresses = if bench.all_nodes { cluster.to_vec() } else { vec![address] };
-    let to = if bench.all_nodes { "all nodes".to_owned() } else { format!("leader {leader}") };
+    let mut client = Client::new(leader.cluster, timeout);
+    let addresses = if bench.all_nodes { cluster.to_vec() } else { vec![leader.address] };
+    let to = if bench.all_nodes { "all nodes".to_owned() } else { format!("leader {}", leader.id) };
     let Load { connections, keys, value_bytes, .. } = load;
     let workload = load.operation.name();
     output.info(&format!(
@@ -92,7 +99,11 @@ pub(super) async fn run(
             filled += more;
             show_progress(&format!("filling: {filled} of {keys} keys"));
         });
-        require_success(&fill.await?)?;
+        let fill = fill.await?;
+        require_success(&fill, Operation::Put, &load, &mut client).await?;
+        if let missing @ 1.. = keys.saturating_sub(fill.latency_us.len()) {
+            output.info(&format!("{missing} keys may be missing, because their writes failed"));
+        }
     }
     let mut second = 0;
     let report = load.run::<NodeConnection>(&addresses, |operations| {
@@ -102,7 +113,7 @@ pub(super) async fn run(
     let report = report.await?;
     show_progress("");
     print_report(&report, &load, output)?;
-    require_success(&report)
+    require_success(&report, load.operation, &load, &mut client).await
 }
 
 fn print_report(report: &Report, load: &Load, output: &Output) -> io::Result<()> {
@@ -128,6 +139,7 @@ fn print_report(report: &Report, load: &Load, output: &Output) -> io::Result<()>
                 "max": latency.max(),
             },
             "failed": report.failed,
+        "longest_gap_us": report.longest_gap.as_micros() as u64,
         }));
     }
     let ms = |us: u64| format!("{:.2} ms", us as f64 / 1_000.0);
@@ -141,24 +153,63 @@ fn print_report(report: &Report, load: &Load, output: &Output) -> io::Result<()>
             ms(at(0.999)),
             ms(latency.max())
         )?;
+        writeln!(out, "longest gap: {}", ms(report.longest_gap.as_micros() as u64))?;
         writeln!(out, "failed: {failed}")?;
         report.failed.iter().try_for_each(|(code, count)| writeln!(out, "  {code}: {count}"))
     })
 }
 
-/// Fails if no request succeeded, since nothing was measured. Reports the most frequent error if it
-/// is a full disk or overload, and no quorum otherwise.
-fn require_success(report: &Report) -> Result<(), CliError> {
+/// Fails if nothing was measured, or if the cluster has not recovered from a failure. One more
+/// request, with retries, decides the latter and reveals the cause.
+async fn require_success(
+    report: &Report,
+    operation: Operation,
+    load: &Load,
+    client: &mut Client,
+) -> Result<(), CliError> {
+    let most_frequent = report.failed.iter().max_by_key(|(_, count)| **count);
+    if most_frequent.is_some() {
+        match client.request(probe(operation, load.value_bytes)).await {
+            Ok(_) | Err(ClientError::Api(Error::NotFound)) => {}
+            Err(error) if report.latency_us.is_empty() => return Err(error.into()),
+            Err(error) => {
+                let message =
+                    format!("the cluster failed during the run and has not recovered: {error}");
+                return Err(CliError::Other {
+                    code: error.code(),
+                    message,
+                    exit_code: exit_code(&error),
+                });
+            }
+        }
+    }
     if !report.latency_us.is_empty() {
         return Ok(());
     }
-    let most_frequent =
-        report.failed.iter().max_by_key(|(_, count)| **count).map(|(code, _)| *code);
-    let error = [Error::DiskFull, Error::Overloaded { retry_after_ms: 1_000 }]
-        .into_iter()
-        .find(|error| Some(error.code()) == most_frequent)
-        .unwrap_or(Error::NoQuorum);
-    Err(ClientError::Api(error).into())
+    let cause = most_frequent.map(|(code, _)| format!(" (most failed with {code})"));
+    let message = format!(
+        "no request succeeded during the measurement{}; use more --seconds or fewer --clients",
+        cause.unwrap_or_default()
+    );
+    Err(CliError::Other { code: "nothing_measured", message, exit_code: 1 })
+}
+
+/// One request like those of the workload.
+fn probe(operation: Operation, value_bytes: usize) -> Request {
+    let key = bench::key(0);
+    match operation {
+        Operation::Put | Operation::Mixed => {
+            let value = vec![0; value_bytes].into();
+            let write = command::Write::Set { key, value, condition: Condition::Any };
+            Request::Write { session: None, write, count_replicas: false }
+        }
+        Operation::Get => {
+            Request::Read { read: Read::Get { key }, consistency: Consistency::Linearizable }
+        }
+        Operation::LocalGet => {
+            Request::Read { read: Read::Get { key }, consistency: Consistency::Local }
+        }
+    }
 }
 
 /// Overwrites the progress line on standard error, if that is a terminal.

@@ -15,6 +15,10 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The pause between attempts to reach a new node.
+const CONNECT_RETRY: Duration = Duration::from_millis(100);
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -171,7 +175,8 @@ fn outcome_unknown(message: &str) -> CliError {
     }
 }
 
-/// Fetches a new node's ID and incarnation, and checks that it belongs to this cluster.
+/// Fetches a new node's ID and incarnation, and checks that it belongs to this cluster. Waits up
+/// to `timeout` for a node that is still starting.
 async fn identify_new_node(
     client: &mut Client,
     Address(address): Address,
@@ -179,7 +184,18 @@ async fn identify_new_node(
 ) -> Result<Member, CliError> {
     // Any request makes the client learn the cluster ID.
     client.request(Request::Status).await?;
-    let welcome = match client::welcome(&address, timeout).await {
+    let deadline = Instant::now() + timeout;
+    let remaining = || deadline.saturating_duration_since(Instant::now());
+    let welcome = loop {
+        match client::welcome(&address, remaining()).await {
+            // Leave the last attempt enough time to find the real reason.
+            Err(ClientError::Unreachable { .. }) if remaining() > 2 * CONNECT_RETRY => {
+                sleep(CONNECT_RETRY).await
+            }
+            result => break result,
+        }
+    };
+    let welcome = match welcome {
         Err(ClientError::Unreachable { reason, .. }) => {
             let message = format!(
                 "no node is reachable at {address} ({reason}): nothing was changed; \
