@@ -7,13 +7,12 @@ use raft_core::raft::HardState;
 use raft_core::raft::message::{Entry, Payload, SnapshotMeta};
 use raft_core::time::ClusterTime;
 use raft_core::wal::{SEGMENT_BYTES, Snapshot, Wal, Write as WalWrite};
-use rustix::fs::{Timespec, Timestamps, futimens};
+use rustix::fs::{CWD, FileType, Mode, Timespec, Timestamps, futimens, mknodat};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io::{Seek, SeekFrom, Write};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
-use std::os::unix::net::UnixListener;
 use tempfile::TempDir;
 
 fn initial_members() -> Vec<String> {
@@ -494,10 +493,10 @@ fn foreign_entries_survive_first_start_restart_retirement_and_quarantine() {
     ];
     let files = names.map(|name| path.join(OsStr::from_bytes(name)));
     files.iter().for_each(|file| fs::write(file, "mine").unwrap());
-    let others = ["lost+found", "snapshot-archive", "spare-link", "damaged-socket"];
+    let others = ["lost+found", "snapshot-archive", "spare-link", "damaged-fifo"];
     others[..2].iter().for_each(|name| fs::create_dir(path.join(name)).unwrap());
     symlink("nowhere", path.join(others[2])).unwrap();
-    UnixListener::bind(path.join(others[3])).unwrap();
+    mknodat(CWD, path.join(others[3]), FileType::Fifo, Mode::RUSR, 0).unwrap();
 
     let directory = use_directory(directory, true);
     let path = directory.path();
