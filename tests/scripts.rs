@@ -77,6 +77,7 @@
 //!   log, store, members          the entries; the keys; the configuration
 //!   incarnations                 the admitted incarnations as id:incarnation. A node's first
 //!                                incarnation equals its id, and each data loss adds 100
+//!   ready                        whether the node is ready, or why not
 //!   deadline                     time until the node must be woken
 //!   freed 1                      number of entries that the node has given its driver to free
 //!   messages                     all in-flight messages (takes no nodes)

@@ -86,6 +86,8 @@ pub enum Error {
         /// The node with the stale directory.
         node: NodeId,
     },
+    /// The node does not have the cluster's state yet, so it cannot serve a local read.
+    Incomplete,
 }
 
 impl Error {
@@ -105,6 +107,7 @@ impl Error {
             Self::Refused { .. } => "refused",
             Self::NodeTaken { .. } => "node_taken",
             Self::OlderCopy { .. } => "older_copy",
+            Self::Incomplete => "incomplete",
             Self::Denied { .. } => "denied",
             Self::Invalid { .. } => "invalid",
             Self::ClusterMismatch { .. } => "cluster_mismatch",
@@ -115,7 +118,10 @@ impl Error {
     /// Whether the request certainly had no effect, and a retry on this or another node may
     /// succeed.
     pub fn is_retriable(&self) -> bool {
-        matches!(self, Self::NoQuorum | Self::NotLeader { .. } | Self::Overloaded { .. })
+        matches!(
+            self,
+            Self::NoQuorum | Self::NotLeader { .. } | Self::Overloaded { .. } | Self::Incomplete
+        )
     }
 }
 
@@ -170,6 +176,11 @@ impl fmt::Display for Error {
                 f,
                 "node {node}'s data directory is stale (restored from a backup?); it must rejoin \
                  empty and catch up from the leader"
+            ),
+            Self::Incomplete => write!(
+                f,
+                "this node does not have the cluster's data yet; read from another node, or retry \
+                 when it has caught up"
             ),
             Self::Denied { reason } => write!(f, "denied: {reason}"),
             Self::Invalid { reason } => write!(f, "invalid request: {reason}"),

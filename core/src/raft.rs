@@ -17,13 +17,15 @@
 //! | Linearizable reads | [`reads`] |
 //! | Log compaction and InstallSnapshot | [`snapshot`] |
 //! | Membership changes | [`membership`], [`change`] |
-//! | Nodes that lost their data | [`incarnation`] |
+//! | Nodes that lost their data | [`incarnation`], [`bootstrap`] |
+//! | When a node is ready | [`readiness`] |
 //! | Disk writes, full and stalled disks | [`disk`] |
 //!
 //! A bare "§" cites the extended Raft paper (Ongaro and Ousterhout, 2014), and "thesis §" cites
 //! Ongaro's dissertation. Calls to `injected(..)` are always `false` in a real node and can be
 //! skipped when reading; see [`crate::injected`].
 
+pub mod bootstrap;
 pub mod change;
 pub mod disk;
 pub mod election;
@@ -37,6 +39,7 @@ pub mod message;
 pub mod outbox;
 pub mod progress;
 pub mod quorum;
+pub mod readiness;
 pub mod reads;
 pub mod replication;
 pub mod snapshot;
@@ -225,6 +228,10 @@ impl Raft {
         if from == self.id() || self.is_implausible(&message) {
             return;
         }
+        self.check_for_predecessor(from, &message);
+        if self.is_superseded() {
+            return;
+        }
         let is_foreign = self.is_foreign(message.cluster_incarnation);
         if is_foreign && message.body.is_from_leader() && self.ignore_foreign_leader(from, &message)
         {
@@ -410,7 +417,8 @@ impl Raft {
     fn send(&mut self, to: NodeId, body: Body) {
         let (term, cluster_incarnation) =
             (self.hard_state.term, self.configuration().cluster_incarnation);
-        self.outbox.send(to, Message { term, cluster_incarnation, body });
+        let recipient = self.configurations.at(self.commit).incarnation_of(to);
+        self.outbox.send(to, Message { term, cluster_incarnation, recipient, body });
     }
 
     /// Advances the clock and records the state that the invariant check compares against.

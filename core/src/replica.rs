@@ -29,6 +29,7 @@ use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// An input to [`Replica::step`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -125,6 +126,8 @@ pub struct Replica {
     raft: Raft,
     store: Store,
     applied: EntryId,
+    /// The commit index that was on disk at startup.
+    restored_commit: Index,
     /// Bytes of entries applied since the latest snapshot.
     applied_bytes: usize,
     /// Whether an [`Input::Snapshot`] is waiting to be handled.
@@ -146,8 +149,10 @@ impl Replica {
     pub fn restore(config: Config, durable: Durable, now: Instant) -> Self {
         let applied = durable.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
         let mut rng = Pcg32::seed_from_u64(!config.seed);
+        let raft = Raft::restore(config.clone(), durable, now);
         Self {
-            raft: Raft::restore(config.clone(), durable, now),
+            restored_commit: raft.commit_index(),
+            raft,
             config,
             now,
             store: Store::default(),
@@ -161,6 +166,11 @@ impl Replica {
             rng,
             effects: Effects::default(),
         }
+    }
+
+    /// See [`Raft::delay_bootstrap`]. Call it before the first step.
+    pub fn delay_bootstrap(&mut self, redial_delay: Duration) {
+        self.raft.delay_bootstrap(redial_delay);
     }
 
     /// Supplies the contents of the snapshot that the node was restored with.
@@ -481,7 +491,17 @@ impl Replica {
             disk: raft.disk_health(),
             configuration: raft.configuration().clone(),
             followers: raft.followers().map(follower).collect(),
+            not_ready: raft.not_ready(self.applied.index),
         }
+    }
+
+    /// Whether the store is a complete, though possibly old, state of the cluster. It is not before
+    /// the node has applied its own admission, or while it replays its log after a restart.
+    pub fn has_complete_state(&self) -> bool {
+        !self.raft.is_loading()
+            && !self.raft.is_superseded()
+            && self.applied.index >= self.restored_commit
+            && self.raft.is_admitted_by(self.applied.index)
     }
 
     /// The store, with all entries up to [`Replica::applied_index`] applied.

@@ -9,6 +9,7 @@ use crate::raft::change::ChangePreview;
 use crate::raft::disk::DiskHealth;
 use crate::raft::event::RoleName;
 use crate::raft::membership::{Change, Configuration};
+use crate::raft::readiness::NotReady;
 use crate::text;
 use serde::{Deserialize, Serialize};
 
@@ -155,6 +156,8 @@ pub struct Status {
     pub configuration: Configuration,
     /// The replication progress of the other members. Empty unless this node is the leader.
     pub followers: Vec<FollowerStatus>,
+    /// Why the node is not ready. Empty if it is.
+    pub not_ready: Vec<NotReady>,
 }
 
 /// A follower as its leader sees it.

@@ -170,6 +170,7 @@ mod tests {
         let body = PeerBody::Raft(Message {
             term: Term(1),
             cluster_incarnation: Incarnation(1),
+            recipient: Incarnation(2),
             body: Body::TimeoutNow,
         });
         Envelope { from: NodeId(1), incarnation: Incarnation(1), to: NodeId(2), body }

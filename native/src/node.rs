@@ -19,8 +19,10 @@ use crate::net::address::{host_and_port, is_loopback};
 use crate::net::listener::Listener;
 use crate::storage::identity::Identity;
 use crate::storage::recovery::Opened;
+use crate::storage::superseded;
 use crate::storage::writer::{self, DiskState, WriterHandle};
 use crate::transport::LocalNode;
+use crate::transport::dial::REDIAL_DELAY_MAX;
 use bootstrap::{Bootstrapped, bootstrap, random};
 use clock::Clock;
 use driver::Driver;
@@ -160,6 +162,7 @@ async fn run_incarnation(
     tokio::select! {
         () = signals.received() => {}
         reason = node.data_loss.wait() => return Ok(Exit::DataLoss(reason.clone())),
+        by = node.superseded_by.wait() => return Err(superseded::mark(&options.data_dir, *by)),
         // A panic in the driver or the writer has already printed its cause.
         _ = driver => {
             return Err(StartupError::other("the node has stopped; see the lines above".to_owned()));
@@ -257,10 +260,11 @@ fn restore(
     let current = replayed.tail.segments.last().map(|(number, _)| *number);
     let (writer, disk_state, thread) =
         writer::start(dir, wal, current, spares, limits.writes_max).map_err(cannot_start)?;
-    let initial_members = identity.initial_members().map(|(id, address)| Member {
-        id,
-        address: address.to_owned(),
-        incarnation: Incarnation::UNKNOWN,
+    // An earlier start without --no-bootstrap may have stored the initial members.
+    let must_wait =
+        options.no_bootstrap && durable.entries.is_empty() && durable.snapshot.is_none();
+    let initial_members = identity.initial_members().filter(|_| !must_wait).map(|(id, address)| {
+        Member { id, address: address.to_owned(), incarnation: Incarnation::UNKNOWN }
     });
     let timing =
         Timing { read_lease_drift_percent: options.read_lease_drift_percent, ..Timing::default() };
@@ -274,7 +278,9 @@ fn restore(
         limits,
     };
     let timer_start = config.timing.election_timer_start(durable.hard_state.term, clock.now());
-    Ok((Replica::restore(config, durable, timer_start), writer, disk_state, thread))
+    let mut replica = Replica::restore(config, durable, timer_start);
+    replica.delay_bootstrap(REDIAL_DELAY_MAX);
+    Ok((replica, writer, disk_state, thread))
 }
 
 fn new_runtime() -> Result<Runtime, StartupError> {

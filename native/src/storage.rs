@@ -11,4 +11,5 @@ mod live_files;
 mod name;
 mod preallocate;
 pub mod recovery;
+pub mod superseded;
 pub mod writer;

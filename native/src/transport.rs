@@ -20,7 +20,7 @@ pub mod registry;
 
 use crate::inbox::Inbox;
 use crate::storage::identity::Identity;
-use raft_core::id::StartId;
+use raft_core::id::{NodeId, StartId};
 use registry::PeerRegistry;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -54,6 +54,9 @@ pub struct LocalNode {
     /// Set, with the reason, if the data directory turns out to be stale or corrupt. The node then
     /// restarts as a new incarnation.
     pub data_loss: SetOnce<String>,
+    /// Set if this node's cluster was bootstrapped at the addresses of an older one, to the member
+    /// of that cluster that made contact. The node then exits.
+    pub superseded_by: SetOnce<NodeId>,
 }
 
 impl LocalNode {
@@ -67,6 +70,7 @@ impl LocalNode {
             peers: PeerRegistry::default(),
             known_commit: AtomicU64::new(0),
             data_loss: SetOnce::new(),
+            superseded_by: SetOnce::new(),
         }
     }
 }

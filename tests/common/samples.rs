@@ -12,6 +12,7 @@ use raft_core::raft::membership::{Change, ConfChangeError, Configuration, Goal, 
 use raft_core::raft::message::{
     AppendResult, Body, Entry, Message, Payload, SnapshotMeta, VoteRejection,
 };
+use raft_core::raft::readiness::NotReady;
 use raft_core::replica::{Envelope, PeerBody};
 use raft_core::request::{
     Changed, Consistency, FollowerStatus, ReplicaCount, Reply, Request, Response, Status,
@@ -94,6 +95,7 @@ pub(crate) fn errors() -> Vec<Error> {
         Error::VersionMismatch { have: 1, want: 2 },
         Error::NodeTaken { node: NodeId(3) },
         Error::OlderCopy { node: NodeId(3) },
+        Error::Incomplete,
     ];
     errors.extend(conf_change_errors().into_iter().map(|reason| Error::Refused { reason }));
     errors
@@ -124,7 +126,12 @@ fn conf_change_errors() -> Vec<ConfChangeError> {
 
 fn peer_bodies() -> Vec<(String, PeerBody)> {
     let raft = |(name, body): (&str, Body)| {
-        let message = Message { term: Term(5), cluster_incarnation: Incarnation(1), body };
+        let message = Message {
+            term: Term(5),
+            cluster_incarnation: Incarnation(1),
+            recipient: Incarnation(2),
+            body,
+        };
         (name.to_owned(), PeerBody::Raft(message))
     };
     let mut bodies: Vec<(String, PeerBody)> = messages().into_iter().map(raft).collect();
@@ -249,6 +256,7 @@ pub(crate) fn configuration() -> Configuration {
         learners: (3..).map(NodeId).zip(goals).collect(),
         members: [1, 2, 3, 4, 5].map(node).into(),
         cluster_incarnation: Incarnation(1),
+        founders: [Incarnation(1), Incarnation(2)].into(),
     }
 }
 
@@ -394,6 +402,7 @@ fn status() -> Status {
         disk: DiskHealth::Hung,
         keys: 17,
         configuration: configuration(),
+        not_ready: vec![NotReady::CatchingUp],
         followers: vec![FollowerStatus {
             node: NodeId(2),
             match_index: Index(901),

@@ -96,7 +96,7 @@ fn unsorted_or_duplicate_keys_in_sets_and_maps_are_rejected() {
     };
     for field in 0..4 {
         for (first, second) in [(1, 2), (2, 1), (1, 1)] {
-            let mut fields = vec![vec![0]; 5];
+            let mut fields = vec![vec![0]; 6];
             fields[field] = [vec![2], element(field, first), element(field, second)].concat();
             let decoded = postcard::from_bytes::<Configuration>(&fields.concat());
             assert_eq!(decoded.is_ok(), first < second, "field {field}: {first}, {second}");
@@ -148,7 +148,7 @@ fn many_tiny_elements_are_decoded_in_bounded_memory() {
     let peer = |body: &[u8]| [&[VERSION, 3, 1, 1, 1, 2][..], body].concat();
     // An AppendEntries with term 1, cluster incarnation 1 and all other numbers 0, up to its
     // entries.
-    let append = peer(&[0, 1, 1, 2, 0, 0, 0, 0, 0]);
+    let append = peer(&[0, 1, 1, 0, 2, 0, 0, 0, 0, 0]);
     let page: &[u8] = &[VERSION, 5, 7, 0, 2];
     for (name, head, small) in [
         ("envelopes", vec![VERSION, 3], &[1, 1, 2, 2, 1, 1, 2][..]),

@@ -104,7 +104,7 @@ fn health_probes_accept_any_host_header() {
         http_request(address, &format!("GET {path} HTTP/1.1\r\nHost: db.example:8001"), &[])
     };
     for path in ["/livez", "/readyz"] {
-        assert!(http_request(path).starts_with("HTTP/1.1 200 OK"), "{path}");
+        wait_until(path, || http_request(path).starts_with("HTTP/1.1 200 OK"));
     }
     assert!(http_request("/v1/status").starts_with("HTTP/1.1 403 Forbidden"));
 }

@@ -3,6 +3,7 @@
 
 use crate::files::{copy, files, flip_a_bit, segments, write_a_few};
 use crate::harness::{Cluster, CommandOutput, is_committed, join_command, wait_until};
+use crate::http::http_request;
 use crate::load::{Load, block_on, write_enough_for_snapshot};
 use crate::membership::start_joining;
 use crate::startup::assert_startup_error;
@@ -138,7 +139,7 @@ fn node_with_corrupt_or_missing_identity_file_is_identified_by_its_log_and_rejoi
 
 /// This happens when replaced machines are wiped and restarted with their old command line.
 #[test]
-fn second_cluster_on_the_same_addresses_does_not_take_over_a_node_of_the_first() {
+fn second_cluster_on_the_same_addresses_stops_when_a_node_of_the_first_returns() {
     let mut cluster = start_admitted(0);
     assert_eq!(cluster.cli(["set", "name", "Alice"]).code, 0);
     let third = cluster.address(3).to_owned();
@@ -153,12 +154,50 @@ fn second_cluster_on_the_same_addresses_does_not_take_over_a_node_of_the_first()
     cluster.leader();
     assert_eq!(cluster.cli(["set", "name", "Bob"]).code, 0);
     cluster.start_node(3);
-    cluster.diagnostics(3).wait_for("the cluster mismatch", |line| {
-        line.contains("leads another cluster that was bootstrapped with the same addresses")
+    for id in [1, 2] {
+        let (code, _, diagnostics) = cluster.wait_for_exit(id);
+        let error = diagnostics.last().unwrap();
+        assert!(code == 9 && error.contains("node 3 belongs to an older cluster"), "{error}");
+        let restart = CommandOutput::run(&mut cluster.command(id));
+        assert_startup_error(&restart, 9, "an earlier run found an older cluster");
+    }
+    // The first two nodes are down, so the client reaches the surviving data.
+    assert_eq!(cluster.cli(["get", "name", "--local"]).stdout, "Alice\n");
+}
+
+#[test]
+fn empty_node_with_no_bootstrap_serves_nothing_until_it_is_refilled() {
+    let mut cluster = Cluster::start_with_size(1, 2);
+    assert_eq!(cluster.cli(["set", "name", "Alice"]).code, 0);
+    for id in [2, 3] {
+        start_joining(&mut cluster, id);
+        assert_eq!(cluster.cli(["member", "add", cluster.address(id)]).code, 0);
+        wait_until("the new node is ready", || readiness(&cluster, id).contains("200 OK"));
+    }
+    wait_until("node 2 knows of node 3's vote", || {
+        let list = cluster.cli(["--cluster", cluster.address(2), "member", "list"]);
+        list.stdout.matches("VOTER").count() == 3
     });
-    assert_eq!(cluster.cli(own).all(), (0, "Alice\n", ""));
-    let status = cluster.cli(["status"]).stdout;
-    assert!(status.contains("Node 3 belongs to another cluster"), "{status}");
+    (1..=3).for_each(|id| cluster.kill(id));
+    fs::remove_dir_all(cluster.data_dir(1)).unwrap();
+    cluster.add_flags(["--no-bootstrap"]);
+    cluster.start_node(1);
+    cluster.lines(1).wait_for("the waiting line", |line| line == WAITING_LINE);
+    let local = cluster.cli(["--timeout", "1", "get", "name", "--local"]);
+    assert_eq!((local.code, local.stdout.as_str()), (5, ""), "{local:?}");
+    let unready = readiness(&cluster, 1);
+    assert!(unready.contains(" 503 ") && unready.contains("not_admitted"), "{unready}");
+
+    [2, 3].into_iter().for_each(|id| cluster.start_node(id));
+    wait_until("node 1 is ready", || readiness(&cluster, 1).contains("200 OK"));
+    // Ready means that another node can go.
+    cluster.kill(2);
+    assert_eq!(cluster.cli(["get", "name", "--local"]).stdout, "Alice\n");
+    assert_eq!(cluster.cli(["--timeout", "60", "set", "name", "Bob"]).code, 0);
+}
+
+fn readiness(cluster: &Cluster, id: u64) -> String {
+    http_request(cluster.address(id), "GET /readyz HTTP/1.1\r\nHost: localhost", &[])
 }
 
 /// Returns a cluster in which node 1 is down and its data directory was restored from a backup

@@ -72,7 +72,8 @@ fn forge_snapshot(cluster: &mut Cluster, tape: &mut Tape) {
     let term = from.raft().term().max(to.raft().term());
     let (from, to) = (from.raft().id(), to.raft().id());
     let cluster_incarnation = state.raft().configuration().cluster_incarnation;
-    let body = PeerBody::Raft(Message { term, cluster_incarnation, body });
+    let recipient = Incarnation::UNKNOWN;
+    let body = PeerBody::Raft(Message { term, cluster_incarnation, recipient, body });
     let incarnation = Incarnation(from.0);
     cluster.deliver(Envelope { from, incarnation, to, body });
 }

@@ -58,7 +58,8 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
                 let id = args.node()?;
                 cluster.request(id, args.request(name)?)?;
             }
-            "status" | "logs" | "log" | "store" | "members" | "incarnations" | "deadline" => {
+            "status" | "logs" | "log" | "store" | "members" | "incarnations" | "deadline"
+            | "ready" => {
                 inspect(cluster, name, &args.nodes()?);
             }
             other => return Err(format!("unknown command: {other}")),
@@ -220,6 +221,10 @@ fn clock(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(), S
 fn inspect(cluster: &mut Cluster, name: &str, named: &[NodeId]) {
     let lines_of = |replica: &Replica| match name {
         "status" => vec![show::status(replica)],
+        "ready" => match replica.status().not_ready.as_slice() {
+            [] => vec!["ready".to_owned()],
+            reasons => vec![format!("not ready: {reasons:?}")],
+        },
         "logs" => vec![show::terms(replica)],
         "log" => show::entries(replica.raft().log()),
         "members" => vec![replica.raft().configuration().to_string()],

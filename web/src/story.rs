@@ -223,6 +223,7 @@ impl Told {
             | Event::MemberLost { .. }
             | Event::QuorumLost { .. }
             | Event::DiskFull { .. }
+            | Event::Superseded { .. }
             | Event::ForeignLeader { .. } => Turn::Members,
             Event::VoteGranted { pre_vote: false, .. } => Turn::Voted,
             Event::VoteGranted { .. }

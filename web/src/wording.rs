@@ -139,6 +139,9 @@ impl fmt::Display for Worded<'_, Event> {
             Event::QuorumLost { .. } => write!(f, "cannot go on"),
             Event::DiskFull { is_full: true } => write!(f, "has a full disk and takes no writes"),
             Event::DiskFull { is_full: false } => write!(f, "has space on its disk again"),
+            Event::Superseded { by } => {
+                write!(f, "stops, because node {by} belongs to an older cluster of the same name")
+            }
             Event::ForeignLeader { node } => {
                 write!(
                     f,

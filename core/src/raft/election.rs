@@ -67,6 +67,7 @@ impl Raft {
         (is_voter || self.incarnations.may_be_only_electable)
             && !self.is_listed_as_other_incarnation()
             && !self.incarnations.not_admitted
+            && !self.is_superseded()
             && !self.defers_while_loading()
     }
 

@@ -159,6 +159,12 @@ pub enum Event {
         /// The foreign leader.
         node: NodeId,
     },
+    /// The node has stopped, because its cluster was bootstrapped at the addresses of an older one.
+    /// The driver must not restart it on the same data.
+    Superseded {
+        /// The member of the older cluster that made contact.
+        by: NodeId,
+    },
 }
 
 /// Why a leader or candidate became a follower.
@@ -286,6 +292,9 @@ impl fmt::Display for Event {
             }
             Self::DiskFull { is_full: true } => write!(f, "has a full disk and takes no writes"),
             Self::DiskFull { is_full: false } => write!(f, "has free disk space again"),
+            Self::Superseded { by } => {
+                write!(f, "stops: node {by} belongs to an older cluster with the same addresses")
+            }
             Self::ForeignLeader { node } => {
                 write!(
                     f,

@@ -4,6 +4,7 @@
 use crate::id::{EntryId, Index, NodeId, Round, StreamId};
 use crate::injected::{Bug, injected};
 use crate::raft::event::{Event, StepDownReason};
+use crate::raft::invariants::ADVICE;
 use crate::raft::message::{AppendResult, Body, Entry};
 use crate::raft::{Raft, Role};
 
@@ -73,7 +74,10 @@ impl Raft {
             assert!(
                 first > self.commit,
                 "Leader Completeness is broken: leader {from} of term {} overwrites entry {first}, \
-                 but the commit index is {}",
+                 but the commit index is {}; this node's data directory holds committed writes \
+                 that the other nodes lack, probably because one of them was restored from a \
+                 backup. Do not wipe it: stop all nodes, copy every data directory, and see \"A \
+                 node stops with a broken invariant\" in docs/operations.md",
                 self.term(),
                 self.commit
             );
@@ -106,7 +110,10 @@ impl Raft {
         self.refresh_own_admission();
         let (now, deadline) = (self.now, self.random_election_deadline());
         let Role::Follower(follower) = &mut self.role else {
-            panic!("Election Safety is broken: node {leader} and this node both lead term {term}");
+            panic!(
+                "Election Safety is broken: node {leader} and this node both lead term {term}; \
+                 {ADVICE}"
+            );
         };
         (follower.heard_at, follower.election_deadline) = (now, deadline);
         follower.leader_commit = follower.leader_commit.max(commit);
@@ -121,7 +128,8 @@ impl Raft {
             }
             Some(known) => assert!(
                 known == leader,
-                "Election Safety is broken: nodes {known} and {leader} both lead term {term}"
+                "Election Safety is broken: nodes {known} and {leader} both lead term {term}; \
+                 {ADVICE}"
             ),
         }
         let acknowledgement = &mut follower.acknowledgement;

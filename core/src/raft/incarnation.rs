@@ -42,6 +42,8 @@ pub(super) struct Incarnations {
     /// This node is not admitted, so it neither votes nor campaigns. Either no configuration in its
     /// log lists it, or a peer rejected it with [`VoteRejection::NotAdmitted`].
     pub(super) not_admitted: bool,
+    /// This node has stopped for good; see [`bootstrap`](super::bootstrap).
+    pub(super) is_superseded: bool,
     /// This node rejected a candidate with an older log, so it may be the only node that can win.
     /// It may then campaign even as a learner (thesis §4.2.2).
     pub(super) may_be_only_electable: bool,
@@ -175,9 +177,7 @@ impl Raft {
     /// leaders must find no followers in the first. By Leader Completeness (§5.4.3), every later
     /// leader of this cluster has the committed entry that names the cluster incarnation.
     pub(super) fn is_foreign(&self, cluster_incarnation: Incarnation) -> bool {
-        let committed = self.configurations.0.iter().rfind(|(index, _)| *index <= self.commit);
-        let own =
-            committed.map_or(Incarnation::UNKNOWN, |(_, committed)| committed.cluster_incarnation);
+        let own = self.configurations.at(self.commit).cluster_incarnation;
         own != Incarnation::UNKNOWN && own != cluster_incarnation
     }
 

@@ -30,6 +30,11 @@ impl Configurations {
         self.0.last().expect("there is always a configuration")
     }
 
+    /// The configuration that was active at `index`, or the oldest one that is known.
+    pub(super) fn at(&self, index: Index) -> &Configuration {
+        &self.since(index)[0].1
+    }
+
     /// The configuration that was active at `index`, and all later ones.
     pub(super) fn since(&self, index: Index) -> &[(Index, Configuration)] {
         let count = self.0.partition_point(|(at, _)| *at <= index);
@@ -69,6 +74,10 @@ pub struct Configuration {
     /// incarnations; [`Incarnation::UNKNOWN`] until then. It never changes afterwards, and
     /// distinguishes clusters that were bootstrapped with the same addresses.
     pub cluster_incarnation: Incarnation,
+    /// The incarnations that were recorded together with `cluster_incarnation`. They never change
+    /// either.
+    #[serde(deserialize_with = "sorted::set")]
+    pub founders: BTreeSet<Incarnation>,
 }
 
 /// A requested membership change.
@@ -114,6 +123,11 @@ impl Configuration {
     /// Whether this is a joint configuration (C_old,new).
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
+    }
+
+    /// The admitted incarnation of `node`; [`Incarnation::UNKNOWN`] if there is none.
+    pub fn incarnation_of(&self, node: NodeId) -> Incarnation {
+        self.members.get(&node).map_or(Incarnation::UNKNOWN, |member| member.incarnation)
     }
 
     /// Whether `node` is a member whose admitted incarnation is known and is not `incarnation`.
@@ -213,7 +227,7 @@ impl Configuration {
     }
 
     /// Fills in unknown member incarnations from `incarnations`. If the cluster incarnation is
-    /// still unknown, sets it to `leader`.
+    /// still unknown, sets it to `leader` and records the founders.
     pub fn with_incarnations(
         &self,
         incarnations: &BTreeMap<NodeId, Incarnation>,
@@ -222,6 +236,7 @@ impl Configuration {
         let mut next = self.clone();
         if next.cluster_incarnation == Incarnation::UNKNOWN {
             next.cluster_incarnation = leader;
+            next.founders = incarnations.values().copied().collect();
         }
         for member in next.members.values_mut() {
             if member.incarnation == Incarnation::UNKNOWN

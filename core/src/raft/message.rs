@@ -73,6 +73,9 @@ pub struct Message {
     pub term: Term,
     /// The [`Configuration::cluster_incarnation`] in the sender's latest configuration.
     pub cluster_incarnation: Incarnation,
+    /// The incarnation that the sender's committed configuration admits for the recipient, or
+    /// [`Incarnation::UNKNOWN`]. See [`bootstrap`](super::bootstrap).
+    pub recipient: Incarnation,
     /// The request or reply.
     pub body: Body,
 }

@@ -72,6 +72,7 @@ mod tests {
             let message = Message {
                 term: Term(1),
                 cluster_incarnation: Incarnation(1),
+                recipient: Incarnation(2),
                 body: Body::TimeoutNow,
             };
             outbox.send(NodeId(2), message);

@@ -171,9 +171,10 @@ impl Raft {
                 progress.become_snapshot(snapshot.last, round);
             }
             let stream = progress.stream;
+            let recipient = self.configurations.at(commit).incarnation_of(*node);
             let mut send = |prev: EntryId, entries: Vec<Entry>| {
                 let body = Body::AppendEntries { stream, round, prev, commit, entries };
-                self.outbox.send(*node, Message { term, cluster_incarnation, body });
+                self.outbox.send(*node, Message { term, cluster_incarnation, recipient, body });
             };
             let prev_of = |next: Index| {
                 let index = next.prev();

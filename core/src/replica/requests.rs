@@ -38,6 +38,9 @@ impl Replica {
             {
                 self.respond(origin, Err(Error::Overloaded { retry_after_ms: LOADING_RETRY_MS }));
             }
+            Request::Read { consistency: Consistency::Local, .. } if !self.has_complete_state() => {
+                self.respond(origin, Err(Error::Incomplete));
+            }
             Request::Read { read: read @ Read::Get { .. }, consistency: Consistency::Local } => {
                 self.serve_read(origin, read);
             }

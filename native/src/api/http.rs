@@ -24,6 +24,7 @@ use raft_core::bytes::Bytes;
 use raft_core::config::{Limits, Timing};
 use raft_core::error::Error;
 use raft_core::kv::command::{Read, Write};
+use raft_core::raft::readiness::NotReady;
 use raft_core::request::{self, Consistency, Reply};
 use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, PEER_FRAME_BYTES_MAX};
 use std::convert::Infallible;
@@ -338,16 +339,29 @@ async fn liveness(inbox: &Inbox) -> HttpResponse {
     }
 }
 
-/// `/readyz`: whether the node can serve a linearizable read.
+/// `/readyz`: whether the node is [ready](raft_core::raft::readiness), and can serve a linearizable
+/// read. The read comes first, so that the status reflects all that was committed before the probe.
 async fn readiness(inbox: &Inbox) -> HttpResponse {
     let read = Read::List { prefix: Bytes::new(), after: None, limit: 1, keys_only: true };
     let request = request::Request::Read { read, consistency: Consistency::Linearizable };
-    let reason = match timeout(PROBE_TIMEOUT, inbox.call(request)).await {
-        Ok(Ok(_)) => return json(StatusCode::OK, &serde_json::json!({ "ready": true })),
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => "no quorum confirmed a read within 1 second; see /v1/status".to_owned(),
+    let read = timeout(PROBE_TIMEOUT, inbox.call(request)).await;
+    let Ok(Ok(Reply::Status(status))) =
+        timeout(PROBE_TIMEOUT, inbox.call(request::Request::Status)).await
+    else {
+        return not_ready("the node does not respond; see /livez", &[]);
     };
-    json(StatusCode::SERVICE_UNAVAILABLE, &serde_json::json!({ "ready": false, "reason": reason }))
+    let reasons: Vec<String> = status.not_ready.iter().map(ToString::to_string).collect();
+    match read {
+        _ if !reasons.is_empty() => not_ready(&reasons.join(". "), &status.not_ready),
+        Ok(Ok(_)) => json(StatusCode::OK, &serde_json::json!({ "ready": true })),
+        Ok(Err(error)) => not_ready(&error.to_string(), &[]),
+        Err(_) => not_ready("no quorum confirmed a read within 1 second; see /v1/status", &[]),
+    }
+}
+
+fn not_ready(reason: &str, codes: &[NotReady]) -> HttpResponse {
+    let body = serde_json::json!({ "ready": false, "reason": reason, "not_ready": codes });
+    json(StatusCode::SERVICE_UNAVAILABLE, &body)
 }
 
 /// Responds with `101 Switching Protocols` and spawns `serve` on the upgraded connection.
@@ -400,9 +414,10 @@ fn rejection(error: &Error) -> HttpResponse {
         | Error::OlderCopy { .. } => StatusCode::CONFLICT,
         Error::ConditionFailed { .. } => StatusCode::PRECONDITION_FAILED,
         Error::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
-        Error::NoQuorum | Error::NotLeader { .. } | Error::Overloaded { .. } => {
-            StatusCode::SERVICE_UNAVAILABLE
-        }
+        Error::NoQuorum
+        | Error::Incomplete
+        | Error::NotLeader { .. }
+        | Error::Overloaded { .. } => StatusCode::SERVICE_UNAVAILABLE,
         Error::OutcomeUnknown => StatusCode::GATEWAY_TIMEOUT,
         Error::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
     };

@@ -135,6 +135,7 @@ mod tests {
             disk: DiskHealth::Healthy,
             configuration: Configuration::default(),
             followers: Vec::new(),
+            not_ready: Vec::new(),
         };
         let (events, sent, tail) = (Vec::new(), Vec::new(), Vec::new());
         StatusReport { at, status, events, sent, tail, omitted: 0, missed: 0 }

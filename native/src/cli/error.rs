@@ -43,7 +43,7 @@ pub(super) fn exit_code(failure: &ClientError) -> u8 {
         Error::Invalid { .. } => 2,
         Error::NotFound => 3,
         Error::ConditionFailed { .. } => 4,
-        Error::NoQuorum | Error::NotLeader { .. } => 5,
+        Error::NoQuorum | Error::NotLeader { .. } | Error::Incomplete => 5,
         Error::OutcomeUnknown | Error::SessionExpired | Error::SequencePassed => 6,
         Error::Denied { .. } => 7,
         Error::TooLarge { .. } | Error::Overloaded { .. } | Error::DiskFull => 8,

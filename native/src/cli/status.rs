@@ -45,6 +45,7 @@ pub(super) async fn run(
         output.json(&cluster.to_json())?;
     } else {
         cluster.print()?;
+        cluster.print_unready();
     }
     if cluster.most_recent().is_some() { Ok(()) } else { cluster.fail() }
 }
@@ -315,6 +316,15 @@ impl ClusterStatus {
             }
             self.outage().map_or(Ok(()), |outage| writeln!(out, "  {outage}"))
         })
+    }
+
+    /// Explains on standard error why nodes are not ready, unless an outage explains it already.
+    fn print_unready(&self) {
+        for status in self.statuses().filter(|_| self.outage().is_none()) {
+            for reason in &status.not_ready {
+                let _ = writeln!(io::stderr(), "  Node {} is not ready: {reason}", status.node);
+            }
+        }
     }
 
     fn to_json(&self) -> Value {

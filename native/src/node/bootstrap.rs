@@ -3,7 +3,8 @@
 //! | data directory | result |
 //! |---|---|
 //! | empty, with `--cluster` | an initial member of that cluster |
-//! | empty, with `--join` | a new incarnation that waits to be added |
+//! | empty, with `--join` or `--no-bootstrap` | a new incarnation that waits to be added |
+//! | marked as [superseded] | the start is refused |
 //! | intact | the stored incarnation continues |
 //! | corrupt or stale | its files are quarantined, and a new incarnation waits to be admitted |
 //!
@@ -15,6 +16,7 @@ use crate::error::StartupError;
 use crate::node::options::{BootstrapMode, NodeOptions};
 use crate::storage::identity::{Identity, Origin};
 use crate::storage::recovery::{self, Content, Inspected, Opened};
+use crate::storage::superseded;
 use crate::transport::SILENCE_TIMEOUT;
 use crate::transport::handshake::hello;
 use crate::transport::probe::{PROBE_TIMEOUT, probe_peers};
@@ -64,6 +66,7 @@ pub async fn bootstrap(
     options: &NodeOptions,
     data_loss: Option<&str>,
 ) -> Result<Bootstrapped, StartupError> {
+    superseded::check(&options.data_dir)?;
     let inspected = recovery::inspect(&options.data_dir)?;
     inspected.check_commands()?;
     let expected_cluster = match &options.mode {
@@ -245,7 +248,7 @@ fn identity(
         (_, BootstrapMode::InitialMember(addresses), Some(reason)) if addresses.len() == 1 => {
             return Err(inspected.sole_member_error(reason));
         }
-        (Content::Empty, BootstrapMode::InitialMember(addresses), _) => {
+        (Content::Empty, BootstrapMode::InitialMember(addresses), _) if !options.no_bootstrap => {
             Origin::Bootstrapped(addresses.clone())
         }
         _ => Origin::Joined,

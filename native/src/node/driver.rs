@@ -244,6 +244,9 @@ impl Driver {
                 (Event::ConfigurationAdopted { configuration, .. }, _) => {
                     self.adopt_configuration(configuration);
                 }
+                (Event::Superseded { by }, _) => {
+                    let _ = self.node.superseded_by.set(*by);
+                }
                 (Event::LeaderKnown { .. }, Some(loader)) => loader.lower_priority(),
                 _ => {}
             }

@@ -32,7 +32,8 @@ Exit codes:
   0  stopped by SIGINT or SIGTERM; a leader transfers leadership first (SIGHUP is ignored)
   1  other errors: port in use, disk failure, directory locked, unwritable or unrecoverable
   2  usage: unknown flag, bad value, id outside the list
-  9  data directory of another node, cluster or version, or node id already in use";
+  9  data directory of another node, cluster or version, node id already in use, or an
+     older cluster at the same addresses";
 
 /// One node of a raft-kv cluster: a replicated key-value store.
 #[derive(Clone, Debug, Parser)]
@@ -54,6 +55,11 @@ struct Args {
     /// With --join: the address at which other nodes reach this one
     #[arg(long, value_name = "HOST:PORT", requires = "join")]
     listen: Option<Address>,
+
+    /// Never create a new cluster: with an empty data directory, wait to be refilled by the
+    /// existing one. Add it to every node's command once the cluster has started
+    #[arg(long)]
+    no_bootstrap: bool,
 
     /// The address to listen on, if not the node's own; 0.0.0.0:8001 means all interfaces
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_bind_address)]
@@ -91,6 +97,8 @@ pub struct NodeOptions {
     pub bind: String,
     /// How the node finds its cluster.
     pub mode: BootstrapMode,
+    /// Whether the node must not create a new cluster.
+    pub no_bootstrap: bool,
     /// The data directory.
     pub data_dir: PathBuf,
     /// The assumed bound on clock drift for read leases. `None` disables them.
@@ -120,7 +128,7 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         }
         Err(error) => return Err(StartupError::from_clap(&error, "raft-kv")),
     };
-    let Args { id, cluster, join, listen, bind, data_dir, lease_reads } = args;
+    let Args { id, cluster, join, listen, no_bootstrap, bind, data_dir, lease_reads } = args;
     let (mode, address) = match (cluster, join, listen) {
         (Some(Addresses(addresses)), ..) => {
             let nodes = addresses.len();
@@ -142,7 +150,15 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
     let data_dir = data_dir.unwrap_or_else(|| format!("raft-data/node-{id}").into());
     let bind = bind.unwrap_or_else(|| address.clone());
     let (id, read_lease_drift_percent) = (NodeId(id), lease_reads);
-    Ok(Parsed::Run(NodeOptions { id, address, bind, mode, data_dir, read_lease_drift_percent }))
+    Ok(Parsed::Run(NodeOptions {
+        id,
+        address,
+        bind,
+        mode,
+        no_bootstrap,
+        data_dir,
+        read_lease_drift_percent,
+    }))
 }
 
 #[cfg(test)]

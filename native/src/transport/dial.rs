@@ -30,7 +30,11 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// Bounds of the exponential backoff between connection attempts. Each delay is jittered by 50%,
 /// so that nodes do not redial in lockstep.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_millis(250);
+
+/// The longest delay between connection attempts, jitter included. An empty node waits for it
+/// before it bootstraps a cluster, so a longer one would slow down every first start.
+pub const REDIAL_DELAY_MAX: Duration = BACKOFF_MAX.saturating_mul(3).checked_div(2).unwrap();
 
 /// The read buffer size of an outbound connection. It is small because only a welcome, pongs and a
 /// goodbye arrive here, and because it is zeroed on every poll, which precedes every send.
@@ -424,8 +428,12 @@ mod tests {
             commit: Index(0),
             entries: vec![entry; entries],
         };
-        let body =
-            PeerBody::Raft(Raft { term: Term(1), cluster_incarnation: Incarnation(1), body });
+        let body = PeerBody::Raft(Raft {
+            term: Term(1),
+            cluster_incarnation: Incarnation(1),
+            recipient: Incarnation(2),
+            body,
+        });
         Envelope { from: NodeId(1), incarnation: Incarnation(1), to: NodeId(2), body }
     }
 

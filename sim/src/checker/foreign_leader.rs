@@ -29,7 +29,12 @@ pub(crate) fn check_foreign_leader(node: &Replica, now: Instant) -> Check {
     ];
     bodies.into_iter().try_for_each(|body| {
         let (mut clone, from) = (node.clone(), NodeId(to.0 + 1));
-        let body = PeerBody::Raft(Message { term, cluster_incarnation: foreign, body });
+        let body = PeerBody::Raft(Message {
+            term,
+            cluster_incarnation: foreign,
+            recipient: Incarnation::UNKNOWN,
+            body,
+        });
         clone.step(now, Input::Peer(Envelope { from, incarnation: foreign, to, body }));
         let is_ignored = clone.raft().term() == raft.term() && clone.raft().log() == raft.log();
         ensure(is_ignored, Property::Membership, || {

@@ -36,6 +36,7 @@ mod tests {
             body: PeerBody::Raft(Message {
                 term: Term(3),
                 cluster_incarnation: Incarnation(1),
+                recipient: Incarnation(2),
                 body,
             }),
         };

@@ -1,7 +1,7 @@
 //! Faults that destroy data (wipes, corruption, restored backups), and the new incarnations that
 //! follow. The [`FaultAtlas`](super::fault_atlas::FaultAtlas) decides when they are allowed.
 
-use crate::checker::Check;
+use crate::checker::{Check, Property, ensure};
 use crate::cluster::Sim;
 use crate::cluster::fault_atlas::Loss;
 use crate::faults::CorruptionKind;
@@ -200,6 +200,26 @@ impl Sim {
         self.coverage.sometimes.hit(Point::StaleBackupDetectedLater);
         self.crash(index)?;
         self.start_new_incarnation(index, Process::OLDER_COPY)
+    }
+
+    /// Acts as the operator if the node has stopped as superseded, and restarts it empty. With only
+    /// one cluster, that may happen only to a wiped node whose log ends before the bootstrap entry.
+    pub(super) fn replace_if_superseded(&mut self, index: usize) -> Check {
+        let node = &self.nodes[index];
+        if !node.replica().is_some_and(|replica| replica.raft().is_superseded()) {
+            return Ok(());
+        }
+        let (id, incarnation) = (node.id, node.incarnation());
+        let is_voter = |configuration: &Configuration| {
+            configuration.is_voter(id) && configuration.incarnation_of(id) == incarnation
+        };
+        let is_voter = self.checker.configurations().any(is_voter);
+        ensure(!is_voter, Property::Membership, || {
+            format!("voter {id} mistakes its own cluster for an older one")
+        })?;
+        self.crash(index)?;
+        self.reset_incarnation(index, false);
+        self.start(index)
     }
 
     /// Lets the node's disk catch up on its idle-time work: deleting old files and marking the log.

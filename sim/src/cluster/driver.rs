@@ -138,7 +138,8 @@ impl Sim {
         if self.options.native_fast_paths {
             self.execute_effects(index, Replica::urgent_effects)?;
         }
-        self.execute_effects(index, Replica::effects)
+        self.execute_effects(index, Replica::effects)?;
+        self.replace_if_superseded(index)
     }
 
     /// Takes the node's effects, passes them to the checker and executes them.

@@ -250,6 +250,7 @@ pub(crate) fn send_effects(from: u64, to: u64, term: u64, body: Body) -> Effects
     let body = PeerBody::Raft(Message {
         term: Term(term),
         cluster_incarnation: Incarnation::UNKNOWN,
+        recipient: Incarnation::UNKNOWN,
         body,
     });
     let (from, to, incarnation) = (NodeId(from), NodeId(to), Incarnation(from));

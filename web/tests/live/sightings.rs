@@ -52,6 +52,7 @@ pub(crate) fn sighting(node: u64, leader: u64, term: u64, last: u64) -> StatusRe
         keys: 1,
         configuration: members(),
         followers,
+        not_ready: Vec::new(),
     };
     let tail = (1..=last.min(12)).map(|_| Term(term)).collect();
     let at = Instant(0);

@@ -1,0 +1,52 @@
+//! The marker file that keeps a [superseded](raft_core::raft::bootstrap) node stopped.
+//!
+//! The node's data is left alone: clients may have written to the younger cluster, and only an
+//! operator can decide what those writes are worth.
+
+use crate::error::StartupError;
+use raft_core::id::NodeId;
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use tracing::error;
+
+/// The name of the marker, an empty file in the data directory.
+const MARKER: &str = "superseded";
+
+/// Durably marks `dir`, because node `by` belongs to an older cluster. Returns the error to exit
+/// with.
+pub fn mark(dir: &Path, by: NodeId) -> StartupError {
+    if let Err(error) = create_marker(dir) {
+        error!(%error, "cannot mark the data directory as superseded; do not restart this node");
+    }
+    refusal(dir, &format!("node {by} belongs to an older cluster"))
+}
+
+/// Checks that `dir` is not marked.
+///
+/// # Errors
+/// It is marked.
+pub fn check(dir: &Path) -> Result<(), StartupError> {
+    if dir.join(MARKER).is_file() {
+        return Err(refusal(dir, "an earlier run found an older cluster"));
+    }
+    Ok(())
+}
+
+fn create_marker(dir: &Path) -> io::Result<()> {
+    let mut options = OpenOptions::new();
+    options.write(true).create(true).truncate(false).mode(0o600);
+    options.open(dir.join(MARKER))?.sync_all()?;
+    File::open(dir)?.sync_all()
+}
+
+fn refusal(dir: &Path, evidence: &str) -> StartupError {
+    StartupError::identity(format!(
+        "{evidence} at the same addresses, so {} holds a second cluster that was bootstrapped by \
+         accident; move that directory away and start with --no-bootstrap to rejoin the older \
+         cluster, or, to keep this one, stop the older cluster's nodes and delete {}",
+        dir.display(),
+        dir.join(MARKER).display()
+    ))
+}
