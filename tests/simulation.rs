@@ -12,7 +12,7 @@ use raft_core::id::{NodeId, Term};
 use raft_core::raft::membership::Goal;
 use raft_core::time::Instant;
 use raft_sim::checker::Property;
-use raft_sim::options::NetworkOptions;
+use raft_sim::options::{NetworkOptions, TargetedFaults};
 use raft_sim::replay::{Failure, Outcome, Replay, play_checked};
 use raft_sim::shrink::{Shrunk, shrink};
 use raft_sim::{Command, Counters, Node, Options, Point, Sim, Sometimes};
@@ -66,6 +66,15 @@ fn swarm_seeds_pass() {
     assert!(total.snapshots_taken > SEEDS && total.snapshots_installed > SEEDS / 10, "{total:?}");
     assert!(total.incarnations_lost > SEEDS, "{total:?}");
     assert!(total.lost > SEEDS && total.operations > 10 * SEEDS, "{total:?}");
+    // Targeted faults must keep these states common.
+    for point in [
+        Point::SnapshotOverConflict,
+        Point::CrashWhileReplacingLog,
+        Point::CrashAfterReplacingLog,
+        Point::ReplyInNextLeadership,
+    ] {
+        assert!(points.hits(point) > SEEDS / 30, "{point}: {} times", points.hits(point));
+    }
     // A few hundred seeds reach most coverage points; the rare ones need thousands.
     let never: Vec<_> = points.unreached().collect();
     assert!(never.len() < Point::ALL.len() / 10, "{never:?}");
@@ -270,6 +279,31 @@ fn a_leader_deposed_in_the_stability_phase_violates_stability() {
     sim.command(Command::ResumeAll);
     while sim.step() {}
     assert_eq!(sim.violation().map(|violation| violation.property), Some(Property::Stability));
+}
+
+#[test]
+fn elections_that_are_excused_again_and_again_violate_stability() {
+    let mut options = Options { faults: Options::swarm(1).faults, ..Options::playground(1, 5) };
+    let faults = options.faults.as_mut().expect("a swarm has faults");
+    (faults.phase_duration, faults.recovery_timeout) =
+        (Duration::from_secs(20), Duration::from_secs(600));
+    faults.targeted = TargetedFaults::default();
+    let mut sim = Sim::with_commands(options, []);
+    let mut phases = 0;
+    while sim.step() {
+        if sim.sometimes().hits(Point::DeafNode) > phases {
+            phases += 1;
+            assert!(phases < 10, "the stability phase restarts without bound");
+            // Messages that take longer than usual excuse the election.
+            sim.command(Command::Slow(Duration::from_millis(100)));
+            sim.command(Command::PauseLeader);
+            let elections = sim.counters().elections;
+            while sim.counters().elections == elections && sim.step() {}
+            sim.command(Command::ResumeAll);
+        }
+    }
+    assert_eq!(sim.violation().map(|violation| violation.property), Some(Property::Stability));
+    assert_eq!(sim.sometimes().hits(Point::StabilityRestarted), 3);
 }
 
 #[test]

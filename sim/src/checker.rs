@@ -6,13 +6,17 @@
 //! - the leader of each term, and the votes that elected it;
 //! - every entry that was ever in any log, with a hash of the log up to that entry;
 //! - the committed log, and a reference model of the store that results from it;
-//! - a model of each node's disk.
+//! - a model of each node's disk;
+//! - the acknowledgements and confirmations that the network has delivered to each node.
 //!
 //! The checks are incremental: their cost is proportional to what the step changed.
+//! `checker/exemption.rs` lists the cases in which a check is waived.
 
 mod bounds;
 mod chain;
 mod disk_model;
+mod evidence;
+mod exemption;
 mod fingerprint;
 mod foreign_leader;
 pub(crate) mod frames;
@@ -23,12 +27,15 @@ mod queries;
 mod view;
 mod violation;
 
+pub use evidence::Stamp;
 pub use view::View;
 pub use violation::{Check, CheckFailure, Property, Violation};
 
 use crate::checker::chain::{Chain, Chains, TrackedLog};
 use crate::checker::disk_model::DiskModel;
 pub(crate) use crate::checker::disk_model::Restart;
+use crate::checker::evidence::{Evidence, Tick};
+pub(crate) use crate::checker::exemption::Exemption;
 pub(crate) use crate::checker::foreign_leader::check_foreign_leader;
 pub(crate) use crate::checker::membership::check_quorum_active;
 use crate::checker::model::ReferenceModel;
@@ -37,13 +44,14 @@ use crate::linearizability::Operation;
 use crate::linearizability::certificate::Effect;
 use crate::sometimes::Sometimes;
 use raft_core::collections::chunked_vec::ChunkedVec;
-use raft_core::config::Limits;
+use raft_core::config::{Limits, Timing};
 use raft_core::id::{EntryId, Incarnation, Index, NodeId, Term, Ticket, WriteSeq};
 use raft_core::kv::store::Store;
 use raft_core::raft::disk::Durable;
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::{Body, Message};
 use raft_core::replica::{Effects, Envelope, PeerBody};
+use raft_core::time::Instant;
 use std::collections::BTreeMap;
 
 /// Checks the safety properties across all nodes of a simulated cluster.
@@ -59,10 +67,18 @@ pub struct Checker {
     committed: ChunkedVec<Committed>,
     model: ReferenceModel,
     nodes: BTreeMap<NodeId, Box<TrackedNode>>,
-    /// The number of committed entries at the time each pending read arrived.
-    reads: BTreeMap<Ticket, Index>,
-    /// The last contents of disks that were wiped or restored from a backup.
-    lost_disks: BTreeMap<(NodeId, Incarnation), Vec<DiskModel>>,
+    reads: BTreeMap<Ticket, PendingRead>,
+    evidence: Evidence,
+    /// Whether a read that no quorum confirmed is a violation even if its result is correct.
+    requires_confirmation: bool,
+}
+
+/// A linearizable read that a node has received and not yet answered.
+#[derive(Clone, Copy, Debug)]
+struct PendingRead {
+    arrived: Tick,
+    /// The number of committed entries when it arrived.
+    committed: Index,
 }
 
 /// A committed entry.
@@ -102,9 +118,17 @@ impl Checker {
             model: ReferenceModel::new(limits.clone()),
             nodes: BTreeMap::new(),
             reads: BTreeMap::new(),
-            lost_disks: BTreeMap::new(),
+            evidence: Evidence::default(),
+            requires_confirmation: false,
             limits,
         }
+    }
+
+    /// Requires from now on that every linearizable read is confirmed by a quorum's responses to
+    /// messages sent after it arrived, or by a read lease if `timing` enables those (thesis §6.4).
+    pub fn require_read_confirmation(&mut self, timing: &Timing) {
+        self.requires_confirmation = true;
+        self.evidence.allow_leases(timing);
     }
 
     /// The number of committed entries.
@@ -130,19 +154,30 @@ impl Checker {
 
     /// Records that a node starts a new incarnation with an empty disk.
     pub fn on_wipe(&mut self, node: NodeId, incarnation: Incarnation) {
-        let before = self
-            .nodes
-            .insert(node, Box::new(TrackedNode { incarnation, ..TrackedNode::default() }));
-        if let Some(tracked) = before {
-            self.lost_disks.entry((node, tracked.incarnation)).or_default().push(tracked.disk);
-        }
+        self.nodes.insert(node, Box::new(TrackedNode { incarnation, ..TrackedNode::default() }));
+        self.evidence.on_disk_lost(node);
     }
 
     /// Records that a node's disk was restored from an older backup of the same incarnation.
     pub fn on_restore(&mut self, node: NodeId, found: &Durable) {
-        let tracked = self.nodes.entry(node).or_default();
-        let before = std::mem::replace(&mut tracked.disk, DiskModel::of(found));
-        self.lost_disks.entry((node, tracked.incarnation)).or_default().push(before);
+        self.nodes.entry(node).or_default().disk = DiskModel::of(found);
+        self.evidence.on_disk_lost(node);
+    }
+
+    /// Records the time on a node's clock, ahead of [`Checker::on_step`].
+    pub fn on_clock(&mut self, node: NodeId, clock: Instant) {
+        self.evidence.on_clock(node, clock);
+    }
+
+    /// Records that a message enters the network, after the step that produced it. The stamp must
+    /// travel with the message.
+    pub fn on_send(&mut self, envelope: &Envelope) -> Stamp {
+        self.evidence.on_send(envelope)
+    }
+
+    /// Records that a message has reached its recipient.
+    pub fn on_deliver(&mut self, envelope: &Envelope, stamp: Stamp) {
+        self.evidence.on_deliver(envelope, stamp);
     }
 
     /// Checks the state that a node recovered at startup, and reports how many of its unsynced
@@ -151,6 +186,7 @@ impl Checker {
     /// # Errors
     /// Fails unless the state equals the synced writes plus some prefix of the unsynced ones.
     pub fn on_start(&mut self, node: NodeId, found: &Durable) -> Result<Restart, CheckFailure> {
+        self.evidence.on_start(node);
         let tracked = self.nodes.entry(node).or_default();
         let restart = tracked.disk.restarted(node, found)?;
         let base = found.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
@@ -180,7 +216,12 @@ impl Checker {
         effects: &Effects,
         sometimes: &mut Sometimes,
     ) -> Check {
+        let last = self.nodes.get(&view.node).map(|tracked| tracked.last).unwrap_or_default();
         self.check_node(view, sometimes)?;
+        if view.followers.is_some() {
+            let before = membership::configuration_at(last, &self.chains, &self.initial_config);
+            self.evidence.confirm_leader(view, before);
+        }
         for Envelope { to, body, .. } in &effects.send {
             match body {
                 PeerBody::Raft(message) => self.check_message(view, *to, message)?,
@@ -193,11 +234,20 @@ impl Checker {
         for (ticket, response) in &effects.reply {
             promises::check_response(view, response, self.committed())?;
             let has = |voter, index| {
-                self.disks(voter, Incarnation::UNKNOWN).any(|disk| disk.last() >= index)
+                let voter = (voter, Incarnation::UNKNOWN);
+                self.disk(voter).is_some_and(|disk| disk.last() >= index)
+                    || self.evidence.was_acknowledged_before_loss(
+                        (view.node, view.term),
+                        voter,
+                        index,
+                    )
             };
             promises::check_replica_count(view, response, has)?;
-            if let Some(committed) = self.reads.remove(ticket) {
-                promises::check_read(view, response, committed)?;
+            if let Some(PendingRead { arrived, committed }) = self.reads.remove(ticket) {
+                let is_confirmed = self.evidence.is_confirmed(view.node, arrived)
+                    || Exemption::UnconfirmedReadInPlayground
+                        .applies_if(!self.requires_confirmation);
+                promises::check_read(view, response, committed, is_confirmed)?;
             }
         }
         if let Some(write) = &effects.write {
@@ -227,7 +277,8 @@ impl Checker {
 
     /// Records that a linearizable read arrived at a node.
     pub fn on_read_request(&mut self, read: Ticket) {
-        self.reads.insert(read, self.committed());
+        let pending = PendingRead { arrived: self.evidence.tick(), committed: self.committed() };
+        self.reads.insert(read, pending);
     }
 
     /// Checks the response that a client received. `newest` is the highest revision of the key that
@@ -420,12 +471,13 @@ impl Checker {
             let member = configuration.members.get(&voter);
             let incarnation = member.map(|member| member.incarnation).unwrap_or_default();
             let is_own = voter == node && tracked.disk.holds(id);
-            is_own || self.disks(voter, incarnation).any(|disk| disk.holds(id))
+            is_own || self.is_replicated((node, term), (voter, incarnation), id)
         };
         // The leader may have committed and then appended a configuration within the same step.
         let before = membership::configuration_at(tracked.last, &self.chains, &self.initial_config);
-        let has_quorum = |c: &&Configuration| membership::has_quorum(c, |voter| has(c, voter));
-        let is_durable = [before, view.configuration].iter().any(has_quorum);
+        let has_quorum = |c: &Configuration| membership::has_quorum(c, |voter| has(c, voter));
+        let is_durable = has_quorum(view.configuration)
+            || Exemption::ConfigurationChangedInStep.applies_if(has_quorum(before));
         ensure(is_durable, Property::DurableQuorum, || {
             format!("leader {node} commits {id}, which is not durable on a quorum")
         })
@@ -437,32 +489,55 @@ impl Checker {
         let Some((next, before)) = membership::proposed(view, index) else { return Ok(()) };
         let admitted = self.chains.configured_by(before);
         let current = membership::configuration_at(before, &self.chains, &self.initial_config);
-        // A leader that demoted itself may promote itself again: its log is up to date.
-        let is_new = |voter: &&NodeId| !current.is_voter(**voter) && **voter != view.node;
+        let is_new = |voter: &&NodeId| {
+            !current.is_voter(**voter)
+                && !Exemption::LeaderPromotesItself.applies_if(**voter == view.node)
+        };
         for voter in next.voters.iter().filter(is_new) {
             let incarnation =
                 next.members.get(voter).map(|member| member.incarnation).unwrap_or_default();
-            let mut disks = self.disks(*voter, incarnation);
-            let has = |disk: &DiskModel| disk.hard_state.term > view.term || disk.holds(admitted);
-            ensure(disks.any(has), Property::Membership, || {
-                format!(
-                    "leader {} promotes node {voter}, which has not caught up to {admitted}",
-                    view.node
-                )
-            })?;
+            ensure(
+                self.was_replicated(view, (*voter, incarnation), admitted),
+                Property::Membership,
+                || {
+                    format!(
+                        "leader {} promotes node {voter}, which has not caught up to {admitted}",
+                        view.node
+                    )
+                },
+            )?;
         }
         Ok(())
     }
 
-    /// The current and lost disks of one incarnation of a node, or of all its incarnations if
-    /// `incarnation` is [`Incarnation::UNKNOWN`].
-    fn disks(&self, node: NodeId, incarnation: Incarnation) -> impl Iterator<Item = &DiskModel> {
-        let is_match =
-            move |other: Incarnation| incarnation == Incarnation::UNKNOWN || incarnation == other;
-        let current = self.nodes.get(&node).filter(|tracked| is_match(tracked.incarnation));
-        let lost =
-            self.lost_disks.iter().filter(move |((id, other), _)| *id == node && is_match(*other));
-        current.map(|tracked| &tracked.disk).into_iter().chain(lost.flat_map(|(_, disks)| disks))
+    /// The disk of one incarnation of a node, unless it is lost. [`Incarnation::UNKNOWN`] stands
+    /// for the current incarnation.
+    fn disk(&self, (node, incarnation): (NodeId, Incarnation)) -> Option<&DiskModel> {
+        let tracked = self.nodes.get(&node)?;
+        [Incarnation::UNKNOWN, tracked.incarnation].contains(&incarnation).then_some(&tracked.disk)
+    }
+
+    /// Whether the leader of a term may count entry `id` as durable on `follower`.
+    fn is_replicated(
+        &self,
+        leader: (NodeId, Term),
+        follower: (NodeId, Incarnation),
+        id: EntryId,
+    ) -> bool {
+        self.disk(follower).is_some_and(|disk| disk.holds(id))
+            || self.evidence.was_acknowledged_before_loss(leader, follower, id.index)
+    }
+
+    /// Like [`Checker::is_replicated`], but a later leader may have replaced the entry since.
+    fn was_replicated(
+        &self,
+        view: &View<'_>,
+        follower: (NodeId, Incarnation),
+        id: EntryId,
+    ) -> bool {
+        let has_moved_on = self.disk(follower).is_some_and(|disk| disk.hard_state.term > view.term);
+        Exemption::FollowerInLaterTerm.applies_if(has_moved_on)
+            || self.is_replicated((view.node, view.term), follower, id)
     }
 
     /// The entries that a node considers durable must be on its disk.
@@ -490,8 +565,7 @@ impl Checker {
             })?;
             let Some(term) = view.log.term_at(index) else { continue };
             let id = EntryId { term, index };
-            let mut disks = self.disks(*follower, progress.incarnation);
-            let has = disks.any(|disk| disk.hard_state.term > view.term || disk.holds(id));
+            let has = self.was_replicated(view, (*follower, progress.incarnation), id);
             ensure(has || index == Index(0), Property::HonestProgress, || {
                 let View { node, term, .. } = view;
                 format!(

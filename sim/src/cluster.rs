@@ -8,16 +8,18 @@ mod fault_atlas;
 mod liveness;
 mod operator;
 mod stability;
+mod targeted;
 mod telemetry;
 #[cfg(test)]
 mod tests;
 
 pub use counters::Counters;
 
-use crate::checker::{Check, CheckFailure, Checker, Property, Violation, frames};
+use crate::checker::{Check, CheckFailure, Checker, Property, Stamp, Violation, frames};
 use crate::clock::Clocks;
 use crate::cluster::operator::Operator;
 use crate::cluster::stability::StabilityPhase;
+use crate::cluster::targeted::Targeted;
 use crate::cluster::telemetry::ReportRecorder;
 use crate::coverage::Coverage;
 use crate::disk::Disk;
@@ -58,6 +60,7 @@ pub struct Sim {
     network: Network,
     workload: Workload,
     operator: Operator,
+    targeted: Targeted,
     client_timers: Vec<Option<Key>>,
     clocks: Clocks,
     coverage: Coverage,
@@ -78,6 +81,8 @@ pub struct Sim {
     lags: Vec<u64>,
     /// Set once the cluster has converged.
     stability: Option<StabilityPhase>,
+    /// How often the stability phase has been restarted.
+    stability_restarts: u32,
     is_over: bool,
     violation: Option<Violation>,
 }
@@ -118,6 +123,9 @@ impl Sim {
         let nodes: Vec<Node> = (1..=options.nodes + options.spares).map(node).collect();
         let workload = Workload::new(&options);
         let mut checker = Checker::new(Configuration::initial(&members), options.limits.clone());
+        if options.requires_read_confirmation {
+            checker.require_read_confirmation(&options.timing);
+        }
         nodes.iter().for_each(|node| checker.on_wipe(node.id, node.incarnation()));
         let mut sim = Self {
             coverage: Coverage::new(nodes.len(), options.limits.clone(), &options.timing),
@@ -127,6 +135,7 @@ impl Sim {
             network: Network::new(options.network.clone(), seed),
             client_timers: vec![None; workload.len()],
             operator: Operator::default(),
+            targeted: Targeted::new(seed),
             workload,
             random: Random::new(seed, Purpose::Schedule),
             disk_random: Random::new(seed, Purpose::Disk),
@@ -143,6 +152,7 @@ impl Sim {
             recovery_deadline: Instant(0),
             lags: Vec::new(),
             stability: None,
+            stability_restarts: 0,
             is_over: false,
             violation: None,
         };
@@ -391,10 +401,11 @@ impl Sim {
             self.checker.on_read_request(*ticket);
         }
         self.trace.delivered(self.now, &flight);
-        let Flight { packet, .. } = flight;
+        let Flight { packet, stamp, .. } = flight;
         match (to, packet) {
             (Endpoint::Node(node), Packet::Peer(envelope)) => {
                 self.record_stale_vote_response(&envelope);
+                self.checker.on_deliver(&envelope, stamp);
                 self.deliver(node, Input::Peer(envelope))
             }
             (Endpoint::Node(node), Packet::Request { ticket, request }) => {
@@ -435,11 +446,15 @@ impl Sim {
             Endpoint::Node(node) => self.nodes[self.index_of(node)].starts,
             Endpoint::Client(_) => 0,
         };
-        let (flight, copy) = self.network.send(self.now, (from, start), to, packet);
+        let stamp = match &packet {
+            Packet::Peer(envelope) => self.checker.on_send(envelope),
+            Packet::Request { .. } | Packet::Response { .. } => Stamp::default(),
+        };
+        let (flight, copy) = self.network.send(self.now, (from, start, stamp), to, packet);
         self.coverage.sometimes.hit_if(copy.is_some() && !flight.lost, Point::Duplicate);
         for flight in std::iter::once(flight).chain(copy) {
             self.counters.messages += 1;
-            self.queue.at(flight.arrives_at, Event::Arrive(flight));
+            self.dispatch(flight);
         }
         Ok(())
     }

@@ -66,6 +66,8 @@ struct TrackedNode {
     leader_commit: Index,
     /// Whether it has received some, but not all, chunks of a snapshot.
     receiving: bool,
+    /// The last index of a snapshot that replaced its longer log, until a later entry is durable.
+    replaced_log_at: Option<Index>,
     /// The snapshot that it is sending to each follower.
     sending: BTreeMap<NodeId, EntryId>,
     /// Unsynced writes that contain a snapshot.
@@ -145,6 +147,10 @@ impl Coverage {
         s.hit_if(!has_writes, Point::CrashIdle);
         s.hit_if(!tracked.votes.is_empty(), Point::CrashBeforeVoteWasDurable);
         s.hit_if(!tracked.snapshots.is_empty(), Point::CrashBeforeSnapshotWasDurable);
+        if tracked.replaced_log_at.is_some() {
+            s.hit_if(!tracked.snapshots.is_empty(), Point::CrashWhileReplacingLog);
+            s.hit_if(tracked.snapshots.is_empty(), Point::CrashAfterReplacingLog);
+        }
         (tracked.crashed_at, tracked.crashed_as_leader) = (now, node.is_leader());
         self.all_were_down |= nodes.iter().all(|other| other.id() == crashed || !other.is_up());
         self.requests.crashed(crashed);
@@ -199,6 +205,7 @@ impl Coverage {
         (tracked.term, tracked.vote, tracked.commit) =
             (raft.term(), raft.vote(), raft.commit_index());
         (tracked.last, tracked.durable) = (raft.log().last(), raft.log().durable());
+        tracked.replaced_log_at.take_if(|index| tracked.durable > *index);
         let has_started = tracked.role.replace(raft.role_name()).is_none();
         // The configuration changes only with an event, and most steps have none: skip the
         // comparison.
@@ -298,7 +305,8 @@ impl Coverage {
             Event::SnapshotTaken { .. } => s.hit(Point::SnapshotTaken),
             Event::SnapshotInstalled { last } => {
                 s.hit(Point::SnapshotInstalled);
-                s.hit_if(tracked.last.index > last.index, Point::SnapshotOverConflict);
+                tracked.replaced_log_at = (tracked.last.index > last.index).then_some(last.index);
+                s.hit_if(tracked.replaced_log_at.is_some(), Point::SnapshotOverConflict);
                 tracked.receiving = false;
             }
             event => self.on_membership_event(nodes, node, raft, event, has_cuts),

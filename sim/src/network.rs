@@ -1,5 +1,6 @@
 //! The simulated network: delay, loss, duplication, reordering and partitions.
 
+use crate::checker::Stamp;
 use crate::display::{DisplayRequest, DisplayResponse};
 use crate::faults::DELAY_MAX;
 use crate::options::NetworkOptions;
@@ -55,6 +56,9 @@ pub struct Flight {
     pub progress_ppm: u32,
     /// When a command last acted on the message, or else when it was sent.
     pub since: Instant,
+    /// The checker's note on the message.
+    #[serde(skip)]
+    pub stamp: Stamp,
 }
 
 /// A message's whole path, in parts per million.
@@ -144,7 +148,7 @@ impl Network {
     pub(crate) fn send(
         &mut self,
         now: Instant,
-        (from, start): (Endpoint, u64),
+        (from, start, stamp): (Endpoint, u64, Stamp),
         to: Endpoint,
         packet: Packet,
     ) -> (Box<Flight>, Option<Box<Flight>>) {
@@ -158,12 +162,12 @@ impl Network {
         let is_duplicated =
             matches!(packet, Packet::Peer(_)) && self.random.chance(self.options.duplicate_ppm);
         let copy = is_duplicated.then(|| packet.clone());
-        let flight = self.flight(now, (from, start), to, packet, lost);
+        let flight = self.flight(now, (from, start, stamp), to, packet, lost);
         if flight.id.is_multiple_of(SAMPLE_EVERY) && matches!(flight.packet, Packet::Peer(_)) {
             // Hashing the ID picks a pseudo-random slot, so some very old messages survive.
             self.samples.insert(mix(flight.id) % SAMPLE_MAX, Arc::new(Flight::clone(&flight)));
         }
-        (flight, copy.map(|packet| self.flight(now, (from, start), to, packet, lost)))
+        (flight, copy.map(|packet| self.flight(now, (from, start, stamp), to, packet, lost)))
     }
 
     /// Returns new flights for all sampled messages, however old they are.
@@ -180,7 +184,7 @@ impl Network {
     fn flight(
         &mut self,
         now: Instant,
-        (from, start): (Endpoint, u64),
+        (from, start, stamp): (Endpoint, u64, Stamp),
         to: Endpoint,
         packet: Packet,
         lost: bool,
@@ -210,6 +214,7 @@ impl Network {
             held: false,
             progress_ppm: 0,
             since: now,
+            stamp,
         })
     }
 

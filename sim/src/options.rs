@@ -39,6 +39,8 @@ pub struct Options {
     /// Maximum deviation of a clock's rate from true time, in either direction. Must be below
     /// 1,000,000.
     pub clock_skew_ppm: u32,
+    /// Reports a linearizable read that no quorum confirmed, even if its result is correct.
+    pub requires_read_confirmation: bool,
     /// Network behaviour.
     pub network: NetworkOptions,
     /// Disk behaviour.
@@ -106,6 +108,18 @@ pub struct FaultOptions {
     pub abandon_ppm: u32,
     /// Allows a majority of the nodes to lose their data, in which case the cluster must halt.
     pub allow_quorum_loss: bool,
+    /// Faults that the cluster's state triggers, in addition to the planned ones.
+    pub targeted: TargetedFaults,
+}
+
+/// Faults that aim at rare states. The default disables them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TargetedFaults {
+    /// Probability that a reply between nodes is held back until a later election has been won.
+    pub late_reply_ppm: u32,
+    /// Makes a leader compact its log as soon as another node has a longer, conflicting one, and
+    /// crashes that node around the installation of the snapshot.
+    pub snapshot_over_conflict: bool,
 }
 
 /// A kind of fault that a plan can inject.
@@ -242,6 +256,7 @@ impl Options {
             native_fast_paths: false,
             load_max: Duration::ZERO,
             clock_skew_ppm: 0,
+            requires_read_confirmation: false,
             network: NetworkOptions {
                 delay_min: ms(120),
                 delay_max: ms(240),
@@ -267,7 +282,7 @@ impl Options {
         let clock_skew_ppm = random.pick(&[0, 1_000, 50_000, 200_000]);
         let timing = timing(random, clock_skew_ppm);
         let network = network(random, &timing);
-        Self {
+        let options = Self {
             seed,
             nodes: random.pick(&[1, 2, 3, 3, 3, 4, 5, 5, 5, 6, 7]),
             spares: random.pick(&[0, 0, 1, 2, 3]),
@@ -281,6 +296,7 @@ impl Options {
             ]),
             partial_batch_ppm: random.pick(&[0, 0, 100_000, 500_000]),
             clock_skew_ppm,
+            requires_read_confirmation: true,
             disk: disk(random, &timing),
             faults: Some(faults(random, &timing)),
             workload: Some(workload(random, &timing)),
@@ -288,7 +304,30 @@ impl Options {
             native_fast_paths: random.chance(500_000),
             load_max: timing.election_timeout_max * random.pick(&[0, 0, 1, 5]),
             timing,
+        };
+        options.with_targeted_faults()
+    }
+
+    /// Enables each targeted fault for some seeds, along with the conditions that it needs.
+    fn with_targeted_faults(mut self) -> Self {
+        let random = &mut Random::new(self.seed, Purpose::TargetedOptions);
+        let (Some(faults), Some(workload)) = (&mut self.faults, &mut self.workload) else {
+            return self;
+        };
+        faults.targeted = TargetedFaults {
+            late_reply_ppm: random.pick(&[0, 0, 0, 0, 20_000, 100_000]),
+            snapshot_over_conflict: self.nodes >= 3 && random.chance(200_000),
+        };
+        if faults.targeted.snapshot_over_conflict {
+            // An isolated leader must collect several writes, and stay isolated until its successor
+            // has committed. Compaction must then leave no entries to repair its log with.
+            faults.weights[Fault::IsolateLeader as usize] = 20;
+            faults.duration_max = faults.duration_max.max(self.timing.election_timeout_max * 3);
+            (workload.clients, workload.read_ppm) = (8, 100_000);
+            self.limits.requests_max = self.limits.requests_max.max(64);
+            self.limits.log_keep_entries = 0;
         }
+        self
     }
 
     /// Like [`Options::swarm`], but any number of nodes may lose their data. The cluster must
@@ -380,6 +419,7 @@ fn faults(random: &mut Random, timing: &Timing) -> FaultOptions {
         weights,
         abandon_ppm: random.pick(&[0, 500_000]),
         allow_quorum_loss: false,
+        targeted: TargetedFaults::default(),
     }
 }
 

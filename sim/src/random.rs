@@ -16,6 +16,8 @@ pub(crate) enum Purpose {
     Workload = 5,
     Schedule = 6,
     Clocks = 7,
+    TargetedOptions = 20,
+    Targeted = 21,
 }
 
 #[derive(Clone, Debug)]

@@ -5,6 +5,8 @@
 mod bounds;
 #[path = "checker/clients.rs"]
 mod clients;
+#[path = "checker/evidence.rs"]
+mod evidence;
 #[path = "checker/fixture.rs"]
 mod fixture;
 #[path = "checker/membership.rs"]

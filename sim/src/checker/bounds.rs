@@ -1,5 +1,6 @@
 //! Checks that sessions, logs, messages and in-flight data stay within their [`Limits`].
 
+use crate::checker::exemption::Exemption;
 use crate::checker::view::View;
 use crate::checker::violation::{Check, Property, ensure};
 use raft_core::config::Limits;
@@ -18,14 +19,10 @@ pub(super) fn check_node(view: &View<'_>, disk_is_full: bool, limits: &Limits) -
     })?;
     let entries = view.applied.0.saturating_sub(view.snapshot.index.0);
     let limit = limits.snapshot_log_entries.saturating_mul(4);
-    // A node that joined cannot take its first snapshot until it has applied a configuration.
     let is_first = view.snapshot.index == Index(0);
-    // A node with a full disk takes no snapshots.
-    if is_first || disk_is_full || entries < limit {
+    if Exemption::CannotSnapshot.applies_if(is_first || disk_is_full) || entries < limit {
         return Ok(());
     }
-    // A leader may postpone compaction while the log is smaller than the part of a snapshot that a
-    // follower has already received: a newer snapshot would restart that transfer.
     let since =
         (view.snapshot.index.next().0..=view.applied.0).filter_map(|i| view.log.entry(Index(i)));
     let bytes = since.map(Entry::size).sum::<usize>() as u64;
@@ -35,7 +32,9 @@ pub(super) fn check_node(view: &View<'_>, disk_is_full: bool, limits: &Limits) -
         .flat_map(BTreeMap::values)
         .filter_map(|p| p.snapshot_bytes)
         .max();
-    ensure(bytes < transferred.unwrap_or_default(), Property::Bounds, || {
+    let is_postponed =
+        Exemption::SnapshotTransferInProgress.applies_if(bytes < transferred.unwrap_or_default());
+    ensure(is_postponed, Property::Bounds, || {
         format!("the log of node {node} has grown by {entries} entries since its snapshot")
     })
 }
@@ -84,11 +83,10 @@ pub(super) fn check_message(
                 format!("leader {node} sends {} entries of {bytes} bytes at once", entries.len())
             })?;
             let progress = view.followers.and_then(|followers| followers.get(&to));
-            // Skip a follower that lost its data, whose progress is reset in this step or soon
-            // after. Also skip probes: they may carry small entries to a full disk while the match
-            // index is unknown.
-            let is_counted =
-                |p: &&Progress| p.stream == *stream && !p.log_reverted && p.mode == Mode::Replicate;
+            let is_counted = |p: &&Progress| {
+                let is_unknown = p.stream != *stream || p.log_reverted || p.mode != Mode::Replicate;
+                !Exemption::UnknownMatchIndex.applies_if(is_unknown)
+            };
             let Some(progress) = progress.filter(is_counted) else { return Ok(()) };
             let before = (progress.match_index.next().0..=prev.index.0)
                 .filter_map(|index| view.log.entry(Index(index)));

@@ -1,6 +1,7 @@
 //! A model of a node's disk as plain data. The checker compares it with what the node acknowledges,
 //! and with what the node recovers after a crash.
 
+use crate::checker::exemption::Exemption;
 use crate::checker::violation::{Check, CheckFailure, Property, ensure};
 use raft_core::collections::queue::Queue;
 use raft_core::id::{EntryId, Index, NodeId, Term, WriteSeq};
@@ -153,10 +154,8 @@ impl DiskModel {
 
     /// Whether this entry is durable. An index that the snapshot covers is assumed to match.
     pub(super) fn holds(&self, id: EntryId) -> bool {
-        match id.index.0.checked_sub(self.base.index.0 + 1) {
-            None => true,
-            Some(position) => self.terms.get(position as usize) == Some(&id.term),
-        }
+        Exemption::CoveredBySnapshot.applies_if(id.index <= self.base.index)
+            || self.terms.get((id.index.0 - self.base.index.0 - 1) as usize) == Some(&id.term)
     }
 
     /// The highest index that was durable in `term` or later; for the current term, the last index.

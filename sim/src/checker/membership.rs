@@ -3,6 +3,7 @@
 //! Also checks CheckQuorum (thesis §6.2).
 
 use crate::checker::chain::Chains;
+use crate::checker::exemption::Exemption;
 use crate::checker::view::View;
 use crate::checker::violation::{Check, Property, ensure};
 use raft_core::config::Timing;
@@ -35,7 +36,8 @@ pub(super) fn check_active_configuration(
     let expected = configuration_at(last, chains, initial_config);
     let is_joining = chains.configured_by(last) == EntryId::default()
         && *view.configuration == Configuration::default();
-    ensure(view.configuration == expected || is_joining, Property::Membership, || {
+    let holds = view.configuration == expected || Exemption::JoiningNode.applies_if(is_joining);
+    ensure(holds, Property::Membership, || {
         let (node, actual) = (view.node, view.configuration.to_string());
         // `Display` omits some fields, so two different configurations may print alike.
         let hint =
@@ -85,8 +87,8 @@ pub(super) fn check_proposed(
 pub(crate) fn check_quorum_active(view: &View<'_>, now: Instant, timing: &Timing) -> Check {
     let Some(followers) = view.followers else { return Ok(()) };
     let mut uncommitted = view.commit.next().0..=view.log.last_index().0;
-    if uncommitted.any(|index| view.log.configuration_at(Index(index)).is_some()) {
-        // A pending change may need voters that have had no time to respond yet.
+    let is_changing = uncommitted.any(|index| view.log.configuration_at(Index(index)).is_some());
+    if Exemption::CheckQuorumDuringChange.applies_if(is_changing) {
         return Ok(());
     }
     let timeout = timing.election_timeout_max * 2;

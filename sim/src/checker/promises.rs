@@ -2,6 +2,7 @@
 //! a client response only once its entry is committed and applied.
 
 use crate::checker::disk_model::DiskModel;
+use crate::checker::exemption::Exemption;
 use crate::checker::view::View;
 use crate::checker::violation::{Check, Property, ensure};
 use raft_core::error::Error;
@@ -61,7 +62,8 @@ pub(super) fn check_response(view: &View<'_>, response: &Response, committed: In
     else {
         return Ok(());
     };
-    let known = if view.followers.is_some() { view.applied } else { committed };
+    let is_relayed = Exemption::RelayedResponse.applies_if(view.followers.is_none());
+    let known = if is_relayed { committed } else { view.applied };
     ensure(*revision <= known, Property::DurablePromises, || {
         format!(
             "node {} responds with revision {revision}, which is not yet committed and applied",
@@ -71,8 +73,14 @@ pub(super) fn check_response(view: &View<'_>, response: &Response, committed: In
 }
 
 /// A node that serves a linearizable read must have applied all `committed` entries that were
-/// committed when the read arrived, whichever keys they touch (thesis §6.4).
-pub(super) fn check_read(view: &View<'_>, response: &Response, committed: Index) -> Check {
+/// committed when the read arrived, whichever keys they touch. It must also have had proof of
+/// that, and not merely luck: `is_confirmed` (thesis §6.4).
+pub(super) fn check_read(
+    view: &View<'_>,
+    response: &Response,
+    committed: Index,
+    is_confirmed: bool,
+) -> Check {
     let is_served = matches!(response, Ok(Reply::Item(_)) | Err(Error::NotFound));
     ensure(!is_served || view.applied >= committed, Property::FreshReads, || {
         let View { node, applied, .. } = view;
@@ -80,11 +88,18 @@ pub(super) fn check_read(view: &View<'_>, response: &Response, committed: Index)
             "node {node} serves a read at entry {applied}, but {committed} entries were committed \
              when the read arrived"
         )
+    })?;
+    ensure(!is_served || is_confirmed, Property::FreshReads, || {
+        format!(
+            "node {} serves a read although no quorum has answered a message that the leader sent \
+             after the read arrived (thesis §6.4)",
+            view.node
+        )
     })
 }
 
 /// The replica count that a leader reports for a write must not exceed the number of voters whose
-/// disks hold it, or held it before they were lost.
+/// disks hold it, or acknowledged it before they were lost.
 pub(super) fn check_replica_count(
     view: &View<'_>,
     response: &Response,
@@ -97,7 +112,8 @@ pub(super) fn check_replica_count(
     let (actual, total) =
         (voters().filter(|voter| has(*voter, *revision)).count(), voters().count());
     let holds = reported.durable as usize <= actual && reported.voters as usize == total;
-    ensure(holds || view.followers.is_none(), Property::DurablePromises, || {
+    let is_relayed = Exemption::RelayedResponse.applies_if(view.followers.is_none());
+    ensure(holds || is_relayed, Property::DurablePromises, || {
         format!(
             "leader {} reports entry {revision} on {} of {} voters, actually {actual} of {total}",
             view.node, reported.durable, reported.voters

@@ -321,7 +321,7 @@ impl Sim {
     }
 
     /// Applies `action` to the message with this ID, if it is in flight or held.
-    fn intercept(&mut self, id: u64, action: MessageAction) {
+    pub(super) fn intercept(&mut self, id: u64, action: MessageAction) {
         let flight = self.queue.take_flight(id).or_else(|| self.network.take_held(id));
         let Some(mut flight) = flight else { return };
         flight.checkpoint(self.now);

@@ -1,7 +1,7 @@
 //! Faults that destroy data (wipes, corruption, restored backups), and the new incarnations that
 //! follow. The [`FaultAtlas`](super::fault_atlas::FaultAtlas) decides when they are allowed.
 
-use crate::checker::{Check, Property, ensure};
+use crate::checker::{Check, Exemption, Property, ensure};
 use crate::cluster::Sim;
 use crate::cluster::fault_atlas::Loss;
 use crate::faults::CorruptionKind;
@@ -149,7 +149,10 @@ impl Sim {
         let is_undetectable = !self.checker.configurations().any(|configuration| {
             configuration.all_voters().any(|voter| can_report(configuration, voter))
         });
-        no_leader && no_quorum && (self.is_loss_reported || is_undetectable)
+        no_leader
+            && no_quorum
+            && (self.is_loss_reported
+                || Exemption::UndetectableQuorumLoss.applies_if(is_undetectable))
     }
 
     /// Records a vote response from an incarnation that has since ended. Pre-votes for one term are

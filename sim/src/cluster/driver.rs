@@ -1,7 +1,8 @@
 //! The simulated node driver: starts replicas, feeds them inputs and executes their effects.
 
 use crate::checker::{
-    Check, CheckFailure, Property, View, check_foreign_leader, check_quorum_active, ensure,
+    Check, CheckFailure, Exemption, Property, View, check_foreign_leader, check_quorum_active,
+    ensure,
 };
 use crate::cluster::Sim;
 use crate::network::{Endpoint, Packet};
@@ -158,13 +159,12 @@ impl Sim {
                 RaftEvent::TimeoutNowReceived { .. } => self.operator.transfer_campaigns += 1,
                 RaftEvent::QuorumLost { lost } => {
                     self.is_loss_reported = true;
-                    // The report may be wrong if the node has an outdated configuration, or if it
-                    // received a vote response from an incarnation that has since ended.
                     let is_current =
                         self.checker.configurations().any(|c| c == replica.raft().configuration());
                     let is_misled = self.nodes[index].stale_response_term > replica.raft().term();
                     ensure(
-                        !is_current || is_misled || !self.atlas().has_intact_quorum(&|_| false),
+                        Exemption::MisledQuorumLossReport.applies_if(!is_current || is_misled)
+                            || !self.atlas().has_intact_quorum(&|_| false),
                         Property::Membership,
                         || {
                             format!(
@@ -184,6 +184,7 @@ impl Sim {
             }
         }
         let sometimes = &mut self.coverage.sometimes;
+        self.checker.on_clock(id, self.nodes[index].time(self.now));
         self.checker.on_step(&View::of(replica), &effects, sometimes)?;
         self.counters.commits = self.checker.committed().0;
         self.coverage.on_step(&self.nodes, id, self.network.has_cuts(), &effects);
@@ -202,6 +203,7 @@ impl Sim {
             let client = Endpoint::Client(self.workload.client_of(ticket));
             self.send(Endpoint::Node(id), client, Packet::Response { ticket, response })?;
         }
+        self.trigger_faults(id, &effects.events);
         self.schedule_timer(index);
         Ok(())
     }

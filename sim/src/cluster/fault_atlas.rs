@@ -11,6 +11,7 @@
 //!
 //! Runs that allow quorum loss skip the first condition, and check that the cluster halts instead.
 
+use crate::checker::Exemption;
 use crate::cluster::Sim;
 use crate::network::Packet;
 use crate::node::Node;
@@ -51,11 +52,12 @@ impl FaultAtlas<'_> {
             let member = configuration.members.get(&id);
             member.is_none_or(|member| member.incarnation != Incarnation::UNKNOWN)
         });
-        is_incarnation_known
+        let is_survivable = is_incarnation_known
             && !self.sim.is_recovering
             && !self.is_change_pending()
             && (self.allows_quorum_loss() || self.has_intact_quorum(&|node| node == id))
-            && self.no_stale_node_is_electable(index, loss)
+            && self.no_stale_node_is_electable(index, loss);
+        !Exemption::UnsurvivableFault.applies_if(!is_survivable)
     }
 
     /// Returns whether this run lets any number of nodes lose their data.
@@ -76,9 +78,10 @@ impl FaultAtlas<'_> {
         let members_max = self.sim.options.limits.members_max;
         let none = |_| false;
         let configurations = self.sim.checker.configurations();
-        configurations
+        let is_survivable = configurations
             .filter_map(|configuration| configuration.after(change, members_max).ok())
-            .all(|next| self.keeps_quorum(&next, &none) || !self.has_intact_quorum(&none))
+            .all(|next| self.keeps_quorum(&next, &none) || !self.has_intact_quorum(&none));
+        !Exemption::UnsurvivableFault.applies_if(!is_survivable)
     }
 
     /// Returns whether `current`, and every configuration that automatic promotions can lead to,

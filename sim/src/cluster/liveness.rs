@@ -1,7 +1,7 @@
 //! The end-of-run checks. After the fault phase, the cluster must elect a leader, converge and
 //! answer all pending requests in time, and the client history must be linearizable.
 
-use crate::checker::{Check, CheckFailure, Property, View};
+use crate::checker::{Check, CheckFailure, Exemption, Property, View};
 use crate::cluster::Sim;
 use crate::linearizability::certificate::{Effect, certify};
 use crate::linearizability::{self, Operation};
@@ -42,7 +42,8 @@ impl Sim {
 
     /// Runs at the end of a recovery period or of the stability phase.
     pub(super) fn check_liveness(&mut self) -> Check {
-        if self.atlas().allows_quorum_loss() && self.has_halted() {
+        let has_halted = self.atlas().allows_quorum_loss() && self.has_halted();
+        if Exemption::HaltAfterQuorumLoss.applies_if(has_halted) {
             self.counters.halts += 1;
             self.is_over = true;
             return self.check_history();
@@ -55,7 +56,9 @@ impl Sim {
             return Ok(());
         }
         let is_catching_up = self.lags.last().is_some_and(|before| self.lag() < *before);
-        if is_catching_up && self.lags.len() < RECOVERY_PERIODS_MAX {
+        if Exemption::SlowCatchUp.applies_if(is_catching_up)
+            && self.lags.len() < RECOVERY_PERIODS_MAX
+        {
             self.begin_recovery_period();
             return Ok(());
         }
@@ -85,7 +88,7 @@ impl Sim {
         let members = self.leader().map(|leader| leader.raft().configuration().members.clone());
         for node in &self.nodes {
             let is_member = members.as_ref().is_some_and(|members| members.contains_key(&node.id));
-            let is_checked = is_member && !node.abandoned;
+            let is_checked = is_member && !Exemption::AbandonedNode.applies_if(node.abandoned);
             let Some(replica) = node.replica().filter(|_| is_checked) else { continue };
             let found = node.disk.read();
             let found = found.map_err(|error| CheckFailure {
@@ -107,7 +110,13 @@ impl Sim {
             return Ok(());
         }
         match linearizability::check(self.workload.history().iter()) {
-            Ok(()) | Err(linearizability::Violation::Undecided { .. }) => Ok(()),
+            Ok(()) => Ok(()),
+            Err(found)
+                if Exemption::UndecidedHistoryInPlayground
+                    .applies_if(matches!(found, linearizability::Violation::Undecided { .. })) =>
+            {
+                Ok(())
+            }
             Err(found) => {
                 Err(CheckFailure { property: Property::Linearizability, facts: found.to_string() })
             }
@@ -158,7 +167,7 @@ impl Sim {
             let node = &self.nodes[member.id.0 as usize - 1];
             let awaits_promotion =
                 configuration.learners.get(&member.id).is_some_and(|g| *g != Goal::Stay);
-            node.abandoned
+            Exemption::AbandonedNode.applies_if(node.abandoned)
                 || (member.incarnation == node.incarnation()
                     && !awaits_promotion
                     && node.replica().is_some_and(|o| is_idle(o) && state(o) == state(leader)))

@@ -2,7 +2,7 @@
 //! fault is that one voter stops receiving from the leader for a while. Neither that voter nor
 //! removed nodes may depose the leader (thesis §4.2.3).
 
-use crate::checker::{Check, CheckFailure, Property};
+use crate::checker::{Check, CheckFailure, Exemption, Property};
 use crate::cluster::Sim;
 use crate::faults::Command;
 use crate::options::{NetworkOptions, Options};
@@ -11,6 +11,10 @@ use crate::sometimes::Point;
 use raft_core::id::NodeId;
 use raft_core::time::Instant;
 use std::time::Duration;
+
+/// How often late effects of the fault phase may restart the stability phase. They die out, so a
+/// cluster that needs more restarts disturbs itself.
+const RESTARTS_MAX: u32 = 3;
 
 /// Counters at the start of the stability phase, for comparison at its end.
 #[derive(Clone, Debug)]
@@ -30,7 +34,7 @@ impl Sim {
     pub(super) fn begin_stability_phase(&mut self) -> Check {
         let is_half_connected = self.nodes.iter().any(|node| node.abandoned && node.is_up());
         self.coverage.sometimes.hit_if(is_half_connected, Point::HalfConnected);
-        if !is_network_timely(&self.options) {
+        if Exemption::SlowNetwork.applies_if(!is_network_timely(&self.options)) {
             return self.end();
         }
         let timeout = self.options.timing.election_timeout_max;
@@ -96,7 +100,17 @@ impl Sim {
         let is_disturbed = saw_stale_message
             || self.operator.transfer_campaigns > transfer_campaigns
             || self.counters.incarnations_lost > incarnations_lost;
-        if kept_leader || is_disturbed {
+        if Exemption::LateEffectOfFault.applies_if(kept_leader || is_disturbed) {
+            if self.stability_restarts == RESTARTS_MAX {
+                let facts = format!(
+                    "the cluster is still unstable after {RESTARTS_MAX} restarts of the stability \
+                     phase:{}",
+                    self.describe_nodes()
+                );
+                return Err(CheckFailure { property: Property::Stability, facts });
+            }
+            self.stability_restarts += 1;
+            self.coverage.sometimes.hit(Point::StabilityRestarted);
             // An effect of the fault phase arrived late: a write is still in flight, leadership was
             // transferred, or a stale data directory was detected. Start a new recovery period.
             self.stability = None;

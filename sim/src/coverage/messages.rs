@@ -86,6 +86,9 @@ impl Coverage {
         let s = &mut self.sometimes;
         let tracked = &mut self.nodes[node_index(to)];
         let is_current = message.term == raft.term();
+        if self.leaders.last_key_value().is_some_and(|(newest, _)| *newest > message.term) {
+            on_late_message(s, raft, message);
+        }
         match &message.body {
             Body::AppendEntries { prev, commit, entries, .. } => {
                 if is_current {
@@ -125,6 +128,23 @@ impl Coverage {
             Body::ReadIndex { .. } => s.hit(Point::ReadIndexRequested),
             _ => {}
         }
+    }
+}
+
+/// Observes a message that arrives after a leader of a later term was elected.
+fn on_late_message(s: &mut Sometimes, raft: &Raft, message: &Message) {
+    match message.body {
+        Body::AppendEntriesReply { result: AppendResult::StaleTerm, .. } => {}
+        Body::AppendEntriesReply { .. } | Body::InstallSnapshotReply { .. } => {
+            s.hit(Point::ReplyAfterElection);
+            let leads_again = matches!(raft.role(), Role::Leader(_)) && raft.term() > message.term;
+            s.hit_if(leads_again, Point::ReplyInNextLeadership);
+        }
+        Body::RequestVoteReply { pre_vote: false, rejection: None, .. } => {
+            s.hit(Point::VoteAfterElection)
+        }
+        Body::ReadIndexReply { .. } => s.hit(Point::ReadIndexAfterElection),
+        _ => {}
     }
 }
 

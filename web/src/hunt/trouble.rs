@@ -6,7 +6,7 @@ use crate::hunt::Wanted;
 use crate::session::{Cluster, Session};
 use raft_core::id::NodeId;
 use raft_core::time::Instant;
-use raft_sim::options::{Fault, FaultOptions, PLAYGROUND_NODES_MAX};
+use raft_sim::options::{Fault, FaultOptions, PLAYGROUND_NODES_MAX, TargetedFaults};
 use raft_sim::replay::Replay;
 use raft_sim::{Command, Options};
 use std::time::Duration;
@@ -83,5 +83,6 @@ fn faults(changes: bool) -> FaultOptions {
         weights,
         abandon_ppm: 0,
         allow_quorum_loss: false,
+        targeted: TargetedFaults::default(),
     }
 }

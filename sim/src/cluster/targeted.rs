@@ -1,0 +1,139 @@
+//! Faults that are triggered by the cluster's state instead of by the clock. They lead to states
+//! that faults at random times almost never reach.
+
+use crate::cluster::Sim;
+use crate::faults::{Command, MessageAction};
+use crate::network::{Endpoint, Flight, Packet};
+use crate::node::Node;
+use crate::options::TargetedFaults;
+use crate::queue::Event;
+use crate::random::{Purpose, Random};
+use raft_core::id::{NodeId, Term};
+use raft_core::raft::event::Event as RaftEvent;
+use raft_core::raft::message::{Body, Message};
+use raft_core::replica::{Envelope, PeerBody};
+use raft_core::time::Instant;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Maximum number of replies that wait for an election. Beyond it, the oldest is released.
+const LATE_REPLIES_MAX: usize = 64;
+
+/// The state of the targeted faults.
+#[derive(Clone, Debug)]
+pub(super) struct Targeted {
+    random: Random,
+    /// The nodes whose log a snapshot is about to replace, and the term of its sender.
+    conflicting: BTreeMap<NodeId, Term>,
+}
+
+impl Targeted {
+    pub(super) fn new(seed: u64) -> Self {
+        Self { random: Random::new(seed, Purpose::Targeted), conflicting: BTreeMap::new() }
+    }
+}
+
+impl Sim {
+    /// The targeted faults that are enabled now.
+    fn targeted_faults(&self) -> TargetedFaults {
+        let faults = self.options.faults.as_ref().filter(|_| !self.is_recovering);
+        faults.map(|faults| faults.targeted).unwrap_or_default()
+    }
+
+    /// Schedules a message's arrival, unless it is a reply that is chosen to wait for an election.
+    pub(super) fn dispatch(&mut self, flight: Box<Flight>) {
+        let ppm = self.targeted_faults().late_reply_ppm;
+        if flight.lost || !is_reply(&flight.packet) || !self.targeted.random.chance(ppm) {
+            self.queue.at(flight.arrives_at, Event::Arrive(flight));
+            return;
+        }
+        self.network.hold(*flight);
+        if self.network.held().count() > LATE_REPLIES_MAX {
+            let oldest = self.network.held().map(|flight| flight.id).min().unwrap_or_default();
+            self.intercept(oldest, MessageAction::Release);
+        }
+    }
+
+    /// Triggers the faults that the events of a node's step call for.
+    pub(super) fn trigger_faults(&mut self, node: NodeId, events: &[RaftEvent]) {
+        let TargetedFaults { late_reply_ppm, snapshot_over_conflict } = self.targeted_faults();
+        for event in events {
+            match event {
+                RaftEvent::BecameLeader { .. } if late_reply_ppm > 0 => {
+                    self.release_late_replies(node);
+                }
+                RaftEvent::Committed { .. } if snapshot_over_conflict => {
+                    self.snapshot_over_conflicts(node);
+                }
+                RaftEvent::SnapshotInstalled { .. } if snapshot_over_conflict => {
+                    self.crash_around_snapshot(node);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Releases all replies to a new leader, which could mistake them for replies in its new term,
+    /// and half of the others.
+    fn release_late_replies(&mut self, leader: NodeId) {
+        let random = &mut self.targeted.random;
+        let is_due = |held: &&Flight| held.to == Endpoint::Node(leader) || random.chance(500_000);
+        let due: Vec<u64> = self.network.held().filter(is_due).map(|held| held.id).collect();
+        due.into_iter().for_each(|id| self.intercept(id, MessageAction::Release));
+    }
+
+    /// If another node has a log that conflicts with the leader's and extends beyond its commit
+    /// index, makes the leader compact its log and then reconnects that node.
+    fn snapshot_over_conflicts(&mut self, leader: NodeId) {
+        let node = &self.nodes[self.index_of(leader)];
+        let Some(replica) = node.replica().filter(|_| node.is_leader()) else { return };
+        let (term, commit) = (replica.raft().term(), replica.raft().commit_index());
+        let conflicts = |other: &&Node| {
+            other.replica().map(|replica| replica.raft().log()).is_some_and(|log| {
+                log.last_index() > commit && log.term_at(commit).is_some_and(|own| own < term)
+            })
+        };
+        let victims: Vec<NodeId> = self.nodes.iter().filter(conflicts).map(Node::id).collect();
+        for victim in victims {
+            if self.targeted.conflicting.insert(victim, term) != Some(term) {
+                let rejoin = Command::Rejoin([victim].into());
+                self.schedule_faults([(self.now, Command::Snapshot(leader)), (self.now, rejoin)]);
+            }
+        }
+    }
+
+    /// Usually crashes a node whose conflicting log was just replaced, shortly before or after the
+    /// snapshot becomes durable.
+    fn crash_around_snapshot(&mut self, node: NodeId) {
+        let Targeted { random, conflicting } = &mut self.targeted;
+        if conflicting.remove(&node).is_some() && random.chance(750_000) {
+            let crash = self.now + random.duration(Duration::ZERO, self.options.disk.sync_max);
+            let downtime = random.duration(Duration::ZERO, self.options.timing.heartbeat_interval);
+            let restart = (crash + downtime, Command::Restart(node));
+            self.schedule_faults([(crash, Command::Crash(node)), restart]);
+        }
+    }
+
+    /// Schedules both commands, or neither if the fault phase ends first.
+    fn schedule_faults(&mut self, commands: [(Instant, Command); 2]) {
+        let end = self.options.faults.as_ref().map(|faults| Instant(0) + faults.phase_duration);
+        if commands.iter().all(|(at, _)| Some(*at) < end) {
+            for (at, command) in commands {
+                self.queue.at(at, Event::Command(Box::new(command)));
+            }
+        }
+    }
+}
+
+fn is_reply(packet: &Packet) -> bool {
+    let Packet::Peer(Envelope { body: PeerBody::Raft(Message { body, .. }), .. }) = packet else {
+        return false;
+    };
+    matches!(
+        body,
+        Body::RequestVoteReply { .. }
+            | Body::AppendEntriesReply { .. }
+            | Body::InstallSnapshotReply { .. }
+            | Body::ReadIndexReply { .. }
+    )
+}
