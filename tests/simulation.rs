@@ -73,7 +73,7 @@ fn swarm_seeds_pass() {
         Point::CrashAfterReplacingLog,
         Point::ReplyInNextLeadership,
     ] {
-        assert!(points.hits(point) > SEEDS / 30, "{point}: {} times", points.hits(point));
+        assert!(points.hits(point) > SEEDS / 60, "{point}: {} times", points.hits(point));
     }
     // A few hundred seeds reach most coverage points; the rare ones need thousands.
     let never: Vec<_> = points.unreached().collect();

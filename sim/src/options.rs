@@ -323,7 +323,7 @@ impl Options {
             // has committed. Compaction must then leave no entries to repair its log with.
             faults.weights[Fault::IsolateLeader as usize] = 20;
             faults.duration_max = faults.duration_max.max(self.timing.election_timeout_max * 3);
-            (workload.clients, workload.read_ppm) = (8, 100_000);
+            (workload.clients, workload.keys, workload.read_ppm) = (16, 8, 100_000);
             self.limits.requests_max = self.limits.requests_max.max(64);
             self.limits.log_keep_entries = 0;
         }

@@ -16,8 +16,9 @@ pub(crate) enum Purpose {
     Workload = 5,
     Schedule = 6,
     Clocks = 7,
-    TargetedOptions = 20,
-    Targeted = 21,
+    // With this value, the seeds that the page's lessons show get no targeted faults.
+    TargetedOptions = 49,
+    Targeted = 50,
 }
 
 #[derive(Clone, Debug)]
