@@ -199,7 +199,7 @@ fn invalid_or_unsafe_changes_are_rejected_with_a_reason() {
     let json = cluster.cli(["--json", "member", "remove", &up.to_string()]);
     let error: Value = serde_json::from_str(&json.stderr).unwrap();
     assert_eq!(error["code"], "refused");
-    assert_eq!(error["why"], json!({ "loses_quorum": { "voters": 2, "up": 1 } }));
+    assert_eq!(error["reason"], json!({ "loses_quorum": { "voters": 2, "up": 1 } }));
 }
 
 #[test]

@@ -5,13 +5,15 @@
 //! one has instant disks and no crashes, and checks only which cluster stops.
 
 use raft_core::config::{Config, Limits, Member, Timing};
-use raft_core::id::{Incarnation, NodeId, Ticket};
+use raft_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term, Ticket};
+use raft_core::raft::Raft;
 use raft_core::raft::disk::Durable;
 use raft_core::raft::event::RoleName;
 use raft_core::raft::membership::{Change, Goal};
+use raft_core::raft::message::{Body, Entry, Message, Payload};
 use raft_core::replica::{Envelope, Input, Replica};
 use raft_core::request::Request;
-use raft_core::time::Instant;
+use raft_core::time::{ClusterTime, Instant};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 use std::collections::{BTreeMap, BTreeSet};
@@ -184,4 +186,31 @@ fn race(seed: u64) -> bool {
 fn younger_cluster_stops_and_older_cluster_never_does() {
     let second_clusters = (0..SEEDS).filter(|seed| race(*seed)).count() as u64;
     assert!(second_clusters > SEEDS / 5, "only {second_clusters} races had a second cluster");
+}
+
+/// A leader can lack a committed entry if its directory was restored from a backup.
+#[test]
+#[should_panic(expected = "holds committed writes that the other nodes lack")]
+fn node_with_the_only_copy_of_a_write_says_so_when_it_stops() {
+    let entry = |term| Entry { term: Term(term), time: ClusterTime(0), payload: Payload::Noop };
+    let config = Config {
+        id: NodeId(1),
+        incarnation: Incarnation(1),
+        initial_members: (1..=3).map(|id| member(NodeId(id), Incarnation(id))).collect(),
+        no_duplicates: true,
+        seed: 1,
+        timing: Timing::default(),
+        limits: Limits::default(),
+    };
+    let durable = Durable { entries: vec![entry(1)], commit: Index(1), ..Durable::default() };
+    let body = Body::AppendEntries {
+        stream: StreamId(1),
+        round: Round(1),
+        prev: EntryId::default(),
+        commit: Index(0),
+        entries: vec![entry(2)],
+    };
+    let unknown = Incarnation::UNKNOWN;
+    let message = Message { term: Term(2), cluster_incarnation: unknown, recipient: unknown, body };
+    Raft::restore(config, durable, Instant(0)).step(Instant(0), NodeId(2), Incarnation(2), message);
 }
