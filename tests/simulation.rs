@@ -193,6 +193,46 @@ fn a_leader_is_not_deposed_while_writes_saturate_its_links() {
     }
 }
 
+/// Every fsync takes longer than the election timeout, from the first start on. Some disks may be
+/// fast, as long as each quorum needs a slow one.
+#[test]
+fn a_cluster_with_slow_disks_elects_leaders_keeps_them_and_commits() {
+    for seed in 0..120 {
+        let nodes = [1, 2, 3, 5][seed as usize % 4];
+        let mut options = Options::playground(seed, nodes);
+        options.known_incarnations = seed % 3 == 0;
+        options.timing.request_timeout *= 10;
+        let sync = options.timing.election_timeout_max * [7, 12, 20][seed as usize / 12 % 3] / 6;
+        let fast = if seed < 72 { 0 } else { nodes / 2 };
+        let mut sim = Sim::new(options);
+        for node in (fast + 1..=nodes).map(NodeId) {
+            sim.command(Command::SlowDisk { node, sync: Some(sync) });
+        }
+        let wait = |sim: &mut Sim, syncs| sim.run_until(sim.now() + sync * syncs);
+        let assert_progress = |sim: &mut Sim| {
+            wait(sim, 30);
+            let elections = sim.counters().elections;
+            for _ in 0..3 {
+                sim.command(Command::Write { key: "name".into(), value: "Alice".into() });
+                wait(sim, 10);
+            }
+            assert_eq!(sim.violation(), None, "seed {seed}");
+            assert!(sim.history().iter().all(|write| write.result.is_some()), "seed {seed}");
+            assert_eq!(sim.counters().elections, elections, "seed {seed}");
+        };
+        assert_progress(&mut sim);
+        if nodes >= 3 {
+            sim.command(Command::Transfer(None));
+            assert_progress(&mut sim);
+            sim.command(Command::CrashLeader);
+            assert_progress(&mut sim);
+        }
+        sim.command(Command::CrashAll);
+        sim.command(Command::RestartAll);
+        assert_progress(&mut sim);
+    }
+}
+
 #[test]
 fn manual_commands_crash_and_restart_a_cluster() {
     let mut sim = Sim::new(Options::playground(1, 3));

@@ -51,42 +51,58 @@ pub struct Timing {
     /// hearing from a leader, a node also rejects vote requests (thesis §4.2.3).
     pub election_timeout_min: Duration,
     /// The maximum election timeout. Choosing randomly between the two resolves split votes (§5.2).
-    /// A leader steps down if it hears from no quorum, or its disk completes no write, for this
-    /// long.
+    /// A leader steps down if it hears from no quorum for this long.
     pub election_timeout_max: Duration,
     /// The longest time a leader batches entries for a follower that is too slow to be part of the
     /// commit quorum. An fsync costs about the same for one entry as for many, so this saves work,
     /// especially when nodes share a machine. Zero disables this batching.
     pub batch_delay: Duration,
     /// How long a read or a forwarded write may stay pending before it fails. A leader rejects new
-    /// writes while an entry has been uncommitted for half this time.
+    /// writes while an entry has been uncommitted for half this time. A disk that completes no
+    /// write for this long is reported as hung.
     pub request_timeout: Duration,
     /// How long the response to a write with `count_replicas` waits for slower nodes.
     pub replica_count_timeout: Duration,
     /// Enables read leases (thesis §6.4.1), with this bound on clock drift in percent (below 100).
     /// While its read lease lasts, a leader serves reads without contacting a quorum.
     ///
-    /// This is safe only if every clock stays within the bound, and all nodes use the same bound
-    /// and the same `election_timeout_min`. With `None`, a quorum confirms every read and no clock
-    /// is trusted.
+    /// This is safe only if every clock stays within the bound. With `None`, a quorum confirms
+    /// every read and no clock is trusted.
     pub read_lease_drift_percent: Option<u32>,
 }
 
 impl Default for Timing {
     fn default() -> Self {
-        Self {
-            heartbeat_interval: Duration::from_millis(50),
-            election_timeout_min: Duration::from_millis(300),
-            election_timeout_max: Duration::from_millis(600),
-            batch_delay: Duration::from_millis(8),
-            request_timeout: Duration::from_secs(5),
-            replica_count_timeout: Duration::from_millis(250),
-            read_lease_drift_percent: None,
-        }
+        Self::new(Duration::from_millis(300), Duration::from_millis(50))
     }
 }
 
 impl Timing {
+    /// Derives all timeouts from the minimum election timeout and the heartbeat interval. Read
+    /// leases are off.
+    pub fn new(election_timeout: Duration, heartbeat_interval: Duration) -> Self {
+        let election_timeout_max = election_timeout * 2;
+        Self {
+            heartbeat_interval,
+            election_timeout_min: election_timeout,
+            election_timeout_max,
+            batch_delay: Duration::from_millis(8).min(heartbeat_interval),
+            // A request should outlast a few elections.
+            request_timeout: Duration::from_secs(5).max(election_timeout_max * 4),
+            // Long enough for a round trip, and short compared with a client's timeout.
+            replica_count_timeout: (election_timeout / 4)
+                .clamp(Duration::from_millis(250), Duration::from_secs(1)),
+            read_lease_drift_percent: None,
+        }
+    }
+
+    /// For how many milliseconds after hearing from a leader this node neither votes nor campaigns.
+    /// Zero without read leases, because the node then makes no such promise.
+    pub fn lease_promise_ms(&self) -> u32 {
+        let promise = self.read_lease_drift_percent.map(|_| self.election_timeout_min.as_millis());
+        u32::try_from(promise.unwrap_or(0)).unwrap_or(u32::MAX)
+    }
+
     /// The time from which a node that starts at `now` should run its first election timeout.
     ///
     /// Normally the timer is backdated by `election_timeout_min`, so that a restarted cluster

@@ -154,6 +154,9 @@ pub struct Candidate {
     pub transfer: bool,
     /// The responses so far; `true` means granted.
     pub votes: BTreeMap<NodeId, bool>,
+    /// In a pre-vote that follows this node's own undecided election, the responses in that
+    /// election. Votes that slow disks have delayed can still win it. Otherwise empty.
+    undecided_votes: BTreeMap<NodeId, bool>,
     /// When this campaign times out and the next one starts.
     pub election_deadline: Instant,
 }
@@ -304,7 +307,8 @@ impl Raft {
             Body::AppendEntries { stream, round, prev, commit, entries } => {
                 self.on_append_entries(from, stream, round, prev, commit, entries);
             }
-            Body::AppendEntriesReply { stream, round, result } => {
+            Body::AppendEntriesReply { stream, round, result, lease_promise_ms } => {
+                self.record_lease_promise(from, stream, round, lease_promise_ms);
                 self.on_append_reply(from, incarnation, stream, round, result);
             }
             Body::InstallSnapshot { stream, round, meta, offset, data, done } => {
@@ -327,7 +331,7 @@ impl Raft {
             Body::AppendEntries { stream, round, .. }
             | Body::InstallSnapshot { stream, round, .. } => {
                 let result = message::AppendResult::StaleTerm;
-                self.send(from, Body::AppendEntriesReply { stream, round, result });
+                self.send_append_reply(from, stream, round, result);
             }
             // A pre-vote does not update the voter's term, so a grant may carry an earlier one.
             Body::RequestVoteReply { election_term, pre_vote: true, rejection: None, .. } => {

@@ -80,8 +80,8 @@ enum Attempt {
     Response(Response),
     /// The request was not sent, so it had no effect.
     NotSent(ClientError),
-    /// The request was sent and may have been executed.
-    NoResponse(ClientError),
+    /// The request was sent and may have been executed. The connection may still deliver a response.
+    NoResponse(ClientError, Box<Connection>),
 }
 
 /// A WebSocket connection to a node, after a successful handshake.
@@ -132,10 +132,21 @@ impl Client {
         // A request that cannot be retried gets the whole timeout for its only attempt.
         let mut attempt_timeout =
             if at_most_once { self.timeout } else { ATTEMPT_TIMEOUT_MIN.max(self.timeout / 3) };
+        // The first attempt that got no response in time, and the index of its address. Its node may
+        // merely be slow, and would then respond sooner than to any retry.
+        let mut overdue = None;
         loop {
-            let failure = match self.attempt(&mut request, deadline, attempt_timeout).await {
+            let attempt = tokio::select! {
+                attempt = self.attempt(&mut request, deadline, attempt_timeout) => attempt,
+                Some((reply, current, connection)) = late_reply(&mut overdue) => {
+                    (self.current, self.connection) = (current, Some(*connection));
+                    self.fallback = None;
+                    return Ok(reply);
+                }
+            };
+            let failure = match attempt {
                 Attempt::Response(Ok(reply)) => return Ok(reply),
-                Attempt::Response(Err(Error::OutcomeUnknown)) | Attempt::NoResponse(_)
+                Attempt::Response(Err(Error::OutcomeUnknown)) | Attempt::NoResponse(..)
                     if at_most_once =>
                 {
                     return Err(ClientError::Api(Error::OutcomeUnknown));
@@ -171,7 +182,8 @@ impl Client {
                     ClientError::Api(error)
                 }
                 Attempt::NotSent(failure) => failure,
-                Attempt::NoResponse(failure) => {
+                Attempt::NoResponse(failure, connection) => {
+                    overdue.get_or_insert((self.current, connection));
                     attempt_timeout *= 2;
                     in_doubt |= is_write;
                     failure
@@ -281,7 +293,10 @@ impl Client {
                 }
                 Attempt::Response(response)
             }
-            Err(reason) => Attempt::NoResponse(unreachable(&self.addresses[self.current], reason)),
+            Err(reason) => Attempt::NoResponse(
+                unreachable(&self.addresses[self.current], reason),
+                Box::new(connection),
+            ),
         }
     }
 
@@ -295,6 +310,16 @@ impl Client {
         session.sequence = session.sequence.next();
         *session
     }
+}
+
+/// Waits for the response to an overdue attempt, if there is one. Returns `None` unless the attempt
+/// succeeded, which leaves errors to the retries.
+async fn late_reply(
+    overdue: &mut Option<(usize, Box<Connection>)>,
+) -> Option<(Reply, usize, Box<Connection>)> {
+    let response = overdue.as_mut()?.1.response().await;
+    let (address, connection) = overdue.take()?;
+    Some((response.ok()?.ok()?, address, connection))
 }
 
 /// Whether a request is not idempotent and has no session to deduplicate it.
@@ -429,7 +454,7 @@ impl Connection {
         }
     }
 
-    /// Sends a request and waits for its response. After an `Err` the connection is unusable.
+    /// Sends a request and waits for its response. After an `Err` no more may be sent.
     async fn call(&mut self, request: &Request, deadline: Instant) -> Result<Response, String> {
         self.last_id += 1;
         let frame = Frame::Request { id: self.last_id, request: request.clone() };
@@ -440,15 +465,20 @@ impl Connection {
         }
         let exchange = async {
             self.socket.send(frame).await.map_err(|error| error.to_string())?;
-            loop {
-                match next_frame(&mut self.socket).await.map_err(describe)?.0 {
-                    Frame::Response { id, response } if id == self.last_id => return Ok(response),
-                    Frame::Goodbye(error) => return Err(error.to_string()),
-                    _ => {}
-                }
-            }
+            self.response().await
         };
         timeout_at(deadline, exchange).await.unwrap_or_else(|_| Err("timed out".to_owned()))
+    }
+
+    /// Waits for the response to the latest request.
+    async fn response(&mut self) -> Result<Response, String> {
+        loop {
+            match next_frame(&mut self.socket).await.map_err(describe)?.0 {
+                Frame::Response { id, response } if id == self.last_id => return Ok(response),
+                Frame::Goodbye(error) => return Err(error.to_string()),
+                _ => {}
+            }
+        }
     }
 }
 

@@ -1,11 +1,13 @@
 //! The driver's input queue: the only way for connections and threads to reach the replica.
 
 use crate::storage::recovery::RecoveryError;
+use raft_core::config::{Limits, Timing};
 use raft_core::error::Error;
 use raft_core::id::NodeId;
 use raft_core::replica::Envelope;
 use raft_core::request::{Request, Response};
 use raft_core::wal::Snapshot;
+use std::sync::Arc;
 use tokio::sync::mpsc;
 
 /// Capacity of the queue. Each item is at most one peer frame or one batch of client requests.
@@ -47,13 +49,24 @@ pub type Replies = mpsc::Sender<(u64, Response)>;
 #[derive(Clone, Debug)]
 pub struct Inbox {
     sender: mpsc::Sender<Inbound>,
+    settings: Arc<(Timing, Limits)>,
 }
 
 impl Inbox {
-    /// Creates the queue. The receiver is for the driver.
-    pub fn new() -> (Self, mpsc::Receiver<Inbound>) {
+    /// Creates the queue of a replica with these settings. The receiver is for the driver.
+    pub fn new(timing: Timing, limits: Limits) -> (Self, mpsc::Receiver<Inbound>) {
         let (sender, receiver) = mpsc::channel(INBOX_CAPACITY);
-        (Self { sender }, receiver)
+        (Self { sender, settings: Arc::new((timing, limits)) }, receiver)
+    }
+
+    /// The replica's timeouts.
+    pub fn timing(&self) -> &Timing {
+        &self.settings.0
+    }
+
+    /// The replica's limits.
+    pub fn limits(&self) -> &Limits {
+        &self.settings.1
     }
 
     /// Enqueues an input, waiting while the queue is full.

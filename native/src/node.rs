@@ -28,7 +28,7 @@ use clock::Clock;
 use driver::Driver;
 use loader::SnapshotLoader;
 use options::{NodeOptions, Parsed};
-use raft_core::config::{Config, Limits, Timing};
+use raft_core::config::{Config, Limits};
 use raft_core::id::{Incarnation, NodeId};
 use raft_core::raft::membership::{Configuration, Member};
 use raft_core::replica::Replica;
@@ -124,7 +124,7 @@ async fn run_incarnation(
         () = signals.received() => return Ok(Exit::Graceful),
         bootstrapped = bootstrap(options, data_loss) => bootstrapped?,
     };
-    let (inbox, inbound) = Inbox::new();
+    let (inbox, inbound) = Inbox::new(options.timing.clone(), limits(options.id));
     let identity = opened.identity.clone();
     let node = Arc::new(LocalNode::new(identity, start, options.address.clone(), inbox));
     let api = Arc::new(Api::new(node.clone(), &addresses));
@@ -224,7 +224,7 @@ fn join_or_interrupt(writer: JoinHandle<()>) -> bool {
 /// timeout.
 async fn transfer_leadership(node: &LocalNode) {
     let transfer = node.inbox.call(Request::Transfer { to: None });
-    let _ = timeout(Timing::default().election_timeout_max, transfer).await;
+    let _ = timeout(node.inbox.timing().election_timeout_max, transfer).await;
 }
 
 /// The number of distinct snapshot thresholds in a cluster. With 5 consecutive node ids, two nodes
@@ -266,15 +266,13 @@ fn restore(
     let initial_members = identity.initial_members().filter(|_| !must_wait).map(|(id, address)| {
         Member { id, address: address.to_owned(), incarnation: Incarnation::UNKNOWN }
     });
-    let timing =
-        Timing { read_lease_drift_percent: options.read_lease_drift_percent, ..Timing::default() };
     let config = Config {
         id: node,
         incarnation,
         initial_members: initial_members.collect(),
         no_duplicates: true,
         seed: random()?,
-        timing,
+        timing: options.timing.clone(),
         limits,
     };
     let timer_start = config.timing.election_timer_start(durable.hard_state.term, clock.now());

@@ -155,7 +155,8 @@ fn messages() -> Vec<(&'static str, Body)> {
         incarnation,
         rejection,
     };
-    let appended = |result| Body::AppendEntriesReply { stream, round, result };
+    let appended =
+        |result| Body::AppendEntriesReply { stream, round, result, lease_promise_ms: 300 };
     let candidate = NodeId(2);
     let data = "piece".into();
     vec![

@@ -56,6 +56,18 @@ fn leader_with_hung_disk_is_replaced_and_does_not_block_writes() {
 }
 
 #[test]
+fn writes_succeed_when_every_fsync_outlasts_the_election_timeout() {
+    let cluster = Cluster::start();
+    let slow = |id| Tracer::attach(&cluster, id, "fdatasync:delay_enter=700ms");
+    let Some(_tracers) = (1..=3).map(slow).collect::<Option<Vec<_>>>() else { return };
+    for value in ["Alice", "Bob"] {
+        let set = cluster.cli(["--timeout", "20", "set", "name", value]);
+        assert_eq!((set.code, set.stderr.as_str()), (0, ""), "{set:?}\n{}", cluster.transcript());
+    }
+    assert_eq!(cluster.cli(["get", "name"]).stdout, "Bob\n");
+}
+
+#[test]
 fn status_reports_hung_disks_and_the_loss_of_a_write_quorum() {
     let cluster = Cluster::start();
     let leader = cluster.leader();

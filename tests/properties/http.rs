@@ -182,7 +182,7 @@ fn port() -> u16 {
 fn run(started: &mpsc::Sender<u16>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("a runtime can be built").block_on(async {
-        let (inbox, mut inbound) = Inbox::new();
+        let (inbox, mut inbound) = Inbox::new(Timing::default(), Limits::default());
         let identity = Identity {
             cluster: ClusterId(1),
             node: NodeId(1),

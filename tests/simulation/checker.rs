@@ -148,6 +148,7 @@ fn acknowledging_an_entry_before_it_is_durable_is_detected() {
         stream: StreamId(1),
         round: Round(1),
         result: AppendResult::Matched { match_index: Index(match_index) },
+        lease_promise_ms: 0,
     };
     cluster.send(1, 3, matched(1)).unwrap();
     assert_eq!(violated(cluster.send(1, 3, matched(2))), Property::DurablePromises);

@@ -10,6 +10,7 @@ use crate::raft::message::{Entry, SnapshotMeta};
 use crate::raft::{HardState, Raft, Role};
 use crate::time::Instant;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// The state that a node recovers from disk at startup, except for the snapshot's data.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -53,8 +54,8 @@ pub enum DiskHealth {
     Healthy,
     /// The disk has no free space for commands.
     Full,
-    /// A write has been in flight for the maximum election timeout. Writing a leader's snapshot is
-    /// exempt, since it can take arbitrarily long.
+    /// The disk has completed no write for the request timeout, so it is too slow to serve any
+    /// request. Writing a leader's snapshot is exempt, since it can take arbitrarily long.
     Hung,
 }
 
@@ -74,7 +75,8 @@ impl DiskHealth {
 pub(super) struct Disk {
     /// The sequence number of the latest submitted write.
     pub(super) submitted: WriteSeq,
-    /// The submission time of each write in flight, oldest first.
+    /// The writes in flight, oldest first, each with the time of its submission or of the disk's
+    /// latest completion, whichever is later.
     in_flight: Queue<WriteSeq, Instant>,
     /// The term or vote changed since the latest write.
     pub(super) hard_state_changed: bool,
@@ -82,8 +84,7 @@ pub(super) struct Disk {
     pub(super) snapshot_changed: bool,
     /// A leader's snapshot replaced the log since the latest write.
     pub(super) log_replaced: bool,
-    /// The write that installs a leader's snapshot. Cleared once it has completed and the writes
-    /// queued behind it are no longer overdue.
+    /// The write that installs a leader's snapshot, until it completes.
     installing: Option<WriteSeq>,
     /// The disk has no space for commands. A reserve remains for the hard state, no-ops and
     /// configurations.
@@ -96,15 +97,16 @@ impl Raft {
     pub fn persisted(&mut self, now: Instant, seq: WriteSeq) {
         let before = self.begin_step(now);
         let seq = seq.min(self.disk.submitted);
-        while self.disk.in_flight.pop_up_to(seq).is_some() {}
-        if self.disk.installing.is_some_and(|write| write <= seq) && !self.disk_is_stalled() {
-            self.disk.installing = None;
+        while self.disk.in_flight.pop_up_to(seq).is_some() {
+            // Time spent in the queue of a working disk is no sign of a stall.
+            self.disk.in_flight.values_mut().for_each(|since| *since = self.now);
         }
+        self.disk.installing.take_if(|write| *write <= seq);
         self.log.persisted(seq);
         let was_open = self.outbox.is_open();
         self.outbox.persisted(seq);
         if !was_open {
-            self.extend_campaign_after_fsync();
+            self.extend_election_timer_after_fsync();
         }
         self.tally_votes();
         // The leader's own disk counts towards the quorum like a follower's (thesis §10.2.1).
@@ -169,7 +171,8 @@ impl Raft {
 
     /// The disk's condition as of the last step, which was at most an election timeout ago.
     pub fn disk_health(&self) -> DiskHealth {
-        match (self.disk.is_full, self.disk_is_stalled() && self.disk.installing.is_none()) {
+        let is_hung = self.disk_wait() >= self.config.timing.request_timeout;
+        match (self.disk.is_full, is_hung && self.disk.installing.is_none()) {
             (true, _) => DiskHealth::Full,
             (false, true) => DiskHealth::Hung,
             (false, false) => DiskHealth::Healthy,
@@ -213,10 +216,14 @@ impl Raft {
         })
     }
 
-    /// Whether a write has been in flight for the maximum election timeout. A node in that state
-    /// steps down and does not campaign.
+    /// How long the disk has had work without completing a write.
+    pub(super) fn disk_wait(&self) -> Duration {
+        self.disk.in_flight.front().map_or(Duration::ZERO, |(_, since)| self.now - *since)
+    }
+
+    /// Whether the disk has completed no write for the maximum election timeout. It may be hung or
+    /// merely slow, so the node only postpones campaigning until the write completes.
     pub(super) fn disk_is_stalled(&self) -> bool {
-        let oldest = self.disk.in_flight.front();
-        oldest.is_some_and(|(_, at)| self.now - *at >= self.config.timing.election_timeout_max)
+        self.disk_wait() >= self.config.timing.election_timeout_max
     }
 }

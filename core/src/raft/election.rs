@@ -4,6 +4,11 @@
 //! A node whose election timeout expires first campaigns in a pre-vote, which changes no persistent
 //! state. It increments its term and starts the real election only if a quorum would vote for it.
 //! The voter's rules are in `Raft::check_vote`.
+//!
+//! An election needs two fsyncs in sequence, and each may take longer than the election timeout.
+//! Three rules let it finish regardless: a candidate keeps counting votes during its next pre-vote,
+//! a node grants no pre-vote while its own vote is being written, and its election timer runs for
+//! at least the minimum timeout after that write.
 
 use crate::id::{EntryId, Index, NodeId, Round, StreamId, Term};
 use crate::injected::{Bug, injected};
@@ -14,6 +19,7 @@ use crate::raft::reads::LeaderReads;
 use crate::raft::replication::Leader;
 use crate::raft::{Candidate, HardState, Raft, Role};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The fields of a [`Body::RequestVote`], and the candidate that sent it.
 #[derive(Clone, Copy, Debug)]
@@ -45,7 +51,19 @@ impl Raft {
         if !self.can_campaign() || awaits_disk || self.is_bound_by_read_lease() {
             return self.restart_election_timer();
         }
+        let last = self.log.last();
         self.discard_unwritable_entries();
+        // Votes are valid only for the log that they were requested with.
+        let undecided_votes = match &self.role {
+            Role::Candidate(own) if self.log.last() == last => {
+                if own.pre_vote {
+                    own.undecided_votes.clone()
+                } else {
+                    own.votes.clone()
+                }
+            }
+            _ => BTreeMap::new(),
+        };
         // An uninitialized node with a pre-vote quorum has now waited long enough for the other
         // members to object (see `tally_votes`).
         let has_won_pre_vote = self.is_uninitialized() && self.has_vote_quorum();
@@ -53,6 +71,11 @@ impl Raft {
             self.become_candidate(Campaign::Election);
         } else {
             self.become_candidate(Campaign::PreVote);
+            if let Role::Candidate(own) = &mut self.role
+                && own.pre_vote
+            {
+                own.undecided_votes = undecided_votes;
+            }
         }
     }
 
@@ -91,12 +114,12 @@ impl Raft {
         }
     }
 
-    /// Vote requests are sent only after the candidate's own vote is durable. If that fsync left
-    /// less than the minimum election timeout, restarts the timer, so that the voters have time to
-    /// persist their votes.
-    pub(super) fn extend_campaign_after_fsync(&mut self) {
+    /// Vote requests and votes are sent only after an fsync. If it left less than the minimum
+    /// election timeout, restarts the timer, so that the election has time to finish.
+    pub(super) fn extend_election_timer_after_fsync(&mut self) {
         let earliest = self.now + self.config.timing.election_timeout_min;
-        if matches!(&self.role, Role::Candidate(own) if own.election_deadline < earliest) {
+        let is_electing = self.vote().is_some() && self.leader().is_none();
+        if is_electing && self.election_deadline().is_some_and(|deadline| deadline < earliest) {
             self.restart_election_timer();
         }
     }
@@ -117,6 +140,7 @@ impl Raft {
             pre_vote,
             transfer,
             votes: BTreeMap::from([(id, true)]),
+            undecided_votes: BTreeMap::new(),
             election_deadline: self.random_election_deadline(),
         });
         let last = self.log.last();
@@ -128,7 +152,8 @@ impl Raft {
         self.tally_votes();
     }
 
-    /// Records a voter's response, if it belongs to the current campaign.
+    /// Records a voter's response, if it belongs to the current campaign or to the undecided
+    /// election before it.
     pub(super) fn on_vote_reply(
         &mut self,
         from: NodeId,
@@ -136,11 +161,18 @@ impl Raft {
         pre_vote: bool,
         rejection: Option<VoteRejection>,
     ) {
-        if let Role::Candidate(candidate) = &mut self.role
-            && (candidate.election_term, candidate.pre_vote) == (election_term, pre_vote)
-        {
+        let is_for_current_term = !pre_vote && election_term == self.term();
+        let Role::Candidate(candidate) = &mut self.role else { return };
+        if (candidate.election_term, candidate.pre_vote) == (election_term, pre_vote) {
             candidate.votes.insert(from, rejection.is_none());
             self.tally_votes();
+        } else if is_for_current_term && !candidate.undecided_votes.is_empty() {
+            let votes = &mut candidate.undecided_votes;
+            votes.insert(from, rejection.is_none());
+            // This node's own vote was durable before the pre-vote began.
+            if self.configurations.latest().1.has_quorum(|voter| votes.get(&voter) == Some(&true)) {
+                self.become_leader();
+            }
         }
     }
 
@@ -155,7 +187,10 @@ impl Raft {
             // An uninitialized node may be a wiped member of an existing cluster. Before it
             // bootstraps, it waits for all voters (or a timeout), so that one can tell it so.
             let all_responded = candidate.votes.len() == self.configuration().all_voters().count();
-            if all_responded || !self.is_uninitialized() {
+            // A node that has voted for itself has waited already. Waiting again would let all
+            // nodes win a pre-vote during one slow fsync, and split the vote in every term.
+            let has_waited = self.vote() == Some(self.id());
+            if all_responded || has_waited || !self.is_uninitialized() {
                 self.become_candidate(Campaign::Election);
             }
         } else if self.outbox.is_open() {
@@ -186,6 +221,7 @@ impl Raft {
             read_lease_min_round: Round(1),
             next_stream: StreamId(1),
             uncommitted_bytes: uncommitted.map(Entry::size).sum(),
+            commit_latency: Duration::ZERO,
             elected_at: self.now,
             cluster_time_at_election: entry_time.or(snapshot_time).unwrap_or_default(),
         });
@@ -215,6 +251,8 @@ impl Raft {
 
         let rejection = self.check_vote(request).err();
         match rejection {
+            // The grant would be sent together with this node's vote, and depose the winner.
+            None if pre_vote && !self.outbox.is_open() => return,
             None => self.grant_vote(request),
             Some(reason) => self.reject_vote(request, reason),
         }

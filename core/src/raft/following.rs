@@ -62,7 +62,7 @@ impl Raft {
             let hint = self.log.conflict_hint(prev);
             let result = AppendResult::Mismatch { rejected: prev.index, hint };
             self.mark_round_replied(round);
-            return self.send(from, Body::AppendEntriesReply { stream, round, result });
+            return self.send_append_reply(from, stream, round, result);
         }
 
         // §5.3: delete conflicting entries and append the missing ones.
@@ -181,6 +181,18 @@ impl Raft {
         } else {
             AppendResult::Matched { match_index }
         };
-        self.send(leader, Body::AppendEntriesReply { stream, round, result });
+        self.send_append_reply(leader, stream, round, result);
+    }
+
+    /// Sends an AppendEntries reply that echoes `round`.
+    pub(super) fn send_append_reply(
+        &mut self,
+        leader: NodeId,
+        stream: StreamId,
+        round: Round,
+        result: AppendResult,
+    ) {
+        let lease_promise_ms = self.config.timing.lease_promise_ms();
+        self.send(leader, Body::AppendEntriesReply { stream, round, result, lease_promise_ms });
     }
 }

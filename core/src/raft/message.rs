@@ -127,6 +127,9 @@ pub enum Body {
         round: Round,
         /// The outcome.
         result: AppendResult,
+        /// The sender's [`lease_promise_ms`](crate::config::Timing::lease_promise_ms), which limits
+        /// the leader's read lease. Nodes may therefore have different settings.
+        lease_promise_ms: u32,
     },
     /// A chunk of the leader's snapshot, for a follower that needs compacted entries (§7).
     InstallSnapshot {

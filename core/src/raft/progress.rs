@@ -39,6 +39,8 @@ pub struct Progress {
     pub mode: Mode,
     /// The latest round the follower has echoed.
     pub round: Round,
+    /// For how many milliseconds after receiving that round the follower promises not to vote.
+    pub lease_promise_ms: u32,
     /// When the follower last responded in this term.
     pub heard_at: Option<Instant>,
     /// Whether the follower's last acknowledgement covered only entries that were already
@@ -91,6 +93,7 @@ impl Progress {
             next_index: last.next(),
             mode: Mode::Probe { sent: false },
             round: Round(0),
+            lease_promise_ms: 0,
             heard_at: None,
             is_straggler: false,
             snapshot_bytes: None,

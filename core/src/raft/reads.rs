@@ -15,7 +15,7 @@
 
 use crate::collections::queue::Queue;
 use crate::error::Error;
-use crate::id::{Index, NodeId, Round};
+use crate::id::{Index, NodeId, Round, StreamId};
 use crate::injected::{Bug, injected};
 use crate::raft::membership::Configuration;
 use crate::raft::message::Body;
@@ -183,11 +183,28 @@ impl Raft {
         }
     }
 
+    /// Records the promise in a follower's reply, unless a later round has been echoed already.
+    pub(super) fn record_lease_promise(
+        &mut self,
+        from: NodeId,
+        stream: StreamId,
+        round: Round,
+        promise_ms: u32,
+    ) {
+        if let Some(progress) = self.follower(from)
+            && progress.stream == stream
+            && round >= progress.round
+        {
+            progress.lease_promise_ms = promise_ms;
+        }
+    }
+
     /// How long the leader's read lease lasts from `now`; zero if it has none (thesis §6.4.1).
     ///
-    /// A follower that receives a round neither votes nor campaigns for the minimum election
-    /// timeout. The read lease therefore runs for that long from the start of the latest round that
-    /// a quorum has echoed, shortened to allow for a slow clock here and a fast one there.
+    /// A follower that receives a round promises neither to vote nor to campaign for its minimum
+    /// election timeout. The read lease runs from the start of the latest round that a quorum has
+    /// echoed, for the shortest promise among the voters that echoed it, less an allowance for a
+    /// slow clock here and a fast one there.
     pub fn read_lease_remaining(&self, now: Instant) -> Duration {
         let timing = &self.config.timing;
         let drift = timing.read_lease_drift_percent.or(injected(Bug::ReadsLocally).then_some(0));
@@ -202,13 +219,21 @@ impl Raft {
             return Duration::ZERO;
         }
         let drift = drift.min(100);
-        let duration = timing.election_timeout_min * (100 - drift) / (100 + drift);
+        let promise = leader
+            .followers
+            .iter()
+            .filter(|(node, progress)| {
+                progress.round >= leader.reads.quorum_round && self.configuration().is_voter(**node)
+            })
+            .map(|(_, progress)| Duration::from_millis(progress.lease_promise_ms.into()))
+            .fold(timing.election_timeout_min, Duration::min);
+        let duration = promise * (100 - drift) / (100 + drift);
         let remaining = if leader.reads.quorum_round >= leader.read_lease_min_round {
             duration.saturating_sub(now - leader.reads.quorum_at)
         } else {
             Duration::ZERO
         };
-        if injected(Bug::ReadsLocally) { duration } else { remaining }
+        if injected(Bug::ReadsLocally) { timing.election_timeout_min } else { remaining }
     }
 
     /// Confirms the reads whose round a quorum has echoed, once the leader's no-op is committed.

@@ -17,9 +17,14 @@ use crate::raft::transfer::Transfer;
 use crate::raft::{Raft, Role};
 use crate::time::{ClusterTime, Instant, micros};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The backpressure error for a proposal that would wait too long.
 const OVERLOADED: Error = Error::Overloaded { retry_after_ms: 100 };
+
+/// How many times longer than the followers a leader's disk must take before the leader steps down.
+/// Equal disks differ by a small factor, because one write can need several fsyncs.
+const SLOWER_DISK_FACTOR: u32 = 8;
 
 /// A leader's state.
 #[derive(Clone, Debug)]
@@ -43,6 +48,9 @@ pub struct Leader {
     pub(super) next_stream: StreamId,
     /// The total size of the uncommitted entries, in bytes.
     pub(super) uncommitted_bytes: usize,
+    /// How long the latest committed entry took to commit, at most the request timeout. This is the
+    /// leader's measure of how slow a quorum's disks and links are.
+    pub(super) commit_latency: Duration,
     pub(super) elected_at: Instant,
     /// The cluster clock at `elected_at`.
     pub(super) cluster_time_at_election: ClusterTime,
@@ -119,7 +127,7 @@ impl Raft {
     /// Runs the leader's timers: steps down if it can no longer lead, and otherwise starts a
     /// heartbeat round when the interval has elapsed (§5.2).
     pub(super) fn on_leader_wake(&mut self) {
-        let is_stalled = self.disk_is_stalled();
+        let is_stalled = self.is_outpaced_by_followers();
         let (id, configuration) = (self.id(), &self.configurations.latest().1);
         let has_active_quorum = configuration.has_quorum(|voter| self.is_active(voter));
         let Role::Leader(leader) = &mut self.role else { return };
@@ -142,6 +150,18 @@ impl Raft {
             self.maybe_transfer_leadership();
             self.reconcile_membership();
         }
+    }
+
+    /// Whether this leader's disk is stalled and another voter would do better: the followers have
+    /// committed entries without this disk, much faster, and can elect a leader among themselves.
+    /// Otherwise stepping down would only add an election to the wait.
+    fn is_outpaced_by_followers(&self) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        self.disk_is_stalled()
+            && self.commit > self.log.durable()
+            && self.commit >= leader.term_start
+            && self.disk_wait() >= leader.commit_latency * SLOWER_DISK_FACTOR
+            && self.configuration().has_quorum(|voter| voter != self.id() && self.is_active(voter))
     }
 
     /// Whether `voter` is this leader, or has responded recently and has not lost its log.
@@ -372,6 +392,11 @@ impl Raft {
         let bytes: usize = indexes.filter_map(|i| self.log.entry(Index(i))).map(Entry::size).sum();
         if let Role::Leader(leader) = &mut self.role {
             leader.uncommitted_bytes = leader.uncommitted_bytes.saturating_sub(bytes);
+            if let Some(entry) = self.log.entry(quorum_index) {
+                let age_us = leader.cluster_time(self.now).0.saturating_sub(entry.time.0);
+                leader.commit_latency =
+                    Duration::from_micros(age_us).min(self.config.timing.request_timeout);
+            }
         }
         self.commit_to(quorum_index);
         self.leave_joint();

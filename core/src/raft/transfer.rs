@@ -3,7 +3,7 @@
 //! The leader stops accepting writes, waits until the transferee has the whole log, and sends it
 //! TimeoutNow, which makes it campaign immediately. The usual voting rules apply, except that a
 //! live leader or its read lease is no reason to reject the vote. If the transferee is not elected
-//! within an election timeout, the leader aborts the transfer and accepts writes again.
+//! within [`Raft::transfer_timeout`], the leader aborts the transfer and accepts writes again.
 
 use crate::error::Error;
 use crate::id::NodeId;
@@ -15,6 +15,7 @@ use crate::raft::progress::Progress;
 use crate::raft::{Raft, Role};
 use crate::time::Instant;
 use rand_core::Rng as _;
+use std::time::Duration;
 
 /// The leader's state for a transfer in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +52,14 @@ impl Raft {
         }
     }
 
+    /// How long a transfer that starts now may take: an election timeout or, with slow disks, long
+    /// enough for the pending writes to commit and for the transferee to persist its vote.
+    pub fn transfer_timeout(&self) -> Duration {
+        let timeout = self.config.timing.election_timeout_max;
+        let Role::Leader(leader) = &self.role else { return timeout };
+        timeout.max(leader.commit_latency * 4)
+    }
+
     pub(super) fn begin_transfer(&mut self, to: Option<NodeId>) -> Result<NodeId, Error> {
         let reject = |reason| Err(Error::Refused { reason });
         let Role::Leader(leader) = &self.role else {
@@ -73,7 +82,7 @@ impl Raft {
                 None => return reject(ConfChangeError::NoOtherVoter),
             },
         };
-        let deadline = self.now + self.config.timing.election_timeout_max;
+        let deadline = self.now + self.transfer_timeout();
         if let Role::Leader(leader) = &mut self.role {
             leader.transfer = Some(Transfer { to, is_explicit, deadline, sent_at: None });
         }
@@ -134,8 +143,9 @@ impl Raft {
     fn retry_or_abort_transfer(&mut self) {
         let Role::Leader(leader) = &self.role else { return };
         let Some(Transfer { to, is_explicit, deadline, sent_at }) = leader.transfer else { return };
-        // Wait before retrying: two simultaneous candidates could split the vote.
-        let interval = self.config.timing.heartbeat_interval;
+        // Wait before retrying: two simultaneous candidates could split the vote. The first stays
+        // silent until it has persisted its vote.
+        let interval = self.config.timing.heartbeat_interval.max(leader.commit_latency * 2);
         let retry = sent_at.is_some_and(|at| self.now - at >= interval);
         let next = if retry && !is_explicit { self.random_transferee().unwrap_or(to) } else { to };
         let timed_out = self.now >= deadline;

@@ -115,7 +115,7 @@ impl Replica {
             },
             Request::Transfer { to } => match self.raft.transfer(self.now, to) {
                 Ok(to) => {
-                    let deadline = self.now + self.config.timing.election_timeout_max * 2;
+                    let deadline = self.now + self.raft.transfer_timeout() * 2;
                     self.pending.add_transfer(PendingTransfer { origin, to, deadline });
                 }
                 Err(error) => self.respond(origin, Err(error)),

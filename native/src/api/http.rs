@@ -21,7 +21,6 @@ use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use query::{Query, unescape};
 use raft_core::bytes::Bytes;
-use raft_core::config::{Limits, Timing};
 use raft_core::error::Error;
 use raft_core::kv::command::{Read, Write};
 use raft_core::raft::readiness::NotReady;
@@ -256,7 +255,7 @@ async fn put(
     request: &mut Request<Incoming>,
 ) -> Result<HttpResponse, Error> {
     let condition = Query::parse(request.uri())?.condition()?;
-    let value = read_body(request.body_mut()).await?;
+    let value = read_body(request.body_mut(), inbox.limits().value_bytes_max).await?;
     write(inbox, Write::Set { key, value, condition }).await
 }
 
@@ -286,12 +285,11 @@ async fn call(inbox: &Inbox, request: request::Request) -> Result<Reply, Error> 
         request::Request::Write { .. } => Error::OutcomeUnknown,
         _ => Error::NoQuorum,
     };
-    let response = timeout(Timing::default().request_timeout, inbox.call(request)).await;
+    let response = timeout(inbox.timing().request_timeout, inbox.call(request)).await;
     response.unwrap_or(Err(timeout_error))
 }
 
-async fn read_body(body: &mut Incoming) -> Result<Bytes, Error> {
-    let limit = Limits::default().value_bytes_max;
+async fn read_body(body: &mut Incoming, limit: usize) -> Result<Bytes, Error> {
     let too_large = |actual: u64| Error::TooLarge { limit: limit as u64, actual };
     let declared = body.size_hint().lower();
     if declared > limit as u64 {

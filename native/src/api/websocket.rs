@@ -196,7 +196,7 @@ impl<'a> Connection<'a> {
             ))),
             Some((Frame::Request { id, request }, _)) => {
                 websocket::refund(socket, bytes);
-                let bytes = bytes + page_bytes_max(&request);
+                let bytes = bytes + page_bytes_max(&request, self.api.node.inbox.limits());
                 if self.in_flight.insert(id, bytes).is_some() {
                     let reason = format!("request id {id} is already in flight; use unique ids");
                     return Err(ConnectionError::Protocol(Error::Invalid { reason }));
@@ -247,9 +247,9 @@ impl<'a> Connection<'a> {
 }
 
 /// The response size to reserve for a request. A small list request can return a large page.
-fn page_bytes_max(request: &Request) -> usize {
+fn page_bytes_max(request: &Request, limits: &Limits) -> usize {
     match request {
-        Request::Read { read: Read::List { .. }, .. } => Limits::default().list_bytes_max,
+        Request::Read { read: Read::List { .. }, .. } => limits.list_bytes_max,
         _ => 0,
     }
 }

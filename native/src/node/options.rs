@@ -4,9 +4,11 @@ use crate::error::StartupError;
 use crate::net::address::{Address, Addresses, parse_bind_address};
 use clap::Parser;
 use clap::error::ErrorKind;
+use raft_core::config::Timing;
 use raft_core::id::NodeId;
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::time::Duration;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -71,10 +73,50 @@ struct Args {
 
     /// Let the leader serve reads under a read lease, without contacting a quorum. Safe only if no
     /// node's clock drifts from real time by more than PERCENT (1 to 50, including time spent
-    /// suspended) and all nodes use the same PERCENT. Without this flag, reads do not rely on
+    /// suspended). Takes effect once the followers have the flag too. Without this flag, reads do not rely on
     /// clocks
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(1..=50))]
     lease_reads: Option<u32>,
+
+    /// A follower that hears no leader for between MS and twice MS milliseconds starts an election
+    /// (50 to 60000). Use about 10 times the round-trip time between nodes. Slow disks need no
+    /// change [default: 300]
+    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(50..=60_000))]
+    election_timeout: Option<u64>,
+
+    /// Milliseconds between a leader's heartbeats, at least 5 and at most a third of the election
+    /// timeout of every node [default: 50]
+    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(5..=20_000))]
+    heartbeat_interval: Option<u64>,
+}
+
+/// The minimum number of heartbeats per election timeout. With fewer, one late heartbeat could
+/// start an election.
+const HEARTBEATS_PER_TIMEOUT_MIN: u32 = 3;
+
+impl Args {
+    /// Validates the timing flags against each other, and derives the other timeouts from them.
+    fn timing(&self) -> Result<Timing, StartupError> {
+        let default = Timing::default();
+        let election =
+            self.election_timeout.map_or(default.election_timeout_min, Duration::from_millis);
+        let heartbeat =
+            self.heartbeat_interval.map_or(default.heartbeat_interval, Duration::from_millis);
+        if heartbeat * HEARTBEATS_PER_TIMEOUT_MIN > election {
+            return Err(StartupError::usage(format!(
+                "an election timeout of {} ms is too short for a heartbeat interval of {} ms; set \
+                 --election-timeout to at least {} or --heartbeat-interval to at most {}",
+                election.as_millis(),
+                heartbeat.as_millis(),
+                (heartbeat * HEARTBEATS_PER_TIMEOUT_MIN).as_millis(),
+                (election / HEARTBEATS_PER_TIMEOUT_MIN).as_millis(),
+            )));
+        }
+        Ok(Timing {
+            read_lease_drift_percent: self.lease_reads,
+            ..Timing::new(election, heartbeat)
+        })
+    }
 }
 
 /// A parsed command line.
@@ -101,8 +143,8 @@ pub struct NodeOptions {
     pub no_bootstrap: bool,
     /// The data directory.
     pub data_dir: PathBuf,
-    /// The assumed bound on clock drift for read leases. `None` disables them.
-    pub read_lease_drift_percent: Option<u32>,
+    /// The timeouts, and whether read leases are enabled.
+    pub timing: Timing,
 }
 
 /// How a node finds its cluster.
@@ -128,7 +170,8 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         }
         Err(error) => return Err(StartupError::from_clap(&error, "raft-kv")),
     };
-    let Args { id, cluster, join, listen, no_bootstrap, bind, data_dir, lease_reads } = args;
+    let timing = args.timing()?;
+    let Args { id, cluster, join, listen, no_bootstrap, bind, data_dir, .. } = args;
     let (mode, address) = match (cluster, join, listen) {
         (Some(Addresses(addresses)), ..) => {
             let nodes = addresses.len();
@@ -149,16 +192,8 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
     };
     let data_dir = data_dir.unwrap_or_else(|| format!("raft-data/node-{id}").into());
     let bind = bind.unwrap_or_else(|| address.clone());
-    let (id, read_lease_drift_percent) = (NodeId(id), lease_reads);
-    Ok(Parsed::Run(NodeOptions {
-        id,
-        address,
-        bind,
-        mode,
-        no_bootstrap,
-        data_dir,
-        read_lease_drift_percent,
-    }))
+    let id = NodeId(id);
+    Ok(Parsed::Run(NodeOptions { id, address, bind, mode, no_bootstrap, data_dir, timing }))
 }
 
 #[cfg(test)]
@@ -193,9 +228,20 @@ mod tests {
 
     #[test]
     fn read_leases_are_off_by_default() {
-        assert_eq!(options(&["--id", "1", "--cluster", ONE]).read_lease_drift_percent, None);
+        assert_eq!(options(&["--id", "1", "--cluster", ONE]).timing.read_lease_drift_percent, None);
         let enabled = options(&["--id", "1", "--cluster", ONE, "--lease-reads", "5"]);
-        assert_eq!(enabled.read_lease_drift_percent, Some(5));
+        assert_eq!(enabled.timing.read_lease_drift_percent, Some(5));
+    }
+
+    #[test]
+    fn timeouts_follow_the_timing_flags() {
+        let node = ["--id", "1", "--cluster", ONE];
+        assert_eq!(options(&node).timing, Timing::default());
+        let flags = ["--election-timeout", "3000", "--heartbeat-interval", "1000"];
+        let timing = options(&[node, flags].concat()).timing;
+        let Timing { heartbeat_interval, election_timeout_max, request_timeout, .. } = timing;
+        let seconds = [heartbeat_interval, election_timeout_max, request_timeout];
+        assert_eq!(seconds, [1, 6, 24].map(Duration::from_secs));
     }
 
     #[test]
@@ -218,6 +264,10 @@ mod tests {
             vec!["--id", "1", "--cluster", THREE, "--join", ONE],
             vec!["--id", "1", "--cluster", THREE, "--lease-reads", "0"],
             vec!["--id", "1", "--cluster", THREE, "--lease-reads", "51"],
+            vec!["--id", "1", "--cluster", THREE, "--election-timeout", "149"],
+            vec!["--id", "1", "--cluster", THREE, "--election-timeout", "60001"],
+            vec!["--id", "1", "--cluster", THREE, "--heartbeat-interval", "0"],
+            vec!["--id", "1", "--cluster", THREE, "--heartbeat-interval", "101"],
         ] {
             let error = parse_args(&args).unwrap_err();
             assert_eq!(error.exit, EXIT_USAGE, "{args:?}");

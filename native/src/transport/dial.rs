@@ -5,7 +5,6 @@ use crate::net::websocket::{
 };
 use crate::transport::{LocalNode, PEER_PATH, PING_INTERVAL, SILENCE_TIMEOUT};
 use futures_util::{SinkExt, StreamExt};
-use raft_core::config::Timing;
 use raft_core::error::Error;
 use raft_core::id::{NodeId, Process};
 use raft_core::raft::message::Body;
@@ -55,15 +54,15 @@ const BULK_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// otherwise hold up this node's Raft responses, and the leader would consider it dead.
 const BULK_VALUE_BYTES: usize = 16 << 10;
 
-/// Envelopes for one peer, and the time at which they were queued.
+/// Envelopes for one peer, and the time after which forwarded requests among them are stale.
 pub type Batch = (Vec<Envelope>, Instant);
 
 /// An encoded message that is waiting to be sent.
 #[derive(Debug)]
 struct Outgoing {
     message: Message,
-    /// When it was queued, if it contains only forwarded client requests.
-    forwarded_at: Option<Instant>,
+    /// When it goes stale, if it contains only forwarded client requests.
+    stale_at: Option<Instant>,
 }
 
 impl Outgoing {
@@ -71,7 +70,7 @@ impl Outgoing {
     /// dropped: otherwise an overloaded link would carry only requests that clients have abandoned,
     /// while their retries queue up behind them.
     fn is_stale(&self, now: Instant) -> bool {
-        self.forwarded_at.is_some_and(|at| now - at > Timing::default().request_timeout / 2)
+        self.stale_at.is_some_and(|at| now > at)
     }
 }
 
@@ -139,7 +138,7 @@ pub async fn run_bulk(
     peer: PeerAddress,
     mut queue: mpsc::Receiver<Batch>,
 ) {
-    while let Some((first, queued_at)) = queue.recv().await {
+    while let Some((first, stale_at)) = queue.recv().await {
         let Ok((mut socket, _)) = connect(&node, to, &peer, true).await else {
             // Discard the batches that went stale during the attempt.
             while queue.try_recv().is_ok() {}
@@ -147,7 +146,7 @@ pub async fn run_bulk(
             continue;
         };
         let mut messages = Vec::new();
-        encode_batch(first, queued_at, &mut messages);
+        encode_batch(first, stale_at, &mut messages);
         if send_all(&mut socket, messages).await.is_ok() {
             send_batches(&mut socket, &mut queue, Some(BULK_IDLE_TIMEOUT)).await;
         }
@@ -317,7 +316,7 @@ async fn send_batches(
                     return LinkError::network("idle");
                 }
                 let message = Message::Ping(Vec::new().into());
-                messages.push(Outgoing { message, forwarded_at: None });
+                messages.push(Outgoing { message, stale_at: None });
             }
             // Polled last, so that a busy queue cannot starve the pings, and with them the pongs.
             _ = queue.recv_many(&mut batches, BATCHES_MAX) => {
@@ -351,28 +350,28 @@ async fn send_all(socket: &mut Socket, messages: Vec<Outgoing>) -> Result<(), Li
 /// A frame ends after each envelope with entries or bulk data, so that the receiver can process it
 /// while the rest is in transit. Frames above the size limit are split. A single envelope above the
 /// limit is dropped, which Raft tolerates like any message loss.
-fn encode_batch(mut batch: Vec<Envelope>, queued_at: Instant, messages: &mut Vec<Outgoing>) {
+fn encode_batch(mut batch: Vec<Envelope>, stale_at: Instant, messages: &mut Vec<Outgoing>) {
     if let Some(first) =
         batch.iter().position(|envelope| has_entries(envelope) || is_bulk(envelope))
         && first + 1 < batch.len()
     {
         let rest = batch.split_off(first + 1);
-        encode_batch(batch, queued_at, messages);
-        return encode_batch(rest, queued_at, messages);
+        encode_batch(batch, stale_at, messages);
+        return encode_batch(rest, stale_at, messages);
     }
     let is_forwarded = |envelope: &Envelope| matches!(envelope.body, PeerBody::Forward { .. });
-    let forwarded_at = batch.iter().all(is_forwarded).then_some(queued_at);
+    let expiry = batch.iter().all(is_forwarded).then_some(stale_at);
     let frame = Frame::Peer(batch);
     let bytes = tungstenite::Bytes::from(frame.encode_with_headroom(HEADER_BYTES_MAX))
         .slice(HEADER_BYTES_MAX..);
     match frame {
         _ if bytes.len() <= PEER_FRAME_BYTES_MAX => {
-            messages.push(Outgoing { message: Message::Binary(bytes), forwarded_at });
+            messages.push(Outgoing { message: Message::Binary(bytes), stale_at: expiry });
         }
         Frame::Peer(mut batch) if batch.len() > 1 => {
             let rest = batch.split_off(batch.len() / 2);
-            encode_batch(batch, queued_at, messages);
-            encode_batch(rest, queued_at, messages);
+            encode_batch(batch, stale_at, messages);
+            encode_batch(rest, stale_at, messages);
         }
         _ => {}
     }
@@ -476,9 +475,9 @@ mod tests {
     #[test]
     fn only_forwarded_requests_go_stale() {
         let is_stale = |batch, seconds| {
-            let (mut messages, queued_at) = (Vec::new(), Instant::now());
-            encode_batch(batch, queued_at, &mut messages);
-            messages[0].is_stale(queued_at + Duration::from_secs(seconds))
+            let (mut messages, now) = (Vec::new(), Instant::now());
+            encode_batch(batch, now + Duration::from_millis(2_500), &mut messages);
+            messages[0].is_stale(now + Duration::from_secs(seconds))
         };
         assert!(!is_stale(vec![forward(1, 1)], 2));
         assert!(is_stale(vec![forward(1, 1)], 3));

@@ -100,15 +100,16 @@ impl Links {
     pub fn send(&mut self, mut envelopes: Vec<Envelope>) {
         let now = Instant::now();
         self.sweep(now);
+        let stale_at = now + self.node.inbox.timing().request_timeout / 2;
         for (id, Link { queue, bulk, .. }) in &self.links {
             let mut batch: Vec<Envelope> =
                 envelopes.extract_if(.., |envelope| envelope.to == *id).collect();
             let bulk_batch = take_bulk(&mut batch);
             if !batch.is_empty() {
-                let _ = queue.try_send((batch, now));
+                let _ = queue.try_send((batch, stale_at));
             }
             if !bulk_batch.is_empty() {
-                let _ = bulk.try_send((bulk_batch, now));
+                let _ = bulk.try_send((bulk_batch, stale_at));
             }
         }
     }
