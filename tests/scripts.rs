@@ -49,6 +49,8 @@
 //!   sync 1 n=1                   completes all pending writes, or the oldest `n`
 //!   sync 1 unreported            completes them without notifying the node
 //!   crash 1                      stops the node, which loses its memory and unsynced writes
+//!   configure 1                  sets `election_timeout=` and `read_lease_drift=` (default: off)
+//!                                for the node's next start
 //!   restart 1                    starts the node from its disk
 //!   restart 1 unloaded, load 1   starts the node without loading its snapshot; loads it
 //!   wipe 1                       erases a stopped node's disk; it restarts as if bootstrapping

@@ -80,7 +80,8 @@ enum Attempt {
     Response(Response),
     /// The request was not sent, so it had no effect.
     NotSent(ClientError),
-    /// The request was sent and may have been executed. The connection may still deliver a response.
+    /// The request was sent and may have been executed. The connection may still deliver a
+    /// response.
     NoResponse(ClientError, Box<Connection>),
 }
 
@@ -132,8 +133,8 @@ impl Client {
         // A request that cannot be retried gets the whole timeout for its only attempt.
         let mut attempt_timeout =
             if at_most_once { self.timeout } else { ATTEMPT_TIMEOUT_MIN.max(self.timeout / 3) };
-        // The first attempt that got no response in time, and the index of its address. Its node may
-        // merely be slow, and would then respond sooner than to any retry.
+        // The first attempt that got no response in time, and the index of its address. Its node
+        // may merely be slow, and would then respond sooner than to any retry.
         let mut overdue = None;
         loop {
             let attempt = tokio::select! {

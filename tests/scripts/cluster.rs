@@ -40,7 +40,7 @@ pub(crate) struct Cluster {
 }
 
 pub(crate) struct Node {
-    config: Config,
+    pub(crate) config: Config,
     /// `None` while the node is down.
     replica: Option<Replica>,
     disk: Disk,

@@ -50,8 +50,8 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
             "cluster" | "node" => setup(cluster, name, &mut args)?,
             "deliver" | "drop" | "hold" | "release" | "duplicate" | "messages" | "stabilize"
             | "partition" | "heal" => network(cluster, name, &mut args)?,
-            "disk" | "sync" | "crash" | "restart" | "load" | "join" | "wipe" | "corrupt"
-            | "backup" | "restore" | "freed" => machine(cluster, name, &mut args)?,
+            "disk" | "configure" | "sync" | "crash" | "restart" | "load" | "join" | "wipe"
+            | "corrupt" | "backup" | "restore" | "freed" => machine(cluster, name, &mut args)?,
             "time" | "timeout" | "heartbeat" | "wake" => clock(cluster, name, &mut args)?,
             "set" | "delete" | "get" | "list" | "add" | "promote" | "remove" | "replace"
             | "transfer" => {
@@ -171,6 +171,14 @@ fn machine(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(),
                     return Err(format!("expected manual, auto, full or free, got {other}"));
                 }
             };
+            Ok(())
+        }
+        "configure" => {
+            let timing = &mut cluster.node(id)?.config.timing;
+            if let Some(timeout) = args.text("election_timeout") {
+                *timing = Timing::new(duration(timeout)?, timing.heartbeat_interval);
+            }
+            timing.read_lease_drift_percent = args.named("read_lease_drift")?;
             Ok(())
         }
         "sync" => {

@@ -96,7 +96,7 @@ impl Raft {
     /// election or advance the commit index.
     pub fn persisted(&mut self, now: Instant, seq: WriteSeq) {
         let before = self.begin_step(now);
-        let seq = seq.min(self.disk.submitted);
+        let (seq, latency) = (seq.min(self.disk.submitted), self.disk_wait());
         while self.disk.in_flight.pop_up_to(seq).is_some() {
             // Time spent in the queue of a working disk is no sign of a stall.
             self.disk.in_flight.values_mut().for_each(|since| *since = self.now);
@@ -106,7 +106,7 @@ impl Raft {
         let was_open = self.outbox.is_open();
         self.outbox.persisted(seq);
         if !was_open {
-            self.extend_election_timer_after_fsync();
+            self.extend_election_timer_after_fsync(latency);
         }
         self.tally_votes();
         // The leader's own disk counts towards the quorum like a follower's (thesis §10.2.1).

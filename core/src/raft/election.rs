@@ -7,8 +7,8 @@
 //!
 //! An election needs two fsyncs in sequence, and each may take longer than the election timeout.
 //! Three rules let it finish regardless: a candidate keeps counting votes during its next pre-vote,
-//! a node grants no pre-vote while its own vote is being written, and its election timer runs for
-//! at least the minimum timeout after that write.
+//! a node grants no pre-vote while its own vote is being written, and the election timer is
+//! extended after that write.
 
 use crate::id::{EntryId, Index, NodeId, Round, StreamId, Term};
 use crate::injected::{Bug, injected};
@@ -116,11 +116,20 @@ impl Raft {
 
     /// Vote requests and votes are sent only after an fsync. If it left less than the minimum
     /// election timeout, restarts the timer, so that the election has time to finish.
-    pub(super) fn extend_election_timer_after_fsync(&mut self) {
+    ///
+    /// A candidate also allows the voters twice the `latency` of its own fsync. Otherwise two
+    /// rivals with slow disks would grant each other the next pre-vote before any vote arrived.
+    pub(super) fn extend_election_timer_after_fsync(&mut self, latency: Duration) {
         let earliest = self.now + self.config.timing.election_timeout_min;
         let is_electing = self.vote().is_some() && self.leader().is_none();
         if is_electing && self.election_deadline().is_some_and(|deadline| deadline < earliest) {
             self.restart_election_timer();
+        }
+        if let Role::Candidate(own) = &mut self.role
+            && self.outbox.is_open()
+        {
+            let allowance = latency.min(self.config.timing.request_timeout) * 2;
+            own.election_deadline = own.election_deadline + allowance;
         }
     }
 

@@ -73,8 +73,8 @@ struct Args {
 
     /// Let the leader serve reads under a read lease, without contacting a quorum. Safe only if no
     /// node's clock drifts from real time by more than PERCENT (1 to 50, including time spent
-    /// suspended). Takes effect once the followers have the flag too. Without this flag, reads do not rely on
-    /// clocks
+    /// suspended). Takes effect once the followers have the flag too. Without this flag, reads do
+    /// not rely on clocks
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(1..=50))]
     lease_reads: Option<u32>,
 

@@ -104,7 +104,7 @@ fn facts_of(seen: &Seen, stayed: Duration) -> Vec<Fact> {
     let ailment = match seen.disk {
         DiskHealth::Healthy => None,
         DiskHealth::Full => Some("full: it stores no more writes"),
-        DiskHealth::Hung => Some("hung: a write has waited for an election timeout"),
+        DiskHealth::Hung => Some("hung: a write has waited for the request timeout"),
     };
     if let Some(ailment) = ailment {
         facts.insert(0, fact("disk", ailment));
