@@ -233,7 +233,7 @@ fn recording_blames_the_network_for_a_cut_link() {
 
 #[test]
 fn recording_does_not_count_what_a_follower_has_only_in_memory() {
-    let mut said = recorded(&three("6000000-slowdisk-2-60000000~6500000-set-x-1", 13_000));
+    let mut said = recorded(&three("6000000-slowdisk-2-60000000~6500000-set-x-1", 19_000));
     said.dedup();
     let last = ["Node 2 lacks 1 committed entry.", "Hung disk: node 2."];
     assert!(said.ends_with(&last.map(|it| format!("Node 1 leads term 1. {it}"))), "{said:#?}");
