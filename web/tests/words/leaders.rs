@@ -66,7 +66,7 @@ fn frozen_leader_is_not_replaced_by_too_few() {
 
 #[test]
 fn frozen_leader_whose_entries_are_under_way_is_not_said_to_be_replaced() {
-    let mut run = at("v1.seed=7680.nodes=2.do=6000000-pause-1", 6_014_996);
+    let mut run = at("v1.seed=7680.nodes=2.do=6120000-pause-1", 6_134_996);
     assert_begins(&run, "Leader 1 is frozen and sends nothing. Its last entries are on their way.");
     assert_eq!(leader_after(&mut run, 30), Some((1, 2)));
     assert!(sentence(&run).ends_with("so nobody is elected."));
