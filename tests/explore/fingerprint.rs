@@ -11,8 +11,8 @@
 //! - **Write sequence numbers** are compared only with each other. They are counted back from the
 //!   latest, and all durable ones are equivalent.
 //! - **A node's `Config`** is ignored: it changes only with the incarnation, which is included.
-//! - **A leader's commit latency** is ignored. It only delays stepping down and aborting a transfer,
-//!   so safety cannot depend on it.
+//! - **Measured latencies** of disks and commits are ignored. They only lengthen timeouts that
+//!   safety does not depend on.
 //! - **Events** are ignored, because they are only diagnostics.
 //! - **Random timeouts** have no effect, because the minimum and maximum timeouts are equal.
 //! - **The time of the last leader contact** is ignored unless read leases are enabled.
@@ -79,7 +79,7 @@ pub(crate) fn mix(mut x: u64) -> u64 {
 }
 
 /// Ignored fields. These constants must follow the field names in the core.
-const IGNORED: [&[u8]; 4] = [b"config", b"address", b"events", b"commit_latency"];
+const IGNORED: [&[u8]; 5] = [b"config", b"address", b"events", b"latency", b"commit_latency"];
 
 /// A field that is ignored unless read leases are enabled.
 const IGNORED_WITHOUT_LEASES: &[u8] = b"leader_heard_at";

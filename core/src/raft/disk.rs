@@ -78,6 +78,8 @@ pub(super) struct Disk {
     /// The writes in flight, oldest first, each with the time of its submission or of the disk's
     /// latest completion, whichever is later.
     in_flight: Queue<WriteSeq, Instant>,
+    /// How long the disk took for its latest completion, at most the request timeout.
+    pub(super) latency: Duration,
     /// The term or vote changed since the latest write.
     pub(super) hard_state_changed: bool,
     /// The latest snapshot has not been submitted yet.
@@ -96,7 +98,8 @@ impl Raft {
     /// election or advance the commit index.
     pub fn persisted(&mut self, now: Instant, seq: WriteSeq) {
         let before = self.begin_step(now);
-        let (seq, latency) = (seq.min(self.disk.submitted), self.disk_wait());
+        let seq = seq.min(self.disk.submitted);
+        self.disk.latency = self.disk_wait().min(self.config.timing.request_timeout);
         while self.disk.in_flight.pop_up_to(seq).is_some() {
             // Time spent in the queue of a working disk is no sign of a stall.
             self.disk.in_flight.values_mut().for_each(|since| *since = self.now);
@@ -106,7 +109,7 @@ impl Raft {
         let was_open = self.outbox.is_open();
         self.outbox.persisted(seq);
         if !was_open {
-            self.extend_election_timer_after_fsync(latency);
+            self.extend_election_timer_after_fsync();
         }
         self.tally_votes();
         // The leader's own disk counts towards the quorum like a follower's (thesis §10.2.1).

@@ -117,9 +117,9 @@ impl Raft {
     /// Vote requests and votes are sent only after an fsync. If it left less than the minimum
     /// election timeout, restarts the timer, so that the election has time to finish.
     ///
-    /// A candidate also allows the voters twice the `latency` of its own fsync. Otherwise two
+    /// A candidate also allows the voters twice the latency of its own fsync. Otherwise two
     /// rivals with slow disks would grant each other the next pre-vote before any vote arrived.
-    pub(super) fn extend_election_timer_after_fsync(&mut self, latency: Duration) {
+    pub(super) fn extend_election_timer_after_fsync(&mut self) {
         let earliest = self.now + self.config.timing.election_timeout_min;
         let is_electing = self.vote().is_some() && self.leader().is_none();
         if is_electing && self.election_deadline().is_some_and(|deadline| deadline < earliest) {
@@ -128,8 +128,7 @@ impl Raft {
         if let Role::Candidate(own) = &mut self.role
             && self.outbox.is_open()
         {
-            let allowance = latency.min(self.config.timing.request_timeout) * 2;
-            own.election_deadline = own.election_deadline + allowance;
+            own.election_deadline = own.election_deadline + self.disk.latency * 2;
         }
     }
 

@@ -106,9 +106,9 @@ impl Raft {
 
     /// Whether an entry of this term has been uncommitted for over half the request timeout. A new
     /// proposal would probably time out and be retried, and the retries alone can sustain the
-    /// overload.
+    /// overload. The time of one fsync does not count, because a slow disk is no sign of overload.
     fn is_congested(&self, leader: &Leader) -> bool {
-        let delay_max_us = micros(self.config.timing.request_timeout) / 2;
+        let delay_max_us = micros(self.config.timing.request_timeout / 2 + self.disk.latency);
         let oldest = self.log.entry(self.commit.next().max(leader.term_start));
         oldest.is_some_and(|entry| leader.cluster_time(self.now).0 - entry.time.0 > delay_max_us)
     }

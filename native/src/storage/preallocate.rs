@@ -34,6 +34,10 @@ pub(super) const SPARES_KEPT_MAX: usize = 10;
 const CREATE_CHUNK_BYTES: u64 = 1 << 20;
 const DELETE_CHUNK_BYTES: u64 = 4 << 20;
 
+/// After an fsync this slow, the rest of a spare is synced at once. One fsync per chunk would keep
+/// the log waiting for longer than the single large one.
+const SLOW_SYNC: Duration = Duration::from_millis(250);
+
 /// The retry interval for creating a spare on a full disk.
 const DISK_FULL_RETRY: Duration = Duration::from_secs(1);
 
@@ -326,9 +330,17 @@ fn create_spare(path: &Path) -> io::Result<()> {
     let temporary = path.with_added_extension("tmp");
     let created = create_private(&temporary).and_then(|mut file| {
         reserve(&file)?;
-        for offset in (0..SEGMENT_BYTES).step_by(CREATE_CHUNK_BYTES as usize) {
-            fill_with_zeros(&mut file, offset, offset + CREATE_CHUNK_BYTES)?;
+        let (mut offset, mut end) = (0, CREATE_CHUNK_BYTES);
+        while offset < SEGMENT_BYTES {
+            fill_with_zeros(&mut file, offset, end)?;
+            let started = Instant::now();
             file.sync_all()?;
+            offset = end;
+            end = if started.elapsed() < SLOW_SYNC {
+                end + CREATE_CHUNK_BYTES
+            } else {
+                SEGMENT_BYTES
+            };
         }
         fs::rename(&temporary, path)
     });
