@@ -9,6 +9,8 @@
 mod arguments;
 #[path = "common/cluster.rs"]
 mod cluster;
+#[path = "properties/commands.rs"]
+mod commands;
 #[path = "common/disk.rs"]
 mod disk;
 #[path = "properties/edit.rs"]
@@ -42,13 +44,18 @@ fn frames_are_rejected_or_round_trip() {
 }
 
 #[test]
+fn valid_commands_have_the_same_results_after_a_snapshot() {
+    for_any_bytes(5_000, 800, commands::check);
+}
+
+#[test]
 fn corrupted_log_is_rejected_or_recovers_a_written_state() {
     for_any_bytes(100_000, 200, logs::check);
 }
 
 #[test]
 fn snapshots_are_rejected_or_round_trip() {
-    for_any_bytes(100_000, 100, snapshots::check);
+    for_any_bytes(100_000, 200, snapshots::check);
 }
 
 #[test]

@@ -22,6 +22,7 @@
 //! Setup
 //!   cluster nodes=3 leader=1     creates a cluster; `leader=` also elects that node. Options:
 //!     sessions_max=2             overrides a field of `Limits` (see `Args::limits`)
+//!     history_age=500ms          overrides the retention of history; also `history_bytes`
 //!     request_timeout=500ms      overrides the request timeout
 //!     batch_delay=8ms            enables batching of entries for lagging followers
 //!     read_lease_drift=10        enables read leases, assuming this clock drift in percent
@@ -32,6 +33,7 @@
 //! Time
 //!   timeout 1                    advances to the node's election timeout and wakes it
 //!   heartbeat 1                  advances to the leader's next deadline and wakes it
+//!   lead 1 500ms                 repeats `heartbeat 1; stabilize` for that long
 //!   time 100ms                   advances the clock without waking any node
 //!   wake 1                       wakes the node at the current time
 //!
@@ -56,6 +58,7 @@
 //!   wipe 1                       erases a stopped node's disk; it restarts as if bootstrapping
 //!   corrupt 1                    like `wipe`, but the node detects the loss and waits to rejoin
 //!   backup 1, restore 1          copies the disk; puts the copy back into the stopped node
+//!   finish 1                     runs the node's oldest job, which waits for this command
 //!   join 4                       starts a new node that waits to be added
 //!
 //! Client requests (the first argument is the node that receives the request)
@@ -66,17 +69,29 @@
 //!     times=1000                 repeats the value (`set` only)
 //!   get 1 x, get 1 x local       a linearizable read; a local read
 //!   list 1 prefix limit=2 after=x
+//!   range 1 k* revision=3 local  reads a key, or with `*` a prefix; the rest is optional
+//!   txn 1 put:x:5 delete:k* else get:x
+//!                                a transaction. `if=x:4` compares a value; `lease=7` is for puts
+//!   compact 1 5                  compacts the history to revision 5
+//!   grant 1 7 ttl=2, renew 1 7, revoke 1 7, lease 1 7
+//!                                creates, renews, ends and reads lease 7
 //!   add 1 4, add 1 4 learner     adds node 4, to be promoted automatically or to stay a
 //!                                learner. Defaults: `at=n4:8000 incarnation=4`
 //!   promote 1 4, remove 1 3, replace 1 3 4
 //!                                the other membership changes; all accept a final `dry_run`
 //!   transfer 1 2                 transfers leadership; the target is optional
 //!
+//! Watches (on the node's stream 1, or on `stream=2`)
+//!   watch 1 k* id=2 from=3       creates a watch; by default watch 1, from the next revision
+//!   progress 1 id=2              requests a progress report; by default for the whole stream
+//!   acknowledge 1                acknowledges all responses so far
+//!
 //! Inspection (of the listed nodes, or of all)
 //!   status                       role, term, leader and indexes
 //!   logs                         entry terms as in Figure 7: `|` is the commit index, `(2)` is
 //!                                not yet durable, `[5]` is compacted up to index 5
 //!   log, store, members          the entries; the keys; the configuration
+//!   history                      the store's revisions and size, and the snapshot's index
 //!   incarnations                 the admitted incarnations as id:incarnation. A node's first
 //!                                incarnation equals its id, and each data loss adds 100
 //!   ready                        whether the node is ready, or why not

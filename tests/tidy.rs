@@ -12,17 +12,17 @@ const GENERATED: [&str; 6] = [".git", "target", "raft-data", "dist", "pkg", "nod
 #[test]
 fn raft_does_not_import_the_store_the_replica_or_the_formats() {
     let named = code_lines("core/src/raft", |line| {
-        ["kv", "replica", "request", "wire", "wal"].iter().any(|module| imports(line, module))
+        ["store", "replica", "request", "wire", "wal"].iter().any(|module| imports(line, module))
     });
     assert_none(&named, "core::raft carries opaque bytes; only core::replica joins it to the rest");
 }
 
 #[test]
 fn the_store_does_not_import_raft_the_replica_or_the_formats() {
-    let named = code_lines("core/src/kv", |line| {
+    let named = code_lines("core/src/store", |line| {
         ["raft", "replica", "request", "wire", "wal"].iter().any(|module| imports(line, module))
     });
-    assert_none(&named, "core::kv is a state machine: it only applies committed commands");
+    assert_none(&named, "core::store is a state machine: it only applies committed commands");
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn no_paths_into_home_directories() {
 
 #[test]
 fn imports_are_found_in_paths_and_groups() {
-    assert!(imports("use crate::kv::command;", "kv"));
+    assert!(imports("use crate::store::command;", "store"));
     assert!(imports("    crate::wal::Write { .. }", "wal"));
     assert!(imports("use crate::{id, wire};", "wire"));
     assert!(!imports("use crate::walrus;", "wal"));

@@ -12,12 +12,6 @@ use std::iter::repeat_n;
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 
-/// The size of a CPU cache line.
-const CACHE_LINE_BYTES: usize = 64;
-
-/// How many leading bytes to prefetch. The hardware prefetcher handles the rest.
-const PREFETCH_BYTES: usize = 512;
-
 /// An immutable slice of a shared buffer of less than 4 GiB. Cloning and slicing do not copy.
 #[derive(Clone, Default)]
 pub struct Bytes {
@@ -42,17 +36,6 @@ impl Bytes {
         let mut buffer: Arc<[u8]> = repeat_n(0, length).collect();
         fill(Arc::get_mut(&mut buffer).expect("a new buffer is not shared"));
         Self::from(buffer)
-    }
-
-    /// The reference count of the underlying buffer.
-    pub(crate) fn ref_count(&self) -> usize {
-        Arc::strong_count(&self.buffer)
-    }
-
-    /// Loads the first bytes into the CPU cache. Pass the result to `black_box`, so that the loads
-    /// are not optimized away.
-    pub(crate) fn prefetch(&self) -> u8 {
-        self.iter().take(PREFETCH_BYTES).step_by(CACHE_LINE_BYTES).fold(0, |all, byte| all ^ byte)
     }
 
     /// Returns a subrange that shares the buffer.

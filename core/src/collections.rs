@@ -1,6 +1,6 @@
 //! General-purpose containers that the standard library lacks.
 
 pub mod chunked_vec;
-pub(crate) mod cow_map;
+pub mod cow_map;
 pub mod queue;
 pub(crate) mod sorted;

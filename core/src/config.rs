@@ -125,15 +125,14 @@ pub const MEMBERS_MAX: usize = 16;
 /// stays bounded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
-    /// Maximum key size in bytes.
-    pub key_bytes_max: usize,
-    /// Maximum value size in bytes.
-    pub value_bytes_max: usize,
+    /// Maximum total length of the keys and values in one request, in bytes.
+    pub request_bytes_max: usize,
     /// Maximum number of keys in one page of a list.
     pub list_keys_max: usize,
     /// Maximum bytes of keys and values in one page of a list. The first item is always included.
     pub list_bytes_max: usize,
-    /// Maximum number of client sessions. Beyond it, the least recently used are evicted.
+    /// Maximum number of client sessions. A leader replicates its value as one of the store's
+    /// [`Settings`](crate::store::command::Settings), and all nodes apply that.
     pub sessions_max: usize,
     /// Maximum number of members, including learners. The leader replicates to each of them.
     pub members_max: usize,
@@ -166,6 +165,7 @@ pub struct Limits {
     /// not starve heartbeats.
     pub apply_entries_max: usize,
     /// A snapshot is taken after this many bytes of entries have been applied since the last one.
+    /// If the last snapshot is several times this size, both thresholds grow by that factor.
     pub snapshot_log_bytes: usize,
     /// A snapshot is also taken after this many entries have been applied since the last one.
     pub snapshot_log_entries: u64,
@@ -177,13 +177,40 @@ pub struct Limits {
     pub log_keep_bytes: usize,
     /// Maximum bytes in one InstallSnapshot chunk.
     pub snapshot_chunk_bytes: usize,
+    /// Maximum number of keys that one read or command may visit on the main loop. A larger one
+    /// becomes a job for the driver.
+    pub inline_work_max: usize,
+    /// Maximum number of watches on one node.
+    pub watches_max: usize,
+    /// A watch stream is sent no more changes while this many bytes are unacknowledged.
+    pub watch_window_bytes: usize,
+    /// Maximum number of changes examined and delivered per call to `Replica::effects`, for synced
+    /// and for lagging watches each.
+    pub watch_work_max: usize,
+    /// How much history the leader keeps before it proposes a compaction.
+    pub history_retention: Retention,
+}
+
+/// Bounds on the store's history. It is compacted when either is exceeded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retention {
+    /// How long a replaced version stays readable.
+    pub age: Option<Duration>,
+    /// How much memory the replaced versions may take, in bytes.
+    pub bytes: Option<u64>,
+}
+
+impl Default for Retention {
+    /// Kubernetes needs up to 10 minutes of history, and compacts the rest itself.
+    fn default() -> Self {
+        Self { age: Some(Duration::from_secs(60 * 60)), bytes: Some(256 << 20) }
+    }
 }
 
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            key_bytes_max: 4 << 10,
-            value_bytes_max: 1 << 20,
+            request_bytes_max: 1_536 << 10,
             list_keys_max: 1_000,
             list_bytes_max: 1 << 20,
             sessions_max: 100_000,
@@ -204,6 +231,11 @@ impl Default for Limits {
             log_keep_entries: 20_000,
             log_keep_bytes: 64 << 20,
             snapshot_chunk_bytes: 512 << 10,
+            inline_work_max: 2_048,
+            watches_max: 200_000,
+            watch_window_bytes: 1 << 20,
+            watch_work_max: 16_384,
+            history_retention: Retention::default(),
         }
     }
 }

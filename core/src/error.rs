@@ -1,7 +1,7 @@
 //! The errors that clients see. The Rust API, the wire protocol, HTTP statuses and exit codes all
 //! derive from this one list.
 
-use crate::id::{ClusterId, Index, NodeId};
+use crate::id::{ClusterId, NodeId, Revision};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -14,7 +14,7 @@ pub enum Error {
     /// The write's condition did not hold, so nothing was written.
     ConditionFailed {
         /// The key's current revision, or `None` if it does not exist.
-        revision: Option<Index>,
+        revision: Option<Revision>,
     },
     /// No quorum is available to confirm the read or store the write. The request was not executed.
     NoQuorum,
@@ -88,9 +88,35 @@ pub enum Error {
     },
     /// The node does not have the cluster's state yet, so it cannot serve a local read.
     Incomplete,
+    /// The requested revision has been compacted. Nothing was written.
+    Compacted {
+        /// The lowest readable revision.
+        compact_revision: Revision,
+    },
+    /// The requested revision does not exist yet. Nothing was written.
+    FutureRevision {
+        /// The current revision.
+        revision: Revision,
+    },
+    /// The lease has expired, was revoked, or never existed. Nothing was written.
+    LeaseNotFound,
+    /// A lease with the requested ID exists already.
+    LeaseExists,
+    /// The transaction could put a key twice, or put and delete it. It was not executed.
+    DuplicateKey,
+    /// The transaction has too many operations or nested transactions. It was not executed.
+    TooManyOperations,
 }
 
 impl Error {
+    /// Fails with [`Error::TooLarge`] if `actual` exceeds `limit`, both in bytes.
+    pub(crate) fn check_size(limit: usize, actual: usize) -> Result<(), Self> {
+        if actual > limit {
+            return Err(Self::TooLarge { limit: limit as u64, actual: actual as u64 });
+        }
+        Ok(())
+    }
+
     /// The stable name of the error, as in JSON.
     pub fn code(&self) -> &'static str {
         match self {
@@ -112,6 +138,12 @@ impl Error {
             Self::Invalid { .. } => "invalid",
             Self::ClusterMismatch { .. } => "cluster_mismatch",
             Self::VersionMismatch { .. } => "version_mismatch",
+            Self::Compacted { .. } => "compacted",
+            Self::FutureRevision { .. } => "future_revision",
+            Self::LeaseNotFound => "lease_not_found",
+            Self::LeaseExists => "lease_exists",
+            Self::DuplicateKey => "duplicate_key",
+            Self::TooManyOperations => "too_many_operations",
         }
     }
 
@@ -181,6 +213,31 @@ impl fmt::Display for Error {
                 f,
                 "this node does not have the cluster's data yet; read from another node, or retry \
                  when it has caught up"
+            ),
+            Self::Compacted { compact_revision } => write!(
+                f,
+                "revision compacted: history starts at revision {compact_revision}; use a later \
+                 revision"
+            ),
+            Self::FutureRevision { revision } => {
+                write!(
+                    f,
+                    "future revision: the store is at revision {revision}; use an earlier one"
+                )
+            }
+            Self::LeaseNotFound => {
+                write!(f, "lease not found: it has expired or was revoked; grant a new lease")
+            }
+            Self::LeaseExists => write!(f, "lease already exists; choose another ID, or none"),
+            Self::DuplicateKey => write!(
+                f,
+                "duplicate key: a transaction may put a key once, and not also delete it; remove \
+                 one of the operations"
+            ),
+            Self::TooManyOperations => write!(
+                f,
+                "too many operations: a transaction may have 128, including those of enclosing \
+                 transactions; split it"
             ),
             Self::Denied { reason } => write!(f, "denied: {reason}"),
             Self::Invalid { reason } => write!(f, "invalid request: {reason}"),

@@ -51,9 +51,9 @@ macro_rules! hex_id {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 if serializer.is_human_readable() {
                     serializer.collect_str(self)
-                    } else {
+                } else {
                     self.0.serialize(serializer)
-                    }
+                }
             }
         }
 
@@ -80,9 +80,17 @@ number! {
     Term
 }
 number! {
-    /// A 1-based position in the log (§5.3); 0 precedes the first entry. Also used as a key's
-    /// revision.
+    /// A 1-based position in the log (§5.3); 0 precedes the first entry.
     Index
+}
+number! {
+    /// A version of the whole store. An empty store is at revision 1, and each command that changes
+    /// keys adds 1, as in etcd.
+    Revision
+}
+hex_id! {
+    /// Identifies a lease. etcd's API shows the same 64 bits as a signed number.
+    LeaseId
 }
 number! {
     /// The sequence number of a node's disk write. Counts up from the start of the process.
@@ -115,7 +123,7 @@ hex_id! {
     ClusterId
 }
 hex_id! {
-    /// The random ID of a client session. See [`crate::kv::session`].
+    /// The random ID of a client session. See [`crate::store::session`].
     ClientId
 }
 number! {
@@ -130,6 +138,11 @@ number! {
 impl Incarnation {
     /// A placeholder that matches any incarnation.
     pub const UNKNOWN: Self = Self(0);
+}
+
+impl LeaseId {
+    /// The ID that no lease has.
+    pub const NONE: Self = Self(0);
 }
 
 impl StartId {

@@ -5,23 +5,30 @@
 //! requests fail immediately instead of timing out. Clients can then retry reads, and also writes
 //! with a session, which are idempotent.
 
+mod apply;
+mod jobs;
+mod maintenance;
 mod pending;
 mod requests;
+
+pub use jobs::{Job, JobResult};
 
 use crate::collections::chunked_vec::ChunkedVec;
 use crate::config::Config;
 use crate::id::{EntryId, Incarnation, Index, NodeId, Ticket, WriteSeq};
 use crate::injected::{Bug, injected};
-use crate::kv::command::Command;
-use crate::kv::store::Store;
 use crate::raft::disk::{Durable, WriteBatch};
 use crate::raft::event::Event;
-use crate::raft::message::{Entry, Message, Payload};
+use crate::raft::message::{Entry, Message};
 use crate::raft::progress::Progress;
 use crate::raft::snapshot::{Chunk, ChunkRequest};
 use crate::raft::{Output, Raft};
-use crate::replica::pending::{Origin, Pending, PendingCount};
-use crate::request::{FollowerStatus, Reply, Request, Response, Status};
+use crate::replica::jobs::QueryJobs;
+use crate::replica::maintenance::{Maintenance, SUBSCRIPTION};
+use crate::replica::pending::{Origin, Pending};
+use crate::request::{FollowerStatus, Request, Response, Status, StoreStatus};
+use crate::store::Store;
+use crate::store::watch::{WatchRequest, WatchResponse, Watchers};
 use crate::time::Instant;
 use crate::wal::snapshot::{Decoder, Encoder};
 use crate::wal::{Snapshot, Write};
@@ -54,6 +61,16 @@ pub enum Input {
     /// Takes a snapshot now (§7), however short the log is. Ignored if a snapshot is being sent or
     /// the disk is full.
     Snapshot,
+    /// A message on a watch stream. The responses appear in [`Effects::watch`]. The driver must
+    /// acknowledge them, and close the stream when its client is gone.
+    Watch {
+        /// The driver's ID for the stream. Must not be reused.
+        stream: Ticket,
+        /// The message.
+        request: WatchRequest,
+    },
+    /// A job from [`Effects::jobs`] has finished.
+    JobDone(JobResult),
 }
 
 /// A message between replicas.
@@ -89,6 +106,8 @@ pub enum PeerBody {
         /// The response.
         response: Response,
     },
+    /// A follower with watches asks its leader to announce commits without delay, for a few seconds.
+    Subscribe,
 }
 
 /// Work for the driver. The fields can be handled independently of each other; see the [driver
@@ -103,6 +122,11 @@ pub struct Effects {
     pub send: Vec<Envelope>,
     /// Responses to client requests.
     pub reply: Vec<(Ticket, Response)>,
+    /// Responses on watch streams. Those of one stream must be delivered in order.
+    pub watch: Vec<(Ticket, WatchResponse)>,
+    /// Long computations. The driver runs each, on any thread and in any order, and reports its
+    /// result with [`Input::JobDone`].
+    pub jobs: Vec<Job>,
     /// Events for logs, traces and visualization.
     pub events: Vec<Event>,
     /// Large values to free. That can be slow, so a driver with threads does it in the background.
@@ -128,8 +152,17 @@ pub struct Replica {
     applied: EntryId,
     /// The commit index that was on disk at startup.
     restored_commit: Index,
+    /// The entry that a job is applying.
+    applying: Option<EntryId>,
     /// Bytes of entries applied since the latest snapshot.
     applied_bytes: usize,
+    /// The size of the store in the latest snapshot, in bytes.
+    snapshot_bytes: usize,
+    /// The keys visited since the start of the current call to `effects`.
+    work_done: usize,
+    query_jobs: QueryJobs,
+    watchers: Watchers,
+    maintenance: Maintenance,
     /// Whether an [`Input::Snapshot`] is waiting to be handled.
     snapshot_requested: bool,
     /// The latest snapshot. Kept until it has been handed to the driver and no follower needs it.
@@ -157,7 +190,13 @@ impl Replica {
             now,
             store: Store::default(),
             applied,
+            applying: None,
             applied_bytes: 0,
+            snapshot_bytes: 0,
+            work_done: 0,
+            query_jobs: QueryJobs::default(),
+            watchers: Watchers::default(),
+            maintenance: Maintenance::default(),
             snapshot_requested: false,
             snapshot: None,
             wanted_chunks: BTreeMap::new(),
@@ -180,6 +219,7 @@ impl Replica {
     pub fn load_snapshot(&mut self, snapshot: Snapshot) {
         if self.raft.is_loading() {
             self.raft.snapshot_loaded();
+            self.snapshot_bytes = snapshot.store.bytes();
             self.store = snapshot.store;
         } else {
             self.effects.dropped.push(Dropped::Store(snapshot.store));
@@ -200,6 +240,8 @@ impl Replica {
             Input::Wake => self.raft.wake(now),
             Input::DiskFull(is_full) => self.raft.disk_full(now, is_full),
             Input::Snapshot => self.snapshot_requested = true,
+            Input::Watch { stream, request } => self.on_watch_request(stream, request),
+            Input::JobDone(result) => self.on_job_done(result),
         }
     }
 
@@ -224,25 +266,32 @@ impl Replica {
             self.expire_requests();
             return self.urgent_effects();
         }
+        self.work_done = 0;
         self.apply();
+        self.complete_forwards();
         self.raft.step_down_if_removed();
         self.expire_requests();
+        self.serve_watches();
+        self.collect_garbage();
         self.maybe_snapshot();
+        self.propose_maintenance();
         let output = self.raft.output();
         self.handle_output(output);
         self.serve_reads();
         self.finish_replica_counts();
         self.send_chunk();
         self.release_snapshot();
-        self.store.merge_overlay();
         std::mem::take(&mut self.effects)
     }
 
     /// The latest time at which the driver must step [`Input::Wake`].
     pub fn deadline(&self) -> Instant {
-        let has_work = self.applied.index < self.raft.commit_index()
+        let has_work = self.can_apply()
+            || self.watchers.has_work(&self.store)
+            || self.has_garbage()
+            || self.pending.has_confirmed_forward(self.applied.index)
             || !self.wanted_chunks.is_empty()
-            || self.pending.has_lists();
+            || self.pending.has_scans();
         if has_work && !self.raft.is_loading() {
             return self.now;
         }
@@ -260,13 +309,16 @@ impl Replica {
                 self.receive_chunk();
             }
             PeerBody::Forward { ticket, request } => {
+                // The follower responds to its client once it has applied the write itself.
+                self.raft.announce_commits_to(from, self.now + SUBSCRIPTION);
                 self.on_request(Origin::Peer { node: from, ticket }, *request);
             }
             PeerBody::Forwarded { ticket, response } => {
                 let no_duplicates = self.config.no_duplicates;
-                let reply = self.pending.complete_forward(ticket, response, no_duplicates);
+                let reply = self.pending.on_forward_response(ticket, response, no_duplicates);
                 self.effects.reply.extend(reply);
             }
+            PeerBody::Subscribe => self.raft.announce_commits_to(from, self.now + SUBSCRIPTION),
         }
     }
 
@@ -289,63 +341,6 @@ impl Replica {
         self.wanted_chunks.extend(chunks.into_iter().map(|wanted| (wanted.to, wanted)));
     }
 
-    /// Applies committed entries, at most `apply_entries_max` per call so that heartbeats are not
-    /// delayed.
-    fn apply(&mut self) {
-        let limits = &self.config.limits;
-        let bound = Index(self.applied.index.0.saturating_add(limits.apply_entries_max as u64));
-        let last = self.raft.commit_index().min(bound);
-        while self.applied.index < last {
-            // Work in small batches, so that the store can prefetch their keys together.
-            let first = self.applied.index.next();
-            let indexes = (first.0..=last.0).take(Store::PREFETCH_BATCH);
-            let entries = indexes.clone().filter_map(|index| self.raft.log().entry(Index(index)));
-            entries.for_each(Entry::prefetch);
-            let batch = indexes.map(|index| {
-                let entry = self.raft.log().entry(Index(index));
-                let entry = entry.expect("entries are not compacted before they are applied");
-                let command = match &entry.payload {
-                    Payload::Command(bytes) => {
-                        Some(Command::decode(bytes).expect("cannot decode a committed command"))
-                    }
-                    Payload::Configuration(_) | Payload::Noop => None,
-                };
-                self.applied_bytes += entry.size();
-                (EntryId { term: entry.term, index: Index(index) }, command)
-            });
-            let batch: Vec<(EntryId, Option<Command>)> = batch.collect();
-            let commands = batch.iter().filter_map(|(_, command)| command.as_ref());
-            self.store.prefetch_writes(commands);
-            for (id, command) in batch {
-                self.apply_entry(id, command);
-            }
-        }
-    }
-
-    /// Applies one entry and responds to the request that proposed it, if that is pending here.
-    fn apply_entry(&mut self, id: EntryId, command: Option<Command>) {
-        self.applied = id;
-        let Some(command) = command else {
-            // A no-op or configuration entry. Only the latter can have a pending request.
-            if let Some((origin, preview)) = self.pending.take_change(id) {
-                self.respond(origin, Ok(Reply::changed(preview, Some(id.index))));
-            }
-            return;
-        };
-        let result = self.store.apply(id.index, &command, &self.config.limits);
-        let Some((origin, count_replicas)) = self.pending.take_write(id) else {
-            return;
-        };
-        match result {
-            Ok(written) if count_replicas => {
-                let deadline = self.now + self.config.timing.replica_count_timeout;
-                self.pending.add_count(PendingCount { origin, index: id.index, written, deadline });
-            }
-            Ok(written) => self.respond(origin, Ok(Reply::written(written, None))),
-            Err(error) => self.respond(origin, Err(error)),
-        }
-    }
-
     /// Takes a snapshot if the log has grown enough (§7), the driver requested one, or a follower
     /// needs one. Cloning the store is cheap: the clone shares its data.
     fn maybe_snapshot(&mut self) {
@@ -363,8 +358,14 @@ impl Replica {
             return;
         }
         let is_requested = std::mem::take(&mut self.snapshot_requested);
-        let has_grown = entries >= limits.snapshot_log_entries
-            || self.applied_bytes >= limits.snapshot_log_bytes;
+        // The thresholds grow with the state, so that snapshots never write more than the log does.
+        let scale = (self.snapshot_bytes / limits.snapshot_log_bytes.max(1)).max(1);
+        let has_grown = entries / scale as u64 >= limits.snapshot_log_entries
+            || self.applied_bytes / scale >= limits.snapshot_log_bytes;
+        // After a compaction, the old snapshot and the log may hold mostly data that is gone.
+        let has_shrunk = std::mem::take(&mut self.maintenance.has_collected)
+            && (self.snapshot_bytes + self.applied_bytes).saturating_sub(3 * self.store.bytes())
+                > limits.snapshot_log_bytes / 8;
         let should_snapshot = if is_missing {
             // A follower cannot catch up without a snapshot, so take one even if the disk is full.
             true
@@ -373,7 +374,7 @@ impl Replica {
             // grown far beyond its limit.
             false
         } else {
-            (is_requested || has_grown) && !self.raft.disk_is_full()
+            (is_requested || has_grown || has_shrunk) && !self.raft.disk_is_full()
         };
         if should_snapshot && let Some(meta) = self.raft.compact(self.now, self.applied.index) {
             self.set_snapshot(Snapshot { meta, store: self.store.clone() });
@@ -415,10 +416,11 @@ impl Replica {
         match result.and_then(|()| decoder.finish()) {
             Ok(snapshot) if snapshot.meta == meta => {
                 self.raft.install_snapshot(self.now, meta);
-                self.applied = snapshot.meta.last;
+                (self.applied, self.applying) = (snapshot.meta.last, None);
                 if !injected(Bug::KeepsOldState) {
                     let old = std::mem::replace(&mut self.store, snapshot.store.clone());
                     self.effects.dropped.push(Dropped::Store(old));
+                    self.watchers.on_store_replaced(&self.store, &self.config.limits);
                 }
                 self.set_snapshot(snapshot);
             }
@@ -428,6 +430,7 @@ impl Replica {
 
     /// Makes `snapshot` the latest snapshot.
     fn set_snapshot(&mut self, snapshot: Snapshot) {
+        self.snapshot_bytes = snapshot.store.bytes();
         let newest = Encoder::new(snapshot, self.config.limits.snapshot_chunk_bytes);
         if let Some(old) = self.snapshot.replace(newest) {
             self.effects.dropped.push(Dropped::Store(old.into_store()));
@@ -488,6 +491,14 @@ impl Replica {
             applied_index: if raft.is_loading() { Index(0) } else { self.applied.index },
             snapshot_index: raft.snapshot_last().index,
             keys: self.store.len() as u64,
+            store: StoreStatus {
+                revision: self.store.revision(),
+                compact_revision: self.store.compact_revision(),
+                bytes: self.store.bytes() as u64,
+                leases: self.store.lease_count() as u64,
+                watches: self.watchers.len() as u64,
+                cluster_version: self.store.settings().cluster_version,
+            },
             disk: raft.disk_health(),
             configuration: raft.configuration().clone(),
             followers: raft.followers().map(follower).collect(),

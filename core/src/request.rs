@@ -3,13 +3,16 @@
 use crate::bytes::Bytes;
 use crate::config::Limits;
 use crate::error::Error;
-use crate::id::{Index, NodeId, Term};
-use crate::kv::command::{Condition, Found, Item, Read, Session, Write, Written};
+use crate::id::{Index, NodeId, Revision, Term};
 use crate::raft::change::ChangePreview;
 use crate::raft::disk::DiskHealth;
 use crate::raft::event::RoleName;
 use crate::raft::membership::{Change, Configuration};
 use crate::raft::readiness::NotReady;
+use crate::store::command::{Found, History, LeaseList, Outcome, Read, Session, StoreHash, Write};
+use crate::store::lease::LeaseInfo;
+use crate::store::range::{Item, RangeResult};
+use crate::store::txn::TxnResult;
 use crate::text;
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +28,7 @@ pub enum Request {
         /// The operation.
         write: Write,
         /// Whether to wait briefly for slower voters and report how many have the write on disk.
+        /// Applies to [`Write::Set`] and [`Write::Delete`].
         #[serde(default)]
         count_replicas: bool,
     },
@@ -75,10 +79,12 @@ pub type Response = Result<Reply, Error>;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reply {
-    /// The write is committed and applied.
+    /// A [`Write::Set`] or [`Write::Delete`] is committed and applied.
     Written {
-        /// The write's revision.
-        revision: Index,
+        /// The store's revision after the write.
+        revision: Revision,
+        /// The log entry that executed the write.
+        index: Index,
         /// Whether the key existed before.
         existed: bool,
         /// How many voters have the write on disk, if the request set `count_replicas`.
@@ -90,7 +96,7 @@ pub enum Reply {
     Page {
         /// The items in key order.
         items: Vec<Item>,
-        /// The cursor for the next page, if any. A page with a cursor may be short or even empty.
+        /// The cursor for the next page, if any.
         #[serde(with = "text::option")]
         next: Option<Bytes>,
     },
@@ -102,6 +108,31 @@ pub enum Reply {
     Transferred {
         /// The new leader.
         leader: NodeId,
+    },
+    /// The result of [`Write::Txn`] or [`Read::Txn`].
+    Txn(TxnResult),
+    /// The result of [`Read::Range`].
+    Range(RangeResult),
+    /// The result of [`Read::History`].
+    History(History),
+    /// The result of [`Write::Grant`], [`Write::KeepAlive`] or [`Read::Lease`].
+    Lease(LeaseInfo),
+    /// The result of [`Read::Leases`].
+    Leases(LeaseList),
+    /// The result of [`Read::Hash`].
+    Hash(StoreHash),
+    /// A [`Write::Revoke`] or [`Write::Compact`] is committed and applied.
+    Done {
+        /// The store's revision after the write.
+        revision: Revision,
+    },
+    /// The leader's compact reply to a forwarded write. Clients never see it: the forwarding node
+    /// expands it into one of the other replies.
+    Applied {
+        /// The log entry that executed the write.
+        index: Index,
+        /// What the write did.
+        outcome: Outcome,
     },
 }
 
@@ -150,6 +181,8 @@ pub struct Status {
     pub snapshot_index: Index,
     /// The number of keys in its store.
     pub keys: u64,
+    /// The rest of its store's state.
+    pub store: StoreStatus,
     /// The health of its disk.
     pub disk: DiskHealth,
     /// Its latest configuration, committed or not.
@@ -158,6 +191,23 @@ pub struct Status {
     pub followers: Vec<FollowerStatus>,
     /// Why the node is not ready. Empty if it is.
     pub not_ready: Vec<NotReady>,
+}
+
+/// A summary of a node's store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreStatus {
+    /// The current revision.
+    pub revision: Revision,
+    /// The lowest readable revision, or 0 if the store has never been compacted.
+    pub compact_revision: Revision,
+    /// The approximate memory of the keys and their history.
+    pub bytes: u64,
+    /// The number of leases.
+    pub leases: u64,
+    /// The number of watches at this node.
+    pub watches: u64,
+    /// The version of the command set that every member can apply.
+    pub cluster_version: u32,
 }
 
 /// A follower as its leader sees it.
@@ -176,42 +226,24 @@ impl Request {
     ///
     /// # Errors
     ///
-    /// [`Error::TooLarge`] if a key, value or address exceeds its limit. [`Error::Invalid`] if a
-    /// key is empty or an address is not printable ASCII.
+    /// [`Error::TooLarge`] if its keys and values, or an address, exceed their limit.
+    /// [`Error::Invalid`] if an address is not printable ASCII. Any error of [`Write::validate`] and
+    /// [`Read::validate`].
     pub fn validate(&self, limits: &Limits) -> Result<(), Error> {
-        let within = |limit: usize, actual: usize| {
-            if actual > limit {
-                Err(Error::TooLarge { limit: limit as u64, actual: actual as u64 })
-            } else {
-                Ok(())
-            }
-        };
-        let key = |key: &Bytes| {
-            if key.is_empty() {
-                Err(Error::Invalid { reason: "the key is empty; use a non-empty key".to_owned() })
-            } else {
-                within(limits.key_bytes_max, key.len())
-            }
-        };
         match self {
             Self::Write { write, .. } => {
-                key(write.key())?;
-                within(limits.value_bytes_max, write.value().map_or(0, |value| value.len()))?;
-                match write.condition() {
-                    Condition::Value(value) => within(limits.value_bytes_max, value.len()),
-                    Condition::Any | Condition::Absent | Condition::Revision(_) => Ok(()),
-                }
+                write.validate()?;
+                Error::check_size(limits.request_bytes_max, write.size())
             }
-            Self::Read { read: Read::Get { key: name }, .. } => key(name),
-            Self::Read { read: Read::List { prefix, after, .. }, .. } => {
-                within(limits.key_bytes_max, prefix.len())?;
-                within(limits.key_bytes_max, after.as_ref().map_or(0, |after| after.len()))
+            Self::Read { read, .. } => {
+                read.validate()?;
+                Error::check_size(limits.request_bytes_max, read.size())
             }
             Self::Change {
                 change: Change::Add { member, .. } | Change::Replace { by: member, .. },
                 ..
             } => {
-                within(limits.address_bytes_max, member.address.len())?;
+                Error::check_size(limits.address_bytes_max, member.address.len())?;
                 let is_printable = member.address.bytes().all(|byte| byte.is_ascii_graphic());
                 let reason = "the address contains invalid characters; write it as host:port";
                 is_printable.then_some(()).ok_or(Error::Invalid { reason: reason.to_owned() })
@@ -226,14 +258,25 @@ impl From<Found> for Reply {
         match found {
             Found::Item(item) => Self::Item(item),
             Found::Page { items, next } => Self::Page { items, next },
+            Found::Range(range) => Self::Range(range),
+            Found::Txn(txn) => Self::Txn(txn),
+            Found::History(history) => Self::History(history),
+            Found::Lease(lease) => Self::Lease(lease),
+            Found::Leases(leases) => Self::Leases(leases),
+            Found::Hash(hash) => Self::Hash(hash),
         }
     }
 }
 
 impl Reply {
-    /// Builds the reply to a write.
-    pub fn written(written: Written, replicas: Option<ReplicaCount>) -> Self {
-        Self::Written { revision: written.revision, existed: written.existed, replicas }
+    /// Builds the leader's reply to a write that was executed at `index`.
+    pub fn applied(index: Index, outcome: Outcome) -> Self {
+        match outcome {
+            Outcome::Written { revision, existed } => {
+                Self::Written { revision, index, existed, replicas: None }
+            }
+            outcome => Self::Applied { index, outcome },
+        }
     }
 
     /// Builds the reply to a membership change. `index` is `None` for a dry run.

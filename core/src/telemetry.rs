@@ -129,7 +129,9 @@ impl SentMessage {
     fn of(envelope: &Envelope) -> Self {
         let kind = match &envelope.body {
             PeerBody::Raft(message) => MessageKind::of(&message.body),
-            PeerBody::Forward { .. } | PeerBody::Forwarded { .. } => MessageKind::Forwarded,
+            PeerBody::Forward { .. } | PeerBody::Forwarded { .. } | PeerBody::Subscribe => {
+                MessageKind::Forwarded
+            }
         };
         Self { to: envelope.to, kind }
     }

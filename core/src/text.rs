@@ -61,11 +61,13 @@ pub mod option {
 
     #[derive(Serialize)]
     #[serde(transparent)]
-    struct Borrowed<'a>(#[serde(serialize_with = "super::serialize")] &'a Bytes);
+    pub(super) struct Borrowed<'a>(
+        #[serde(serialize_with = "super::serialize")] pub(super) &'a Bytes,
+    );
 
     #[derive(Deserialize)]
     #[serde(transparent)]
-    struct Owned(#[serde(deserialize_with = "super::deserialize")] Bytes);
+    pub(super) struct Owned(#[serde(deserialize_with = "super::deserialize")] pub(super) Bytes);
 
     /// For `#[serde(with = "text::option")]` on an `Option<Bytes>`.
     pub fn serialize<S: Serializer>(
@@ -80,6 +82,22 @@ pub mod option {
         deserializer: D,
     ) -> Result<Option<Bytes>, D::Error> {
         Ok(Option::<Owned>::deserialize(deserializer)?.map(|owned| owned.0))
+    }
+}
+
+/// The same encoding for `Vec<Bytes>`.
+pub mod list {
+    use super::option::{Borrowed, Owned};
+    use super::{Bytes, Deserialize, Deserializer, Serializer};
+
+    /// For `#[serde(with = "text::list")]` on a `Vec<Bytes>`.
+    pub fn serialize<S: Serializer>(list: &[Bytes], serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(list.iter().map(Borrowed))
+    }
+
+    /// For `#[serde(with = "text::list")]` on a `Vec<Bytes>`.
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Bytes>, D::Error> {
+        Ok(Vec::<Owned>::deserialize(deserializer)?.into_iter().map(|owned| owned.0).collect())
     }
 }
 

@@ -65,7 +65,6 @@ impl fmt::Display for Instant {
 ///
 /// It is monotonic: a new leader continues from the latest timestamp in its log. Anything that
 /// expires must use this clock, so that it expires at the same entry on every node (thesis §6.3).
-/// Nothing expires yet.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -36,9 +36,9 @@ pub use segment::{Owner, SEGMENT_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader};
 pub use writer::Wal;
 
 use crate::id::{EntryId, Index, WriteSeq};
-use crate::kv::store::Store;
 use crate::raft::HardState;
 use crate::raft::message::{Entry, SnapshotMeta};
+use crate::store::Store;
 use std::fmt;
 
 /// Stored data whose checksum is valid but whose content is unknown. Another version of raft-kv

@@ -13,6 +13,7 @@ use crate::error::Error;
 use crate::id::{ClusterId, Incarnation, Index, NodeId, StartId, Term};
 use crate::replica::Envelope;
 use crate::request::{Request, Response};
+use crate::store::watch::{WatchRequest, WatchResponse};
 use crate::telemetry::StatusReport;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -57,6 +58,11 @@ pub enum Frame {
     Observe,
     /// A status report for an observer.
     StatusReport(Box<StatusReport>),
+    /// A client's message on the connection's watch stream. The node does the flow control, so a
+    /// client sends neither `Acknowledge` nor `Close`.
+    Watch(WatchRequest),
+    /// The node's message on the connection's watch stream.
+    Watched(WatchResponse),
 }
 
 /// The dialling side's half of the handshake.

@@ -5,6 +5,8 @@
 mod arguments;
 #[path = "../../tests/common/cluster.rs"]
 mod cluster;
+#[path = "../../tests/properties/commands.rs"]
+mod commands;
 #[path = "../../tests/common/disk.rs"]
 mod disk;
 #[path = "../../tests/properties/edit.rs"]
@@ -30,6 +32,11 @@ mod tape;
 /// Fuzzes the command-line parsers.
 pub fn arguments(bytes: &[u8]) {
     arguments::check(bytes);
+}
+
+/// Fuzzes the command decoder and the store.
+pub fn commands(bytes: &[u8]) {
+    commands::check(bytes);
 }
 
 /// Fuzzes the binary and JSON frame decoders.

@@ -4,6 +4,7 @@
 //! upgrades to the [`websocket`] protocol or the peer transport. [`hosts`] keeps out foreign web
 //! pages, and [`observers`] streams status reports.
 
+pub mod handle;
 pub mod hosts;
 pub mod http;
 pub mod observers;

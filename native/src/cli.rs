@@ -18,9 +18,9 @@ use error::CliError;
 use output::Output;
 use raft_core::bytes::Bytes;
 use raft_core::config::Limits;
-use raft_core::id::Index;
-use raft_core::kv::command::{Condition, Read, Write};
+use raft_core::id::Revision;
 use raft_core::request::{Consistency, Reply, Request};
+use raft_core::store::command::{Condition, Read, Write};
 use std::ffi::OsString;
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::ffi::OsStringExt as _;
@@ -121,7 +121,7 @@ async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
 async fn write(client: &mut Client, write: Write, output: &Output) -> Result<(), CliError> {
     let is_delete = matches!(write, Write::Delete { .. });
     match client.request(Request::Write { session: None, write, count_replicas: true }).await? {
-        Reply::Written { revision, existed, replicas } => {
+        Reply::Written { revision, existed, replicas, .. } => {
             Ok(output.written(revision, existed, replicas, is_delete)?)
         }
         reply => Err(CliError::unexpected_reply(&reply)),
@@ -162,7 +162,7 @@ fn read(read: Read, local: bool) -> Request {
 /// Reads a value from standard input. Stops one byte past the size limit, which is enough for the
 /// node to reject an oversized value.
 fn read_stdin() -> Result<Bytes, CliError> {
-    let (limit, mut bytes) = (Limits::default().value_bytes_max as u64 + 1, Vec::new());
+    let (limit, mut bytes) = (Limits::default().request_bytes_max as u64 + 1, Vec::new());
     match io::stdin().take(limit).read_to_end(&mut bytes) {
         Ok(_) => Ok(bytes.into()),
         Err(error) => {
@@ -177,7 +177,7 @@ impl ConditionArgs {
         Ok(match (self.if_value, self.if_revision) {
             _ if self.if_absent => Condition::Absent,
             (Some(value), _) => Condition::Value(bytes(value)),
-            (None, Some(revision)) => Condition::Revision(Index(revision)),
+            (None, Some(revision)) => Condition::Revision(Revision(revision)),
             (None, None) => Condition::Any,
         })
     }

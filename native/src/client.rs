@@ -6,9 +6,9 @@ use crate::net::websocket::{self, ConnectionError, Encoding, Socket, next_frame}
 use futures_util::{FutureExt as _, SinkExt};
 use raft_core::error::Error;
 use raft_core::id::{ClientId, ClusterId, NodeId, Sequence};
-use raft_core::kv::command::Session;
 use raft_core::raft::membership::ConfChangeError;
 use raft_core::request::{Reply, Request, Response, Status};
+use raft_core::store::command::Session;
 use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Frame, Hello, VERSION, Welcome};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

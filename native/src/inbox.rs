@@ -3,11 +3,13 @@
 use crate::storage::recovery::RecoveryError;
 use raft_core::config::{Limits, Timing};
 use raft_core::error::Error;
-use raft_core::id::NodeId;
-use raft_core::replica::Envelope;
+use raft_core::id::{NodeId, Ticket};
+use raft_core::replica::{Envelope, JobResult};
 use raft_core::request::{Request, Response};
+use raft_core::store::watch::{WatchRequest, WatchResponse};
 use raft_core::wal::Snapshot;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::mpsc;
 
 /// Capacity of the queue. Each item is at most one peer frame or one batch of client requests.
@@ -15,6 +17,10 @@ use tokio::sync::mpsc;
 /// A full queue applies backpressure: connections stop reading, so senders slow down and memory
 /// use stays bounded.
 pub const INBOX_CAPACITY: usize = 256;
+
+/// A watch stream acknowledges responses in steps of this many bytes. It must be below the replica's
+/// `watch_window_bytes`.
+const ACKNOWLEDGE_BYTES: usize = 128 << 10;
 
 /// An input for the driver.
 #[derive(Debug)]
@@ -35,6 +41,17 @@ pub enum Inbound {
         /// Receives the responses.
         replies: Replies,
     },
+    /// Registers a watch stream.
+    OpenWatchStream {
+        /// The stream's ID.
+        stream: Ticket,
+        /// Receives the responses. The replica's flow control bounds the queue.
+        responses: mpsc::UnboundedSender<WatchResponse>,
+    },
+    /// A message on a watch stream.
+    Watch(Ticket, WatchRequest),
+    /// A job of the replica has finished.
+    JobDone(JobResult),
     /// The result of loading the node's snapshot at startup.
     SnapshotLoaded(Result<Box<Snapshot>, RecoveryError>),
 }
@@ -80,6 +97,15 @@ impl Inbox {
         let _ = self.sender.blocking_send(inbound);
     }
 
+    /// Opens a watch stream.
+    pub async fn open_watch_stream(&self) -> WatchStream {
+        static NEXT_STREAM: AtomicU64 = AtomicU64::new(0);
+        let stream = Ticket(NEXT_STREAM.fetch_add(1, Ordering::Relaxed));
+        let (sender, responses) = mpsc::unbounded_channel();
+        self.send(Inbound::OpenWatchStream { stream, responses: sender }).await;
+        WatchStream { inbox: self.clone(), stream, responses, consumed_bytes: 0 }
+    }
+
     /// Sends one request and waits for its response.
     ///
     /// # Errors
@@ -88,5 +114,48 @@ impl Inbox {
         let (replies, mut responses) = mpsc::channel(1);
         self.send(Inbound::Client { requests: vec![(0, request)], replies }).await;
         responses.recv().await.map_or(Err(Error::OutcomeUnknown), |(_, response)| response)
+    }
+}
+
+/// One [watch stream](raft_core::store::watch) of the replica. Dropping it ends its watches.
+///
+/// The replica sends changes only as fast as they are received here. Every request has a response
+/// too, so the owner must not keep sending requests while it receives nothing.
+#[derive(Debug)]
+pub struct WatchStream {
+    inbox: Inbox,
+    stream: Ticket,
+    responses: mpsc::UnboundedReceiver<WatchResponse>,
+    /// The size of the responses that have been received but not yet acknowledged.
+    consumed_bytes: usize,
+}
+
+impl WatchStream {
+    /// Sends a `Create`, `Cancel` or `Progress` request.
+    pub async fn send(&self, request: WatchRequest) {
+        self.inbox.send(Inbound::Watch(self.stream, request)).await;
+    }
+
+    /// Receives the next response, or `None` if the node is shutting down. Cancel safe.
+    pub async fn receive(&mut self) -> Option<WatchResponse> {
+        if self.consumed_bytes >= ACKNOWLEDGE_BYTES {
+            self.send(WatchRequest::Acknowledge { bytes: self.consumed_bytes }).await;
+            self.consumed_bytes = 0;
+        }
+        let response = self.responses.recv().await?;
+        self.consumed_bytes += response.size();
+        Some(response)
+    }
+}
+
+impl Drop for WatchStream {
+    fn drop(&mut self) {
+        let close = Inbound::Watch(self.stream, WatchRequest::Close);
+        if let Err(mpsc::error::TrySendError::Full(close)) = self.inbox.sender.try_send(close)
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let inbox = self.inbox.clone();
+            runtime.spawn(async move { inbox.send(close).await });
+        }
     }
 }

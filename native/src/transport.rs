@@ -20,11 +20,11 @@ pub mod registry;
 
 use crate::inbox::Inbox;
 use crate::storage::identity::Identity;
-use raft_core::id::{NodeId, StartId};
+use raft_core::id::{NodeId, StartId, Term};
 use registry::PeerRegistry;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
-use tokio::sync::SetOnce;
+use tokio::sync::{SetOnce, watch};
 
 /// The HTTP path at which a node accepts peer connections.
 pub const PEER_PATH: &str = "/v1/peer";
@@ -34,6 +34,15 @@ pub const PING_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A peer connection is closed after this long without traffic: 3 missed pings.
 pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// A node's current term, and the leader of that term if it is known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Leadership {
+    /// The term.
+    pub term: Term,
+    /// The leader.
+    pub leader: Option<NodeId>,
+}
 
 /// The state of this node that its connections share with the driver.
 #[derive(Debug)]
@@ -51,6 +60,10 @@ pub struct LocalNode {
     /// The highest index known to be committed, which may be beyond the local log. Clients start
     /// their sessions at this index.
     pub known_commit: AtomicU64,
+    /// The store's revision. It is at least that of every response sent so far.
+    pub revision: AtomicU64,
+    /// The current term and leader.
+    pub leadership: watch::Sender<Leadership>,
     /// Set, with the reason, if the data directory turns out to be stale or corrupt. The node then
     /// restarts as a new incarnation.
     pub data_loss: SetOnce<String>,
@@ -69,6 +82,8 @@ impl LocalNode {
             inbox,
             peers: PeerRegistry::default(),
             known_commit: AtomicU64::new(0),
+            revision: AtomicU64::new(1),
+            leadership: watch::Sender::default(),
             data_loss: SetOnce::new(),
             superseded_by: SetOnce::new(),
         }

@@ -45,12 +45,12 @@ use crate::linearizability::certificate::Effect;
 use crate::sometimes::Sometimes;
 use raft_core::collections::chunked_vec::ChunkedVec;
 use raft_core::config::{Limits, Timing};
-use raft_core::id::{EntryId, Incarnation, Index, NodeId, Term, Ticket, WriteSeq};
-use raft_core::kv::store::Store;
+use raft_core::id::{EntryId, Incarnation, Index, NodeId, Revision, Term, Ticket, WriteSeq};
 use raft_core::raft::disk::Durable;
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::{Body, Message};
 use raft_core::replica::{Effects, Envelope, PeerBody};
+use raft_core::store::Store;
 use raft_core::time::Instant;
 use std::collections::BTreeMap;
 
@@ -115,7 +115,7 @@ impl Checker {
             votes: BTreeMap::new(),
             chains: Chains::default(),
             committed: ChunkedVec::default(),
-            model: ReferenceModel::new(limits.clone()),
+            model: ReferenceModel::new(),
             nodes: BTreeMap::new(),
             reads: BTreeMap::new(),
             evidence: Evidence::default(),
@@ -225,7 +225,7 @@ impl Checker {
         for Envelope { to, body, .. } in &effects.send {
             match body {
                 PeerBody::Raft(message) => self.check_message(view, *to, message)?,
-                PeerBody::Forward { .. } => {}
+                PeerBody::Forward { .. } | PeerBody::Subscribe => {}
                 PeerBody::Forwarded { response, .. } => {
                     promises::check_response(view, response, self.committed())?;
                 }
@@ -286,7 +286,7 @@ impl Checker {
     ///
     /// # Errors
     /// Fails on a stale read, or on an acknowledged write that is not in the committed log.
-    pub fn on_response(&self, operation: &Operation, newest: Index) -> Check {
+    pub fn on_response(&self, operation: &Operation, newest: Revision) -> Check {
         self.model.check_response(operation, newest)
     }
 

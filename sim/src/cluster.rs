@@ -355,6 +355,11 @@ impl Sim {
                 self.nodes[index].load();
                 self.run(index, false)
             }
+            Event::JobDone(id, start, job) => {
+                let node = &self.nodes[self.index_of(id)];
+                let is_same_process = node.is_up() && node.starts == start;
+                if is_same_process { self.deliver(id, Input::JobDone(job.run())) } else { Ok(()) }
+            }
             Event::Client(client) => {
                 self.client_timers[client] = None;
                 let action = self.workload.on_timer(

@@ -1,7 +1,8 @@
 //! Short, human-readable formatting of keys, values, requests and responses.
 
-use raft_core::kv::command::{Condition, Item, Read};
 use raft_core::request::{Reply, Request, Response};
+use raft_core::store::command::{Condition, Read, Write};
+use raft_core::store::range::Item;
 use raft_core::text;
 use std::fmt;
 
@@ -45,13 +46,22 @@ impl fmt::Display for DisplayRequest<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Request::Write { session, write, .. } => {
-                match write.value() {
-                    Some(value) => {
-                        write!(f, "set {}={}", Abbreviated(write.key()), Abbreviated(value))?
+                match write {
+                    Write::Set { key, value, condition } => {
+                        let (key, value) = (Abbreviated(key), Abbreviated(value));
+                        write!(f, "set {key}={value}{}", DisplayCondition(condition))
                     }
-                    None => write!(f, "delete {}", Abbreviated(write.key()))?,
-                }
-                write!(f, "{}", DisplayCondition(write.condition()))?;
+                    Write::Delete { key, condition } => {
+                        write!(f, "delete {}{}", Abbreviated(key), DisplayCondition(condition))
+                    }
+                    Write::Txn(_) => write!(f, "transaction"),
+                    Write::Compact { revision } => write!(f, "compact to revision {revision}"),
+                    Write::Grant { ttl, .. } => write!(f, "grant a lease of {ttl} s"),
+                    Write::KeepAlive { id } => write!(f, "renew lease {id}"),
+                    Write::Revoke { id } => write!(f, "revoke lease {id}"),
+                    Write::Tick => write!(f, "tick"),
+                    Write::Configure(_) => write!(f, "configure"),
+                }?;
                 match session {
                     Some(session) => write!(f, " (write {} of its session)", session.sequence),
                     None => Ok(()),
@@ -61,6 +71,13 @@ impl fmt::Display for DisplayRequest<'_> {
             Request::Read { read: Read::List { prefix, .. }, .. } => {
                 write!(f, "list {}", Abbreviated(prefix))
             }
+            Request::Read { read, .. } => f.write_str(match read {
+                Read::Txn(_) => "read-only transaction",
+                Read::History { .. } => "history",
+                Read::Lease { .. } | Read::Leases => "lease query",
+                Read::Hash { .. } => "hash",
+                _ => "range",
+            }),
             Request::Status => write!(f, "status"),
             Request::Change { .. } => write!(f, "membership change"),
             Request::Transfer { .. } => write!(f, "leadership transfer"),
@@ -86,6 +103,14 @@ impl fmt::Display for DisplayResponse<'_> {
             Ok(Reply::Status(status)) => write!(f, "status of node {}", status.node),
             Ok(Reply::Changed(changed)) => write!(f, "{}", changed.after),
             Ok(Reply::Transferred { leader }) => write!(f, "node {leader} leads"),
+            Ok(Reply::Applied { index, .. }) => write!(f, "applied as entry {index}"),
+            Ok(Reply::Txn(txn)) => write!(f, "transaction at revision {}", txn.revision),
+            Ok(Reply::Range(range)) => write!(f, "{} of {} keys", range.items.len(), range.count),
+            Ok(Reply::History(history)) => write!(f, "{} versions", history.items.len()),
+            Ok(Reply::Lease(lease)) => write!(f, "lease {}", lease.id),
+            Ok(Reply::Leases(leases)) => write!(f, "{} leases", leases.ids.len()),
+            Ok(Reply::Hash(hash)) => write!(f, "hash {:08x}", hash.hash),
+            Ok(Reply::Done { revision }) => write!(f, "done at revision {revision}"),
             Err(error) => write!(f, "{}", error.code()),
         }
     }

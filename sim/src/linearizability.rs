@@ -10,8 +10,8 @@ mod search;
 use crate::display::{Abbreviated, DisplayCondition};
 use crate::linearizability::search::Search;
 use raft_core::bytes::Bytes;
-use raft_core::id::Index;
-use raft_core::kv::command::{Condition, Write};
+use raft_core::id::Revision;
+use raft_core::store::command::{Condition, Write};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -54,11 +54,12 @@ pub enum Call {
 }
 
 impl Call {
-    /// The call that corresponds to `write`.
-    pub fn of(write: &Write) -> Self {
+    /// The key and call that correspond to `write`, if it is a set or a delete.
+    pub fn of(write: &Write) -> Option<(Bytes, Self)> {
         match write.clone() {
-            Write::Set { value, condition, .. } => Self::Set { value, condition },
-            Write::Delete { condition, .. } => Self::Delete { condition },
+            Write::Set { key, value, condition } => Some((key, Self::Set { value, condition })),
+            Write::Delete { key, condition } => Some((key, Self::Delete { condition })),
+            _ => None,
         }
     }
 }
@@ -68,22 +69,22 @@ impl Call {
 pub enum Outcome {
     /// The write took effect.
     Written {
-        /// The revision of the write.
-        revision: Index,
+        /// The store's revision after the write. Deleting an absent key creates no revision.
+        revision: Revision,
         /// Whether the key existed before.
         existed: bool,
     },
     /// The condition did not hold.
     ConditionFailed {
         /// The key's revision, if it existed.
-        revision: Option<Index>,
+        revision: Option<Revision>,
     },
     /// The read found the key.
     Value {
         /// The value.
         value: Bytes,
         /// The revision that set it.
-        revision: Index,
+        revision: Revision,
     },
     /// The read did not find the key.
     NotFound,
@@ -202,14 +203,14 @@ mod tests {
             call: Call::Set { value: value.into(), condition: Condition::Any },
             invoked: times.0,
             returned: Some(times.1),
-            result: Some(Outcome::Written { revision: Index(revision), existed }),
+            result: Some(Outcome::Written { revision: Revision(revision), existed }),
         }
     }
 
     fn get(client: u64, times: (u64, u64), seen: Option<(&'static str, u64)>) -> Operation {
         let value = |(value, at): (&'static str, u64)| Outcome::Value {
             value: value.into(),
-            revision: Index(at),
+            revision: Revision(at),
         };
         Operation {
             call: Call::Get,
@@ -232,7 +233,7 @@ mod tests {
     }
 
     fn failed(revision: Option<u64>) -> Outcome {
-        Outcome::ConditionFailed { revision: revision.map(Index) }
+        Outcome::ConditionFailed { revision: revision.map(Revision) }
     }
 
     #[track_caller]
@@ -306,8 +307,8 @@ mod tests {
     #[test]
     fn conditions_are_checked_against_the_current_state() {
         let first = set(1, "a", (0, 1), 1);
-        let swapped = Outcome::Written { revision: Index(2), existed: true };
-        let current = Condition::Revision(Index(1));
+        let swapped = Outcome::Written { revision: Revision(2), existed: true };
+        let current = Condition::Revision(Revision(1));
         accepts(&[
             first.clone(),
             only_if(set(2, "b", (2, 3), 2), current.clone(), swapped.clone()),

@@ -347,6 +347,7 @@ impl fmt::Display for Packet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Peer(Envelope { body: PeerBody::Raft(message), .. }) => write!(f, "{message}"),
+            Self::Peer(Envelope { body: PeerBody::Subscribe, .. }) => write!(f, "subscribe"),
             Self::Peer(Envelope { body: PeerBody::Forward { ticket, request }, .. }) => {
                 write!(f, "Forward #{ticket} {}", DisplayRequest(request))
             }

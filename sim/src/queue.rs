@@ -3,6 +3,7 @@
 use crate::faults::Command;
 use crate::network::Flight;
 use raft_core::id::NodeId;
+use raft_core::replica::Job;
 use raft_core::time::Instant;
 
 /// A scheduled event.
@@ -18,6 +19,8 @@ pub(crate) enum Event {
     Synced(NodeId),
     /// A node finishes loading its snapshot.
     Loaded(NodeId),
+    /// A job finishes that a node began in its start with this number.
+    JobDone(NodeId, u64, Job),
     /// A client's think time, backoff or request timeout ends.
     Client(usize),
     /// A command is executed.

@@ -13,9 +13,10 @@ use crate::sometimes::{Point, Sometimes};
 use raft_core::bytes::Bytes;
 use raft_core::collections::chunked_vec::ChunkedVec;
 use raft_core::error::Error;
-use raft_core::id::{ClientId, Index, NodeId, Sequence, Ticket};
-use raft_core::kv::command::{Condition, Item, Read, Session, Write};
+use raft_core::id::{ClientId, Index, NodeId, Revision, Sequence, Ticket};
 use raft_core::request::{Consistency, Reply, Request, Response};
+use raft_core::store::command::{Condition, Read, Session, Write};
+use raft_core::store::range::Item;
 use raft_core::time::Instant;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,7 +36,7 @@ pub(crate) struct Workload {
     /// The positions in `history` of the scripted client's operations.
     pub(crate) scripted_operations: Vec<usize>,
     /// The latest revision of each key that any client has observed.
-    newest: BTreeMap<Bytes, Index>,
+    newest: BTreeMap<Bytes, Revision>,
     tickets: u64,
     sessions: u64,
     /// The network may duplicate forwarded requests.
@@ -63,7 +64,7 @@ struct InFlight {
     operation: usize,
     request: Request,
     /// The key's latest revision that any client had observed when the operation started.
-    newest: Index,
+    newest: Revision,
     /// Number of attempts sent.
     sent: u32,
     /// Number of attempts rejected. If it equals `sent`, the operation was not executed.
@@ -107,7 +108,7 @@ pub(crate) struct ResponseOutcome {
     pub(crate) action: ClientAction,
     /// If the operation completed: its position in the history, and the key's latest revision that
     /// any client had observed when it started.
-    pub(crate) ended: Option<(usize, Index)>,
+    pub(crate) ended: Option<(usize, Revision)>,
 }
 
 impl Workload {

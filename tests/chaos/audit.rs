@@ -7,12 +7,12 @@ use crate::load::{LONG_TIMEOUT, Load};
 use crate::random::Random;
 use crate::value;
 use raft_core::bytes::Bytes;
-use raft_core::config::Limits;
-use raft_core::id::Index;
-use raft_core::kv::command::{Command, Item, Read};
-use raft_core::kv::store::Store;
+use raft_core::id::{Index, Revision};
 use raft_core::raft::message::Payload;
 use raft_core::request::{Consistency, Reply, Request};
+use raft_core::store::Store;
+use raft_core::store::command::{Command, Read};
+use raft_core::store::range::Item;
 use raft_native::client::Client;
 use raft_native::storage::recovery::{self, Content};
 use raft_sim::linearizability::{self, Call, Operation};
@@ -70,7 +70,7 @@ async fn compare(
     }
     cluster.stop_all().await?;
     for id in cluster.ids() {
-        if !read_store_from_disk(cluster, id, commit)?.iter().eq(items.iter().cloned()) {
+        if !read_store_from_disk(cluster, id, commit)?.items().eq(items.iter().cloned()) {
             return Err(format!("the store on node {id}'s disk differs from the one it served"));
         }
     }
@@ -120,12 +120,12 @@ fn check_contents(items: &[Item], expectations: Expectations, outcome: &mut Outc
         let value = item.value.as_ref().and_then(value::short).unwrap_or_default();
         (item.key.clone(), (value, item.mod_revision))
     };
-    let mut found: BTreeMap<Bytes, (Bytes, Index)> = items.iter().map(state_of).collect();
+    let mut found: BTreeMap<Bytes, (Bytes, Revision)> = items.iter().map(state_of).collect();
     let mut lost = 0;
     for (key, expected) in expectations.settled {
         let found = found.remove(&key);
         if found != expected {
-            let is_lost = |(_, expected): &(Bytes, Index)| {
+            let is_lost = |(_, expected): &(Bytes, Revision)| {
                 found.as_ref().is_none_or(|(_, found)| found < expected)
             };
             lost += u64::from(expected.as_ref().is_some_and(is_lost));
@@ -192,7 +192,7 @@ fn read_store_from_disk(cluster: &Cluster, id: usize, commit: Index) -> Result<S
             let command: Command = postcard::from_bytes(&bytes)
                 .map_err(|error| format!("entry {last} of node {id} is unreadable: {error}"))?;
             // A command may fail, for example on its condition. That is a normal result.
-            let _ = store.apply(last, &command, &Limits::default());
+            let _ = store.apply(last, entry.time, &command);
         }
     }
     if last >= commit {

@@ -3,7 +3,7 @@
 //! continues.
 
 use raft_core::bytes::Bytes;
-use raft_core::id::Index;
+use raft_core::id::Revision;
 use raft_sim::linearizability::{self, Call, Operation, Outcome, Violation};
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -17,7 +17,7 @@ const REQUESTS_MAX: u32 = 300;
 const UNKNOWN_MAX: u32 = 6;
 
 /// A key's value and the revision that set it, or `None` if the key does not exist.
-pub(crate) type KeyState = Option<(Bytes, Index)>;
+pub(crate) type KeyState = Option<(Bytes, Revision)>;
 
 #[derive(Default)]
 pub(crate) struct History {
@@ -147,6 +147,12 @@ impl History {
 /// Returns the key's state after the write with the highest revision. All outcomes must be known.
 fn last_write(operations: &[Operation]) -> KeyState {
     let writes = operations.iter().filter_map(|operation| match &operation.result {
+        // A delete of a missing key changes nothing, and reports the revision of another write.
+        Some(Outcome::Written { existed: false, .. })
+            if matches!(operation.call, Call::Delete { .. }) =>
+        {
+            None
+        }
         Some(Outcome::Written { revision, .. }) => Some((*revision, &operation.call)),
         _ => None,
     });
@@ -200,7 +206,7 @@ pub(crate) fn check_history(mut history: Vec<Operation>) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_core::kv::command::Condition;
+    use raft_core::store::command::Condition;
 
     fn operation(time: u64, call: Call, result: Option<Outcome>) -> Operation {
         let returned = result.is_some().then_some(time + 1);
@@ -209,12 +215,13 @@ mod tests {
 
     fn set(time: u64, value: &'static str, revision: Option<u64>) -> Operation {
         let call = Call::Set { value: value.into(), condition: Condition::Any };
-        let written = |revision| Outcome::Written { revision: Index(revision), existed: time > 0 };
+        let written =
+            |revision| Outcome::Written { revision: Revision(revision), existed: time > 0 };
         operation(time, call, revision.map(written))
     }
 
     fn get(time: u64, value: &'static str, revision: u64) -> Operation {
-        let outcome = Outcome::Value { value: value.into(), revision: Index(revision) };
+        let outcome = Outcome::Value { value: value.into(), revision: Revision(revision) };
         operation(time, Call::Get, Some(outcome))
     }
 
@@ -230,7 +237,7 @@ mod tests {
         let expectations =
             expectations(vec![set(4, "b", Some(7)), set(0, "a", Some(3)), get(8, "b", 7)]);
         assert!(expectations.findings.is_empty());
-        assert_eq!(expectations.settled[&"key".into()], Some(("b".into(), Index(7))));
+        assert_eq!(expectations.settled[&"key".into()], Some(("b".into(), Revision(7))));
     }
 
     #[test]
@@ -256,7 +263,7 @@ mod tests {
         assert!(history.settled.is_empty());
         assert!(!history.begin(&key), "the key is retired");
         history.end(set(2, "b", Some(4)));
-        assert_eq!(history.settled[&key], Some(("b".into(), Index(4))));
+        assert_eq!(history.settled[&key], Some(("b".into(), Revision(4))));
         assert!(!history.begin(&key), "the key has been checked");
     }
 }

@@ -5,9 +5,9 @@ use crate::random::Random;
 use crate::value;
 use raft_core::bytes::Bytes;
 use raft_core::error::Error;
-use raft_core::id::{ClientId, Index, Sequence};
-use raft_core::kv::command::{Condition, Read, Session, Write};
+use raft_core::id::{ClientId, Index, Revision, Sequence};
 use raft_core::request::{Consistency, Reply, Request};
+use raft_core::store::command::{Condition, Read, Session, Write};
 use raft_native::client::{Client, ClientError};
 use raft_sim::linearizability::{Call, Operation, Outcome};
 use std::cell::{Cell, RefCell};
@@ -165,7 +165,7 @@ struct Worker {
     random: Random,
     writes: u64,
     /// The last value and revision that this client saw for each key.
-    seen: BTreeMap<Bytes, (Bytes, Index)>,
+    seen: BTreeMap<Bytes, (Bytes, Revision)>,
 }
 
 impl Worker {
@@ -214,7 +214,7 @@ impl Worker {
     }
 
     /// Sets a register, with a condition derived from its last seen state.
-    async fn set(&mut self, condition: impl Fn(Option<(Bytes, Index)>) -> Condition) {
+    async fn set(&mut self, condition: impl Fn(Option<(Bytes, Revision)>) -> Condition) {
         let key = self.draw_key(Kind::Register);
         let condition = condition(self.seen.get(&key).cloned());
         let value = self.draw_value();
@@ -377,11 +377,11 @@ impl Worker {
     }
 }
 
-fn is_value((value, _): (Bytes, Index)) -> Condition {
+fn is_value((value, _): (Bytes, Revision)) -> Condition {
     Condition::Value(value)
 }
 
-fn is_revision((_, revision): (Bytes, Index)) -> Condition {
+fn is_revision((_, revision): (Bytes, Revision)) -> Condition {
     Condition::Revision(revision)
 }
 

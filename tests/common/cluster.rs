@@ -5,13 +5,13 @@
 use crate::tape::Tape;
 use raft_core::config::{Config, Limits, Timing};
 use raft_core::id::{Incarnation, Index, NodeId, Ticket};
-use raft_core::kv::command::{self, Condition, Read};
 use raft_core::raft::HardState;
 use raft_core::raft::disk::Durable;
 use raft_core::raft::membership::{Change, Goal, Member};
 use raft_core::raft::message::Entry;
 use raft_core::replica::{Effects, Envelope, Input, Replica};
 use raft_core::request::{Consistency, Request};
+use raft_core::store::command::{self, Condition, Read};
 use raft_core::time::Instant;
 use raft_core::wal::{Snapshot, Write};
 use std::collections::{BTreeMap, VecDeque};

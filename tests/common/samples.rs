@@ -2,10 +2,9 @@
 
 use raft_core::error::Error;
 use raft_core::id::{
-    ClientId, ClusterId, EntryId, Incarnation, Index, NodeId, Round, Sequence, StartId, StreamId,
-    Term, Ticket,
+    ClientId, ClusterId, EntryId, Incarnation, Index, LeaseId, NodeId, Revision, Round, Sequence,
+    StartId, StreamId, Term, Ticket,
 };
-use raft_core::kv::command::{Command, Condition, Item, Read, Session, Write};
 use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::event::{Event, RoleName, StepDownReason};
 use raft_core::raft::membership::{Change, ConfChangeError, Configuration, Goal, Member};
@@ -16,10 +15,22 @@ use raft_core::raft::readiness::NotReady;
 use raft_core::replica::{Envelope, PeerBody};
 use raft_core::request::{
     Changed, Consistency, FollowerStatus, ReplicaCount, Reply, Request, Response, Status,
+    StoreStatus,
 };
+use raft_core::store::command::{
+    Command, Condition, History, LeaseList, Outcome, Read, Session, Settings, StoreHash, Write,
+};
+use raft_core::store::lease::LeaseInfo;
+use raft_core::store::range::{Item, KeyRange, Range, RangeResult, RevisionBounds, SortBy};
+use raft_core::store::txn::{
+    Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnOutcome, TxnResult,
+};
+use raft_core::store::watch::{KeyChange, Watch, WatchEvent, WatchRequest, WatchResponse};
 use raft_core::telemetry::{MessageKind, SentMessage, StatusReport};
 use raft_core::time::{ClusterTime, Instant};
 use raft_core::wire::{Frame, Hello, PeerId, VERSION, Welcome};
+
+const LEASE: LeaseId = LeaseId(0x1ea5e);
 
 /// Returns every sample frame with its name, which labels it in the golden files.
 pub(crate) fn frames() -> Vec<(String, Frame)> {
@@ -41,6 +52,13 @@ pub(crate) fn frames() -> Vec<(String, Frame)> {
     }
     frames.push(("observe".to_owned(), Frame::Observe));
     frames.push(("status report".to_owned(), Frame::StatusReport(Box::new(status_report()))));
+    for (name, request) in watch_requests() {
+        frames.push((format!("watch {name}"), Frame::Watch(request)));
+    }
+    for (name, event) in watch_events() {
+        let response = WatchResponse { revision: Revision(701), event };
+        frames.push((format!("watched {name}"), Frame::Watched(response)));
+    }
     frames
 }
 
@@ -78,7 +96,7 @@ fn welcome() -> (String, Frame) {
 pub(crate) fn errors() -> Vec<Error> {
     let mut errors = vec![
         Error::NotFound,
-        Error::ConditionFailed { revision: Some(Index(9)) },
+        Error::ConditionFailed { revision: Some(Revision(9)) },
         Error::ConditionFailed { revision: None },
         Error::NoQuorum,
         Error::NotLeader { hint: Some(NodeId(3)) },
@@ -96,6 +114,12 @@ pub(crate) fn errors() -> Vec<Error> {
         Error::NodeTaken { node: NodeId(3) },
         Error::OlderCopy { node: NodeId(3) },
         Error::Incomplete,
+        Error::Compacted { compact_revision: Revision(500) },
+        Error::FutureRevision { revision: Revision(701) },
+        Error::LeaseNotFound,
+        Error::LeaseExists,
+        Error::DuplicateKey,
+        Error::TooManyOperations,
     ];
     errors.extend(conf_change_errors().into_iter().map(|reason| Error::Refused { reason }));
     errors
@@ -140,6 +164,7 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
     bodies.push(("forward".to_owned(), forward));
     let forwarded = PeerBody::Forwarded { ticket: Ticket(12), response: Err(Error::NoQuorum) };
     bodies.push(("forwarded".to_owned(), forwarded));
+    bodies.push(("subscribe".to_owned(), PeerBody::Subscribe));
     bodies
 }
 
@@ -284,11 +309,13 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
     let delete = Write::Delete { key: vec![0xff, 0].into(), condition: Condition::Any };
     let change = |change| Request::Change { change, dry_run: false };
     let node = NodeId(4);
+    let sorted = [SortBy::Version, SortBy::CreateRevision, SortBy::ModRevision]
+        .map(|sort_by| Op::Range(range(sort_by)));
     vec![
         ("set", write(set(Condition::Any), None)),
         ("set if absent, in a session", write(set(Condition::Absent), Some(session()))),
         ("set if value", write(set(Condition::Value("Bob".into())), None)),
-        ("set if revision", write(set(Condition::Revision(Index(5))), None)),
+        ("set if revision", write(set(Condition::Revision(Revision(5))), None)),
         (
             "delete, and count replicas",
             Request::Write { session: None, write: delete, count_replicas: true },
@@ -312,37 +339,162 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         ("remove, dry run", Request::Change { change: Change::Remove(node), dry_run: true }),
         ("transfer", Request::Transfer { to: None }),
         ("transfer to a node", Request::Transfer { to: Some(node) }),
+        ("txn", write(Write::Txn(txn()), None)),
+        ("put", write(Write::Txn(Op::Put(Put::new("name".into(), "Alice".into())).into()), None)),
+        ("compact", write(Write::Compact { revision: Revision(500) }, None)),
+        ("grant", write(Write::Grant { id: None, ttl: 60 }, None)),
+        ("grant with an ID", write(Write::Grant { id: Some(LEASE), ttl: 60 }, None)),
+        ("keep alive", write(Write::KeepAlive { id: LEASE }, None)),
+        ("revoke", write(Write::Revoke { id: LEASE }, None)),
+        ("tick", write(Write::Tick, None)),
+        (
+            "configure",
+            write(Write::Configure(Settings { cluster_version: 1, sessions_max: 9 }), None),
+        ),
+        ("range", read(Read::Range(Range::new(KeyRange::Prefix("n".into()))))),
+        ("range with every option", read(Read::Range(range(SortBy::Value)))),
+        ("read-only txn", read(Read::Txn(Txn { success: sorted.into(), ..Txn::default() }))),
+        ("history", read(Read::History { key: "name".into(), before: Some(Revision(701)) })),
+        ("lease", read(Read::Lease { id: LEASE, keys: true })),
+        ("leases", read(Read::Leases)),
+        ("hash", read(Read::Hash { revision: Some(Revision(600)) })),
     ]
+}
+
+fn range(sort_by: SortBy) -> Range {
+    Range {
+        keys: KeyRange::Between { start: "a".into(), end: "z".into() },
+        revision: Some(Revision(600)),
+        limit: Some(10),
+        sort_by,
+        descending: true,
+        keys_only: false,
+        count_only: true,
+        mod_revision: RevisionBounds { min: Revision(2), max: Some(Revision(3)) },
+        create_revision: RevisionBounds { min: Revision(4), max: None },
+    }
+}
+
+/// Returns a transaction with every kind of comparison and operation.
+fn txn() -> Txn {
+    let compare =
+        |relation, target| Compare { keys: KeyRange::Key("name".into()), relation, target };
+    let put = Put { lease: Some(LEASE), previous: true, ..Put::new("name".into(), "Alice".into()) };
+    let touch = Put { value: None, lease: None, keep_lease: true, ..put.clone() };
+    let delete = Delete { keys: KeyRange::From("x".into()), previous: true };
+    Txn {
+        compare: vec![
+            compare(Relation::Equal, Target::Version(1)),
+            compare(Relation::NotEqual, Target::CreateRevision(-1)),
+            compare(Relation::Greater, Target::ModRevision(600)),
+            compare(Relation::Less, Target::Value("Bob".into())),
+            compare(Relation::Equal, Target::Lease(LEASE)),
+        ],
+        success: vec![Op::Put(put), Op::Delete(delete), Op::Range(range(SortBy::Key))],
+        failure: vec![Op::Txn(Op::Put(touch).into())],
+    }
+}
+
+fn watch_requests() -> Vec<(&'static str, WatchRequest)> {
+    let plain = Watch::new(KeyRange::Prefix("n".into()));
+    let from_revision = Some(Revision(600));
+    let watch = Watch { from_revision, previous: true, no_deletes: true, ..plain.clone() };
+    vec![
+        ("create", WatchRequest::Create { id: 3, watch: plain }),
+        ("create with options", WatchRequest::Create { id: 3, watch }),
+        ("cancel", WatchRequest::Cancel { id: 3 }),
+        ("progress", WatchRequest::Progress { id: Some(3) }),
+        ("acknowledge", WatchRequest::Acknowledge { bytes: 4096 }),
+        ("close", WatchRequest::Close),
+    ]
+}
+
+fn watch_events() -> Vec<(&'static str, WatchEvent)> {
+    let change = KeyChange { item: item(Some("Alice")), previous: Some(item(Some("Bob"))) };
+    vec![
+        ("created", WatchEvent::Created { id: 3 }),
+        ("rejected", WatchEvent::Rejected { id: 3, error: Error::Incomplete }),
+        ("changes", WatchEvent::Changes { id: 3, changes: vec![change.into()], partial: true }),
+        ("progress", WatchEvent::Progress { id: None }),
+        ("compacted", WatchEvent::Compacted { id: 3, compact_revision: Revision(500) }),
+        ("canceled", WatchEvent::Canceled { id: 3 }),
+    ]
+}
+
+fn item(value: Option<&'static str>) -> Item {
+    Item {
+        key: "name".into(),
+        value: value.map(Into::into),
+        create_revision: Revision(600),
+        mod_revision: Revision(701),
+        version: 2,
+        lease: value.map(|_| LEASE),
+    }
 }
 
 /// Returns a response of every kind.
 pub(crate) fn responses() -> Vec<(&'static str, Response)> {
-    let (revision, existed) = (Index(901), true);
-    let item = |value| Item {
-        key: "name".into(),
-        value,
-        create_revision: Index(800),
-        mod_revision: Index(901),
-    };
+    let (revision, index, existed) = (Revision(701), Index(901), true);
+    let (compact_revision, items) = (Revision(500), vec![item(Some("Alice"))]);
+    let range = RangeResult { revision, items: items.clone(), count: 2, more: true };
+    let results = vec![
+        OpResult::Range(range.clone()),
+        OpResult::Put { revision, previous: Some(item(Some("Bob"))) },
+        OpResult::Delete { revision, deleted: 1, previous: items.clone() },
+        OpResult::Txn(TxnResult { revision, succeeded: false, results: Vec::new() }),
+    ];
+    let applied = |outcome| Ok(Reply::Applied { index, outcome });
     let page = |items, next| Ok(Reply::Page { items, next });
     vec![
-        ("written", Ok(Reply::Written { revision, existed, replicas: None })),
+        ("written", Ok(Reply::Written { revision, index, existed, replicas: None })),
         (
             "written, with replicas",
             Ok(Reply::Written {
                 revision,
+                index,
                 existed,
                 replicas: Some(ReplicaCount { durable: 2, voters: 3 }),
             }),
         ),
-        ("item", Ok(Reply::Item(item(Some("Alice".into()))))),
-        ("page", page(vec![item(Some("Alice".into()))], None)),
+        ("item", Ok(Reply::Item(item(Some("Alice"))))),
+        ("page", page(vec![item(Some("Alice"))], None)),
         ("page of keys", page(vec![item(None)], Some("name".into()))),
         ("status", Ok(Reply::Status(Box::new(status())))),
         ("changed", Ok(Reply::Changed(Box::new(changed(Some(Index(904))))))),
         ("changed, dry run", Ok(Reply::Changed(Box::new(changed(None))))),
         ("transferred", Ok(Reply::Transferred { leader: NodeId(2) })),
         ("error", Err(Error::NotFound)),
+        ("txn", Ok(Reply::Txn(TxnResult { revision, succeeded: true, results }))),
+        ("range", Ok(Reply::Range(range))),
+        ("history", Ok(Reply::History(History { items, next: Some(revision), compact_revision }))),
+        (
+            "lease",
+            Ok(Reply::Lease(LeaseInfo {
+                revision,
+                id: LEASE,
+                ttl: 60,
+                remaining: 42,
+                keys: vec!["name".into()],
+            })),
+        ),
+        ("leases", Ok(Reply::Leases(LeaseList { revision, ids: vec![LEASE] }))),
+        (
+            "hash",
+            Ok(Reply::Hash(StoreHash {
+                revision,
+                hashed_revision: Revision(600),
+                compact_revision,
+                hash: 0xc0ffee,
+            })),
+        ),
+        ("done", Ok(Reply::Done { revision })),
+        ("applied set", applied(Outcome::Written { revision, existed })),
+        (
+            "applied txn",
+            applied(Outcome::Txn(TxnOutcome { revision, changed: true, path: u128::MAX - 2 })),
+        ),
+        ("applied grant", applied(Outcome::Lease { revision, id: LEASE, ttl: 60 })),
+        ("applied revoke", applied(Outcome::Done { revision })),
     ]
 }
 
@@ -402,6 +554,14 @@ fn status() -> Status {
         snapshot_index: Index(900),
         disk: DiskHealth::Hung,
         keys: 17,
+        store: StoreStatus {
+            revision: Revision(701),
+            compact_revision: Revision(500),
+            bytes: 4096,
+            leases: 2,
+            watches: 3,
+            cluster_version: 1,
+        },
         configuration: configuration(),
         not_ready: vec![NotReady::CatchingUp],
         followers: vec![FollowerStatus {

@@ -4,6 +4,7 @@ use crate::heap::peak_of;
 use crate::samples::{configuration, frames, requests, responses};
 use crate::{flip_every_bit, golden, hex};
 use raft_core::raft::membership::Configuration;
+use raft_core::store::txn::DEPTH_MAX;
 use raft_core::wire::{DecodeError, Frame, VERSION};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
@@ -55,6 +56,12 @@ fn omitted_json_fields_get_their_defaults() {
         ),
         (r#"{"change":{"change":{"remove":4}}}"#, "remove"),
         (r#"{"transfer":{}}"#, "transfer"),
+        (
+            r#"{"write":{"write":{"txn":{"success":[{"put":{"key":"name","value":"Alice"}}]}}}}"#,
+            "put",
+        ),
+        (r#"{"write":{"write":{"grant":{"ttl":60}}}}"#, "grant"),
+        (r#"{"read":{"read":{"range":{"keys":{"prefix":"n"}}}}}"#, "range"),
     ] {
         let expected = requests().into_iter().find(|(name, _)| *name == sample);
         let decoded = serde_json::from_str(short).expect("it is a request");
@@ -153,11 +160,15 @@ fn many_tiny_elements_are_decoded_in_bounded_memory() {
     for (name, head, small) in [
         ("envelopes", vec![VERSION, 3], &[1, 1, 2, 2, 1, 1, 2][..]),
         ("entries", append, &[1, 0, 0][..]),
-        ("items", page.to_vec(), &[0, 0, 0, 0][..]),
+        ("items", page.to_vec(), &[0; 6][..]),
+        // A write without a session, of a transaction without comparisons.
+        ("operations", vec![VERSION, 4, 7, 0, 0, 2, 0], &[3, 0, 0, 0][..]),
     ] {
         let mut bytes = [head, count(MANY), small.repeat(MANY)].concat();
-        if name == "items" {
-            bytes.push(0);
+        match name {
+            "items" => bytes.push(0),
+            "operations" => bytes.extend([0, 0]),
+            _ => {}
         }
         let frame = decode_within_bounds(name, &bytes);
         assert!(frame.is_ok(), "{name}: the test frame must be valid: {frame:?}");
@@ -174,6 +185,18 @@ fn truncated_or_deeply_nested_json_is_rejected() {
     }
     let deep = "[".repeat(100_000);
     assert!(serde_json::from_str::<Frame>(&deep).is_err());
+}
+
+/// Postcard has no recursion limit of its own.
+#[test]
+fn deeply_nested_transactions_and_results_are_rejected() {
+    for (depth, is_valid) in [(DEPTH_MAX, true), (DEPTH_MAX + 1, false), (100_000, false)] {
+        let request = [vec![VERSION, 4, 7, 0, 0, 2], [0, 1, 3].repeat(depth), vec![0; depth + 4]];
+        let response = [vec![VERSION, 5, 7, 0, 6], [1, 1, 1, 3].repeat(depth), vec![1, 1, 0]];
+        for bytes in [request.concat(), response.concat()] {
+            assert_eq!(decode_within_bounds("nested", &bytes).is_ok(), is_valid, "{depth} levels");
+        }
+    }
 }
 
 fn decode_within_bounds(what: &str, bytes: &[u8]) -> Result<Frame, DecodeError> {

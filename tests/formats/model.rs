@@ -2,39 +2,64 @@
 
 use crate::samples::meta;
 use raft_core::error::Error;
-use raft_core::id::{ClientId, Index, Sequence};
-use raft_core::kv::command::{Command, Condition, Session, Write, Written};
+use raft_core::id::{ClientId, Index, LeaseId, Revision, Sequence};
+use raft_core::store::command::{Command, Condition, Outcome, Session, Write};
+use raft_core::store::txn::{Op, Put, TxnOutcome};
 use rand_core::Rng as _;
 use rand_pcg::Pcg32;
 use std::collections::BTreeMap;
 
+pub(super) const SESSIONS_MAX: u32 = 3;
+
 pub(super) fn random_command(rng: &mut Pcg32, index: u64) -> Command {
-    let mut below = |bound: u32| rng.next_u32() % bound;
+    let mut below = |bound: u32| u64::from(rng.next_u32() % bound);
     let key = vec![b'a' + below(3) as u8; [1, 2, 130][below(3) as usize]].into();
+    let (value, id) = (vec![7; below(200) as usize].into(), LeaseId(1 + below(2)));
     let condition = match below(4) {
         0 => Condition::Absent,
-        1 => Condition::Revision(Index(u64::from(below(60)))),
+        1 => Condition::Revision(Revision(below(30))),
         _ => Condition::Any,
     };
-    let write = match below(4) {
-        0 => Write::Delete { key, condition },
-        _ => Write::Set { key, value: vec![7; below(200) as usize].into(), condition },
+    let write = match below(12) {
+        0 | 1 => Write::Delete { key, condition },
+        2 => Write::Compact { revision: Revision(below(30)) },
+        3 => Write::Grant { id: Some(id), ttl: 2 + below(200) },
+        4 => Write::Revoke { id },
+        5..=7 => Write::Txn(Op::Put(Put { lease: Some(id), ..Put::new(key, value) }).into()),
+        _ => Write::Set { key, value, condition },
     };
     let session = Session {
-        client: ClientId(u64::from(below(6)) << below(60)),
+        client: ClientId(below(6) << below(60)),
         opened: Index(index - 1),
-        sequence: Sequence(u64::from(below(4))),
+        sequence: Sequence(below(4)),
     };
     Command { session: (below(2) == 0).then_some(session), write }
 }
 
-/// The reference model of the store.
+/// A version of a key. A delete has no value.
+#[derive(Clone, Default)]
+pub(super) struct Version {
+    pub(super) key: Vec<u8>,
+    pub(super) value: Option<Vec<u8>>,
+    pub(super) revision: u64,
+    pub(super) sub: u64,
+    pub(super) create_revision: u64,
+    pub(super) version: u64,
+    pub(super) lease: u64,
+}
+
+/// The reference model of the store. It never frees a version.
 #[derive(Default)]
 pub(super) struct Model {
-    /// Each key's value, create revision and mod revision.
-    keys: BTreeMap<Vec<u8>, (Vec<u8>, u64, u64)>,
+    /// Every version with its timestamp, oldest first.
+    history: Vec<(Version, u64)>,
+    compacted: u64,
+    /// The timestamp of the last command. The lease clock equals it, because there are no long gaps.
+    time: u64,
+    /// Each lease's time to live and expiry.
+    leases: BTreeMap<u64, (u64, u64)>,
     /// Each session's last-used index, sequence number and cached result.
-    sessions: BTreeMap<u64, (u64, u64, Result<Written, Error>)>,
+    sessions: BTreeMap<u64, (u64, u64, Result<Outcome, Error>)>,
     pub(super) evicted_up_to: u64,
 }
 
@@ -42,10 +67,11 @@ impl Model {
     pub(super) fn apply(
         &mut self,
         index: u64,
+        time: u64,
         command: &Command,
-        sessions_max: usize,
-    ) -> Result<Written, Error> {
-        let Some(session) = command.session else { return self.write(index, &command.write) };
+    ) -> Result<Outcome, Error> {
+        self.time = time;
+        let Some(session) = command.session else { return self.write(&command.write) };
         let client = session.client.0;
         match self.sessions.get(&client) {
             Some((_, known, result)) if session.sequence.0 == *known => return result.clone(),
@@ -56,9 +82,9 @@ impl Model {
             None if session.opened.0 < self.evicted_up_to => return Err(Error::SessionExpired),
             None => {}
         }
-        let result = self.write(index, &command.write);
+        let result = self.write(&command.write);
         self.sessions.insert(client, (index, session.sequence.0, result.clone()));
-        if self.sessions.len() > sessions_max {
+        if self.sessions.len() > SESSIONS_MAX as usize {
             let oldest = self.sessions.iter().min_by_key(|(_, (last_used, _, _))| *last_used);
             let (client, last_used) =
                 oldest.map(|(client, (last_used, _, _))| (*client, *last_used)).expect("not empty");
@@ -68,36 +94,112 @@ impl Model {
         result
     }
 
-    fn write(&mut self, index: u64, write: &Write) -> Result<Written, Error> {
-        let key = write.key().to_vec();
-        let (create_revision, mod_revision) = match self.keys.get(&key) {
-            Some((_, create_revision, mod_revision)) => {
-                (Some(*create_revision), Some(*mod_revision))
+    fn revision(&self) -> Revision {
+        Revision(self.history.last().map_or(1, |(last, _)| last.revision))
+    }
+
+    /// The keys that exist after the first `count` changes.
+    fn keys_after(&self, count: usize) -> BTreeMap<Vec<u8>, Version> {
+        let versions = self.history[..count].iter().map(|(it, _)| (it.key.clone(), it.clone()));
+        let mut keys = BTreeMap::new();
+        keys.extend(versions);
+        keys.retain(|_, newest: &mut Version| newest.value.is_some());
+        keys
+    }
+
+    fn keys(&self) -> BTreeMap<Vec<u8>, Version> {
+        self.keys_after(self.history.len())
+    }
+
+    fn write(&mut self, write: &Write) -> Result<Outcome, Error> {
+        let revision = self.revision();
+        match write {
+            Write::Set { key, value, condition } => self.write_if(key, Some(value), condition),
+            Write::Delete { key, condition } => self.write_if(key, None, condition),
+            Write::Txn(txn) => {
+                let [Op::Put(Put { key, value, lease: Some(lease), .. })] = &txn.success[..] else {
+                    unreachable!("random_command never generates this")
+                };
+                self.leases.get(&lease.0).ok_or(Error::LeaseNotFound)?;
+                self.push(key, value.as_deref(), lease.0, (revision.0 + 1, 0));
+                Ok(Outcome::Txn(TxnOutcome { revision: self.revision(), changed: true, path: 1 }))
             }
-            None => (None, None),
-        };
-        let holds = match write.condition() {
+            Write::Compact { revision: to } if to.0 <= self.compacted => {
+                Err(Error::Compacted { compact_revision: Revision(self.compacted) })
+            }
+            Write::Compact { revision: to } if *to > revision => {
+                Err(Error::FutureRevision { revision })
+            }
+            Write::Compact { revision: to } => {
+                self.compacted = to.0;
+                Ok(Outcome::Done { revision })
+            }
+            Write::Grant { id: Some(id), .. } if self.leases.contains_key(&id.0) => {
+                Err(Error::LeaseExists)
+            }
+            Write::Grant { id: Some(id), ttl } => {
+                self.leases.insert(id.0, (*ttl, self.time + ttl * 1_000_000));
+                Ok(Outcome::Lease { revision, id: *id, ttl: *ttl })
+            }
+            Write::Revoke { id } => {
+                self.leases.remove(&id.0).ok_or(Error::LeaseNotFound)?;
+                let attached = self.keys().into_values().filter(|it| it.lease == id.0);
+                for (sub, version) in (0..).zip(attached) {
+                    self.push(&version.key, None, 0, (revision.0 + 1, sub));
+                }
+                Ok(Outcome::Done { revision: self.revision() })
+            }
+            _ => unreachable!("random_command never generates this"),
+        }
+    }
+
+    fn write_if(
+        &mut self,
+        key: &[u8],
+        value: Option<&[u8]>,
+        condition: &Condition,
+    ) -> Result<Outcome, Error> {
+        let revision = self.keys().get(key).map(|current| Revision(current.revision));
+        let holds = match condition {
             Condition::Any => true,
-            Condition::Absent => mod_revision.is_none(),
-            Condition::Revision(revision) => mod_revision == Some(revision.0),
+            Condition::Absent => revision.is_none(),
+            Condition::Revision(expected) => revision == Some(*expected),
             Condition::Value(_) => unreachable!("random_command never generates this"),
         };
         if !holds {
-            return Err(Error::ConditionFailed { revision: mod_revision.map(Index) });
+            return Err(Error::ConditionFailed { revision });
         }
-        match write.value() {
-            Some(value) => {
-                self.keys.insert(key, (value.to_vec(), create_revision.unwrap_or(index), index));
-            }
-            None => drop(self.keys.remove(&key)),
+        if value.is_some() || revision.is_some() {
+            self.push(key, value, 0, (self.revision().0 + 1, 0));
         }
-        Ok(Written { revision: Index(index), existed: mod_revision.is_some() })
+        Ok(Outcome::Written { revision: self.revision(), existed: revision.is_some() })
+    }
+
+    fn push(&mut self, key: &[u8], value: Option<&[u8]>, lease: u64, (revision, sub): (u64, u64)) {
+        let (create_revision, version) = match (value, self.keys().get(key)) {
+            (None, _) => (0, 0),
+            (Some(_), None) => (revision, 1),
+            (Some(_), Some(old)) => (old.create_revision, old.version + 1),
+        };
+        let (key, value) = (key.to_vec(), value.map(<[u8]>::to_vec));
+        let new = Version { key, value, revision, sub, create_revision, version, lease };
+        self.history.push((new, self.time));
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        let mut parts = vec![start_part(self.evicted_up_to)];
-        for (key, (value, create_revision, mod_revision)) in &self.keys {
-            parts.push(key_part(key, value, *create_revision, *mod_revision));
+        let mut parts =
+            vec![first_part(self.revision().0, self.compacted, self.time, self.evicted_up_to)];
+        let is_base = |version: &Version| version.revision < self.compacted;
+        parts.extend(self.keys().into_values().filter(is_base).map(|it| key_part(&it)));
+        for (count, (new, time)) in self.history.iter().enumerate() {
+            let replaced = self.keys_after(count).remove(&new.key);
+            let base = replaced.filter(|old| is_base(old) && new.revision > self.compacted);
+            if !is_base(new) {
+                parts.push(change_part(new, *time, base.as_ref()));
+            }
+        }
+        for (id, (ttl, expires_at)) in &self.leases {
+            parts.push(lease_part(*id, *ttl, *expires_at));
         }
         for (client, (last_used, sequence, result)) in &self.sessions {
             parts.push(session_part(*client, *last_used, *sequence, result));
@@ -106,34 +208,49 @@ impl Model {
     }
 }
 
-pub(super) fn start_part(evicted_up_to: u64) -> Vec<u8> {
-    let meta = postcard::to_allocvec(&meta()).expect("it encodes");
-    [vec![0], meta, varint(evicted_up_to)].concat()
+impl Version {
+    fn encode(&self) -> Vec<u8> {
+        let string = |bytes: &[u8]| [&varint(bytes.len() as u64), bytes].concat();
+        let numbers = [self.revision, self.sub, self.create_revision, self.version, self.lease];
+        let value = option(self.value.as_deref().map(string));
+        [string(&self.key), value, numbers.map(varint).concat()].concat()
+    }
 }
 
-pub(super) fn key_part(
-    key: &[u8],
-    value: &[u8],
-    create_revision: u64,
-    mod_revision: u64,
-) -> Vec<u8> {
-    let (key_bytes, value_bytes) = (varint(key.len() as u64), varint(value.len() as u64));
-    let revisions = [varint(create_revision), varint(mod_revision)].concat();
-    [&[1], &key_bytes[..], key, &value_bytes, value, &revisions].concat()
+pub(super) fn first_part(revision: u64, compacted: u64, time: u64, evicted_up_to: u64) -> Vec<u8> {
+    let meta = postcard::to_allocvec(&meta()).expect("it encodes");
+    let header = [revision, compacted, time, time, evicted_up_to, 1, SESSIONS_MAX.into()];
+    [meta, header.map(varint).concat()].concat()
+}
+
+pub(super) fn key_part(version: &Version) -> Vec<u8> {
+    [vec![0], version.encode()].concat()
+}
+
+pub(super) fn change_part(new: &Version, time: u64, base: Option<&Version>) -> Vec<u8> {
+    [vec![1], new.encode(), varint(time), option(base.map(Version::encode))].concat()
+}
+
+pub(super) fn lease_part(id: u64, ttl: u64, expires_at: u64) -> Vec<u8> {
+    [2, id, ttl, expires_at].map(varint).concat()
 }
 
 pub(super) fn session_part(
     client: u64,
     last_used: u64,
     sequence: u64,
-    result: &Result<Written, Error>,
+    result: &Result<Outcome, Error>,
 ) -> Vec<u8> {
     let result = postcard::to_allocvec(result).expect("it encodes");
-    [vec![2], varint(client), varint(last_used), varint(sequence), result].concat()
+    [vec![3], varint(client), varint(last_used), varint(sequence), result].concat()
+}
+
+fn option(encoded: Option<Vec<u8>>) -> Vec<u8> {
+    encoded.map_or(vec![0], |encoded| [vec![1], encoded].concat())
 }
 
 pub(super) fn snapshot_of(parts: &[&[u8]]) -> Vec<u8> {
-    let mut bytes = b"RAFTKVS\x02".to_vec();
+    let mut bytes = b"RAFTKVS\x03".to_vec();
     for part in parts {
         bytes.extend((part.len() as u32).to_le_bytes());
         bytes.extend(*part);

@@ -3,10 +3,10 @@
 use crate::disk::Disk;
 use crate::samples::configuration;
 use raft_core::id::{EntryId, Incarnation, Index, NodeId, Term, WriteSeq};
-use raft_core::kv::store::Store;
 use raft_core::raft::HardState;
 use raft_core::raft::disk::Durable;
 use raft_core::raft::message::{Entry, Payload, SnapshotMeta};
+use raft_core::store::Store;
 use raft_core::time::ClusterTime;
 use raft_core::wal::{Op, Snapshot, Wal, Write};
 

@@ -5,12 +5,16 @@ mod model;
 use crate::heap::peak_of;
 use crate::samples::meta;
 use crate::{flip_every_bit, golden, hex};
-use model::{Model, crc32, key_part, random_command, session_part, snapshot_of, start_part};
+use model::{
+    Model, SESSIONS_MAX, Version, change_part, crc32, first_part, key_part, lease_part,
+    random_command, session_part, snapshot_of,
+};
 use raft_core::bytes::Bytes;
-use raft_core::config::Limits;
-use raft_core::id::{ClientId, Index, Sequence};
-use raft_core::kv::command::{Command, Condition, Session, Write, Written};
-use raft_core::kv::store::Store;
+use raft_core::id::{ClientId, Index, LeaseId, Revision, Sequence};
+use raft_core::store::Store;
+use raft_core::store::command::{Command, Condition, Outcome, Session, Settings, Write};
+use raft_core::store::txn::{Op, Put};
+use raft_core::time::ClusterTime;
 use raft_core::wal::Snapshot;
 use raft_core::wal::snapshot::{Decoder, Encoder, SnapshotError, decode, encode};
 use rand_core::{Rng as _, SeedableRng as _};
@@ -19,7 +23,7 @@ use rand_pcg::Pcg32;
 /// The size of the magic number and version.
 const HEADER_BYTES: usize = 8;
 
-/// The maximum value size.
+/// The size of a value that is longer than most chunks.
 const LONG_VALUE_BYTES: usize = 1 << 20;
 
 #[test]
@@ -36,32 +40,29 @@ fn snapshots_round_trip() {
 }
 
 #[test]
-fn encoding_depends_only_on_the_state_and_not_its_history() {
+fn encoding_does_not_depend_on_how_much_garbage_is_collected() {
     let mut other = store();
-    let set = |key: &'static str| Write::Set {
-        key: key.into(),
-        value: "1".into(),
-        condition: Condition::Any,
-    };
-    let delete = Write::Delete { key: "z".into(), condition: Condition::Any };
-    for write in [set("z"), delete] {
-        let command = Command { session: None, write };
-        other.apply(Index(899), &command, &Limits::default()).expect("the write is unconditional");
+    while other.has_garbage(Revision(u64::MAX)) {
+        other.collect_garbage(Revision(u64::MAX), 1);
+        assert_eq!(encode(&meta(), &other), encode(&meta(), &store()));
     }
-    assert_eq!(encode(&meta(), &other), encode(&meta(), &store()));
+    assert!(other.bytes() < store().bytes(), "there was no garbage");
 }
 
 #[test]
 fn random_states_encode_like_the_reference_model() {
-    let limits = Limits { sessions_max: 3, ..Limits::default() };
+    let write = Write::Configure(Settings { cluster_version: 1, sessions_max: SESSIONS_MAX });
+    let mut empty = Store::default();
+    apply(&mut empty, 0, &Command { session: None, write });
     let mut evicted = false;
     for seed in 0..200 {
         let mut rng = Pcg32::seed_from_u64(seed);
-        let (mut store, mut model) = (Store::default(), Model::default());
+        let (mut store, mut model) = (empty.clone(), Model::default());
         for index in 1..=u64::from(rng.next_u32() % 60) {
-            let command = random_command(&mut rng, index);
-            let result = store.apply(Index(index), &command, &limits);
-            assert_eq!(result, model.apply(index, &command, limits.sessions_max), "seed {seed}");
+            let (command, time) = (random_command(&mut rng, index), index * 1_000);
+            let (_, result) = store.apply(Index(index), ClusterTime(time), &command);
+            assert_eq!(result, model.apply(index, time, &command), "seed {seed}");
+            store.collect_garbage(Revision(seed), 1);
         }
         let bytes = encode(&meta(), &store);
         assert_eq!(bytes, model.encode(), "seed {seed}");
@@ -158,20 +159,25 @@ fn new_encoder_seeks_to_a_distant_offset_in_bounded_steps() {
 
 #[test]
 fn chunk_holds_a_bounded_number_of_small_keys() {
-    // A call encodes 8 + 2 blocks of 512 parts. The 50 allows for the size of the start part.
-    const PARTS_MAX: usize = 10 * 512 + 50;
+    // A call encodes 8 + 2 blocks of 512 parts, apart from the first part and the terminator.
+    const PARTS_MAX: usize = 10 * 512 + 2;
     let mut store = Store::default();
     for index in 0..20_000_u32 {
         let (key, value) = (index.to_be_bytes().to_vec().into(), Bytes::new());
         let write = Write::Set { key, value, condition: Condition::Any };
-        let command = Command { session: None, write };
-        store.apply(Index(1), &command, &Limits::default()).expect("the write is unconditional");
+        apply(&mut store, 1, &Command { session: None, write });
     }
     let whole = encode(&meta(), &store);
+    let next_part = |start: &usize| {
+        let length = u32::from_le_bytes(*whole[*start..].first_chunk()?) as usize;
+        (length > 0).then_some(start + 4 + length)
+    };
+    let starts: Vec<usize> = std::iter::successors(Some(HEADER_BYTES), next_part).collect();
     let (mut encoder, mut bytes) = (encoder(&store, 512 << 10), 0);
     while bytes < whole.len() {
         let (chunk, _) = encoder.chunk(bytes as u64).expect("sequential chunks need no seek");
-        let parts = chunk.len() / (4 + key_part(&[0; 4], &[], 1, 1).len());
+        let parts =
+            starts.iter().filter(|start| (bytes..bytes + chunk.len()).contains(start)).count();
         assert!(parts <= PARTS_MAX, "{parts} keys in a chunk");
         bytes += chunk.len();
     }
@@ -209,7 +215,7 @@ fn decode_errors_name_their_cause() {
     let error = |bytes: &[u8]| decode(bytes).expect_err("the input is invalid").to_string();
     let mut bytes = encode(&meta(), &store());
     bytes[7] = 9;
-    assert_eq!(error(&bytes), "unsupported snapshot version 9, expected 2");
+    assert_eq!(error(&bytes), "unsupported snapshot version 9, expected 3");
     bytes[0] = 0;
     assert_eq!(error(&bytes), "not a snapshot");
     assert_eq!(error(&[]), "not a snapshot");
@@ -228,22 +234,47 @@ fn truncated_snapshots_and_trailing_bytes_are_rejected() {
 
 #[test]
 fn invalid_part_sequences_are_rejected_despite_a_valid_checksum() {
-    let (start, a, b) = (start_part(3), key_part(b"a", b"1", 1, 1), key_part(b"b", b"2", 2, 2));
-    let written = Ok(Written { revision: Index(4), existed: false });
-    let (first, second) = (session_part(1, 4, 1, &written), session_part(2, 5, 1, &written));
-    let whole: &[&[u8]] = &[&start, &a, &b, &first, &second];
+    let put = |key: u8, revision| Version {
+        key: vec![key],
+        value: Some(vec![1]),
+        revision,
+        ..Version::default()
+    };
+    let delete = |key, revision| Version { value: None, ..put(key, revision) };
+    // The store is at revision 9, and compacted to revision 5.
+    let (start, a, b) = (first_part(9, 5, 0, 3), key_part(&put(1, 2)), key_part(&put(2, 3)));
+    let (c, d) = (change_part(&put(3, 5), 0, None), change_part(&put(4, 6), 0, Some(&put(4, 4))));
+    let lease = lease_part(7, 60, 0);
+    let done = Ok(Outcome::Done { revision: Revision(4) });
+    let (first, second) = (session_part(1, 4, 1, &done), session_part(2, 5, 1, &done));
+    let whole: &[&[u8]] = &[&start, &a, &b, &c, &d, &lease, &first, &second];
     assert!(decode(&snapshot_of(whole)).is_ok());
     let too_long: &[u8] = &[&a[..], &[0]].concat();
-    let wrong: [(&str, &[&[u8]]); 10] = [
+    let change = |new: Version, base: Option<Version>| change_part(&new, 0, base.as_ref());
+    let wrong: [(&str, &[&[u8]]); 24] = [
         ("no parts", &[]),
         ("no start", &[&a, &b]),
         ("two starts", &[&start, &start]),
+        ("revision 0", &[&first_part(0, 0, 0, 0)]),
+        ("a compaction in the future", &[&first_part(4, 5, 0, 0)]),
         ("descending keys", &[&start, &b, &a]),
         ("a duplicate key", &[&start, &a, &a]),
+        ("a deleted key", &[&start, &key_part(&delete(1, 2))]),
+        ("a key within the history", &[&start, &key_part(&put(1, 5))]),
+        ("a key after a change", &[&start, &c, &a]),
         ("a key after a session", &[&start, &a, &first, &b]),
+        ("descending changes", &[&start, &d, &c]),
+        ("a compacted change", &[&start, &change(put(1, 4), None)]),
+        ("a future change", &[&start, &change(put(1, 10), None)]),
+        ("a base of another key", &[&start, &change(put(1, 6), Some(put(2, 2)))]),
+        ("a base that is compacted", &[&start, &change(put(1, 5), Some(put(1, 2)))]),
+        ("a second base", &[&start, &a, &change(put(1, 6), Some(put(1, 2)))]),
+        ("a delete with a lease", &[&start, &change(Version { lease: 7, ..delete(1, 6) }, None)]),
+        ("a duplicate lease", &[&start, &lease, &lease]),
+        ("lease 0", &[&start, &lease_part(0, 60, 0)]),
         ("descending sessions", &[&start, &second, &first]),
         ("a duplicate session", &[&start, &first, &first]),
-        ("an evicted session", &[&start, &session_part(1, 3, 1, &written)]),
+        ("an evicted session", &[&start, &session_part(1, 3, 1, &done)]),
         ("a part with trailing bytes", &[&start, too_long]),
     ];
     for (what, parts) in wrong {
@@ -272,23 +303,40 @@ fn random_mutations_are_decoded_in_bounded_memory() {
     assert!(read > 100, "only {read} got as far as the checksum");
 }
 
-/// Two keys and two sessions, one of which has a cached error.
+/// Every kind of part, a session with a cached error, and compacted history that is not freed yet.
 fn store() -> Store {
+    let set = |key: &'static str, value: &'static str, condition| Write::Set {
+        key: key.into(),
+        value: value.into(),
+        condition,
+    };
+    let put = Put { lease: Some(LeaseId(7)), ..Put::new("name".into(), "Bob".into()) };
+    let commands = [
+        (set("name", "Alice", Condition::Absent), Some(1)),
+        (set("city", "Oslo", Condition::Any), None),
+        (set("name", "Bob", Condition::Absent), Some(2)),
+        (set("z", "1", Condition::Any), None),
+        (Write::Delete { key: "z".into(), condition: Condition::Any }, None),
+        (Write::Grant { id: Some(LeaseId(7)), ttl: 60 }, None),
+        (Write::Txn(Op::Put(put).into()), None),
+        (Write::Compact { revision: Revision(5) }, None),
+    ];
     let mut store = Store::default();
-    let commands = [("name", "Alice", Some(1)), ("city", "Oslo", None), ("name", "Bob", Some(2))];
-    for (index, (key, value, client)) in (1..).zip(commands) {
+    for (index, (write, client)) in (1..).zip(commands) {
         let session = client.map(|client| Session {
             client: ClientId(client),
             opened: Index(0),
             sequence: Sequence(1),
         });
-        let condition = Condition::Absent;
-        let write = Write::Set { key: key.into(), value: value.into(), condition };
-        let command = Command { session, write };
-        let failed = store.apply(Index(index), &command, &Limits::default()).is_err();
-        assert_eq!(failed, index == 3);
+        let (_, result) =
+            store.apply(Index(index), ClusterTime(index), &Command { session, write });
+        assert_eq!(result.is_err(), index == 3);
     }
     store
+}
+
+fn apply(store: &mut Store, index: u64, command: &Command) {
+    store.apply(Index(index), ClusterTime(index), command).1.expect("the write is unconditional");
 }
 
 /// A few MiB: many keys, many sessions, and one value longer than most chunks.
@@ -308,10 +356,10 @@ fn large_store() -> Store {
             condition: Condition::Any,
         };
         let command = Command { session: (index % 3 == 0).then_some(session), write };
-        store
-            .apply(Index(index), &command, &Limits::default())
-            .expect("the write is unconditional");
+        apply(&mut store, index, &command);
     }
+    let write = Write::Compact { revision: Revision(6_000) };
+    apply(&mut store, 12_001, &Command { session: None, write });
     store
 }
 

@@ -1,7 +1,7 @@
 //! A scripted fake node, for behaviour that real nodes show rarely or never.
 
 use raft_core::error::Error;
-use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Term};
+use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Revision, Term};
 use raft_core::request::{Reply, Request, Response};
 use raft_core::wire::{Frame, Hello, VERSION, Welcome};
 use std::net::{TcpListener, TcpStream};
@@ -36,7 +36,8 @@ pub(crate) struct FakeNode {
 /// Responds that a write succeeded at `revision`.
 pub(crate) fn written(revision: u64) -> Action {
     Action::Respond(Ok(Reply::Written {
-        revision: Index(revision),
+        revision: Revision(revision),
+        index: Index(revision),
         existed: false,
         replicas: None,
     }))

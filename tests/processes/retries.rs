@@ -4,9 +4,10 @@ use crate::fake::{Action, CLUSTER, COMMIT_INDEX, FakeNode, reject, written};
 use crate::harness::Cluster;
 use crate::load::{block_on, get_request, set, set_request};
 use raft_core::error::Error;
-use raft_core::id::{ClientId, ClusterId, Index, NodeId, Sequence};
-use raft_core::kv::command::{Condition, Item, Session};
+use raft_core::id::{ClientId, ClusterId, Index, NodeId, Revision, Sequence};
 use raft_core::request::{Reply, Request};
+use raft_core::store::command::{Condition, Session};
+use raft_core::store::range::Item;
 use raft_native::client::{self, Client, ClientError};
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
@@ -25,7 +26,7 @@ fn session_of(request: &Request) -> Session {
     }
 }
 
-fn revision(result: &Result<Reply, ClientError>) -> Index {
+fn revision(result: &Result<Reply, ClientError>) -> Revision {
     match result {
         Ok(Reply::Written { revision, .. }) => *revision,
         other => panic!("not written: {other:?}"),
@@ -38,7 +39,7 @@ fn unanswered_write_is_retried_on_the_next_node_with_the_same_sequence_number() 
         (FakeNode::start(1, vec![Action::Close]), FakeNode::start(2, vec![written(5)]));
     let mut client = client_of(&[&first, &second], LONG_TIMEOUT);
     let result = block_on(set(&mut client, "name", "Alice"));
-    assert_eq!(revision(&result), Index(5));
+    assert_eq!(revision(&result), Revision(5));
     let (once, again) = (first.requests.recv().unwrap(), second.requests.recv().unwrap());
     assert_eq!(once, again);
     assert_eq!(session_of(&once).opened, COMMIT_INDEX);
@@ -49,7 +50,7 @@ fn rejected_handshake_is_skipped_and_reported_only_if_all_nodes_reject() {
     let foreign = || Error::ClusterMismatch { have: ClusterId(1), want: CLUSTER };
     let (first, second) = (FakeNode::rejecting(foreign()), FakeNode::start(2, vec![written(5)]));
     let mut client = client_of(&[&first, &second], LONG_TIMEOUT);
-    assert_eq!(revision(&block_on(set(&mut client, "name", "Alice"))), Index(5));
+    assert_eq!(revision(&block_on(set(&mut client, "name", "Alice"))), Revision(5));
     let mut client = client_of(&[&first, &FakeNode::rejecting(foreign())], LONG_TIMEOUT);
     let since = Instant::now();
     let result = block_on(set(&mut client, "name", "Alice"));
@@ -62,7 +63,8 @@ fn rejected_handshake_is_skipped_and_reported_only_if_all_nodes_reject() {
 
 #[test]
 fn at_most_once_request_is_not_sent_on_a_closed_connection() {
-    let reply = Reply::Written { revision: Index(5), existed: false, replicas: None };
+    let reply =
+        Reply::Written { revision: Revision(5), index: Index(5), existed: false, replicas: None };
     let transferred = Reply::Transferred { leader: NodeId(2) };
     let script = vec![Action::RespondAndClose(Ok(reply)), Action::Respond(Ok(transferred.clone()))];
     let node = FakeNode::start(1, script);
@@ -81,7 +83,7 @@ fn unresponsive_node_leaves_time_to_try_the_next() {
         (FakeNode::start(1, vec![Action::Ignore]), FakeNode::start(2, vec![written(5)]));
     let mut client = client_of(&[&first, &second], Duration::from_secs(3));
     let result = block_on(set(&mut client, "name", "Alice"));
-    assert_eq!(revision(&result), Index(5));
+    assert_eq!(revision(&result), Revision(5));
 }
 
 #[test]
@@ -91,7 +93,7 @@ fn stalled_handshake_does_not_use_up_the_request_timeout() {
     let addresses = vec![silent.local_addr().unwrap().to_string(), second.address];
     let begin = Instant::now();
     let result = block_on(set(&mut Client::new(addresses, LONG_TIMEOUT), "name", "Alice"));
-    assert_eq!(revision(&result), Index(5));
+    assert_eq!(revision(&result), Revision(5));
     assert!(begin.elapsed() < LONG_TIMEOUT / 2, "{:?}", begin.elapsed());
 }
 
@@ -132,7 +134,7 @@ fn unanswered_attempt_makes_the_outcome_unknown_despite_later_errors() {
 #[test]
 fn deterministic_error_is_reported_even_after_an_unanswered_attempt() {
     for response in [
-        Error::ConditionFailed { revision: Some(Index(9)) },
+        Error::ConditionFailed { revision: Some(Revision(9)) },
         Error::TooLarge { limit: 1, actual: 2 },
     ] {
         let node = FakeNode::start(1, vec![Action::Close, reject(response.clone())]);
@@ -157,7 +159,7 @@ fn expired_session_is_replaced_only_if_no_attempt_can_have_taken_effect() {
 
     let node = FakeNode::start(1, vec![reject(Error::SessionExpired), written(5)]);
     let result = block_on(set(&mut client_of(&[&node], LONG_TIMEOUT), "name", "Alice"));
-    assert_eq!(revision(&result), Index(5));
+    assert_eq!(revision(&result), Revision(5));
     let clients: Vec<ClientId> = node.requests.try_iter().map(|r| session_of(&r).client).collect();
     assert!(clients.len() == 2 && clients[0] != clients[1], "{clients:?}");
 }
@@ -167,7 +169,7 @@ fn retry_requires_the_cluster_id_of_the_first_attempt() {
     let first = FakeNode::start(1, vec![reject(Error::NoQuorum)]);
     let second = FakeNode::start(2, vec![written(5)]);
     let result = block_on(set(&mut client_of(&[&first, &second], LONG_TIMEOUT), "name", "Alice"));
-    assert_eq!(revision(&result), Index(5));
+    assert_eq!(revision(&result), Revision(5));
     assert_eq!(first.hellos.recv().unwrap().cluster, None);
     assert_eq!(second.hellos.recv().unwrap().cluster, Some(CLUSTER));
 }

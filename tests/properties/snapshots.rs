@@ -1,14 +1,13 @@
 //! Any input to the snapshot decoder is handled in bounded memory, and any snapshot that decodes
 //! also round-trips. A mutation without a matching checksum is rejected.
 
+use crate::commands::{command, time};
 use crate::edit::{edit, rest};
 use crate::heap::peak_of;
 use crate::samples;
 use crate::tape::Tape;
-use raft_core::config::Limits;
-use raft_core::id::{ClientId, Index, Sequence};
-use raft_core::kv::command::{Command, Condition, Session, Write};
-use raft_core::kv::store::Store;
+use raft_core::id::{Index, Revision};
+use raft_core::store::Store;
 use raft_core::wal::Snapshot;
 use raft_core::wal::snapshot::{decode, encode};
 
@@ -55,6 +54,9 @@ fn read(bytes: &[u8]) -> Option<Snapshot> {
     let snapshot = snapshot?;
     let again = decode(&encode(&snapshot.meta, &snapshot.store));
     assert_eq!(again.as_ref(), Ok(&snapshot));
+    let mut collected = snapshot.store.clone();
+    collected.collect_garbage(Revision(u64::MAX), usize::MAX);
+    assert_eq!(collected, snapshot.store);
     Some(snapshot)
 }
 
@@ -63,23 +65,15 @@ fn with_checksum(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// A store after a few writes.
+/// A store after a few commands.
 fn store(tape: &mut Tape) -> Store {
-    let (mut store, limits) = (Store::default(), Limits { sessions_max: 3, ..Limits::default() });
-    for index in 1..1 + tape.below(16) as u64 {
-        let key = vec![b'k'; 1 + tape.below(4)];
-        let condition = tape.pick(&[Condition::Any, Condition::Absent]).clone();
-        let write = match tape.below(4) {
-            0 => Write::Delete { key: key.into(), condition },
-            length => {
-                Write::Set { key: key.into(), value: vec![b'v'; 8 * length].into(), condition }
-            }
-        };
-        let client = ClientId(tape.below(5) as u64);
-        let session = Session { client, opened: Index(0), sequence: Sequence(index) };
-        let command = Command { session: (client.0 > 0).then_some(session), write };
-        // Errors are fine: sessions cache them too.
-        let _ = store.apply(Index(index), &command, &limits);
+    let mut store = Store::default();
+    for index in (1..1 + tape.below(16) as u64).map(Index) {
+        let command = command(tape);
+        if command.write.validate().is_ok() {
+            // Errors are fine: sessions cache them too.
+            let _ = store.apply(index, time(index), &command);
+        }
     }
     store
 }

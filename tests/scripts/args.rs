@@ -2,11 +2,14 @@
 
 use crate::cluster::member;
 use raft_core::config::Limits;
-use raft_core::id::{ClientId, Incarnation, Index, NodeId, Sequence};
-use raft_core::kv::command::{Condition, Read, Session, Write};
+use raft_core::id::{ClientId, Incarnation, Index, LeaseId, NodeId, Revision, Sequence};
 use raft_core::raft::membership::{Change, Goal};
 use raft_core::replica::Envelope;
 use raft_core::request::{Consistency, Request};
+use raft_core::store::command::{Condition, Read, Session, Write};
+use raft_core::store::range::{KeyRange, Range};
+use raft_core::store::txn::{Compare, Delete, Op, Put, Relation, Target, Txn};
+use raft_core::store::watch::{Watch, WatchRequest};
 use std::collections::{BTreeMap, VecDeque};
 use std::str::FromStr;
 use std::time::Duration;
@@ -106,10 +109,33 @@ impl<'a> Args<'a> {
         match name {
             "get" => {
                 let key = self.word("a key")?.to_owned().into();
-                let local = self.flag("local");
-                let consistency =
-                    if local { Consistency::Local } else { Consistency::Linearizable };
-                Ok(Request::Read { read: Read::Get { key }, consistency })
+                Ok(self.read(Read::Get { key }))
+            }
+            "range" => {
+                let revision = self.named("revision")?.map(Revision);
+                let range = Range { revision, ..Range::new(keys(self.word("a key range")?)) };
+                Ok(self.read(Read::Range(range)))
+            }
+            "txn" => {
+                let txn = self.txn()?;
+                self.write(Write::Txn(txn))
+            }
+            "compact" => {
+                let revision = Revision(parse(self.word("a revision")?)?);
+                self.write(Write::Compact { revision })
+            }
+            "grant" | "renew" | "revoke" | "lease" => {
+                let id = LeaseId(parse(self.word("a lease")?)?);
+                let write = match name {
+                    "grant" => Write::Grant {
+                        id: Some(id),
+                        ttl: self.named("ttl")?.ok_or("ttl is missing")?,
+                    },
+                    "renew" => Write::KeepAlive { id },
+                    "revoke" => Write::Revoke { id },
+                    _ => return Ok(self.read(Read::Lease { id, keys: true })),
+                };
+                self.write(write)
             }
             "list" => {
                 let prefix = self.words.pop_front().unwrap_or_default().to_owned().into();
@@ -153,6 +179,49 @@ impl<'a> Args<'a> {
         }
     }
 
+    /// Parses the message that the command `name` sends on a watch stream.
+    pub(crate) fn watch_request(&mut self, name: &str) -> Result<WatchRequest, String> {
+        let id = self.named("id")?;
+        if name == "progress" {
+            return Ok(WatchRequest::Progress { id });
+        }
+        let from_revision = self.named("from")?.map(Revision);
+        let watch = Watch { from_revision, ..Watch::new(keys(self.word("a key range")?)) };
+        Ok(WatchRequest::Create { id: id.unwrap_or(1), watch })
+    }
+
+    /// Takes all remaining positional words as the operations of a transaction.
+    fn txn(&mut self) -> Result<Txn, String> {
+        let mut txn = Txn::default();
+        if let Some(text) = self.text("if") {
+            let (key, value) = text.split_once(':').ok_or("expected a comparison like x:5")?;
+            let target = Target::Value(value.to_owned().into());
+            txn.compare.push(Compare { keys: keys(key), relation: Relation::Equal, target });
+        }
+        let (lease, mut branch) = (self.named("lease")?.map(LeaseId), &mut txn.success);
+        for word in self.words.drain(..) {
+            match word.split(':').collect::<Vec<_>>()[..] {
+                ["else"] => branch = &mut txn.failure,
+                ["get", range] => branch.push(Op::Range(Range::new(keys(range)))),
+                ["delete", range] => {
+                    branch.push(Op::Delete(Delete { keys: keys(range), previous: false }))
+                }
+                ["put", key, value] => {
+                    let put = Put::new(key.to_owned().into(), value.to_owned().into());
+                    branch.push(Op::Put(Put { lease, ..put }));
+                }
+                _ => return Err(format!("unknown operation: {word}")),
+            }
+        }
+        Ok(txn)
+    }
+
+    fn read(&mut self, read: Read) -> Request {
+        let consistency =
+            if self.flag("local") { Consistency::Local } else { Consistency::Linearizable };
+        Request::Read { read, consistency }
+    }
+
     fn write(&mut self, write: Write) -> Result<Request, String> {
         let opened = Index(self.named("opened")?.unwrap_or_default());
         let session = match self.text("session") {
@@ -173,7 +242,7 @@ impl<'a> Args<'a> {
         match text.split_once(':') {
             None if text == "absent" => Ok(Condition::Absent),
             Some(("value", value)) => Ok(Condition::Value(value.to_owned().into())),
-            Some(("revision", at)) => Ok(Condition::Revision(Index(parse(at)?))),
+            Some(("revision", at)) => Ok(Condition::Revision(Revision(parse(at)?))),
             _ => Err(format!("unknown condition: {text}")),
         }
     }
@@ -187,7 +256,7 @@ impl<'a> Args<'a> {
             ("sessions_max", &mut limits.sessions_max),
             ("snapshot_chunk_bytes", &mut limits.snapshot_chunk_bytes),
             ("uncommitted_bytes_max", &mut limits.uncommitted_bytes_max),
-            ("value_bytes_max", &mut limits.value_bytes_max),
+            ("request_bytes_max", &mut limits.request_bytes_max),
             ("requests_max", &mut limits.requests_max),
             ("members_max", &mut limits.members_max),
             ("list_keys_max", &mut limits.list_keys_max),
@@ -198,6 +267,10 @@ impl<'a> Args<'a> {
             ("writes_max", &mut limits.writes_max),
             ("write_bytes_max", &mut limits.write_bytes_max),
             ("log_keep_bytes", &mut limits.log_keep_bytes),
+            ("snapshot_log_bytes", &mut limits.snapshot_log_bytes),
+            ("inline_work_max", &mut limits.inline_work_max),
+            ("watch_window_bytes", &mut limits.watch_window_bytes),
+            ("watch_work_max", &mut limits.watch_work_max),
         ] {
             *limit = self.named(name)?.unwrap_or(*limit);
         }
@@ -208,7 +281,18 @@ impl<'a> Args<'a> {
         ] {
             *limit = self.named(name)?.unwrap_or(*limit);
         }
+        let retention = &mut limits.history_retention;
+        retention.age = self.text("history_age").map(duration).transpose()?.or(retention.age);
+        retention.bytes = self.named("history_bytes")?.or(retention.bytes);
         Ok(limits)
+    }
+}
+
+/// Parses one key, or a prefix that ends with `*`.
+fn keys(text: &str) -> KeyRange {
+    match text.strip_suffix('*') {
+        Some(prefix) => KeyRange::Prefix(prefix.to_owned().into()),
+        None => KeyRange::Key(text.to_owned().into()),
     }
 }
 

@@ -7,8 +7,9 @@ use raft_core::config::{Config, Limits, Timing};
 use raft_core::id::{Incarnation, NodeId, Ticket};
 use raft_core::raft::membership::Member;
 use raft_core::raft::message::{Body, Message};
-use raft_core::replica::{Dropped, Effects, Envelope, Input, PeerBody, Replica};
+use raft_core::replica::{Dropped, Effects, Envelope, Input, Job, PeerBody, Replica};
 use raft_core::request::Request;
+use raft_core::store::watch::WatchRequest;
 use raft_core::time::Instant;
 use raft_core::wal::{Wal, Write};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -53,6 +54,10 @@ pub(crate) struct Node {
     unsynced: VecDeque<Write>,
     /// The number of entries that the replica has given its driver to free.
     pub(crate) freed: usize,
+    /// The jobs that have been started and not yet run, oldest first.
+    jobs: VecDeque<Job>,
+    /// The bytes of each watch stream that are not yet acknowledged.
+    unacknowledged: BTreeMap<Ticket, usize>,
 }
 
 impl Cluster {
@@ -150,11 +155,25 @@ impl Cluster {
         self.step(id, Input::Client { ticket, request })
     }
 
+    /// Acknowledges everything that a node has sent on a watch stream.
+    pub(crate) fn acknowledge(&mut self, id: NodeId, stream: Ticket) -> Result<(), String> {
+        let bytes =
+            self.node(id)?.unacknowledged.remove(&stream).ok_or("nothing to acknowledge")?;
+        self.step(id, Input::Watch { stream, request: WatchRequest::Acknowledge { bytes } })
+    }
+
+    /// Runs a node's oldest job, and reports the result to the node.
+    pub(crate) fn finish_job(&mut self, id: NodeId) -> Result<(), String> {
+        let job = self.node(id)?.jobs.pop_front().ok_or_else(|| format!("node {id} has no job"))?;
+        self.step(id, Input::JobDone(job.run()))
+    }
+
     /// Executes the effects of all steps so far: sends messages and submits writes. Writes to a
     /// disk in automatic mode complete at once.
     pub(crate) fn settle(&mut self) -> Result<(), String> {
         while let Some(id) = self.stepped.pop_first() {
-            let Effects { write, send, reply, events, dropped } = self.replica(id)?.effects();
+            let Effects { write, send, reply, watch, jobs, events, dropped } =
+                self.replica(id)?.effects();
             for dropped in dropped {
                 if let Dropped::Entries(entries) = dropped {
                     self.node(id)?.freed += entries.len();
@@ -172,6 +191,14 @@ impl Cluster {
                 let request = &self.requests[&ticket];
                 let line = format!("n{id} replies to {request}: {}", show::response(&response));
                 self.record(line);
+            }
+            for (stream, response) in watch {
+                *self.node(id)?.unacknowledged.entry(stream).or_default() += response.size();
+                self.record(format!("n{id} on stream {}: {}", stream.0, show::watched(&response)));
+            }
+            for job in jobs {
+                self.node(id)?.jobs.push_back(job);
+                self.record(format!("n{id} starts a job"));
             }
             let Some(write) = write else { continue };
             let (seq, shown) = (write.seq, show::write(&write));
@@ -254,6 +281,8 @@ impl Cluster {
     pub(crate) fn crash(&mut self, id: NodeId) -> Result<(), String> {
         let node = self.node(id)?;
         let lost: Vec<String> = node.unsynced.drain(..).map(|w| format!("#{}", w.seq)).collect();
+        node.jobs.clear();
+        node.unacknowledged.clear();
         if node.replica.take().is_none() {
             return Err(format!("node {id} is already down"));
         }
@@ -339,7 +368,18 @@ impl Node {
         let wal = wal.expect("script disks are never corrupt");
         let replica = Some(Replica::restore(config.clone(), durable, now));
         let unsynced = VecDeque::new();
-        Self { config, replica, disk, backup: None, wal, manual: false, unsynced, freed: 0 }
+        Self {
+            config,
+            replica,
+            disk,
+            backup: None,
+            wal,
+            manual: false,
+            unsynced,
+            freed: 0,
+            jobs: VecDeque::new(),
+            unacknowledged: BTreeMap::new(),
+        }
     }
 
     /// Returns the replica, or `None` if the node is down.

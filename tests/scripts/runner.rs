@@ -4,7 +4,7 @@ use crate::args::{Args, duration, parse};
 use crate::cluster::Cluster;
 use crate::show;
 use raft_core::config::{Limits, Timing};
-use raft_core::id::{Index, NodeId, Term, WriteSeq};
+use raft_core::id::{Index, NodeId, Term, Ticket, WriteSeq};
 use raft_core::raft::HardState;
 use raft_core::raft::message::{Entry, Payload};
 use raft_core::replica::{Envelope, Input, Replica};
@@ -51,15 +51,19 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
             "deliver" | "drop" | "hold" | "release" | "duplicate" | "messages" | "stabilize"
             | "partition" | "heal" => network(cluster, name, &mut args)?,
             "disk" | "configure" | "sync" | "crash" | "restart" | "load" | "join" | "wipe"
-            | "corrupt" | "backup" | "restore" | "freed" => machine(cluster, name, &mut args)?,
+            | "corrupt" | "backup" | "restore" | "freed" | "finish" => {
+                machine(cluster, name, &mut args)?
+            }
             "time" | "timeout" | "heartbeat" | "wake" => clock(cluster, name, &mut args)?,
             "set" | "delete" | "get" | "list" | "add" | "promote" | "remove" | "replace"
-            | "transfer" => {
+            | "transfer" | "range" | "txn" | "compact" | "grant" | "renew" | "revoke" | "lease" => {
                 let id = args.node()?;
                 cluster.request(id, args.request(name)?)?;
             }
+            "watch" | "progress" | "acknowledge" => watch(cluster, name, &mut args)?,
+            "lead" => lead(cluster, args.node()?, duration(args.word("a duration")?)?)?,
             "status" | "logs" | "log" | "store" | "members" | "incarnations" | "deadline"
-            | "ready" => {
+            | "ready" | "history" => {
                 inspect(cluster, name, &args.nodes()?);
             }
             other => return Err(format!("unknown command: {other}")),
@@ -185,6 +189,7 @@ fn machine(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(),
             let unreported = args.flag("unreported");
             cluster.sync(id, args.named("n")?.unwrap_or(usize::MAX), !unreported)
         }
+        "finish" => cluster.finish_job(id),
         "crash" => cluster.crash(id),
         "join" => {
             cluster.join(id);
@@ -225,6 +230,26 @@ fn clock(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(), S
     cluster.step(id, Input::Wake)
 }
 
+/// Lets a leader send its heartbeats for `duration`, and delivers all messages after each.
+fn lead(cluster: &mut Cluster, id: NodeId, duration: Duration) -> Result<(), String> {
+    let end = cluster.now + duration;
+    while cluster.replica(id)?.raft().deadline() <= end {
+        execute(cluster, &format!("heartbeat {id}"))?;
+        cluster.stabilize()?;
+    }
+    cluster.now = end;
+    Ok(())
+}
+
+/// Executes a command on a watch stream.
+fn watch(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(), String> {
+    let (id, stream) = (args.node()?, Ticket(args.named("stream")?.unwrap_or(1)));
+    if name == "acknowledge" {
+        return cluster.acknowledge(id, stream);
+    }
+    cluster.step(id, Input::Watch { stream, request: args.watch_request(name)? })
+}
+
 /// Executes an inspection command on the `named` nodes, or on all nodes if none is named.
 fn inspect(cluster: &mut Cluster, name: &str, named: &[NodeId]) {
     let lines_of = |replica: &Replica| match name {
@@ -233,6 +258,7 @@ fn inspect(cluster: &mut Cluster, name: &str, named: &[NodeId]) {
             [] => vec!["ready".to_owned()],
             reasons => vec![format!("not ready: {reasons:?}")],
         },
+        "history" => vec![show::history(replica)],
         "logs" => vec![show::terms(replica)],
         "log" => show::entries(replica.raft().log()),
         "members" => vec![replica.raft().configuration().to_string()],

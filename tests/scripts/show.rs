@@ -1,7 +1,6 @@
 //! Formats values for script output, using the core's `Display` implementations where they exist.
 
 use raft_core::id::{EntryId, Incarnation, Index, Term};
-use raft_core::kv::command::{Command, Condition, Item, Read, Write};
 use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::disk::Durable;
 use raft_core::raft::log::Log;
@@ -9,6 +8,10 @@ use raft_core::raft::membership::{Change, Member};
 use raft_core::raft::message::{Entry, Payload};
 use raft_core::replica::{PeerBody, Replica};
 use raft_core::request::{Consistency, Reply, Request, Response};
+use raft_core::store::command::{Command, Condition, Read, Write};
+use raft_core::store::range::{Item, KeyRange};
+use raft_core::store::txn::{Op, OpResult, Target, Txn, TxnResult};
+use raft_core::store::watch::{WatchEvent, WatchResponse};
 use raft_core::text::display;
 use raft_core::time::Instant;
 use raft_core::wal;
@@ -111,6 +114,7 @@ pub(crate) fn body(body: &PeerBody) -> String {
         PeerBody::Raft(message) => message.to_string(),
         PeerBody::Forward { request: inner, .. } => format!("Forward {}", request(inner)),
         PeerBody::Forwarded { response: inner, .. } => format!("Forwarded {}", response(inner)),
+        PeerBody::Subscribe => "Subscribe".to_owned(),
     }
 }
 
@@ -125,6 +129,13 @@ pub(crate) fn request(request: &Request) -> String {
         Request::Read { read: Read::List { prefix, .. }, .. } => {
             format!("list {}", display(prefix)).trim_end().to_owned()
         }
+        Request::Read { read: Read::Range(range), consistency } => {
+            let at = range.revision.map(|revision| format!(" at revision {revision}"));
+            let local = if *consistency == Consistency::Local { " locally" } else { "" };
+            format!("range {}{}{local}", keys(&range.keys), at.unwrap_or_default())
+        }
+        Request::Read { read: Read::Lease { id, .. }, .. } => format!("lease {}", id.0),
+        Request::Read { read, .. } => format!("{read:?}"),
         Request::Change { change, dry_run } => {
             let dry = if *dry_run { " (dry run)" } else { "" };
             let what = match change {
@@ -148,21 +159,54 @@ pub(crate) fn request(request: &Request) -> String {
 }
 
 fn change(write: &Write) -> String {
-    let condition = match write.condition() {
+    let only = |condition: &Condition| match condition {
         Condition::Any => String::new(),
         Condition::Absent => " if absent".to_owned(),
         Condition::Value(value) => format!(" if it is {}", display(value)),
         Condition::Revision(revision) => format!(" if at revision {revision}"),
     };
     match write {
-        Write::Set { key, value, .. } if value.len() > 10_000 => {
-            format!("set {} to {} bytes{condition}", display(key), value.len())
+        Write::Set { key, value, condition } if value.len() > 10_000 => {
+            format!("set {} to {} bytes{}", display(key), value.len(), only(condition))
         }
-        Write::Set { key, value, .. } => {
-            format!("set {}={}{condition}", display(key), display(value))
+        Write::Set { key, value, condition } => {
+            format!("set {}={}{}", display(key), display(value), only(condition))
         }
-        Write::Delete { key, .. } => format!("delete {}{condition}", display(key)),
+        Write::Delete { key, condition } => format!("delete {}{}", display(key), only(condition)),
+        Write::Txn(inner) => txn(inner),
+        Write::Compact { revision } => format!("compact to revision {revision}"),
+        Write::Grant { id, ttl } => format!("grant lease {} for {ttl} s", id.map_or(0, |id| id.0)),
+        Write::KeepAlive { id } => format!("renew lease {}", id.0),
+        Write::Revoke { id } => format!("revoke lease {}", id.0),
+        Write::Tick => "tick".to_owned(),
+        Write::Configure(settings) => format!("configure sessions_max={}", settings.sessions_max),
     }
+}
+
+fn txn(Txn { compare, success, failure }: &Txn) -> String {
+    let op = |op: &Op| match op {
+        Op::Range(range) => format!("get {}", keys(&range.keys)),
+        Op::Put(put) => format!(
+            "put {}={}",
+            display(&put.key),
+            display(put.value.as_deref().unwrap_or_default())
+        ),
+        Op::Delete(delete) => format!("delete {}", keys(&delete.keys)),
+        Op::Txn(nested) => txn(nested),
+    };
+    let branch = |ops: &[Op]| ops.iter().map(op).collect::<Vec<_>>().join("; ");
+    let conditions = compare.iter().map(|compare| match &compare.target {
+        Target::Value(value) => format!(" if {}={}", keys(&compare.keys), display(value)),
+        _ => format!(" if {compare:?}"),
+    });
+    let otherwise =
+        if failure.is_empty() { String::new() } else { format!(" else [{}]", branch(failure)) };
+    format!("txn{} [{}]{otherwise}", conditions.collect::<String>(), branch(success))
+}
+
+fn keys(keys: &KeyRange) -> String {
+    let star = if matches!(keys, KeyRange::Key(_)) { "" } else { "*" };
+    format!("{}{star}", display(keys.start()))
 }
 
 /// Formats a response to a client.
@@ -181,18 +225,67 @@ pub(crate) fn response(response: &Response) -> String {
             parts.extend(next.as_ref().map(|after| format!("more after {}", display(after))));
             if parts.is_empty() { "nothing".to_owned() } else { parts.join(", ") }
         }
-        Ok(Reply::Written { revision, existed, replicas }) => {
+        Ok(Reply::Written { revision, index, existed, replicas }) => {
             let key = if *existed { "the key existed" } else { "the key did not exist" };
             let replicas =
                 replicas.map(|count| format!(", on {}/{} replicas", count.durable, count.voters));
-            format!("done at revision {revision}, {key}{}", replicas.unwrap_or_default())
+            format!(
+                "done at index {index}, revision {revision}, {key}{}",
+                replicas.unwrap_or_default()
+            )
         }
+        Ok(Reply::Applied { index, .. }) => format!("applied at index {index}"),
+        Ok(Reply::Done { revision }) => format!("done at revision {revision}"),
+        Ok(Reply::Txn(result)) => txn_result(result),
+        Ok(Reply::Range(range)) => items(&range.items),
+        Ok(Reply::Lease(lease)) => {
+            let keys = lease.keys.iter().map(|key| format!(", holds {}", display(key)));
+            format!("{} of {} s left{}", lease.remaining, lease.ttl, keys.collect::<String>())
+        }
+        Ok(reply) => format!("{reply:?}"),
     }
+}
+
+fn txn_result(txn: &TxnResult) -> String {
+    let result = |result: &OpResult| match result {
+        OpResult::Range(range) => items(&range.items),
+        OpResult::Put { .. } => "put".to_owned(),
+        OpResult::Delete { deleted, .. } => format!("deleted {deleted}"),
+        OpResult::Txn(nested) => txn_result(nested),
+    };
+    let branch = if txn.succeeded { "succeeded" } else { "failed" };
+    let results: Vec<String> = txn.results.iter().map(result).collect();
+    format!("{branch} at revision {} [{}]", txn.revision, results.join("; "))
+}
+
+/// Formats a message from a node on a watch stream.
+pub(crate) fn watched(WatchResponse { revision, event }: &WatchResponse) -> String {
+    match event {
+        WatchEvent::Created { id } => format!("watch {id} created at revision {revision}"),
+        WatchEvent::Rejected { id, error } => format!("watch {id} rejected: {error}"),
+        WatchEvent::Changes { id, changes, partial } => {
+            let changed: Vec<Item> = changes.iter().map(|change| change.item.clone()).collect();
+            let partial = if *partial { ", partial" } else { "" };
+            format!("watch {id} sees {}{partial}", items(&changed))
+        }
+        WatchEvent::Progress { id: Some(id) } => format!("watch {id} is at revision {revision}"),
+        WatchEvent::Progress { id: None } => format!("all watches are at revision {revision}"),
+        WatchEvent::Compacted { id, compact_revision } => {
+            format!("watch {id} ends, compacted to revision {compact_revision}")
+        }
+        WatchEvent::Canceled { id } => format!("watch {id} canceled"),
+    }
+}
+
+fn items(items: &[Item]) -> String {
+    let shown: Vec<String> = items.iter().map(item).collect();
+    if shown.is_empty() { "nothing".to_owned() } else { shown.join(", ") }
 }
 
 fn item(item: &Item) -> String {
     let value = item.value.as_ref().map(|value| format!("={}", display(value)));
-    format!("{}{} (revision {})", display(&item.key), value.unwrap_or_default(), item.mod_revision)
+    let value = value.unwrap_or_else(|| " deleted".to_owned());
+    format!("{}{value} (revision {})", display(&item.key), item.mod_revision)
 }
 
 /// Formats the state that a node recovers from its disk.
@@ -211,8 +304,23 @@ pub(crate) fn durable(durable: &Durable) -> String {
     parts.join(", ")
 }
 
+/// Formats the revisions and sizes of a node's store, and the index of its snapshot.
+pub(crate) fn history(replica: &Replica) -> String {
+    let status = replica.status();
+    let store = status.store;
+    format!(
+        "revision {}  compacted {}  keys {}  leases {}  bytes {}  snapshot {}",
+        store.revision,
+        store.compact_revision,
+        status.keys,
+        store.leases,
+        store.bytes,
+        status.snapshot_index
+    )
+}
+
 /// Formats a node's keys and values on one line.
 pub(crate) fn store(replica: &Replica) -> String {
-    let items: Vec<String> = replica.store().iter().map(|one| item(&one)).collect();
+    let items: Vec<String> = replica.store().items().map(|one| item(&one)).collect();
     if items.is_empty() { "empty".to_owned() } else { items.join(", ") }
 }

@@ -15,12 +15,12 @@ mod membership;
 use crate::checker::fixture::{Fixture, Node, entry, set, violated};
 use raft_core::config::Limits;
 use raft_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
-use raft_core::kv::command::{Command, Condition, Write as StoreWrite};
-use raft_core::kv::store::Store;
 use raft_core::raft::HardState;
 use raft_core::raft::disk::Durable;
 use raft_core::raft::message::{AppendResult, Body};
 use raft_core::raft::progress::Progress;
+use raft_core::store::Store;
+use raft_core::store::command::{Command, Condition, Write as StoreWrite};
 use raft_sim::checker::Property;
 
 #[test]

@@ -183,8 +183,8 @@ fn timed_command(text: &str) -> Option<(Instant, Command)> {
 mod tests {
     use super::*;
     use raft_core::id::NodeId;
-    use raft_core::kv::command::Condition;
     use raft_core::raft::membership::Goal;
+    use raft_core::store::command::Condition;
     use raft_sim::MessageAction;
     use std::time::Duration;
 

@@ -5,11 +5,12 @@
 
 use raft_core::id::EntryId;
 use raft_core::id::NodeId;
-use raft_core::kv::command::{Condition, Item, Read};
 use raft_core::raft::event::{Event, StepDownReason};
 use raft_core::raft::membership::{ConfChangeError, Configuration, Goal};
 use raft_core::raft::message::VoteRejection;
 use raft_core::request::{Reply, Request, Response};
+use raft_core::store::command::{Condition, Read, Write};
+use raft_core::store::range::Item;
 use raft_core::time::micros;
 use raft_sim::display::Abbreviated;
 use raft_sim::faults::CorruptionKind;
@@ -409,17 +410,33 @@ impl fmt::Display for Worded<'_, Condition> {
     }
 }
 
+impl fmt::Display for Worded<'_, Write> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Write::Set { key, value, condition } => {
+                write!(f, "set {}={}{}", Abbreviated(key), Abbreviated(value), Worded(condition))
+            }
+            Write::Delete { key, condition } => {
+                write!(f, "delete {}{}", Abbreviated(key), Worded(condition))
+            }
+            Write::Txn(_) => write!(f, "transaction"),
+            Write::Compact { revision } => {
+                write!(f, "forget the history before revision {revision}")
+            }
+            Write::Grant { ttl, .. } => write!(f, "grant a lease of {ttl} s"),
+            Write::KeepAlive { id } => write!(f, "renew lease {id}"),
+            Write::Revoke { id } => write!(f, "revoke lease {id}"),
+            Write::Tick => write!(f, "end the leases that have run out"),
+            Write::Configure(_) => write!(f, "change the store's settings"),
+        }
+    }
+}
+
 impl fmt::Display for Worded<'_, Request> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             Request::Write { session, write, .. } => {
-                match write.value() {
-                    Some(value) => {
-                        write!(f, "set {}={}", Abbreviated(write.key()), Abbreviated(value))?
-                    }
-                    None => write!(f, "delete {}", Abbreviated(write.key()))?,
-                }
-                write!(f, "{}", Worded(write.condition()))?;
+                write!(f, "{}", Worded(write))?;
                 match session {
                     Some(session) => write!(f, " (write {} of its session)", session.sequence),
                     None => Ok(()),
@@ -429,6 +446,14 @@ impl fmt::Display for Worded<'_, Request> {
             Request::Read { read: Read::List { prefix, .. }, .. } => {
                 write!(f, "list {}", Abbreviated(prefix))
             }
+            Request::Read { read: Read::Range(_), .. } => write!(f, "get a range of keys"),
+            Request::Read { read: Read::Txn(_), .. } => write!(f, "transaction that only reads"),
+            Request::Read { read: Read::History { key, .. }, .. } => {
+                write!(f, "history of {}", Abbreviated(key))
+            }
+            Request::Read { read: Read::Lease { id, .. }, .. } => write!(f, "get lease {id}"),
+            Request::Read { read: Read::Leases, .. } => write!(f, "list the leases"),
+            Request::Read { read: Read::Hash { .. }, .. } => write!(f, "checksum of the store"),
             Request::Status => write!(f, "status"),
             Request::Change { .. } => write!(f, "change of the members"),
             Request::Transfer { .. } => write!(f, "transfer of leadership"),
@@ -439,15 +464,27 @@ impl fmt::Display for Worded<'_, Request> {
 impl fmt::Display for Worded<'_, Response> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            Ok(Reply::Written { revision, .. }) => write!(f, "written as entry {revision}"),
+            Ok(Reply::Written { index, .. } | Reply::Applied { index, .. }) => {
+                write!(f, "written as entry {index}")
+            }
             Ok(Reply::Item(Item { value, mod_revision: modified, .. })) => {
                 write!(
                     f,
-                    "{}, from entry {modified}",
+                    "{}, from revision {modified}",
                     Abbreviated(value.as_deref().unwrap_or_default())
                 )
             }
             Ok(Reply::Page { items, .. }) => write!(f, "{} keys", items.len()),
+            Ok(Reply::Range(range)) => write!(f, "{} keys", range.count),
+            Ok(Reply::Txn(txn)) if txn.succeeded => write!(f, "the comparisons held"),
+            Ok(Reply::Txn(_)) => write!(f, "a comparison failed"),
+            Ok(Reply::History(history)) => write!(f, "{} versions", history.items.len()),
+            Ok(Reply::Lease(lease)) => {
+                write!(f, "lease {} has {} s left", lease.id, lease.remaining)
+            }
+            Ok(Reply::Leases(leases)) => write!(f, "{} leases", leases.ids.len()),
+            Ok(Reply::Hash(hash)) => write!(f, "checksum {:08x}", hash.hash),
+            Ok(Reply::Done { revision }) => write!(f, "done at revision {revision}"),
             Ok(Reply::Status(status)) => write!(f, "status of node {}", status.node),
             Ok(Reply::Changed(changed)) => write!(f, "{}", Worded(&changed.after)),
             Ok(Reply::Transferred { leader }) => write!(f, "node {leader} leads"),

@@ -21,7 +21,8 @@ a target fails, its input is saved in fuzz/artifacts and the exit status is 1.
 const USAGE: &str = "a duration is required: `cargo xtask fuzz --minutes M [TARGET]...`";
 
 /// The files in fuzz/fuzz_targets.
-const TARGETS: [&str; 6] = ["arguments", "frames", "http", "logs", "peers", "snapshots"];
+const TARGETS: [&str; 7] =
+    ["arguments", "commands", "frames", "http", "logs", "peers", "snapshots"];
 
 /// Limits on input size (bytes), time per input (seconds) and memory (MiB). Exceeding the time or
 /// memory limit counts as a failure.

@@ -11,7 +11,7 @@ use std::process::Command;
 pub(crate) const HELP: &str = "\
 usage: cargo xtask mutants [--again] [--slice | PATH...]
 
-Mutates kv, raft, replica and wal in core/src and runs the golden scripts on each
+Mutates store, raft, replica and wal in core/src and runs the golden scripts on each
 mutant. Survivors that tests/mutants.txt does not list then face slower tests:
 unit and format tests, crash images and properties, and simulated seeds. Exits 1
 if an unlisted mutant survives them all, or if less than 85 % of all mutants are
@@ -38,7 +38,7 @@ const SLICE: [&str; 1] = ["core/src/raft/quorum.rs"];
 const UNVIABLE: &str = "unviable.txt";
 
 /// The modules that are mutated by default, with their submodules.
-const MODULES: [&str; 4] = ["core/src/kv", "core/src/raft", "core/src/replica", "core/src/wal"];
+const MODULES: [&str; 4] = ["core/src/store", "core/src/raft", "core/src/replica", "core/src/wal"];
 
 /// A set of tests to run against mutants.
 struct Pass {

@@ -6,10 +6,10 @@ use divan::{Bencher, black_box};
 use raft_core::bytes::Bytes;
 use raft_core::config::Limits;
 use raft_core::id::{ClusterId, EntryId, Incarnation, Index, NodeId, Term, WriteSeq};
-use raft_core::kv::command::{Command, Condition, Read};
-use raft_core::kv::store::Store;
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::{Entry, Payload, SnapshotMeta};
+use raft_core::store::command::{Command, Condition, Read};
+use raft_core::store::{Budget, Store};
 use raft_core::time::ClusterTime;
 use raft_core::wal::{Op, Owner, Replayed, SEGMENT_BYTES, Wal, Write, replay, snapshot};
 use raft_core::wire::Frame;
@@ -64,7 +64,7 @@ fn decode_request(bencher: Bencher) {
 fn command(number: u64) -> Command {
     let key = format!("key-{:012}", number * 7_919 % KEYS).into();
     let value = Bytes::from(vec![1; VALUE_BYTES]);
-    let write = raft_core::kv::command::Write::Set { key, value, condition: Condition::Any };
+    let write = raft_core::store::command::Write::Set { key, value, condition: Condition::Any };
     Command { session: None, write }
 }
 
@@ -123,17 +123,17 @@ fn wal_replay(bencher: Bencher) {
 fn store() -> Store {
     let mut store = Store::default();
     for number in 0..KEYS {
-        let _ = store.apply(Index(number + 1), &command(number), &Limits::default());
+        let _ = store.apply(Index(number + 1), ClusterTime(0), &command(number));
     }
     store
 }
 
 #[divan::bench]
 fn store_apply(bencher: Bencher) {
-    let (mut store, mut index, limits) = (store(), KEYS, Limits::default());
+    let (mut store, mut index) = (store(), KEYS);
     bencher.counter(ItemsCount::new(1_u32)).bench_local(|| {
         index += 1;
-        store.apply(Index(index), &command(index), &limits)
+        store.apply(Index(index), ClusterTime(0), &command(index))
     });
 }
 
@@ -141,7 +141,9 @@ fn store_apply(bencher: Bencher) {
 fn store_read(bencher: Bencher) {
     let (store, limits) = (store(), Limits::default());
     let read = Read::Get { key: format!("key-{:012}", 4_711).into() };
-    bencher.counter(ItemsCount::new(1_u32)).bench(|| store.read(black_box(&read), &limits));
+    bencher
+        .counter(ItemsCount::new(1_u32))
+        .bench(|| store.read(black_box(&read), &limits, &mut Budget(1)));
 }
 
 #[divan::bench]

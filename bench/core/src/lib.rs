@@ -4,12 +4,12 @@
 use raft_core::bytes::Bytes;
 use raft_core::config::{Config, Limits, Timing};
 use raft_core::id::{ClientId, ClusterId, Incarnation, Index, NodeId, Sequence, Ticket};
-use raft_core::kv::command::{Condition, Read, Session, Write};
 use raft_core::raft::disk::Durable;
 use raft_core::raft::event::RoleName;
 use raft_core::raft::membership::Member;
 use raft_core::replica::{Effects, Input, Replica};
 use raft_core::request::{Consistency, Request};
+use raft_core::store::command::{Condition, Read, Session, Write};
 use raft_core::time::Instant;
 use raft_core::wal::{Owner, Replayed, SEGMENT_BYTES, Wal};
 use raft_core::wire::Frame;

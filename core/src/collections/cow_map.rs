@@ -1,172 +1,311 @@
-//! An ordered copy-on-write map.
+//! An ordered copy-on-write map: a B+ tree whose nodes are reference-counted.
 //!
-//! Entries are stored in sorted blocks behind `Arc`s, like a B-tree with two levels. Cloning the
-//! map copies one pointer and one key per block, and a write copies only the blocks it changes.
+//! Cloning the map takes constant time. A write copies the shared nodes on its path and modifies
+//! the others in place. Snapshots and large reads work on such clones while writes continue.
 
+use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-/// The maximum number of keys in a block, which bounds the cost of a copy. One below a power of
-/// two, so that the insert that triggers a split still fits the vectors' capacity.
-const BLOCK_KEYS_MAX: usize = 63;
+/// A node splits when it reaches this many entries or children.
+const NODE_CAPACITY: usize = 32;
 
-/// An ordered map whose clones share unmodified blocks.
-#[derive(Clone, Debug)]
-pub(crate) struct CowMap<K, V> {
-    /// Sorted by key. No block is empty.
-    blocks: Vec<Block<K, V>>,
+/// An ordered map whose clones share unmodified nodes.
+#[derive(Clone)]
+pub struct CowMap<K, V> {
+    root: Arc<Node<K, V>>,
     len: usize,
 }
 
-#[derive(Clone, Debug)]
-struct Block<K, V> {
-    /// A copy of the block's highest key, so that searching for a block does not incur a cache miss
-    /// on every `entries` pointer.
-    last: K,
-    entries: Arc<Entries<K, V>>,
+/// Only the root may be empty. All leaves are at the same depth.
+#[derive(Clone)]
+enum Node<K, V> {
+    Leaf {
+        keys: Vec<K>,
+        values: Vec<V>,
+    },
+    /// `separators[i]` is above every key of `children[i]`, and at most the lowest key of
+    /// `children[i + 1]`.
+    Branch {
+        separators: Vec<K>,
+        children: Vec<Arc<Node<K, V>>>,
+    },
 }
 
-/// Sorted keys and their values, in separate vectors so that a search touches few cache lines.
-#[derive(Clone, Debug)]
-struct Entries<K, V> {
-    keys: Vec<K>,
-    values: Vec<V>,
-}
+/// The upper part of a node that has split, and the separator before it.
+type Split<K, V> = Option<(K, Node<K, V>)>;
 
 impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
-    pub(crate) fn get(&self, key: &K) -> Option<&V> {
-        let entries = &self.blocks.get(self.block_index(key))?.entries;
-        entries.values.get(entries.keys.binary_search(key).ok()?)
-    }
-
-    pub(crate) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
-        let block_index = self.block_index(key);
-        let entries = &mut self.blocks.get_mut(block_index)?.entries;
-        let at = entries.keys.binary_search(key).ok()?;
-        Arc::make_mut(entries).values.get_mut(at)
-    }
-
-    pub(crate) fn insert(&mut self, key: K, value: V) {
-        self.insert_with(key, |_, _| value);
-    }
-
-    /// Inserts or replaces the value for `key`, with a single search. `make` receives the key and
-    /// its current value, and returns the new value.
-    pub(crate) fn insert_with(&mut self, key: K, make: impl FnOnce(&K, Option<&V>) -> V) {
-        if self.blocks.is_empty() {
-            let entries = Arc::new(Entries { keys: Vec::new(), values: Vec::new() });
-            self.blocks.push(Block { last: key.clone(), entries });
-        }
-        // A key above all existing keys goes into the last block.
-        let end = self.blocks.len() - 1;
-        let block_index = self.block_index(&key).min(end);
-        let block = &mut self.blocks[block_index];
-        let Entries { keys, values } = Arc::make_mut(&mut block.entries);
-        let found = keys.binary_search(&key);
-        let value = make(&key, found.ok().map(|at| &values[at]));
-        let at = match found {
-            Ok(at) => {
-                values[at] = value;
-                return;
+    /// The value for `key`.
+    pub fn get(&self, key: &K) -> Option<&V> {
+        let mut node = &*self.root;
+        loop {
+            match node {
+                Node::Leaf { keys, values } => return values.get(keys.binary_search(key).ok()?),
+                Node::Branch { separators, children } => {
+                    node = &children[child_index(separators, key)];
+                }
             }
-            Err(at) => at,
-        };
-        if at == keys.len() {
-            block.last.clone_from(&key);
-        }
-        keys.insert(at, key);
-        values.insert(at, value);
-        self.len += 1;
-        if keys.len() > BLOCK_KEYS_MAX {
-            // Split in half, except when appending: ascending inserts should leave full blocks.
-            let is_last = block_index == end && at == BLOCK_KEYS_MAX;
-            let kept = if is_last { BLOCK_KEYS_MAX } else { keys.len() / 2 };
-            let rest = Entries { keys: keys.split_off(kept), values: values.split_off(kept) };
-            let last = std::mem::replace(&mut block.last, keys[kept - 1].clone());
-            self.blocks.insert(block_index + 1, Block { last, entries: Arc::new(rest) });
         }
     }
 
-    pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
-        let block_index = self.block_index(key);
-        let block = self.blocks.get_mut(block_index)?;
-        let at = block.entries.keys.binary_search(key).ok()?;
-        let Entries { keys, values } = Arc::make_mut(&mut block.entries);
-        keys.remove(at);
-        let value = values.remove(at);
+    /// The value for `key`, mutably. Copies the shared nodes on its path even if it is absent.
+    pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+        let mut node = &mut self.root;
+        loop {
+            match Arc::make_mut(node) {
+                Node::Leaf { keys, values } => {
+                    return values.get_mut(keys.binary_search(key).ok()?);
+                }
+                Node::Branch { separators, children } => {
+                    node = &mut children[child_index(separators, key)];
+                }
+            }
+        }
+    }
+
+    /// Inserts or replaces the value for `key`, and returns the previous value.
+    pub fn insert(&mut self, key: K, value: V) -> Option<V> {
+        self.insert_with(key, |_, _| value)
+    }
+
+    /// Like [`CowMap::insert`], but computes the value from the stored key and the previous value.
+    pub fn insert_with(&mut self, key: K, make: impl FnOnce(&K, Option<&V>) -> V) -> Option<V> {
+        let (previous, split) = Arc::make_mut(&mut self.root).insert(key, make, true);
+        if let Some((separator, upper)) = split {
+            let children = vec![self.root.clone(), Arc::new(upper)];
+            self.root = Arc::new(Node::Branch { separators: vec![separator], children });
+        }
+        self.len += usize::from(previous.is_none());
+        previous
+    }
+
+    /// Removes `key` and returns its value.
+    pub fn remove(&mut self, key: &K) -> Option<V> {
+        let value = Arc::make_mut(&mut self.root).remove(key)?;
         self.len -= 1;
-        match keys.last() {
-            Some(last) => block.last.clone_from(last),
-            None => drop(self.blocks.remove(block_index)),
-        }
-        // Merge with either neighbour if the two together fill at most half a block.
-        for block_index in [block_index, block_index.saturating_sub(1)] {
-            if let Some([block, next]) = self.blocks.get_mut(block_index..block_index + 2)
-                && block.entries.keys.len() + next.entries.keys.len() <= BLOCK_KEYS_MAX / 2
-            {
-                let Entries { keys, values } = Arc::make_mut(&mut block.entries);
-                keys.extend_from_slice(&next.entries.keys);
-                values.extend_from_slice(&next.entries.values);
-                block.last.clone_from(&next.last);
-                self.blocks.remove(block_index + 1);
-            }
+        while let Node::Branch { children, .. } = &*self.root
+            && let [only] = &children[..]
+        {
+            self.root = only.clone();
         }
         Some(value)
     }
 
-    /// Removes the first block and returns its keys and values.
-    pub(crate) fn pop_block(&mut self) -> Option<(Vec<K>, Vec<V>)> {
-        let first = (!self.is_empty()).then(|| self.blocks.remove(0))?;
-        let Entries { keys, values } = Arc::unwrap_or_clone(first.entries);
-        self.len -= keys.len();
-        Some((keys, values))
+    /// Iterates in order over the entries whose keys are at least `first`.
+    pub fn iter_from(&self, first: &K) -> Iter<'_, K, V> {
+        self.seek(|key| key < first)
     }
 
-    /// The index of the only block that can contain `key`, or the number of blocks if `key` is
-    /// above all keys.
-    fn block_index(&self, key: &K) -> usize {
-        self.blocks.partition_point(|block| block.last < *key)
-    }
-}
-
-impl<K, V> Block<K, V> {
-    fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
-        self.entries.keys.iter().zip(&self.entries.values)
+    /// Iterates in order over the entries after `last`, or over all entries if it is `None`.
+    pub fn iter_after(&self, last: Option<&K>) -> Iter<'_, K, V> {
+        self.seek(|key| Some(key) <= last)
     }
 }
 
 impl<K, V> CowMap<K, V> {
-    pub(crate) fn len(&self) -> usize {
+    /// The number of entries.
+    pub fn len(&self) -> usize {
         self.len
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Whether the map has no entries.
+    pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
     /// The highest key.
-    pub(crate) fn last(&self) -> Option<&K> {
-        self.blocks.last().map(|block| &block.last)
+    pub fn last_key(&self) -> Option<&K> {
+        let mut node = &*self.root;
+        loop {
+            match node {
+                Node::Leaf { keys, .. } => return keys.last(),
+                Node::Branch { children, .. } => node = children.last()?,
+            }
+        }
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
-        self.blocks.iter().flat_map(Block::iter)
+    /// Iterates over all entries in order.
+    pub fn iter(&self) -> Iter<'_, K, V> {
+        self.seek(|_| false)
     }
 
-    /// Iterates in order, starting at the first key for which `is_before` is false.
-    pub(crate) fn iter_from<'a>(
-        &'a self,
-        is_before: impl Fn(&K) -> bool + 'a,
-    ) -> impl Iterator<Item = (&'a K, &'a V)> {
-        let first = self.blocks.partition_point(|block| is_before(&block.last));
-        let blocks = self.blocks[first..].iter().flat_map(Block::iter);
-        blocks.skip_while(move |(key, _)| is_before(key))
+    /// Iterates from the first key for which `is_before` is false.
+    fn seek(&self, is_before: impl Fn(&K) -> bool) -> Iter<'_, K, V> {
+        let mut iter = Iter { path: Vec::new(), leaf: [].iter().zip([].iter()) };
+        iter.descend(&self.root, is_before);
+        iter
+    }
+}
+
+fn child_index<K: Ord>(separators: &[K], key: &K) -> usize {
+    separators.partition_point(|separator| separator <= key)
+}
+
+impl<K: Ord + Clone, V: Clone> Node<K, V> {
+    fn len(&self) -> usize {
+        match self {
+            Self::Leaf { keys, .. } => keys.len(),
+            Self::Branch { children, .. } => children.len(),
+        }
+    }
+
+    /// Returns the previous value, and the new sibling if this node has split. `is_last` says
+    /// whether this is the rightmost node of its level.
+    fn insert(
+        &mut self,
+        key: K,
+        make: impl FnOnce(&K, Option<&V>) -> V,
+        is_last: bool,
+    ) -> (Option<V>, Split<K, V>) {
+        let inserted_at = match self {
+            Self::Leaf { keys, values } => match keys.binary_search(&key) {
+                Ok(at) => {
+                    let value = make(&keys[at], Some(&values[at]));
+                    return (Some(std::mem::replace(&mut values[at], value)), None);
+                }
+                Err(at) => {
+                    values.insert(at, make(&key, None));
+                    keys.insert(at, key);
+                    at
+                }
+            },
+            Self::Branch { separators, children } => {
+                let at = child_index(separators, &key);
+                let is_last = is_last && at == separators.len();
+                let (previous, split) = Arc::make_mut(&mut children[at]).insert(key, make, is_last);
+                let Some((separator, upper)) = split else { return (previous, None) };
+                separators.insert(at, separator);
+                children.insert(at + 1, Arc::new(upper));
+                at + 1
+            }
+        };
+        if self.len() < NODE_CAPACITY {
+            return (None, None);
+        }
+        // Split in half, except when appending: ascending inserts should leave full nodes.
+        let is_append = is_last && inserted_at == NODE_CAPACITY - 1;
+        (None, self.split_off(if is_append { inserted_at } else { NODE_CAPACITY / 2 }))
+    }
+
+    fn split_off(&mut self, at: usize) -> Split<K, V> {
+        fn tail<T>(items: &mut Vec<T>, at: usize) -> Vec<T> {
+            let mut tail = Vec::with_capacity(NODE_CAPACITY);
+            tail.extend(items.drain(at..));
+            tail
+        }
+        match self {
+            Self::Leaf { keys, values } => {
+                let separator = keys[at].clone();
+                Some((separator, Self::Leaf { keys: tail(keys, at), values: tail(values, at) }))
+            }
+            Self::Branch { separators, children } => {
+                let upper =
+                    Self::Branch { separators: tail(separators, at), children: tail(children, at) };
+                Some((separators.pop()?, upper))
+            }
+        }
+    }
+
+    fn remove(&mut self, key: &K) -> Option<V> {
+        match self {
+            Self::Leaf { keys, values } => {
+                let at = keys.binary_search(key).ok()?;
+                keys.remove(at);
+                Some(values.remove(at))
+            }
+            Self::Branch { separators, children } => {
+                let at = child_index(separators, key);
+                let value = Arc::make_mut(&mut children[at]).remove(key)?;
+                // Drop an empty child, and merge a small one into a neighbour that has room.
+                let lower = at.saturating_sub(1);
+                if children[at].len() == 0 {
+                    children.remove(at);
+                    if !separators.is_empty() {
+                        separators.remove(lower);
+                    }
+                } else if children[at].len() < NODE_CAPACITY / 4
+                    && let Some([left, right]) = children.get(lower..lower + 2)
+                    && left.len() + right.len() < NODE_CAPACITY
+                {
+                    let right = Arc::unwrap_or_clone(children.remove(lower + 1));
+                    Arc::make_mut(&mut children[lower]).append(separators.remove(lower), right);
+                }
+                Some(value)
+            }
+        }
+    }
+
+    fn append(&mut self, separator: K, right: Self) {
+        match (self, right) {
+            (Self::Leaf { keys, values }, Self::Leaf { keys: more_keys, values: more_values }) => {
+                keys.extend(more_keys);
+                values.extend(more_values);
+            }
+            (
+                Self::Branch { separators, children },
+                Self::Branch { separators: more_separators, children: more_children },
+            ) => {
+                separators.push(separator);
+                separators.extend(more_separators);
+                children.extend(more_children);
+            }
+            _ => unreachable!("siblings are at the same depth"),
+        }
+    }
+}
+
+/// An in-order iterator over a [`CowMap`].
+pub struct Iter<'a, K, V> {
+    /// The unvisited children of each branch above the current leaf.
+    path: Vec<std::slice::Iter<'a, Arc<Node<K, V>>>>,
+    leaf: std::iter::Zip<std::slice::Iter<'a, K>, std::slice::Iter<'a, V>>,
+}
+
+impl<'a, K, V> Iter<'a, K, V> {
+    fn descend(&mut self, mut node: &'a Node<K, V>, is_before: impl Fn(&K) -> bool) {
+        loop {
+            match node {
+                Node::Leaf { keys, values } => {
+                    let at = keys.partition_point(&is_before);
+                    self.leaf = keys[at..].iter().zip(&values[at..]);
+                    return;
+                }
+                Node::Branch { separators, children } => {
+                    let at = separators.partition_point(&is_before);
+                    self.path.push(children[at + 1..].iter());
+                    node = &children[at];
+                }
+            }
+        }
+    }
+}
+
+impl<'a, K, V> Iterator for Iter<'a, K, V> {
+    type Item = (&'a K, &'a V);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            if let Some(entry) = self.leaf.next() {
+                return Some(entry);
+            }
+            match self.path.last_mut()?.next() {
+                Some(child) => self.descend(child, |_| false),
+                None => drop(self.path.pop()),
+            }
+        }
     }
 }
 
 impl<K, V> Default for CowMap<K, V> {
     fn default() -> Self {
-        Self { blocks: Vec::new(), len: 0 }
+        Self { root: Arc::new(Node::Leaf { keys: Vec::new(), values: Vec::new() }), len: 0 }
+    }
+}
+
+impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for CowMap<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.iter()).finish()
     }
 }
 
@@ -193,87 +332,43 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn clones_behave_like_independent_maps() {
-        let mut rng = Pcg32::seed_from_u64(5);
-        let mut pairs = vec![(CowMap::default(), BTreeMap::new())];
-        for round in 0..40_000_u32 {
-            // The map grows to many blocks, shrinks to almost none, and grows again.
-            let (key, growing) = (rng.next_u32() % 2_000, (round / 10_000) % 2 == 0);
-            let at = rng.next_u32() as usize % pairs.len();
-            if round % 1_000 == 0 {
-                let clone = pairs[at].clone();
-                pairs.truncate(2);
-                pairs.push(clone);
+    fn behaves_like_a_btree_map_and_clones_are_isolated() {
+        let mut rng = Pcg32::seed_from_u64(1);
+        let (mut map, mut model) = (CowMap::default(), BTreeMap::new());
+        let mut clones = Vec::new();
+        // The map grows to three levels, shrinks, and grows again.
+        for step in 0..60_000_u32 {
+            let key = rng.next_u32() % 5_000;
+            let insert_percent = if step / 20_000 == 1 { 2 } else { 80 };
+            if rng.next_u32() % 100 < insert_percent {
+                assert_eq!(map.insert(key, step), model.insert(key, step));
+            } else {
+                assert_eq!(map.remove(&key), model.remove(&key));
             }
-            let at = at.min(pairs.len() - 1);
-            let (map, model) = &mut pairs[at];
-            assert_eq!(map.get(&key), model.get(&key));
-            assert_eq!(map.get_mut(&key), model.get_mut(&key));
-            match (growing, key % 300) {
-                (true, _) => {
-                    map.insert(key, round);
-                    model.insert(key, round);
-                }
-                (false, 0) => {
-                    let (keys, values) = map.pop_block().unwrap_or_default();
-                    assert_eq!(keys.is_empty(), model.is_empty());
-                    let mut popped = keys.into_iter().zip(values);
-                    assert!(popped.all(|pair| Some(pair) == model.pop_first()));
-                }
-                (false, _) => assert_eq!(map.remove(&key), model.remove(&key)),
-            }
-            if round % 100 == 0 {
-                for (map, model) in &pairs {
-                    let mut parts = map.blocks.iter();
-                    assert!(parts.all(|part| part.entries.keys.last() == Some(&part.last)));
-                    assert_eq!((map.len(), map.is_empty()), (model.len(), model.is_empty()));
-                    assert_eq!(map.last(), model.keys().next_back());
-                    let from = map.iter_from(|other| *other < key);
-                    assert!(from.eq(model.range(key..)));
-                }
+            let probe = rng.next_u32() % 5_000;
+            assert_eq!(map.get(&probe), model.get(&probe));
+            assert!(map.iter_from(&probe).take(3).eq(model.range(probe..).take(3)));
+            assert_eq!(map.iter_after(Some(&probe)).next(), model.range(probe + 1..).next());
+            assert_eq!((map.len(), map.last_key()), (model.len(), model.keys().next_back()));
+            if step % 3_000 == 0 {
+                clones.push((map.clone(), model.clone()));
             }
         }
+        assert!(clones.iter().all(|(map, model)| map.iter().eq(model.iter())));
     }
 
     #[test]
-    fn block_count_stays_proportional_to_key_count() {
-        let mut map = CowMap::default();
-        (0..10_000).for_each(|key| map.insert(key, ()));
-        assert_eq!(map.blocks.len(), 10_000_usize.div_ceil(BLOCK_KEYS_MAX));
-        (0..10_000)
-            .filter(|key| key % 100 != 0)
-            .for_each(|key| assert!(map.remove(&key).is_some()));
-        assert!(map.len() == 100 && map.blocks.len() < 10, "{}", map.blocks.len());
-    }
-
-    #[test]
-    fn inserting_before_the_end_splits_a_full_block_in_half() {
-        let mut map = CowMap::default();
-        (0..=BLOCK_KEYS_MAX).rev().for_each(|key| map.insert(key, ()));
-        assert!(map.blocks.iter().all(|block| block.entries.keys.len() >= BLOCK_KEYS_MAX / 2));
-    }
-
-    #[test]
-    fn neighbours_merge_when_they_fit_half_a_block() {
-        let mut map = CowMap::default();
-        (0..2 * BLOCK_KEYS_MAX).for_each(|key| map.insert(key, ()));
-        for key in (0..2 * BLOCK_KEYS_MAX).filter(|key| key % 4 != 3) {
-            assert_eq!(map.blocks.len(), 2);
-            map.remove(&key);
+    fn works_as_a_queue_until_it_is_empty() {
+        for count in [1, 31, 32, 33, 993, 2_000] {
+            let mut map = CowMap::default();
+            (0..count).for_each(|key| assert_eq!(map.insert(key, key), None));
+            let mut reversed = map.clone();
+            (0..count).for_each(|key| assert_eq!(map.remove(&key), Some(key)));
+            (0..count).rev().for_each(|key| assert_eq!(reversed.remove(&key), Some(key)));
+            for mut map in [map, reversed] {
+                assert_eq!(map.iter().next(), None);
+                assert_eq!((map.insert(7, 7), map.len()), (None, 1));
+            }
         }
-        assert_eq!(map.blocks.len(), 1);
-    }
-
-    #[test]
-    fn clones_share_unmodified_blocks() {
-        let mut map = CowMap::default();
-        (0..1_000).for_each(|key| map.insert(key, 0));
-        let before = map.clone();
-        assert!(map == before);
-        map.insert(500, 1);
-        let pairs = before.blocks.iter().zip(&map.blocks);
-        let shared = pairs.filter(|(a, b)| Arc::ptr_eq(&a.entries, &b.entries));
-        assert_eq!(shared.count(), map.blocks.len() - 1);
-        assert!(map != before && before.get(&500) == Some(&0));
     }
 }

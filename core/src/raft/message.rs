@@ -37,14 +37,6 @@ impl Payload {
 }
 
 impl Entry {
-    /// Prefetches both ends of a command into the CPU cache. Its value lies between them and is not
-    /// needed for decoding.
-    pub(crate) fn prefetch(&self) {
-        if let Payload::Command(bytes) = &self.payload {
-            std::hint::black_box((bytes.first().copied(), bytes.last().copied()));
-        }
-    }
-
     /// The entry's approximate size in bytes, for flow control and limits.
     pub fn size(&self) -> usize {
         32 + match &self.payload {

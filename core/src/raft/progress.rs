@@ -53,6 +53,11 @@ pub struct Progress {
     /// When the follower was last sent the end of the log. The batch delay counts from here, so
     /// entries that flow control held back are not delayed a second time.
     pub sent_all_at: Instant,
+    /// Until then, clients of this follower wait for commits. Its entries are not batched, and it is
+    /// told of each commit at once instead of with the next message.
+    pub announce_until: Instant,
+    /// The highest index that the follower has been sent both as an entry and as committed.
+    pub announced: Index,
     /// The last index and size in bytes of each unacknowledged AppendEntries, oldest first.
     inflights: Queue<Index, usize>,
     inflight_bytes: usize,
@@ -98,6 +103,8 @@ impl Progress {
             is_straggler: false,
             snapshot_bytes: None,
             sent_all_at: Instant::default(),
+            announce_until: Instant::default(),
+            announced: Index(0),
             inflights: Queue::default(),
             inflight_bytes: 0,
             advanced_at: None,
@@ -135,7 +142,9 @@ impl Progress {
     /// commit comes to depend on this follower.
     pub fn batch_deadline(&self, last: Index, config: &Config) -> Option<Instant> {
         let unsent = last.next().0.saturating_sub(self.next_index.0);
-        let is_batching = self.is_straggler && (1..BATCH_ENTRIES_MAX).contains(&unsent);
+        let is_batching = self.is_straggler
+            && self.announce_until <= self.sent_all_at
+            && (1..BATCH_ENTRIES_MAX).contains(&unsent);
         let deadline = || self.sent_all_at + config.timing.batch_delay;
         (is_batching && self.can_send(&config.limits)).then(deadline)
     }

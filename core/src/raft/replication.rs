@@ -77,6 +77,19 @@ impl Raft {
         }
     }
 
+    /// The cluster clock, if this node is the leader.
+    pub fn cluster_time(&self, now: Instant) -> Option<ClusterTime> {
+        let Role::Leader(leader) = &self.role else { return None };
+        Some(leader.cluster_time(now))
+    }
+
+    /// Tells `node` of each commit at once, until `until`. Has no effect except on a leader.
+    pub fn announce_commits_to(&mut self, node: NodeId, until: Instant) {
+        if let Some(progress) = self.follower(node) {
+            progress.announce_until = until;
+        }
+    }
+
     /// Appends `payload` to the leader's log (§5.3) and returns the new entry's id. The proposal
     /// has succeeded once that index is committed and the entry there still has the returned term.
     ///
@@ -248,9 +261,16 @@ impl Raft {
                     if progress.next_index > first.max(last) {
                         progress.on_sent_all(self.now);
                     }
-                    // If no entries carried the new round, send a heartbeat.
-                    if is_new_round && progress.next_index == first {
+                    // If no entries carried the new round or an awaited commit, send a heartbeat.
+                    let committed = commit.min(progress.next_index.prev());
+                    let must_announce =
+                        self.now < progress.announce_until && committed > progress.announced;
+                    let has_sent = progress.next_index > first;
+                    if !has_sent && (is_new_round || must_announce) {
                         send(prev_of(first), Vec::new());
+                    }
+                    if has_sent || is_new_round || must_announce {
+                        progress.announced = committed;
                     }
                 }
             }

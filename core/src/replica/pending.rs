@@ -2,11 +2,12 @@
 
 use crate::collections::queue::Queue;
 use crate::error::Error;
-use crate::id::{EntryId, Index, NodeId, Term, Ticket};
-use crate::kv::command::{Read, Session, Written};
+use crate::id::{EntryId, Index, NodeId, Revision, Term, Ticket};
 use crate::raft::change::ChangePreview;
 use crate::raft::reads::{ConfirmedRead, ReadToken};
-use crate::request::Response;
+use crate::request::{Reply, Response};
+use crate::store::command::{Read, Session};
+use crate::store::txn::Txn;
 use crate::time::Instant;
 use std::collections::VecDeque;
 
@@ -20,7 +21,7 @@ pub(super) enum Origin {
 }
 
 /// A write forwarded to the leader and awaiting its response.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct PendingForward {
     /// The client's ticket.
     pub(super) ticket: Ticket,
@@ -28,9 +29,23 @@ pub(super) struct PendingForward {
     pub(super) leader: (NodeId, Term),
     /// The session that this node supplied, if the client had none.
     pub(super) lent_session: Option<Session>,
-    /// The size of the key and value.
+    /// The size of the keys and values.
     pub(super) bytes: usize,
     pub(super) deadline: Instant,
+    /// The write, if it is a transaction. This node derives the result from its own store.
+    pub(super) txn: Option<Txn>,
+    /// The compacted revision when the write was forwarded. The result may need any later one.
+    pub(super) compact_revision: Revision,
+}
+
+/// A forwarded write that the leader has applied. The response waits until this node has applied it
+/// too, so that the client's next local read or watch sees it.
+#[derive(Clone, Debug)]
+pub(super) struct ConfirmedForward {
+    pub(super) forward: PendingForward,
+    /// The index at which the write was executed.
+    index: Index,
+    pub(super) reply: Reply,
 }
 
 /// A linearizable read, waiting for its read index to be confirmed and then applied.
@@ -45,11 +60,11 @@ struct PendingRead {
 }
 
 /// An applied write whose response waits for slower replicas, in order to count them.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct PendingCount {
     pub(super) origin: Origin,
     pub(super) index: Index,
-    pub(super) written: Written,
+    pub(super) reply: Reply,
     pub(super) deadline: Instant,
 }
 
@@ -75,11 +90,13 @@ pub(super) struct Pending {
     last_read_token: ReadToken,
     /// Those of `reads` whose read index is confirmed, but possibly not yet applied.
     confirmed: Vec<ConfirmedRead>,
-    /// Lists that are ready to be served from the current state.
-    lists: VecDeque<(Origin, Read)>,
+    /// Reads of more than one key that are ready to be served from the current state.
+    scans: VecDeque<(Origin, Read)>,
     counts: Vec<PendingCount>,
     /// Forwarded writes by this node's own ticket, which is also deadline order.
     forwarded: Queue<Ticket, PendingForward>,
+    /// In the order of the leader's responses.
+    confirmed_forwards: VecDeque<ConfirmedForward>,
     /// The total size of the forwarded writes.
     forwarded_bytes: usize,
     last_forward_ticket: Ticket,
@@ -94,16 +111,16 @@ impl Pending {
         Self { last_forward_ticket, ..Self::default() }
     }
 
-    /// The number of pending reads, including lists.
+    /// The number of pending reads, including scans.
     pub(super) fn read_count(&self) -> usize {
-        self.reads.len() + self.lists.len()
+        self.reads.len() + self.scans.len()
     }
 
     /// The number of other pending requests. They are limited separately, so that writes stuck on a
     /// leader that cannot commit do not crowd out reads.
     pub(super) fn non_read_count(&self) -> usize {
         let proposed = self.writes.len() + self.changes.len() + self.transfers.len();
-        proposed + self.counts.len() + self.forwarded.len()
+        proposed + self.counts.len() + self.forwarded.len() + self.confirmed_forwards.len()
     }
 
     /// The earliest deadline of any pending request.
@@ -112,7 +129,12 @@ impl Pending {
         let forwarded = self.forwarded.front().map(|(_, forwarded)| forwarded.deadline);
         let transfers = self.transfers.iter().map(|transfer| transfer.deadline).min();
         let reads = self.reads.front().map(|(_, read)| read.deadline);
-        [counts, forwarded, transfers, reads].into_iter().flatten().min().unwrap_or(Instant::MAX)
+        let confirmed = self.confirmed_forwards.front().map(|it| it.forward.deadline);
+        [counts, forwarded, confirmed, transfers, reads]
+            .into_iter()
+            .flatten()
+            .min()
+            .unwrap_or(Instant::MAX)
     }
 
     pub(super) fn add_write(&mut self, id: EntryId, origin: Origin, count_replicas: bool) {
@@ -170,17 +192,17 @@ impl Pending {
         ready.map(|pending| (pending.origin, pending.read)).collect()
     }
 
-    pub(super) fn add_list(&mut self, origin: Origin, read: Read) {
-        self.lists.push_back((origin, read));
+    pub(super) fn add_scan(&mut self, origin: Origin, read: Read) {
+        self.scans.push_back((origin, read));
     }
 
-    pub(super) fn has_lists(&self) -> bool {
-        !self.lists.is_empty()
+    pub(super) fn has_scans(&self) -> bool {
+        !self.scans.is_empty()
     }
 
-    /// Removes up to `limit` of the oldest lists.
-    pub(super) fn take_lists(&mut self, limit: usize) -> Vec<(Origin, Read)> {
-        (0..limit).map_while(|_| self.lists.pop_front()).collect()
+    /// Removes up to `limit` of the oldest scans.
+    pub(super) fn take_scans(&mut self, limit: usize) -> Vec<(Origin, Read)> {
+        (0..limit).map_while(|_| self.scans.pop_front()).collect()
     }
 
     /// Removes the confirmed reads whose read index is above `last`.
@@ -234,18 +256,19 @@ impl Pending {
     }
 
     /// Matches the leader's response to a forwarded write, and returns the client's ticket and
-    /// response. Returns `None` if the write is no longer pending.
+    /// the error if it has failed. A successful write becomes a [`ConfirmedForward`].
     ///
     /// If the network can duplicate messages, a rejection becomes [`Error::OutcomeUnknown`],
     /// because the leader may have accepted a duplicate. So does the expiry of a session that the
     /// client does not know about.
-    pub(super) fn complete_forward(
+    pub(super) fn on_forward_response(
         &mut self,
         ticket: Ticket,
         response: Response,
         no_duplicates: bool,
     ) -> Option<(Ticket, Response)> {
-        let PendingForward { ticket, lent_session, bytes, .. } = self.forwarded.take(ticket)?;
+        let forward = self.forwarded.take(ticket)?;
+        let PendingForward { ticket, lent_session, bytes, .. } = forward;
         self.forwarded_bytes -= bytes;
         let not_executed = |error: &Error| error.is_retriable() || *error == Error::DiskFull;
         let unknown = matches!(&response, Err(error) if !no_duplicates && not_executed(error))
@@ -256,7 +279,34 @@ impl Pending {
         // The write is complete, so its session can be reused.
         let next = |session: Session| Session { sequence: session.sequence.next(), ..session };
         self.idle_sessions.extend(lent_session.map(next));
-        Some((ticket, response))
+        match response {
+            Ok(reply @ (Reply::Written { index, .. } | Reply::Applied { index, .. })) => {
+                self.confirmed_forwards.push_back(ConfirmedForward { forward, index, reply });
+                None
+            }
+            Ok(_) => Some((ticket, Err(Error::OutcomeUnknown))),
+            Err(error) => Some((ticket, Err(error))),
+        }
+    }
+
+    /// Whether the oldest confirmed write is applied once `applied` is.
+    pub(super) fn has_confirmed_forward(&self, applied: Index) -> bool {
+        self.confirmed_forwards.front().is_some_and(|confirmed| confirmed.index <= applied)
+    }
+
+    /// Removes the oldest confirmed write, if `should_take` accepts it.
+    pub(super) fn take_confirmed_forward(
+        &mut self,
+        should_take: impl FnOnce(&PendingForward) -> bool,
+    ) -> Option<ConfirmedForward> {
+        self.confirmed_forwards.pop_front_if(|confirmed| should_take(&confirmed.forward))
+    }
+
+    /// The oldest revision that the result of a forwarded write may need.
+    pub(super) fn pinned_revision(&self) -> Option<Revision> {
+        let confirmed = self.confirmed_forwards.iter().map(|confirmed| &confirmed.forward);
+        let oldest = self.forwarded.front().map(|(_, forward)| forward);
+        confirmed.chain(oldest).map(|forward| forward.compact_revision).min()
     }
 
     /// Removes the forwarded writes that have timed out or were sent to another leader or term.
@@ -272,7 +322,7 @@ impl Pending {
         let is_expired = |forwarded: &PendingForward| {
             forwarded.deadline <= now || Some(forwarded.leader) != leader
         };
-        let taken: Vec<_> = self.forwarded.values().copied().filter(is_expired).collect();
+        let taken: Vec<_> = self.forwarded.values().filter(|it| is_expired(it)).cloned().collect();
         self.forwarded_bytes -= taken.iter().map(|forwarded| forwarded.bytes).sum::<usize>();
         self.forwarded.retain(|forwarded| !is_expired(forwarded));
         taken

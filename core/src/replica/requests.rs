@@ -3,13 +3,14 @@
 
 use crate::error::{ConfChangeError, Error};
 use crate::id::{ClientId, NodeId, Sequence, Ticket};
-use crate::kv::command::{Command, Read, Session, Write};
-use crate::kv::store::Store;
 use crate::raft::Role;
 use crate::raft::message::Payload;
+use crate::replica::jobs::Query;
 use crate::replica::pending::{Origin, PendingCount, PendingForward, PendingTransfer};
 use crate::replica::{PeerBody, Replica};
 use crate::request::{Consistency, ReplicaCount, Reply, Request, Response};
+use crate::store::command::{Command, Read, Session, Write};
+use crate::store::watch::WatchRequest;
 use rand_core::Rng as _;
 
 /// The retry delay suggested while the snapshot is still loading, in milliseconds.
@@ -18,9 +19,9 @@ const LOADING_RETRY_MS: u64 = 20;
 /// The backpressure response when too many requests are pending.
 const OVERLOADED: Error = Error::Overloaded { retry_after_ms: 50 };
 
-/// The maximum number of lists served per call to `effects`. Each can take 1 ms to build and as
-/// long again to send, so serving them all at once would delay heartbeats.
-const LISTS_MAX: usize = 8;
+/// The maximum number of scans (reads of more than one key) served per call to `effects`. Each can
+/// take 1 ms to build and as long again to send, so serving them all at once would delay heartbeats.
+const SCANS_MAX: usize = 8;
 
 /// The maximum total size of the forwarded writes in flight, in bytes.
 const FORWARDED_BYTES_MAX: usize = 16 << 20;
@@ -41,13 +42,17 @@ impl Replica {
             Request::Read { consistency: Consistency::Local, .. } if !self.has_complete_state() => {
                 self.respond(origin, Err(Error::Incomplete));
             }
-            Request::Read { read: read @ Read::Get { .. }, consistency: Consistency::Local } => {
-                self.serve_read(origin, read);
+            Request::Read { read, consistency: Consistency::Local } if read.is_point_read() => {
+                self.serve_read(origin, read.clone());
             }
             // Receiving a snapshot can take long, so redirect the read to the leader.
             Request::Read { consistency: Consistency::Linearizable, .. }
                 if self.raft.is_receiving_snapshot() =>
             {
+                self.respond(origin, Err(Error::NotLeader { hint: self.raft.leader() }));
+            }
+            // The same goes for a transaction, whose result this node would have to derive.
+            Request::Write { write: Write::Txn(_), .. } if self.is_apply_blocked() => {
                 self.respond(origin, Err(Error::NotLeader { hint: self.raft.leader() }));
             }
             Request::Change { change, dry_run: true } => {
@@ -62,13 +67,13 @@ impl Replica {
                     Request::Read { .. } => self.pending.read_count(),
                     _ => self.pending.non_read_count(),
                 };
-                if pending_count >= self.config.limits.requests_max {
+                if pending_count + self.query_jobs.len() >= self.config.limits.requests_max {
                     return self.respond(origin, Err(OVERLOADED));
                 }
                 let hint = self.raft.leader();
                 match (request, hint, origin) {
                     (Request::Read { read, consistency: Consistency::Local }, ..) => {
-                        self.pending.add_list(origin, read);
+                        self.pending.add_scan(origin, read);
                     }
                     (Request::Read { read, .. }, Some(leader), _) => {
                         self.start_read(leader, origin, read);
@@ -133,7 +138,7 @@ impl Replica {
         write: Write,
         count_replicas: bool,
     ) {
-        let bytes = write.key().len() + write.value().map_or(0, |value| value.len());
+        let bytes = write.size();
         if self.pending.forwarded_bytes() > FORWARDED_BYTES_MAX.saturating_sub(bytes) {
             return self.effects.reply.push((ticket, Err(OVERLOADED)));
         }
@@ -147,10 +152,50 @@ impl Replica {
             lent_session,
             bytes,
             deadline,
+            txn: if let Write::Txn(txn) = &write { Some(txn.clone()) } else { None },
+            compact_revision: self.store.compact_revision(),
         };
         let ticket = self.pending.add_forward(forwarded);
         let request = Request::Write { session: session.or(lent_session), write, count_replicas };
         self.send(leader, PeerBody::Forward { ticket, request: Box::new(request) });
+    }
+
+    /// Whether this is a follower that will not apply new entries soon.
+    fn is_apply_blocked(&self) -> bool {
+        let is_leader = matches!(self.raft.role(), Role::Leader(_));
+        !is_leader && (self.raft.is_receiving_snapshot() || self.raft.disk_is_full())
+    }
+
+    /// Responds to the forwarded writes that this node has now applied itself.
+    ///
+    /// If it cannot apply them, it does not keep the clients waiting: a write whose response needs
+    /// no local state is reported as successful, and a transaction as unknown.
+    pub(super) fn complete_forwards(&mut self) {
+        let (is_blocked, now) = (self.is_apply_blocked(), self.now);
+        while !self.is_out_of_work() {
+            let is_applied = self.pending.has_confirmed_forward(self.applied.index);
+            let is_due = |it: &PendingForward| is_applied || is_blocked || it.deadline <= now;
+            let Some(confirmed) = self.pending.take_confirmed_forward(is_due) else { return };
+            let PendingForward { ticket, txn, .. } = confirmed.forward;
+            if is_applied || (is_blocked && txn.is_none()) {
+                self.complete_write(ticket, confirmed.reply, txn);
+            } else {
+                self.effects.reply.push((ticket, Err(Error::OutcomeUnknown)));
+            }
+        }
+    }
+
+    /// Handles a message on a watch stream.
+    pub(super) fn on_watch_request(&mut self, stream: Ticket, request: WatchRequest) {
+        let available = if self.raft.is_loading() {
+            Err(Error::Overloaded { retry_after_ms: LOADING_RETRY_MS })
+        } else if self.has_complete_state() {
+            Ok(())
+        } else {
+            Err(Error::Incomplete)
+        };
+        let (limits, out) = (&self.config.limits, &mut self.effects.watch);
+        self.watchers.on_request(stream, request, &self.store, available, limits, out);
     }
 
     /// Returns an idle session of this node, or a new one, for a single forwarded write.
@@ -177,9 +222,9 @@ impl Replica {
             for origin in self.pending.take_proposed() {
                 self.respond(origin, Err(Error::OutcomeUnknown));
             }
-            for PendingCount { origin, written, .. } in self.pending.take_counts() {
+            for PendingCount { origin, reply, .. } in self.pending.take_counts() {
                 // The write succeeded, but only a leader can count its replicas.
-                self.respond(origin, Ok(Reply::written(written, None)));
+                self.respond(origin, Ok(reply));
             }
         }
         let read_leader = current_leader.filter(|_| !self.raft.is_receiving_snapshot());
@@ -216,7 +261,7 @@ impl Replica {
         }
     }
 
-    /// Serves the confirmed reads whose read index has been applied, and a batch of lists.
+    /// Serves the confirmed reads whose read index has been applied, and a batch of scans.
     pub(super) fn serve_reads(&mut self) {
         if self.raft.disk_is_full() {
             // A full disk accepts no entries, so redirect reads that need more than the log holds.
@@ -225,33 +270,29 @@ impl Replica {
                 self.respond(origin, Err(Error::NotLeader { hint }));
             }
         }
-        let confirmed = self.pending.take_ready_reads(self.applied.index);
-        for reads in confirmed.chunks(Store::PREFETCH_BATCH) {
-            self.store.prefetch(reads.iter().filter_map(|(_, read)| match read {
-                Read::Get { key } => Some(&key[..]),
-                Read::List { .. } => None,
-            }));
-            for (origin, read) in reads {
-                match read {
-                    Read::Get { .. } => self.serve_read(*origin, read),
-                    Read::List { .. } => self.pending.add_list(*origin, read.clone()),
-                }
+        for (origin, read) in self.pending.take_ready_reads(self.applied.index) {
+            if read.is_point_read() {
+                self.serve_read(origin, read);
+            } else {
+                self.pending.add_scan(origin, read);
             }
         }
-        for (origin, read) in self.pending.take_lists(LISTS_MAX) {
-            self.serve_read(origin, &read);
+        for (origin, read) in self.pending.take_scans(SCANS_MAX) {
+            self.serve_read(origin, read);
         }
     }
 
-    fn serve_read(&mut self, origin: Origin, read: &Read) {
-        let found = self.store.read(read, &self.config.limits);
-        self.respond(origin, found.map(Reply::from));
+    fn serve_read(&mut self, origin: Origin, read: Read) {
+        // Peers forward only writes.
+        if let Origin::Client(ticket) = origin {
+            self.run_query(ticket, Query::Read(read));
+        }
     }
 
     /// Responds to writes with `count_replicas`, once every live voter has the entry on disk or the
     /// deadline has passed.
     pub(super) fn finish_replica_counts(&mut self) {
-        for count in self.pending.take_counts() {
+        for mut count in self.pending.take_counts() {
             let Role::Leader(leader) = self.raft.role() else { return };
             let contact_timeout = self.config.timing.heartbeat_interval * 3;
             let (mut replicas, mut voters, mut missing) = (0, 0, false);
@@ -272,9 +313,10 @@ impl Replica {
                 self.pending.add_count(count);
                 continue;
             }
-            let reply =
-                Reply::written(count.written, Some(ReplicaCount { durable: replicas, voters }));
-            self.respond(count.origin, Ok(reply));
+            if let Reply::Written { replicas: counted, .. } = &mut count.reply {
+                *counted = Some(ReplicaCount { durable: replicas, voters });
+            }
+            self.respond(count.origin, Ok(count.reply));
         }
     }
 

@@ -1,7 +1,7 @@
 //! The snapshot format, used both on disk and in InstallSnapshot.
 //!
-//! A snapshot is a header, a sequence of length-prefixed *parts* (the metadata, the keys in order,
-//! the sessions in order), and a checksum. The bytes do not depend on how they are split into
+//! A snapshot is a header, a sequence of length-prefixed *parts* (the metadata, then the store's
+//! logical state), and a checksum. The bytes do not depend on how they are split into
 //! chunks, so [`Encoder`] and [`Decoder`] can stream a large snapshot with bounded work per chunk.
 //! `docs/formats.md` specifies the bytes.
 
@@ -13,41 +13,26 @@ pub use decoder::Decoder;
 pub use encoder::Encoder;
 pub use format_check::FormatCheck;
 
-use crate::error::Error;
-use crate::id::{ClientId, Index, Sequence};
-use crate::kv::command::Written;
-use crate::kv::store::Store;
 use crate::raft::message::SnapshotMeta;
+use crate::store::Store;
+use crate::store::state::Header;
 use crate::wal::Snapshot;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 const MAGIC: &[u8; 7] = b"RAFTKVS";
-const VERSION: u8 = 2;
+const VERSION: u8 = 3;
 const HEADER_BYTES: usize = MAGIC.len() + 1;
 
 /// A zero length, which terminates the sequence of parts.
 const NO_MORE_PARTS: [u8; LENGTH_BYTES] = [0; LENGTH_BYTES];
 const LENGTH_BYTES: usize = 4;
 
-/// The parts of a snapshot, in order. Generic so that keys and values can be borrowed.
+/// The first part. Each later one is a [`Part`](crate::store::state::Part) of the store.
 #[derive(Serialize, Deserialize)]
-enum Part<K, V> {
-    /// Exactly one, at the start.
-    Start {
-        meta: SnapshotMeta,
-        /// The highest `last_used` of any evicted session.
-        evicted_up_to: Index,
-    },
-    /// One per key, in ascending order.
-    Key { key: K, value: V, create_revision: Index, mod_revision: Index },
-    /// One per session, in ascending order of client ID.
-    Session {
-        client: ClientId,
-        last_used: Index,
-        sequence: Sequence,
-        result: Result<Written, Error>,
-    },
+struct FirstPart {
+    meta: SnapshotMeta,
+    header: Header,
 }
 
 /// Why a snapshot cannot be decoded.

@@ -22,9 +22,9 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use query::{Query, unescape};
 use raft_core::bytes::Bytes;
 use raft_core::error::Error;
-use raft_core::kv::command::{Read, Write};
 use raft_core::raft::readiness::NotReady;
 use raft_core::request::{self, Consistency, Reply};
+use raft_core::store::command::{Read, Write};
 use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, PEER_FRAME_BYTES_MAX};
 use std::convert::Infallible;
 use std::future::pending;
@@ -255,7 +255,7 @@ async fn put(
     request: &mut Request<Incoming>,
 ) -> Result<HttpResponse, Error> {
     let condition = Query::parse(request.uri())?.condition()?;
-    let value = read_body(request.body_mut(), inbox.limits().value_bytes_max).await?;
+    let value = read_body(request.body_mut(), inbox.limits().request_bytes_max).await?;
     write(inbox, Write::Set { key, value, condition }).await
 }
 
@@ -404,8 +404,13 @@ fn rejection(error: &Error) -> HttpResponse {
             StatusCode::BAD_REQUEST
         }
         Error::Denied { .. } => StatusCode::FORBIDDEN,
-        Error::NotFound => StatusCode::NOT_FOUND,
+        Error::DuplicateKey | Error::TooManyOperations | Error::FutureRevision { .. } => {
+            StatusCode::BAD_REQUEST
+        }
+        Error::Compacted { .. } => StatusCode::GONE,
+        Error::NotFound | Error::LeaseNotFound => StatusCode::NOT_FOUND,
         Error::SequencePassed
+        | Error::LeaseExists
         | Error::SessionExpired
         | Error::Refused { .. }
         | Error::NodeTaken { .. }

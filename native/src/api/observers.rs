@@ -132,6 +132,7 @@ mod tests {
             applied_index: Index(0),
             snapshot_index: Index(0),
             keys: 0,
+            store: Default::default(),
             disk: DiskHealth::Healthy,
             configuration: Configuration::default(),
             followers: Vec::new(),

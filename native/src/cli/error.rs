@@ -40,10 +40,10 @@ impl From<io::Error> for CliError {
 pub(super) fn exit_code(failure: &ClientError) -> u8 {
     let ClientError::Api(error) = failure else { return 5 };
     match error {
-        Error::Invalid { .. } => 2,
-        Error::NotFound => 3,
-        Error::ConditionFailed { .. } => 4,
         Error::NoQuorum | Error::NotLeader { .. } | Error::Incomplete => 5,
+        Error::Invalid { .. } | Error::DuplicateKey | Error::TooManyOperations => 2,
+        Error::NotFound | Error::LeaseNotFound => 3,
+        Error::ConditionFailed { .. } | Error::LeaseExists => 4,
         Error::OutcomeUnknown | Error::SessionExpired | Error::SequencePassed => 6,
         Error::Denied { .. } => 7,
         Error::TooLarge { .. } | Error::Overloaded { .. } | Error::DiskFull => 8,
@@ -51,6 +51,6 @@ pub(super) fn exit_code(failure: &ClientError) -> u8 {
         | Error::VersionMismatch { .. }
         | Error::NodeTaken { .. }
         | Error::OlderCopy { .. } => 9,
-        Error::Refused { .. } => 1,
+        Error::Refused { .. } | Error::Compacted { .. } | Error::FutureRevision { .. } => 1,
     }
 }

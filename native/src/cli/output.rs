@@ -2,9 +2,9 @@
 
 use super::error::exit_code;
 use crate::client::ClientError;
-use raft_core::id::{Index, NodeId};
-use raft_core::kv::command::Item;
+use raft_core::id::{NodeId, Revision};
 use raft_core::request::ReplicaCount;
+use raft_core::store::range::Item;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
@@ -38,7 +38,7 @@ impl Output {
     /// Prints the result of a set or delete.
     pub(super) fn written(
         &self,
-        revision: Index,
+        revision: Revision,
         existed: bool,
         replicas: Option<ReplicaCount>,
         is_delete: bool,

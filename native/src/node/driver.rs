@@ -16,14 +16,15 @@ use crate::node::transcript::Transcript;
 use crate::storage::identity::Identity;
 use crate::storage::recovery::{RecoveryError, unsupported_error};
 use crate::storage::writer::{DiskState, WriterHandle, exit_on_disk_error};
-use crate::transport::LocalNode;
 use crate::transport::links::Links;
+use crate::transport::{Leadership, LocalNode};
 use batching::Batcher;
 use hashbrown::HashMap;
 use raft_core::id::Ticket;
 use raft_core::raft::event::Event;
 use raft_core::raft::membership::{Configuration, Member};
-use raft_core::replica::{Effects, Input, Replica};
+use raft_core::replica::{Effects, Input, Job, Replica};
+use raft_core::store::watch::{WatchRequest, WatchResponse};
 use raft_core::telemetry::Collector;
 use std::future::{poll_fn, ready};
 use std::mem::replace;
@@ -58,6 +59,8 @@ pub struct Driver {
     /// The request id and reply channel of each request in flight. The replica bounds their number
     /// and responds to every one.
     in_flight: HashMap<Ticket, (u64, Replies)>,
+    /// The response channel of each open watch stream.
+    watch_streams: HashMap<Ticket, mpsc::UnboundedSender<WatchResponse>>,
 }
 
 impl Driver {
@@ -89,6 +92,7 @@ impl Driver {
             next_report: PendingReport::default(),
             batcher: Batcher::default(),
             in_flight: HashMap::new(),
+            watch_streams: HashMap::new(),
         };
         driver.adopt_configuration(&configuration);
         driver
@@ -190,6 +194,16 @@ impl Driver {
                 Inbound::Client { requests, replies } => {
                     self.batcher.add(now, (requests, replies));
                 }
+                Inbound::OpenWatchStream { stream, responses } => {
+                    self.watch_streams.insert(stream, responses);
+                }
+                Inbound::Watch(stream, request) => {
+                    if request == WatchRequest::Close {
+                        self.watch_streams.remove(&stream);
+                    }
+                    self.replica.step(now, Input::Watch { stream, request });
+                }
+                Inbound::JobDone(result) => self.replica.step(now, Input::JobDone(result)),
                 Inbound::SnapshotLoaded(Ok(snapshot)) => self.replica.load_snapshot(*snapshot),
                 Inbound::SnapshotLoaded(Err(error)) if self.replica.raft().is_loading() => {
                     match error {
@@ -221,7 +235,9 @@ impl Driver {
         let now = self.clock.now();
         let build_report = |collector: &mut Collector| collector.take(now, &self.replica);
         self.api.observers.publish(&mut self.next_report, &effects, now, build_report);
-        let Effects { write, send, reply, events, dropped } = effects;
+        let Effects { write, send, reply, watch, jobs, events, dropped } = effects;
+        self.publish_state();
+        jobs.into_iter().for_each(|job| self.start_job(job));
         if !dropped.is_empty() {
             // Freeing a large state is slow. It happens here only if no thread can be spawned.
             let _ = background::spawn("drop", move || drop(dropped));
@@ -239,6 +255,10 @@ impl Driver {
                 let _ = replies.try_send((id, response));
             }
         }
+        for (stream, response) in watch {
+            // Sending fails if the stream was dropped and its `Close` is still in the inbox.
+            let _ = self.watch_streams.get(&stream).map(|responses| responses.send(response));
+        }
         for event in &events {
             match (event, &self.loader) {
                 (Event::ConfigurationAdopted { configuration, .. }, _) => {
@@ -252,6 +272,22 @@ impl Driver {
             }
         }
         self.transcript.record(&events, |line| self.console.print(line));
+    }
+
+    /// Shares the revision, term and leader with the connections.
+    fn publish_state(&self) {
+        self.node.revision.store(self.replica.store().revision().0, Ordering::Relaxed);
+        let raft = self.replica.raft();
+        let leadership = Leadership { term: raft.term(), leader: raft.leader() };
+        if *self.node.leadership.borrow() != leadership {
+            self.node.leadership.send_replace(leadership);
+        }
+    }
+
+    /// Runs a large read or command on another thread. The replica bounds the number of jobs.
+    fn start_job(&self, job: Job) {
+        let inbox = self.node.inbox.clone();
+        tokio::task::spawn_blocking(move || inbox.blocking_send(Inbound::JobDone(job.run())));
     }
 
     /// Updates the links and the allowed origins for a new configuration, and deletes the

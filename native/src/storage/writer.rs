@@ -478,7 +478,7 @@ fn write_snapshot(snapshot: &Snapshot, file: &mut File) -> io::Result<()> {
     let mut encoder = Encoder::new(snapshot.clone(), SNAPSHOT_CHUNK_BYTES);
     let mut offset = 0;
     loop {
-        let (chunk, is_last) = encoder.chunk(offset).expect("sequential chunks are always ready");
+        let Some((chunk, is_last)) = encoder.chunk(offset) else { continue };
         file.write_all(&chunk)?;
         file.sync_data()?;
         offset += chunk.len() as u64;

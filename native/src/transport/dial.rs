@@ -382,12 +382,10 @@ pub(super) fn is_bulk(envelope: &Envelope) -> bool {
     match &envelope.body {
         PeerBody::Raft(message) => matches!(message.body, Body::InstallSnapshot { .. }),
         PeerBody::Forward { request, .. } => match &**request {
-            Request::Write { write, .. } => {
-                write.value().is_some_and(|value| value.len() > BULK_VALUE_BYTES)
-            }
+            Request::Write { write, .. } => write.size() > BULK_VALUE_BYTES,
             _ => false,
         },
-        PeerBody::Forwarded { .. } => false,
+        PeerBody::Forwarded { .. } | PeerBody::Subscribe => false,
     }
 }
 
@@ -406,8 +404,8 @@ fn jitter(backoff: Duration) -> Duration {
 mod tests {
     use super::*;
     use raft_core::id::{EntryId, Incarnation, Index, Round, StreamId, Term, Ticket};
-    use raft_core::kv::command::{Condition, Write};
     use raft_core::raft::message::{Entry, Message as Raft, Payload};
+    use raft_core::store::command::{Condition, Write};
     use raft_core::time::ClusterTime;
 
     fn forward(ticket: u64, value_bytes: usize) -> Envelope {

@@ -1,4 +1,4 @@
-//! Checks that sessions, logs, messages and in-flight data stay within their [`Limits`].
+//! Checks that logs, messages and in-flight data stay within their [`Limits`].
 
 use crate::checker::exemption::Exemption;
 use crate::checker::view::View;
@@ -10,13 +10,9 @@ use raft_core::raft::progress::{Mode, Progress};
 use raft_core::wal::Write;
 use std::collections::BTreeMap;
 
-/// Checks the number of sessions, and the log's growth since the last snapshot.
+/// Checks the log's growth since the last snapshot.
 pub(super) fn check_node(view: &View<'_>, disk_is_full: bool, limits: &Limits) -> Check {
     let node = view.node;
-    let sessions = view.store.sessions().len();
-    ensure(sessions <= limits.sessions_max.max(1), Property::Bounds, || {
-        format!("node {node} has {sessions} sessions, more than the limit")
-    })?;
     let entries = view.applied.0.saturating_sub(view.snapshot.index.0);
     let limit = limits.snapshot_log_entries.saturating_mul(4);
     let is_first = view.snapshot.index == Index(0);

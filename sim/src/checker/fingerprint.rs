@@ -36,10 +36,10 @@ impl Hasher for WordHasher {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_core::config::Limits;
-    use raft_core::id::{ClientId, Index, Sequence};
-    use raft_core::kv::command::{Command, Condition, Session, Write};
-    use raft_core::kv::store::Store;
+    use raft_core::id::{ClientId, Index, Revision, Sequence};
+    use raft_core::store::Store;
+    use raft_core::store::command::{Command, Condition, Session, Write};
+    use raft_core::time::ClusterTime;
 
     #[test]
     fn stores_have_the_same_fingerprint_only_if_they_are_equal() {
@@ -50,11 +50,11 @@ mod tests {
             let session = [None, Some(Session { client, sequence, opened: Index(0) })][bit(2)];
             let key = ["k", "k\0"][bit(3)].into();
             let value = ["one long value", "two long value"][bit(4)].into();
-            let condition = [Condition::Any, Condition::Revision(Index(9))][bit(5)].clone();
+            let condition = [Condition::Any, Condition::Revision(Revision(9))][bit(5)].clone();
             let command = Command { session, write: Write::Set { key, value, condition } };
             let mut store = Store::default();
             let _snapshot = (bit(7) == 1).then(|| store.clone());
-            let _ = store.apply(Index(1 + bit(6) as u64), &command, &Limits::default());
+            let _ = store.apply(Index(1 + bit(6) as u64), ClusterTime(0), &command);
             store
         };
         let stores: Vec<Store> = (0..256).map(store).collect();

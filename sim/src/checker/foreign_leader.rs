@@ -2,10 +2,10 @@
 
 use crate::checker::violation::{Check, Property, ensure};
 use raft_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId};
-use raft_core::kv::store::Store;
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::{Body, Entry, Message, Payload, SnapshotMeta};
 use raft_core::replica::{Envelope, Input, PeerBody, Replica};
+use raft_core::store::Store;
 use raft_core::time::{ClusterTime, Instant};
 use raft_core::wal::snapshot;
 

@@ -8,25 +8,24 @@ use crate::linearizability::{Call, Operation, Outcome};
 use crate::sometimes::{Point, Sometimes};
 use raft_core::bytes::Bytes;
 use raft_core::collections::chunked_vec::ChunkedVec;
-use raft_core::config::Limits;
 use raft_core::error::Error;
-use raft_core::id::{ClientId, Index, NodeId, Sequence};
-use raft_core::kv::command::{Command, Condition, Session, Written};
-use raft_core::kv::store::Store;
+use raft_core::id::{ClientId, Index, NodeId, Revision, Sequence};
 use raft_core::raft::disk::Durable;
 use raft_core::raft::message::{Entry, Payload};
+use raft_core::store::Store;
+use raft_core::store::command::{Command, Condition, Outcome as Written, Session};
 use std::collections::BTreeMap;
 
 /// The state that results from the committed log.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ReferenceModel {
-    limits: Limits,
+    revision: Revision,
     applied: Index,
     store: Store,
     /// The fingerprint of the store after each entry, by log index.
     states: ChunkedVec<u64>,
     /// An independent model of `store`: each key's value and revision.
-    map: BTreeMap<Bytes, (Bytes, Index)>,
+    map: BTreeMap<Bytes, (Bytes, Revision)>,
     /// The sequence number and original result of each session's latest write.
     results: BTreeMap<ClientId, (Sequence, Result<Written, Error>)>,
     /// Every write that took effect, in order.
@@ -34,9 +33,9 @@ pub(super) struct ReferenceModel {
 }
 
 impl ReferenceModel {
-    pub(super) fn new(limits: Limits) -> Self {
+    pub(super) fn new() -> Self {
         Self {
-            limits,
+            revision: Revision(1),
             states: ChunkedVec::from_iter([fingerprint(&Store::default())]),
             ..Self::default()
         }
@@ -47,7 +46,7 @@ impl ReferenceModel {
         self.applied = self.applied.next();
         if let Payload::Command(bytes) = &entry.payload {
             let command: Command = postcard::from_bytes(bytes).expect("committed commands decode");
-            self.apply(&command, sometimes)?;
+            self.apply(&command, entry, sometimes)?;
         }
         self.states.push(fingerprint(&self.store));
         Ok(())
@@ -55,10 +54,11 @@ impl ReferenceModel {
 
     /// Applies a command and checks Exactly Once: a new write must have the same result in the
     /// store and in the model, and a retry must change nothing.
-    fn apply(&mut self, command: &Command, sometimes: &mut Sometimes) -> Check {
+    fn apply(&mut self, command: &Command, entry: &Entry, sometimes: &mut Sometimes) -> Check {
         let Command { session, write } = command;
         let index = self.applied;
-        let result = self.store.apply(index, command, &self.limits);
+        let (_, result) = self.store.apply(index, entry.time, command);
+        let Some((key, call)) = Call::of(write) else { return Ok(()) };
         let newest = session.and_then(|session| self.results.get(&session.client));
         let previous = newest.filter(|(newest, _)| session.is_some_and(|s| s.sequence <= *newest));
         let is_stale = matches!(result, Err(Error::SessionExpired | Error::SequencePassed));
@@ -71,29 +71,31 @@ impl ReferenceModel {
             let is_same = is_stale || (is_newest && *previous == result);
             ensure(is_same, Property::ExactlyOnce, || {
                 let describe = |result: &Result<Written, Error>| match result {
-                    Ok(written) => format!("written as entry {}", written.revision),
+                    Ok(written) => format!("{written:?}"),
                     Err(error) => format!("rejected ({error})"),
                 };
                 let (first, retry) = (describe(previous), describe(&result));
                 format!("entry {index} retries a write that was {first}, and is now {retry}")
             })?;
         } else if !is_stale {
-            let call = Call::of(write);
-            let expected = self.apply_to_map(index, write.key(), &call);
+            let before = self.revision;
+            let expected = self.apply_to_map(&key, &call);
             ensure(expected == result, Property::ExactlyOnce, || {
                 format!(
                     "entry {index} is a new write with result {result:?}, expected {expected:?}"
                 )
             })?;
-            if let Ok(Written { existed, .. }) = result {
-                self.effects.push(Effect { index, key: write.key().clone(), call, existed });
+            if let Ok(Written::Written { existed, revision }) = result
+                && revision > before
+            {
+                self.effects.push(Effect { index, revision, key, call, existed });
             }
             if let Some(Session { client, sequence, .. }) = *session {
                 self.results.insert(client, (sequence, result));
             }
         }
         let items_match =
-            self.store.iter().zip(&self.map).all(|(item, (key, (value, revision)))| {
+            self.store.items().zip(&self.map).all(|(item, (key, (value, revision)))| {
                 item.key == *key
                     && item.value.as_ref() == Some(value)
                     && item.mod_revision == *revision
@@ -103,7 +105,7 @@ impl ReferenceModel {
         })
     }
 
-    fn apply_to_map(&mut self, index: Index, key: &Bytes, call: &Call) -> Result<Written, Error> {
+    fn apply_to_map(&mut self, key: &Bytes, call: &Call) -> Result<Written, Error> {
         let previous = self.map.get(key);
         let revision = previous.map(|(_, revision)| *revision);
         let (Call::Set { condition, .. } | Call::Delete { condition }) = call else {
@@ -118,11 +120,14 @@ impl ReferenceModel {
         if !holds {
             return Err(Error::ConditionFailed { revision });
         }
+        if revision.is_some() || matches!(call, Call::Set { .. }) {
+            self.revision = self.revision.next();
+        }
         match call {
-            Call::Set { value, .. } => self.map.insert(key.clone(), (value.clone(), index)),
+            Call::Set { value, .. } => self.map.insert(key.clone(), (value.clone(), self.revision)),
             Call::Delete { .. } | Call::Get => self.map.remove(key),
         };
-        Ok(Written { revision: index, existed: revision.is_some() })
+        Ok(Written::Written { revision: self.revision, existed: revision.is_some() })
     }
 
     /// Every write that took effect, in order.
@@ -158,7 +163,7 @@ impl ReferenceModel {
             if let Payload::Command(bytes) = &entry.payload {
                 let command: Command =
                     postcard::from_bytes(bytes).expect("committed commands decode");
-                let _ = store.apply(index, &command, &self.limits);
+                let _ = store.apply(index, entry.time, &command);
             }
         }
         ensure(
@@ -176,14 +181,22 @@ impl ReferenceModel {
 
     /// Checks a client's response against the committed log. `newest` is the highest revision of
     /// the key that had been acknowledged when the operation was invoked.
-    pub(super) fn check_response(&self, operation: &Operation, newest: Index) -> Check {
+    pub(super) fn check_response(&self, operation: &Operation, newest: Revision) -> Check {
         let Operation { key, call, result, .. } = operation;
-        let since = |index: Index| {
-            self.effects.iter_from(self.effects.partition_point(|effect| effect.index < index))
+        let since = |revision: Revision| {
+            self.effects
+                .iter_from(self.effects.partition_point(|effect| effect.revision < revision))
         };
-        let at = |revision| since(revision).next().filter(|e| e.index == revision && e.key == *key);
+        let at =
+            |revision| since(revision).next().filter(|e| e.revision == revision && e.key == *key);
         let holds = match result {
             None | Some(Outcome::ConditionFailed { .. }) => return Ok(()),
+            // Deleting an absent key leaves no effect to look for.
+            Some(Outcome::Written { existed: false, .. })
+                if matches!(call, Call::Delete { .. }) =>
+            {
+                return Ok(());
+            }
             Some(Outcome::Written { revision, existed }) => {
                 let done = at(*revision).is_some_and(|e| e.call == *call && e.existed == *existed);
                 return ensure(done, Property::ExactlyOnce, || {
@@ -196,7 +209,7 @@ impl ReferenceModel {
                 ),
             // Valid if no write to the key was acknowledged, or if the key was deleted since.
             Some(Outcome::NotFound) => {
-                newest == Index(0)
+                newest == Revision(0)
                     || since(newest).any(|e| e.key == *key && matches!(e.call, Call::Delete { .. }))
             }
         };

@@ -7,7 +7,6 @@ use crate::checker::view::View;
 use crate::checker::violation::{Check, Property, ensure};
 use raft_core::error::Error;
 use raft_core::id::{Index, NodeId};
-use raft_core::kv::command::Item;
 use raft_core::raft::message::{AppendResult, Body, Message};
 use raft_core::request::{Reply, Response};
 
@@ -54,19 +53,17 @@ pub(super) fn check_message(
     }
 }
 
-/// Checks the revision in a response to a client or to a forwarding node. A leader must have
+/// Checks the log index in a response to a client or to a forwarding node. A leader must have
 /// applied it. A follower that relays the response may lag, so there it need only be committed.
 pub(super) fn check_response(view: &View<'_>, response: &Response, committed: Index) -> Check {
-    let (Ok(Reply::Written { revision, .. })
-    | Ok(Reply::Item(Item { mod_revision: revision, .. }))) = response
-    else {
+    let Ok(Reply::Written { index, .. } | Reply::Applied { index, .. }) = response else {
         return Ok(());
     };
     let is_relayed = Exemption::RelayedResponse.applies_if(view.followers.is_none());
     let known = if is_relayed { committed } else { view.applied };
-    ensure(*revision <= known, Property::DurablePromises, || {
+    ensure(*index <= known, Property::DurablePromises, || {
         format!(
-            "node {} responds with revision {revision}, which is not yet committed and applied",
+            "node {} responds with entry {index}, which is not yet committed and applied",
             view.node
         )
     })
@@ -105,17 +102,16 @@ pub(super) fn check_replica_count(
     response: &Response,
     has: impl Fn(NodeId, Index) -> bool,
 ) -> Check {
-    let Ok(Reply::Written { revision, replicas: Some(reported), .. }) = response else {
+    let Ok(Reply::Written { index, replicas: Some(reported), .. }) = response else {
         return Ok(());
     };
     let voters = || view.configuration.all_voters();
-    let (actual, total) =
-        (voters().filter(|voter| has(*voter, *revision)).count(), voters().count());
+    let (actual, total) = (voters().filter(|voter| has(*voter, *index)).count(), voters().count());
     let holds = reported.durable as usize <= actual && reported.voters as usize == total;
     let is_relayed = Exemption::RelayedResponse.applies_if(view.followers.is_none());
     ensure(holds || is_relayed, Property::DurablePromises, || {
         format!(
-            "leader {} reports entry {revision} on {} of {} voters, actually {actual} of {total}",
+            "leader {} reports entry {index} on {} of {} voters, actually {actual} of {total}",
             view.node, reported.durable, reported.voters
         )
     })

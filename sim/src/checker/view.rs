@@ -1,12 +1,12 @@
 //! The part of a node's state that the checker inspects.
 
 use raft_core::id::{EntryId, Index, NodeId, Term};
-use raft_core::kv::store::Store;
 use raft_core::raft::Role;
 use raft_core::raft::log::Log;
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::progress::Progress;
 use raft_core::replica::Replica;
+use raft_core::store::Store;
 use raft_core::time::Instant;
 use std::collections::BTreeMap;
 

@@ -10,9 +10,9 @@ use crate::queue::Event;
 use crate::trace::TraceEvent;
 use raft_core::bytes::Bytes;
 use raft_core::id::NodeId;
-use raft_core::kv::command::Condition;
 use raft_core::raft::membership::Configuration;
 use raft_core::replica::Input;
+use raft_core::store::command::Condition;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

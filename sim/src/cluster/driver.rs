@@ -195,6 +195,11 @@ impl Sim {
             self.nodes[index].disk.write(write);
             self.begin_sync(index);
         }
+        for job in effects.jobs {
+            let latency =
+                self.random.duration(Duration::ZERO, self.options.timing.heartbeat_interval);
+            self.queue.at(self.now + latency, Event::JobDone(id, self.nodes[index].starts, job));
+        }
         for envelope in effects.send {
             let to = Endpoint::Node(envelope.to);
             self.send(Endpoint::Node(id), to, Packet::Peer(envelope))?;

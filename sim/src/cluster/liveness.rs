@@ -211,9 +211,9 @@ impl Sim {
 mod tests {
     use crate::{Command, Options, Packet, Property, Sim};
     use raft_core::error::Error;
-    use raft_core::id::{Index, Ticket};
-    use raft_core::kv::command::Item;
+    use raft_core::id::{Index, Revision, Ticket};
     use raft_core::request::{Reply, Response};
+    use raft_core::store::range::Item;
 
     /// Returns a cluster in which the scripted client has sent the request for `command`, and its
     /// ticket.
@@ -241,8 +241,10 @@ mod tests {
         let item = |value: &'static str| Item {
             key: "k".into(),
             value: Some(value.into()),
-            create_revision: Index(1),
-            mod_revision: Index(1),
+            create_revision: Revision(2),
+            mod_revision: Revision(2),
+            version: 1,
+            lease: None,
         };
         let check = |response: Response| {
             let (mut sim, ticket) = with_request_in_flight(Command::Read { key: "k".into() });
@@ -268,7 +270,8 @@ mod tests {
     fn playground_checks_its_history_after_every_response() {
         let check = |existed: bool| {
             let (mut sim, ticket) = with_request_in_flight(write());
-            let reply = Reply::Written { revision: Index(2), existed, replicas: None };
+            let reply =
+                Reply::Written { revision: Revision(2), index: Index(2), existed, replicas: None };
             sim.workload.handle_response(0, sim.now, ticket, &Ok(reply)).expect("valid response");
             sim.check_history_so_far()
         };

@@ -4,9 +4,9 @@ use crate::faults::{MessageAction, RATE_PPM_MAX};
 use crate::trace::TraceEvent;
 use crate::{Command, Endpoint, Flight, Options, Packet, Sim};
 use raft_core::id::NodeId;
-use raft_core::kv::command::Condition;
 use raft_core::raft::event::RoleName;
 use raft_core::raft::membership::Goal;
+use raft_core::store::command::Condition;
 use std::time::Duration;
 
 fn id(node: u64) -> NodeId {

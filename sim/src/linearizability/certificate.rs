@@ -2,22 +2,24 @@
 //! certificate: it gives the order that [`check`](super::check) has to search for. This check needs
 //! no search, so the simulator runs it on every history.
 //!
-//! Each operation gets a linearization point in the log. For a write it is the write's entry; for a
+//! Each operation gets a linearization point among the revisions. For a write it is its own; for a
 //! read it is the earliest state that matches the response. An operation invoked after another
 //! returned must not have an earlier point, even on a different key. Finally, every write in the
 //! log must have been requested by a client.
 
 use crate::linearizability::{Call, Operation, Outcome};
 use raft_core::bytes::Bytes;
-use raft_core::id::Index;
-use raft_core::kv::command::Condition;
+use raft_core::id::{Index, Revision};
+use raft_core::store::command::Condition;
 use std::collections::BTreeMap;
 
-/// A write that took effect according to the committed log.
+/// A set or delete that changed its key according to the committed log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Effect {
-    /// The write's log index, which is also its revision.
+    /// The write's log index.
     pub index: Index,
+    /// The revision that it created.
+    pub revision: Revision,
     /// The key.
     pub key: Bytes,
     /// The write.
@@ -56,9 +58,9 @@ pub fn certify(history: &[Operation], effects: &[Effect]) -> Result<Unknown, Str
     events.sort_unstable();
     // `latest` is the highest linearization point among the operations that have returned. An
     // operation's floor is the value of `latest` when it was invoked.
-    let mut latest = Index(0);
-    let mut floors = vec![Index(0); history.len()];
-    let mut claimed: BTreeMap<Index, usize> = BTreeMap::new();
+    let mut latest = Revision(0);
+    let mut floors = vec![Revision(0); history.len()];
+    let mut claimed: BTreeMap<Revision, usize> = BTreeMap::new();
     for (_, is_return, number) in events {
         if !is_return {
             floors[number] = latest;
@@ -67,37 +69,52 @@ pub fn certify(history: &[Operation], effects: &[Effect]) -> Result<Unknown, Str
         let operation = &history[number];
         let point = linearization_point(operation, of_key(&operation.key), floors[number])
             .ok_or_else(|| {
-                format!("no state at or after entry {} explains {operation}", floors[number])
+                format!("no state at or after revision {} explains {operation}", floors[number])
             })?;
-        if let Some(Outcome::Written { .. }) = operation.result
+        if let Some(Outcome::Written { existed, .. }) = operation.result
+            && (existed || !matches!(operation.call, Call::Delete { .. }))
             && let Some(other) = claimed.insert(point, number)
         {
-            return Err(format!("two writes claim one entry: {operation} and {}", history[other]));
+            return Err(format!(
+                "two writes claim one revision: {operation} and {}",
+                history[other]
+            ));
         }
         latest = latest.max(point);
     }
     match_unknown_writes(history, &floors, effects, &claimed)
 }
 
-/// The earliest log index, not below `floor`, at which `operation` can have taken effect.
+/// The earliest revision, not below `floor`, at which `operation` can have taken effect.
 /// `effects` are the writes to its key.
-fn linearization_point(operation: &Operation, effects: &[&Effect], floor: Index) -> Option<Index> {
+fn linearization_point(
+    operation: &Operation,
+    effects: &[&Effect],
+    floor: Revision,
+) -> Option<Revision> {
     let outcome = operation.result.as_ref()?;
     if let Outcome::Written { revision, existed } = outcome {
-        let at = effects.binary_search_by_key(revision, |effect| effect.index).ok()?;
+        if !existed && matches!(operation.call, Call::Delete { .. }) {
+            // Deleting an absent key changes nothing: it is a read at the reported revision.
+            let last = effects.iter().rfind(|effect| effect.revision <= *revision);
+            let is_absent = last.is_none_or(|effect| matches!(effect.call, Call::Delete { .. }));
+            return (is_absent && holds(&operation.call, None) && *revision >= floor)
+                .then_some(*revision);
+        }
+        let at = effects.binary_search_by_key(revision, |effect| effect.revision).ok()?;
         let effect = effects[at];
         return (effect.call == operation.call && effect.existed == *existed && *revision > floor)
             .then_some(*revision);
     }
     // Try the key's successive states, starting with the one at `floor`. Each state is given by the
     // write that produced it; `None` is the state before the first write.
-    let passed = effects.partition_point(|effect| effect.index <= floor);
+    let passed = effects.partition_point(|effect| effect.revision <= floor);
     let last = passed.checked_sub(1).map(|position| effects[position]);
     let mut states =
         std::iter::once(last).chain(effects[passed..].iter().map(|effect| Some(*effect)));
     states.find_map(|state| {
         let current = state.and_then(|effect| match &effect.call {
-            Call::Set { value, .. } => Some((value, effect.index)),
+            Call::Set { value, .. } => Some((value, effect.revision)),
             Call::Delete { .. } | Call::Get => None,
         });
         let seen = match outcome {
@@ -108,13 +125,13 @@ fn linearization_point(operation: &Operation, effects: &[&Effect], floor: Index)
             }
             Outcome::Written { .. } => false,
         };
-        let begin = state.map(|effect| effect.index).unwrap_or_default();
+        let begin = state.map(|effect| effect.revision).unwrap_or_default();
         seen.then_some(begin.max(floor))
     })
 }
 
 /// Whether a write's condition holds for a key with this value and revision.
-fn holds(call: &Call, current: Option<(&Bytes, Index)>) -> bool {
+fn holds(call: &Call, current: Option<(&Bytes, Revision)>) -> bool {
     match call {
         Call::Set { condition, .. } | Call::Delete { condition } => match condition {
             Condition::Any => true,
@@ -130,11 +147,11 @@ fn holds(call: &Call, current: Option<(&Bytes, Index)>) -> bool {
 /// of unknown outcome that was invoked before it.
 fn match_unknown_writes(
     history: &[Operation],
-    floors: &[Index],
+    floors: &[Revision],
     effects: &[Effect],
-    claimed: &BTreeMap<Index, usize>,
+    claimed: &BTreeMap<Revision, usize>,
 ) -> Result<Unknown, String> {
-    let mut unknown: Vec<(&Operation, Index)> = history
+    let mut unknown: Vec<(&Operation, Revision)> = history
         .iter()
         .zip(floors.iter().copied())
         .filter(|(operation, _)| operation.returned.is_none() && operation.call != Call::Get)
@@ -142,12 +159,15 @@ fn match_unknown_writes(
     // Among identical requests, use the earliest invoked first.
     unknown.sort_by_key(|(_, floor)| *floor);
     let all = unknown.len() as u64;
-    for effect in effects.iter().filter(|effect| !claimed.contains_key(&effect.index)) {
+    for effect in effects.iter().filter(|effect| !claimed.contains_key(&effect.revision)) {
         let position = unknown.iter().position(|(operation, floor)| {
-            operation.key == effect.key && operation.call == effect.call && *floor < effect.index
+            operation.key == effect.key && operation.call == effect.call && *floor < effect.revision
         });
         let position = position.ok_or_else(|| {
-            format!("entry {} took effect, but no client requested it: {effect:?}", effect.index)
+            format!(
+                "revision {} took effect, but no client requested it: {effect:?}",
+                effect.revision
+            )
         })?;
         unknown.remove(position);
     }

@@ -2,8 +2,8 @@
 
 use crate::linearizability::{Call, Operation, Outcome, Violation};
 use raft_core::bytes::Bytes;
-use raft_core::id::Index;
-use raft_core::kv::command::Condition;
+use raft_core::id::Revision;
+use raft_core::store::command::Condition;
 use std::collections::BTreeSet;
 
 /// The step limit for one key. Reaching it takes a few seconds and a few hundred megabytes of
@@ -14,9 +14,9 @@ const STEPS_MAX: u64 = 2_000_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct State {
     /// The value, if the key exists, and its revision, if known.
-    current: Option<(Bytes, Option<Index>)>,
+    current: Option<(Bytes, Option<Revision>)>,
     /// The highest revision seen so far. Later writes must have higher revisions.
-    floor: Index,
+    floor: Revision,
 }
 
 /// An operation to be linearized.
@@ -25,7 +25,7 @@ struct Candidate<'a> {
     /// The latest time at which it took effect; `None` if it may never have taken effect.
     latest: Option<u64>,
     /// The revision that it created, if known.
-    revision: Option<Index>,
+    revision: Option<Revision>,
     /// Whether it sets a value that no read returns and no condition mentions.
     is_unobserved: bool,
 }
@@ -274,7 +274,7 @@ impl<'a> Search<'a> {
 struct ValueUsage {
     writers: u32,
     /// The return time and revision of the earliest read of the value.
-    first_read: Option<(u64, Index)>,
+    first_read: Option<(u64, Revision)>,
     is_condition: bool,
 }
 
@@ -331,13 +331,13 @@ fn step(state: &State, candidate: &Candidate<'_>) -> Option<State> {
     let operation = candidate.operation;
     let current = state.current.as_ref();
     let known = current.and_then(|(_, revision)| *revision);
-    let may_be = |revision: Index| match known {
+    let may_be = |revision: Revision| match known {
         Some(known) => known == revision,
         // A write of unknown outcome set the value, so any revision above the floor is possible.
         None => revision > state.floor,
     };
     // A response that includes a revision reveals it, if it was unknown.
-    let seen = |value: &Bytes, revision: Index| State {
+    let seen = |value: &Bytes, revision: Revision| State {
         current: Some((value.clone(), Some(revision))),
         floor: state.floor.max(revision),
     };
@@ -348,7 +348,11 @@ fn step(state: &State, candidate: &Candidate<'_>) -> Option<State> {
         },
         floor: state.floor.max(candidate.revision.unwrap_or_default()),
     };
-    let revision_increases = candidate.revision.is_none_or(|revision| revision > state.floor);
+    // Deleting an absent key creates no revision, and reports the current one.
+    let is_noop = current.is_none() && matches!(operation.call, Call::Delete { .. });
+    let revision_increases = candidate
+        .revision
+        .is_none_or(|revision| revision > state.floor || (is_noop && revision == state.floor));
     let (Call::Set { condition, .. } | Call::Delete { condition }) = &operation.call else {
         return match &operation.result {
             Some(Outcome::NotFound) => current.is_none().then(|| state.clone()),

@@ -3,9 +3,9 @@
 use crate::checker::fixture::{Fixture, Node, set, violated};
 use raft_core::error::Error;
 use raft_core::id::{Index, Ticket};
-use raft_core::kv::command::Condition;
 use raft_core::replica::Effects;
 use raft_core::request::{ReplicaCount, Reply};
+use raft_core::store::command::Condition;
 use raft_sim::checker::Property;
 use raft_sim::linearizability::{Call, Operation, Outcome};
 

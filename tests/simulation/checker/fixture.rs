@@ -2,8 +2,6 @@
 
 use raft_core::config::Limits;
 use raft_core::id::{EntryId, Incarnation, Index, NodeId, Term, WriteSeq};
-use raft_core::kv::command::{Command, Condition, Write as StoreWrite};
-use raft_core::kv::store::Store;
 use raft_core::raft::HardState;
 use raft_core::raft::disk::Durable;
 use raft_core::raft::log::Log;
@@ -11,6 +9,8 @@ use raft_core::raft::membership::{Configuration, Member};
 use raft_core::raft::message::{Body, Entry, Message, Payload};
 use raft_core::raft::progress::Progress;
 use raft_core::replica::{Effects, Envelope, PeerBody};
+use raft_core::store::Store;
+use raft_core::store::command::{Command, Condition, Write as StoreWrite};
 use raft_core::time::ClusterTime;
 use raft_core::wal::Write;
 use raft_sim::Sometimes;

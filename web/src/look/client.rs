@@ -3,8 +3,8 @@
 use crate::run::Run;
 use crate::scene::Request;
 use crate::wording::Worded;
-use raft_core::kv::command::Command;
 use raft_core::raft::message::Payload;
+use raft_core::store::command::Command;
 use raft_sim::PendingOperation;
 use raft_sim::display::Abbreviated;
 use raft_sim::linearizability::{Call, Operation, Outcome};
@@ -93,7 +93,7 @@ fn request(id: u64, operation: &Operation) -> Request {
     let took = took_ms.map_or_else(String::new, |ms| format!(", after {ms} ms"));
     let (done, answer) = match (&operation.result, operation.returned) {
         (Some(Outcome::Written { revision, .. }), _) => {
-            (Some(true), format!("entry {revision}{took}"))
+            (Some(true), format!("revision {revision}{took}"))
         }
         (Some(Outcome::Value { value, .. }), _) if value.is_empty() => {
             (Some(true), format!("an empty value{took}"))

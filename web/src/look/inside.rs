@@ -248,7 +248,7 @@ fn followers(run: &Run, node: &Node, raft: &Raft) -> Vec<Fact> {
 fn store(replica: &Replica) -> Vec<Fact> {
     let store = replica.store();
     let mut keys: Vec<String> = store
-        .iter()
+        .items()
         .take(KEYS_MAX)
         .map(|item| {
             let value = item.value.as_deref().unwrap_or_default();
@@ -385,10 +385,10 @@ fn touches(command: &Command, a: NodeId, b: NodeId) -> bool {
 
 /// The single log entry that a happening is about, if there is one.
 fn named_entry(happening: &Happening) -> Option<Index> {
-    match happening.response() {
-        Some(Ok(Reply::Written { revision, .. })) => return Some(*revision),
-        Some(Ok(Reply::Item(item))) => return Some(item.mod_revision),
-        _ => {}
+    if let Some(Ok(Reply::Written { index, .. } | Reply::Applied { index, .. })) =
+        happening.response()
+    {
+        return Some(*index);
     }
     match happening.event.as_ref()? {
         TraceEvent::Started { last, .. }

@@ -7,11 +7,11 @@ use crate::scene::inside::Picked;
 use crate::scene::logs::{Believed, Cell, Logs, Row};
 use crate::wording::Worded;
 use raft_core::id::{EntryId, Index, NodeId};
-use raft_core::kv::command::{Command, Condition};
 use raft_core::raft::Role;
 use raft_core::raft::disk::Durable;
 use raft_core::raft::message::{Entry, Payload};
 use raft_core::replica::Replica;
+use raft_core::store::command::{Command, Condition, Write};
 use raft_sim::display::Abbreviated;
 
 /// The logs of these nodes.
@@ -92,10 +92,10 @@ impl<'a> Log<'a> {
             _ => false,
         };
         let first = command.session.and((self.base().index.0 + 1..index.0).find(is_it));
-        match (first, command.write.condition()) {
+        match (first, condition(&command.write)) {
             (Some(first), _) => Some(format!(", which repeats the write in entry {first}")),
-            (None, Condition::Any) => None,
-            (None, condition) => Some(format!(", to take effect only{}", Worded(condition))),
+            (None, None) => None,
+            (None, Some(condition)) => Some(format!(", to take effect only{}", Worded(condition))),
         }
     }
 
@@ -123,6 +123,14 @@ impl<'a> Log<'a> {
     }
 }
 
+/// The condition of a write of one key, if it can fail.
+fn condition(write: &Write) -> Option<&Condition> {
+    let (Write::Set { condition, .. } | Write::Delete { condition, .. }) = write else {
+        return None;
+    };
+    Some(condition).filter(|condition| **condition != Condition::Any)
+}
+
 /// What an entry says, in a few letters. A question mark is for a condition: applied, it may have
 /// changed nothing. It comes first, since a cell may have no room for the end.
 pub(super) fn says(entry: &Entry) -> String {
@@ -131,12 +139,19 @@ pub(super) fn says(entry: &Entry) -> String {
         Payload::Configuration(_) => "config".to_owned(),
         Payload::Command(bytes) => match Command::decode(bytes) {
             Some(Command { write, .. }) => {
-                let doubt = if *write.condition() == Condition::Any { "" } else { "?" };
-                match write.value() {
-                    Some(value) => {
-                        format!("{doubt}{}={}", Abbreviated(write.key()), Abbreviated(value))
+                let doubt = if condition(&write).is_some() { "?" } else { "" };
+                match &write {
+                    Write::Set { key, value, .. } => {
+                        format!("{doubt}{}={}", Abbreviated(key), Abbreviated(value))
                     }
-                    None => format!("{doubt}−{}", Abbreviated(write.key())),
+                    Write::Delete { key, .. } => format!("{doubt}−{}", Abbreviated(key)),
+                    Write::Txn(_) => "txn".to_owned(),
+                    Write::Compact { .. } => "compact".to_owned(),
+                    Write::Grant { .. } => "grant".to_owned(),
+                    Write::KeepAlive { .. } => "renew".to_owned(),
+                    Write::Revoke { .. } => "revoke".to_owned(),
+                    Write::Tick => "tick".to_owned(),
+                    Write::Configure(_) => "settings".to_owned(),
                 }
             }
             None => "command".to_owned(),

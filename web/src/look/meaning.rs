@@ -30,6 +30,10 @@ pub(super) fn of(cargo: &Packet) -> (String, &'static str) {
         Packet::Peer(Envelope { body: PeerBody::Forwarded { response, .. }, .. }) => {
             (answer(response), passed_on)
         }
+        Packet::Peer(Envelope { body: PeerBody::Subscribe, .. }) => (
+            "Tell me of each commit at once.".to_owned(),
+            "A follower whose clients watch keys does not wait for the next heartbeat.",
+        ),
         Packet::Request { request, .. } => (Worded(request).to_string(), of_client),
         Packet::Response { response, .. } => (
             answer(response),
@@ -40,10 +44,10 @@ pub(super) fn of(cargo: &Packet) -> (String, &'static str) {
 
 fn answer(response: &Response) -> String {
     match response {
-        Ok(Reply::Written { revision, .. }) => format!("It is written, as entry {revision}."),
+        Ok(Reply::Written { index, .. }) => format!("It is written, as entry {index}."),
         Ok(Reply::Item(item)) => {
             let value = Abbreviated(item.value.as_deref().unwrap_or_default());
-            format!("{} is {value}, since entry {}.", Abbreviated(&item.key), item.mod_revision)
+            format!("{} is {value}, since revision {}.", Abbreviated(&item.key), item.mod_revision)
         }
         Ok(_) => Worded(response).to_string(),
         Err(Error::NotFound) => "There is no such key.".to_owned(),

@@ -69,7 +69,7 @@ pub(crate) fn kind(sim: &Sim, flight: &Flight) -> (Kind, Option<bool>, Term) {
         Packet::Response { response, .. } => {
             return (Kind::Forward, Some(response.is_ok()), Term(0));
         }
-        Packet::Peer(Envelope { body: PeerBody::Forward { .. }, .. }) => {
+        Packet::Peer(Envelope { body: PeerBody::Forward { .. } | PeerBody::Subscribe, .. }) => {
             return (Kind::Forward, None, Term(0));
         }
         Packet::Peer(Envelope { body: PeerBody::Forwarded { response, .. }, .. }) => {

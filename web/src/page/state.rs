@@ -29,7 +29,7 @@ use crate::scene::{PauseWhen, Scene};
 use crate::session::{Cluster, Session};
 use crate::whatif::{self, WhatIf};
 use lesson::Learning;
-use raft_core::kv::command::Condition;
+use raft_core::store::command::Condition;
 use raft_core::time::Instant;
 use raft_sim::Command;
 use std::collections::BTreeMap;

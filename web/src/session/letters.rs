@@ -6,8 +6,8 @@
 use raft_core::bytes::Bytes;
 use raft_core::config::Limits;
 use raft_core::id::NodeId;
-use raft_core::kv::command::Condition;
 use raft_core::raft::membership::Goal;
+use raft_core::store::command::Condition;
 use raft_core::time::micros;
 use raft_sim::faults::{DELAY_MAX, RATE_PPM_MAX, RATE_PPM_MIN};
 use raft_sim::{Command, MessageAction};
@@ -185,7 +185,7 @@ fn share(text: &str) -> Option<u32> {
 
 /// A key as a store takes it: neither empty nor too long.
 fn named(text: &str) -> Option<Bytes> {
-    let is_good = |key: &Vec<u8>| (1..=Limits::default().key_bytes_max).contains(&key.len());
+    let is_good = |key: &Vec<u8>| (1..=Limits::default().request_bytes_max).contains(&key.len());
     from_plain(text).filter(is_good).map(Bytes::from)
 }
 

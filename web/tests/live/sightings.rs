@@ -50,6 +50,7 @@ pub(crate) fn sighting(node: u64, leader: u64, term: u64, last: u64) -> StatusRe
         snapshot_index: Index(0),
         disk: DiskHealth::Healthy,
         keys: 1,
+        store: raft_core::request::StoreStatus::default(),
         configuration: members(),
         followers,
         not_ready: Vec::new(),

@@ -78,7 +78,7 @@ fn answer_that_is_dropped_is_not_told_as_heard() {
 #[test]
 fn answers_to_the_client_name_the_entry() {
     messages_say(after(&[("set-y-2", 0)]), &["It is written, as entry 3."]);
-    messages_say(after(&[("get-x", 0)]), &["x is 1, since entry 2."]);
+    messages_say(after(&[("get-x", 0)]), &["x is 1, since revision 2."]);
 }
 
 #[test]

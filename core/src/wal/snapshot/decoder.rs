@@ -1,13 +1,10 @@
 //! The streaming snapshot decoder.
 
-use crate::bytes::Bytes;
 use crate::checksum::crc32;
-use crate::kv::session::{CachedResponse, Sessions};
-use crate::kv::store::Store;
-use crate::kv::table::{Record, Sorted};
 use crate::raft::message::SnapshotMeta;
+use crate::store::state::Builder;
 use crate::wal::Snapshot;
-use crate::wal::snapshot::{HEADER_BYTES, LENGTH_BYTES, MAGIC, Part, SnapshotError, VERSION};
+use crate::wal::snapshot::{FirstPart, HEADER_BYTES, LENGTH_BYTES, MAGIC, SnapshotError, VERSION};
 
 /// The maximum size of a part, far above the value size limit. Without it, one flipped bit in a
 /// length could make the decoder buffer the rest of the input.
@@ -29,8 +26,7 @@ pub struct Decoder {
 #[derive(Clone, Debug)]
 struct Decoded {
     meta: SnapshotMeta,
-    keys: Sorted,
-    sessions: Sessions,
+    store: Builder,
 }
 
 /// What the decoder expects next.
@@ -85,10 +81,10 @@ impl Decoder {
     pub fn finish(self) -> Result<Snapshot, SnapshotError> {
         match (self.next, self.decoded) {
             (Next::Header, _) => Err(SnapshotError::NotASnapshot),
-            (Next::Checksum, Some(Decoded { meta, keys, sessions }))
+            (Next::Checksum, Some(Decoded { meta, store }))
                 if self.rest == self.crc.to_le_bytes() =>
             {
-                Ok(Snapshot { meta, store: Store::new(keys, sessions) })
+                Ok(Snapshot { meta, store: store.finish() })
             }
             (Next::Part | Next::Checksum, _) => Err(SnapshotError::Corrupt),
         }
@@ -105,29 +101,13 @@ fn check_header(header: &[u8; HEADER_BYTES]) -> Result<(), SnapshotError> {
 
 /// Adds a part to the decoded state. Returns `false` if it is malformed or out of order.
 fn add_part(part: &[u8], to: &mut Option<Decoded>) -> bool {
-    let Ok((part, [])) = postcard::take_from_bytes::<Part<&[u8], &[u8]>>(part) else {
+    if let Some(Decoded { store, .. }) = to {
+        let Ok((part, [])) = postcard::take_from_bytes(part) else { return false };
+        return store.push(part);
+    }
+    let Ok((FirstPart { meta, header }, [])) = postcard::take_from_bytes(part) else {
         return false;
     };
-    match (part, to) {
-        (Part::Start { meta, evicted_up_to }, to @ None) => {
-            *to = Some(Decoded {
-                meta,
-                keys: Sorted::default(),
-                sessions: Sessions::new(evicted_up_to),
-            });
-            true
-        }
-        (
-            Part::Key { key, value, create_revision, mod_revision },
-            Some(Decoded { keys, sessions, .. }),
-        ) => {
-            // Copy the value, because the input buffer is reused.
-            let value = Bytes::copy_from_slice(value);
-            sessions.is_empty() && keys.push(key, Record { value, create_revision, mod_revision })
-        }
-        (Part::Session { client, last_used, sequence, result }, Some(Decoded { sessions, .. })) => {
-            sessions.push(client, CachedResponse { last_used, sequence, result })
-        }
-        (Part::Start { .. }, Some(_)) | (Part::Key { .. } | Part::Session { .. }, None) => false,
-    }
+    *to = Builder::new(header).map(|store| Decoded { meta, store });
+    to.is_some()
 }

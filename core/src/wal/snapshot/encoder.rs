@@ -1,13 +1,12 @@
 //! The streaming snapshot encoder, which can produce a chunk at any offset.
 
 use crate::binary;
-use crate::bytes::Bytes;
 use crate::checksum::crc32;
-use crate::id::ClientId;
-use crate::kv::key::Key;
-use crate::kv::store::Store;
+use crate::store::Store;
+use crate::store::state::Cursor;
 use crate::wal::Snapshot;
-use crate::wal::snapshot::{LENGTH_BYTES, MAGIC, NO_MORE_PARTS, Part, VERSION};
+use crate::wal::snapshot::{FirstPart, LENGTH_BYTES, MAGIC, NO_MORE_PARTS, VERSION};
+use serde::Serialize;
 
 /// The encoder works in blocks, which end after this many bytes or [`BLOCK_PARTS`] parts. A block
 /// that spans two chunks is encoded twice, which is cheap at this size. Each block costs one
@@ -33,10 +32,8 @@ struct Checkpoint {
     offset: u64,
     /// The checksum of all preceding bytes.
     crc: u32,
-    /// The last key before it.
-    key: Option<Key>,
-    /// The last session before it.
-    client: Option<ClientId>,
+    /// Where the store's parts continue.
+    cursor: Cursor,
 }
 
 impl Encoder {
@@ -59,8 +56,8 @@ impl Encoder {
     ///
     /// A call encodes a bounded number of blocks, so a chunk of many small keys may be shorter than
     /// the limit. If those blocks do not reach `offset`, it returns `None` and the caller should
-    /// call again. That happens when a leader resumes a transfer begun by another leader, and never
-    /// at offset 0 or at the end of a previously returned chunk.
+    /// call again. That happens when a leader resumes a transfer begun by another leader, or when
+    /// many keys in a row have no part, and never at offset 0.
     pub fn chunk(&mut self, offset: u64) -> Option<(Vec<u8>, bool)> {
         let end = offset.saturating_add(self.limit as u64);
         let mut block =
@@ -70,7 +67,7 @@ impl Encoder {
         let capacity =
             if start < self.limit as u64 { 0 } else { self.limit + 2 * self.block_bytes() };
         let (mut bytes, mut reached_end) = (Vec::with_capacity(capacity), false);
-        for _ in 0..self.limit / self.block_bytes() + 2 {
+        for _ in 0..(self.limit / self.block_bytes()).saturating_add(2) {
             if reached_end || start + bytes.len() as u64 >= end {
                 break;
             }
@@ -99,23 +96,20 @@ impl Encoder {
     /// block.
     fn append_block(&self, checkpoint: &Checkpoint, bytes: &mut Vec<u8>) -> Option<Checkpoint> {
         let start = bytes.len();
+        let Snapshot { meta, store } = &self.snapshot;
         if checkpoint.offset == 0 {
             bytes.extend_from_slice(MAGIC);
             bytes.push(VERSION);
+            append_part(&FirstPart { meta: meta.clone(), header: store.header() }, bytes);
         }
-        let (mut key, mut client) = (checkpoint.key.as_ref(), checkpoint.client);
-        for (count, part) in (1..).zip(parts_after(&self.snapshot, checkpoint)) {
-            append_part(&part, bytes);
-            match part {
-                Part::Start { .. } => {}
-                Part::Key { key: last, .. } => key = Some(last),
-                Part::Session { client: last, .. } => client = Some(last),
+        for (count, (cursor, part)) in (1..).zip(store.parts_after(&checkpoint.cursor)) {
+            if let Some(part) = part {
+                append_part(&part, bytes);
             }
             let length = bytes.len() - start;
             if length >= self.block_bytes() || count == BLOCK_PARTS {
                 let crc = crc32(checkpoint.crc, &bytes[start..]);
-                let offset = checkpoint.offset + length as u64;
-                return Some(Checkpoint { offset, crc, key: key.cloned(), client });
+                return Some(Checkpoint { offset: checkpoint.offset + length as u64, crc, cursor });
             }
         }
         bytes.extend_from_slice(&NO_MORE_PARTS);
@@ -125,28 +119,7 @@ impl Encoder {
     }
 }
 
-/// The parts after `checkpoint`, in order.
-fn parts_after<'a>(
-    Snapshot { meta, store }: &'a Snapshot,
-    checkpoint: &'a Checkpoint,
-) -> impl Iterator<Item = Part<&'a Key, &'a Bytes>> {
-    let evicted_up_to = store.sessions().evicted_up_to();
-    let start = (checkpoint.offset == 0).then(|| Part::Start { meta: meta.clone(), evicted_up_to });
-    // Skip the keys once the sessions have begun, to avoid rescanning trailing tombstones.
-    let keys = checkpoint.client.is_none().then(|| store.after(checkpoint.key.as_ref()));
-    let keys = keys.into_iter().flatten().map(|(key, record)| {
-        let (create_revision, mod_revision) = (record.create_revision, record.mod_revision);
-        Part::Key { key, value: &record.value, create_revision, mod_revision }
-    });
-    let sessions = store.sessions().after(checkpoint.client).map(|(client, cached)| {
-        let (last_used, sequence, result) =
-            (cached.last_used, cached.sequence, cached.result.clone());
-        Part::Session { client, last_used, sequence, result }
-    });
-    start.into_iter().chain(keys).chain(sessions)
-}
-
-fn append_part(part: &Part<&Key, &Bytes>, bytes: &mut Vec<u8>) {
+fn append_part(part: &impl Serialize, bytes: &mut Vec<u8>) {
     let start = bytes.len();
     bytes.extend_from_slice(&[0; LENGTH_BYTES]);
     binary::append(part, bytes);

@@ -4,9 +4,9 @@ use crate::net::websocket::invalid;
 use hyper::Uri;
 use raft_core::bytes::Bytes;
 use raft_core::error::Error;
-use raft_core::id::Index;
-use raft_core::kv::command::Condition;
+use raft_core::id::Revision;
 use raft_core::request::Consistency;
+use raft_core::store::command::Condition;
 
 /// The query parameters of a request, in order.
 #[derive(Debug)]
@@ -56,7 +56,7 @@ impl Query {
             Some(("if_revision", revision)) => std::str::from_utf8(revision)
                 .ok()
                 .and_then(|text| text.parse().ok())
-                .map(|revision| Condition::Revision(Index(revision)))
+                .map(|revision| Condition::Revision(Revision(revision)))
                 .ok_or_else(|| invalid("if_revision is not a number; give a revision, such as 17")),
             Some((name, _)) => Err(invalid(&format!(
                 "unknown parameter {name} for a write; use if_absent, if_value=V or if_revision=R"
@@ -137,7 +137,7 @@ mod tests {
         let condition = |text| query(text).and_then(|query| query.condition());
         assert_eq!(condition(""), Ok(Condition::Any));
         assert_eq!(condition("if_absent"), Ok(Condition::Absent));
-        assert_eq!(condition("if_revision=17"), Ok(Condition::Revision(Index(17))));
+        assert_eq!(condition("if_revision=17"), Ok(Condition::Revision(Revision(17))));
         assert_eq!(condition("if_value=a%20b"), Ok(Condition::Value("a b".into())));
         assert_eq!(condition("if_value="), Ok(Condition::Value(Bytes::new())));
         for text in

@@ -118,7 +118,7 @@ fn needs_quorum(request: &Request) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raft_core::kv::command::{Condition, Write};
+    use raft_core::store::command::{Condition, Write};
     use tokio::sync::mpsc;
 
     fn writes(count: u64) -> ClientRequests {

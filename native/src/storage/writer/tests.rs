@@ -3,8 +3,8 @@ use crate::storage::identity::{Identity, Origin};
 use crate::storage::preallocate::SPARES_KEPT_MAX;
 use crate::storage::recovery;
 use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Term};
-use raft_core::kv::store::Store;
 use raft_core::raft::message::{Entry, Payload, SnapshotMeta};
+use raft_core::store::Store;
 use raft_core::time::ClusterTime;
 use raft_core::wal::SEGMENT_BYTES;
 

@@ -16,8 +16,8 @@ use crate::collections::cow_map::CowMap;
 use crate::error::Error;
 use crate::id::{ClientId, Index, Sequence};
 use crate::injected::{Bug, injected};
-use crate::kv::command::{Session, Written};
-use crate::kv::table::PREFETCH_BATCH;
+use crate::store::command::{Outcome, Session};
+use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 
 /// A full table evicts one in this many sessions.
@@ -32,61 +32,42 @@ pub struct Sessions {
 }
 
 /// A session's latest write and its result.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct CachedResponse {
     /// The write's log index.
     pub(crate) last_used: Index,
     pub(crate) sequence: Sequence,
-    pub(crate) result: Result<Written, Error>,
+    pub(crate) result: Result<Outcome, Error>,
 }
 
 impl Sessions {
-    /// Calls `write` unless the session shows it to be a duplicate. A retry of the latest write
-    /// gets the cached result. Evicts sessions if there are more than `limit`.
-    pub(crate) fn deduplicate(
-        &mut self,
+    /// Returns the result of a write that must not be executed, with the index at which that result
+    /// arose: the cached one for a retry, or an error. Returns `None` for a new write at `index`.
+    pub(crate) fn cached(
+        &self,
         session: &Session,
         index: Index,
-        limit: usize,
-        write: impl FnOnce() -> Result<Written, Error>,
-    ) -> Result<Written, Error> {
-        let known = self.by_client.get_mut(&session.client);
-        let cached = match &known {
+    ) -> Option<(Index, Result<Outcome, Error>)> {
+        let cached = match self.by_client.get(&session.client) {
             Some(known) => match session.sequence.cmp(&known.sequence) {
-                Ordering::Equal => Some(known.result.clone()),
-                Ordering::Less => Some(Err(Error::SequencePassed)),
+                Ordering::Equal => Some((known.last_used, known.result.clone())),
+                Ordering::Less => Some((index, Err(Error::SequencePassed))),
                 Ordering::Greater => None,
             },
-            None if session.opened < self.evicted_up_to => Some(Err(Error::SessionExpired)),
+            None if session.opened < self.evicted_up_to => {
+                Some((index, Err(Error::SessionExpired)))
+            }
             None => None,
         };
-        if let Some(result) = cached
-            && !injected(Bug::AppliesTwice)
-        {
-            return result;
-        }
-        let result = write();
-        let newest =
-            CachedResponse { last_used: index, sequence: session.sequence, result: result.clone() };
-        if let Some(known) = known {
-            *known = newest;
-            return result;
-        }
-        self.by_client.insert(session.client, newest);
-        if self.by_client.len() > limit.max(1) {
-            self.evict_oldest();
-        }
-        result
+        cached.filter(|_| !injected(Bug::AppliesTwice))
     }
 
-    /// Loads these sessions into the CPU cache together, so that their cache misses overlap.
-    pub(crate) fn prefetch<'a>(&self, sessions: impl Iterator<Item = &'a Session>) {
-        let mut found = [None; PREFETCH_BATCH];
-        for (known, session) in found.iter_mut().zip(sessions) {
-            *known = self.by_client.get(&session.client);
+    /// Caches the response to a session's newest write. Evicts sessions if there are more than
+    /// `limit`.
+    pub(crate) fn record(&mut self, client: ClientId, response: CachedResponse, limit: usize) {
+        if self.by_client.insert(client, response).is_none() && self.len() > limit.max(1) {
+            self.evict_oldest();
         }
-        let seen = |known: &CachedResponse| (known.sequence, known.result.is_ok());
-        std::hint::black_box(found.map(|known| known.map(seen)));
     }
 
     /// Evicts the least recently used sessions. Evicting a batch amortizes the full scan, and saves
@@ -140,14 +121,14 @@ impl Sessions {
         &self,
         client: Option<ClientId>,
     ) -> impl Iterator<Item = (ClientId, &CachedResponse)> {
-        let sessions = self.by_client.iter_from(move |other| Some(*other) <= client);
+        let sessions = self.by_client.iter_after(client.as_ref());
         sessions.map(|(client, known)| (*client, known))
     }
 
     /// Appends a session. Returns `false` if `client` is out of order, or if the session should
     /// have been evicted.
     pub(crate) fn push(&mut self, client: ClientId, response: CachedResponse) -> bool {
-        let follows = self.by_client.last().is_none_or(|last| *last < client);
+        let follows = self.by_client.last_key().is_none_or(|last| *last < client);
         let belongs = follows && response.last_used > self.evicted_up_to;
         if belongs {
             self.by_client.insert(client, response);

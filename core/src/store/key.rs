@@ -1,10 +1,10 @@
 //! The store's key type, with a small-string optimization.
 
 use crate::bytes::Bytes;
-use serde::{Serialize, Serializer};
-use std::borrow::Borrow;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::cmp::Ordering;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 /// The longest key stored inline. With its length and the enum tag, it fills three words.
@@ -36,7 +36,10 @@ impl Key {
     }
 
     pub(crate) fn to_bytes(&self) -> Bytes {
-        Bytes::copy_from_slice(self.as_bytes())
+        match self {
+            Self::Short { .. } => Bytes::copy_from_slice(self.as_bytes()),
+            Self::Long(bytes) => bytes.clone().into(),
+        }
     }
 }
 
@@ -46,9 +49,15 @@ impl Serialize for Key {
     }
 }
 
-impl Borrow<[u8]> for Key {
-    fn borrow(&self) -> &[u8] {
-        self.as_bytes()
+impl<'de> Deserialize<'de> for Key {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        <&[u8]>::deserialize(deserializer).map(Self::new)
+    }
+}
+
+impl Hash for Key {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.as_bytes().hash(state);
     }
 }
 

@@ -1,0 +1,143 @@
+//! Applies committed entries to the store, and responds to the writes that proposed them.
+
+use crate::error::Error;
+use crate::id::{EntryId, Index, Ticket};
+use crate::raft::message::Payload;
+use crate::replica::jobs::{Done, Job, JobResult, Query};
+use crate::replica::pending::{Origin, PendingCount};
+use crate::replica::{Dropped, Replica};
+use crate::request::Reply;
+use crate::store::command::{Command, Outcome, Write};
+use crate::store::lease::LeaseInfo;
+use crate::store::txn::Txn;
+use crate::store::{Budget, ReadError};
+
+/// One call to `effects` stops applying and responding after this many times
+/// [`inline_work_max`](crate::config::Limits::inline_work_max).
+const WORK_FACTOR: usize = 8;
+
+impl Replica {
+    /// Applies a bounded number of committed entries, so that heartbeats are not delayed.
+    pub(super) fn apply(&mut self) {
+        for _ in 0..self.config.limits.apply_entries_max {
+            if !self.can_apply() || self.is_out_of_work() {
+                return;
+            }
+            let index = self.applied.index.next();
+            let entry = self.raft.log().entry(index);
+            let entry = entry.expect("entries are not compacted before they are applied");
+            let (id, time) = (EntryId { term: entry.term, index }, entry.time);
+            self.applied_bytes += entry.size();
+            let Payload::Command(bytes) = &entry.payload else {
+                self.applied = id;
+                if let Some((origin, preview)) = self.pending.take_change(id) {
+                    self.respond(origin, Ok(Reply::changed(preview, Some(index))));
+                }
+                continue;
+            };
+            let command = Command::decode(bytes).expect("cannot decode a committed command");
+            if self
+                .within_budget(|this, budget| this.store.charge(&command.write, time, budget))
+                .is_ok()
+            {
+                let result = self.store.apply(index, time, &command);
+                self.on_applied(id, command, result);
+            } else {
+                self.applying = Some(id);
+                self.effects.jobs.push(Job::apply(self.store.clone(), id, time, command));
+            }
+        }
+    }
+
+    /// Whether there is a committed entry to apply, and no job is applying it.
+    pub(super) fn can_apply(&self) -> bool {
+        self.applied.index < self.raft.commit_index() && self.applying.is_none()
+    }
+
+    pub(super) fn is_out_of_work(&self) -> bool {
+        self.work_done > self.config.limits.inline_work_max.saturating_mul(WORK_FACTOR)
+    }
+
+    /// Runs `work` with the budget of the main loop, and accounts for what it used.
+    fn within_budget<T>(&mut self, work: impl FnOnce(&Self, &mut Budget) -> T) -> T {
+        let mut budget = Budget(self.config.limits.inline_work_max);
+        let result = work(self, &mut budget);
+        self.work_done += self.config.limits.inline_work_max - budget.0;
+        result
+    }
+
+    pub(super) fn on_job_done(&mut self, JobResult(done): JobResult) {
+        match *done {
+            Done::Applied { id, command, result, mut store } => {
+                // A leader's snapshot may have overtaken the job.
+                if self.applying.take_if(|applying| *applying == id).is_some() {
+                    std::mem::swap(&mut self.store, &mut store);
+                    self.on_applied(id, command, result);
+                }
+                self.effects.dropped.push(Dropped::Store(store));
+            }
+            Done::Answered { ticket, response } => {
+                self.effects.reply.push((ticket, response));
+                self.effects.jobs.extend(self.query_jobs.finish());
+            }
+        }
+    }
+
+    /// Responds to the write that proposed entry `id`, if it is pending here.
+    fn on_applied(
+        &mut self,
+        id: EntryId,
+        command: Command,
+        (executed_at, result): (Index, Result<Outcome, Error>),
+    ) {
+        self.applied = id;
+        let Some((origin, count_replicas)) = self.pending.take_write(id) else { return };
+        let reply = match result {
+            Ok(outcome) => Reply::applied(executed_at, outcome),
+            Err(error) => return self.respond(origin, Err(error)),
+        };
+        match (origin, reply) {
+            (_, reply @ Reply::Written { .. }) if count_replicas => {
+                let deadline = self.now + self.config.timing.replica_count_timeout;
+                self.pending.add_count(PendingCount { origin, index: id.index, reply, deadline });
+            }
+            (Origin::Client(ticket), reply) => {
+                let txn = if let Write::Txn(txn) = command.write { Some(txn) } else { None };
+                self.complete_write(ticket, reply, txn);
+            }
+            (Origin::Peer { .. }, reply) => self.respond(origin, Ok(reply)),
+        }
+    }
+
+    /// Responds to a client whose write has been applied, expanding a [`Reply::Applied`].
+    pub(super) fn complete_write(&mut self, ticket: Ticket, reply: Reply, txn: Option<Txn>) {
+        let response = match (reply, txn) {
+            (Reply::Applied { outcome: Outcome::Txn(outcome), .. }, Some(txn)) => {
+                return self.run_query(ticket, Query::TxnResult(txn, outcome));
+            }
+            (Reply::Applied { outcome: Outcome::Lease { revision, id, ttl }, .. }, None) => {
+                Ok(Reply::Lease(LeaseInfo { revision, id, ttl, remaining: ttl, keys: Vec::new() }))
+            }
+            (Reply::Applied { outcome: Outcome::Done { revision }, .. }, None) => {
+                Ok(Reply::Done { revision })
+            }
+            (reply @ Reply::Written { .. }, None) => Ok(reply),
+            // The outcome is the cached one of a different kind of write.
+            _ => Err(Error::SequencePassed),
+        };
+        self.effects.reply.push((ticket, response));
+    }
+
+    /// Responds with the result of `query` on the current state: at once, or through a job.
+    pub(super) fn run_query(&mut self, ticket: Ticket, query: Query) {
+        match self.within_budget(|this, budget| query.run(&this.store, &this.config.limits, budget))
+        {
+            Ok(reply) => self.effects.reply.push((ticket, Ok(reply))),
+            Err(ReadError::Failed(error)) => self.effects.reply.push((ticket, Err(error))),
+            Err(ReadError::OverBudget) => {
+                let job = Job::query(self.store.clone(), ticket, query, self.config.limits.clone());
+                self.effects.jobs.extend(self.query_jobs.submit(job));
+            }
+        }
+    }
+}

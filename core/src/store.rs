@@ -1,0 +1,283 @@
+//! The replicated state machine: a multi-version key-value store with etcd's data model.
+//!
+//! The store is deterministic: the same commands give the same state on every node. Cloning it takes
+//! constant time, so snapshots and large operations run on a clone, off the node's main loop.
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | [`command`] | The writes and reads, and their results |
+//! | [`range`], [`txn`] | Range reads and transactions |
+//! | [`lease`] | Leases and their clock |
+//! | [`watch`] | Streams of changes, which are local to a node and not replicated |
+//! | [`session`] | Deduplication of retried writes |
+//! | `mvcc` | The versions of keys, and compaction |
+//! | `state` | The logical state as a sequence of parts, for snapshots and equality |
+
+pub mod command;
+mod key;
+pub mod lease;
+mod mvcc;
+pub mod range;
+mod read;
+pub mod session;
+pub(crate) mod state;
+pub mod txn;
+pub mod watch;
+
+pub use mvcc::{Budget, ReadError};
+
+use crate::bytes::Bytes;
+use crate::config::Retention;
+use crate::error::Error;
+use crate::id::{Index, LeaseId, Revision};
+use crate::time::{ClusterTime, micros};
+use command::{Command, Condition, Outcome, Settings, Write};
+use key::Key;
+use lease::{Leases, TTL_MIN};
+use mvcc::{Mvcc, Position};
+use session::{CachedResponse, Sessions};
+
+/// The most leases that one tick ends. The next tick follows at once if more have expired.
+const EXPIRIES_MAX: usize = 1_000;
+
+/// The most changes that one automatic compaction covers, which bounds the search for its revision.
+const AUTO_COMPACTION_CHANGES_MAX: usize = 32_768;
+
+/// The state that results from applying a prefix of the log.
+///
+/// Equality and hashing use the logical state, so they ignore how much garbage a node has collected.
+#[derive(Clone, Debug, Default)]
+pub struct Store {
+    mvcc: Mvcc,
+    leases: Leases,
+    sessions: Sessions,
+    settings: Settings,
+}
+
+impl Store {
+    /// Applies the committed command at `index`, which the leader stamped with `time`.
+    ///
+    /// A session's write is executed at most once. Returns its result with the index at which it was
+    /// executed, which is an earlier one for a retry. An error leaves all keys and leases unchanged.
+    pub fn apply(
+        &mut self,
+        index: Index,
+        time: ClusterTime,
+        command: &Command,
+    ) -> (Index, Result<Outcome, Error>) {
+        self.leases.clock = self.leases.clock.advanced_to(time);
+        let Some(session) = &command.session else {
+            return (index, self.execute(index, &command.write));
+        };
+        if let Some(cached) = self.sessions.cached(session, index) {
+            return cached;
+        }
+        let result = self.execute(index, &command.write);
+        let response =
+            CachedResponse { last_used: index, sequence: session.sequence, result: result.clone() };
+        self.sessions.record(session.client, response, self.settings.sessions_max as usize);
+        (index, result)
+    }
+
+    /// Charges `budget` for the keys that applying `write` at `time` can visit.
+    ///
+    /// # Errors
+    ///
+    /// [`ReadError::OverBudget`] if there are too many.
+    pub fn charge(
+        &self,
+        write: &Write,
+        time: ClusterTime,
+        budget: &mut Budget,
+    ) -> Result<(), ReadError> {
+        let mut charge_lease = |id| self.leases.keys(id).try_for_each(|_| budget.spend(1));
+        match write {
+            Write::Txn(txn) => self.charge_txn(txn, budget),
+            Write::Revoke { id } => charge_lease(*id),
+            Write::Tick => {
+                let expired = self.leases.expired(self.leases.clock.advanced_to(time));
+                expired.take(EXPIRIES_MAX).try_for_each(charge_lease)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn execute(&mut self, index: Index, write: &Write) -> Result<Outcome, Error> {
+        match write {
+            Write::Set { key, value, condition } => {
+                return self.write_if(key, Some(value.clone()), condition);
+            }
+            Write::Delete { key, condition } => return self.write_if(key, None, condition),
+            Write::Txn(txn) => return self.apply_txn(txn).map(Outcome::Txn),
+            Write::Grant { id, ttl } => {
+                // The timestamp makes IDs differ between clusters.
+                let seed = index.0.rotate_left(40) ^ self.leases.clock.last_command.0;
+                let chosen = id.filter(|id| *id != LeaseId::NONE);
+                let id = chosen.unwrap_or_else(|| self.leases.unused_id(seed));
+                if self.leases.get(id).is_some() {
+                    return Err(Error::LeaseExists);
+                }
+                return Ok(self.start_lease(id, TTL_MIN.max(*ttl)));
+            }
+            Write::KeepAlive { id } => {
+                let lease = self.leases.get(*id).ok_or(Error::LeaseNotFound)?;
+                return Ok(self.start_lease(*id, lease.ttl));
+            }
+            Write::Revoke { id } => {
+                self.leases.get(*id).ok_or(Error::LeaseNotFound)?;
+                self.revoke(*id);
+            }
+            Write::Tick => {
+                let expired = self.leases.expired(self.leases.clock).take(EXPIRIES_MAX);
+                expired.collect::<Vec<_>>().into_iter().for_each(|id| self.revoke(id));
+            }
+            Write::Compact { revision } => self.mvcc.compact(*revision)?,
+            Write::Configure(settings) => self.settings = *settings,
+        }
+        Ok(Outcome::Done { revision: self.revision() })
+    }
+
+    /// Sets `key`, or deletes it if `value` is `None`, provided that `condition` holds.
+    fn write_if(
+        &mut self,
+        key: &[u8],
+        value: Option<Bytes>,
+        condition: &Condition,
+    ) -> Result<Outcome, Error> {
+        // An unconditional set needs no lookup of its own.
+        if value.is_none() || *condition != Condition::Any {
+            let current = self.mvcc.get(key);
+            let revision = current.map(|current| current.position.revision);
+            let holds = match condition {
+                Condition::Any => true,
+                Condition::Absent => current.is_none(),
+                Condition::Value(value) => {
+                    current.is_some_and(|it| it.value.as_ref() == Some(value))
+                }
+                Condition::Revision(expected) => revision == Some(*expected),
+            };
+            if !holds {
+                return Err(Error::ConditionFailed { revision });
+            }
+            if value.is_none() && current.is_none() {
+                return Ok(Outcome::Written { revision: self.revision(), existed: false });
+            }
+        }
+        let existed = self.write_key(Key::new(key), value, LeaseId::NONE);
+        self.mvcc.commit();
+        Ok(Outcome::Written { revision: self.revision(), existed })
+    }
+
+    /// Puts or deletes one key and updates its lease. Returns whether the key existed.
+    fn write_key(&mut self, key: Key, value: Option<Bytes>, lease: LeaseId) -> bool {
+        let replaced = self.mvcc.write(key.clone(), value, lease, self.leases.clock.last_command);
+        self.leases.move_key(&key, replaced.as_ref().map_or(LeaseId::NONE, |old| old.lease), lease);
+        replaced.is_some()
+    }
+
+    fn start_lease(&mut self, id: LeaseId, ttl: u64) -> Outcome {
+        self.leases.start(id, ttl);
+        Outcome::Lease { revision: self.revision(), id, ttl }
+    }
+
+    /// Ends a lease and deletes its keys in key order, in one revision.
+    fn revoke(&mut self, id: LeaseId) {
+        let keys: Vec<Key> = self.leases.keys(id).cloned().collect();
+        for key in keys {
+            self.write_key(key, None, LeaseId::NONE);
+        }
+        self.mvcc.commit();
+        self.leases.remove(id);
+    }
+}
+
+/// Maintenance.
+impl Store {
+    /// Whether [`Store::collect_garbage`] has work to do with this `pinned` revision.
+    pub fn has_garbage(&self, pinned: Revision) -> bool {
+        self.mvcc.has_garbage(pinned)
+    }
+
+    /// Frees up to `count` compacted changes, but none that a read at `pinned` or later needs.
+    pub fn collect_garbage(&mut self, pinned: Revision, count: usize) {
+        self.mvcc.collect_garbage(pinned, count.max(1));
+    }
+
+    /// When the leader must propose the next [`Write::Tick`], or `None` if there are no leases.
+    pub fn next_tick(&self) -> Option<ClusterTime> {
+        self.leases.next_tick()
+    }
+
+    /// The revision to compact to, if the history exceeds `retention` at `now`.
+    ///
+    /// A limit must be exceeded by a tenth before it triggers a compaction, so that compactions are
+    /// batched.
+    pub fn compaction_target(&self, retention: Retention, now: ClusterTime) -> Option<Revision> {
+        // The size of the history is accurate only once earlier compactions are collected.
+        if self.has_garbage(self.compact_revision()) {
+            return None;
+        }
+        let changes = self.mvcc.history().iter_from(&Position::after(self.compact_revision()));
+        let mut changes = changes.peekable();
+        let age = |time: ClusterTime| now.0.saturating_sub(time.0);
+        let age_max = retention.age.map_or(u64::MAX, micros);
+        let bytes_max = retention.bytes.unwrap_or(u64::MAX);
+        let mut bytes = self.mvcc.history_bytes() as u64;
+        let exceeds = |value: u64, limit: u64| value > limit.saturating_add(limit / 10);
+        if !exceeds(age(changes.peek()?.1.time), age_max) && !exceeds(bytes, bytes_max) {
+            return None;
+        }
+        let excess = changes.take(AUTO_COMPACTION_CHANGES_MAX).take_while(|(_, change)| {
+            let is_excess = bytes > bytes_max || age(change.time) > age_max;
+            bytes = bytes.saturating_sub(change.garbage_bytes() as u64);
+            is_excess
+        });
+        excess.last().map(|(position, _)| position.revision)
+    }
+}
+
+/// Read-only accessors.
+impl Store {
+    /// The current revision.
+    pub fn revision(&self) -> Revision {
+        self.mvcc.revision()
+    }
+
+    /// The lowest readable revision, or 0 if the store has never been compacted.
+    pub fn compact_revision(&self) -> Revision {
+        self.mvcc.compacted()
+    }
+
+    /// The number of keys.
+    pub fn len(&self) -> usize {
+        self.mvcc.live_keys()
+    }
+
+    /// Whether there are no keys.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The number of leases.
+    pub fn lease_count(&self) -> usize {
+        self.leases.by_id().len()
+    }
+
+    /// The approximate memory of the keys and their history, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.mvcc.live_bytes() + self.mvcc.history_bytes()
+    }
+
+    /// The session table.
+    pub fn sessions(&self) -> &Sessions {
+        &self.sessions
+    }
+
+    /// The replicated settings.
+    pub fn settings(&self) -> Settings {
+        self.settings
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,152 @@
+//! Leases: timers that delete their keys unless a client keeps them alive.
+//!
+//! Grants, renewals and expiry are all log entries, so every node agrees on them, and a deposed
+//! leader cannot expire a lease that its successor has renewed (etcd #15247).
+//!
+//! Leases run on the *lease clock*, which advances with the timestamps of applied commands and never
+//! faster than real time. It stands still during an election, so a failover extends each lease by
+//! the outage and no more. While leases exist, the leader writes at least every [`TICK_INTERVAL`]. A
+//! longer gap means that it could not accept renewals either (it was paused, or disks were full), so
+//! a gap counts as at most [`GAP_MAX`].
+
+use crate::bytes::Bytes;
+use crate::collections::cow_map::CowMap;
+use crate::id::{LeaseId, Revision};
+use crate::store::key::Key;
+use crate::text;
+use crate::time::{ClusterTime, micros};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// A shorter time to live is raised to this, in seconds, as in etcd.
+pub const TTL_MIN: u64 = 2;
+
+/// The longest time to live in seconds, as in etcd.
+pub const TTL_MAX: u64 = 9_000_000_000;
+
+/// The longest time between two commands while leases exist.
+pub const TICK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The most that the lease clock advances between two commands.
+pub const GAP_MAX: Duration = Duration::from_secs(1);
+
+/// The state of a lease, as reported to clients.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaseInfo {
+    /// The store's current revision.
+    pub revision: Revision,
+    /// The lease.
+    pub id: LeaseId,
+    /// The granted time to live in seconds. Each renewal restarts it.
+    pub ttl: u64,
+    /// The whole seconds left without a renewal.
+    pub remaining: u64,
+    /// The attached keys in order, if they were requested.
+    #[serde(with = "text::list")]
+    pub keys: Vec<Bytes>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Lease {
+    /// In seconds.
+    pub(crate) ttl: u64,
+    /// On the lease clock.
+    pub(crate) expires_at: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct LeaseClock {
+    /// The clock's reading in microseconds.
+    now: u64,
+    /// The timestamp of the last applied command.
+    pub(crate) last_command: ClusterTime,
+}
+
+impl LeaseClock {
+    pub(crate) fn advanced_to(self, time: ClusterTime) -> Self {
+        let elapsed = time.0.saturating_sub(self.last_command.0).min(micros(GAP_MAX));
+        Self { now: self.now.saturating_add(elapsed), last_command: time.max(self.last_command) }
+    }
+}
+
+/// The lease table.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Leases {
+    pub(crate) clock: LeaseClock,
+    by_id: CowMap<LeaseId, Lease>,
+    by_expiry: CowMap<(u64, LeaseId), ()>,
+    /// Derived from the keys' `lease` fields.
+    keys: CowMap<(LeaseId, Key), ()>,
+}
+
+impl Leases {
+    pub(crate) fn by_id(&self) -> &CowMap<LeaseId, Lease> {
+        &self.by_id
+    }
+
+    pub(crate) fn get(&self, id: LeaseId) -> Option<Lease> {
+        self.by_id.get(&id).copied()
+    }
+
+    /// Derives an unused ID from `seed`. It is positive as an `i64`, as etcd's clients expect.
+    pub(crate) fn unused_id(&self, seed: u64) -> LeaseId {
+        let mixed = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let mut candidates = (0..).map(|probe| LeaseId((mixed >> 1) ^ probe));
+        let unused = candidates.find(|id| *id != LeaseId::NONE && self.get(*id).is_none());
+        unused.expect("there are fewer leases than IDs")
+    }
+
+    /// Grants or renews a lease: it expires `ttl` seconds from now.
+    pub(crate) fn start(&mut self, id: LeaseId, ttl: u64) {
+        let expires_at = self.clock.now.saturating_add(ttl.saturating_mul(1_000_000));
+        self.insert(id, Lease { ttl, expires_at });
+    }
+
+    pub(crate) fn insert(&mut self, id: LeaseId, lease: Lease) {
+        if let Some(old) = self.by_id.insert(id, lease) {
+            self.by_expiry.remove(&(old.expires_at, id));
+        }
+        self.by_expiry.insert((lease.expires_at, id), ());
+    }
+
+    /// Removes a lease. The caller deletes its keys.
+    pub(crate) fn remove(&mut self, id: LeaseId) {
+        if let Some(lease) = self.by_id.remove(&id) {
+            self.by_expiry.remove(&(lease.expires_at, id));
+        }
+    }
+
+    /// Moves `key` from one lease to another. Either may be [`LeaseId::NONE`].
+    pub(crate) fn move_key(&mut self, key: &Key, from: LeaseId, to: LeaseId) {
+        if from != to && from != LeaseId::NONE {
+            self.keys.remove(&(from, key.clone()));
+        }
+        if from != to && to != LeaseId::NONE {
+            self.keys.insert((to, key.clone()), ());
+        }
+    }
+
+    /// The keys attached to a lease, in key order.
+    pub(crate) fn keys(&self, id: LeaseId) -> impl Iterator<Item = &Key> {
+        let attached = self.keys.iter_from(&(id, Key::new(&[])));
+        attached.map_while(move |((lease, key), ())| (*lease == id).then_some(key))
+    }
+
+    /// The leases that have run out at `clock`, earliest first.
+    pub(crate) fn expired(&self, clock: LeaseClock) -> impl Iterator<Item = LeaseId> {
+        self.by_expiry.iter().map_while(move |((at, id), ())| (*at <= clock.now).then_some(*id))
+    }
+
+    /// The whole seconds that `lease` has left, allowing for the time since the last command.
+    pub(crate) fn remaining(&self, lease: Lease) -> u64 {
+        let now = self.clock.now.saturating_add(micros(TICK_INTERVAL));
+        lease.expires_at.saturating_sub(now) / 1_000_000
+    }
+
+    /// When the leader must propose the next tick, or `None` if there are no leases.
+    pub(crate) fn next_tick(&self) -> Option<ClusterTime> {
+        let ((first_expiry, _), ()) = self.by_expiry.iter().next()?;
+        let delay = first_expiry.saturating_sub(self.clock.now).min(micros(TICK_INTERVAL));
+        Some(ClusterTime(self.clock.last_command.0.saturating_add(delay)))
+    }
+}

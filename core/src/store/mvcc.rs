@@ -1,0 +1,452 @@
+//! Multi-version storage of keys: an index of the newest versions, and a history of changes.
+//!
+//! Every put or delete appends a change to the history, which links the key's new version to its
+//! previous one. A read of the past starts at the index and follows these links. A watch is a cursor
+//! into the history.
+//!
+//! Compaction has two steps. [`Mvcc::compact`] is replicated and only moves the lowest readable
+//! revision. [`Mvcc::collect_garbage`] is local and frees the memory a little at a time.
+
+use crate::bytes::Bytes;
+use crate::collections::cow_map::CowMap;
+use crate::error::Error;
+use crate::id::{LeaseId, Revision};
+use crate::store::key::Key;
+use crate::store::range::{Item, KeyRange, Range, RangeResult, SortBy};
+use crate::time::ClusterTime;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The approximate memory of a version apart from its key and value, in bytes.
+const VERSION_OVERHEAD_BYTES: usize = 160;
+
+/// The approximate memory of a history entry in bytes.
+const CHANGE_BYTES: usize = 40;
+
+/// A position in the history. A read at a position sees the changes before it.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub(crate) struct Position {
+    pub(crate) revision: Revision,
+    /// The change's number within its revision, from 0.
+    pub(crate) sub: u64,
+}
+
+impl Position {
+    /// The position before all changes of `revision`.
+    pub(crate) fn start_of(revision: Revision) -> Self {
+        Self { revision, sub: 0 }
+    }
+
+    /// The position after all changes of `revision`.
+    pub(crate) fn after(revision: Revision) -> Self {
+        Self::start_of(revision.next())
+    }
+
+    /// The revision of the last change before this position.
+    pub(crate) fn last_revision(self) -> Revision {
+        if self.sub > 0 { self.revision } else { self.revision.prev() }
+    }
+
+    pub(crate) fn next(self) -> Self {
+        Self { sub: self.sub.saturating_add(1), ..self }
+    }
+}
+
+/// One version of a key, or a tombstone.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Version {
+    pub(crate) key: Key,
+    /// `None` in a tombstone, whose remaining fields are zero except for `position`.
+    pub(crate) value: Option<Bytes>,
+    /// The change that wrote this version. Its revision is the key's `mod_revision`.
+    pub(crate) position: Position,
+    pub(crate) create_revision: Revision,
+    pub(crate) version: u64,
+    /// [`LeaseId::NONE`] if the key has no lease.
+    pub(crate) lease: LeaseId,
+}
+
+impl Version {
+    pub(crate) fn is_live(&self) -> bool {
+        self.value.is_some()
+    }
+
+    pub(crate) fn item(&self, keys_only: bool) -> Item {
+        Item {
+            key: self.key.to_bytes(),
+            value: self.value.as_ref().filter(|_| !keys_only).cloned(),
+            create_revision: self.create_revision,
+            mod_revision: self.position.revision,
+            version: self.version,
+            lease: Some(self.lease).filter(|lease| *lease != LeaseId::NONE),
+        }
+    }
+
+    pub(crate) fn size(&self) -> usize {
+        let value_bytes = self.value.as_ref().map_or(0, |value| value.len());
+        VERSION_OVERHEAD_BYTES + self.key.as_bytes().len() + value_bytes
+    }
+}
+
+/// A put or a delete in the history.
+#[derive(Clone, Debug)]
+pub(crate) struct Change {
+    pub(crate) new: Arc<Version>,
+    /// The version or tombstone that `new` replaced, until it is garbage collected.
+    pub(crate) previous: Option<Arc<Version>>,
+    /// When the change was proposed, for retention by age.
+    pub(crate) time: ClusterTime,
+}
+
+impl Change {
+    /// The key's value before the change, if it had one.
+    pub(crate) fn previous_item(&self) -> Option<Item> {
+        self.previous.as_ref().filter(|old| old.is_live()).map(|old| old.item(false))
+    }
+
+    /// The memory that compacting this change frees.
+    pub(crate) fn garbage_bytes(&self) -> usize {
+        let replaced = self.previous.as_ref().filter(|old| old.is_live());
+        let tombstone = if self.new.is_live() { 0 } else { self.new.size() };
+        CHANGE_BYTES + tombstone + replaced.map_or(0, |old| old.size())
+    }
+}
+
+/// Limits how many keys and versions an operation may visit.
+#[derive(Debug)]
+pub struct Budget(pub usize);
+
+/// Why a read has no result.
+#[derive(Debug)]
+pub enum ReadError {
+    /// The read has failed.
+    Failed(Error),
+    /// The read needs a larger [`Budget`].
+    OverBudget,
+}
+
+impl From<Error> for ReadError {
+    fn from(error: Error) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl Budget {
+    /// Runs `read` without a limit on its work.
+    ///
+    /// # Errors
+    ///
+    /// The error with which `read` has failed.
+    pub fn unlimited<T>(read: impl FnOnce(&mut Self) -> Result<T, ReadError>) -> Result<T, Error> {
+        read(&mut Self(usize::MAX)).map_err(|error| match error {
+            ReadError::Failed(error) => error,
+            ReadError::OverBudget => unreachable!("the budget is unlimited"),
+        })
+    }
+
+    pub(crate) fn spend(&mut self, units: usize) -> Result<(), ReadError> {
+        self.0 = self.0.checked_sub(units).ok_or(ReadError::OverBudget)?;
+        Ok(())
+    }
+}
+
+/// The keys with their retained history.
+#[derive(Clone, Debug)]
+pub(crate) struct Mvcc {
+    /// The newest version of each key. A tombstone stays until it is garbage collected.
+    index: CowMap<Key, Arc<Version>>,
+    history: CowMap<Position, Change>,
+    /// The position of the next change. Its `sub` is 0 between commands.
+    next: Position,
+    /// The lowest revision that clients may read.
+    compacted: Revision,
+    /// The lowest revision that is still intact in memory. At most `compacted`.
+    floor: Revision,
+    /// The first change that garbage collection has not visited.
+    collected: Position,
+    live_keys: usize,
+    live_bytes: usize,
+    history_bytes: usize,
+}
+
+impl Default for Mvcc {
+    /// An empty store is at revision 1, as in etcd.
+    fn default() -> Self {
+        Self::restore(Revision(1), Revision(0))
+    }
+}
+
+impl Mvcc {
+    /// An empty store at these revisions, to be filled from a snapshot.
+    pub(crate) fn restore(revision: Revision, compacted: Revision) -> Self {
+        Self {
+            index: CowMap::default(),
+            history: CowMap::default(),
+            next: Position::after(revision),
+            compacted,
+            floor: compacted,
+            collected: Position::after(compacted),
+            live_keys: 0,
+            live_bytes: 0,
+            history_bytes: 0,
+        }
+    }
+
+    pub(crate) fn revision(&self) -> Revision {
+        self.next.revision.prev()
+    }
+
+    /// The position that sees every change so far.
+    pub(crate) fn head(&self) -> Position {
+        self.next
+    }
+
+    pub(crate) fn compacted(&self) -> Revision {
+        self.compacted
+    }
+
+    pub(crate) fn floor(&self) -> Revision {
+        self.floor
+    }
+
+    pub(crate) fn live_keys(&self) -> usize {
+        self.live_keys
+    }
+
+    pub(crate) fn live_bytes(&self) -> usize {
+        self.live_bytes
+    }
+
+    pub(crate) fn history_bytes(&self) -> usize {
+        self.history_bytes
+    }
+
+    pub(crate) fn index(&self) -> &CowMap<Key, Arc<Version>> {
+        &self.index
+    }
+
+    pub(crate) fn history(&self) -> &CowMap<Position, Change> {
+        &self.history
+    }
+
+    /// Checks that clients may read `revision`.
+    pub(crate) fn check_readable(&self, revision: Revision) -> Result<(), Error> {
+        if revision > self.revision() {
+            Err(Error::FutureRevision { revision: self.revision() })
+        } else if revision < self.compacted {
+            Err(Error::Compacted { compact_revision: self.compacted })
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The current version of `key`, if the key exists.
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&Version> {
+        self.index.get(&Key::new(key)).map(|newest| &**newest).filter(|newest| newest.is_live())
+    }
+
+    /// The version or tombstone that `version` replaced, if it is retained.
+    pub(crate) fn previous(&self, version: &Version) -> Option<&Arc<Version>> {
+        self.history.get(&version.position)?.previous.as_ref()
+    }
+
+    /// Follows a key's versions from `newest` back to the one that is visible at `at`.
+    pub(crate) fn version_at<'a>(
+        &'a self,
+        newest: &'a Arc<Version>,
+        at: Position,
+        budget: &mut Budget,
+    ) -> Result<Option<&'a Arc<Version>>, ReadError> {
+        let mut version = newest;
+        loop {
+            budget.spend(1)?;
+            if version.position < at {
+                return Ok(Some(version).filter(|version| version.is_live()));
+            }
+            let Some(previous) = self.previous(version) else { return Ok(None) };
+            version = previous;
+        }
+    }
+
+    /// Calls `visit` in key order for each key in `keys` that exists at `at`.
+    pub(crate) fn scan<'a>(
+        &'a self,
+        keys: &KeyRange,
+        at: Position,
+        budget: &mut Budget,
+        mut visit: impl FnMut(&'a Arc<Version>),
+    ) -> Result<(), ReadError> {
+        let start = Key::new(keys.start());
+        let mut visit_key = |newest| {
+            self.version_at(newest, at, budget).map(|version| version.map_or((), &mut visit))
+        };
+        if let KeyRange::Key(_) = keys {
+            return self.index.get(&start).map_or(Ok(()), visit_key);
+        }
+        let entries = self.index.iter_from(&start);
+        entries
+            .take_while(|(key, _)| keys.contains(key.as_bytes()))
+            .try_for_each(|(_, newest)| visit_key(newest))
+    }
+
+    /// Evaluates `range` as of `now`, or as of its own revision. That revision must be intact.
+    pub(crate) fn range(
+        &self,
+        range: &Range,
+        now: Position,
+        budget: &mut Budget,
+    ) -> Result<RangeResult, ReadError> {
+        let at = range.revision.map_or(now, Position::after);
+        let limit = range.limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
+        let is_key_order = range.sort_by == SortBy::Key && !range.descending;
+        let (mut count, mut selected) = (0, Vec::new());
+        self.scan(&range.keys, at, budget, |version| {
+            count += 1;
+            // In key order, one version beyond the limit is enough to know that there are more.
+            let is_needed = !range.count_only && (!is_key_order || selected.len() <= limit);
+            if is_needed
+                && range.mod_revision.admits(version.position.revision)
+                && range.create_revision.admits(version.create_revision)
+            {
+                selected.push(version);
+            }
+        })?;
+        if !is_key_order {
+            selected.sort_by(|a, b| {
+                let order = match range.sort_by {
+                    SortBy::Key => a.key.cmp(&b.key),
+                    SortBy::Version => a.version.cmp(&b.version),
+                    SortBy::CreateRevision => a.create_revision.cmp(&b.create_revision),
+                    SortBy::ModRevision => a.position.revision.cmp(&b.position.revision),
+                    SortBy::Value => a.value.cmp(&b.value),
+                };
+                if range.descending { order.reverse() } else { order }
+            });
+        }
+        let more = selected.len() > limit;
+        let items = selected.iter().take(limit).map(|version| version.item(range.keys_only));
+        Ok(RangeResult { revision: now.last_revision(), items: items.collect(), count, more })
+    }
+
+    /// Writes a version of `key`, or a tombstone if `value` is `None`, as part of the next revision.
+    /// Returns the version that it replaces, if the key existed.
+    pub(crate) fn write(
+        &mut self,
+        key: Key,
+        value: Option<Bytes>,
+        lease: LeaseId,
+        time: ClusterTime,
+    ) -> Option<Arc<Version>> {
+        let position = self.next;
+        self.next = position.next();
+        let mut new = None;
+        let previous = self.index.insert_with(key, |key, previous| {
+            let (create_revision, version) = match previous.filter(|old| old.is_live()) {
+                _ if value.is_none() => (Revision(0), 0),
+                Some(old) => (old.create_revision, old.version.saturating_add(1)),
+                None => (position.revision, 1),
+            };
+            let key = key.clone();
+            let version = Version { key, value, position, create_revision, version, lease };
+            new.insert(Arc::new(version)).clone()
+        });
+        let new = new.expect("insert_with has called the closure");
+        self.record(Change { new, previous, time })
+    }
+
+    /// Appends a change whose new version is already in the index.
+    fn record(&mut self, change: Change) -> Option<Arc<Version>> {
+        let replaced = change.previous.clone().filter(|old| old.is_live());
+        if let Some(old) = &replaced {
+            self.live_keys -= 1;
+            self.live_bytes -= old.size();
+        }
+        if change.new.is_live() {
+            self.live_keys += 1;
+            self.live_bytes += change.new.size();
+        }
+        self.history_bytes += change.garbage_bytes();
+        self.history.insert(change.new.position, change);
+        replaced
+    }
+
+    /// Ends the current revision, if anything was written in it. Returns whether that is the case.
+    pub(crate) fn commit(&mut self) -> bool {
+        let has_changes = self.next.sub > 0;
+        if has_changes {
+            self.next = Position::after(self.next.revision);
+        }
+        has_changes
+    }
+
+    /// Makes the revisions below `revision` unreadable.
+    pub(crate) fn compact(&mut self, revision: Revision) -> Result<(), Error> {
+        if revision <= self.compacted {
+            return Err(Error::Compacted { compact_revision: self.compacted });
+        }
+        self.check_readable(revision)?;
+        self.compacted = revision;
+        Ok(())
+    }
+
+    /// Whether [`Mvcc::collect_garbage`] has work to do with this `pinned` revision.
+    pub(crate) fn has_garbage(&self, pinned: Revision) -> bool {
+        self.floor < self.compacted.min(pinned) || self.collected < Position::after(self.floor)
+    }
+
+    /// Frees up to `count` compacted changes, but keeps the revisions from `pinned` on readable.
+    ///
+    /// The changes of the lowest readable revision stay in the history, because a watch may start
+    /// there and must see its deletes (etcd #18089). Only the versions they replaced are freed.
+    pub(crate) fn collect_garbage(&mut self, pinned: Revision, count: usize) {
+        let target = self.compacted.min(pinned);
+        if target > self.floor {
+            (self.floor, self.collected) = (target, Position::default());
+        }
+        let end = Position::after(self.floor);
+        let positions = self.history.iter_from(&self.collected).map(|(position, _)| *position);
+        let positions: Vec<Position> =
+            positions.take_while(|position| *position < end).take(count).collect();
+        let last = positions.last().filter(|_| positions.len() == count);
+        self.collected = last.map_or(end, |last| last.next());
+        for position in positions {
+            let Some(change) = self.history.remove(&position) else { continue };
+            self.history_bytes -= change.garbage_bytes();
+            let is_newest = |newest: &Arc<Version>| Arc::ptr_eq(newest, &change.new);
+            if !change.new.is_live() && self.index.get(&change.new.key).is_some_and(is_newest) {
+                self.index.remove(&change.new.key);
+            }
+            if position.revision == self.floor {
+                let change = Change { previous: None, ..change };
+                self.history_bytes += change.garbage_bytes();
+                self.history.insert(position, change);
+            }
+        }
+    }
+
+    /// Adds a version from a snapshot that precedes the retained history. Returns `false` if it is
+    /// invalid; the store must then be discarded.
+    pub(crate) fn restore_base(&mut self, version: Arc<Version>) -> bool {
+        self.live_keys += 1;
+        self.live_bytes += version.size();
+        version.is_live()
+            && version.position.revision < self.compacted
+            && self.index.insert(version.key.clone(), version).is_none()
+    }
+
+    /// Replays a change from a snapshot, and returns the version that it replaces if the key
+    /// existed. Fails if the change is invalid; the store must then be discarded.
+    pub(crate) fn restore_change(
+        &mut self,
+        new: Arc<Version>,
+        time: ClusterTime,
+    ) -> Result<Option<Arc<Version>>, ()> {
+        let previous = self.index.insert(new.key.clone(), new.clone());
+        let is_valid = (Position::start_of(self.compacted)..self.next).contains(&new.position)
+            && (new.position.revision > self.compacted || previous.is_none())
+            && (new.is_live() || new.lease == LeaseId::NONE);
+        if is_valid { Ok(self.record(Change { new, previous, time })) } else { Err(()) }
+    }
+}

@@ -1,0 +1,198 @@
+//! Key ranges, and range reads with etcd's filters, sorting and limits.
+
+use crate::bytes::Bytes;
+use crate::id::{LeaseId, Revision};
+use crate::text;
+use serde::{Deserialize, Serialize};
+
+/// A set of adjacent keys. Keys are ordered bytewise.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum KeyRange {
+    /// Exactly this key.
+    Key(#[serde(with = "text")] Bytes),
+    /// All keys with this prefix. The empty prefix selects every key.
+    Prefix(#[serde(with = "text")] Bytes),
+    /// This key and all keys after it.
+    From(#[serde(with = "text")] Bytes),
+    /// The keys from `start` up to but excluding `end`. Empty unless `start < end`.
+    Between {
+        /// The first key.
+        #[serde(with = "text")]
+        start: Bytes,
+        /// The first key after the range.
+        #[serde(with = "text")]
+        end: Bytes,
+    },
+}
+
+impl KeyRange {
+    /// The lower bound, inclusive.
+    pub fn start(&self) -> &Bytes {
+        match self {
+            Self::Key(start) | Self::Prefix(start) | Self::From(start) => start,
+            Self::Between { start, .. } => start,
+        }
+    }
+
+    /// The upper bound, exclusive, or `None` if there is none.
+    pub fn end(&self) -> Option<Bytes> {
+        match self {
+            Self::Key(key) => Some([key, &[0][..]].concat().into()),
+            Self::Prefix(prefix) => {
+                let last = prefix.iter().rposition(|byte| *byte < u8::MAX)?;
+                Some([&prefix[..last], &[prefix[last] + 1]].concat().into())
+            }
+            Self::From(_) => None,
+            Self::Between { end, .. } => Some(end.clone()),
+        }
+    }
+
+    /// Whether `key` is in the range.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        match self {
+            Self::Key(only) => key == &only[..],
+            Self::Prefix(prefix) => key.starts_with(prefix),
+            Self::From(start) => key >= &start[..],
+            Self::Between { start, end } => key >= &start[..] && key < &end[..],
+        }
+    }
+
+    /// Whether no key can be in the range.
+    pub fn is_empty(&self) -> bool {
+        match self {
+            Self::Key(key) => key.is_empty(),
+            Self::Prefix(_) | Self::From(_) => false,
+            Self::Between { start, end } => start >= end,
+        }
+    }
+
+    /// The total length of the bounds in bytes.
+    pub fn size(&self) -> usize {
+        match self {
+            Self::Between { start, end } => start.len() + end.len(),
+            _ => self.start().len(),
+        }
+    }
+}
+
+/// One version of a key.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Item {
+    /// The key.
+    #[serde(with = "text")]
+    pub key: Bytes,
+    /// The value, or `None` in a keys-only read and in the event of a delete.
+    #[serde(with = "text::option")]
+    pub value: Option<Bytes>,
+    /// The revision that created the key. Deleting and recreating the key resets it.
+    pub create_revision: Revision,
+    /// The revision that last modified the key.
+    pub mod_revision: Revision,
+    /// The number of puts since the key was created, starting at 1.
+    pub version: u64,
+    /// The lease whose expiry deletes the key, if any.
+    pub lease: Option<LeaseId>,
+}
+
+impl Item {
+    /// The approximate size in bytes, in memory or encoded.
+    pub fn size(&self) -> usize {
+        48 + self.key.len() + self.value.as_ref().map_or(0, |value| value.len())
+    }
+}
+
+/// A read of the keys in a range (etcd's `RangeRequest`).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Range {
+    /// The keys to read.
+    pub keys: KeyRange,
+    /// Read the store as it was at this revision. The default is the current state.
+    #[serde(default)]
+    pub revision: Option<Revision>,
+    /// The maximum number of items, applied after filtering and sorting.
+    #[serde(default)]
+    pub limit: Option<u64>,
+    /// The field to sort by. Ties stay in ascending key order.
+    #[serde(default)]
+    pub sort_by: SortBy,
+    /// Whether to sort in descending order.
+    #[serde(default)]
+    pub descending: bool,
+    /// Whether to omit the values.
+    #[serde(default)]
+    pub keys_only: bool,
+    /// Whether to return only the count.
+    #[serde(default)]
+    pub count_only: bool,
+    /// Return only the items whose `mod_revision` is within these bounds.
+    #[serde(default)]
+    pub mod_revision: RevisionBounds,
+    /// Return only the items whose `create_revision` is within these bounds.
+    #[serde(default)]
+    pub create_revision: RevisionBounds,
+}
+
+impl Range {
+    /// Reads the current items in `keys`, in key order.
+    pub fn new(keys: KeyRange) -> Self {
+        Self {
+            keys,
+            revision: None,
+            limit: None,
+            sort_by: SortBy::Key,
+            descending: false,
+            keys_only: false,
+            count_only: false,
+            mod_revision: RevisionBounds::default(),
+            create_revision: RevisionBounds::default(),
+        }
+    }
+}
+
+/// The field by which a [`Range`] is sorted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SortBy {
+    /// [`Item::key`].
+    #[default]
+    Key,
+    /// [`Item::version`].
+    Version,
+    /// [`Item::create_revision`].
+    CreateRevision,
+    /// [`Item::mod_revision`].
+    ModRevision,
+    /// [`Item::value`].
+    Value,
+}
+
+/// Inclusive bounds on a revision. The default admits every revision.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RevisionBounds {
+    /// The lowest revision admitted.
+    pub min: Revision,
+    /// The highest revision admitted, if there is a limit.
+    pub max: Option<Revision>,
+}
+
+impl RevisionBounds {
+    pub(super) fn admits(self, revision: Revision) -> bool {
+        self.min <= revision && self.max.is_none_or(|max| revision <= max)
+    }
+}
+
+/// The result of a [`Range`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RangeResult {
+    /// The store's current revision, even if an earlier one was read.
+    pub revision: Revision,
+    /// The selected items.
+    pub items: Vec<Item>,
+    /// The number of keys in the whole range, before the revision bounds and the limit.
+    pub count: u64,
+    /// Whether the limit cut off any items.
+    pub more: bool,
+}

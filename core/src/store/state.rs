@@ -1,0 +1,206 @@
+//! The store's logical state as a canonical sequence of parts.
+//!
+//! Replicas that have applied the same commands yield the same parts, however much garbage each has
+//! collected. Snapshots encode this sequence, so one leader can resume another's transfer.
+
+use crate::id::{ClientId, Index, LeaseId, Revision};
+use crate::store::Store;
+use crate::store::command::Settings;
+use crate::store::key::Key;
+use crate::store::lease::{Lease, LeaseClock, Leases};
+use crate::store::mvcc::{Mvcc, Position, Version};
+use crate::store::session::{CachedResponse, Sessions};
+use crate::time::ClusterTime;
+use serde::{Deserialize, Serialize};
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+/// The scalar part of the state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Header {
+    /// Stored explicitly, because compaction may have removed its changes (etcd #17780).
+    revision: Revision,
+    compact_revision: Revision,
+    lease_clock: LeaseClock,
+    /// The highest `last_used` of any evicted session.
+    evicted_up_to: Index,
+    settings: Settings,
+}
+
+/// An element of the state. The sequence has all parts of one variant before those of the next.
+///
+/// A *base* version was written before the compacted revision and is still visible at it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) enum Part {
+    /// The base version of a key that has not changed since. In key order.
+    Key(Arc<Version>),
+    /// A change at the compacted revision or later. In history order.
+    Change {
+        new: Arc<Version>,
+        time: ClusterTime,
+        /// The base version that it replaced, if any.
+        base: Option<Arc<Version>>,
+    },
+    /// In ID order.
+    Lease(LeaseId, Lease),
+    /// In ID order.
+    Session(ClientId, CachedResponse),
+}
+
+/// The last element visited, after which the sequence can be resumed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Cursor {
+    #[default]
+    Start,
+    Key(Key),
+    Change(Position),
+    Lease(LeaseId),
+    Session(ClientId),
+}
+
+impl Store {
+    pub(crate) fn header(&self) -> Header {
+        Header {
+            revision: self.revision(),
+            compact_revision: self.compact_revision(),
+            lease_clock: self.leases.clock,
+            evicted_up_to: self.sessions.evicted_up_to(),
+            settings: self.settings,
+        }
+    }
+
+    /// Iterates over the parts after `cursor`. A key that has no part of its own yields `None`, so
+    /// that callers can bound their work.
+    pub(crate) fn parts_after(
+        &self,
+        cursor: &Cursor,
+    ) -> impl Iterator<Item = (Cursor, Option<Part>)> + use<'_> {
+        let compacted = self.compact_revision();
+        let is_base = move |version: &&Arc<Version>| {
+            version.is_live() && version.position.revision < compacted
+        };
+        let (index, history) = (self.mvcc.index(), self.mvcc.history());
+
+        let keys = match cursor {
+            Cursor::Start => Some(index.iter()),
+            Cursor::Key(last) => Some(index.iter_after(Some(last))),
+            _ => None,
+        };
+        let keys = keys.into_iter().flatten().map(move |(key, newest)| {
+            (Cursor::Key(key.clone()), Some(newest).filter(is_base).cloned().map(Part::Key))
+        });
+
+        let changes = match cursor {
+            Cursor::Start | Cursor::Key(_) => {
+                Some(history.iter_from(&Position::start_of(compacted)))
+            }
+            Cursor::Change(last) => Some(history.iter_after(Some(last))),
+            _ => None,
+        };
+        let changes = changes.into_iter().flatten().map(move |(position, change)| {
+            let replaced = change.previous.as_ref().filter(|_| position.revision > compacted);
+            let (new, base) = (change.new.clone(), replaced.filter(is_base).cloned());
+            (Cursor::Change(*position), Some(Part::Change { new, time: change.time, base }))
+        });
+
+        let leases = match cursor {
+            Cursor::Lease(last) => Some(self.leases.by_id().iter_after(Some(last))),
+            Cursor::Session(_) => None,
+            _ => Some(self.leases.by_id().iter()),
+        };
+        let leases = leases.into_iter().flatten();
+        let leases = leases.map(|(id, lease)| (Cursor::Lease(*id), Some(Part::Lease(*id, *lease))));
+
+        let last_client = if let Cursor::Session(last) = cursor { Some(*last) } else { None };
+        let sessions = self.sessions.after(last_client).map(|(client, cached)| {
+            (Cursor::Session(client), Some(Part::Session(client, cached.clone())))
+        });
+        keys.chain(changes).chain(leases).chain(sessions)
+    }
+
+    fn parts(&self) -> impl Iterator<Item = Part> {
+        self.parts_after(&Cursor::Start).filter_map(|(_, part)| part)
+    }
+}
+
+impl PartialEq for Store {
+    fn eq(&self, other: &Self) -> bool {
+        self.header() == other.header() && self.parts().eq(other.parts())
+    }
+}
+
+impl Eq for Store {}
+
+impl Hash for Store {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.header().hash(state);
+        self.parts().for_each(|part| part.hash(state));
+    }
+}
+
+/// Rebuilds a store, with its derived indexes, from a header and parts.
+#[derive(Clone, Debug)]
+pub(crate) struct Builder {
+    store: Store,
+    last: Cursor,
+}
+
+impl Builder {
+    /// Returns `None` if the header is invalid.
+    pub(crate) fn new(header: Header) -> Option<Self> {
+        let Header { revision, compact_revision, lease_clock, evicted_up_to, settings } = header;
+        let is_valid = (1..=i64::MAX as u64).contains(&revision.0) && compact_revision <= revision;
+        let mut leases = Leases::default();
+        leases.clock = lease_clock;
+        let (mvcc, sessions) =
+            (Mvcc::restore(revision, compact_revision), Sessions::new(evicted_up_to));
+        is_valid.then(|| Self {
+            store: Store { mvcc, leases, sessions, settings },
+            last: Cursor::Start,
+        })
+    }
+
+    /// Adds the next part. Returns `false` if it is invalid or out of order.
+    pub(crate) fn push(&mut self, part: Part) -> bool {
+        let cursor = match &part {
+            Part::Key(version) => Cursor::Key(version.key.clone()),
+            Part::Change { new, .. } => Cursor::Change(new.position),
+            Part::Lease(id, _) => Cursor::Lease(*id),
+            Part::Session(client, _) => Cursor::Session(*client),
+        };
+        if cursor <= self.last {
+            return false;
+        }
+        self.last = cursor;
+        match part {
+            Part::Key(version) => self.push_base(version),
+            Part::Change { new, time, base } => {
+                let is_after_base = new.position.revision > self.store.compact_revision();
+                let is_valid = |base: &Version| is_after_base && base.key == new.key;
+                base.is_none_or(|base| is_valid(&base) && self.push_base(base))
+                    && self.push_change(new, time)
+            }
+            Part::Lease(id, lease) => {
+                self.store.leases.insert(id, lease);
+                id != LeaseId::NONE
+            }
+            Part::Session(client, cached) => self.store.sessions.push(client, cached),
+        }
+    }
+
+    fn push_base(&mut self, version: Arc<Version>) -> bool {
+        self.store.leases.move_key(&version.key, LeaseId::NONE, version.lease);
+        self.store.mvcc.restore_base(version)
+    }
+
+    fn push_change(&mut self, new: Arc<Version>, time: ClusterTime) -> bool {
+        let Ok(replaced) = self.store.mvcc.restore_change(new.clone(), time) else { return false };
+        let old_lease = replaced.map_or(LeaseId::NONE, |old| old.lease);
+        self.store.leases.move_key(&new.key, old_lease, new.lease);
+        true
+    }
+
+    pub(crate) fn finish(self) -> Store {
+        self.store
+    }
+}

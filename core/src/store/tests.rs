@@ -1,0 +1,206 @@
+use super::command::{Found, Read};
+use super::range::{KeyRange, Range};
+use super::txn::{Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnResult};
+use super::*;
+use crate::config::Limits;
+use std::time::Duration;
+
+/// A store with a log position and a clock.
+#[derive(Default)]
+struct Fixture {
+    store: Store,
+    index: Index,
+    time: ClusterTime,
+}
+
+impl Fixture {
+    fn write(&mut self, write: Write) -> Result<Outcome, Error> {
+        self.index = self.index.next();
+        self.store.apply(self.index, self.time, &Command { session: None, write }).1
+    }
+
+    fn txn(&mut self, txn: impl Into<Txn>) -> Result<TxnResult, Error> {
+        let txn = txn.into();
+        txn.validate()?;
+        let Outcome::Txn(outcome) = self.write(Write::Txn(txn.clone()))? else { panic!() };
+        Budget::unlimited(|budget| self.store.txn_result(&txn, outcome, budget))
+    }
+
+    /// The keys and values at `revision`, as `key=value`.
+    fn at(&self, revision: u64) -> Result<String, Error> {
+        let read = Read::Range(Range { revision: Some(Revision(revision)), ..Range::new(all()) });
+        let found = Budget::unlimited(|budget| self.store.read(&read, &Limits::default(), budget))?;
+        let Found::Range(range) = found else { panic!() };
+        let show = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let items = range.items.iter();
+        let items =
+            items.map(|it| format!("{}={}", show(&it.key), show(it.value.as_ref().unwrap())));
+        Ok(items.collect::<Vec<_>>().join(" "))
+    }
+
+    fn tick_after(&mut self, milliseconds: u64) {
+        self.time.0 += milliseconds * 1_000;
+        self.write(Write::Tick).unwrap();
+    }
+
+    fn collect_all(&mut self) {
+        while self.store.has_garbage(Revision(u64::MAX)) {
+            self.store.collect_garbage(Revision(u64::MAX), 2);
+        }
+    }
+}
+
+fn all() -> KeyRange {
+    KeyRange::Prefix(Bytes::new())
+}
+
+fn put(key: &str, value: &str) -> Op {
+    Op::Put(Put::new(key.into(), value.into()))
+}
+
+fn delete(keys: KeyRange) -> Op {
+    Op::Delete(Delete { keys, previous: true })
+}
+
+fn key(key: &str) -> KeyRange {
+    KeyRange::Key(key.into())
+}
+
+fn ops(success: impl Into<Vec<Op>>) -> Txn {
+    Txn { success: success.into(), ..Txn::default() }
+}
+
+#[test]
+fn every_retained_revision_is_readable_and_compaction_frees_the_rest() {
+    let mut it = Fixture::default();
+    it.txn(put("a", "1")).unwrap();
+    it.txn(ops([put("a", "2"), put("b", "1")])).unwrap();
+    it.txn(delete(key("a"))).unwrap();
+    it.txn(delete(key("a"))).unwrap();
+    it.txn(put("a", "3")).unwrap();
+    let expected = ["", "a=1", "a=2 b=1", "b=1", "a=3 b=1"];
+    assert_eq!([1, 2, 3, 4, 5].map(|revision| it.at(revision).unwrap()), expected);
+    assert_eq!(it.at(6), Err(Error::FutureRevision { revision: Revision(5) }));
+
+    it.write(Write::Compact { revision: Revision(4) }).unwrap();
+    let before = it.store.clone();
+    it.collect_all();
+    assert_eq!(it.store, before, "garbage is not part of the logical state");
+    assert_eq!(it.at(3), Err(Error::Compacted { compact_revision: Revision(4) }));
+    assert_eq!([4, 5].map(|revision| it.at(revision).unwrap()), expected[3..]);
+
+    it.txn(delete(all())).unwrap();
+    it.write(Write::Compact { revision: Revision(6) }).unwrap();
+    it.collect_all();
+    assert!(it.store.mvcc.index().is_empty());
+    assert!(it.store.mvcc.history().iter().all(|(_, change)| change.previous.is_none()));
+}
+
+#[test]
+fn operations_see_earlier_operations_but_comparisons_do_not() {
+    let mut it = Fixture::default();
+    it.txn(ops([put("b", "1"), put("c", "1"), put("d", "1")])).unwrap();
+    let count = || Op::Range(Range { count_only: true, ..Range::new(all()) });
+    let is_absent =
+        Compare { keys: key("a"), relation: Relation::Equal, target: Target::Version(0) };
+    let nested = Txn { compare: vec![is_absent], success: vec![count()], failure: Vec::new() };
+    let between = KeyRange::Between { start: "b".into(), end: "d".into() };
+    let txn = [
+        count(),
+        put("a", "1"),
+        Op::Txn(nested),
+        delete(between),
+        delete(KeyRange::From("c".into())),
+        count(),
+    ];
+    let summary = |result: &OpResult| match result {
+        OpResult::Range(range) => (range.revision.0, range.count),
+        OpResult::Put { revision, .. } => (revision.0, 0),
+        OpResult::Delete { revision, previous, .. } => (revision.0, previous.len() as u64),
+        OpResult::Txn(nested) => match &nested.results[..] {
+            [OpResult::Range(range)] => (range.revision.0, range.count),
+            other => panic!("{other:?}"),
+        },
+    };
+    let results: Vec<_> = it.txn(ops(txn)).unwrap().results.iter().map(summary).collect();
+    assert_eq!(results, [(2, 3), (3, 0), (3, 4), (3, 2), (3, 1), (3, 1)]);
+}
+
+#[test]
+fn a_failing_transaction_writes_nothing() {
+    let mut it = Fixture::default();
+    let leased = Put { lease: Some(LeaseId(9)), ..Put::new("b".into(), "1".into()) };
+    assert_eq!(it.txn(ops([put("a", "1"), Op::Put(leased)])), Err(Error::LeaseNotFound));
+    let future = Op::Range(Range { revision: Some(Revision(2)), ..Range::new(all()) });
+    assert!(matches!(it.txn(ops([put("a", "1"), future])), Err(Error::FutureRevision { .. })));
+    assert_eq!((it.store.revision(), it.store.len()), (Revision(1), 0));
+}
+
+#[test]
+fn duplicate_keys_are_rejected_unless_they_are_in_opposite_branches() {
+    let either = |success, failure| {
+        Op::Txn(Txn { compare: Vec::new(), success: vec![success], failure: vec![failure] })
+    };
+    let from_a = || delete(KeyRange::From("a".into()));
+    let cases = [
+        (vec![put("a", ""), put("a", "")], false),
+        (vec![put("b", ""), from_a()], false),
+        (vec![either(put("a", ""), put("b", "")), put("b", "")], false),
+        (vec![either(put("a", ""), from_a()), put("z", "")], false),
+        (vec![either(put("a", ""), put("a", ""))], true),
+        (vec![either(put("b", ""), from_a()), put("0", ""), from_a()], false),
+        (vec![either(put("b", ""), from_a()), put("0", "")], true),
+        (vec![from_a(), from_a()], true),
+    ];
+    for (success, is_valid) in cases {
+        let txn = ops(success);
+        assert_eq!(
+            txn.validate(),
+            if is_valid { Ok(()) } else { Err(Error::DuplicateKey) },
+            "{txn:?}"
+        );
+    }
+}
+
+#[test]
+fn the_deepest_valid_transaction_decodes_and_a_deeper_one_does_not() {
+    let nest = |depth| (0..depth).fold(Txn::default(), |txn, _| Op::Txn(txn).into());
+    for (depth, is_valid) in [(txn::DEPTH_MAX, true), (txn::DEPTH_MAX + 1, false)] {
+        assert_eq!(nest(depth).validate().is_ok(), is_valid);
+        let bytes = Command { session: None, write: Write::Txn(nest(depth)) }.encode();
+        assert_eq!(Command::decode(&bytes).is_some(), is_valid);
+    }
+}
+
+#[test]
+fn a_lease_expires_after_its_time_to_live_and_a_long_gap_counts_as_one_second() {
+    let mut it = Fixture::default();
+    let id = LeaseId(7);
+    it.write(Write::Grant { id: Some(id), ttl: 3 }).unwrap();
+    let leased = |key: &str| Op::Put(Put { lease: Some(id), ..Put::new(key.into(), "".into()) });
+    it.txn(ops([leased("a"), leased("b"), leased("c")])).unwrap();
+    it.txn(put("b", "detached")).unwrap();
+    it.tick_after(900);
+    it.write(Write::KeepAlive { id }).unwrap();
+    [60_000, 1_000, 999].into_iter().for_each(|gap| it.tick_after(gap));
+    assert_eq!((it.store.len(), it.store.next_tick()), (3, Some(ClusterTime(it.time.0 + 1_000))));
+    it.tick_after(1);
+    assert_eq!((it.at(4).unwrap().as_str(), it.store.next_tick()), ("b=detached", None));
+    assert_eq!(it.write(Write::KeepAlive { id }), Err(Error::LeaseNotFound));
+}
+
+#[test]
+fn history_is_compacted_by_age_and_by_size() {
+    let mut it = Fixture::default();
+    for _ in 0..10 {
+        it.time.0 += 1_000_000;
+        it.txn(put("a", &"x".repeat(10_000))).unwrap();
+    }
+    let target = |age: Option<u64>, bytes| {
+        let retention = Retention { age: age.map(Duration::from_secs), bytes };
+        it.store.compaction_target(retention, it.time).map(|revision| revision.0)
+    };
+    assert_eq!((target(None, None), target(Some(9), Some(100_000))), (None, None));
+    assert_eq!(target(Some(5), None), Some(5), "the newest change older than 5 s");
+    assert_eq!(target(None, Some(35_000)), Some(8), "3 replaced values remain");
+}

@@ -1,0 +1,573 @@
+//! Transactions with etcd's semantics: compare, then execute one of two branches atomically.
+//!
+//! All comparisons, nested ones included, see the state before the transaction. Each operation sees
+//! the operations before it. A transaction that changes keys adds exactly one revision.
+//!
+//! Applying a transaction executes only its writes and yields a small [`TxnOutcome`]. The node that
+//! holds the client's request then derives the [`TxnResult`] from that outcome and the history.
+//! The other nodes never evaluate the reads, and sessions and peer messages carry no values.
+
+use crate::bytes::Bytes;
+use crate::error::Error;
+use crate::id::{LeaseId, Revision};
+use crate::store::Store;
+use crate::store::key::Key;
+use crate::store::mvcc::{Budget, Position, ReadError, Version};
+use crate::store::range::{Item, KeyRange, Range, RangeResult};
+use crate::text;
+use serde::{Deserialize, Deserializer, Serialize};
+use std::cell::Cell;
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+/// The maximum length of a list of comparisons or operations. A nested transaction gets what the
+/// longest list of its parent leaves, as in etcd.
+pub const OPERATIONS_MAX: usize = 128;
+
+/// The maximum number of transactions in one request: the outer one and all nested ones.
+pub const TXNS_MAX: usize = u128::BITS as usize;
+
+/// How many levels of transactions may be nested inside the outer one.
+pub const DEPTH_MAX: usize = 30;
+
+/// Executes `success` if all comparisons hold, and `failure` otherwise.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Txn {
+    /// The conditions. An empty list holds.
+    pub compare: Vec<Compare>,
+    /// The operations to execute if the conditions hold.
+    pub success: Vec<Op>,
+    /// The operations to execute otherwise.
+    pub failure: Vec<Op>,
+}
+
+/// A condition that must hold for every key in a range.
+///
+/// An empty range counts as one missing key. A missing key has version, revisions and lease 0, and
+/// fails every comparison of its value.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Compare {
+    /// The keys to compare.
+    pub keys: KeyRange,
+    /// How the key's field must relate to the operand.
+    #[serde(default)]
+    pub relation: Relation,
+    /// The field and the operand.
+    pub target: Target,
+}
+
+/// A comparison operator.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Relation {
+    /// `field == operand`.
+    #[default]
+    Equal,
+    /// `field != operand`.
+    NotEqual,
+    /// `field > operand`.
+    Greater,
+    /// `field < operand`.
+    Less,
+}
+
+/// A field of a key, with the operand to compare it to. Numbers are signed, as in etcd.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Target {
+    /// [`Item::version`].
+    Version(i64),
+    /// [`Item::create_revision`].
+    CreateRevision(i64),
+    /// [`Item::mod_revision`].
+    ModRevision(i64),
+    /// [`Item::value`].
+    Value(#[serde(with = "text")] Bytes),
+    /// [`Item::lease`].
+    Lease(LeaseId),
+}
+
+/// An operation in a transaction.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Op {
+    /// Reads keys.
+    Range(Range),
+    /// Writes a key.
+    Put(Put),
+    /// Deletes keys.
+    Delete(Delete),
+    /// A nested transaction.
+    Txn(#[serde(deserialize_with = "deserialize_nested")] Txn),
+}
+
+/// Creates or overwrites a key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Put {
+    /// The key.
+    #[serde(with = "text")]
+    pub key: Bytes,
+    /// The new value. `None` keeps the current value, and requires the key to exist.
+    #[serde(with = "text::option")]
+    pub value: Option<Bytes>,
+    /// The lease to attach the key to. `None` detaches it from its current lease.
+    #[serde(default)]
+    pub lease: Option<LeaseId>,
+    /// Keeps the current lease instead, and requires the key to exist.
+    #[serde(default)]
+    pub keep_lease: bool,
+    /// Whether to return the previous item.
+    #[serde(default)]
+    pub previous: bool,
+}
+
+impl Put {
+    /// Sets `key` to `value`, without a lease.
+    pub fn new(key: Bytes, value: Bytes) -> Self {
+        Self { key, value: Some(value), lease: None, keep_lease: false, previous: false }
+    }
+}
+
+/// Deletes all keys in a range.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Delete {
+    /// The keys to delete.
+    pub keys: KeyRange,
+    /// Whether to return the deleted items.
+    #[serde(default)]
+    pub previous: bool,
+}
+
+/// What applying a transaction did. With the history, it determines the [`TxnResult`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct TxnOutcome {
+    /// The store's revision after the transaction.
+    pub revision: Revision,
+    /// Whether the transaction changed a key, and so created that revision.
+    pub changed: bool,
+    /// Bit `n` is set if the `n`-th transaction on the executed path took its `success` branch.
+    pub path: u128,
+}
+
+/// The result of a [`Txn`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TxnResult {
+    /// The store's revision after the transaction.
+    pub revision: Revision,
+    /// Whether the comparisons held.
+    pub succeeded: bool,
+    /// One result for each operation of the executed branch.
+    pub results: Vec<OpResult>,
+}
+
+/// The result of an [`Op`]. Its revision is the transaction's new one from the first change on, and
+/// the old one before that.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OpResult {
+    /// The result of [`Op::Range`].
+    Range(RangeResult),
+    /// The result of [`Op::Put`].
+    Put {
+        /// The revision of the put.
+        revision: Revision,
+        /// The replaced item, if there was one and it was requested.
+        previous: Option<Item>,
+    },
+    /// The result of [`Op::Delete`].
+    Delete {
+        /// The revision after the delete.
+        revision: Revision,
+        /// The number of keys deleted.
+        deleted: u64,
+        /// The deleted items in key order, if they were requested.
+        previous: Vec<Item>,
+    },
+    /// The result of [`Op::Txn`].
+    Txn(#[serde(deserialize_with = "deserialize_nested")] TxnResult),
+}
+
+/// Limits nesting while decoding. Postcard has no limit of its own, so a hostile message could
+/// otherwise overflow the stack.
+fn deserialize_nested<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<T, D::Error> {
+    thread_local! {
+        static DEPTH: Cell<usize> = const { Cell::new(0) };
+    }
+    let depth = DEPTH.get();
+    if depth >= DEPTH_MAX {
+        return Err(serde::de::Error::custom("transactions are nested too deeply"));
+    }
+    DEPTH.set(depth + 1);
+    let nested = T::deserialize(deserializer);
+    DEPTH.set(depth);
+    nested
+}
+
+impl From<Op> for Txn {
+    /// A transaction that executes one operation unconditionally.
+    fn from(op: Op) -> Self {
+        Self { success: vec![op], ..Self::default() }
+    }
+}
+
+impl Txn {
+    /// The operations of both branches.
+    fn operations(&self) -> impl Iterator<Item = &Op> {
+        self.success.iter().chain(&self.failure)
+    }
+
+    fn branch(&self, succeeded: bool) -> &[Op] {
+        if succeeded { &self.success } else { &self.failure }
+    }
+
+    /// Whether no branch can write.
+    pub fn is_read_only(&self) -> bool {
+        self.operations().all(|op| match op {
+            Op::Range(_) => true,
+            Op::Put(_) | Op::Delete(_) => false,
+            Op::Txn(nested) => nested.is_read_only(),
+        })
+    }
+
+    /// The total length of all keys and values in bytes.
+    pub fn size(&self) -> usize {
+        let compares = self.compare.iter().map(|compare| match &compare.target {
+            Target::Value(value) => compare.keys.size() + value.len(),
+            _ => compare.keys.size(),
+        });
+        let operations = self.operations().map(|op| match op {
+            Op::Range(Range { keys, .. }) | Op::Delete(Delete { keys, .. }) => keys.size(),
+            Op::Put(put) => put.key.len() + put.value.as_ref().map_or(0, |value| value.len()),
+            Op::Txn(nested) => nested.size(),
+        });
+        compares.chain(operations).sum()
+    }
+
+    /// Checks the form of both branches, independently of any state.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::TooManyOperations`], [`Error::Invalid`] for an empty key, and
+    /// [`Error::DuplicateKey`] if an execution could put a key twice, or put and delete it.
+    pub fn validate(&self) -> Result<(), Error> {
+        self.check_shape(OPERATIONS_MAX, 0, &mut 0)?;
+        if self.success.len() > 1 || self.failure.len() > 1 || self.has_nested() {
+            collect_writes(&self.success, &mut Writes::default())?;
+            collect_writes(&self.failure, &mut Writes::default())?;
+        }
+        Ok(())
+    }
+
+    fn has_nested(&self) -> bool {
+        self.operations().any(|op| matches!(op, Op::Txn(_)))
+    }
+
+    fn check_shape(&self, limit: usize, depth: usize, txns: &mut usize) -> Result<(), Error> {
+        let longest = self.compare.len().max(self.success.len()).max(self.failure.len());
+        *txns += 1;
+        if longest > limit || depth > DEPTH_MAX || *txns > TXNS_MAX {
+            return Err(Error::TooManyOperations);
+        }
+        self.compare.iter().try_for_each(|compare| check_keys(&compare.keys))?;
+        self.operations().try_for_each(|op| match op {
+            Op::Range(Range { keys, .. }) | Op::Delete(Delete { keys, .. }) => check_keys(keys),
+            Op::Put(put) => check_key(&put.key),
+            Op::Txn(nested) => nested.check_shape(limit - longest, depth + 1, txns),
+        })
+    }
+}
+
+/// Rejects the empty key.
+pub(crate) fn check_key(key: &[u8]) -> Result<(), Error> {
+    if key.is_empty() {
+        return Err(Error::Invalid { reason: "the key is empty; use a non-empty key".to_owned() });
+    }
+    Ok(())
+}
+
+/// Rejects a range that is exactly the empty key.
+pub(crate) fn check_keys(keys: &KeyRange) -> Result<(), Error> {
+    if let KeyRange::Key(key) = keys { check_key(key) } else { Ok(()) }
+}
+
+/// The keys that some operations may write.
+#[derive(Default)]
+struct Writes<'a> {
+    puts: Vec<&'a [u8]>,
+    deletes: Vec<&'a KeyRange>,
+}
+
+/// Adds what `branch` may write to `all`, and fails if two of its operations conflict. The two
+/// branches of one nested transaction never conflict, because only one is executed.
+fn collect_writes<'a>(branch: &'a [Op], all: &mut Writes<'a>) -> Result<(), Error> {
+    // Each put and delete, with the index of the operation in `branch` that contains it.
+    let (mut puts, mut deletes) = (Vec::new(), Vec::new());
+    for (owner, op) in branch.iter().enumerate() {
+        match op {
+            Op::Range(_) => {}
+            Op::Put(put) => puts.push((&put.key[..], owner)),
+            Op::Delete(delete) => deletes.push((&delete.keys, owner)),
+            Op::Txn(nested) => {
+                let mut writes = Writes::default();
+                collect_writes(&nested.success, &mut writes)?;
+                collect_writes(&nested.failure, &mut writes)?;
+                puts.extend(writes.puts.into_iter().map(|key| (key, owner)));
+                deletes.extend(writes.deletes.into_iter().map(|keys| (keys, owner)));
+            }
+        }
+    }
+    puts.sort_unstable();
+    puts.dedup();
+    if puts.windows(2).any(|pair| pair[0].0 == pair[1].0) {
+        return Err(Error::DuplicateKey);
+    }
+    // Runs of adjacent puts with one owner, so that a delete can skip its own puts in one step.
+    let runs: Vec<_> = puts.chunk_by(|a, b| a.1 == b.1).collect();
+    for (keys, owner) in &deletes {
+        let start = &keys.start()[..];
+        let first = runs.partition_point(|run| run[run.len() - 1].0 < start);
+        let foreign_run = runs[first..].iter().find(|run| run[0].1 != *owner);
+        let nearest = foreign_run.map(|run| run[run.partition_point(|put| put.0 < start)].0);
+        if nearest.is_some_and(|key| keys.contains(key)) {
+            return Err(Error::DuplicateKey);
+        }
+    }
+    all.puts.extend(puts.into_iter().map(|(key, _)| key));
+    all.deletes.extend(deletes.into_iter().map(|(keys, _)| keys));
+    Ok(())
+}
+
+impl Compare {
+    fn holds_for(&self, version: Option<&Version>) -> bool {
+        let number = |field: fn(&Version) -> u64, operand: i64| {
+            version.map_or(0, field).cast_signed().cmp(&operand)
+        };
+        let order = match &self.target {
+            Target::Version(operand) => number(|key| key.version, *operand),
+            Target::CreateRevision(operand) => number(|key| key.create_revision.0, *operand),
+            Target::ModRevision(operand) => number(|key| key.position.revision.0, *operand),
+            Target::Lease(operand) => number(|key| key.lease.0, operand.0.cast_signed()),
+            Target::Value(operand) => match version.and_then(|key| key.value.as_ref()) {
+                Some(value) => value.cmp(operand),
+                None => return false,
+            },
+        };
+        match self.relation {
+            Relation::Equal => order == Ordering::Equal,
+            Relation::NotEqual => order != Ordering::Equal,
+            Relation::Greater => order == Ordering::Greater,
+            Relation::Less => order == Ordering::Less,
+        }
+    }
+}
+
+/// The branches that a transaction takes, and the operations on them.
+#[derive(Default)]
+struct Plan<'a> {
+    /// See [`TxnOutcome::path`].
+    path: u128,
+    txns: u32,
+    operations: Vec<&'a Op>,
+}
+
+/// Replays a [`TxnOutcome`] against the history.
+struct Replay {
+    /// The remaining bits of [`TxnOutcome::path`].
+    path: u128,
+    /// The transaction's next change.
+    position: Position,
+    changed: bool,
+}
+
+impl Store {
+    /// Evaluates the comparisons, and checks that the chosen operations will succeed.
+    fn plan<'a>(&self, txn: &'a Txn, budget: &mut Budget) -> Result<Plan<'a>, ReadError> {
+        let mut plan = Plan::default();
+        self.choose_branches(txn, &mut plan, budget)?;
+        // Puts are checked before ranges, which decides the error if both fail, as in etcd.
+        for op in &plan.operations {
+            let Op::Put(put) = op else { continue };
+            if (put.value.is_none() || put.keep_lease) && self.mvcc.get(&put.key).is_none() {
+                return Err(Error::NotFound.into());
+            }
+            if put.lease.is_some_and(|lease| self.leases.get(lease).is_none()) {
+                return Err(Error::LeaseNotFound.into());
+            }
+        }
+        for op in &plan.operations {
+            if let Op::Range(Range { revision: Some(revision), .. }) = op {
+                self.mvcc.check_readable(*revision)?;
+            }
+        }
+        Ok(plan)
+    }
+
+    fn choose_branches<'a>(
+        &self,
+        txn: &'a Txn,
+        plan: &mut Plan<'a>,
+        budget: &mut Budget,
+    ) -> Result<(), ReadError> {
+        let mut succeeded = true;
+        for compare in &txn.compare {
+            let mut is_empty = true;
+            self.mvcc.scan(&compare.keys, self.mvcc.head(), budget, |version| {
+                is_empty = false;
+                succeeded &= compare.holds_for(Some(version));
+            })?;
+            succeeded &= !is_empty || compare.holds_for(None);
+        }
+        plan.path |= u128::from(succeeded).unbounded_shl(plan.txns);
+        plan.txns += 1;
+        for op in txn.branch(succeeded) {
+            match op {
+                Op::Txn(nested) => self.choose_branches(nested, plan, budget)?,
+                op => plan.operations.push(op),
+            }
+        }
+        Ok(())
+    }
+
+    /// Executes a transaction's writes. An error leaves the store unchanged.
+    pub(super) fn apply_txn(&mut self, txn: &Txn) -> Result<TxnOutcome, Error> {
+        let plan = Budget::unlimited(|budget| self.plan(txn, budget))?;
+        for op in plan.operations {
+            match op {
+                Op::Put(put) => {
+                    let needs_current = put.value.is_none() || put.keep_lease;
+                    let current = needs_current.then(|| self.mvcc.get(&put.key)).flatten();
+                    let value = put.value.clone().or_else(|| current?.value.clone());
+                    let lease = if put.keep_lease { current.map(|it| it.lease) } else { put.lease };
+                    let lease = lease.unwrap_or(LeaseId::NONE);
+                    self.write_key(Key::new(&put.key), Some(value.unwrap_or_default()), lease);
+                }
+                Op::Delete(delete) => {
+                    let mut keys = Vec::new();
+                    let (mvcc, visit) = (&self.mvcc, |it: &Arc<Version>| keys.push(it.key.clone()));
+                    Budget::unlimited(|budget| {
+                        mvcc.scan(&delete.keys, mvcc.head(), budget, visit)
+                    })?;
+                    for key in keys {
+                        self.write_key(key, None, LeaseId::NONE);
+                    }
+                }
+                Op::Range(_) | Op::Txn(_) => {}
+            }
+        }
+        let changed = self.mvcc.commit();
+        Ok(TxnOutcome { revision: self.revision(), changed, path: plan.path })
+    }
+
+    /// Charges `budget` for the most keys that applying `txn` can visit.
+    pub(super) fn charge_txn(&self, txn: &Txn, budget: &mut Budget) -> Result<(), ReadError> {
+        let charge = |keys: &KeyRange, budget: &mut Budget| match keys {
+            KeyRange::Key(_) => budget.spend(1),
+            _ => self.mvcc.scan(keys, self.mvcc.head(), budget, |_| {}),
+        };
+        txn.compare.iter().try_for_each(|compare| charge(&compare.keys, budget))?;
+        txn.operations().try_for_each(|op| match op {
+            Op::Range(_) | Op::Put(_) => budget.spend(1),
+            Op::Delete(delete) => charge(&delete.keys, budget),
+            Op::Txn(nested) => self.charge_txn(nested, budget),
+        })
+    }
+
+    /// Evaluates a read-only transaction at the current revision.
+    pub(super) fn read_txn(&self, txn: &Txn, budget: &mut Budget) -> Result<TxnResult, ReadError> {
+        let path = self.plan(txn, budget)?.path;
+        let outcome = TxnOutcome { revision: self.revision(), changed: false, path };
+        self.txn_result(txn, outcome, budget)
+    }
+
+    /// Derives the result of `txn`, which this store has applied with the given outcome.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::OutcomeUnknown`] if the result needs history that has been freed since. That can
+    /// happen only to a retry, or on a node that caught up by a snapshot.
+    pub fn txn_result(
+        &self,
+        txn: &Txn,
+        outcome: TxnOutcome,
+        budget: &mut Budget,
+    ) -> Result<TxnResult, ReadError> {
+        let TxnOutcome { revision, changed, path } = outcome;
+        if revision > self.revision() {
+            return Err(Error::OutcomeUnknown.into());
+        }
+        let position = Position::start_of(if changed { revision } else { revision.next() });
+        self.replay(txn, &mut Replay { path, position, changed }, budget)
+    }
+
+    fn replay(
+        &self,
+        txn: &Txn,
+        replay: &mut Replay,
+        budget: &mut Budget,
+    ) -> Result<TxnResult, ReadError> {
+        let succeeded = replay.path & 1 == 1;
+        replay.path >>= 1;
+        let before = replay.position.revision.prev();
+        let check_intact = |revision: Revision| {
+            if revision < self.mvcc.floor() { Err(Error::OutcomeUnknown) } else { Ok(()) }
+        };
+        let mut results = Vec::with_capacity(txn.branch(succeeded).len());
+        for op in txn.branch(succeeded) {
+            budget.spend(1)?;
+            results.push(match op {
+                Op::Range(range) => {
+                    check_intact(range.revision.unwrap_or(before))?;
+                    OpResult::Range(self.mvcc.range(range, replay.position, budget)?)
+                }
+                Op::Put(put) => {
+                    let mut previous = None;
+                    if put.previous {
+                        check_intact(before)?;
+                        let change = self.mvcc.history().get(&replay.position);
+                        previous = change.and_then(|change| change.previous_item());
+                    }
+                    replay.position = replay.position.next();
+                    OpResult::Put { revision: replay.position.last_revision(), previous }
+                }
+                Op::Delete(delete) => {
+                    if replay.changed {
+                        check_intact(before)?;
+                    }
+                    self.replay_delete(delete, replay, budget)?
+                }
+                Op::Txn(nested) => OpResult::Txn(self.replay(nested, replay, budget)?),
+            });
+        }
+        Ok(TxnResult { revision: replay.position.last_revision(), succeeded, results })
+    }
+
+    /// The next changes belong to this delete for as long as they are tombstones within its range:
+    /// a later delete of the transaction finds no keys left there.
+    fn replay_delete(
+        &self,
+        delete: &Delete,
+        replay: &mut Replay,
+        budget: &mut Budget,
+    ) -> Result<OpResult, ReadError> {
+        let (mut deleted, mut previous) = (0, Vec::new());
+        for (position, change) in self.mvcc.history().iter_from(&replay.position) {
+            let is_own = replay.changed && *position == replay.position && !change.new.is_live();
+            if !is_own || !delete.keys.contains(change.new.key.as_bytes()) {
+                break;
+            }
+            budget.spend(1)?;
+            replay.position = position.next();
+            deleted += 1;
+            if delete.previous {
+                previous.extend(change.previous_item());
+            }
+        }
+        Ok(OpResult::Delete { revision: replay.position.last_revision(), deleted, previous })
+    }
+}

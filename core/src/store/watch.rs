@@ -1,0 +1,575 @@
+//! Watches: streams of the changes to key ranges, served from the store's history.
+//!
+//! A client opens a *stream* and creates any number of *watches* on it. Each watch delivers every
+//! change in its range once and in order, or ends with [`WatchEvent::Compacted`]. Watches are local
+//! to a node and not replicated; a client resumes at another node by revision.
+//!
+//! One cursor, shared by all *synced* watches, moves through the history and finds the watches for
+//! each change in an index. A watch that starts in the past, or whose stream has too many
+//! unacknowledged bytes, is *lagging* and has a cursor of its own. A slow client therefore costs no
+//! memory beyond its window, delays no other client, and loses no event.
+
+mod index;
+
+use crate::config::Limits;
+use crate::error::Error;
+use crate::id::{Revision, Ticket};
+use crate::store::Store;
+use crate::store::mvcc::{Change, Position};
+use crate::store::range::{Item, KeyRange};
+use index::RangeIndex;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+/// What [`WatchResponse::size`] counts for a response apart from its events.
+const RESPONSE_OVERHEAD_BYTES: usize = 64;
+
+/// The most changes that one lagging watch examines before it is the next one's turn.
+const CATCH_UP_SLICE: usize = 1_024;
+
+/// Identifies a watch within its stream. The client chooses it.
+pub type WatchId = u64;
+
+/// A message on a watch stream. The first one opens the stream.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WatchRequest {
+    /// Starts a watch. The response is [`WatchEvent::Created`] or [`WatchEvent::Rejected`].
+    Create {
+        /// An ID that is not in use on this stream.
+        id: WatchId,
+        /// What to watch.
+        watch: Watch,
+    },
+    /// Ends a watch. The response is [`WatchEvent::Canceled`], even if the ID is not in use.
+    Cancel {
+        /// The watch.
+        id: WatchId,
+    },
+    /// Requests a [`WatchEvent::Progress`].
+    ///
+    /// The response for the whole stream waits until its watches have caught up, and several
+    /// requests may share one. There is none if the stream has no watch, if a watch starts in the
+    /// future, or if the request is for one watch and that watch is lagging.
+    Progress {
+        /// One watch, or `None` for the whole stream.
+        id: Option<WatchId>,
+    },
+    /// Flow control: responses of this total [size](WatchResponse::size) have been consumed.
+    Acknowledge {
+        /// The number of bytes.
+        bytes: usize,
+    },
+    /// Ends the stream and all its watches. There is no response.
+    Close,
+}
+
+/// What a watch delivers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Watch {
+    /// The keys to watch.
+    pub keys: KeyRange,
+    /// The first revision to deliver, which may be in the past or the future. The default is the one
+    /// after the revision of the [`WatchEvent::Created`] response.
+    #[serde(default)]
+    pub from_revision: Option<Revision>,
+    /// Whether events include the previous item.
+    #[serde(default)]
+    pub previous: bool,
+    /// Whether to leave out puts.
+    #[serde(default)]
+    pub no_puts: bool,
+    /// Whether to leave out deletes.
+    #[serde(default)]
+    pub no_deletes: bool,
+}
+
+impl Watch {
+    /// Watches all future changes to `keys`.
+    pub fn new(keys: KeyRange) -> Self {
+        Self { keys, from_revision: None, previous: false, no_puts: false, no_deletes: false }
+    }
+}
+
+/// A put or delete of one key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyChange {
+    /// The new item. For a delete, only `key` and `mod_revision` are set.
+    pub item: Item,
+    /// The previous item, if the watch asked for it and the key existed. It is absent at the
+    /// compacted revision, because the revision before that is gone.
+    pub previous: Option<Item>,
+}
+
+impl KeyChange {
+    fn size(&self) -> usize {
+        self.item.size() + self.previous.as_ref().map_or(0, Item::size)
+    }
+}
+
+/// A message from the node on a watch stream.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WatchResponse {
+    /// The node's current revision. In a progress report, the revision that it vouches for.
+    pub revision: Revision,
+    /// The content.
+    pub event: WatchEvent,
+}
+
+/// The content of a [`WatchResponse`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WatchEvent {
+    /// The watch has started. This precedes all its other responses.
+    Created {
+        /// The watch.
+        id: WatchId,
+    },
+    /// The watch was not created.
+    Rejected {
+        /// The requested ID.
+        id: WatchId,
+        /// The reason.
+        error: Error,
+    },
+    /// Changes in revision order, and within a revision in the order of its operations.
+    Changes {
+        /// The watch.
+        id: WatchId,
+        /// The changes. Watches on the same key share them.
+        changes: Vec<Arc<KeyChange>>,
+        /// Whether the last revision may continue in the watch's next response, which can be empty.
+        /// A client that resumes by revision must hold these changes back until then.
+        partial: bool,
+    },
+    /// Every change up to [`WatchResponse::revision`] has been delivered.
+    Progress {
+        /// One watch, or `None` for all watches of the stream.
+        id: Option<WatchId>,
+    },
+    /// The watch has ended, because the changes that it needs next are no longer retained.
+    Compacted {
+        /// The watch.
+        id: WatchId,
+        /// The lowest revision at which a new watch can start.
+        compact_revision: Revision,
+    },
+    /// The watch has ended at the client's request.
+    Canceled {
+        /// The watch.
+        id: WatchId,
+    },
+}
+
+impl WatchResponse {
+    /// The bytes that this response takes of its stream's window until it is acknowledged.
+    pub fn size(&self) -> usize {
+        let changes = match &self.event {
+            WatchEvent::Changes { changes, .. } => &changes[..],
+            _ => &[],
+        };
+        RESPONSE_OVERHEAD_BYTES + changes.iter().map(|change| change.size()).sum::<usize>()
+    }
+}
+
+/// Identifies a watch within a node: its stream and its ID.
+type WatcherId = (Ticket, WatchId);
+
+/// The responses for the driver, each with its stream.
+pub(crate) type Responses = Vec<(Ticket, WatchResponse)>;
+
+/// All watch streams of a node.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Watchers {
+    streams: BTreeMap<Ticket, Stream>,
+    index: RangeIndex<WatcherId>,
+    count: usize,
+    /// The next change for the synced watches.
+    cursor: Position,
+    /// The streams with lagging watches and room in their windows, in round-robin order.
+    runnable: VecDeque<Ticket>,
+    /// The watches that have a batch to flush.
+    dirty: Vec<WatcherId>,
+    /// The streams that wait for a progress report.
+    awaiting_progress: BTreeSet<Ticket>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Stream {
+    watchers: BTreeMap<WatchId, Watcher>,
+    /// In round-robin order.
+    lagging: VecDeque<WatchId>,
+    unacknowledged_bytes: usize,
+    is_runnable: bool,
+    /// The store's revision when a progress report was last requested.
+    progress_target: Revision,
+}
+
+#[derive(Clone, Debug)]
+struct Watcher {
+    watch: Watch,
+    /// The first revision to deliver.
+    first: Revision,
+    /// No change before this position is due. For a lagging watch, this is its cursor.
+    next: Position,
+    is_lagging: bool,
+    /// The compacted revision when the watch was created. Changes up to it have no previous item.
+    compacted_at_start: Revision,
+    /// The changes of the next response.
+    batch: Vec<Arc<KeyChange>>,
+    /// The revision that the last response left incomplete, if any.
+    partial_revision: Option<Revision>,
+    is_dirty: bool,
+}
+
+impl Watcher {
+    fn wants(&self, position: Position, change: &Change) -> bool {
+        let is_filtered =
+            if change.new.is_live() { self.watch.no_puts } else { self.watch.no_deletes };
+        position >= self.next && !is_filtered
+    }
+
+    fn wants_previous(&self, revision: Revision) -> bool {
+        self.watch.previous && revision > self.compacted_at_start
+    }
+
+    /// Whether the history that this watch needs next has been freed.
+    fn is_compacted(&self, store: &Store) -> bool {
+        let (revision, floor) = (self.next.revision, store.mvcc.floor());
+        revision < floor || (revision == floor && self.wants_previous(revision))
+    }
+
+    /// Adds a change to the batch, and returns the bytes that it takes of the window.
+    fn push(&mut self, change: Arc<KeyChange>) -> usize {
+        let size = change.size();
+        self.batch.push(change);
+        size
+    }
+
+    fn mark_dirty(&mut self, id: WatcherId, dirty: &mut Vec<WatcherId>) {
+        if !std::mem::replace(&mut self.is_dirty, true) {
+            dirty.push(id);
+        }
+    }
+}
+
+fn key_change(change: &Change, with_previous: bool) -> Arc<KeyChange> {
+    let previous = with_previous.then(|| change.previous_item()).flatten();
+    Arc::new(KeyChange { item: change.new.item(false), previous })
+}
+
+impl Stream {
+    fn send(&mut self, stream: Ticket, revision: Revision, event: WatchEvent, out: &mut Responses) {
+        // Changes are charged as they are batched.
+        self.unacknowledged_bytes += RESPONSE_OVERHEAD_BYTES;
+        out.push((stream, WatchResponse { revision, event }));
+    }
+
+    /// Queues the stream for catching up, if it has lagging watches and room in its window.
+    fn schedule(&mut self, stream: Ticket, limits: &Limits, runnable: &mut VecDeque<Ticket>) {
+        let has_room = self.unacknowledged_bytes < limits.watch_window_bytes;
+        if has_room && !self.lagging.is_empty() && !std::mem::replace(&mut self.is_runnable, true) {
+            runnable.push_back(stream);
+        }
+    }
+}
+
+impl Watchers {
+    /// The number of watches.
+    pub(crate) fn len(&self) -> usize {
+        self.count
+    }
+
+    /// Whether [`Watchers::dispatch`] has work to do.
+    pub(crate) fn has_work(&self, store: &Store) -> bool {
+        !self.runnable.is_empty() || (self.count > 0 && self.cursor < store.mvcc.head())
+    }
+
+    /// The revision that must stay readable for the synced watches.
+    pub(crate) fn pinned_revision(&self) -> Option<Revision> {
+        (self.count > 0).then(|| self.cursor.revision.prev())
+    }
+
+    /// Handles a request. `available` is the reason, if any, why this node cannot create watches.
+    pub(crate) fn on_request(
+        &mut self,
+        ticket: Ticket,
+        request: WatchRequest,
+        store: &Store,
+        available: Result<(), Error>,
+        limits: &Limits,
+        out: &mut Responses,
+    ) {
+        let mut respond = |watchers: &mut Self, event| {
+            watchers.streams.entry(ticket).or_default().send(ticket, store.revision(), event, out);
+        };
+        match request {
+            WatchRequest::Create { id, watch } => {
+                if let Err(error) =
+                    available.and_then(|()| self.check_create(ticket, id, &watch, limits))
+                {
+                    return respond(self, WatchEvent::Rejected { id, error });
+                }
+                respond(self, WatchEvent::Created { id });
+                let compact_revision = store.compact_revision();
+                // Ending the watch before any event keeps holes out of the stream (kine #238).
+                if watch.from_revision.is_some_and(|first| first < compact_revision) {
+                    return respond(self, WatchEvent::Compacted { id, compact_revision });
+                }
+                self.insert((ticket, id), watch, store, limits);
+            }
+            WatchRequest::Cancel { id } => {
+                self.remove((ticket, id));
+                respond(self, WatchEvent::Canceled { id });
+            }
+            WatchRequest::Progress { id: Some(id) } => {
+                let Some(stream) = self.streams.get_mut(&ticket) else { return };
+                let revision = self.cursor.revision.prev();
+                if stream.watchers.get(&id).is_some_and(|it| can_report(it, revision)) {
+                    stream.send(ticket, revision, WatchEvent::Progress { id: Some(id) }, out);
+                }
+            }
+            WatchRequest::Progress { id: None } => {
+                let Some(stream) = self.streams.get_mut(&ticket) else { return };
+                stream.progress_target = store.revision();
+                if !report_progress(ticket, stream, self.cursor, out) {
+                    self.awaiting_progress.insert(ticket);
+                }
+            }
+            WatchRequest::Acknowledge { bytes } => {
+                let Some(stream) = self.streams.get_mut(&ticket) else { return };
+                stream.unacknowledged_bytes = stream.unacknowledged_bytes.saturating_sub(bytes);
+                stream.schedule(ticket, limits, &mut self.runnable);
+            }
+            WatchRequest::Close => {
+                let Some(stream) = self.streams.remove(&ticket) else { return };
+                self.count -= stream.watchers.len();
+                for (id, watcher) in stream.watchers {
+                    self.index.remove(&watcher.watch.keys, (ticket, id));
+                }
+            }
+        }
+    }
+
+    fn check_create(
+        &self,
+        ticket: Ticket,
+        id: WatchId,
+        watch: &Watch,
+        limits: &Limits,
+    ) -> Result<(), Error> {
+        let invalid = |reason: &str| Err(Error::Invalid { reason: reason.to_owned() });
+        Error::check_size(limits.request_bytes_max, watch.keys.size())?;
+        if watch.keys.is_empty() {
+            invalid("the key range is empty; use a non-empty key, or a start below the end")
+        } else if self.streams.get(&ticket).is_some_and(|it| it.watchers.contains_key(&id)) {
+            invalid("the watch ID is in use on this stream; choose another")
+        } else if self.count >= limits.watches_max {
+            Err(Error::Overloaded { retry_after_ms: 1_000 })
+        } else {
+            Ok(())
+        }
+    }
+
+    fn insert(&mut self, (ticket, id): WatcherId, watch: Watch, store: &Store, limits: &Limits) {
+        if self.count == 0 {
+            self.cursor = store.mvcc.head();
+        }
+        self.count += 1;
+        self.index.insert(&watch.keys, (ticket, id));
+        let next = watch.from_revision.map_or(store.mvcc.head(), Position::start_of);
+        let watcher = Watcher {
+            watch,
+            first: next.revision,
+            next,
+            is_lagging: next < self.cursor,
+            compacted_at_start: store.compact_revision(),
+            batch: Vec::new(),
+            partial_revision: None,
+            is_dirty: false,
+        };
+        let stream = self.streams.entry(ticket).or_default();
+        stream.lagging.extend(watcher.is_lagging.then_some(id));
+        stream.watchers.insert(id, watcher);
+        stream.schedule(ticket, limits, &mut self.runnable);
+    }
+
+    fn remove(&mut self, (ticket, id): WatcherId) {
+        let Some(stream) = self.streams.get_mut(&ticket) else { return };
+        let Some(watcher) = stream.watchers.remove(&id) else { return };
+        if watcher.is_lagging {
+            stream.lagging.retain(|other| *other != id);
+        }
+        self.index.remove(&watcher.watch.keys, (ticket, id));
+        self.count -= 1;
+    }
+
+    /// Handles the replacement of the store by a leader's snapshot (etcd #8411). Every watch
+    /// continues from its own position, or ends if the snapshot's history starts later.
+    pub(crate) fn on_store_replaced(&mut self, store: &Store, limits: &Limits) {
+        for (ticket, stream) in &mut self.streams {
+            for (id, watcher) in &mut stream.watchers {
+                if !watcher.is_lagging && watcher.next < store.mvcc.head() {
+                    (watcher.next, watcher.is_lagging) = (watcher.next.max(self.cursor), true);
+                    stream.lagging.push_back(*id);
+                }
+            }
+            stream.schedule(*ticket, limits, &mut self.runnable);
+        }
+        self.cursor = store.mvcc.head();
+    }
+
+    /// Delivers new changes, lets lagging watches catch up, and sends the progress reports that are
+    /// due. The work is bounded by [`Limits::watch_work_max`].
+    pub(crate) fn dispatch(&mut self, store: &Store, limits: &Limits, out: &mut Responses) {
+        if self.count > 0 {
+            self.advance_cursor(store, limits);
+        }
+        self.flush(store, out);
+        self.catch_up(store, limits, out);
+        // Reports follow the flush, so they never overtake the changes they cover (etcd #15220).
+        self.awaiting_progress.retain(|ticket| {
+            let stream = self.streams.get_mut(ticket);
+            stream.is_some_and(|stream| !report_progress(*ticket, stream, self.cursor, out))
+        });
+    }
+
+    /// Adds the changes at the shared cursor to the batches of the synced watches.
+    fn advance_cursor(&mut self, store: &Store, limits: &Limits) {
+        let mut work = 0;
+        for (position, change) in store.mvcc.history().iter_from(&self.cursor) {
+            if work >= limits.watch_work_max {
+                self.cursor = *position;
+                return;
+            }
+            work += 1;
+            // Built on demand, without and with the previous item.
+            let mut shared = [None, None];
+            self.index.for_each_containing(&change.new.key, |(ticket, id)| {
+                work += 1;
+                let stream = self.streams.get_mut(&ticket).expect("an indexed watch exists");
+                let watcher = stream.watchers.get_mut(&id).expect("an indexed watch exists");
+                if watcher.is_lagging || !watcher.wants(*position, change) {
+                    return;
+                }
+                if stream.unacknowledged_bytes >= limits.watch_window_bytes {
+                    (watcher.next, watcher.is_lagging) = (*position, true);
+                    return stream.lagging.push_back(id);
+                }
+                let with_previous = watcher.wants_previous(position.revision);
+                let shared = shared[usize::from(with_previous)]
+                    .get_or_insert_with(|| key_change(change, with_previous));
+                stream.unacknowledged_bytes += watcher.push(shared.clone());
+                watcher.mark_dirty((ticket, id), &mut self.dirty);
+            });
+        }
+        self.cursor = store.mvcc.head();
+    }
+
+    /// Sends the batches. A watch whose response is partial stays dirty until it can complete it.
+    fn flush(&mut self, store: &Store, out: &mut Responses) {
+        self.dirty.retain(|(ticket, id)| {
+            let Some(stream) = self.streams.get_mut(ticket) else { return false };
+            let Some(watcher) = stream.watchers.get_mut(id) else { return false };
+            let event = take_batch(*id, watcher, self.cursor);
+            watcher.is_dirty = watcher.partial_revision.is_some() && !watcher.is_lagging;
+            let is_dirty = watcher.is_dirty;
+            if let Some(event) = event {
+                stream.send(*ticket, store.revision(), event, out);
+            }
+            is_dirty
+        });
+    }
+
+    /// Gives lagging watches a slice of work each, in turn.
+    fn catch_up(&mut self, store: &Store, limits: &Limits, out: &mut Responses) {
+        let mut work = 0;
+        while work < limits.watch_work_max
+            && let Some(ticket) = self.runnable.pop_front()
+        {
+            work += 1;
+            let Some(stream) = self.streams.get_mut(&ticket) else { continue };
+            stream.is_runnable = false;
+            let Some(id) = stream.lagging.pop_front() else { continue };
+            let watcher = stream.watchers.get_mut(&id).expect("a lagging watch exists");
+            if watcher.is_compacted(store) {
+                let event =
+                    WatchEvent::Compacted { id, compact_revision: store.compact_revision() };
+                stream.send(ticket, store.revision(), event, out);
+                stream.schedule(ticket, limits, &mut self.runnable);
+                self.remove((ticket, id));
+                continue;
+            }
+            let mut next = self.cursor;
+            let changes = store.mvcc.history().iter_from(&watcher.next);
+            for (seen, (position, change)) in
+                changes.take_while(|it| *it.0 < self.cursor).enumerate()
+            {
+                let is_full = stream.unacknowledged_bytes >= limits.watch_window_bytes;
+                if is_full || seen == CATCH_UP_SLICE.min(limits.watch_work_max) {
+                    next = *position;
+                    break;
+                }
+                work += 1;
+                if watcher.wants(*position, change)
+                    && watcher.watch.keys.contains(change.new.key.as_bytes())
+                {
+                    let change = key_change(change, watcher.wants_previous(position.revision));
+                    stream.unacknowledged_bytes += watcher.push(change);
+                }
+            }
+            (watcher.next, watcher.is_lagging) = (next, next < self.cursor);
+            let event = take_batch(id, watcher, self.cursor);
+            if watcher.is_lagging {
+                stream.lagging.push_back(id);
+            } else if watcher.partial_revision.is_some() {
+                watcher.mark_dirty((ticket, id), &mut self.dirty);
+            }
+            if let Some(event) = event {
+                stream.send(ticket, store.revision(), event, out);
+            }
+            stream.schedule(ticket, limits, &mut self.runnable);
+        }
+    }
+}
+
+/// Builds the watch's next response, if it has changes or can complete a partial revision.
+fn take_batch(id: WatchId, watcher: &mut Watcher, cursor: Position) -> Option<WatchEvent> {
+    let next = if watcher.is_lagging { watcher.next } else { cursor };
+    let last_sent = watcher.batch.last().map(|change| change.item.mod_revision);
+    let open_revision = last_sent.or(watcher.partial_revision)?;
+    let partial = open_revision == next.revision;
+    watcher.partial_revision = partial.then_some(open_revision);
+    let changes = std::mem::take(&mut watcher.batch);
+    (!changes.is_empty() || !partial).then_some(WatchEvent::Changes { id, changes, partial })
+}
+
+/// Whether `watcher` has sent everything up to `revision`, and does not start after it.
+fn can_report(watcher: &Watcher, revision: Revision) -> bool {
+    // A watch without a start revision has been told the one before its first.
+    let known = watcher.watch.from_revision.unwrap_or(watcher.first.prev());
+    !watcher.is_lagging && known <= revision
+}
+
+/// Sends the progress report for a whole stream, or drops the request. Returns `false` if the
+/// request has to wait until the stream has caught up.
+fn report_progress(
+    ticket: Ticket,
+    stream: &mut Stream,
+    cursor: Position,
+    out: &mut Responses,
+) -> bool {
+    let revision = cursor.revision.prev();
+    if stream.watchers.is_empty() {
+        return true;
+    }
+    if !stream.lagging.is_empty() || revision < stream.progress_target {
+        return false;
+    }
+    if stream.watchers.values().all(|watcher| can_report(watcher, revision)) {
+        stream.send(ticket, revision, WatchEvent::Progress { id: None }, out);
+    }
+    true
+}

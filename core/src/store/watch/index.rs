@@ -1,0 +1,150 @@
+//! Finds the watches whose ranges contain a key, in logarithmic time plus the number found.
+
+use crate::bytes::Bytes;
+use crate::store::key::Key;
+use crate::store::range::KeyRange;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// An exclusive upper bound. `Unbounded` is above every key.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum End {
+    Before(Bytes),
+    Unbounded,
+}
+
+impl End {
+    fn is_above(&self, key: &[u8]) -> bool {
+        match self {
+            Self::Before(end) => key < &end[..],
+            Self::Unbounded => true,
+        }
+    }
+}
+
+/// A start, and an end.
+type Interval = (Bytes, End);
+
+/// A multimap from key ranges to values.
+#[derive(Clone, Debug)]
+pub(super) struct RangeIndex<T> {
+    single_keys: BTreeMap<Key, BTreeSet<T>>,
+    intervals: BTreeMap<Interval, BTreeSet<T>>,
+    /// An interval tree over the keys of `intervals`, stored as a sorted array whose middle element
+    /// is the root. Each element also has the highest end in its subtree. Rebuilt on demand.
+    tree: Option<Vec<(Interval, End)>>,
+}
+
+impl<T> Default for RangeIndex<T> {
+    fn default() -> Self {
+        Self { single_keys: BTreeMap::new(), intervals: BTreeMap::new(), tree: None }
+    }
+}
+
+fn interval(keys: &KeyRange) -> Interval {
+    (keys.start().clone(), keys.end().map_or(End::Unbounded, End::Before))
+}
+
+/// Removes one value of a multimap. Returns whether it was the key's last.
+fn remove_value<K: Ord, T: Ord>(map: &mut BTreeMap<K, BTreeSet<T>>, key: &K, value: &T) -> bool {
+    let is_last = map.get_mut(key).is_some_and(|values| values.remove(value) && values.is_empty());
+    is_last && map.remove(key).is_some()
+}
+
+impl<T: Copy + Ord> RangeIndex<T> {
+    pub(super) fn insert(&mut self, keys: &KeyRange, value: T) {
+        let values = match keys {
+            KeyRange::Key(key) => self.single_keys.entry(Key::new(key)).or_default(),
+            _ => self.intervals.entry(interval(keys)).or_insert_with(|| {
+                self.tree = None;
+                BTreeSet::new()
+            }),
+        };
+        values.insert(value);
+    }
+
+    pub(super) fn remove(&mut self, keys: &KeyRange, value: T) {
+        if let KeyRange::Key(key) = keys {
+            remove_value(&mut self.single_keys, &Key::new(key), &value);
+        } else if remove_value(&mut self.intervals, &interval(keys), &value) {
+            self.tree = None;
+        }
+    }
+
+    /// Calls `visit` for each value whose range contains `key`.
+    pub(super) fn for_each_containing(&mut self, key: &Key, mut visit: impl FnMut(T)) {
+        self.single_keys.get(key).into_iter().flatten().for_each(|value| visit(*value));
+        let tree = self.tree.get_or_insert_with(|| {
+            let element = |interval: &Interval| (interval.clone(), interval.1.clone());
+            let mut tree: Vec<_> = self.intervals.keys().map(element).collect();
+            compute_highest_ends(&mut tree);
+            tree
+        });
+        search(tree, key.as_bytes(), &mut |interval| {
+            self.intervals[interval].iter().for_each(|value| visit(*value));
+        });
+    }
+}
+
+/// Fills in the highest end of each subtree, and returns that of the whole tree.
+fn compute_highest_ends(tree: &mut [(Interval, End)]) -> Option<End> {
+    let (left, rest) = tree.split_at_mut(tree.len() / 2);
+    let ((_, highest), right) = rest.split_first_mut()?;
+    for end in [compute_highest_ends(left), compute_highest_ends(right)].into_iter().flatten() {
+        if end > *highest {
+            *highest = end;
+        }
+    }
+    Some(highest.clone())
+}
+
+fn search(tree: &[(Interval, End)], key: &[u8], found: &mut impl FnMut(&Interval)) {
+    let middle = tree.len() / 2;
+    let Some((interval @ (start, end), _)) = tree.get(middle).filter(|it| it.1.is_above(key))
+    else {
+        return;
+    };
+    search(&tree[..middle], key, found);
+    if &start[..] <= key {
+        if end.is_above(key) {
+            found(interval);
+        }
+        search(&tree[middle + 1..], key, found);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rand_core::{Rng as _, SeedableRng as _};
+    use rand_pcg::Pcg32;
+
+    #[test]
+    fn finds_exactly_the_ranges_that_contain_a_key() {
+        let mut rng = Pcg32::seed_from_u64(1);
+        let mut key = move || {
+            let random = rng.next_u32().to_le_bytes().map(|byte| [0, 1, 2, 255][byte as usize % 4]);
+            Bytes::copy_from_slice(&random[..1 + rng.next_u32() as usize % 3])
+        };
+        let (mut index, mut ranges) = (RangeIndex::default(), BTreeMap::new());
+        for value in 0..400_usize {
+            let keys = match value % 4 {
+                0 => KeyRange::Key(key()),
+                1 => KeyRange::Prefix(key()),
+                2 => KeyRange::From(key()),
+                _ => KeyRange::Between { start: key(), end: key() },
+            };
+            index.insert(&keys, value);
+            ranges.insert(value, keys);
+            if value % 3 == 0
+                && let Some(keys) = ranges.remove(&(value / 2))
+            {
+                index.remove(&keys, value / 2);
+            }
+            let (probe, mut found) = (key(), Vec::new());
+            index.for_each_containing(&Key::new(&probe), |value| found.push(value));
+            found.sort_unstable();
+            let expected = ranges.iter().filter(|(_, keys)| keys.contains(&probe));
+            assert_eq!(found, expected.map(|(value, _)| *value).collect::<Vec<_>>());
+        }
+    }
+}

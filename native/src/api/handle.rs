@@ -1,0 +1,111 @@
+//! The way from a stateless API (HTTP, gRPC, the JSON gateway) to the store.
+//!
+//! Clients of these APIs neither follow redirects nor repeat writes, so the node does that for them.
+//! It gives each write a session, and retries it across elections until it has a definite result.
+//! A write in flight when the leader dies is thus sent to the new leader and takes effect once.
+
+use crate::inbox::WatchStream;
+use crate::transport::LocalNode;
+use raft_core::error::Error;
+use raft_core::id::{ClientId, Index, Sequence};
+use raft_core::request::{Consistency, Request, Response};
+use raft_core::store::command::{Read, Session, Write};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// The longest delay before a retry, unless the leader changes sooner or the error names another.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// Executes reads and writes on behalf of clients without sessions.
+#[derive(Debug)]
+pub struct Handle {
+    node: Arc<LocalNode>,
+    /// How long a request is retried.
+    timeout: Duration,
+    /// The sessions that have no write in flight.
+    idle_sessions: Mutex<Vec<Session>>,
+    next_client: AtomicU64,
+}
+
+impl Handle {
+    /// Creates a handle that retries for `timeout`. `first_client` must be random.
+    pub fn new(node: Arc<LocalNode>, timeout: Duration, first_client: u64) -> Self {
+        let next_client = AtomicU64::new(first_client);
+        Self { node, timeout, idle_sessions: Mutex::default(), next_client }
+    }
+
+    /// Reads the store.
+    ///
+    /// # Errors
+    /// The store's error, or the last retriable one if the timeout has passed.
+    pub async fn read(&self, read: Read, consistency: Consistency) -> Response {
+        self.retry(|_| Request::Read { read: read.clone(), consistency }).await
+    }
+
+    /// Executes a write exactly once.
+    ///
+    /// # Errors
+    /// The store's error. If the timeout has passed, [`Error::OutcomeUnknown`], or a retriable error
+    /// if no attempt can have been executed.
+    pub async fn write(&self, write: Write) -> Response {
+        let mut session = self.take_session();
+        let request = |may_be_executed: bool| {
+            // Until an attempt may have been executed, the session can count as newly opened.
+            if !may_be_executed {
+                session.opened = Index(self.node.known_commit.load(Ordering::Relaxed));
+            }
+            Request::Write { session: Some(session), write: write.clone(), count_replicas: false }
+        };
+        let response = self.retry(request).await;
+        // A higher sequence number also fences any attempt that is still in flight.
+        session.sequence = session.sequence.next();
+        self.idle_sessions.lock().unwrap_or_else(PoisonError::into_inner).push(session);
+        response
+    }
+
+    /// Opens a watch stream.
+    pub async fn watch(&self) -> WatchStream {
+        self.node.inbox.open_watch_stream().await
+    }
+
+    fn take_session(&self) -> Session {
+        let idle = self.idle_sessions.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        idle.unwrap_or_else(|| Session {
+            client: ClientId(self.next_client.fetch_add(1, Ordering::Relaxed)),
+            opened: Index(0),
+            sequence: Sequence(1),
+        })
+    }
+
+    /// Sends the request until it has a definite result. `request` is told whether an earlier attempt
+    /// may have been executed.
+    async fn retry(&self, mut request: impl FnMut(bool) -> Request) -> Response {
+        let deadline = Instant::now() + self.timeout;
+        let mut may_be_executed = false;
+        loop {
+            let leadership = *self.node.leadership.borrow();
+            let error = match self.node.inbox.call(request(may_be_executed)).await {
+                Ok(reply) => return Ok(reply),
+                Err(error) => error,
+            };
+            let delay = match error {
+                Error::Overloaded { retry_after_ms } => Duration::from_millis(retry_after_ms),
+                Error::NoQuorum | Error::NotLeader { .. } | Error::Incomplete => RETRY_DELAY,
+                Error::OutcomeUnknown => RETRY_DELAY,
+                Error::SessionExpired if !may_be_executed => RETRY_DELAY,
+                Error::SessionExpired | Error::DiskFull if may_be_executed => {
+                    return Err(Error::OutcomeUnknown);
+                }
+                error => return Err(error),
+            };
+            may_be_executed |= error == Error::OutcomeUnknown;
+            if Instant::now() + delay >= deadline {
+                return Err(if may_be_executed { Error::OutcomeUnknown } else { error });
+            }
+            let mut changes = self.node.leadership.subscribe();
+            let _ = timeout(delay, changes.wait_for(|current| *current != leadership)).await;
+        }
+    }
+}
