@@ -30,7 +30,7 @@ pub enum Error {
     SessionExpired,
     /// A later write of the same session has been applied, so this one is a delayed duplicate.
     SequencePassed,
-    /// The request exceeds a size limit and was not executed.
+    /// The request, or the result of a read, exceeds a size limit. Nothing was written.
     TooLarge {
         /// The limit in bytes.
         limit: u64,
@@ -106,6 +106,13 @@ pub enum Error {
     DuplicateKey,
     /// The transaction has too many operations or nested transactions. It was not executed.
     TooManyOperations,
+    /// The transaction was executed, but its result is too large for a response.
+    ResultOmitted {
+        /// The store's revision after the transaction.
+        revision: Revision,
+        /// Whether its comparisons held.
+        succeeded: bool,
+    },
 }
 
 impl Error {
@@ -144,6 +151,7 @@ impl Error {
             Self::LeaseExists => "lease_exists",
             Self::DuplicateKey => "duplicate_key",
             Self::TooManyOperations => "too_many_operations",
+            Self::ResultOmitted { .. } => "result_omitted",
         }
     }
 
@@ -192,7 +200,11 @@ impl fmt::Display for Error {
                  higher sequence number"
             ),
             Self::TooLarge { limit, actual } => {
-                write!(f, "too large: {actual} bytes exceeds the limit of {limit}; send less data")
+                write!(
+                    f,
+                    "too large: {actual} bytes exceeds the limit of {limit}; send less data, or \
+                     read in pages"
+                )
             }
             Self::Overloaded { retry_after_ms } => {
                 write!(f, "overloaded: the request was not executed; retry in {retry_after_ms} ms")
@@ -238,6 +250,12 @@ impl fmt::Display for Error {
                 f,
                 "too many operations: a transaction may have 128, including those of enclosing \
                  transactions; split it"
+            ),
+            Self::ResultOmitted { revision, succeeded } => write!(
+                f,
+                "result too large: the transaction executed its {} branch; read the keys in pages \
+                 at revision {revision}",
+                if *succeeded { "success" } else { "failure" }
             ),
             Self::Denied { reason } => write!(f, "denied: {reason}"),
             Self::Invalid { reason } => write!(f, "invalid request: {reason}"),

@@ -1,20 +1,21 @@
 //! The client-facing API of a node.
 //!
-//! Every connection starts in [`http`], which serves keys, health checks and the web [`page`], or
-//! upgrades to the [`websocket`] protocol or the peer transport. [`hosts`] keeps out foreign web
-//! pages, and [`observers`] streams status reports.
+//! Every connection starts in the [`server`], which routes requests to [`http`] for keys, health
+//! checks and the web [`page`], or upgrades to the [`websocket`] protocol or the peer transport.
+//! [`hosts`] keeps out foreign web pages, and [`observers`] streams status reports.
 
 pub mod handle;
 pub mod hosts;
 pub mod http;
 pub mod observers;
 pub mod page;
+pub mod server;
 pub mod websocket;
 
-use crate::error::StartupError;
 use crate::net::limits::ConnectionLimits;
-use crate::net::listener::Listener;
 use crate::transport::LocalNode;
+use axum::Router;
+use handle::Handle;
 use hosts::AllowedHosts;
 use observers::Observers;
 use std::sync::Arc;
@@ -24,6 +25,8 @@ use std::sync::Arc;
 pub struct Api {
     /// The node's identity and its inbox.
     pub node: Arc<LocalNode>,
+    /// Executes reads and writes for the stateless APIs.
+    pub handle: Handle,
     /// The accepted values of the `Host` and `Origin` headers.
     pub hosts: AllowedHosts,
     /// The connection limits and the shutdown signal.
@@ -33,20 +36,19 @@ pub struct Api {
 }
 
 impl Api {
-    /// Creates the API of `node`, in a cluster whose members are at `addresses`.
-    pub fn new(node: Arc<LocalNode>, addresses: &[String]) -> Self {
+    /// Creates the API of `node`, in a cluster whose members are at `addresses`. `first_client` must
+    /// be random; see [`Handle::new`].
+    pub fn new(node: Arc<LocalNode>, addresses: &[String], first_client: u64) -> Self {
         let hosts = AllowedHosts::new(&node.address, addresses);
-        Self { node, hosts, limits: Arc::default(), observers: Observers::default() }
+        let timing = node.inbox.timing();
+        // Enough for one attempt that times out, and for the elections that follow.
+        let retry_timeout = timing.request_timeout + 3 * timing.election_timeout_max;
+        let handle = Handle::new(node.clone(), retry_timeout, first_client);
+        Self { node, handle, hosts, limits: Arc::default(), observers: Observers::default() }
     }
 
-    /// Starts serving on `listener`, in tasks of the current runtime.
-    ///
-    /// # Errors
-    /// The port cannot be listened on.
-    pub fn serve(self: &Arc<Self>, listener: &mut Listener) -> Result<(), StartupError> {
-        let api = self.clone();
-        listener.serve(&self.limits, move |stream, permit| {
-            http::serve_connection(api.clone(), stream, permit)
-        })
+    /// The routes of all APIs, for HTTP/1.1 and HTTP/2 alike.
+    fn router(self: &Arc<Self>) -> Router {
+        Router::new().merge(http::router(self.clone())).fallback(http::fallback)
     }
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::mpsc;
 
-/// Capacity of the queue. Each item is at most one peer frame or one batch of client requests.
+/// Capacity of each queue. Each item is at most one peer frame or one batch of client requests.
 ///
 /// A full queue applies backpressure: connections stop reading, so senders slow down and memory
 /// use stays bounded.
@@ -62,18 +62,51 @@ pub enum Inbound {
 /// if the channel is full.
 pub type Replies = mpsc::Sender<(u64, Response)>;
 
-/// The sending half of the driver's input queue.
+/// The sending half of the driver's input queues.
 #[derive(Clone, Debug)]
 pub struct Inbox {
-    sender: mpsc::Sender<Inbound>,
+    internal: mpsc::Sender<Inbound>,
+    clients: mpsc::Sender<Inbound>,
     settings: Arc<(Timing, Limits)>,
 }
 
+/// The receiving half of the driver's input queues. There are two, so that a heartbeat never waits
+/// behind thousands of clients.
+#[derive(Debug)]
+pub struct Inputs {
+    /// The inputs from peers and from the node's own threads.
+    pub internal: mpsc::Receiver<Inbound>,
+    /// The inputs from clients.
+    pub clients: mpsc::Receiver<Inbound>,
+}
+
+impl Inputs {
+    /// Waits for an input and adds it to `batch`. Returns `false` if the inbox has been dropped.
+    /// Cancel safe.
+    pub async fn wait(&mut self, batch: &mut Vec<Inbound>) -> bool {
+        let input = tokio::select! {
+            biased;
+            input = self.internal.recv() => input,
+            input = self.clients.recv() => input,
+        };
+        input.map(|input| batch.push(input)).is_some()
+    }
+
+    /// Adds the queued inputs to `batch`, up to one queue's capacity from each.
+    pub fn take_ready(&mut self, batch: &mut Vec<Inbound>) {
+        for queue in [&mut self.internal, &mut self.clients] {
+            batch.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(INBOX_CAPACITY));
+        }
+    }
+}
+
 impl Inbox {
-    /// Creates the queue of a replica with these settings. The receiver is for the driver.
-    pub fn new(timing: Timing, limits: Limits) -> (Self, mpsc::Receiver<Inbound>) {
-        let (sender, receiver) = mpsc::channel(INBOX_CAPACITY);
-        (Self { sender, settings: Arc::new((timing, limits)) }, receiver)
+    /// Creates the queues of a replica with these settings. The receiving half is for the driver.
+    pub fn new(timing: Timing, limits: Limits) -> (Self, Inputs) {
+        let (internal, clients) = (mpsc::channel(INBOX_CAPACITY), mpsc::channel(INBOX_CAPACITY));
+        let inputs = Inputs { internal: internal.1, clients: clients.1 };
+        let settings = Arc::new((timing, limits));
+        (Self { internal: internal.0, clients: clients.0, settings }, inputs)
     }
 
     /// The replica's timeouts.
@@ -86,15 +119,24 @@ impl Inbox {
         &self.settings.1
     }
 
-    /// Enqueues an input, waiting while the queue is full.
+    /// Enqueues an input, waiting while its queue is full.
     pub async fn send(&self, inbound: Inbound) {
         // Sending fails only while this incarnation of the node shuts down.
-        let _ = self.sender.send(inbound).await;
+        let _ = self.queue(&inbound).send(inbound).await;
     }
 
     /// Like [`Inbox::send`], but blocks. For threads outside the async runtime.
     pub fn blocking_send(&self, inbound: Inbound) {
-        let _ = self.sender.blocking_send(inbound);
+        let _ = self.queue(&inbound).blocking_send(inbound);
+    }
+
+    fn queue(&self, inbound: &Inbound) -> &mpsc::Sender<Inbound> {
+        match inbound {
+            Inbound::Client { .. } | Inbound::OpenWatchStream { .. } | Inbound::Watch(..) => {
+                &self.clients
+            }
+            _ => &self.internal,
+        }
     }
 
     /// Opens a watch stream.
@@ -136,6 +178,11 @@ impl WatchStream {
         self.inbox.send(Inbound::Watch(self.stream, request)).await;
     }
 
+    /// The number of responses that wait to be received.
+    pub fn backlog(&self) -> usize {
+        self.responses.len()
+    }
+
     /// Receives the next response, or `None` if the node is shutting down. Cancel safe.
     pub async fn receive(&mut self) -> Option<WatchResponse> {
         if self.consumed_bytes >= ACKNOWLEDGE_BYTES {
@@ -151,11 +198,29 @@ impl WatchStream {
 impl Drop for WatchStream {
     fn drop(&mut self) {
         let close = Inbound::Watch(self.stream, WatchRequest::Close);
-        if let Err(mpsc::error::TrySendError::Full(close)) = self.inbox.sender.try_send(close)
+        if let Err(mpsc::error::TrySendError::Full(close)) = self.inbox.clients.try_send(close)
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             let inbox = self.inbox.clone();
             runtime.spawn(async move { inbox.send(close).await });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+
+    #[test]
+    fn peer_input_overtakes_a_full_queue_of_clients() {
+        let (inbox, mut inputs) = Inbox::new(Timing::default(), Limits::default());
+        let client = || Inbound::Watch(Ticket(0), WatchRequest::Close);
+        while inbox.send(client()).now_or_never().is_some() {}
+        assert!(inbox.send(Inbound::Peer(Vec::new())).now_or_never().is_some());
+        let mut batch = Vec::new();
+        inputs.take_ready(&mut batch);
+        assert!(matches!(batch[0], Inbound::Peer(_)));
+        assert_eq!(batch.len(), 1 + INBOX_CAPACITY);
     }
 }

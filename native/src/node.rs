@@ -2,7 +2,8 @@
 //!
 //! Startup parses the [`options`], binds the port and runs the [`mod@bootstrap`]. The [`driver`]
 //! task then owns the replica, the [writer] thread owns the files, and every connection is a task
-//! that talks to the driver through the [inbox](crate::inbox). All tasks share one thread.
+//! that talks to the driver through the [inbox](crate::inbox). Peer and WebSocket connections
+//! share the driver's thread; HTTP and gRPC have the threads of the [`Server`].
 
 pub mod bootstrap;
 pub mod clock;
@@ -12,6 +13,7 @@ pub mod options;
 pub mod transcript;
 
 use crate::api::Api;
+use crate::api::server::Server;
 use crate::console::{Console, print_fatal};
 use crate::error::StartupError;
 use crate::inbox::Inbox;
@@ -127,7 +129,7 @@ async fn run_incarnation(
     let (inbox, inbound) = Inbox::new(options.timing.clone(), limits(options.id));
     let identity = opened.identity.clone();
     let node = Arc::new(LocalNode::new(identity, start, options.address.clone(), inbox));
-    let api = Arc::new(Api::new(node.clone(), &addresses));
+    let api = Arc::new(Api::new(node.clone(), &addresses, random()?));
     let has_quarantined_files = opened.has_quarantined_files;
     let snapshot = opened.snapshot.take();
     let (replica, writer, disk_state, thread) = restore(options, opened, clock)?;
@@ -146,7 +148,7 @@ async fn run_incarnation(
 
     let load = |snapshot| SnapshotLoader::start(snapshot, node.inbox.clone());
     let loader = snapshot.map(load).transpose().map_err(cannot_start)?;
-    api.serve(listener)?;
+    let _server = Server::start(&api, listener)?;
     let driver = Driver::new(
         api.clone(),
         replica,

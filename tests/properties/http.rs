@@ -12,6 +12,7 @@ use raft_core::replica::{Input, Replica};
 use raft_core::time::Instant;
 use raft_core::wire::{Frame, Hello, VERSION};
 use raft_native::api::Api;
+use raft_native::api::server::{Server, THREAD_NAME};
 use raft_native::inbox::{Inbound, Inbox, Replies};
 use raft_native::net::listener::Listener;
 use raft_native::storage::identity::{Identity, Origin};
@@ -167,7 +168,7 @@ fn port() -> u16 {
     *PORT.get_or_init(|| {
         let previous_hook = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
-            if thread::current().name() == Some(THREAD) {
+            if matches!(thread::current().name(), Some(THREAD | THREAD_NAME)) {
                 HAS_PANICKED.store(true, Ordering::SeqCst);
             }
             previous_hook(info);
@@ -193,15 +194,15 @@ fn run(started: &mpsc::Sender<u16>) {
             origin: Origin::Bootstrapped(vec![ADDRESS.to_owned()]),
         };
         let node = LocalNode::new(identity, StartId::new(1, 1), ADDRESS.to_owned(), inbox);
-        let api = Arc::new(Api::new(Arc::new(node), &[ADDRESS.to_owned()]));
+        let api = Arc::new(Api::new(Arc::new(node), &[ADDRESS.to_owned()], 1));
         let free = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
         let port = free.expect("a port is free").port();
         let mut listening =
             Listener::bind(&format!("127.0.0.1:{port}")).expect("it was free a moment ago");
-        api.serve(&mut listening).expect("the listener starts");
+        let _server = Server::start(&api, &mut listening).expect("the listener starts");
         started.send(port).expect("the test waits");
         loop {
-            drive(replica(), &mut inbound).await;
+            drive(replica(), &mut inbound.clients).await;
         }
     });
 }

@@ -13,7 +13,7 @@ use raft_core::store::command::{Read, Session, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// The longest delay before a retry, unless the leader changes sooner or the error names another.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -86,7 +86,16 @@ impl Handle {
         let mut may_be_executed = false;
         loop {
             let leadership = *self.node.leadership.borrow();
-            let error = match self.node.inbox.call(request(may_be_executed)).await {
+            let request = request(may_be_executed);
+            let is_write = matches!(request, Request::Write { .. });
+            let call = self.node.inbox.call(request);
+            // The replica limits how long a read waits for a quorum, and a large one must finish.
+            let response = if is_write {
+                timeout_at(deadline, call).await.unwrap_or(Err(Error::OutcomeUnknown))
+            } else {
+                call.await
+            };
+            let error = match response {
                 Ok(reply) => return Ok(reply),
                 Err(error) => error,
             };

@@ -6,8 +6,8 @@
 //! address, which an attacker cannot rebind.
 
 use crate::net::address::{host_and_port, is_ip_address, is_loopback};
-use hyper::HeaderMap;
 use hyper::header::{HOST, HeaderName, ORIGIN};
+use hyper::{HeaderMap, Method, Request, Version};
 use raft_core::error::Error;
 use std::collections::BTreeSet;
 use std::sync::{PoisonError, RwLock};
@@ -36,6 +36,19 @@ impl AllowedHosts {
         let all = aliases(&self.own).into_iter().chain(others);
         let origins = all.map(|name| format!("http://{name}")).collect();
         *self.origins.write().unwrap_or_else(PoisonError::into_inner) = origins;
+    }
+
+    /// Checks a request, unless it cannot come from a page. A browser sends `Origin` with every POST,
+    /// and never uses HTTP/2 without TLS. Clients of etcd's API may therefore use any host name.
+    ///
+    /// # Errors
+    /// As for [`AllowedHosts::check`].
+    pub fn check_request<B>(&self, request: &Request<B>) -> Result<(), Error> {
+        let is_exempt = request.version() == Version::HTTP_2 || request.method() == Method::POST;
+        if is_exempt && !request.headers().contains_key(ORIGIN) {
+            return Ok(());
+        }
+        self.check(request.headers())
     }
 
     /// Checks a request's headers. `Origin` may be absent, as it is for clients other than pages.

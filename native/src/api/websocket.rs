@@ -1,33 +1,36 @@
-//! The WebSocket client protocol: pipelined requests, with responses in any order.
+//! The WebSocket client protocol: pipelined requests, with responses in any order, and one watch
+//! stream per connection.
 //!
 //! The limits on requests in flight apply backpressure: at a limit, the connection is not read
 //! until responses have been sent.
 
+mod size;
+
 use crate::api::Api;
 use crate::api::observers::{Subscription, next_report};
-use crate::inbox::{Inbound, Replies};
+use crate::inbox::{Inbound, Replies, WatchStream};
 use crate::net::websocket::{
     self, ConnectionError, Encoding, PingLimiter, Socket, invalid, with_send_timeout,
 };
 use crate::transport::PEER_PATH;
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use hashbrown::HashMap;
-use raft_core::config::Limits;
 use raft_core::error::Error;
 use raft_core::request::{Request, Response};
-use raft_core::store::command::Read;
+use raft_core::store::watch::{WatchRequest, WatchResponse};
 use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Frame};
+use std::future::pending;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::time::interval_at;
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tokio_tungstenite::tungstenite::{self, Message};
 
 /// Maximum number of requests in flight per connection.
 const IN_FLIGHT_MAX: usize = 1_024;
 
-/// Maximum bytes in flight per connection, counting the requests and the largest possible responses
-/// to list requests. The request that crosses the limit is still accepted.
+/// Maximum bytes in flight per connection, counting the requests and a page for each request that
+/// can return many keys. The request that crosses the limit is still accepted.
 const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 
 /// Maximum number of requests sent to the driver at once, so that one client cannot monopolize it.
@@ -39,8 +42,12 @@ const BATCH_CAPACITY: usize = 16;
 /// How often a client is pinged, and its read limit renewed.
 const PING_INTERVAL: Duration = Duration::from_secs(15);
 
-/// A client that is silent for this long, with no requests in flight, is disconnected.
-const SILENCE_TIMEOUT: Duration = Duration::from_secs(45);
+/// A client that ignores this many pings, with no requests in flight, is disconnected.
+const UNANSWERED_PINGS_MAX: u32 = 3;
+
+/// A connection is not read while this many watch responses wait to be sent. The replica's window
+/// bounds changes to fewer than that, but not the responses to the client's watch requests.
+const WATCH_BACKLOG_MAX: usize = 32_768;
 
 /// The read limit of an observer per [`PING_INTERVAL`]. It only needs to send pings and pongs.
 const OBSERVER_READ_LIMIT: u64 = 16 << 10;
@@ -51,6 +58,10 @@ const CLIENT_READ_LIMIT: u64 = CLIENT_FRAME_BYTES_MAX as u64 + (1 << 20);
 
 /// The timeout for sending one response to a client that has stopped reading.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The same timeout for a client with watches. A slow watcher costs only its window, and a shorter
+/// timeout would make it resume again and again.
+const WATCHER_SEND_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
 /// The read buffer size of a client connection. It is small because there can be many connections,
 /// and because it is zeroed before every read.
@@ -84,14 +95,30 @@ struct Connection<'a> {
     api: &'a Api,
     /// The encoding of the client's hello, used for all responses.
     encoding: Encoding,
-    /// The requests in flight, by id, with the bytes that each counts for.
-    in_flight: HashMap<u64, usize>,
+    /// The requests in flight, by id.
+    in_flight: HashMap<u64, InFlight>,
     in_flight_bytes: usize,
     replies: Replies,
     responses: mpsc::Receiver<(u64, Response)>,
     /// Set once the client has become an observer.
     subscription: Option<Subscription>,
+    /// Opened by the client's first watch request.
+    watch: Option<WatchStream>,
     pings: PingLimiter,
+}
+
+#[derive(Default)]
+struct InFlight {
+    /// What the request counts for against [`IN_FLIGHT_BYTES_MAX`].
+    bytes: usize,
+    is_write: bool,
+}
+
+/// What a client has sent.
+enum Received {
+    Request(u64, Request),
+    Watch(WatchRequest),
+    Nothing,
 }
 
 impl<'a> Connection<'a> {
@@ -105,31 +132,37 @@ impl<'a> Connection<'a> {
             replies,
             responses,
             subscription: None,
+            watch: None,
             pings: PingLimiter::default(),
         }
     }
 
     async fn run(mut self, socket: &mut Socket) -> ConnectionError {
         let mut ready = Vec::new();
-        let mut last_received = Instant::now();
-        let mut keepalive = interval_at(tokio::time::Instant::now() + PING_INTERVAL, PING_INTERVAL);
+        let mut unanswered_pings = 0;
+        let mut keepalive = interval_at(Instant::now() + PING_INTERVAL, PING_INTERVAL);
+        keepalive.set_missed_tick_behavior(MissedTickBehavior::Delay);
         self.renew_read_limit(socket);
         loop {
+            let may_read = self.may_read();
             let sent = tokio::select! {
                 biased;
                 _ = self.responses.recv_many(&mut ready, IN_FLIGHT_MAX) => {
-                    self.send_responses(socket, &mut ready).await
+                    self.send_ready(socket, &mut ready, None).await
                 }
                 () = self.api.limits.shutting_down(), if self.in_flight.is_empty() => {
                     websocket::close_for_shutdown(socket).await;
                     return ConnectionError::Closed("node is shutting down".to_owned());
                 }
-                received = socket.next(), if self.may_read() => {
-                    last_received = Instant::now();
+                received = socket.next(), if may_read => {
+                    unanswered_pings = 0;
                     if let Err(error) = self.read_requests(socket, received).await {
                         return error;
                     }
                     continue;
+                }
+                watched = next_watched(&mut self.watch) => {
+                    self.send_ready(socket, &mut ready, Some(watched)).await
                 }
                 report = next_report(&mut self.subscription) => {
                     let frame = Frame::StatusReport(Box::new(report));
@@ -138,12 +171,13 @@ impl<'a> Connection<'a> {
                 }
                 _ = keepalive.tick() => {
                     // A client that is waiting for responses has no reason to send anything.
-                    if self.in_flight.is_empty() && last_received.elapsed() > SILENCE_TIMEOUT {
+                    if self.in_flight.is_empty() && unanswered_pings >= UNANSWERED_PINGS_MAX {
                         return ConnectionError::Closed("keepalive timed out".to_owned());
                     }
+                    unanswered_pings += u32::from(self.in_flight.is_empty());
                     self.renew_read_limit(socket);
                     let ping = Message::Ping(Vec::new().into());
-                    with_send_timeout(SEND_TIMEOUT, socket.send(ping)).await
+                    with_send_timeout(self.send_timeout(), socket.send(ping)).await
                 }
             };
             if let Err(error) = sent {
@@ -162,7 +196,17 @@ impl<'a> Connection<'a> {
         let mut requests = Vec::with_capacity(BATCH_CAPACITY);
         let result = loop {
             match self.read_request(socket, received) {
-                Ok(request) => requests.extend(request),
+                Ok(Received::Request(id, request)) => requests.push((id, request)),
+                Ok(Received::Watch(request)) => {
+                    if self.watch.is_none() {
+                        self.watch = Some(self.api.handle.watch().await);
+                    }
+                    if let Some(watch) = &self.watch {
+                        watch.send(request).await;
+                    }
+                    break Ok(());
+                }
+                Ok(Received::Nothing) => {}
                 Err(error) => break Err(error),
             }
             if !self.has_capacity() || requests.len() == BATCH_MAX {
@@ -186,7 +230,7 @@ impl<'a> Connection<'a> {
         &mut self,
         socket: &mut Socket,
         received: Option<Result<Message, tungstenite::Error>>,
-    ) -> Result<Option<(u64, Request)>, ConnectionError> {
+    ) -> Result<Received, ConnectionError> {
         let bytes =
             received.as_ref().and_then(|message| message.as_ref().ok()).map_or(0, Message::len);
         match websocket::decode(received)? {
@@ -196,39 +240,83 @@ impl<'a> Connection<'a> {
             ))),
             Some((Frame::Request { id, request }, _)) => {
                 websocket::refund(socket, bytes);
-                let bytes = bytes + page_bytes_max(&request, self.api.node.inbox.limits());
-                if self.in_flight.insert(id, bytes).is_some() {
+                let bytes = bytes + size::reserved_bytes(&request, self.api.node.inbox.limits());
+                let is_write = matches!(request, Request::Write { .. });
+                if self.in_flight.insert(id, InFlight { bytes, is_write }).is_some() {
                     let reason = format!("request id {id} is already in flight; use unique ids");
                     return Err(ConnectionError::Protocol(Error::Invalid { reason }));
                 }
                 self.in_flight_bytes += bytes;
-                Ok(Some((id, request)))
+                Ok(Received::Request(id, request))
+            }
+            Some((Frame::Watch(WatchRequest::Acknowledge { .. } | WatchRequest::Close), _)) => {
+                Err(ConnectionError::Protocol(invalid(
+                    "the node does the flow control of watches; send create, cancel or progress",
+                )))
+            }
+            Some((Frame::Watch(request), _)) => {
+                websocket::refund(socket, bytes);
+                Ok(Received::Watch(request))
             }
             Some((Frame::Observe, _)) => {
                 self.subscription =
                     Some(self.api.observers.subscribe().map_err(ConnectionError::Protocol)?);
                 self.renew_read_limit(socket);
-                Ok(None)
+                Ok(Received::Nothing)
             }
             Some(_) => Err(ConnectionError::Protocol(invalid(
-                "unexpected frame; send a request or an observe frame",
+                "unexpected frame; send a request, a watch or an observe frame",
             ))),
-            None => self.pings.count().map(|()| None),
+            None => self.pings.count().map(|()| Received::Nothing),
         }
     }
 
-    /// Sends the responses with a single flush.
-    async fn send_responses(
+    /// Sends the responses, `watched` and the watch responses that are queued, with a single flush.
+    async fn send_ready(
         &mut self,
         socket: &mut Socket,
         ready: &mut Vec<(u64, Response)>,
+        mut watched: Option<WatchResponse>,
     ) -> Result<(), ConnectionError> {
-        for (id, response) in ready.drain(..) {
-            self.in_flight_bytes -= self.in_flight.remove(&id).unwrap_or_default();
+        let limit = self.send_timeout();
+        for (id, mut response) in ready.drain(..) {
+            let InFlight { bytes, is_write } = self.in_flight.remove(&id).unwrap_or_default();
+            self.in_flight_bytes -= bytes;
+            if !size::fits(&response) {
+                response = Err(size::replace(response, is_write).await);
+            }
             let frame = websocket::encode(&Frame::Response { id, response }, self.encoding);
-            with_send_timeout(SEND_TIMEOUT, socket.feed(frame)).await?;
+            with_send_timeout(limit, socket.feed(frame)).await?;
         }
-        with_send_timeout(SEND_TIMEOUT, socket.flush()).await
+        let Some(watch) = &mut self.watch else {
+            return with_send_timeout(limit, socket.flush()).await;
+        };
+        let (encoding, mut queued) = (self.encoding, watch.backlog());
+        let sending = async {
+            loop {
+                while let Some(mut response) = watched.take() {
+                    watched = size::split_off(&mut response);
+                    socket.feed(websocket::encode(&Frame::Watched(response), encoding)).await?;
+                }
+                if queued == 0 {
+                    return socket.flush().await;
+                }
+                queued -= 1;
+                watched = watch.receive().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            sent = with_send_timeout(limit, sending) => sent,
+            // Shutdown does not wait for a slow watcher.
+            () = self.api.limits.shutting_down(), if self.in_flight.is_empty() => {
+                Err(ConnectionError::Closed("node is shutting down".to_owned()))
+            }
+        }
+    }
+
+    fn send_timeout(&self) -> Duration {
+        if self.watch.is_some() { WATCHER_SEND_TIMEOUT } else { SEND_TIMEOUT }
     }
 
     fn renew_read_limit(&self, socket: &mut Socket) {
@@ -238,7 +326,9 @@ impl<'a> Connection<'a> {
     }
 
     fn may_read(&self) -> bool {
-        self.has_capacity() && !self.api.limits.is_shutting_down()
+        self.has_capacity()
+            && self.watch.as_ref().is_none_or(|watch| watch.backlog() < WATCH_BACKLOG_MAX)
+            && !self.api.limits.is_shutting_down()
     }
 
     fn has_capacity(&self) -> bool {
@@ -246,10 +336,12 @@ impl<'a> Connection<'a> {
     }
 }
 
-/// The response size to reserve for a request. A small list request can return a large page.
-fn page_bytes_max(request: &Request, limits: &Limits) -> usize {
-    match request {
-        Request::Read { read: Read::List { .. }, .. } => limits.list_bytes_max,
-        _ => 0,
+/// Waits for the next response on the watch stream. Never resolves without one. Cancel safe.
+async fn next_watched(watch: &mut Option<WatchStream>) -> WatchResponse {
+    if let Some(watch) = watch
+        && let Some(response) = watch.receive().await
+    {
+        return response;
     }
+    pending().await
 }

@@ -46,7 +46,10 @@ pub(super) fn exit_code(failure: &ClientError) -> u8 {
         Error::ConditionFailed { .. } | Error::LeaseExists => 4,
         Error::OutcomeUnknown | Error::SessionExpired | Error::SequencePassed => 6,
         Error::Denied { .. } => 7,
-        Error::TooLarge { .. } | Error::Overloaded { .. } | Error::DiskFull => 8,
+        Error::TooLarge { .. }
+        | Error::ResultOmitted { .. }
+        | Error::Overloaded { .. }
+        | Error::DiskFull => 8,
         Error::ClusterMismatch { .. }
         | Error::VersionMismatch { .. }
         | Error::NodeTaken { .. }

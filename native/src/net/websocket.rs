@@ -119,7 +119,7 @@ pub fn config(frame_bytes_max: usize, read_buffer_bytes: usize) -> WebSocketConf
         // Lets a batch of small frames go out in few system calls.
         .write_buffer_size(64 << 10)
         // At most one frame is queued at a time. JSON escaping can take 6 bytes per byte.
-        .max_write_buffer_size(2 * frame_bytes_max + (64 << 10))
+        .max_write_buffer_size(6 * frame_bytes_max + (64 << 10))
         .max_message_size(Some(frame_bytes_max))
         .max_frame_size(Some(frame_bytes_max))
 }

@@ -9,7 +9,7 @@ use crate::api::Api;
 use crate::api::observers::PendingReport;
 use crate::background;
 use crate::console::{Console, exit_with};
-use crate::inbox::{INBOX_CAPACITY, Inbound, Replies};
+use crate::inbox::{INBOX_CAPACITY, Inbound, Inputs, Replies};
 use crate::node::clock::Clock;
 use crate::node::loader::SnapshotLoader;
 use crate::node::transcript::Transcript;
@@ -107,11 +107,7 @@ impl Driver {
     ///
     /// The port must already be listening: scripts take the first line printed here as the signal
     /// that they can connect.
-    pub async fn run(
-        mut self,
-        mut inbound: mpsc::Receiver<Inbound>,
-        mut disk: watch::Receiver<DiskState>,
-    ) {
+    pub async fn run(mut self, mut inbound: Inputs, mut disk: watch::Receiver<DiskState>) {
         self.console.print(self.transcript.waiting_line());
         let mut batch = Vec::with_capacity(INBOX_CAPACITY);
         let timer = tokio::time::sleep_until(self.clock.timer(self.replica.deadline()));
@@ -134,6 +130,11 @@ impl Driver {
             self.writer.set_commit(raft.durable_commit());
             self.node.known_commit.store(raft.known_commit().0, Ordering::Relaxed);
             let deadline = self.replica.deadline();
+            // Inputs from other threads can keep this loop busy indefinitely. The connection tasks
+            // on this thread must still get their turn.
+            if !inbound.clients.is_empty() {
+                yield_now().await;
+            }
             let wake_at = deadline
                 .min(self.api.observers.deadline(&self.next_report))
                 .min(self.batcher.deadline());
@@ -141,7 +142,7 @@ impl Driver {
             tokio::select! {
                 biased;
                 change = disk.changed() => if change.is_err() { return },
-                count = inbound.recv_many(&mut batch, INBOX_CAPACITY) => if count == 0 { return },
+                is_open = inbound.wait(&mut batch) => if !is_open { return },
                 // Even an expired timer can take 1 ms to fire.
                 () = ready(()), if deadline <= self.clock.now() => {}
                 () = &mut timer => {}
@@ -164,7 +165,7 @@ impl Driver {
     fn step_inputs(
         &mut self,
         batch: &mut Vec<Inbound>,
-        inbound: &mut mpsc::Receiver<Inbound>,
+        inbound: &mut Inputs,
         disk: &mut watch::Receiver<DiskState>,
     ) {
         let now = self.clock.now();
@@ -176,11 +177,7 @@ impl Driver {
             self.replica.step(now, Input::DiskFull(is_full));
         }
         self.reported = DiskState { durable, is_full };
-        while batch.len() < INBOX_CAPACITY
-            && let Ok(input) = inbound.try_recv()
-        {
-            batch.push(input);
-        }
+        inbound.take_ready(batch);
         for input in batch.drain(..) {
             match input {
                 Inbound::PeerConnected { node, address } => {

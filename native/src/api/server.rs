@@ -1,0 +1,343 @@
+//! Serves HTTP/1.1 and HTTP/2 connections on the node's one port.
+//!
+//! They run on a runtime of their own, so that parsing and large responses never delay the replica.
+//! A connection that upgrades to WebSocket moves to the driver's thread, which saves peers and
+//! pipelining clients two thread switches per message.
+
+mod stream;
+
+use crate::api::http::response::{HttpResponse, rejection};
+use crate::api::websocket::{CLIENT_READ_BUFFER_BYTES, serve_client};
+use crate::api::{Api, http};
+use crate::client::CLIENT_PATH;
+use crate::error::StartupError;
+use crate::net::limits::ConnectionPermit;
+use crate::net::listener::Listener;
+use crate::net::websocket::{self, HANDSHAKE_TIMEOUT, Socket, invalid};
+use crate::transport::{PEER_PATH, accept};
+use axum::Router;
+use axum::body::Body;
+use hyper::body::{Body as _, Incoming};
+use hyper::header::{self, HeaderValue};
+use hyper::service::service_fn;
+use hyper::{Method, Request, StatusCode, Version};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use raft_core::error::Error;
+use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, PEER_FRAME_BYTES_MAX};
+use std::convert::Infallible;
+use std::future::pending;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::thread::available_parallelism;
+use std::time::Duration;
+use stream::SharedStream;
+use tokio::net::TcpStream;
+use tokio::runtime::{self, Runtime};
+use tokio::sync::{SetOnce, watch};
+use tokio::time::{sleep, timeout};
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
+use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
+use tower_service::Service;
+
+/// The name of the threads that serve HTTP.
+pub const THREAD_NAME: &str = "http";
+
+/// Maximum number of those threads. More could not be kept busy by one replica.
+const THREADS_MAX: usize = 4;
+
+/// Maximum size of a request head. It fits a long percent-encoded key and the headers.
+const HEAD_BYTES_MAX: usize = 32 << 10;
+
+/// Maximum number of headers in a request.
+const HEADERS_MAX: usize = 64;
+
+/// Maximum number of HTTP/2 streams per connection. Each watch of a client may take one, and further
+/// calls would wait for it forever, so this exceeds the node's limit on watches.
+const STREAMS_MAX: u32 = 250_000;
+
+/// The HTTP/2 flow-control window of a stream. It fits the largest request.
+const STREAM_WINDOW_BYTES: u32 = 2 << 20;
+
+/// The HTTP/2 flow-control window of a connection.
+const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+
+/// An HTTP/1.1 connection is closed after this time between requests. Proxies keep theirs for 60 s,
+/// and the node should not close first, because a request sent at that moment is lost.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
+
+/// An HTTP/1.1 connection older than this is closed after its next response. Together with
+/// [`CLOSE_TIMEOUT`], this bounds how long a slow reader can hold a connection without streams.
+const CONNECTION_AGE_MAX: Duration = Duration::from_secs(300);
+
+/// How long a closing connection may take to finish its last response.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long a connection stays open at shutdown for a request or response that may be in transit.
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(100);
+
+/// The HTTP threads of a node. Dropping the server stops them.
+#[derive(Debug)]
+pub struct Server {
+    /// `None` only while the server is dropped.
+    runtime: Option<Runtime>,
+}
+
+impl Server {
+    /// Starts serving `api` on `listener`. WebSocket connections move to the current runtime.
+    ///
+    /// # Errors
+    /// The port cannot be listened on, or no thread can be started.
+    pub fn start(api: &Arc<Api>, listener: &mut Listener) -> Result<Self, StartupError> {
+        let driver = runtime::Handle::current();
+        let runtime = new_runtime().map_err(|error| {
+            StartupError::other(format!("cannot start threads ({error}); free some resources"))
+        })?;
+        let http = runtime.handle().clone();
+        let server = Self { runtime: Some(runtime) };
+        let shared =
+            Arc::new(Shared { api: api.clone(), router: api.router(), driver, builder: builder() });
+        let _context = http.enter();
+        listener.serve(&api.limits, move |stream, permit| {
+            serve_connection(shared.clone(), stream, permit)
+        })?;
+        Ok(server)
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        // A plain drop would block, which is not allowed in the driver's runtime.
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+/// Leaves at least half of the cores to the driver, the writer and other processes.
+fn new_runtime() -> io::Result<Runtime> {
+    let threads = available_parallelism().map_or(1, |cores| cores.get() / 2).clamp(1, THREADS_MAX);
+    let mut builder = runtime::Builder::new_multi_thread();
+    builder.worker_threads(threads).thread_name(THREAD_NAME).enable_all().build()
+}
+
+fn builder() -> auto::Builder<TokioExecutor> {
+    let mut builder = auto::Builder::new(TokioExecutor::new());
+    builder
+        .http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(IDLE_TIMEOUT)
+        .max_buf_size(HEAD_BYTES_MAX)
+        .max_headers(HEADERS_MAX)
+        // Some clients shut down their write side right after sending a request.
+        .half_close(true);
+    builder
+        .http2()
+        .auto_date_header(false)
+        .max_header_list_size(HEAD_BYTES_MAX as u32)
+        .max_concurrent_streams(STREAMS_MAX)
+        // The defaults would close the connection of a client that cancels many calls at once.
+        .max_pending_accept_reset_streams(STREAMS_MAX as usize)
+        .max_local_error_reset_streams(STREAMS_MAX as usize)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+    builder
+}
+
+/// What all connections share.
+struct Shared {
+    api: Arc<Api>,
+    router: Router,
+    /// The driver's runtime.
+    driver: runtime::Handle,
+    builder: auto::Builder<TokioExecutor>,
+}
+
+/// What the requests of one connection share.
+struct Connection {
+    shared: Arc<Shared>,
+    permit: ConnectionPermit,
+    /// Set once the connection may carry a response that takes unlimited time, such as a watch.
+    has_streams: SetOnce<()>,
+    /// Each request holds a receiver until its response has begun.
+    unanswered: watch::Sender<()>,
+}
+
+/// Serves an accepted connection until it closes or is upgraded to WebSocket.
+async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: ConnectionPermit) {
+    let limits = &shared.api.limits;
+    let mut start = [0; 3];
+    let Ok(Ok(_)) = timeout(HANDSHAKE_TIMEOUT, stream.peek(&mut start)).await else { return };
+    // gRPC clients send the HTTP/2 preface at once, but may make their first call much later.
+    let is_http2 = start == *b"PRI";
+    if is_http2 && !permit.admit_as_client(limits) {
+        return;
+    }
+    let Ok(stream) = SharedStream::new(stream) else { return };
+    let client_closed = stream.closed();
+    let connection = Arc::new(Connection {
+        shared: shared.clone(),
+        permit,
+        has_streams: SetOnce::new_with(is_http2.then_some(())),
+        unanswered: watch::Sender::default(),
+    });
+    let Connection { permit, has_streams, unanswered, .. } = &*connection;
+    let service = service_fn(|request| connection.clone().handle(request));
+    let mut serving =
+        pin!(shared.builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
+    let never_admitted = async {
+        sleep(HANDSHAKE_TIMEOUT.saturating_sub(permit.age())).await;
+        pending_unless(permit.is_pending()).await;
+    };
+    let too_old = async {
+        sleep(CONNECTION_AGE_MAX + IDLE_TIMEOUT).await;
+        pending_unless(!has_streams.initialized()).await;
+    };
+    // Because of `half_close`, hyper would not notice that the client of a quiet watch has left.
+    let abandoned = async {
+        pending_unless(!is_http2).await;
+        has_streams.wait().await;
+        client_closed.await;
+    };
+    tokio::select! {
+        _ = serving.as_mut() => return,
+        () = never_admitted => return,
+        () = abandoned => return,
+        () = too_old => {}
+        () = async { limits.shutting_down().await; sleep(SHUTDOWN_GRACE).await } => {}
+    }
+    serving.as_mut().graceful_shutdown();
+    // Streams never finish by themselves. Their clients resume at another node.
+    let only_streams_remain = async {
+        has_streams.wait().await;
+        unanswered.closed().await;
+        sleep(SHUTDOWN_GRACE).await;
+    };
+    tokio::select! {
+        _ = timeout(CLOSE_TIMEOUT, serving) => {}
+        () = only_streams_remain => {}
+    }
+}
+
+async fn pending_unless(condition: bool) {
+    if !condition {
+        pending::<()>().await;
+    }
+}
+
+impl Connection {
+    /// Handles one request, and adds the common headers.
+    async fn handle(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+    ) -> Result<HttpResponse, Infallible> {
+        let _unanswered = self.unanswered.subscribe();
+        let (is_http2, is_grpc) = (request.version() == Version::HTTP_2, http::is_grpc(&request));
+        let mut request = request.map(Body::new);
+        let mut response = match self.admit(&request).and_then(|()| self.upgrade(&mut request)) {
+            Ok(Some(switching)) => switching,
+            Ok(None) => self.shared.router.clone().call(request).await?,
+            Err(error) => {
+                if self.permit.is_client() {
+                    http::discard_request(request).await;
+                }
+                rejection(&error)
+            }
+        };
+        if is_grpc {
+            return Ok(response);
+        }
+        if response.body().size_hint().exact().is_none() {
+            let _ = self.has_streams.set(());
+        }
+        let status = response.status();
+        // A connection outside the client pool must close: it holds a permit that peers need.
+        let must_close = !self.permit.is_client()
+            || self.shared.api.limits.is_shutting_down()
+            || self.permit.age() > CONNECTION_AGE_MAX
+            || status == StatusCode::FORBIDDEN;
+        let headers = response.headers_mut();
+        if must_close && !is_http2 && status != StatusCode::SWITCHING_PROTOCOLS {
+            headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        // Stored values must not run as a page, should a browser display one.
+        let deny_all = || HeaderValue::from_static("default-src 'none'; frame-ancestors 'none'");
+        headers.entry(header::CONTENT_SECURITY_POLICY).or_insert_with(deny_all);
+        headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
+        Ok(response)
+    }
+
+    /// Checks the request's host and origin, and the limit on clients.
+    fn admit(&self, request: &Request<Body>) -> Result<(), Error> {
+        let Api { hosts, limits, .. } = &*self.shared.api;
+        let path = request.uri().path();
+        // A prober may not know the node's host name, and a node at its client limit is healthy.
+        if matches!(path, "/livez" | "/readyz" | "/health" | "/version") {
+            return Ok(());
+        }
+        let allowed = hosts.check_request(request);
+        let is_peer = path == PEER_PATH && allowed.is_ok();
+        let is_admitted = is_peer || self.permit.admit_as_client(limits);
+        // A call of etcd's API may wait for a lock before it responds at all.
+        if request.method() == Method::POST && !self.has_streams.initialized() {
+            let _ = self.has_streams.set(());
+        }
+        allowed?;
+        is_admitted.then_some(()).ok_or(Error::Overloaded { retry_after_ms: 1_000 })
+    }
+
+    /// Upgrades the connection if the request is for a WebSocket endpoint.
+    fn upgrade(
+        self: &Arc<Self>,
+        request: &mut Request<Body>,
+    ) -> Result<Option<HttpResponse>, Error> {
+        let response = match request.uri().path() {
+            PEER_PATH => {
+                let config = websocket::config(PEER_FRAME_BYTES_MAX, accept::READ_BUFFER_BYTES);
+                let connection = self.clone();
+                self.switch_protocols(request, config, move |socket| {
+                    let node = connection.shared.api.node.clone();
+                    accept::serve_peer(node, socket, move || connection.permit.release())
+                })
+            }
+            CLIENT_PATH => {
+                let config = websocket::config(CLIENT_FRAME_BYTES_MAX, CLIENT_READ_BUFFER_BYTES);
+                let connection = self.clone();
+                self.switch_protocols(request, config, move |socket| async move {
+                    serve_client(connection.shared.api.clone(), socket).await;
+                    drop(connection);
+                })
+            }
+            _ => return Ok(None),
+        };
+        response.map(Some)
+    }
+
+    /// Responds with `101 Switching Protocols`, and runs `serve` on the driver's thread.
+    fn switch_protocols<F: Future<Output = ()> + Send>(
+        &self,
+        request: &mut Request<Body>,
+        config: WebSocketConfig,
+        serve: impl FnOnce(Socket) -> F + Send + 'static,
+    ) -> Result<HttpResponse, Error> {
+        let response = create_response_with_body(request, Body::empty)
+            .map_err(|error| invalid(&format!("{error}; use the WebSocket protocol (RFC 6455)")))?;
+        let upgraded = hyper::upgrade::on(request);
+        self.shared.driver.spawn(async move {
+            // The client may disconnect before the upgrade completes.
+            let Ok(upgraded) = upgraded.await else { return };
+            let Ok(parts) = auto::upgrade::downcast::<TokioIo<SharedStream>>(upgraded) else {
+                return;
+            };
+            let Ok(stream) = parts.io.into_inner().move_to_current_runtime() else { return };
+            let (stream, read) = (websocket::stream(stream), parts.read_buf.into());
+            let socket =
+                WebSocketStream::from_partially_read(stream, read, Role::Server, Some(config));
+            serve(socket.await).await;
+        });
+        Ok(response)
+    }
+}
