@@ -27,20 +27,22 @@ fn the_store_does_not_import_raft_the_replica_or_the_formats() {
 
 #[test]
 fn packages_depend_on_each_other_in_one_direction() {
-    let allowed: [(&str, &[&str]); 8] = [
-        ("bench", &["raft-core", "raft-native"]),
+    let allowed: [(&str, &[&str]); 9] = [
+        ("bench", &["raft-core", "raft-etcd-api", "raft-native"]),
         ("bench/core", &["raft-core"]),
         ("core", &[]),
         ("sim", &["raft-core"]),
-        ("native", &["raft-core"]),
+        ("etcd-api", &[]),
+        ("native", &["raft-core", "raft-etcd-api"]),
         ("web", &["raft-core", "raft-sim"]),
-        ("tests", &["raft-core", "raft-sim", "raft-native"]),
+        ("tests", &["raft-core", "raft-etcd-api", "raft-sim", "raft-native"]),
         ("xtask", &[]),
     ];
     let ours = [
         "raft-bench",
         "raft-core",
         "raft-core-bench",
+        "raft-etcd-api",
         "raft-sim",
         "raft-native",
         "raft-web",

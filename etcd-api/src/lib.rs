@@ -1,0 +1,35 @@
+//! The messages, gRPC servers and gRPC clients of the etcd v3 API. This crate has no logic.
+//!
+//! The code is generated from the files in `proto`. They declare the part of etcd 3.5's API that
+//! raft-kv serves, with the same paths, field numbers, types and field names. The modules are named
+//! after the protobuf packages, which are part of the gRPC paths.
+
+#![allow(clippy::all, clippy::use_self, unused_qualifications, reason = "generated code")]
+
+/// The encoded `FileDescriptorSet` of all packages, for conversion to and from JSON.
+pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+
+/// Keys and events.
+pub mod mvccpb {
+    tonic::include_proto!("mvccpb");
+}
+
+/// The services KV, Watch, Lease, Cluster, Maintenance and Auth.
+pub mod etcdserverpb {
+    tonic::include_proto!("etcdserverpb");
+}
+
+/// The Lock service.
+pub mod v3lockpb {
+    tonic::include_proto!("v3lockpb");
+}
+
+/// The Election service.
+pub mod v3electionpb {
+    tonic::include_proto!("v3electionpb");
+}
+
+/// The standard gRPC health service.
+pub mod health {
+    tonic::include_proto!("grpc.health.v1");
+}
