@@ -2,8 +2,10 @@
 //!
 //! Every connection starts in the [`server`], which routes requests to [`http`] for keys, health
 //! checks and the web [`page`], or upgrades to the [`websocket`] protocol or the peer transport.
+//! It also routes the [`etcd`] API.
 //! [`hosts`] keeps out foreign web pages, and [`observers`] streams status reports.
 
+pub mod etcd;
 pub mod handle;
 pub mod hosts;
 pub mod http;
@@ -49,6 +51,6 @@ impl Api {
 
     /// The routes of all APIs, for HTTP/1.1 and HTTP/2 alike.
     fn router(self: &Arc<Self>) -> Router {
-        Router::new().merge(http::router(self.clone())).fallback(http::fallback)
+        http::router(self.clone()).merge(etcd::router(self.clone())).fallback(http::fallback)
     }
 }

@@ -1,0 +1,100 @@
+//! The etcd v3 API: gRPC services, and a JSON gateway in front of them.
+//!
+//! Each service translates its calls into the store's requests. docs/etcd-compatibility.md lists
+//! the calls and the differences from etcd.
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | `kv`, `watch`, `lease`, `cluster`, `maintenance`, `auth`, `health` | One service each |
+//! | `lock`, `election` | Two services that share a `queue` of keys |
+//! | `gateway` | JSON over HTTP, under `/v3` |
+//! | `backend` | The services' access to the node |
+//! | `convert`, `errors` | Translation of messages and of errors |
+
+mod auth;
+mod backend;
+mod cluster;
+mod convert;
+mod election;
+mod errors;
+mod gateway;
+mod health;
+mod kv;
+mod lease;
+mod lock;
+mod maintenance;
+mod queue;
+mod watch;
+
+use crate::api::Api;
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::response::Response;
+use axum::routing::post;
+use backend::{Backend, MESSAGE_BYTES_MAX, requires_leader};
+use raft_etcd_api::etcdserverpb::auth_server::AuthServer;
+use raft_etcd_api::etcdserverpb::cluster_server::ClusterServer;
+use raft_etcd_api::etcdserverpb::kv_server::KvServer;
+use raft_etcd_api::etcdserverpb::lease_server::LeaseServer;
+use raft_etcd_api::etcdserverpb::maintenance_server::MaintenanceServer;
+use raft_etcd_api::etcdserverpb::watch_server::WatchServer;
+use raft_etcd_api::health::health_server::HealthServer;
+use raft_etcd_api::v3electionpb::election_server::ElectionServer;
+use raft_etcd_api::v3lockpb::lock_server::LockServer;
+use std::convert::Infallible;
+use std::sync::Arc;
+use tonic::server::NamedService;
+use tonic::{Code, Status};
+use tower_service::Service;
+
+/// The routes of the etcd API: the gRPC paths, `/version`, `/health`, `/v3/*` and `/v3beta/*`.
+pub fn router(api: Arc<Api>) -> Router {
+    let backend = Backend::new(api);
+    // The generated servers have the same methods, but no trait in common.
+    macro_rules! services {
+        ($($server:ident),*) => {
+            Router::new()$(.merge(service(
+                backend.clone(),
+                $server::new(backend.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
+            )))*
+        };
+    }
+    let grpc = services!(
+        KvServer,
+        WatchServer,
+        LeaseServer,
+        LockServer,
+        ElectionServer,
+        ClusterServer,
+        MaintenanceServer,
+        AuthServer,
+        HealthServer
+    );
+    gateway::router(grpc.clone()).merge(grpc).merge(health::router(backend))
+}
+
+/// Routes the calls of one gRPC service.
+fn service<S>(backend: Backend, mut server: S) -> Router
+where
+    S: Service<Request, Response = Response<tonic::body::Body>, Error = Infallible>,
+    S: NamedService + Clone + Send + Sync + 'static,
+    S::Future: Send,
+{
+    let call = move |request: Request| async move {
+        if requires_leader(request.headers()) && backend.leader().is_none() {
+            return errors::no_leader().into_http();
+        }
+        // A generated server is always ready.
+        let Ok(response) = server.call(request).await;
+        // A call that fails before its first response has its status in the headers.
+        match Status::from_header_map(response.headers()) {
+            Some(status) if status.code() == Code::Unimplemented && status.message().is_empty() => {
+                errors::unimplemented().into_http()
+            }
+            Some(status) => errors::from_transport(status).into_http(),
+            None => response.map(Body::new),
+        }
+    };
+    Router::new().route(&format!("/{}/{{method}}", S::NAME), post(call))
+}

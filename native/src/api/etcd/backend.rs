@@ -1,0 +1,209 @@
+//! What the services share: access to the store, response headers, and the lifetime of streams.
+
+use super::errors;
+use crate::api::Api;
+use crate::client::{Client, ClientError};
+use crate::inbox::WatchStream;
+use axum::http::HeaderMap;
+use futures_util::stream;
+use raft_core::error::{ConfChangeError, Error};
+use raft_core::id::{NodeId, Revision};
+use raft_core::request::{self, Consistency, Reply, Request};
+use raft_core::store::command::{Read, Write};
+use raft_core::store::range::{Range, RangeResult};
+use raft_core::store::txn::{Txn, TxnResult};
+use raft_etcd_api::etcdserverpb::ResponseHeader;
+use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tonic::codegen::BoxStream;
+use tonic::{Response, Status};
+
+/// The largest gRPC message that a client may send, as in etcd. Responses have no limit.
+pub(super) const MESSAGE_BYTES_MAX: usize = 2 << 20;
+
+/// The metadata with which a client asks a node without a leader to refuse its call.
+pub(super) const REQUIRE_LEADER: &str = "hasleader";
+
+/// For how many election timeouts a call that requires a leader continues without one, as in etcd.
+const LEADERLESS_TIMEOUTS: u32 = 3;
+
+/// How many responses of a stream may wait for a slow client.
+const STREAM_CAPACITY: usize = 8;
+
+/// The result of a gRPC method.
+pub(super) type Answer<T> = Result<Response<T>, Status>;
+
+/// Implements all services of the etcd API.
+#[derive(Clone, Debug)]
+pub(super) struct Backend {
+    pub(super) api: Arc<Api>,
+}
+
+/// The sending end of a response stream.
+pub(super) struct Outbox<T>(mpsc::Sender<Result<T, Status>>);
+
+impl<T> Outbox<T> {
+    /// Sends a response, waiting while the client is not reading. Fails if the client has gone.
+    pub(super) async fn send(&self, response: T) -> Result<(), Status> {
+        self.0.send(Ok(response)).await.map_err(|_| Status::cancelled("the client has gone"))
+    }
+}
+
+/// Whether a call has the metadata [`REQUIRE_LEADER`].
+pub(super) fn requires_leader(metadata: &HeaderMap) -> bool {
+    metadata.get(REQUIRE_LEADER).is_some_and(|value| value == "true")
+}
+
+impl Backend {
+    pub(super) fn new(api: Arc<Api>) -> Self {
+        Self { api }
+    }
+
+    pub(super) fn leader(&self) -> Option<NodeId> {
+        self.api.node.leadership.borrow().leader
+    }
+
+    /// The header of a response at `revision`.
+    pub(super) fn header(&self, revision: Revision) -> Option<ResponseHeader> {
+        let node = &self.api.node;
+        Some(ResponseHeader {
+            cluster_id: node.identity.cluster.0,
+            member_id: node.identity.node.0,
+            revision: revision.0.cast_signed(),
+            // etcd never reports term 0.
+            raft_term: node.leadership.borrow().term.0.max(1),
+        })
+    }
+
+    /// The header of a response that has no revision of its own.
+    pub(super) fn current_header(&self) -> Option<ResponseHeader> {
+        self.header(Revision(self.api.node.revision.load(Ordering::Relaxed)))
+    }
+
+    pub(super) async fn read(&self, read: Read, consistency: Consistency) -> Result<Reply, Status> {
+        self.api.handle.read(read, consistency).await.map_err(errors::status)
+    }
+
+    pub(super) async fn write(&self, write: Write) -> Result<Reply, Status> {
+        self.api.handle.write(write).await.map_err(errors::status)
+    }
+
+    pub(super) async fn read_range(
+        &self,
+        range: Range,
+        consistency: Consistency,
+    ) -> Result<RangeResult, Status> {
+        match self.read(Read::Range(range), consistency).await? {
+            Reply::Range(result) => Ok(result),
+            _ => Err(errors::unexpected_reply()),
+        }
+    }
+
+    /// Executes a transaction. One that cannot write bypasses the log, and has this `consistency`.
+    pub(super) async fn execute(
+        &self,
+        txn: Txn,
+        consistency: Consistency,
+    ) -> Result<TxnResult, Status> {
+        let reply = if txn.is_read_only() {
+            self.read(Read::Txn(txn), consistency).await?
+        } else {
+            self.write(Write::Txn(txn)).await?
+        };
+        let Reply::Txn(result) = reply else { return Err(errors::unexpected_reply()) };
+        Ok(result)
+    }
+
+    pub(super) async fn open_watch_stream(&self) -> WatchStream {
+        self.api.handle.watch().await
+    }
+
+    /// This node's status, which needs no quorum.
+    pub(super) async fn node_status(&self) -> Result<request::Status, Status> {
+        match self.api.node.inbox.call(Request::Status).await {
+            Ok(Reply::Status(status)) => Ok(*status),
+            Ok(_) => Err(errors::unexpected_reply()),
+            Err(_) => Err(errors::stopped()),
+        }
+    }
+
+    /// Executes a membership change or leadership transfer at the leader, at most once.
+    pub(super) async fn call_leader(&self, request: Request) -> request::Response {
+        use ConfChangeError::{InProgress, TermNotCommitted, TransferInProgress};
+        let inbox = &self.api.node.inbox;
+        match inbox.call(request.clone()).await {
+            Err(error) if error.is_retriable() => {}
+            Err(Error::Refused { reason: InProgress | TermNotCommitted | TransferInProgress }) => {}
+            response => return response,
+        }
+        // The request was not executed. The client library finds the leader and waits for its turn.
+        let Reply::Status(status) = inbox.call(Request::Status).await? else {
+            return Err(Error::NoQuorum);
+        };
+        let mut members: Vec<_> = status.configuration.members.into_values().collect();
+        members.sort_by_key(|member| Some(member.id) != status.leader);
+        let addresses = members.into_iter().map(|member| member.address).collect();
+        match Client::new(addresses, inbox.timing().request_timeout).request(request).await {
+            Ok(reply) => Ok(reply),
+            Err(ClientError::Api(error)) => Err(error),
+            Err(_) => Err(Error::NoQuorum),
+        }
+    }
+
+    /// Resolves when a long-running call must end: at shutdown, or, if it `requires_leader`, once
+    /// the node has had none for [`LEADERLESS_TIMEOUTS`]. The client then uses another node.
+    pub(super) async fn interrupted(&self, requires_leader: bool) -> Status {
+        let leaderless = async {
+            if !requires_leader {
+                return pending().await;
+            }
+            let patience = LEADERLESS_TIMEOUTS * self.api.node.inbox.timing().election_timeout_max;
+            let mut leadership = self.api.node.leadership.subscribe();
+            loop {
+                let _ = leadership.wait_for(|current| current.leader.is_none()).await;
+                let elected = leadership.wait_for(|current| current.leader.is_some());
+                if timeout(patience, elected).await.is_err() {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            () = self.api.limits.shutting_down() => errors::stopped(),
+            () = leaderless => errors::no_leader(),
+        }
+    }
+
+    /// Answers `request` with the responses of `produce`, which runs until it returns, the client
+    /// goes away, or the call is [interrupted](Self::interrupted).
+    ///
+    /// The producer is a task, because the response is not polled while its client does not read.
+    /// A producer that was suspended in the queue for the driver's inbox would block other clients.
+    pub(super) fn respond_with_stream<R, T, F>(
+        &self,
+        request: tonic::Request<R>,
+        produce: impl FnOnce(Self, R, Outbox<T>) -> F,
+    ) -> Answer<BoxStream<T>>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<(), Status>> + Send + 'static,
+    {
+        let requires_leader = requires_leader(request.metadata().as_ref());
+        let (sender, mut receiver) = mpsc::channel(STREAM_CAPACITY);
+        let producing = produce(self.clone(), request.into_inner(), Outbox(sender.clone()));
+        let backend = self.clone();
+        tokio::spawn(async move {
+            let result = tokio::select! {
+                result = producing => result.map_err(errors::from_transport),
+                status = backend.interrupted(requires_leader) => Err(status),
+                () = sender.closed() => Ok(()),
+            };
+            if let Err(status) = result {
+                let _ = sender.send(Err(status)).await;
+            }
+        });
+        Ok(Response::new(Box::pin(stream::poll_fn(move |context| receiver.poll_recv(context)))))
+    }
+}

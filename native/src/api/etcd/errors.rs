@@ -1,0 +1,111 @@
+//! etcd's status codes and error texts. Clients match the texts, so they must be exact.
+
+use raft_core::error::{ConfChangeError, Error};
+use tonic::{Code, Status};
+
+/// An error with one of etcd's texts.
+pub(super) fn etcd(code: Code, text: &str) -> Status {
+    Status::new(code, format!("etcdserver: {text}"))
+}
+
+pub(super) fn invalid(text: &str) -> Status {
+    etcd(Code::InvalidArgument, text)
+}
+
+pub(super) fn no_leader() -> Status {
+    etcd(Code::Unavailable, "no leader")
+}
+
+pub(super) fn stopped() -> Status {
+    etcd(Code::Unavailable, "server stopped")
+}
+
+pub(super) fn member_not_found() -> Status {
+    etcd(Code::NotFound, "member not found")
+}
+
+pub(super) fn unimplemented() -> Status {
+    Status::unimplemented("raft-kv does not implement this call; see docs/etcd-compatibility.md")
+}
+
+/// The store answered a request with the reply to another kind of request, which is a bug.
+pub(super) fn unexpected_reply() -> Status {
+    Status::internal("the store sent an unexpected kind of reply; report this as a bug")
+}
+
+/// Translates an error of the store or the replica.
+pub(super) fn status(error: Error) -> Status {
+    match error {
+        Error::NotFound => invalid("key not found"),
+        Error::TooLarge { .. } => invalid("request is too large"),
+        Error::DuplicateKey => invalid("duplicate key given in txn request"),
+        Error::TooManyOperations => invalid("too many operations in txn request"),
+        Error::Compacted { .. } => {
+            etcd(Code::OutOfRange, "mvcc: required revision has been compacted")
+        }
+        Error::FutureRevision { .. } => {
+            etcd(Code::OutOfRange, "mvcc: required revision is a future revision")
+        }
+        Error::LeaseNotFound => etcd(Code::NotFound, "requested lease not found"),
+        Error::LeaseExists => etcd(Code::FailedPrecondition, "lease already exists"),
+        Error::NotLeader { hint: None } | Error::NoQuorum => no_leader(),
+        Error::NotLeader { .. }
+        | Error::Incomplete
+        | Error::OutcomeUnknown
+        | Error::SessionExpired
+        | Error::SequencePassed => etcd(Code::Unavailable, "request timed out"),
+        Error::Overloaded { .. } => etcd(Code::ResourceExhausted, "too many requests"),
+        Error::DiskFull => etcd(Code::ResourceExhausted, "mvcc: database space exceeded"),
+        Error::Denied { .. } => etcd(Code::PermissionDenied, "permission denied"),
+        Error::ResultOmitted { .. } => Status::resource_exhausted(error.to_string()),
+        Error::Refused { reason } => refusal(reason),
+        Error::Invalid { .. } => Status::invalid_argument(error.to_string()),
+        Error::ConditionFailed { .. }
+        | Error::ClusterMismatch { .. }
+        | Error::VersionMismatch { .. }
+        | Error::NodeTaken { .. }
+        | Error::OlderCopy { .. } => Status::failed_precondition(error.to_string()),
+    }
+}
+
+/// Translates the refusal of a membership change. A reason that etcd lacks keeps our text.
+fn refusal(reason: ConfChangeError) -> Status {
+    let failed = |text| etcd(Code::FailedPrecondition, text);
+    match reason {
+        ConfChangeError::NotAMember(_) => member_not_found(),
+        ConfChangeError::AlreadyAMember(_) => failed("member ID already exist"),
+        ConfChangeError::AddressTaken { .. } => failed("Peer URLs already exists"),
+        ConfChangeError::AlreadyAVoter(_) => failed("can only promote a learner member"),
+        ConfChangeError::Silent(_) | ConfChangeError::Lagging { .. } => {
+            failed("can only promote a learner member which is in sync with leader")
+        }
+        ConfChangeError::LastVoter => {
+            failed("re-configuration failed due to not enough started members")
+        }
+        ConfChangeError::LosesQuorum { .. } => etcd(Code::Unavailable, "unhealthy cluster"),
+        ConfChangeError::InProgress
+        | ConfChangeError::TermNotCommitted
+        | ConfChangeError::TransferInProgress
+        | ConfChangeError::TransferTimedOut(_) => Status::unavailable(reason.to_string()),
+        ConfChangeError::NotAVoter(_)
+        | ConfChangeError::Full
+        | ConfChangeError::NoOtherVoter
+        | ConfChangeError::AlreadyLeader(_) => Status::failed_precondition(reason.to_string()),
+    }
+}
+
+/// Gives an oversized message the code that other gRPC servers use. tonic's is `OutOfRange`, which
+/// etcd's clients associate with revisions.
+pub(super) fn from_transport(status: Status) -> Status {
+    if status.code() == Code::OutOfRange && !status.message().starts_with("etcdserver: ") {
+        Status::resource_exhausted(status.message())
+    } else {
+        status
+    }
+}
+
+/// etcd's Lock and Election services report the store's errors with the code `Unknown`.
+/// `Unavailable` is kept, because it tells a client to try another node.
+pub(super) fn as_unknown(status: Status) -> Status {
+    if status.code() == Code::Unavailable { status } else { Status::unknown(status.message()) }
+}

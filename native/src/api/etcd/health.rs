@@ -1,0 +1,80 @@
+//! The gRPC health service, and etcd's `/health` and `/version`.
+
+use super::backend::{Answer, Backend};
+use super::gateway::json_response;
+use super::maintenance::ETCD_VERSION;
+use axum::Router;
+use axum::extract::State;
+use axum::http::{StatusCode, Uri};
+use axum::routing::get;
+use raft_core::raft::disk::DiskHealth;
+use raft_core::request::Consistency;
+use raft_core::store::range::{KeyRange, Range};
+use raft_etcd_api::health::health_check_response::ServingStatus;
+use raft_etcd_api::health::{HealthCheckRequest, HealthCheckResponse, health_server::Health};
+use serde_json::json;
+use std::future::pending;
+use tonic::codegen::BoxStream;
+use tonic::{Request, Response, Status};
+
+/// The minor version of [`ETCD_VERSION`], which etcd reports for the cluster as a whole.
+const ETCD_CLUSTER_VERSION: &str = "3.5.0";
+
+/// As in etcd, a node is serving even without a leader, because it still answers local reads.
+#[tonic::async_trait]
+impl Health for Backend {
+    async fn check(&self, request: Request<HealthCheckRequest>) -> Answer<HealthCheckResponse> {
+        if !request.get_ref().service.is_empty() {
+            return Err(Status::not_found("unknown service"));
+        }
+        Ok(Response::new(HealthCheckResponse { status: ServingStatus::Serving.into() }))
+    }
+
+    type WatchStream = BoxStream<HealthCheckResponse>;
+
+    async fn watch(&self, request: Request<HealthCheckRequest>) -> Answer<Self::WatchStream> {
+        self.respond_with_stream(request, |_, request, outbox| async move {
+            let is_known = request.service.is_empty();
+            let status =
+                if is_known { ServingStatus::Serving } else { ServingStatus::ServiceUnknown };
+            outbox.send(HealthCheckResponse { status: status.into() }).await?;
+            pending().await
+        })
+    }
+}
+
+pub(super) fn router(backend: Backend) -> Router {
+    Router::new().route("/health", get(health)).route("/version", get(version)).with_state(backend)
+}
+
+async fn version() -> axum::response::Response {
+    let body = json!({ "etcdserver": ETCD_VERSION, "etcdcluster": ETCD_CLUSTER_VERSION });
+    json_response(StatusCode::OK, body.to_string())
+}
+
+async fn health(State(backend): State<Backend>, uri: Uri) -> axum::response::Response {
+    let (status, body) = match check_health(&backend, uri.query().unwrap_or_default()).await {
+        Ok(()) => (StatusCode::OK, json!({ "health": "true", "reason": "" })),
+        Err(reason) => {
+            (StatusCode::SERVICE_UNAVAILABLE, json!({ "health": "false", "reason": reason }))
+        }
+    };
+    json_response(status, body.to_string())
+}
+
+/// Checks that the node has disk space and can serve a read. An error is the reason in etcd's words.
+async fn check_health(backend: &Backend, query: &str) -> Result<(), String> {
+    let has = |parameter| query.split('&').any(|it| it == parameter);
+    let failed = |status: Status| format!("RANGE ERROR:{}", status.message());
+    let status = backend.node_status().await.map_err(failed)?;
+    if status.disk == DiskHealth::Full && !has("exclude=NOSPACE") {
+        return Err("ALARM NOSPACE".to_owned());
+    }
+    let consistency = match status.leader {
+        _ if has("serializable=true") => Consistency::Local,
+        Some(_) => Consistency::Linearizable,
+        None => return Err("RAFT NO LEADER".to_owned()),
+    };
+    let any_read = Range::new(KeyRange::Key("health".into()));
+    backend.read_range(any_read, consistency).await.map(drop).map_err(failed)
+}

@@ -1,0 +1,123 @@
+//! The Lease service.
+
+use super::backend::{Answer, Backend};
+use super::{convert, errors};
+use futures_util::StreamExt as _;
+use raft_core::error::Error;
+use raft_core::request::{Consistency, Reply};
+use raft_core::store::command::{Read, Write};
+use raft_core::store::lease::{LeaseInfo, TTL_MAX};
+use raft_etcd_api::etcdserverpb::{self as pb, lease_server::Lease};
+use tonic::codegen::BoxStream;
+use tonic::{Code, Request, Response, Status, Streaming};
+
+/// How many renewals of one stream may be in flight. Each is a log entry, so a client with many
+/// leases needs them to be committed in batches.
+const RENEWALS_MAX: usize = 512;
+
+#[tonic::async_trait]
+impl Lease for Backend {
+    async fn lease_grant(
+        &self,
+        request: Request<pb::LeaseGrantRequest>,
+    ) -> Answer<pb::LeaseGrantResponse> {
+        let pb::LeaseGrantRequest { id, ttl } = request.into_inner();
+        let lease = self.grant(id, ttl.max(0).cast_unsigned()).await?;
+        Ok(Response::new(pb::LeaseGrantResponse {
+            header: self.header(lease.revision),
+            id: lease.id.0.cast_signed(),
+            ttl: lease.ttl.cast_signed(),
+            error: String::new(),
+        }))
+    }
+
+    async fn lease_revoke(
+        &self,
+        request: Request<pb::LeaseRevokeRequest>,
+    ) -> Answer<pb::LeaseRevokeResponse> {
+        let id = convert::lease_id(request.get_ref().id);
+        let Reply::Done { revision } = self.write(Write::Revoke { id }).await? else {
+            return Err(errors::unexpected_reply());
+        };
+        Ok(Response::new(pb::LeaseRevokeResponse { header: self.header(revision) }))
+    }
+
+    type LeaseKeepAliveStream = BoxStream<pb::LeaseKeepAliveResponse>;
+
+    async fn lease_keep_alive(
+        &self,
+        request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
+    ) -> Answer<Self::LeaseKeepAliveStream> {
+        self.respond_with_stream(request, |backend, requests, outbox| async move {
+            // Renewals are tasks, so that they finish even while the client does not read.
+            let start = move |request| tokio::spawn(renew(backend.clone(), request));
+            let mut renewals = requests.map(start).buffered(RENEWALS_MAX);
+            while let Some(renewal) = renewals.next().await {
+                outbox.send(renewal.map_err(|_| errors::stopped())??).await?;
+            }
+            Ok(())
+        })
+    }
+
+    async fn lease_time_to_live(
+        &self,
+        request: Request<pb::LeaseTimeToLiveRequest>,
+    ) -> Answer<pb::LeaseTimeToLiveResponse> {
+        let pb::LeaseTimeToLiveRequest { id, keys } = request.into_inner();
+        let read = Read::Lease { id: convert::lease_id(id), keys };
+        Ok(Response::new(match self.api.handle.read(read, Consistency::Linearizable).await {
+            Ok(Reply::Lease(lease)) => pb::LeaseTimeToLiveResponse {
+                header: self.header(lease.revision),
+                id,
+                ttl: lease.remaining.cast_signed(),
+                granted_ttl: lease.ttl.cast_signed(),
+                keys: lease.keys.into_iter().map(convert::shared).collect(),
+            },
+            Err(Error::LeaseNotFound) => {
+                let header = self.current_header();
+                pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() }
+            }
+            Ok(_) => return Err(errors::unexpected_reply()),
+            Err(error) => return Err(errors::status(error)),
+        }))
+    }
+
+    async fn lease_leases(
+        &self,
+        _: Request<pb::LeaseLeasesRequest>,
+    ) -> Answer<pb::LeaseLeasesResponse> {
+        let Reply::Leases(list) = self.read(Read::Leases, Consistency::Linearizable).await? else {
+            return Err(errors::unexpected_reply());
+        };
+        let leases = list.ids.iter().map(|id| pb::LeaseStatus { id: id.0.cast_signed() }).collect();
+        Ok(Response::new(pb::LeaseLeasesResponse { header: self.header(list.revision), leases }))
+    }
+}
+
+impl Backend {
+    /// Grants a lease for `ttl` seconds. The store chooses the ID if `id` is 0.
+    pub(super) async fn grant(&self, id: i64, ttl: u64) -> Result<LeaseInfo, Status> {
+        if ttl > TTL_MAX {
+            return Err(errors::etcd(Code::OutOfRange, "too large lease TTL"));
+        }
+        match self.write(Write::Grant { id: convert::optional_lease(id), ttl }).await? {
+            Reply::Lease(lease) => Ok(lease),
+            _ => Err(errors::unexpected_reply()),
+        }
+    }
+}
+
+async fn renew(
+    backend: Backend,
+    request: Result<pb::LeaseKeepAliveRequest, Status>,
+) -> Result<pb::LeaseKeepAliveResponse, Status> {
+    let id = request?.id;
+    let renewal = Write::KeepAlive { id: convert::lease_id(id) };
+    let (header, ttl) = match backend.api.handle.write(renewal).await {
+        Ok(Reply::Lease(lease)) => (backend.header(lease.revision), lease.ttl.cast_signed()),
+        Err(Error::LeaseNotFound) => (backend.current_header(), 0),
+        Ok(_) => return Err(errors::unexpected_reply()),
+        Err(error) => return Err(errors::status(error)),
+    };
+    Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
+}

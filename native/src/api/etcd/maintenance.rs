@@ -1,0 +1,104 @@
+//! The Maintenance service.
+
+use super::backend::{Answer, Backend};
+use super::{convert, errors};
+use raft_core::error::{ConfChangeError, Error};
+use raft_core::id::NodeId;
+use raft_core::raft::disk::DiskHealth;
+use raft_core::request::{self, Consistency, Reply};
+use raft_core::store::command::Read;
+use raft_etcd_api::etcdserverpb::alarm_request::AlarmAction;
+use raft_etcd_api::etcdserverpb::{self as pb, maintenance_server::Maintenance};
+use tonic::{Code, Request, Response, Status};
+
+/// The etcd release whose behaviour this API has. Clients enable features by it: Kubernetes uses
+/// progress requests from 3.5.13 on.
+pub(super) const ETCD_VERSION: &str = "3.5.30";
+
+#[tonic::async_trait]
+impl Maintenance for Backend {
+    /// The only alarm is this node's full disk. It ends by itself, so there is nothing to disarm.
+    async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Answer<pb::AlarmResponse> {
+        let (request, status) = (request.into_inner(), self.node_status().await?);
+        let mut alarms = Vec::new();
+        match request.action() {
+            AlarmAction::Get => {
+                if status.disk == DiskHealth::Full && request.alarm() != pb::AlarmType::Corrupt {
+                    let alarm = pb::AlarmType::Nospace.into();
+                    alarms.push(pb::AlarmMember { member_id: status.node.0, alarm });
+                }
+            }
+            AlarmAction::Activate => return Err(errors::unimplemented()),
+            AlarmAction::Deactivate => {}
+        }
+        Ok(Response::new(pb::AlarmResponse { header: self.header(status.store.revision), alarms }))
+    }
+
+    async fn status(&self, _: Request<pb::StatusRequest>) -> Answer<pb::StatusResponse> {
+        let status = self.node_status().await?;
+        let mut problems = Vec::new();
+        if status.leader.is_none() {
+            problems.push(errors::no_leader().message().to_owned());
+        }
+        if status.disk == DiskHealth::Full {
+            problems.push(format!("memberID:{} alarm:NOSPACE", status.node));
+        }
+        // Tools divide by the size.
+        let size = status.store.bytes.max(1).cast_signed();
+        Ok(Response::new(pb::StatusResponse {
+            header: self.header(status.store.revision),
+            version: ETCD_VERSION.to_owned(),
+            db_size: size,
+            db_size_in_use: size,
+            leader: status.leader.map_or(0, |leader| leader.0),
+            raft_index: status.commit_index.0,
+            raft_term: status.term.0,
+            raft_applied_index: status.applied_index.0,
+            errors: problems,
+            is_learner: status.configuration.learners.contains_key(&status.node),
+        }))
+    }
+
+    /// Does nothing, because compaction already frees memory and disk space.
+    async fn defragment(
+        &self,
+        _: Request<pb::DefragmentRequest>,
+    ) -> Answer<pb::DefragmentResponse> {
+        Ok(Response::new(pb::DefragmentResponse { header: self.current_header() }))
+    }
+
+    async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> Answer<pb::HashKvResponse> {
+        let read = Read::Hash { revision: convert::revision(request.get_ref().revision) };
+        let Reply::Hash(hash) = self.read(read, Consistency::Local).await? else {
+            return Err(errors::unexpected_reply());
+        };
+        let compacted = hash.compact_revision.0.cast_signed();
+        Ok(Response::new(pb::HashKvResponse {
+            header: self.header(hash.revision),
+            hash: hash.hash,
+            compact_revision: if compacted == 0 { -1 } else { compacted },
+            hash_revision: hash.hashed_revision.0.cast_signed(),
+        }))
+    }
+
+    async fn move_leader(
+        &self,
+        request: Request<pb::MoveLeaderRequest>,
+    ) -> Answer<pb::MoveLeaderResponse> {
+        use ConfChangeError::{AlreadyLeader, NotAMember, NotAVoter};
+        let target = NodeId(request.get_ref().target_id);
+        match self.call_leader(request::Request::Transfer { to: Some(target) }).await {
+            Ok(Reply::Transferred { leader }) if leader != target => Err(Status::unavailable(
+                format!("node {leader} was elected instead of node {target}; try again"),
+            )),
+            Ok(_) | Err(Error::Refused { reason: AlreadyLeader(_) }) => {
+                Ok(Response::new(pb::MoveLeaderResponse { header: self.current_header() }))
+            }
+            Err(Error::Refused { reason: NotAMember(_) | NotAVoter(_) }) => {
+                Err(errors::etcd(Code::FailedPrecondition, "bad leader transferee"))
+            }
+            Err(Error::Refused { reason }) => Err(Status::unavailable(reason.to_string())),
+            Err(error) => Err(errors::status(error)),
+        }
+    }
+}

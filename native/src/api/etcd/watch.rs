@@ -1,0 +1,343 @@
+//! The Watch service. Each gRPC stream is one watch stream of the store.
+//!
+//! The store sends changes only as fast as they are taken from it, and they are taken only as fast
+//! as the client reads. The store may split a revision over responses, which etcd's clients do not
+//! expect, so the pieces are joined here.
+
+use super::backend::{Answer, Backend, MESSAGE_BYTES_MAX, Outbox};
+use super::{convert, errors};
+use crate::inbox::WatchStream;
+use futures_util::FutureExt as _;
+use prost::Message as _;
+use raft_core::error::Error;
+use raft_core::id::Revision;
+use raft_core::store::watch::{KeyChange, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
+use raft_etcd_api::etcdserverpb::watch_create_request::FilterType;
+use raft_etcd_api::etcdserverpb::watch_request::RequestUnion;
+use raft_etcd_api::etcdserverpb::{self as pb, watch_server};
+use raft_etcd_api::mvccpb::Event;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
+use tonic::codegen::BoxStream;
+use tonic::{Request, Status, Streaming};
+
+/// How often an idle watch with `progress_notify` is told the revision. It is much shorter than
+/// etcd's default, so that a client can resume the watch despite automatic compaction.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The ID in a response that is not about one existing watch. It is -1 on the wire.
+const NO_WATCH: WatchId = WatchId::MAX;
+
+/// How many compacted watches a stream remembers, in order to confirm their cancellation.
+const COMPACTED_MAX: usize = 1_024;
+
+/// The most bytes of events in one fragment. The rest of the message limit is for the header.
+const FRAGMENT_BYTES_MAX: usize = MESSAGE_BYTES_MAX - 256;
+
+#[tonic::async_trait]
+impl watch_server::Watch for Backend {
+    type WatchStream = BoxStream<pb::WatchResponse>;
+
+    async fn watch(
+        &self,
+        request: Request<Streaming<pb::WatchRequest>>,
+    ) -> Answer<Self::WatchStream> {
+        self.respond_with_stream(request, |backend, requests, outbox| async move {
+            let store = backend.open_watch_stream().await;
+            let (watches, compacted) = (BTreeMap::new(), BTreeSet::new());
+            let pending = None;
+            let session =
+                Session { backend, store, outbox, watches, compacted, next_id: 0, pending };
+            session.run(requests).await
+        })
+    }
+}
+
+/// The state of one stream.
+struct Session {
+    backend: Backend,
+    store: WatchStream,
+    outbox: Outbox<pb::WatchResponse>,
+    watches: BTreeMap<WatchId, WatchState>,
+    /// The watches that a compaction has ended and that the client has not canceled yet.
+    compacted: BTreeSet<WatchId>,
+    /// The lowest ID that the server has not yet chosen or skipped.
+    next_id: WatchId,
+    /// The request that the store has yet to answer. The next one is not read until then, because
+    /// its ID and its response can depend on the answer.
+    pending: Option<Pending>,
+}
+
+enum Pending {
+    Create { state: WatchState, is_range_empty: bool },
+    Cancel,
+}
+
+#[derive(Default)]
+struct WatchState {
+    wants_progress: bool,
+    allows_fragments: bool,
+    /// Whether the watch has had events in the current progress interval.
+    is_active: bool,
+    /// The changes of a revision that is not complete yet.
+    held: Vec<Arc<KeyChange>>,
+}
+
+impl Session {
+    async fn run(mut self, mut requests: Streaming<pb::WatchRequest>) -> Result<(), Status> {
+        let mut ticks = interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // The watches continue after the client has closed its half of the stream.
+        let mut is_half_closed = false;
+        loop {
+            tokio::select! {
+                response = self.store.receive() => self.on_response(response).await?,
+                request = requests.message(), if !is_half_closed && self.pending.is_none() => {
+                    match request? {
+                        Some(request) => self.on_request(request).await?,
+                        None => is_half_closed = true,
+                    }
+                    // Taking a response for each request keeps progress reports from piling up.
+                    if let Some(response) = self.store.receive().now_or_never() {
+                        self.on_response(response).await?;
+                    }
+                }
+                _ = ticks.tick() => self.request_progress_of_idle_watches().await,
+            }
+        }
+    }
+
+    async fn on_request(&mut self, request: pb::WatchRequest) -> Result<(), Status> {
+        match request.request_union {
+            Some(RequestUnion::CreateRequest(create)) => self.create(&create).await?,
+            Some(RequestUnion::CancelRequest(cancel)) => {
+                let id = cancel.watch_id.cast_unsigned();
+                // An unknown ID gets no response.
+                if self.watches.contains_key(&id) || self.compacted.contains(&id) {
+                    self.pending = Some(Pending::Cancel);
+                    self.store.send(WatchRequest::Cancel { id }).await;
+                }
+            }
+            Some(RequestUnion::ProgressRequest(_)) => {
+                self.store.send(WatchRequest::Progress { id: None }).await;
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    async fn create(&mut self, request: &pb::WatchCreateRequest) -> Result<(), Status> {
+        if request.start_revision < 0 {
+            return self.refuse("etcdserver: mvcc: required revision has been compacted").await;
+        }
+        let key = if request.key.is_empty() { &[0][..] } else { &request.key[..] };
+        let watch = Watch {
+            keys: convert::keys(key, &request.range_end)?,
+            from_revision: convert::revision(request.start_revision),
+            previous: request.prev_kv,
+            no_puts: request.filters().any(|filter| filter == FilterType::Noput),
+            no_deletes: request.filters().any(|filter| filter == FilterType::Nodelete),
+        };
+        let is_range_empty = watch.keys.is_empty();
+        // The store rejects an empty range too. Asking it keeps the refusal behind the responses to
+        // earlier progress requests.
+        let id = match request.watch_id.cast_unsigned() {
+            0 if !is_range_empty => self.choose_id(),
+            id => id,
+        };
+        let state = WatchState {
+            wants_progress: request.progress_notify,
+            allows_fragments: request.fragment,
+            ..WatchState::default()
+        };
+        self.pending = Some(Pending::Create { state, is_range_empty });
+        self.store.send(WatchRequest::Create { id, watch }).await;
+        Ok(())
+    }
+
+    fn choose_id(&mut self) -> WatchId {
+        loop {
+            let id = self.next_id;
+            self.next_id += 1;
+            if !self.watches.contains_key(&id) && !self.compacted.contains(&id) {
+                return id;
+            }
+        }
+    }
+
+    async fn request_progress_of_idle_watches(&mut self) {
+        for (id, state) in &mut self.watches {
+            if !mem::take(&mut state.is_active) && state.wants_progress {
+                self.store.send(WatchRequest::Progress { id: Some(*id) }).await;
+            }
+        }
+    }
+
+    async fn on_response(&mut self, response: Option<WatchResponse>) -> Result<(), Status> {
+        let WatchResponse { revision, event } = response.ok_or_else(errors::stopped)?;
+        let response = match event {
+            WatchEvent::Changes { id, changes, partial } => {
+                return self.on_changes(id, revision, changes, partial).await;
+            }
+            WatchEvent::Rejected { error, .. } => return self.on_rejected(error).await,
+            WatchEvent::Created { id } => {
+                if let Some(Pending::Create { state, .. }) = self.pending.take() {
+                    self.compacted.remove(&id);
+                    self.watches.insert(id, state);
+                }
+                pb::WatchResponse { created: true, ..self.response(id, revision) }
+            }
+            WatchEvent::Progress { id } => self.response(id.unwrap_or(NO_WATCH), revision),
+            WatchEvent::Compacted { id, compact_revision } => {
+                self.watches.remove(&id);
+                if self.compacted.len() >= COMPACTED_MAX {
+                    self.compacted.pop_first();
+                }
+                self.compacted.insert(id);
+                let compact_revision = compact_revision.0.cast_signed();
+                let response = self.response(id, Revision(0));
+                pb::WatchResponse { canceled: true, compact_revision, ..response }
+            }
+            WatchEvent::Canceled { id } => {
+                self.pending = None;
+                self.watches.remove(&id);
+                self.compacted.remove(&id);
+                pb::WatchResponse { canceled: true, ..self.response(id, revision) }
+            }
+        };
+        self.outbox.send(response).await
+    }
+
+    async fn on_rejected(&mut self, error: Error) -> Result<(), Status> {
+        match (self.pending.take(), error) {
+            (Some(Pending::Create { is_range_empty: true, .. }), _) => {
+                self.refuse("mvcc: watcher range is empty").await
+            }
+            (_, Error::Invalid { .. }) => {
+                self.refuse("mvcc: duplicate watch ID provided on the WatchStream").await
+            }
+            // Clients treat a refusal as final, but reopen a stream that failed, at another node.
+            (_, error) if error.is_retriable() && self.watches.is_empty() => {
+                Err(Status::unavailable(error.to_string()))
+            }
+            (_, error) => self.refuse(errors::status(error).message()).await,
+        }
+    }
+
+    async fn refuse(&self, reason: &str) -> Result<(), Status> {
+        let refusal = pb::WatchResponse {
+            header: self.backend.current_header(),
+            watch_id: NO_WATCH.cast_signed(),
+            created: true,
+            canceled: true,
+            cancel_reason: reason.to_owned(),
+            ..pb::WatchResponse::default()
+        };
+        self.outbox.send(refusal).await
+    }
+
+    async fn on_changes(
+        &mut self,
+        id: WatchId,
+        revision: Revision,
+        changes: Vec<Arc<KeyChange>>,
+        partial: bool,
+    ) -> Result<(), Status> {
+        let Some(state) = self.watches.get_mut(&id) else { return Ok(()) };
+        state.is_active = true;
+        let mut events = state.complete_events(changes, partial);
+        // A client expects the fragments of one response without other responses in between.
+        let sizes = if state.allows_fragments { fragment_sizes(&events) } else { Vec::new() };
+        for size in sizes {
+            let events = events.drain(..size).collect();
+            let response = self.response(id, revision);
+            self.outbox.send(pb::WatchResponse { events, fragment: true, ..response }).await?;
+        }
+        if events.is_empty() {
+            return Ok(());
+        }
+        self.outbox.send(pb::WatchResponse { events, ..self.response(id, revision) }).await
+    }
+
+    fn response(&self, id: WatchId, revision: Revision) -> pb::WatchResponse {
+        let header = self.backend.header(revision);
+        pb::WatchResponse { header, watch_id: id.cast_signed(), ..pb::WatchResponse::default() }
+    }
+}
+
+impl WatchState {
+    /// Returns the events of the revisions that are now complete, and holds back the rest.
+    fn complete_events(&mut self, changes: Vec<Arc<KeyChange>>, partial: bool) -> Vec<Event> {
+        let mut all = mem::take(&mut self.held);
+        all.extend(changes);
+        let open = all.last().filter(|_| partial).map(|last| last.item.mod_revision);
+        let complete = all.partition_point(|change| Some(change.item.mod_revision) != open);
+        let events = all.drain(..complete).map(|change| convert::event(&change)).collect();
+        if !all.is_empty() {
+            self.held = all;
+        }
+        events
+    }
+}
+
+/// The number of events in each fragment but the last. A fragment has at least one event.
+fn fragment_sizes(events: &[Event]) -> Vec<usize> {
+    let (mut sizes, mut count, mut bytes) = (Vec::new(), 0, 0);
+    for event in events {
+        let length = event.encoded_len();
+        let size = 1 + prost::length_delimiter_len(length) + length;
+        if count > 0 && bytes + size > FRAGMENT_BYTES_MAX {
+            sizes.push(mem::take(&mut count));
+            bytes = 0;
+        }
+        count += 1;
+        bytes += size;
+    }
+    sizes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raft_core::store::range::Item;
+
+    fn change(revision: u64, value_bytes: usize) -> Arc<KeyChange> {
+        let item = Item {
+            key: "key".into(),
+            value: Some(vec![0; value_bytes].into()),
+            create_revision: Revision(1),
+            mod_revision: Revision(revision),
+            version: 1,
+            lease: None,
+        };
+        Arc::new(KeyChange { item, previous: None })
+    }
+
+    #[test]
+    fn a_partial_revision_is_held_back_until_it_is_complete() {
+        let mut state = WatchState::default();
+        let mut deliver = |revisions: &[u64], partial| -> Vec<i64> {
+            let changes = revisions.iter().map(|revision| change(*revision, 0)).collect();
+            let events = state.complete_events(changes, partial);
+            events.into_iter().map(|event| event.kv.unwrap().mod_revision).collect()
+        };
+        assert_eq!(deliver(&[2, 3, 3], true), [2]);
+        assert!(deliver(&[3], true).is_empty());
+        assert_eq!(deliver(&[3, 4], true), [3, 3, 3, 3]);
+        assert_eq!(deliver(&[], false), [4]);
+        assert_eq!(deliver(&[5], false), [5]);
+    }
+
+    #[test]
+    fn fragments_fit_the_message_limit_unless_one_event_exceeds_it() {
+        let sizes = |kibibytes: &[usize]| {
+            let events = kibibytes.iter().map(|size| convert::event(&change(2, size << 10)));
+            fragment_sizes(&events.collect::<Vec<_>>())
+        };
+        assert!(sizes(&[1_000, 1_000]).is_empty());
+        assert_eq!(sizes(&[1_000, 1_000, 100, 3_000, 1]), [2, 1, 1]);
+    }
+}
