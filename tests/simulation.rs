@@ -66,12 +66,18 @@ fn swarm_seeds_pass() {
     assert!(total.snapshots_taken > SEEDS && total.snapshots_installed > SEEDS / 10, "{total:?}");
     assert!(total.incarnations_lost > SEEDS, "{total:?}");
     assert!(total.lost > SEEDS && total.operations > 10 * SEEDS, "{total:?}");
-    // Targeted faults must keep these states common.
+    // Targeted faults and the store clients must keep these states common.
     for point in [
         Point::SnapshotOverConflict,
         Point::CrashWhileReplacingLog,
         Point::CrashAfterReplacingLog,
         Point::ReplyInNextLeadership,
+        Point::ReadJobOvertaken,
+        Point::LeaseExpiredAfterFailover,
+        Point::LeaseRenewedAfterFailover,
+        Point::SnapshotUnderWatches,
+        Point::WatchSplitRevision,
+        Point::WatchOvertakenByCompaction,
     ] {
         assert!(points.hits(point) > SEEDS / 60, "{point}: {} times", points.hits(point));
     }

@@ -5,7 +5,8 @@
 //!
 //! - the leader of each term, and the votes that elected it;
 //! - every entry that was ever in any log, with a hash of the log up to that entry;
-//! - the committed log, and a reference model of the store that results from it;
+//! - the committed log, and a plain model of the store that results from it;
+//! - the requests and watches that each node has received;
 //! - a model of each node's disk;
 //! - the acknowledgements and confirmations that the network has delivered to each node.
 //!
@@ -20,12 +21,15 @@ mod exemption;
 mod fingerprint;
 mod foreign_leader;
 pub(crate) mod frames;
+mod leases;
 mod membership;
-mod model;
 mod promises;
 mod queries;
+mod responses;
+mod state;
 mod view;
 mod violation;
+mod watches;
 
 pub use evidence::Stamp;
 pub use view::View;
@@ -37,9 +41,12 @@ pub(crate) use crate::checker::disk_model::Restart;
 use crate::checker::evidence::{Evidence, Tick};
 pub(crate) use crate::checker::exemption::Exemption;
 pub(crate) use crate::checker::foreign_leader::check_foreign_leader;
+use crate::checker::leases::Leases;
 pub(crate) use crate::checker::membership::check_quorum_active;
-use crate::checker::model::ReferenceModel;
+use crate::checker::responses::Responses;
+use crate::checker::state::Reference;
 pub(crate) use crate::checker::violation::ensure;
+use crate::checker::watches::Watches;
 use crate::linearizability::Operation;
 use crate::linearizability::certificate::Effect;
 use crate::sometimes::Sometimes;
@@ -47,10 +54,14 @@ use raft_core::collections::chunked_vec::ChunkedVec;
 use raft_core::config::{Limits, Timing};
 use raft_core::id::{EntryId, Incarnation, Index, NodeId, Revision, Term, Ticket, WriteSeq};
 use raft_core::raft::disk::Durable;
+use raft_core::raft::event::Event;
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::{Body, Message};
 use raft_core::replica::{Effects, Envelope, PeerBody};
+use raft_core::request::Request;
 use raft_core::store::Store;
+use raft_core::store::command::Write;
+use raft_core::store::watch::WatchRequest;
 use raft_core::time::Instant;
 use std::collections::BTreeMap;
 
@@ -65,7 +76,12 @@ pub struct Checker {
     votes: BTreeMap<(Term, NodeId, Incarnation), (NodeId, Incarnation)>,
     chains: Chains,
     committed: ChunkedVec<Committed>,
-    model: ReferenceModel,
+    reference: Reference,
+    responses: Responses,
+    watches: Watches,
+    leases: Leases,
+    /// The size of the largest store that any node has had, in bytes.
+    store_bytes_max: usize,
     nodes: BTreeMap<NodeId, Box<TrackedNode>>,
     reads: BTreeMap<Ticket, PendingRead>,
     evidence: Evidence,
@@ -115,7 +131,11 @@ impl Checker {
             votes: BTreeMap::new(),
             chains: Chains::default(),
             committed: ChunkedVec::default(),
-            model: ReferenceModel::new(),
+            reference: Reference::new(),
+            responses: Responses::default(),
+            watches: Watches::default(),
+            leases: Leases::default(),
+            store_bytes_max: 0,
             nodes: BTreeMap::new(),
             reads: BTreeMap::new(),
             evidence: Evidence::default(),
@@ -141,9 +161,9 @@ impl Checker {
         Some(self.committed.get(usize::try_from(index.0.checked_sub(1)?).ok()?)?.term)
     }
 
-    /// Every write that took effect, in order.
+    /// Every set and delete that changed its key, in order.
     pub fn effects(&self) -> &ChunkedVec<Effect> {
-        self.model.effects()
+        self.reference.effects()
     }
 
     /// The configurations that any node may be using: the last committed one and all later ones.
@@ -162,6 +182,17 @@ impl Checker {
     pub fn on_restore(&mut self, node: NodeId, found: &Durable) {
         self.nodes.entry(node).or_default().disk = DiskModel::of(found);
         self.evidence.on_disk_lost(node);
+    }
+
+    /// Sets how far a clock's rate may deviate from true time, in parts per million. With `None`,
+    /// which is the default, the times at which leases end are not checked.
+    pub fn set_clock_skew(&mut self, ppm: Option<u32>) {
+        self.leases.clock_skew_ppm = ppm;
+    }
+
+    /// Records the true time, ahead of [`Checker::on_step`].
+    pub fn on_true_time(&mut self, now: Instant) {
+        self.chains.now = now;
     }
 
     /// Records the time on a node's clock, ahead of [`Checker::on_step`].
@@ -187,6 +218,8 @@ impl Checker {
     /// Fails unless the state equals the synced writes plus some prefix of the unsynced ones.
     pub fn on_start(&mut self, node: NodeId, found: &Durable) -> Result<Restart, CheckFailure> {
         self.evidence.on_start(node);
+        self.responses.on_start(node);
+        self.watches.on_start(node);
         let tracked = self.nodes.entry(node).or_default();
         let restart = tracked.disk.restarted(node, found)?;
         let base = found.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
@@ -217,6 +250,7 @@ impl Checker {
         sometimes: &mut Sometimes,
     ) -> Check {
         let last = self.nodes.get(&view.node).map(|tracked| tracked.last).unwrap_or_default();
+        let applied = self.applied(view.node);
         self.check_node(view, sometimes)?;
         if view.followers.is_some() {
             let before = membership::configuration_at(last, &self.chains, &self.initial_config);
@@ -264,7 +298,69 @@ impl Checker {
             bounds::check_writes(view.node, disk.writes_in_flight(), &self.limits)?;
             bounds::check_reserve(view, write)?;
         }
+        self.check_store(view, applied, effects, sometimes)
+    }
+
+    /// Compares a node's store, responses and watches with the model. Before the step, the node had
+    /// `applied` this many entries.
+    fn check_store(
+        &mut self,
+        view: &View<'_>,
+        applied: Index,
+        effects: &Effects,
+        sometimes: &mut Sometimes,
+    ) -> Check {
+        if effects.events.iter().any(|event| matches!(event, Event::SnapshotInstalled { .. })) {
+            self.reference.check_restored(view.node, view.applied, view.store)?;
+        } else if view.applied != applied {
+            self.reference.check_same_state(view.node, view.applied, view.store)?;
+        }
+        let model = &self.reference.model;
+        for reply in &effects.reply {
+            self.responses.check(view, reply, model, sometimes)?;
+        }
+        for response in &effects.watch {
+            self.watches.check(
+                view,
+                response,
+                (model, self.limits.watch_window_bytes),
+                sometimes,
+            )?;
+        }
         Ok(())
+    }
+
+    fn applied(&self, node: NodeId) -> Index {
+        self.nodes.get(&node).map(|tracked| tracked.applied).unwrap_or_default()
+    }
+
+    /// Checks the store that a starting node has read from its snapshot of entry `index`.
+    ///
+    /// # Errors
+    /// Fails if it differs from the state after that entry.
+    pub fn on_snapshot_read(&self, node: NodeId, index: Index, store: &Store) -> Check {
+        self.reference.check_restored(node, index, store)
+    }
+
+    /// Records that a client's request arrived at a node.
+    pub fn on_request(&mut self, node: NodeId, ticket: Ticket, request: &Request) {
+        if let Request::Write { write: Write::Revoke { id }, .. } = request {
+            self.leases.revoked_by_clients.insert(*id);
+        }
+        let node = (node, self.applied(node));
+        self.responses.on_request(node, ticket, request, &self.reference.model);
+    }
+
+    /// Records that a message on a watch stream arrived at a node.
+    pub fn on_watch_request(&mut self, node: NodeId, stream: Ticket, request: &WatchRequest) {
+        let revision = self.reference.model.state(self.applied(node)).revision;
+        self.watches.on_request((node, revision), stream, request);
+    }
+
+    /// Whether the watches at a node have delivered every change that it has applied.
+    pub fn have_watches_caught_up(&self, node: NodeId) -> bool {
+        let model = &self.reference.model;
+        self.watches.have_caught_up(node, model.state(self.applied(node)).revision, model)
     }
 
     /// Records that a node's disk has synced all writes up to `seq`.
@@ -287,7 +383,7 @@ impl Checker {
     /// # Errors
     /// Fails on a stale read, or on an acknowledged write that is not in the committed log.
     pub fn on_response(&self, operation: &Operation, newest: Revision) -> Check {
-        self.model.check_response(operation, newest)
+        self.reference.check_response(operation, newest)
     }
 
     /// The final check of a node in a healed cluster. Rehashes its whole log, and checks what it
@@ -307,7 +403,7 @@ impl Checker {
         let tracked = self.nodes.entry(node).or_default();
         tracked.log.verify(node, view.log)?;
         tracked.disk.clone().restarted(node, found)?;
-        self.model.check_recovery(node, found, state)
+        self.reference.check_recovery(node, found, state)
     }
 
     fn check_node(&mut self, view: &View<'_>, sometimes: &mut Sometimes) -> Check {
@@ -327,7 +423,9 @@ impl Checker {
     ) -> Check {
         check_order(tracked, view)?;
         // A disk that was full until this step has had no chance to store a snapshot yet.
-        bounds::check_node(view, tracked.disk_is_full || view.disk_is_full, &self.limits)?;
+        let disk_is_full = tracked.disk_is_full || view.disk_is_full;
+        self.store_bytes_max = self.store_bytes_max.max(view.store.bytes());
+        bounds::check_node(view, disk_is_full, self.store_bytes_max, &self.limits)?;
         let still_leader = tracked.leads && view.followers.is_some() && tracked.term == view.term;
         let last = tracked.log.last();
         let changed = tracked.log.update(view.node, view.log, &mut self.chains)?;
@@ -359,7 +457,7 @@ impl Checker {
         tracked.log.compact(view.log);
         self.check_disk(tracked, view)?;
         if view.applied != tracked.applied {
-            self.model.check_state(view.node, view.applied, view.store)?;
+            self.reference.check_keys(view.node, view.applied, view.store)?;
         }
         (tracked.term, tracked.vote, tracked.leads) =
             (view.term, view.vote, view.followers.is_some());
@@ -442,7 +540,14 @@ impl Checker {
                     self.committed.push(Committed { term, chain, in_term });
                     let id = EntryId { term, index };
                     let link = self.chains.get(id).expect("every log entry is recorded");
-                    self.model.commit(&link.entry, sometimes)?;
+                    let is_executed = self.reference.commit(&link.entry, sometimes)?;
+                    let created = (term, link.created_at);
+                    self.leases.on_commit(
+                        &self.reference.model,
+                        created,
+                        is_executed,
+                        sometimes,
+                    )?;
                     if index == view.commit {
                         self.check_commit_rule(tracked, view, in_term, id)?;
                     }

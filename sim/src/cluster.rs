@@ -8,6 +8,7 @@ mod fault_atlas;
 mod liveness;
 mod operator;
 mod stability;
+mod store_clients;
 mod targeted;
 mod telemetry;
 #[cfg(test)]
@@ -19,6 +20,7 @@ use crate::checker::{Check, CheckFailure, Checker, Property, Stamp, Violation, f
 use crate::clock::Clocks;
 use crate::cluster::operator::Operator;
 use crate::cluster::stability::StabilityPhase;
+use crate::cluster::store_clients::StoreClients;
 use crate::cluster::targeted::Targeted;
 use crate::cluster::telemetry::ReportRecorder;
 use crate::coverage::Coverage;
@@ -59,6 +61,7 @@ pub struct Sim {
     disk_random: Random,
     network: Network,
     workload: Workload,
+    store_clients: StoreClients,
     operator: Operator,
     targeted: Targeted,
     client_timers: Vec<Option<Key>>,
@@ -126,6 +129,7 @@ impl Sim {
         if options.requires_read_confirmation {
             checker.require_read_confirmation(&options.timing);
         }
+        checker.set_clock_skew(Some(options.clock_skew_ppm));
         nodes.iter().for_each(|node| checker.on_wipe(node.id, node.incarnation()));
         let mut sim = Self {
             coverage: Coverage::new(nodes.len(), options.limits.clone(), &options.timing),
@@ -134,6 +138,7 @@ impl Sim {
             clocks,
             network: Network::new(options.network.clone(), seed),
             client_timers: vec![None; workload.len()],
+            store_clients: StoreClients::new(&options),
             operator: Operator::default(),
             targeted: Targeted::new(seed),
             workload,
@@ -169,6 +174,7 @@ impl Sim {
         for client in 1..self.workload.len() {
             self.schedule_client(client, self.now);
         }
+        self.start_store_clients();
         let mut has_end = false;
         for (time, command) in commands {
             has_end |= matches!(command, Command::EndFaults);
@@ -328,7 +334,7 @@ impl Sim {
         self.checker.committed_term(index)
     }
 
-    /// Returns every write that took effect, in log order.
+    /// Returns every set and delete that changed its key, in log order.
     pub fn effects(&self) -> &ChunkedVec<Effect> {
         self.checker.effects()
     }
@@ -370,6 +376,8 @@ impl Sim {
                 );
                 self.perform(client, action)
             }
+            Event::StoreClient(client) => self.wake_store_client(client),
+            Event::WatchClient(watcher) => self.wake_watch_client(watcher),
             Event::Command(command) => self.execute(*command),
             Event::LivenessCheck => self.check_liveness(),
         }
@@ -414,12 +422,19 @@ impl Sim {
                 self.deliver(node, Input::Peer(envelope))
             }
             (Endpoint::Node(node), Packet::Request { ticket, request }) => {
+                self.checker.on_request(node, ticket, &request);
                 self.deliver(node, Input::Client { ticket, request })
             }
             (Endpoint::Client(client), Packet::Response { response, .. })
                 if client == self.workload.operator() =>
             {
                 self.handle_operator_response(&response);
+                Ok(())
+            }
+            (Endpoint::Client(client), Packet::Response { ticket, response })
+                if client > self.workload.operator() =>
+            {
+                self.answer_store_client(client, ticket, &response);
                 Ok(())
             }
             (Endpoint::Client(client), Packet::Response { ticket, response }) => {

@@ -16,6 +16,7 @@ pub mod disk;
 pub mod display;
 pub mod faults;
 pub mod linearizability;
+mod model;
 pub mod network;
 pub mod node;
 pub mod options;

@@ -164,10 +164,14 @@ impl Node {
         self.replica().is_some_and(|replica| replica.raft().leader() == Some(self.id))
     }
 
-    /// Queues an input. Returns `false` if the inbox is full. Local notifications are never dropped.
+    /// Queues an input. Returns `false` if the inbox is full. Only messages and requests are
+    /// dropped.
     pub(crate) fn receive(&mut self, input: Input) -> bool {
         let has_capacity = self.inbox.len() < INBOX_MAX
-            || matches!(input, Input::Persisted(_) | Input::DiskFull(_) | Input::JobDone(_));
+            || matches!(
+                input,
+                Input::Persisted(_) | Input::DiskFull(_) | Input::JobDone(_) | Input::Watch { .. }
+            );
         if has_capacity {
             self.inbox.push(input);
         }

@@ -1,7 +1,9 @@
 //! The configuration of a run. Fields ending in `_ppm` are rates in parts per million.
 
 use crate::random::{Purpose, Random};
-use raft_core::config::{Limits, Timing};
+use crate::workload::requests::TTL_MAX;
+use raft_core::config::{Limits, Retention, Timing};
+use raft_core::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -221,6 +223,25 @@ pub struct WorkloadOptions {
     pub sessionless_ppm: u32,
     /// Fraction of writes that ask how many replicas have them on disk.
     pub count_replicas_ppm: u32,
+    /// Further clients that use the whole store.
+    pub store: Option<StoreOptions>,
+}
+
+/// Controls the clients that use ranges, transactions, leases, compaction and watches.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreOptions {
+    /// Number of clients that send requests.
+    pub clients: u8,
+    /// Number of clients with a watch stream.
+    pub watchers: u8,
+    /// Maximum time between two actions of a client.
+    pub think_max: Duration,
+    /// Probability that a watch client acknowledges its responses when it acts.
+    pub acknowledge_ppm: u32,
+    /// Maximum duration of a job.
+    pub job_max: Duration,
+    /// Gives some nodes lower limits for the store than [`Options::limits`].
+    pub limits_differ: bool,
 }
 
 impl Options {
@@ -305,7 +326,66 @@ impl Options {
             load_max: timing.election_timeout_max * random.pick(&[0, 0, 1, 5]),
             timing,
         };
-        options.with_targeted_faults()
+        options.with_targeted_faults().with_store_clients()
+    }
+
+    /// Bounds the history, and for half of the seeds replaces some clients with store clients.
+    fn with_store_clients(mut self) -> Self {
+        let random = &mut Random::new(self.seed, Purpose::StoreOptions);
+        let (Some(faults), Some(workload)) = (&mut self.faults, &mut self.workload) else {
+            return self;
+        };
+        let has_store_clients = random.chance(500_000);
+        // Snapshots contain the history, so a long one would dominate the run.
+        let bytes = Some(random.pick(&[500, 2 << 10, 6 << 10]));
+        self.limits.history_retention = Retention { age: None, bytes };
+        if !has_store_clients {
+            return self;
+        }
+        let Timing { heartbeat_interval, election_timeout_max, .. } = self.timing;
+        self.limits.history_retention.age =
+            random.pick(&[None, None, Some(election_timeout_max * 2)]);
+        self.limits.inline_work_max = random.pick(&[1, 2, 8, 2_048]);
+        self.limits.watch_window_bytes = random.pick(&[1, 300, 2 << 10, 1 << 20]);
+        self.limits.watch_work_max = random.pick(&[1, 3, 16_384]);
+        // The leases must have time to run out, even on a slow clock.
+        faults.recovery_timeout += Duration::from_secs(2 * TTL_MAX);
+        if !faults.targeted.snapshot_over_conflict {
+            workload.clients = workload.clients.div_ceil(3);
+        }
+        workload.store = Some(StoreOptions {
+            clients: random.pick(&[1, 2, 3]),
+            watchers: random.pick(&[1, 2, 3]),
+            think_max: heartbeat_interval * random.pick(&[2, 5, 10]),
+            acknowledge_ppm: random.pick(&[50_000, 500_000, 1_000_000]),
+            job_max: heartbeat_interval * random.pick(&[1, 5, 20]) / 10,
+            limits_differ: random.chance(500_000),
+        });
+        self
+    }
+
+    /// Returns the options of the store clients, if there are any.
+    pub(crate) fn store(&self) -> Option<&StoreOptions> {
+        self.workload.as_ref()?.store.as_ref()
+    }
+
+    /// Returns the limits of one node.
+    pub(crate) fn limits_of(&self, node: NodeId) -> Limits {
+        let mut limits = self.limits.clone();
+        if self.store().is_some_and(|store| store.limits_differ) {
+            let random = &mut Random::new(self.seed ^ node.0 << 48, Purpose::NodeLimits);
+            for (limit, low) in [
+                (&mut limits.sessions_max, 4),
+                (&mut limits.inline_work_max, 1),
+                (&mut limits.watch_window_bytes, 100),
+                (&mut limits.watch_work_max, 2),
+            ] {
+                *limit = random.pick(&[*limit, low.min(*limit)]);
+            }
+            let bytes = &mut limits.history_retention.bytes;
+            *bytes = random.pick(&[*bytes, Some(500)]);
+        }
+        limits
     }
 
     /// Enables each targeted fault for some seeds, along with the conditions that it needs.
@@ -436,5 +516,6 @@ fn workload(random: &mut Random, timing: &Timing) -> WorkloadOptions {
         condition_ppm: random.pick(&[0, 300_000]),
         sessionless_ppm: random.pick(&[0, 0, 100_000]),
         count_replicas_ppm: random.pick(&[0, 0, 300_000]),
+        store: None,
     }
 }

@@ -23,6 +23,10 @@ pub(crate) enum Event {
     JobDone(NodeId, u64, Job),
     /// A client's think time, backoff or request timeout ends.
     Client(usize),
+    /// The same for a client of the whole store.
+    StoreClient(usize),
+    /// A watch client acts.
+    WatchClient(usize),
     /// A command is executed.
     Command(Box<Command>),
     /// A recovery period or the stability phase ends.

@@ -16,9 +16,13 @@ pub(crate) enum Purpose {
     Workload = 5,
     Schedule = 6,
     Clocks = 7,
+    StoreClients = 8,
+    NodeLimits = 9,
     // With this value, the seeds that the page's lessons show get no targeted faults.
     TargetedOptions = 49,
     Targeted = 50,
+    // With this value, those seeds get no store clients either.
+    StoreOptions = 22,
 }
 
 #[derive(Clone, Debug)]

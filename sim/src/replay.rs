@@ -223,6 +223,10 @@ impl FromStr for Replay {
                 && w.keys <= KEYS_MAX
                 && w.value_bytes_max <= VALUE_BYTES_MAX
                 && w.think_max.max(w.timeout) <= DELAY_MAX
+                && w.store.is_none_or(|store| {
+                    u64::from(store.clients.max(store.watchers)) <= CLIENTS_MAX
+                        && store.think_max.max(store.job_max) <= DELAY_MAX
+                })
         };
         // Bound the durations that are multiplied or used as ranges, so that they cannot overflow.
         let times = [

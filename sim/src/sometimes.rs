@@ -211,6 +211,26 @@ points! {
     ReplicatedOnAll: "a write was reported as durable on all voters",
     ReplicatedOnSome: "a write was reported as durable on only some voters",
 
+    // The store: transactions, history, leases and watches.
+    JobStarted: "a read or command was too large for the main loop",
+    ReadJobOvertaken: "a write changed the answer to a read while its job was running",
+    LocalReadStale: "a local read missed a committed write",
+    RevisionCompacted: "a request named a compacted revision",
+    TxnResultFromHistory: "a transaction's result was derived after later revisions",
+    LeaseExpired: "a lease expired",
+    LeaseExpiredAfterFailover: "a lease expired under a later leader than that of its renewal",
+    LeaseRenewedAfterFailover: "a lease was renewed under a later leader",
+    LeaseOutlivedOutage: "a lease was renewed after an outage had outlasted its time to live",
+    SnapshotWithLeases: "an installed snapshot contained leases",
+    SnapshotUnderWatches: "a node with watches installed a snapshot",
+    WatchFromCompactedRevision: "a watch started exactly at the compacted revision",
+    WatchFromFuture: "a watch started at a revision that its node had not reached",
+    WatchStartedTooEarly: "a watch ended at once because its first revision was compacted",
+    WatchOvertakenByCompaction: "a running watch ended because compaction overtook it",
+    WatchWindowFull: "a watch stream's window was full",
+    WatchSplitRevision: "a revision was split over several watch responses",
+    WatchProgress: "a watch reported its progress",
+
     // The network and paused nodes.
     HalfConnected: "a node was only partly connected during the stability phase",
     DeafNode: "a node could not hear its leader during the stability phase",

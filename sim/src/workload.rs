@@ -4,6 +4,13 @@
 //! unknown outcome, it retries on a random node. A retried write keeps its session and sequence
 //! number, which makes it idempotent. Client 0, the scripted client, executes commands; the others
 //! generate random operations.
+//!
+//! These clients set, delete and get single keys. The submodules have the clients that use the rest
+//! of the store.
+
+pub(crate) mod requests;
+pub(crate) mod store_client;
+pub(crate) mod watch_client;
 
 use crate::linearizability::{Call, Operation, Outcome};
 use crate::node::Node;
@@ -144,6 +151,7 @@ impl Workload {
                 condition_ppm: 0,
                 sessionless_ppm: 0,
                 count_replicas_ppm: 0,
+                store: None,
             }),
         }
     }
@@ -221,15 +229,20 @@ impl Workload {
         self.clients.len() as u64
     }
 
+    /// Returns how many client numbers there are. Those of the store clients follow the operator's.
+    fn endpoints(&self) -> u64 {
+        self.operator() + 1 + self.options.store.map_or(0, |store| u64::from(store.clients))
+    }
+
     /// Returns the client that a ticket was issued to.
     pub(crate) fn client_of(&self, ticket: Ticket) -> u64 {
-        ticket.0 % (self.operator() + 1)
+        ticket.0 % self.endpoints()
     }
 
     /// Returns a unique ticket that encodes the client's number.
     pub(crate) fn ticket(&mut self, client: u64) -> Ticket {
         self.tickets += 1;
-        Ticket(self.tickets * (self.operator() + 1) + client)
+        Ticket(self.tickets * self.endpoints() + client)
     }
 
     /// Handles a client's timer: starts the next operation, retries the current one, or gives up.
@@ -477,8 +490,12 @@ impl Workload {
             self.history.get_mut(in_flight.operation).expect("recorded when it started");
         operation.returned = returned.map(|at| at.0);
         operation.result = result;
+        // Deleting an absent key reports a revision that is not the key's.
+        let is_noop = matches!(operation.call, Call::Delete { .. })
+            && matches!(operation.result, Some(Outcome::Written { existed: false, .. }));
         if let Some(Outcome::Written { revision, .. } | Outcome::Value { revision, .. }) =
             operation.result
+            && !is_noop
         {
             let newest = self.newest.entry(operation.key.clone()).or_default();
             *newest = revision.max(*newest);

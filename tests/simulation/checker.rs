@@ -11,9 +11,10 @@ mod evidence;
 mod fixture;
 #[path = "checker/membership.rs"]
 mod membership;
+#[path = "checker/store.rs"]
+mod store;
 
 use crate::checker::fixture::{Fixture, Node, entry, set, violated};
-use raft_core::config::Limits;
 use raft_core::id::{EntryId, Incarnation, Index, NodeId, Round, StreamId, Term};
 use raft_core::raft::HardState;
 use raft_core::raft::disk::Durable;
@@ -21,6 +22,7 @@ use raft_core::raft::message::{AppendResult, Body};
 use raft_core::raft::progress::Progress;
 use raft_core::store::Store;
 use raft_core::store::command::{Command, Condition, Write as StoreWrite};
+use raft_core::time::ClusterTime;
 use raft_sim::checker::Property;
 
 #[test]
@@ -94,7 +96,7 @@ fn a_diverging_store_is_detected() {
     cluster.show(applied.clone()).unwrap();
     let mut store = Store::default();
     let write = StoreWrite::Set { key: "k".into(), value: "v".into(), condition: Condition::Any };
-    let _ = store.apply(Index(1), &Command { session: None, write }, &Limits::default());
+    let _ = store.apply(Index(1), ClusterTime(0), &Command { session: None, write });
     let other = Node { id: 3, vote: 3, store, ..applied };
     assert_eq!(violated(cluster.show(other)), Property::StateMachineSafety);
 }

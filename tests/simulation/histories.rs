@@ -1,6 +1,7 @@
 //! Tests of both linearizability checkers, the search and the certificate. They must accept real
 //! histories and reject mutated ones.
 
+use raft_core::id::Revision;
 use raft_sim::linearizability::certificate::{Effect, certify};
 use raft_sim::linearizability::{Call, Operation, Outcome, check};
 use raft_sim::{Options, Sim};
@@ -37,7 +38,7 @@ fn swapped_read_results_are_rejected() {
 #[test]
 fn a_read_of_a_missing_write_is_rejected() {
     assert_rejected(|history, at| {
-        let Some(Outcome::Written { revision, .. }) = history[at].result else { return None };
+        let revision = created_revision(&history[at])?;
         let is_seen = history.iter().any(|other| match &other.result {
             Some(Outcome::Value { revision: seen, .. }) => *seen == revision,
             _ => false,
@@ -65,9 +66,8 @@ fn a_stale_read_is_rejected() {
             }
         });
         let is_known = history.iter().any(|other| {
-            let Some(Outcome::Written { revision: new, .. }) = other.result else { return false };
             other.key == key
-                && new == revision
+                && created_revision(other) == Some(revision)
                 && other.returned.is_some_and(|returned| returned < invoked)
         });
         let (value, revision) = older.filter(|_| is_known)?;
@@ -95,7 +95,7 @@ fn a_lost_write_is_rejected() {
 #[test]
 fn a_write_that_is_acknowledged_twice_is_rejected() {
     assert_rejected(|history, at| {
-        let Some(Outcome::Written { .. }) = history[at].result else { return None };
+        created_revision(&history[at])?;
         let again = history[at].clone();
         history.push(Operation { client: again.client + 1_000, ..again });
         Some(())
@@ -127,10 +127,21 @@ fn an_unrequested_write_is_rejected_by_the_certificate() {
             // An identical write of unknown outcome would explain the extra entry.
             continue;
         }
-        let again = Effect { index: last.index.next(), existed: true, ..last.clone() };
+        let again = Effect {
+            index: last.index.next(),
+            revision: last.revision.next(),
+            existed: true,
+            ..last.clone()
+        };
         effects.push(again);
         assert!(certify(&history, &effects).is_err(), "seed {seed}");
     }
+}
+
+/// The revision that an acknowledged write created. Deleting an absent key creates none.
+fn created_revision(operation: &Operation) -> Option<Revision> {
+    let Some(Outcome::Written { revision, existed }) = operation.result else { return None };
+    (existed || matches!(operation.call, Call::Set { .. })).then_some(revision)
 }
 
 /// The seed, client history and committed writes of each run.

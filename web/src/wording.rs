@@ -520,6 +520,11 @@ impl fmt::Display for Worded<'_, Property> {
             Property::Bounds => "Bounds",
             Property::Determinism => "Determinism",
             Property::Frames => "Frames",
+            Property::Model => "Model",
+            Property::SameState => "Same State",
+            Property::Restore => "Restore",
+            Property::Watch => "Watch",
+            Property::Lease => "Lease",
         })
     }
 }

@@ -1,7 +1,7 @@
 //! The two test tiers: `cargo xtask test` for every change, `cargo xtask verify` for long checks.
 
 use crate::run::{self, Result, cargo};
-use crate::{chaos, deny, explore, injected, mutants, soak, tools, web};
+use crate::{chaos, deny, explore, injected, mutants, soak, store_bugs, tools, web};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -40,6 +40,7 @@ change to the core, and before a release.
   seeds           2 minutes of simulated seeds
   explore         1 minute of the large explorations
   injected-bugs   the simulator and the page catch every injected bug
+  store-bugs      the simulator catches every bug in tests/store-bugs
   chaos           1 minute of real nodes under real faults
   browser         the remaining end-to-end tests, accessibility included
   mutants         mutation tests of the quorum arithmetic
@@ -74,6 +75,7 @@ const VERIFY: &[Step] = &[
     Step { name: "seeds", run: || soak::run(&["--minutes", "2"]) },
     Step { name: "explore", run: || explore::run(&["--minutes", "1"]) },
     Step { name: "injected-bugs", run: || injected::run(&[]).and_then(|()| injected::in_page()) },
+    Step { name: "store-bugs", run: || store_bugs::run(&[]) },
     Step { name: "chaos", run: || chaos::run(&["--minutes", "1", "--seed", "1"]) },
     Step { name: "browser", run: remaining_end_to_end },
     Step { name: "mutants", run: || mutants::run(&["--slice"]) },

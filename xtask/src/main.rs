@@ -12,6 +12,7 @@ mod instructions;
 mod mutants;
 mod run;
 mod soak;
+mod store_bugs;
 mod tools;
 mod web;
 
@@ -30,6 +31,7 @@ usage: cargo xtask COMMAND
   soak           simulate random seeds for a given time
   explore        model-check small clusters exhaustively, within bounds
   injected-bugs  check that the simulator catches known Raft bugs
+  store-bugs     check that the simulator catches known bugs of other stores
   chaos          run real nodes under crashes, power loss, full disks and partitions
   mutants        mutation-test the core
   fuzz           fuzz every decoder
@@ -59,6 +61,7 @@ const COMMANDS: &[Command] = &[
     Command { name: "soak", help: soak::HELP, run: soak::run },
     Command { name: "mutants", help: mutants::HELP, run: mutants::run },
     Command { name: "injected-bugs", help: injected::HELP, run: injected::run },
+    Command { name: "store-bugs", help: store_bugs::HELP, run: store_bugs::run },
     Command { name: "bench", help: bench::HELP, run: bench::run },
     Command { name: "instructions", help: instructions::HELP, run: instructions::run },
     Command { name: "deny", help: deny::HELP, run: deny::run },

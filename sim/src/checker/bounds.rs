@@ -10,11 +10,18 @@ use raft_core::raft::progress::{Mode, Progress};
 use raft_core::wal::Write;
 use std::collections::BTreeMap;
 
-/// Checks the log's growth since the last snapshot.
-pub(super) fn check_node(view: &View<'_>, disk_is_full: bool, limits: &Limits) -> Check {
+/// Checks the log's growth since the last snapshot. The threshold grows with `store_bytes`, the
+/// largest that a store has been.
+pub(super) fn check_node(
+    view: &View<'_>,
+    disk_is_full: bool,
+    store_bytes: usize,
+    limits: &Limits,
+) -> Check {
     let node = view.node;
     let entries = view.applied.0.saturating_sub(view.snapshot.index.0);
-    let limit = limits.snapshot_log_entries.saturating_mul(4);
+    let scale = (store_bytes / limits.snapshot_log_bytes.max(1)).max(1) as u64;
+    let limit = limits.snapshot_log_entries.saturating_mul(4 * scale);
     let is_first = view.snapshot.index == Index(0);
     if Exemption::CannotSnapshot.applies_if(is_first || disk_is_full) || entries < limit {
         return Ok(());

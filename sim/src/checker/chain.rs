@@ -7,6 +7,7 @@ use raft_core::id::{EntryId, Index, NodeId, Term};
 use raft_core::raft::log::Log;
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::{Entry, Payload};
+use raft_core::time::Instant;
 
 /// The hash of an entry and all its predecessors. Equal hashes imply equal logs up to that entry.
 pub(super) type Chain = u64;
@@ -18,11 +19,17 @@ pub(super) struct Link {
     /// The latest configuration entry at or before this entry; the default id if there is none.
     pub(super) configured_by: EntryId,
     pub(super) entry: Entry,
+    /// The true time at which it first appeared.
+    pub(super) created_at: Instant,
 }
 
 /// Every entry that has appeared in any log, by index. Entries at one index differ in their term.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Chains(ChunkedVec<Vec<Link>>);
+pub(super) struct Chains {
+    links: ChunkedVec<Vec<Link>>,
+    /// The true time of the step being checked.
+    pub(super) now: Instant,
+}
 
 /// The checker's copy of one node's log, as terms and hashes.
 #[derive(Clone, Debug, Default)]
@@ -34,7 +41,7 @@ pub(super) struct TrackedLog {
 impl Chains {
     /// The entry with this id, or `None` if it never appeared in a log.
     pub(super) fn get(&self, id: EntryId) -> Option<&Link> {
-        let known = self.0.get(usize::try_from(id.index.0.checked_sub(1)?).ok()?)?;
+        let known = self.links.get(usize::try_from(id.index.0.checked_sub(1)?).ok()?)?;
         known.iter().find(|link| link.entry.term == id.term)
     }
 
@@ -46,7 +53,7 @@ impl Chains {
         initial_config: &'a Configuration,
     ) -> impl Iterator<Item = &'a Configuration> {
         let initial_config = (id == EntryId::default()).then_some(initial_config);
-        let links = self.0.iter_from((id.index.0 as usize).saturating_sub(1)).flatten();
+        let links = self.links.iter_from((id.index.0 as usize).saturating_sub(1)).flatten();
         initial_config.into_iter().chain(links.filter_map(|link| match &link.entry.payload {
             Payload::Configuration(configuration) => Some(&**configuration),
             Payload::Noop | Payload::Command(_) => None,
@@ -84,11 +91,11 @@ impl Chains {
             Payload::Noop | Payload::Command(_) => self.configured_by(before),
         };
         let position = id.index.0 as usize - 1;
-        while self.0.len() <= position {
-            self.0.push(Vec::with_capacity(1));
+        while self.links.len() <= position {
+            self.links.push(Vec::with_capacity(1));
         }
-        let link = Link { chain, configured_by, entry: entry.clone() };
-        self.0.get_mut(position).expect("the list was just extended").push(link);
+        let link = Link { chain, configured_by, entry: entry.clone(), created_at: self.now };
+        self.links.get_mut(position).expect("the list was just extended").push(link);
         Ok(())
     }
 }

@@ -26,6 +26,12 @@ pub(crate) enum Exemption {
     /// A follower that relays a response need not have applied its entry, and its replica count is
     /// not checked. The follower may lag behind the leader that produced the response.
     RelayedResponse,
+    /// A follower whose disk is full, or that is receiving a snapshot, may acknowledge a forwarded
+    /// write that its local reads do not see yet. It would otherwise keep the client waiting.
+    FollowerCannotApply,
+    /// The time at which a lease ends is not checked once a command has set a clock, because leases
+    /// rely on a bound on clock drift.
+    ClockSetByCommand,
 
     /// A leader may serve a read without a new confirmation while it holds a read lease. The lease
     /// is measured on the leader's clock; if that drifts too far, the read is reported as stale.

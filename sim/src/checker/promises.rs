@@ -78,7 +78,7 @@ pub(super) fn check_read(
     committed: Index,
     is_confirmed: bool,
 ) -> Check {
-    let is_served = matches!(response, Ok(Reply::Item(_)) | Err(Error::NotFound));
+    let is_served = matches!(response, Ok(_) | Err(Error::NotFound));
     ensure(!is_served || view.applied >= committed, Property::FreshReads, || {
         let View { node, applied, .. } = view;
         format!(

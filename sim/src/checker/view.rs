@@ -31,6 +31,8 @@ pub struct View<'a> {
     pub snapshot: EntryId,
     /// Whether its disk is out of free space.
     pub disk_is_full: bool,
+    /// Whether it is receiving a leader's snapshot.
+    pub is_receiving_snapshot: bool,
     /// The configuration it currently uses.
     pub configuration: &'a Configuration,
     /// The in-memory log.
@@ -59,6 +61,7 @@ impl<'a> View<'a> {
             applied: replica.applied_index(),
             snapshot: raft.snapshot_last(),
             disk_is_full: raft.disk_is_full(),
+            is_receiving_snapshot: raft.is_receiving_snapshot(),
             configuration: raft.configuration(),
             log: raft.log(),
             store: replica.store(),

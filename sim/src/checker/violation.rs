@@ -58,11 +58,21 @@ pub enum Property {
     Determinism,
     /// A message is unchanged by encoding and decoding.
     Frames,
+    /// Every response is that of a plain model of the store, at a legal position in the log.
+    Model,
+    /// After the same entry, all nodes have the same history, leases, sessions and settings.
+    SameState,
+    /// A store that has gone through a snapshot equals one that has not, derived indexes included.
+    Restore,
+    /// A watch delivers exactly the changes in its range, once and in order, or ends as compacted.
+    Watch,
+    /// A lease ends when its time has run out or a client revokes it, and not before.
+    Lease,
 }
 
 impl Property {
     /// All properties, starting with those of Figure 3.
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 29] = [
         Self::ElectionSafety,
         Self::LeaderAppendOnly,
         Self::LogMatching,
@@ -87,6 +97,11 @@ impl Property {
         Self::Bounds,
         Self::Determinism,
         Self::Frames,
+        Self::Model,
+        Self::SameState,
+        Self::Restore,
+        Self::Watch,
+        Self::Lease,
     ];
 }
 
@@ -117,6 +132,11 @@ impl fmt::Display for Property {
             Self::Bounds => "Bounds",
             Self::Determinism => "Determinism",
             Self::Frames => "Frames",
+            Self::Model => "Model",
+            Self::SameState => "Same State",
+            Self::Restore => "Restore",
+            Self::Watch => "Watch",
+            Self::Lease => "Lease",
         })
     }
 }

@@ -307,6 +307,7 @@ impl Sim {
     }
 
     fn set_clock(&mut self, index: usize, clock: Clock) -> Check {
+        self.checker.set_clock_skew(None);
         let node = &mut self.nodes[index];
         node.clock = clock;
         // The pending timer was computed from the old clock.

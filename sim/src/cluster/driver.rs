@@ -14,7 +14,9 @@ use raft_core::config::Config;
 use raft_core::id::{NodeId, Process};
 use raft_core::raft::event::Event as RaftEvent;
 use raft_core::replica::{Effects, Input, Replica};
+use raft_core::request::StoreStatus;
 use raft_core::time::Instant;
+use raft_core::wal::Snapshot;
 use std::time::Duration;
 
 impl Sim {
@@ -45,6 +47,9 @@ impl Sim {
         }
         self.counters.torn_tails += u64::from(recovered.torn);
         let restart = self.checker.on_start(node.id, &recovered.durable)?;
+        if let Some(Snapshot { meta, store }) = &recovered.snapshot {
+            self.checker.on_snapshot_read(node.id, meta.last.index, store)?;
+        }
         node.starts += 1;
         node.clock = node.clock.restarted(self.now, self.clocks.origin(self.now));
         self.coverage.on_start(self.now, node, &recovered.durable, restart);
@@ -59,7 +64,7 @@ impl Sim {
             no_duplicates: self.options.network.no_duplicates,
             seed: mix(self.options.seed ^ mix(node.id.0) ^ mix(node.starts << 32)),
             timing: self.options.timing.clone(),
-            limits: self.options.limits.clone(),
+            limits: self.options.limits_of(node.id),
         };
         let now = node.clock.read(self.now);
         let silent_since = if self.options.native_fast_paths {
@@ -179,11 +184,17 @@ impl Sim {
                     format!("node {id} mistakes node {node} for the leader of another cluster")
                 })?,
                 RaftEvent::SnapshotTaken { .. } => self.counters.snapshots_taken += 1,
-                RaftEvent::SnapshotInstalled { .. } => self.counters.snapshots_installed += 1,
+                RaftEvent::SnapshotInstalled { .. } => {
+                    self.counters.snapshots_installed += 1;
+                    let StoreStatus { watches, leases, .. } = replica.status().store;
+                    self.coverage.sometimes.hit_if(watches > 0, Point::SnapshotUnderWatches);
+                    self.coverage.sometimes.hit_if(leases > 0, Point::SnapshotWithLeases);
+                }
                 _ => {}
             }
         }
         let sometimes = &mut self.coverage.sometimes;
+        self.checker.on_true_time(self.now);
         self.checker.on_clock(id, self.nodes[index].time(self.now));
         self.checker.on_step(&View::of(replica), &effects, sometimes)?;
         self.counters.commits = self.checker.committed().0;
@@ -196,9 +207,15 @@ impl Sim {
             self.begin_sync(index);
         }
         for job in effects.jobs {
-            let latency =
-                self.random.duration(Duration::ZERO, self.options.timing.heartbeat_interval);
-            self.queue.at(self.now + latency, Event::JobDone(id, self.nodes[index].starts, job));
+            self.coverage.sometimes.hit(Point::JobStarted);
+            let heartbeat = self.options.timing.heartbeat_interval;
+            let longest = self.options.store().map_or(heartbeat, |store| store.job_max);
+            let done_at = self.now + self.random.duration(Duration::ZERO, longest);
+            self.queue.at(done_at, Event::JobDone(id, self.nodes[index].starts, job));
+        }
+        for (stream, response) in &effects.watch {
+            let watchers = self.store_clients.watchers.iter_mut();
+            watchers.for_each(|watcher| watcher.on_response(*stream, response));
         }
         for envelope in effects.send {
             let to = Endpoint::Node(envelope.to);

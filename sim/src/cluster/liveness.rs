@@ -24,7 +24,12 @@ impl Sim {
     /// Starts the stability phase once the cluster has recovered.
     pub(super) fn check_for_recovery(&mut self) -> Check {
         let awaits_recovery = self.is_recovering && self.stability.is_none();
-        if awaits_recovery && self.workload.has_ended() && self.has_converged() {
+        if awaits_recovery
+            && self.workload.has_ended()
+            && self.has_converged()
+            && !self.is_compaction_pending()
+            && self.check_store_settled().is_ok()
+        {
             self.begin_stability_phase()
         } else {
             Ok(())
@@ -61,6 +66,9 @@ impl Sim {
         {
             self.begin_recovery_period();
             return Ok(());
+        }
+        if self.has_converged() {
+            self.check_store_settled()?;
         }
         let pending =
             self.history().iter().filter(|operation| operation.returned.is_none()).count();

@@ -2,7 +2,7 @@
 
 use crate::checker::fixture::{Fixture, Node, set, violated};
 use raft_core::error::Error;
-use raft_core::id::{Index, Ticket};
+use raft_core::id::{Index, Revision, Ticket};
 use raft_core::replica::Effects;
 use raft_core::request::{ReplicaCount, Reply};
 use raft_core::store::command::Condition;
@@ -13,7 +13,8 @@ use raft_sim::linearizability::{Call, Operation, Outcome};
 fn a_response_before_its_entry_is_applied_is_detected() {
     let mut cluster = Fixture::new();
     cluster.commit(1, 2, &[2]).unwrap();
-    let reply = Reply::Written { revision: Index(1), existed: false, replicas: None };
+    let reply =
+        Reply::Written { revision: Revision(2), index: Index(1), existed: false, replicas: None };
     let effects = Effects { reply: vec![(Ticket(1), Ok(reply))], ..Effects::default() };
     let leader = Node { commit: 1, leads: true, ..Node::new(1, 2, &[2]) };
     assert_eq!(violated(cluster.step(leader.clone(), &effects)), Property::DurablePromises);
@@ -27,7 +28,8 @@ fn a_wrong_replica_count_is_detected() {
     [1, 2].into_iter().for_each(|id| cluster.sync(id, 2, &[2]));
     let reply_with = |durable, voters| {
         let replicas = Some(ReplicaCount { durable, voters });
-        let reply = Reply::Written { revision: Index(1), existed: false, replicas };
+        let reply =
+            Reply::Written { revision: Revision(2), index: Index(1), existed: false, replicas };
         Effects { reply: vec![(Ticket(1), Ok(reply))], ..Effects::default() }
     };
     let leader = Node { commit: 1, applied: 1, leads: true, ..Node::new(1, 2, &[2]) };
@@ -51,17 +53,17 @@ fn a_stale_read_is_detected() {
         call: Call::Get,
         invoked: 10,
         returned: Some(11),
-        result: Some(Outcome::Value { value: value.into(), revision: Index(revision) }),
+        result: Some(Outcome::Value { value: value.into(), revision: Revision(revision) }),
     };
-    cluster.checker.on_response(&read("new", 2), Index(2)).unwrap();
-    cluster.checker.on_response(&read("old", 1), Index(1)).unwrap();
+    cluster.checker.on_response(&read("new", 3), Revision(3)).unwrap();
+    cluster.checker.on_response(&read("old", 2), Revision(2)).unwrap();
     let nothing = Operation { result: Some(Outcome::NotFound), ..read("", 0) };
-    cluster.checker.on_response(&nothing, Index(0)).unwrap();
+    cluster.checker.on_response(&nothing, Revision(0)).unwrap();
     for (stale, newest) in
-        [(read("old", 1), 2), (read("new", 1), 1), (read("old", 2), 2), (nothing, 1)]
+        [(read("old", 2), 3), (read("new", 2), 2), (read("old", 3), 3), (nothing, 2)]
     {
         assert_eq!(
-            violated(cluster.checker.on_response(&stale, Index(newest))),
+            violated(cluster.checker.on_response(&stale, Revision(newest))),
             Property::FreshReads
         );
     }
@@ -77,11 +79,14 @@ fn an_acknowledged_write_missing_from_the_log_is_detected() {
         call: Call::Set { value: value.into(), condition: Condition::Any },
         invoked: 10,
         returned: Some(11),
-        result: Some(Outcome::Written { revision: Index(1), existed }),
+        result: Some(Outcome::Written { revision: Revision(2), existed }),
     };
-    cluster.checker.on_response(&written("v", false), Index(0)).unwrap();
+    cluster.checker.on_response(&written("v", false), Revision(0)).unwrap();
     for wrong in [written("v", true), written("w", false)] {
-        assert_eq!(violated(cluster.checker.on_response(&wrong, Index(0))), Property::ExactlyOnce);
+        assert_eq!(
+            violated(cluster.checker.on_response(&wrong, Revision(0))),
+            Property::ExactlyOnce
+        );
     }
 }
 

@@ -283,6 +283,7 @@ fn view<'a>(
         applied: Index(node.applied),
         snapshot: node.snapshot,
         disk_is_full: false,
+        is_receiving_snapshot: false,
         configuration,
         log,
         store: &node.store,

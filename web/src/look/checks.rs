@@ -66,7 +66,7 @@ pub struct Broken {
     pub is_ahead: bool,
 }
 
-const GROUPS: [(&str, &[Property]); 5] = [
+const GROUPS: [(&str, &[Property]); 6] = [
     (
         "The five of the paper’s Figure 3",
         &[
@@ -78,6 +78,16 @@ const GROUPS: [(&str, &[Property]); 5] = [
         ],
     ),
     ("What clients see", &[Property::Linearizability, Property::FreshReads, Property::ExactlyOnce]),
+    (
+        "The store",
+        &[
+            Property::Model,
+            Property::SameState,
+            Property::Restore,
+            Property::Watch,
+            Property::Lease,
+        ],
+    ),
     (
         "What is on disk",
         &[
@@ -138,6 +148,11 @@ fn claims(property: Property) -> &'static str {
         Property::CheckQuorum => "A leader that no majority answers gives up",
         Property::Frames => "Messages survive their way through bytes",
         Property::Determinism => "The same seed is the same run",
+        Property::Model => "Every answer is the one that a plain model of the store gives",
+        Property::SameState => "After the same entry, all nodes have the same history and leases",
+        Property::Restore => "A snapshot brings back the same store",
+        Property::Watch => "A watch delivers every change once and in order",
+        Property::Lease => "A lease ends when its time is up, and not before",
     }
 }
 

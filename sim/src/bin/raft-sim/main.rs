@@ -22,6 +22,7 @@ Runs a simulated cluster under faults and checks its invariants after every even
   --seed-from N   the first seed of a batch (default: 0)
   --beyond        allow data loss on a majority, after which the cluster must halt
   --points        print how often a batch reached each coverage point
+  --brief         for a failing batch: print only the seed and the failure, without shrinking
   --help          print this help
 
 The first failing seed ends the batch and is shrunk to fewer commands, nodes, clients and kinds of
@@ -48,6 +49,7 @@ struct Args {
     seed_from: u64,
     beyond: bool,
     points: bool,
+    brief: bool,
     help: bool,
 }
 
@@ -71,6 +73,10 @@ fn main() -> ExitCode {
         (None, Some(replay), None) => run_one(replay, &args),
         (None, None, Some(until)) if !args.trace && !args.json => {
             let batch = Batch::run(args.seed_from, until, replay_for);
+            if let Some((seed, failure)) = batch.failed.first_key_value().filter(|_| args.brief) {
+                println!("seed {seed}: {failure}");
+                return ExitCode::FAILURE;
+            }
             summarize(&batch, replay_for, &args)
         }
         _ => usage(
@@ -101,6 +107,7 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Args, String> {
             "--trace" => args.trace = true,
             "--json" => args.json = true,
             "--beyond" => args.beyond = true,
+            "--brief" => args.brief = true,
             "--points" => args.points = true,
             "--help" | "-h" => args.help = true,
             unknown => return Err(format!("unknown argument '{unknown}'")),

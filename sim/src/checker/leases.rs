@@ -1,0 +1,114 @@
+//! The Lease check, in true time. The model follows the timestamps in the log; this check does not
+//! trust them.
+//!
+//! *Service time* is the true time during which some leader was producing the committed log: the
+//! time between consecutive entries of the same term. A lease must last for its time to live in
+//! service time, so it never ends early and an outage does not count against it. It must also end
+//! soon after that, so a failover does not give it its time again.
+
+use crate::checker::exemption::Exemption;
+use crate::checker::violation::{Check, Property, ensure};
+use crate::clock::TRUE_RATE_PPM;
+use crate::model::{LEASE_GAP_MAX_US, Model};
+use crate::sometimes::{Point, Sometimes};
+use raft_core::id::{LeaseId, Term};
+use raft_core::request::Reply;
+use raft_core::store::command::Write;
+use raft_core::time::{Instant, micros};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Allows for clocks that round to whole microseconds.
+const ROUNDING_US: u64 = 100;
+
+/// How far a tick's timestamp may lag: a node reads its clock only when it gets an input.
+const TICK_LAG_MAX_US: u64 = 500_000;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Leases {
+    /// The bound on the deviation of clocks from true time, if there is one.
+    pub(super) clock_skew_ppm: Option<u32>,
+    /// The leases whose revocation a client has requested.
+    pub(super) revoked_by_clients: BTreeSet<LeaseId>,
+    renewals: BTreeMap<LeaseId, Renewal>,
+    /// The term and true creation time of the last committed entry.
+    last_entry: (Term, Instant),
+    /// The service time since the last command.
+    gap_us: u64,
+}
+
+/// The last committed grant or renewal of a lease. Acknowledged ones are among these, and were
+/// requested before `at`.
+#[derive(Clone, Copy, Debug)]
+struct Renewal {
+    term: Term,
+    at: Instant,
+    ttl_us: u64,
+    /// The service time since then.
+    served_us: u64,
+    /// The least that the slowest clock must have counted of it.
+    counted_us: u64,
+}
+
+impl Leases {
+    /// Checks the model's last entry, which a leader of `term` created at true time `at`.
+    pub(super) fn on_commit(
+        &mut self,
+        model: &Model,
+        (term, at): (Term, Instant),
+        is_executed: bool,
+        sometimes: &mut Sometimes,
+    ) -> Check {
+        let (last_term, last_at) = std::mem::replace(&mut self.last_entry, (term, at));
+        self.gap_us += if term == last_term { micros(at - last_at) } else { 0 };
+        let (index, state) = (model.last(), model.state(model.last()));
+        let Some((command, response)) = state.command.as_deref() else { return Ok(()) };
+        let (gap_us, skew) = (std::mem::take(&mut self.gap_us), self.clock_skew_ppm);
+        let is_exempt = Exemption::ClockSetByCommand.applies_if(skew.is_none());
+        let drift = |time_us: u64| time_us * u64::from(skew.unwrap_or(0)) / TRUE_RATE_PPM;
+        for renewal in self.renewals.values_mut() {
+            renewal.served_us += gap_us;
+            renewal.counted_us += (gap_us - drift(gap_us)).min(LEASE_GAP_MAX_US);
+        }
+        match (&command.write, response) {
+            (_, Ok(Reply::Lease(lease))) if is_executed => {
+                let ttl_us = lease.ttl * 1_000_000;
+                let renewal = Renewal { term, at, ttl_us, served_us: 0, counted_us: 0 };
+                if let Some(old) = self.renewals.insert(lease.id, renewal) {
+                    let is_overdue = micros(at - old.at) > ttl_us;
+                    sometimes.hit_if(old.term < term, Point::LeaseRenewedAfterFailover);
+                    sometimes.hit_if(old.term < term && is_overdue, Point::LeaseOutlivedOutage);
+                }
+            }
+            (Write::Revoke { id }, Ok(_)) if is_executed => {
+                self.renewals.remove(id);
+                ensure(self.revoked_by_clients.contains(id), Property::Lease, || {
+                    format!("entry {index} revokes lease {id}, although no client asked for that")
+                })?;
+            }
+            (Write::Tick, _) => {
+                for (id, renewal) in &self.renewals {
+                    let Renewal { ttl_us, served_us, counted_us, .. } = *renewal;
+                    let has_ended = !state.leases.contains_key(id);
+                    let is_on_time = if has_ended {
+                        served_us + drift(served_us) + ROUNDING_US >= ttl_us
+                    } else {
+                        counted_us <= ttl_us + TICK_LAG_MAX_US
+                    };
+                    ensure(is_on_time || is_exempt, Property::Lease, || {
+                        let verb = if has_ended { "ends" } else { "does not end" };
+                        format!(
+                            "entry {index} {verb} lease {id} of {ttl_us} µs, after {served_us} µs \
+                             of service without a renewal"
+                        )
+                    })?;
+                    sometimes.hit_if(has_ended, Point::LeaseExpired);
+                    let is_inherited = has_ended && renewal.term < term;
+                    sometimes.hit_if(is_inherited, Point::LeaseExpiredAfterFailover);
+                }
+                self.renewals.retain(|id, _| state.leases.contains_key(id));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}

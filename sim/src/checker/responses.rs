@@ -1,0 +1,118 @@
+//! The Model check: every response to a read or write is the model's, at a log position that is
+//! legal for that request.
+
+use crate::checker::exemption::Exemption;
+use crate::checker::view::View;
+use crate::checker::violation::{Check, CheckFailure, Property, ensure};
+use crate::model::Model;
+use crate::sometimes::{Point, Sometimes};
+use raft_core::error::Error;
+use raft_core::id::{Index, NodeId, Ticket};
+use raft_core::request::{Consistency, Reply, Request, Response};
+use std::collections::BTreeMap;
+
+/// The reads and writes that nodes have received and not yet answered.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Responses(BTreeMap<Ticket, Pending>);
+
+#[derive(Clone, Debug)]
+struct Pending {
+    node: NodeId,
+    request: Request,
+    /// The first log position that can explain the response.
+    earliest: Index,
+}
+
+impl Responses {
+    /// Records a request that arrives at a node that has `applied` this many entries.
+    pub(super) fn on_request(
+        &mut self,
+        (node, applied): (NodeId, Index),
+        ticket: Ticket,
+        request: &Request,
+        model: &Model,
+    ) {
+        let earliest = match request {
+            Request::Read { consistency: Consistency::Local, .. } => applied,
+            Request::Read { consistency: Consistency::Linearizable, .. } => model.last(),
+            // A retry has an entry of its own too, for which the model repeats the first response.
+            Request::Write { .. } => model.last().next(),
+            Request::Status | Request::Change { .. } | Request::Transfer { .. } => return,
+        };
+        self.0.insert(ticket, Pending { node, request: request.clone(), earliest });
+    }
+
+    /// Forgets the requests that a node lost in a crash.
+    pub(super) fn on_start(&mut self, node: NodeId) {
+        self.0.retain(|_, pending| pending.node != node);
+    }
+
+    pub(super) fn check(
+        &mut self,
+        view: &View<'_>,
+        (ticket, response): &(Ticket, Response),
+        model: &Model,
+        sometimes: &mut Sometimes,
+    ) -> Check {
+        let Some(Pending { node, request, earliest }) = self.0.remove(ticket) else {
+            return Ok(());
+        };
+        if matches!(response, Err(error) if error.is_retriable() || *error == Error::DiskFull) {
+            return Ok(());
+        }
+        let positions = |latest: Index| (earliest.0..=latest.0).map(Index);
+        let wrong = |expected: Option<Response>| CheckFailure {
+            property: Property::Model,
+            facts: format!(
+                "node {node} gives a response that no state from entry {earliest} on explains: \
+                 node {node} answers {request:?} with {response:?}, expected {expected:?}"
+            ),
+        };
+        sometimes
+            .hit_if(matches!(response, Err(Error::Compacted { .. })), Point::RevisionCompacted);
+        match &request {
+            Request::Read { read, consistency } => {
+                let at = positions(view.applied).rfind(|at| model.read(*at, read) == *response);
+                let at = at.ok_or_else(|| wrong(Some(model.read(view.applied, read))))?;
+                sometimes.hit_if(at < view.applied, Point::ReadJobOvertaken);
+                let is_stale = model.state(at).revision < model.state(model.last()).revision;
+                sometimes
+                    .hit_if(is_stale && *consistency == Consistency::Local, Point::LocalReadStale);
+                Ok(())
+            }
+            Request::Write { .. } if *response == Err(Error::OutcomeUnknown) => Ok(()),
+            Request::Write { session, write, .. } => {
+                let mut response = response.clone();
+                if let Ok(Reply::Written { replicas, .. }) = &mut response {
+                    *replicas = None;
+                }
+                // A node that forwards a write without a session lends it one.
+                let mut entries = positions(model.last()).filter_map(|at| {
+                    let (command, expected) = model.state(at).command.as_deref()?;
+                    let is_own = session.is_none() || command.session == *session;
+                    (is_own && command.write == *write).then_some((at, expected))
+                });
+                let first = entries.clone().next().map(|(_, expected)| expected);
+                let found = entries.find(|(_, expected)| **expected == response);
+                let (at, _) = found.ok_or_else(|| wrong(first.cloned()))?;
+                let Ok(reply) = &response else { return Ok(()) };
+                let revision = match reply {
+                    Reply::Written { revision, .. } | Reply::Done { revision } => *revision,
+                    Reply::Txn(txn) => txn.revision,
+                    Reply::Lease(lease) => lease.revision,
+                    _ => model.state(at).revision,
+                };
+                let is_old_txn = matches!(reply, Reply::Txn(_)) && revision < view.store.revision();
+                sometimes.hit_if(is_old_txn, Point::TxnResultFromHistory);
+                // Local reads are checked against the applied index, so this extends to them.
+                let is_blocked = view.disk_is_full || view.is_receiving_snapshot;
+                let is_applied = revision <= model.state(view.applied).revision
+                    || Exemption::FollowerCannotApply.applies_if(is_blocked);
+                ensure(is_applied, Property::Model, || {
+                    format!("node {node} acknowledges entry {at} before its local reads can see it")
+                })
+            }
+            Request::Status | Request::Change { .. } | Request::Transfer { .. } => Ok(()),
+        }
+    }
+}

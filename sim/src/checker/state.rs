@@ -1,0 +1,251 @@
+//! Checks of the store's state. Each committed entry is applied once to the [`Model`] and once to a
+//! reference store that is never restored from a snapshot and collects no garbage. Every node's
+//! store is compared with both.
+
+use crate::checker::fingerprint::fingerprint;
+use crate::checker::violation::{Check, CheckFailure, Property, ensure};
+use crate::linearizability::certificate::Effect;
+use crate::linearizability::{Call, Operation, Outcome};
+use crate::model::Model;
+use crate::sometimes::{Point, Sometimes};
+use raft_core::bytes::Bytes;
+use raft_core::collections::chunked_vec::ChunkedVec;
+use raft_core::config::Limits;
+use raft_core::error::Error;
+use raft_core::id::{ClientId, Index, LeaseId, NodeId, Revision, Sequence};
+use raft_core::raft::disk::Durable;
+use raft_core::raft::message::{Entry, Payload};
+use raft_core::request::{Reply, Response};
+use raft_core::store::command::{Command, Outcome as Applied, Read, Session};
+use raft_core::store::range::{KeyRange, Range};
+use raft_core::store::{Budget, Store};
+use std::collections::BTreeMap;
+
+/// Hashing a store takes time in proportion to its history. For each this many retained revisions,
+/// one more entry passes between two fingerprints.
+const REVISIONS_PER_SKIPPED_FINGERPRINT: u64 = 4;
+
+/// The state that results from the committed log.
+#[derive(Clone, Debug)]
+pub(super) struct Reference {
+    pub(super) model: Model,
+    store: Store,
+    /// The fingerprints of the reference store, by log index.
+    fingerprints: ChunkedVec<Option<u64>>,
+    /// The last executed write of every session, evicted or not.
+    executed: BTreeMap<ClientId, Sequence>,
+    /// Every set and delete that changed its key, in order.
+    effects: ChunkedVec<Effect>,
+}
+
+impl Reference {
+    pub(super) fn new() -> Self {
+        Self {
+            model: Model::new(),
+            store: Store::default(),
+            fingerprints: ChunkedVec::from_iter([Some(fingerprint(&Store::default()))]),
+            executed: BTreeMap::new(),
+            effects: ChunkedVec::default(),
+        }
+    }
+
+    /// Applies the next committed entry. Returns whether it has a command that was executed.
+    pub(super) fn commit(
+        &mut self,
+        entry: &Entry,
+        sometimes: &mut Sometimes,
+    ) -> Result<bool, CheckFailure> {
+        let mut is_executed = false;
+        if let Payload::Command(bytes) = &entry.payload {
+            let command: Command = postcard::from_bytes(bytes).expect("committed commands decode");
+            is_executed = self.apply(&command, entry, sometimes)?;
+        } else {
+            self.model.skip();
+        }
+        let retained = self.store.revision().0.saturating_sub(self.store.compact_revision().0);
+        let interval = 1 + retained / REVISIONS_PER_SKIPPED_FINGERPRINT;
+        let is_due = self.model.last().0.is_multiple_of(interval);
+        self.fingerprints.push(is_due.then(|| fingerprint(&self.store)));
+        Ok(is_executed)
+    }
+
+    /// Applies a command, which must have the same outcome in the store and in the model.
+    fn apply(
+        &mut self,
+        command: &Command,
+        entry: &Entry,
+        sometimes: &mut Sometimes,
+    ) -> Result<bool, CheckFailure> {
+        let (index, before) =
+            (self.model.last().next(), self.model.state(self.model.last()).revision);
+        let (_, result) = self.store.apply(index, entry.time, command);
+        let chosen_id = if let Ok(Applied::Lease { id, .. }) = result { id } else { LeaseId::NONE };
+        let (expected, is_executed) = self.model.apply(entry.time, command, chosen_id);
+        let is_stale = matches!(expected, Err(Error::SessionExpired | Error::SequencePassed));
+        sometimes.hit_if(!is_executed && !is_stale, Point::RetryDeduplicated);
+        sometimes.hit_if(expected == Err(Error::SequencePassed), Point::SequencePassed);
+        sometimes.hit_if(expected == Err(Error::SessionExpired), Point::SessionExpired);
+        let property = if is_executed { Property::Model } else { Property::ExactlyOnce };
+        let revision = self.model.state(index).revision;
+        ensure(agrees(&result, &expected) && self.store.revision() == revision, property, || {
+            let kind = if is_executed { "is a new write" } else { "retries a write" };
+            format!("entry {index} {kind} and has the result {result:?}, expected {expected:?}")
+        })?;
+        let sessions = (self.store.sessions().len(), self.model.session_count());
+        ensure(sessions.0 == sessions.1, Property::Bounds, || {
+            format!("after entry {index} there are {} sessions, not {}", sessions.0, sessions.1)
+        })?;
+        if let Some(Session { client, sequence, .. }) = command.session.filter(|_| is_executed) {
+            let last = self.executed.insert(client, sequence);
+            ensure(last < Some(sequence), Property::ExactlyOnce, || {
+                format!("entry {index} executes write {sequence} of an evicted session again")
+            })?;
+        }
+        if let (Some((key, call)), Ok(Reply::Written { existed, .. })) =
+            (Call::of(&command.write), expected)
+            && revision > before
+        {
+            self.effects.push(Effect { index, revision, key, call, existed });
+        }
+        Ok(is_executed)
+    }
+
+    /// Every set and delete that changed its key, in order.
+    pub(super) fn effects(&self) -> &ChunkedVec<Effect> {
+        &self.effects
+    }
+
+    /// Checks State Machine Safety: a node has the model's keys at the same index.
+    pub(super) fn check_keys(&self, node: NodeId, applied: Index, store: &Store) -> Check {
+        let keys = self.model.keys(self.model.state(applied).revision);
+        let mut items = store.items();
+        let is_same = keys.values().all(|item| items.next().as_ref() == Some(item));
+        ensure(is_same && items.next().is_none(), Property::StateMachineSafety, || {
+            format!("the store of node {node} differs from the reference model at entry {applied}")
+        })
+    }
+
+    /// Checks Same State: history, leases, sessions and settings are equal after the same entry.
+    pub(super) fn check_same_state(&self, node: NodeId, applied: Index, store: &Store) -> Check {
+        let state = self.model.state(applied);
+        let is_same = (store.revision(), store.compact_revision(), store.lease_count())
+            == (state.revision, state.compacted, state.leases.len())
+            && self.fingerprints[applied.0 as usize].is_none_or(|it| it == fingerprint(store));
+        ensure(is_same, Property::SameState, || {
+            format!("the history, leases or sessions of node {node} differ at entry {applied}")
+        })
+    }
+
+    /// Checks Restore: a store that came from a snapshot answers as the model does, also where it
+    /// relies on indexes that it has rebuilt.
+    pub(super) fn check_restored(&self, node: NodeId, applied: Index, store: &Store) -> Check {
+        let state = self.model.state(applied);
+        let (oldest, newest) = (state.compacted.0.max(1), state.revision.0);
+        let ranges = [oldest - 1, oldest, oldest.midpoint(newest), newest].map(|revision| {
+            let all = Range::new(KeyRange::Prefix(Bytes::new()));
+            Read::Range(Range { revision: Some(Revision(revision)), ..all })
+        });
+        let leases = state.leases.keys().map(|id| Read::Lease { id: *id, keys: true });
+        for read in ranges.into_iter().chain(leases).chain([Read::Leases]) {
+            let found = Budget::unlimited(|budget| store.read(&read, &Limits::default(), budget));
+            let (found, expected) = (found.map(Reply::from), self.model.read(applied, &read));
+            ensure(found == expected, Property::Restore, || {
+                format!(
+                    "after a snapshot, node {node} answers {read:?} at entry {applied} with \
+                     {found:?}, expected {expected:?}"
+                )
+            })?;
+        }
+        let is_same = store.len() == self.model.keys(state.revision).len()
+            && store.next_tick().is_none() == state.leases.is_empty()
+            && self.check_same_state(node, applied, store).is_ok();
+        ensure(is_same, Property::Restore, || {
+            format!("a snapshot has changed the state of node {node} at entry {applied}")
+        })
+    }
+
+    /// Checks No Loss: replaying the entries in `found` on top of `state`, its snapshot, must
+    /// produce the model's state.
+    pub(super) fn check_recovery(&self, node: NodeId, found: &Durable, state: &Store) -> Check {
+        let base = found.snapshot.as_ref().map(|meta| meta.last.index);
+        let mut store = state.clone();
+        let mut index = base.unwrap_or_default();
+        for entry in &found.entries {
+            if index >= self.model.last() {
+                break;
+            }
+            index = index.next();
+            if let Payload::Command(bytes) = &entry.payload {
+                let command: Command =
+                    postcard::from_bytes(bytes).expect("committed commands decode");
+                let _ = store.apply(index, entry.time, &command);
+            }
+        }
+        ensure(
+            index == self.model.last() && fingerprint(&store) == fingerprint(&self.store),
+            Property::NoLoss,
+            || {
+                let applied = self.model.last();
+                format!(
+                    "the disk of node {node} does not recover the state after entry {applied}, the \
+                     last committed one"
+                )
+            },
+        )
+    }
+
+    /// Checks a client's response against the committed log. `newest` is the highest revision of
+    /// the key that had been acknowledged when the operation was invoked.
+    pub(super) fn check_response(&self, operation: &Operation, newest: Revision) -> Check {
+        let Operation { key, call, result, .. } = operation;
+        let since = |revision: Revision| {
+            self.effects
+                .iter_from(self.effects.partition_point(|effect| effect.revision < revision))
+        };
+        let at =
+            |revision| since(revision).next().filter(|e| e.revision == revision && e.key == *key);
+        let holds = match result {
+            None | Some(Outcome::ConditionFailed { .. }) => return Ok(()),
+            // Deleting an absent key leaves no effect to look for.
+            Some(Outcome::Written { existed: false, .. })
+                if matches!(call, Call::Delete { .. }) =>
+            {
+                return Ok(());
+            }
+            Some(Outcome::Written { revision, existed }) => {
+                let done = at(*revision).is_some_and(|e| e.call == *call && e.existed == *existed);
+                return ensure(done, Property::ExactlyOnce, || {
+                    format!("an acknowledged write is not in the committed log: {operation}")
+                });
+            }
+            Some(Outcome::Value { value, revision }) => *revision >= newest
+                && at(*revision).is_some_and(
+                    |effect| matches!(&effect.call, Call::Set { value: set, .. } if set == value),
+                ),
+            // Valid if no write to the key was acknowledged, or if the key was deleted since.
+            Some(Outcome::NotFound) => {
+                newest == Revision(0)
+                    || since(newest).any(|e| e.key == *key && matches!(e.call, Call::Delete { .. }))
+            }
+        };
+        ensure(holds, Property::FreshReads, || {
+            format!("a read misses revision {newest}, acknowledged before it began: {operation}")
+        })
+    }
+}
+
+/// Whether the store's compact outcome says the same as the model's full response.
+fn agrees(result: &Result<Applied, Error>, expected: &Response) -> bool {
+    match (result, expected) {
+        (Err(error), Err(expected)) => error == expected,
+        (Ok(outcome), Ok(Reply::Written { revision, existed, .. })) => {
+            *outcome == Applied::Written { revision: *revision, existed: *existed }
+        }
+        (Ok(Applied::Txn(outcome)), Ok(Reply::Txn(txn))) => outcome.revision == txn.revision,
+        (Ok(outcome), Ok(Reply::Lease(it))) => {
+            *outcome == Applied::Lease { revision: it.revision, id: it.id, ttl: it.ttl }
+        }
+        (Ok(Applied::Done { revision }), Ok(Reply::Done { revision: it })) => revision == it,
+        _ => false,
+    }
+}

@@ -1,0 +1,208 @@
+//! The Watch check: a watch delivers exactly the model's changes for its range, once and in order,
+//! or ends because they are compacted. A progress report is never ahead of a change still to come.
+
+use crate::checker::view::View;
+use crate::checker::violation::{Check, CheckFailure, Property, ensure};
+use crate::model::{Model, State, contains};
+use crate::sometimes::{Point, Sometimes};
+use raft_core::id::{NodeId, Revision, Ticket};
+use raft_core::store::range::Item;
+use raft_core::store::watch::{KeyChange, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The open watch streams of all nodes.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Watches(BTreeMap<Ticket, Stream>);
+
+#[derive(Clone, Debug)]
+struct Stream {
+    node: NodeId,
+    /// The watches that await their first response, each with the node's revision at the request.
+    requested: BTreeMap<WatchId, (Watch, Revision)>,
+    running: BTreeMap<WatchId, Cursor>,
+    /// The bytes of changes that the client has not acknowledged, and the largest single change.
+    unacknowledged: usize,
+    largest_change: usize,
+}
+
+/// How far a watch has come in the model's history.
+#[derive(Clone, Debug)]
+struct Cursor {
+    watch: Watch,
+    /// The first change not yet passed: its revision, and its number within that.
+    next: (Revision, usize),
+    /// Changes up to this revision, the compacted one at the start, may lack their previous item.
+    compacted: Revision,
+}
+
+impl Watches {
+    /// Records a request to a node whose store is at `revision`.
+    pub(super) fn on_request(
+        &mut self,
+        (node, revision): (NodeId, Revision),
+        ticket: Ticket,
+        request: &WatchRequest,
+    ) {
+        let stream = self.0.entry(ticket).or_insert_with(|| Stream {
+            node,
+            requested: BTreeMap::new(),
+            running: BTreeMap::new(),
+            unacknowledged: 0,
+            largest_change: 0,
+        });
+        match request {
+            WatchRequest::Create { id, watch } => {
+                stream.requested.insert(*id, (watch.clone(), revision));
+            }
+            WatchRequest::Acknowledge { bytes } => {
+                stream.unacknowledged = stream.unacknowledged.saturating_sub(*bytes);
+            }
+            WatchRequest::Close => _ = self.0.remove(&ticket),
+            WatchRequest::Cancel { .. } | WatchRequest::Progress { .. } => {}
+        }
+    }
+
+    /// Forgets the streams that a node lost in a crash.
+    pub(super) fn on_start(&mut self, node: NodeId) {
+        self.0.retain(|_, stream| stream.node != node);
+    }
+
+    /// Whether the watches at `node` have delivered everything up to `revision`.
+    pub(super) fn have_caught_up(&self, node: NodeId, revision: Revision, model: &Model) -> bool {
+        let streams = self.0.values().filter(|stream| stream.node == node);
+        let mut cursors = streams.flat_map(|stream| stream.running.values());
+        cursors.all(|cursor| cursor.due(model, revision).is_none())
+    }
+
+    pub(super) fn check(
+        &mut self,
+        view: &View<'_>,
+        (ticket, response): &(Ticket, WatchResponse),
+        (model, window_bytes): (&Model, usize),
+        sometimes: &mut Sometimes,
+    ) -> Check {
+        let Some(stream) = self.0.get_mut(ticket) else { return Ok(()) };
+        let node = view.node;
+        stream.follow(response, model, model.state(view.applied), sometimes).map_err(|fault| {
+            let facts = format!("a watch {fault}: node {node} sends {response:?}");
+            CheckFailure { property: Property::Watch, facts }
+        })?;
+        let bytes = stream.unacknowledged;
+        sometimes.hit_if(bytes >= window_bytes, Point::WatchWindowFull);
+        ensure(bytes <= window_bytes + stream.largest_change, Property::Bounds, || {
+            format!("node {node} has sent {bytes} unacknowledged bytes on a watch stream")
+        })
+    }
+}
+
+impl Stream {
+    /// Follows a response of a node in this `state`. The error completes the phrase "a watch".
+    fn follow(
+        &mut self,
+        WatchResponse { revision, event }: &WatchResponse,
+        model: &Model,
+        state: &State,
+        sometimes: &mut Sometimes,
+    ) -> Result<(), String> {
+        require(*revision <= state.revision, "reports a revision that its node has not reached")?;
+        let unknown = "responds although it is not running";
+        match event {
+            WatchEvent::Created { id } => {
+                let (watch, earliest) = self.requested.remove(id).ok_or("starts unasked")?;
+                require(*revision >= earliest, "starts before it was requested")?;
+                let first = watch.from_revision.unwrap_or(revision.next());
+                sometimes.hit_if(first == state.compacted, Point::WatchFromCompactedRevision);
+                sometimes.hit_if(first > revision.next(), Point::WatchFromFuture);
+                let cursor = Cursor { watch, next: (first, 0), compacted: state.compacted };
+                self.running.insert(*id, cursor);
+            }
+            WatchEvent::Rejected { id, error } => {
+                require(
+                    self.requested.remove(id).is_some() && error.is_retriable(),
+                    "is rejected",
+                )?;
+            }
+            WatchEvent::Changes { id, changes, partial } => {
+                let cursor = self.running.get_mut(id).ok_or(unknown)?;
+                cursor.pass(changes, *partial, model, state.revision)?;
+                sometimes.hit_if(*partial, Point::WatchSplitRevision);
+                for change in changes {
+                    let size = change.item.size() + change.previous.as_ref().map_or(0, Item::size);
+                    self.unacknowledged += size;
+                    self.largest_change = self.largest_change.max(size);
+                }
+            }
+            WatchEvent::Progress { id } => {
+                require(id.is_none_or(|id| self.running.contains_key(&id)), unknown)?;
+                sometimes.hit(Point::WatchProgress);
+                for (_, cursor) in
+                    self.running.iter_mut().filter(|it| id.is_none_or(|id| id == *it.0))
+                {
+                    let due = cursor.due(model, *revision);
+                    require(due.is_none(), "reports progress beyond a change still to come")?;
+                    cursor.next = cursor.next.max((revision.next(), 0));
+                }
+            }
+            WatchEvent::Compacted { id, compact_revision } => {
+                let Cursor { watch, next: (next, _), compacted } =
+                    self.running.remove(id).ok_or(unknown)?;
+                // The previous items of a revision belong to the revision before it.
+                let oldest = if watch.previous && next > compacted { next.prev() } else { next };
+                let is_gone = oldest < *compact_revision && *compact_revision <= state.compacted;
+                require(is_gone, "ends as compacted although its history is retained")?;
+                sometimes.hit_if(next < compacted, Point::WatchStartedTooEarly);
+                sometimes.hit_if(next >= compacted, Point::WatchOvertakenByCompaction);
+            }
+            WatchEvent::Canceled { id } => _ = self.running.remove(id),
+        }
+        Ok(())
+    }
+}
+
+impl Cursor {
+    /// The next change that the watch must deliver, up to revision `last`, and its position.
+    fn due<'a>(
+        &self,
+        model: &'a Model,
+        last: Revision,
+    ) -> Option<((Revision, usize), &'a KeyChange)> {
+        let Watch { keys, no_puts, no_deletes, .. } = &self.watch;
+        let mut changes = (self.next.0.0..=last.0).map(Revision).flat_map(|revision| {
+            let numbered = model.changes(revision).iter().enumerate();
+            numbered.map(move |(number, change)| ((revision, number), change))
+        });
+        changes.find(|(position, KeyChange { item, .. })| {
+            let is_filtered = if item.value.is_some() { no_puts } else { no_deletes };
+            *position >= self.next && !is_filtered && contains(keys, &item.key)
+        })
+    }
+
+    /// Moves past the changes of one response, from a node at revision `last`.
+    fn pass(
+        &mut self,
+        changes: &[Arc<KeyChange>],
+        is_partial: bool,
+        model: &Model,
+        last: Revision,
+    ) -> Result<(), String> {
+        for change in changes {
+            let ((revision, number), due) =
+                self.due(model, last).ok_or("delivers a change that is not due")?;
+            let previous = due.previous.as_ref().filter(|_| self.watch.previous);
+            let may_lack_previous = revision <= self.compacted && change.previous.is_none();
+            if change.item != due.item
+                || (change.previous.as_ref() != previous && !may_lack_previous)
+            {
+                return Err(format!("does not deliver its next change, {due:?}"));
+            }
+            self.next = (revision, number + 1);
+        }
+        let is_complete = is_partial || self.due(model, self.next.0.min(last)).is_none();
+        require(is_complete, "delivers part of a revision without saying so")
+    }
+}
+
+fn require(holds: bool, fault: &str) -> Result<(), String> {
+    if holds { Ok(()) } else { Err(fault.to_owned()) }
+}

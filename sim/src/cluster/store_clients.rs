@@ -1,0 +1,138 @@
+//! Runs the clients that use the whole store, and decides when their leases and watches have
+//! settled after the faults.
+
+use crate::checker::{Check, Property, ensure};
+use crate::cluster::Sim;
+use crate::network::{Endpoint, Packet};
+use crate::options::{Options, StoreOptions};
+use crate::queue::{Event, Key};
+use crate::random::{Purpose, Random};
+use crate::workload::store_client::StoreClient;
+use crate::workload::watch_client::WatchClient;
+use raft_core::id::Ticket;
+use raft_core::replica::Input;
+use raft_core::request::Response;
+use raft_core::time::ClusterTime;
+use std::time::Duration;
+
+/// The shortest think time, which keeps a client from spinning while all nodes are down.
+const THINK_MIN: Duration = Duration::from_millis(1);
+
+/// The store clients with their timers, and the watch clients.
+#[derive(Clone, Debug)]
+pub(super) struct StoreClients {
+    options: StoreOptions,
+    timeout: Duration,
+    random: Random,
+    clients: Vec<(StoreClient, Option<Key>)>,
+    pub(super) watchers: Vec<WatchClient>,
+}
+
+impl StoreClients {
+    pub(super) fn new(options: &Options) -> Self {
+        let store = options.store().copied().unwrap_or_default();
+        Self {
+            options: store,
+            timeout: options.timing.election_timeout_max,
+            random: Random::new(options.seed, Purpose::StoreClients),
+            clients: vec![Default::default(); store.clients.into()],
+            watchers: vec![WatchClient::default(); store.watchers.into()],
+        }
+    }
+
+    fn think_time(&mut self) -> Duration {
+        self.random.duration(THINK_MIN, self.options.think_max)
+    }
+}
+
+impl Sim {
+    pub(super) fn start_store_clients(&mut self) {
+        for client in 0..self.store_clients.clients.len() {
+            self.schedule_store_client(client, Duration::ZERO);
+        }
+        for watcher in 0..self.store_clients.watchers.len() {
+            self.queue.at(self.now, Event::WatchClient(watcher));
+        }
+    }
+
+    fn schedule_store_client(&mut self, client: usize, delay: Duration) {
+        let timer = self.queue.at(self.now + delay, Event::StoreClient(client));
+        self.queue.cancel(self.store_clients.clients[client].1.replace(timer));
+    }
+
+    pub(super) fn wake_store_client(&mut self, client: usize) -> Check {
+        if self.is_recovering {
+            return Ok(());
+        }
+        let number = self.workload.operator() + 1 + client as u64;
+        let ticket = self.workload.ticket(number);
+        let StoreClients { clients, random, timeout, .. } = &mut self.store_clients;
+        let Some((node, request)) =
+            clients[client].0.on_timer(self.now, ticket, &self.nodes, random)
+        else {
+            let delay = self.store_clients.think_time();
+            self.schedule_store_client(client, delay);
+            return Ok(());
+        };
+        let timeout = *timeout;
+        self.schedule_store_client(client, timeout);
+        self.send(
+            Endpoint::Client(number),
+            Endpoint::Node(node),
+            Packet::Request { ticket, request },
+        )
+    }
+
+    /// Delivers a response to the store client with this client `number`.
+    pub(super) fn answer_store_client(&mut self, number: u64, ticket: Ticket, response: &Response) {
+        let client = (number - self.workload.operator() - 1) as usize;
+        if self.store_clients.clients[client].0.on_response(self.now, ticket, response) {
+            let delay = self.store_clients.think_time();
+            self.schedule_store_client(client, delay);
+        }
+    }
+
+    pub(super) fn wake_watch_client(&mut self, watcher: usize) -> Check {
+        // After the faults, even a window of one change must drain in time.
+        let heartbeat = self.options.timing.heartbeat_interval;
+        let delay = if self.is_recovering {
+            heartbeat.max(THINK_MIN)
+        } else {
+            self.store_clients.think_time()
+        };
+        self.queue.at(self.now + delay, Event::WatchClient(watcher));
+        let ticket = self.workload.ticket(0);
+        let StoreClients { watchers, random, options, .. } = &mut self.store_clients;
+        let mode = (options.acknowledge_ppm, self.is_recovering);
+        let batch = watchers[watcher].on_timer(ticket, &self.nodes, mode, random);
+        let Some((node, stream, requests)) = batch else { return Ok(()) };
+        for request in requests {
+            if self.nodes[self.index_of(node)].is_up() {
+                self.checker.on_watch_request(node, stream, &request);
+                self.deliver(node, Input::Watch { stream, request })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks what must hold some time after the clients have stopped: every lease has ended, and
+    /// every watch has delivered what its node has applied.
+    pub(super) fn check_store_settled(&self) -> Check {
+        for node in &self.nodes {
+            let is_settled = !node.is_up() || self.checker.have_watches_caught_up(node.id);
+            ensure(is_settled, Property::Watch, || {
+                format!("a watch at node {} never delivers its remaining changes", node.id)
+            })?;
+        }
+        let leases = self.leader().map_or(0, |leader| leader.store().lease_count());
+        ensure(leases == 0, Property::Lease, || format!("{leases} abandoned leases never end"))
+    }
+
+    /// Whether the leader will compact its history when that has aged.
+    pub(super) fn is_compaction_pending(&self) -> bool {
+        self.leader().is_some_and(|leader| {
+            let retention = self.options.limits_of(leader.raft().id()).history_retention;
+            leader.store().compaction_target(retention, ClusterTime(u64::MAX)).is_some()
+        })
+    }
+}

@@ -1,0 +1,342 @@
+//! A plain model of the store, which follows the committed log and forgets nothing.
+//!
+//! It shares only the request and response types with the real store. Where the store has indexes,
+//! garbage collection and results derived from history, the model has a full copy of the keys for
+//! every revision, and computes each response on the spot.
+
+mod keys;
+mod sessions;
+
+pub(crate) use keys::contains;
+
+use crate::model::keys::{Draft, Keys};
+use crate::model::sessions::Sessions;
+use raft_core::bytes::Bytes;
+use raft_core::collections::chunked_vec::ChunkedVec;
+use raft_core::error::Error;
+use raft_core::id::{Index, LeaseId, Revision};
+use raft_core::request::{Reply, Response};
+use raft_core::store::command::{Command, Condition, History, LeaseList, Read, Write};
+use raft_core::store::lease::LeaseInfo;
+use raft_core::store::range::Item;
+use raft_core::store::txn::{Op, OpResult, Txn, TxnResult};
+use raft_core::store::watch::KeyChange;
+use raft_core::time::ClusterTime;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+const SECOND_US: u64 = 1_000_000;
+
+/// The most that the time between two commands counts against a lease.
+pub(crate) const LEASE_GAP_MAX_US: u64 = SECOND_US;
+
+/// What a report of a lease's remaining time deducts for the time since the last command.
+const LEASE_REPORT_MARGIN_US: u64 = SECOND_US / 2;
+
+const TTL_MIN: u64 = 2;
+
+/// Every state that the committed log has passed through.
+#[derive(Clone, Debug)]
+pub(crate) struct Model {
+    /// The keys at each revision, and the changes that led to them. Revision 0 is a placeholder.
+    revisions: ChunkedVec<Arc<(Keys, Vec<KeyChange>)>>,
+    /// The state after each entry, by log index.
+    states: ChunkedVec<State>,
+    sessions: Sessions,
+    last_command: ClusterTime,
+}
+
+/// The state after one log entry.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct State {
+    pub(crate) revision: Revision,
+    pub(crate) compacted: Revision,
+    pub(crate) leases: Arc<BTreeMap<LeaseId, Lease>>,
+    /// The entry's command, if it has one, and the correct response to it.
+    pub(crate) command: Option<Arc<(Command, Response)>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Lease {
+    /// In seconds.
+    pub(crate) ttl: u64,
+    /// Negative once the lease has run out.
+    left_us: i64,
+}
+
+impl Model {
+    pub(crate) fn new() -> Self {
+        Self {
+            revisions: ChunkedVec::from_iter([Arc::default(), Arc::default()]),
+            states: ChunkedVec::from_iter([State { revision: Revision(1), ..State::default() }]),
+            sessions: Sessions::default(),
+            last_command: ClusterTime(0),
+        }
+    }
+
+    /// The index of the last entry.
+    pub(crate) fn last(&self) -> Index {
+        Index(self.states.len() as u64 - 1)
+    }
+
+    pub(crate) fn state(&self, index: Index) -> &State {
+        &self.states[index.0 as usize]
+    }
+
+    pub(crate) fn keys(&self, revision: Revision) -> &Keys {
+        &self.revisions[revision.0 as usize].0
+    }
+
+    /// The changes of a revision in order, each with its previous item.
+    pub(crate) fn changes(&self, revision: Revision) -> &[KeyChange] {
+        &self.revisions[revision.0 as usize].1
+    }
+
+    pub(crate) fn session_count(&self) -> usize {
+        self.sessions.len()
+    }
+
+    /// Follows an entry that has no command.
+    pub(crate) fn skip(&mut self) {
+        self.states.push(State { command: None, ..self.state(self.last()).clone() });
+    }
+
+    /// Follows an entry with a command. Returns the correct response, and whether the command was
+    /// executed, which a retry is not. A grant without an ID gets `unused_id`, because the store is
+    /// free to choose any.
+    pub(crate) fn apply(
+        &mut self,
+        time: ClusterTime,
+        command: &Command,
+        unused_id: LeaseId,
+    ) -> (Response, bool) {
+        let index = self.last().next();
+        let mut state = self.state(self.last()).clone();
+        let elapsed = time.0.saturating_sub(self.last_command.0).min(LEASE_GAP_MAX_US);
+        self.last_command = self.last_command.max(time);
+        if !state.leases.is_empty() {
+            for lease in Arc::make_mut(&mut state.leases).values_mut() {
+                lease.left_us -= elapsed.cast_signed();
+            }
+        }
+        let known = command.session.and_then(|session| self.sessions.known_response(session));
+        let is_executed = known.is_none();
+        let response =
+            known.unwrap_or_else(|| self.execute(index, &mut state, &command.write, unused_id));
+        if let Some(session) = command.session.filter(|_| is_executed) {
+            self.sessions.record(session, index, response.clone());
+        }
+        state.command = Some(Arc::new((command.clone(), response.clone())));
+        self.states.push(state);
+        (response, is_executed)
+    }
+
+    fn execute(
+        &mut self,
+        index: Index,
+        state: &mut State,
+        write: &Write,
+        unused_id: LeaseId,
+    ) -> Response {
+        match write {
+            Write::Set { key, value, condition } => {
+                return self.write_if(index, state, key, Some(value), condition);
+            }
+            Write::Delete { key, condition } => {
+                return self.write_if(index, state, key, None, condition);
+            }
+            Write::Txn(txn) => {
+                let (result, draft) = self.transact(state, txn)?;
+                self.commit(state, draft);
+                return Ok(Reply::Txn(result));
+            }
+            Write::Grant { id, ttl } => {
+                let id = id.unwrap_or(unused_id);
+                if state.leases.contains_key(&id) {
+                    return Err(Error::LeaseExists);
+                }
+                return Ok(state.start_lease(id, TTL_MIN.max(*ttl)));
+            }
+            Write::KeepAlive { id } => return Ok(state.start_lease(*id, state.lease(*id)?.ttl)),
+            Write::Revoke { id } => {
+                state.lease(*id)?;
+                self.end_lease(state, *id);
+            }
+            Write::Tick => {
+                // Leases end in the order in which they ran out.
+                let mut expired: Vec<LeaseId> = state.leases.keys().copied().collect();
+                expired.retain(|id| state.leases[id].left_us <= 0);
+                expired.sort_by_key(|id| state.leases[id].left_us);
+                expired.into_iter().for_each(|id| self.end_lease(state, id));
+            }
+            Write::Compact { revision } if *revision <= state.compacted => {
+                return Err(Error::Compacted { compact_revision: state.compacted });
+            }
+            Write::Compact { revision } => state.compacted = state.readable(*revision)?,
+            Write::Configure(settings) => self.sessions.limit = settings.sessions_max as usize,
+        }
+        Ok(Reply::Done { revision: state.revision })
+    }
+
+    fn write_if(
+        &mut self,
+        index: Index,
+        state: &mut State,
+        key: &Bytes,
+        value: Option<&Bytes>,
+        condition: &Condition,
+    ) -> Response {
+        let mut draft = self.draft(state);
+        let current = draft.keys.get(key);
+        let revision = current.map(|item| item.mod_revision);
+        let holds = match condition {
+            Condition::Any => true,
+            Condition::Absent => current.is_none(),
+            Condition::Value(wanted) => current.is_some_and(|it| it.value.as_ref() == Some(wanted)),
+            Condition::Revision(wanted) => revision == Some(*wanted),
+        };
+        if !holds {
+            return Err(Error::ConditionFailed { revision });
+        }
+        match value {
+            Some(value) => _ = draft.put(key, value.clone(), None),
+            None => _ = draft.delete(|item| item.key == *key),
+        }
+        self.commit(state, draft);
+        let existed = revision.is_some();
+        Ok(Reply::Written { revision: state.revision, index, existed, replicas: None })
+    }
+
+    fn end_lease(&mut self, state: &mut State, id: LeaseId) {
+        Arc::make_mut(&mut state.leases).remove(&id);
+        let mut draft = self.draft(state);
+        draft.delete(|item| item.lease == Some(id));
+        self.commit(state, draft);
+    }
+
+    fn draft(&self, state: &State) -> Draft {
+        Draft { base: state.revision, keys: self.keys(state.revision).clone(), changes: Vec::new() }
+    }
+
+    fn commit(&mut self, state: &mut State, draft: Draft) {
+        state.revision = draft.revision();
+        if !draft.changes.is_empty() {
+            self.revisions.push(Arc::new((draft.keys, draft.changes)));
+        }
+    }
+
+    /// Runs a transaction on a copy of the keys. The error of a put takes precedence over that of
+    /// a range, as in etcd.
+    fn transact(&self, state: &State, txn: &Txn) -> Result<(TxnResult, Draft), Error> {
+        let (mut draft, mut range_error) = (self.draft(state), None);
+        let result = self.run(state, txn, &mut draft, &mut range_error)?;
+        range_error.map_or(Ok((result, draft)), Err)
+    }
+
+    fn run(
+        &self,
+        state: &State,
+        txn: &Txn,
+        draft: &mut Draft,
+        range_error: &mut Option<Error>,
+    ) -> Result<TxnResult, Error> {
+        let before = self.keys(state.revision);
+        let succeeded = txn.compare.iter().all(|compare| keys::holds(before, compare));
+        let mut results = Vec::new();
+        for op in if succeeded { &txn.success } else { &txn.failure } {
+            results.push(match op {
+                Op::Range(range) => {
+                    let keys = match range.revision.map(|revision| state.readable(revision)) {
+                        None => &draft.keys,
+                        Some(Ok(revision)) => self.keys(revision),
+                        Some(Err(error)) => {
+                            range_error.get_or_insert(error);
+                            continue;
+                        }
+                    };
+                    OpResult::Range(keys::range(keys, range, draft.revision()))
+                }
+                Op::Put(put) => {
+                    let current = || before.get(&put.key).ok_or(Error::NotFound);
+                    let value = match &put.value {
+                        Some(value) => value.clone(),
+                        None => current()?.value.clone().unwrap_or_default(),
+                    };
+                    let lease = if put.keep_lease { current()?.lease } else { put.lease };
+                    put.lease.map(|id| state.lease(id)).transpose()?;
+                    let previous = draft.put(&put.key, value, lease).filter(|_| put.previous);
+                    OpResult::Put { revision: draft.revision(), previous }
+                }
+                Op::Delete(delete) => {
+                    let items = draft.delete(|item| contains(&delete.keys, &item.key));
+                    let deleted = items.len() as u64;
+                    let previous = if delete.previous { items } else { Vec::new() };
+                    OpResult::Delete { revision: draft.revision(), deleted, previous }
+                }
+                Op::Txn(nested) => OpResult::Txn(self.run(state, nested, draft, range_error)?),
+            });
+        }
+        Ok(TxnResult { revision: draft.revision(), succeeded, results })
+    }
+
+    /// The correct response to `read` after entry `index`.
+    ///
+    /// # Panics
+    /// For a list or a hash, which simulated clients do not request.
+    pub(crate) fn read(&self, index: Index, read: &Read) -> Response {
+        let state = self.state(index);
+        let (revision, current) = (state.revision, self.keys(state.revision));
+        Ok(match read {
+            Read::Get { key } => Reply::Item(current.get(key).cloned().ok_or(Error::NotFound)?),
+            Read::Range(range) => {
+                let at = state.readable(range.revision.unwrap_or(revision))?;
+                Reply::Range(keys::range(self.keys(at), range, revision))
+            }
+            Read::Txn(txn) => Reply::Txn(self.transact(state, txn)?.0),
+            Read::History { key, before } => {
+                let changes = (state.compacted.0 + 1..=revision.0).rev();
+                let changes = changes.flat_map(|revision| self.changes(Revision(revision)));
+                let items = changes.map(|change| &change.item).filter(|item| item.key == *key);
+                let items = items.chain(self.keys(state.compacted).get(key));
+                let is_shown = |item: &&Item| before.is_none_or(|it| item.mod_revision < it);
+                let items = items.filter(is_shown).cloned().collect();
+                Reply::History(History { items, next: None, compact_revision: state.compacted })
+            }
+            Read::Lease { id, keys } => {
+                let Lease { ttl, left_us } = state.lease(*id)?;
+                let left_us = u64::try_from(left_us).unwrap_or(0);
+                let remaining = left_us.saturating_sub(LEASE_REPORT_MARGIN_US) / SECOND_US;
+                let attached = current.values().filter(|item| *keys && item.lease == Some(*id));
+                let keys = attached.map(|item| item.key.clone()).collect();
+                Reply::Lease(LeaseInfo { revision, id: *id, ttl, remaining, keys })
+            }
+            Read::Leases => {
+                Reply::Leases(LeaseList { revision, ids: state.leases.keys().copied().collect() })
+            }
+            Read::List { .. } | Read::Hash { .. } => unreachable!("no client requests {read:?}"),
+        })
+    }
+}
+
+impl State {
+    fn readable(&self, revision: Revision) -> Result<Revision, Error> {
+        if revision < self.compacted {
+            Err(Error::Compacted { compact_revision: self.compacted })
+        } else if revision > self.revision {
+            Err(Error::FutureRevision { revision: self.revision })
+        } else {
+            Ok(revision)
+        }
+    }
+
+    fn lease(&self, id: LeaseId) -> Result<Lease, Error> {
+        self.leases.get(&id).copied().ok_or(Error::LeaseNotFound)
+    }
+
+    fn start_lease(&mut self, id: LeaseId, ttl: u64) -> Reply {
+        Arc::make_mut(&mut self.leases)
+            .insert(id, Lease { ttl, left_us: (ttl * SECOND_US).cast_signed() });
+        let revision = self.revision;
+        Reply::Lease(LeaseInfo { revision, id, ttl, remaining: ttl, keys: Vec::new() })
+    }
+}

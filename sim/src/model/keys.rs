@@ -1,0 +1,126 @@
+//! The model's keys at one revision: ranges, comparisons and changes.
+
+use raft_core::bytes::Bytes;
+use raft_core::id::{LeaseId, Revision};
+use raft_core::store::range::{Item, KeyRange, Range, RangeResult, RevisionBounds, SortBy};
+use raft_core::store::txn::{Compare, Relation, Target};
+use raft_core::store::watch::KeyChange;
+use std::collections::BTreeMap;
+
+pub(crate) type Keys = BTreeMap<Bytes, Item>;
+
+/// A copy of the keys at revision `base`, on its way to becoming the next revision.
+pub(super) struct Draft {
+    pub(super) base: Revision,
+    pub(super) keys: Keys,
+    pub(super) changes: Vec<KeyChange>,
+}
+
+impl Draft {
+    pub(super) fn revision(&self) -> Revision {
+        if self.changes.is_empty() { self.base } else { self.base.next() }
+    }
+
+    /// Returns the replaced item.
+    pub(super) fn put(
+        &mut self,
+        key: &Bytes,
+        value: Bytes,
+        lease: Option<LeaseId>,
+    ) -> Option<Item> {
+        let (old, mod_revision) = (self.keys.get(key), self.base.next());
+        let item = Item {
+            key: key.clone(),
+            value: Some(value),
+            create_revision: old.map_or(mod_revision, |old| old.create_revision),
+            mod_revision,
+            version: old.map_or(0, |old| old.version) + 1,
+            lease,
+        };
+        let previous = self.keys.insert(key.clone(), item.clone());
+        self.changes.push(KeyChange { item, previous: previous.clone() });
+        previous
+    }
+
+    /// Deletes the selected items in key order, and returns them.
+    pub(super) fn delete(&mut self, is_selected: impl Fn(&Item) -> bool) -> Vec<Item> {
+        let items: Vec<Item> = self.keys.values().filter(|it| is_selected(it)).cloned().collect();
+        for item in &items {
+            let previous = self.keys.remove(&item.key);
+            let item = Item { mod_revision: self.base.next(), ..missing(item.key.clone()) };
+            self.changes.push(KeyChange { item, previous });
+        }
+        items
+    }
+}
+
+fn missing(key: Bytes) -> Item {
+    let zero = Revision(0);
+    Item { key, value: None, create_revision: zero, mod_revision: zero, version: 0, lease: None }
+}
+
+pub(crate) fn contains(range: &KeyRange, key: &Bytes) -> bool {
+    match range {
+        KeyRange::Key(only) => key == only,
+        KeyRange::Prefix(prefix) => key.get(..prefix.len()) == Some(&prefix[..]),
+        KeyRange::From(start) => start <= key,
+        KeyRange::Between { start, end } => (start..end).contains(&key),
+    }
+}
+
+/// Evaluates `range` on `keys`, in a store whose current revision is `revision`.
+pub(super) fn range(keys: &Keys, range: &Range, revision: Revision) -> RangeResult {
+    let in_range = keys.values().filter(|item| contains(&range.keys, &item.key));
+    let mut items: Vec<Item> = in_range.cloned().collect();
+    let count = items.len() as u64;
+    let is_within = |bounds: RevisionBounds, revision| {
+        (bounds.min..=bounds.max.unwrap_or(Revision(u64::MAX))).contains(&revision)
+    };
+    items.retain(|item| {
+        !range.count_only
+            && is_within(range.mod_revision, item.mod_revision)
+            && is_within(range.create_revision, item.create_revision)
+    });
+    let field = |item: &Item| match range.sort_by {
+        SortBy::Key => (0, Some(item.key.clone())),
+        SortBy::Version => (item.version, None),
+        SortBy::CreateRevision => (item.create_revision.0, None),
+        SortBy::ModRevision => (item.mod_revision.0, None),
+        SortBy::Value => (0, item.value.clone()),
+    };
+    if range.descending {
+        items.sort_by_key(|item| std::cmp::Reverse(field(item)));
+    } else {
+        items.sort_by_key(field);
+    }
+    let limit = range.limit.map_or(usize::MAX, |limit| limit as usize);
+    let more = items.len() > limit;
+    items.truncate(limit);
+    if range.keys_only {
+        items.iter_mut().for_each(|item| item.value = None);
+    }
+    RangeResult { revision, items, count, more }
+}
+
+/// Whether `compare` holds for every key in its range, or for a missing key if there is none.
+pub(super) fn holds(keys: &Keys, compare: &Compare) -> bool {
+    let holds_for = |item: &Item| {
+        let lease = item.lease.map_or(0, |id| id.0);
+        let order = match (&compare.target, &item.value) {
+            (Target::Version(it), _) => item.version.cast_signed().cmp(it),
+            (Target::CreateRevision(it), _) => item.create_revision.0.cast_signed().cmp(it),
+            (Target::ModRevision(it), _) => item.mod_revision.0.cast_signed().cmp(it),
+            (Target::Lease(it), _) => lease.cast_signed().cmp(&it.0.cast_signed()),
+            (Target::Value(it), Some(value)) => value.cmp(it),
+            (Target::Value(_), None) => return false,
+        };
+        match compare.relation {
+            Relation::Equal => order.is_eq(),
+            Relation::NotEqual => order.is_ne(),
+            Relation::Greater => order.is_gt(),
+            Relation::Less => order.is_lt(),
+        }
+    };
+    let mut items = keys.values().filter(|item| contains(&compare.keys, &item.key)).peekable();
+    if items.peek().is_some() { items.all(holds_for) } else { holds_for(&missing(Bytes::new())) }
+}

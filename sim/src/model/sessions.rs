@@ -1,0 +1,53 @@
+//! The model's deduplication of retried writes (thesis §6.3).
+
+use raft_core::error::Error;
+use raft_core::id::Index;
+use raft_core::request::Response;
+use raft_core::store::command::Session;
+
+/// The sessions that the store must remember.
+#[derive(Clone, Debug)]
+pub(super) struct Sessions {
+    pub(super) limit: usize,
+    /// Each session's latest write with its log index and response, oldest first.
+    latest: Vec<(Session, Index, Response)>,
+    /// The index of the latest write of any evicted session.
+    forgotten: Index,
+}
+
+impl Default for Sessions {
+    fn default() -> Self {
+        Self { limit: 100_000, latest: Vec::new(), forgotten: Index(0) }
+    }
+}
+
+impl Sessions {
+    pub(super) fn len(&self) -> usize {
+        self.latest.len()
+    }
+
+    /// The response to a write that must not be executed, or `None` for a new write.
+    pub(super) fn known_response(&self, session: Session) -> Option<Response> {
+        match self.latest.iter().find(|(known, ..)| known.client == session.client) {
+            Some((known, _, response)) if known.sequence == session.sequence => {
+                Some(response.clone())
+            }
+            Some((known, ..)) => {
+                (known.sequence > session.sequence).then_some(Err(Error::SequencePassed))
+            }
+            None => (session.opened < self.forgotten).then_some(Err(Error::SessionExpired)),
+        }
+    }
+
+    /// Records an executed write. A new session beyond the limit evicts the oldest sixteenth.
+    pub(super) fn record(&mut self, session: Session, index: Index, response: Response) {
+        let before = self.len();
+        self.latest.retain(|(known, ..)| known.client != session.client);
+        self.latest.push((session, index, response));
+        if self.len() > before && self.len() > self.limit.max(1) {
+            for (_, index, _) in self.latest.drain(..self.latest.len().div_ceil(16)) {
+                self.forgotten = index;
+            }
+        }
+    }
+}

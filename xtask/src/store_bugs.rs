@@ -1,0 +1,132 @@
+//! `cargo xtask store-bugs`: checks that the simulator catches bugs that other stores have shipped.
+
+use crate::run::{self, Result, cargo, file_error};
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+pub(crate) const HELP: &str = "\
+usage: cargo xtask store-bugs [--seeds COUNT]
+
+Applies the patches in tests/store-bugs to a copy of the source, builds the
+simulator once, enables the bugs one at a time, and prints which check caught
+each and after how many seeds. Exits 1 if a bug is not caught within COUNT
+seeds (default: 2000), or if a patch no longer applies.
+";
+
+const PATCHES: &str = "tests/store-bugs";
+
+/// File contents by their path from the repository root.
+type Files = BTreeMap<PathBuf, String>;
+
+pub(crate) fn run(arguments: &[&str]) -> Result {
+    let seeds = match arguments {
+        [] => "2000",
+        ["--seeds", count] if count.parse::<u64>().is_ok() => count,
+        _ => return Err(run::bad_arguments(arguments)),
+    };
+    let mut patches = Files::new();
+    read(Path::new(PATCHES), &mut patches)?;
+    let simulator = build(&patches)?;
+    let mut missed = Vec::new();
+    for (path, patch) in &patches {
+        let bug = path.file_stem().unwrap_or_default().to_string_lossy();
+        if bug == "switch" {
+            continue;
+        }
+        println!("{bug}  {}", patch.lines().next().unwrap_or_default());
+        let Some((seed, failure)) = first_failure(&simulator, &bug, 0, seeds)? else {
+            println!("     NOT CAUGHT in {seeds} seeds");
+            missed.push(bug);
+            continue;
+        };
+        if let Some((_, failure)) = first_failure(&simulator, "", seed, "1")? {
+            return Err(format!("seed {seed} fails without a bug too; fix that first: {failure}"));
+        }
+        let check = failure.split_once(" is violated").map_or("a panic", |(check, _)| check);
+        println!("     caught by {check} after {} seeds", seed + 1);
+    }
+    if missed.is_empty() {
+        return Ok(());
+    }
+    Err(format!("the simulator missed {}; extend its workload or checks", missed.join(", ")))
+}
+
+/// Builds the simulator from a patched copy of the source, and returns its path.
+fn build(patches: &Files) -> Result<PathBuf> {
+    let mut files = Files::new();
+    for path in ["Cargo.toml", "core", "sim"] {
+        read(Path::new(path), &mut files)?;
+    }
+    for (path, patch) in patches {
+        apply(patch, &mut files).map_err(|error| format!("{}: {error}", path.display()))?;
+    }
+    let manifest = files.entry("Cargo.toml".into()).or_default();
+    let members = manifest.split_once("members = [").and_then(|(_, rest)| rest.split_once(']'));
+    let (members, _) = members.ok_or("Cargo.toml has no list of members")?;
+    *manifest = manifest.replacen(members, r#""core", "sim""#, 1);
+    read(Path::new("Cargo.lock"), &mut files)?;
+    let copy = run::target_dir()?.join("store-bugs");
+    for (path, text) in &files {
+        let path = copy.join(path);
+        // Unchanged files keep their modification times, so that cargo does not rebuild them.
+        if fs::read_to_string(&path).ok().as_ref() != Some(text) {
+            fs::create_dir_all(path.parent().unwrap_or(&copy)).map_err(file_error(&path))?;
+            fs::write(&path, text).map_err(file_error(&path))?;
+        }
+    }
+    let build = ["build", "--quiet", "--bin", "raft-sim", "--target-dir", "target"];
+    run::run(cargo(build).current_dir(&copy))?;
+    Ok(copy.join("target/debug/raft-sim"))
+}
+
+/// Adds a text file, or all text files below a directory.
+fn read(path: &Path, files: &mut Files) -> Result {
+    if path.is_dir() {
+        for entry in fs::read_dir(path).map_err(file_error(path))? {
+            read(&entry.map_err(file_error(path))?.path(), files)?;
+        }
+    } else if let Ok(text) = String::from_utf8(fs::read(path).map_err(file_error(path))?) {
+        files.insert(path.to_owned(), text);
+    }
+    Ok(())
+}
+
+/// Applies a patch in the format that tests/store-bugs/switch.patch describes.
+fn apply(patch: &str, files: &mut Files) -> Result {
+    for hunk in patch.split("\n@@ ").skip(1) {
+        let path = hunk.lines().next().unwrap_or_default();
+        let side = |sign| {
+            hunk.lines().filter_map(|line| line.strip_prefix(sign)).collect::<Vec<_>>().join("\n")
+        };
+        let (old, new) = (side('-'), side('+'));
+        let text = files.get_mut(Path::new(path)).filter(|text| text.matches(&old).count() == 1);
+        let text = text.ok_or_else(|| {
+            format!("`{old}` does not occur exactly once in {path}; update the patch")
+        })?;
+        *text = text.replace(&old, &new);
+    }
+    Ok(())
+}
+
+/// Runs `count` seeds with `bug` enabled. Returns the first one that fails, and its failure.
+fn first_failure(
+    simulator: &Path,
+    bug: &str,
+    first: u64,
+    count: &str,
+) -> Result<Option<(u64, String)>> {
+    let mut command = Command::new(simulator);
+    command.args(["--brief", "--seed-from", &first.to_string(), "--seeds", count]);
+    let line = run::command_line(&command);
+    let output = command.env("STORE_BUG", bug).output();
+    let output = output.map_err(|error| run::spawn_error(&line, &error))?;
+    if output.status.success() {
+        return Ok(None);
+    }
+    let text = String::from_utf8_lossy(&output.stdout);
+    let failure = text.strip_prefix("seed ").and_then(|rest| rest.split_once(": "));
+    let failure = failure.and_then(|(seed, rest)| Some((seed.parse().ok()?, rest.to_owned())));
+    failure.map(Some).ok_or_else(|| format!("`{line}` failed ({}): {text}", output.status))
+}
