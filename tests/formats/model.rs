@@ -54,7 +54,8 @@ pub(super) struct Model {
     /// Every version with its timestamp, oldest first.
     history: Vec<(Version, u64)>,
     compacted: u64,
-    /// The timestamp of the last command. The lease clock equals it, because there are no long gaps.
+    /// The timestamp of the last command. The lease clock equals it, because there are no long
+    /// gaps.
     time: u64,
     /// Each lease's time to live and expiry.
     leases: BTreeMap<u64, (u64, u64)>,

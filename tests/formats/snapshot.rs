@@ -175,7 +175,9 @@ fn chunk_holds_a_bounded_number_of_small_keys() {
     let starts: Vec<usize> = std::iter::successors(Some(HEADER_BYTES), next_part).collect();
     let (mut encoder, mut bytes) = (encoder(&store, 512 << 10), 0);
     while bytes < whole.len() {
-        let (chunk, _) = encoder.chunk(bytes as u64).expect("sequential chunks need no seek");
+        // Keys whose versions are all in the history have no part, so some calls yield nothing.
+        let ((chunk, _), _) = seek(&mut encoder, bytes as u64);
+        assert!(!chunk.is_empty() && whole[bytes..].starts_with(&chunk));
         let parts =
             starts.iter().filter(|start| (bytes..bytes + chunk.len()).contains(start)).count();
         assert!(parts <= PARTS_MAX, "{parts} keys in a chunk");

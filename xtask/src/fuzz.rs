@@ -9,10 +9,11 @@ use std::process::Command;
 pub(crate) const HELP: &str = "\
 usage: cargo xtask fuzz --minutes M [TARGET]...
 
-Runs each fuzz target for M minutes (a whole number): arguments, frames, http,
-logs, peers, snapshots. Needs a C++ compiler. Installs a nightly toolchain with
-rustup, and cargo-fuzz into target/tools. The corpus is kept in fuzz/corpus. If
-a target fails, its input is saved in fuzz/artifacts and the exit status is 1.
+Runs each fuzz target for M minutes (a whole number): arguments, commands,
+frames, http, logs, peers, snapshots. Needs a C++ compiler. Installs a nightly
+toolchain with rustup, and cargo-fuzz into target/tools. The corpus is kept in
+fuzz/corpus. If a target fails, its input is saved in fuzz/artifacts and the
+exit status is 1.
 
   cargo xtask fuzz --minutes 10
   cargo xtask fuzz --minutes 60 peers
