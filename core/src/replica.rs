@@ -106,7 +106,8 @@ pub enum PeerBody {
         /// The response.
         response: Response,
     },
-    /// A follower with watches asks its leader to announce commits without delay, for a few seconds.
+    /// A follower with watches asks its leader to announce commits without delay, for a few
+    /// seconds.
     Subscribe,
 }
 

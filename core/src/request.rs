@@ -227,8 +227,8 @@ impl Request {
     /// # Errors
     ///
     /// [`Error::TooLarge`] if its keys and values, or an address, exceed their limit.
-    /// [`Error::Invalid`] if an address is not printable ASCII. Any error of [`Write::validate`] and
-    /// [`Read::validate`].
+    /// [`Error::Invalid`] if an address is not printable ASCII. Any error of [`Write::validate`]
+    /// and [`Read::validate`].
     pub fn validate(&self, limits: &Limits) -> Result<(), Error> {
         match self {
             Self::Write { write, .. } => {

@@ -1,7 +1,7 @@
 //! The replicated state machine: a multi-version key-value store with etcd's data model.
 //!
-//! The store is deterministic: the same commands give the same state on every node. Cloning it takes
-//! constant time, so snapshots and large operations run on a clone, off the node's main loop.
+//! The store is deterministic: the same commands give the same state on every node. Cloning it
+//! takes constant time, so snapshots and large operations run on a clone, off the node's main loop.
 //!
 //! | Module | Contents |
 //! |---|---|
@@ -45,7 +45,8 @@ const AUTO_COMPACTION_CHANGES_MAX: usize = 32_768;
 
 /// The state that results from applying a prefix of the log.
 ///
-/// Equality and hashing use the logical state, so they ignore how much garbage a node has collected.
+/// Equality and hashing use the logical state, so they ignore how much garbage a node has
+/// collected.
 #[derive(Clone, Debug, Default)]
 pub struct Store {
     mvcc: Mvcc,
@@ -57,8 +58,9 @@ pub struct Store {
 impl Store {
     /// Applies the committed command at `index`, which the leader stamped with `time`.
     ///
-    /// A session's write is executed at most once. Returns its result with the index at which it was
-    /// executed, which is an earlier one for a retry. An error leaves all keys and leases unchanged.
+    /// A session's write is executed at most once. Returns its result with the index at which it
+    /// was executed, which is an earlier one for a retry. An error leaves all keys and leases
+    /// unchanged.
     pub fn apply(
         &mut self,
         index: Index,

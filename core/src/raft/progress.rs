@@ -53,8 +53,8 @@ pub struct Progress {
     /// When the follower was last sent the end of the log. The batch delay counts from here, so
     /// entries that flow control held back are not delayed a second time.
     pub sent_all_at: Instant,
-    /// Until then, clients of this follower wait for commits. Its entries are not batched, and it is
-    /// told of each commit at once instead of with the next message.
+    /// Until then, clients of this follower wait for commits. Its entries are not batched, and it
+    /// is told of each commit at once instead of with the next message.
     pub announce_until: Instant,
     /// The highest index that the follower has been sent both as an entry and as committed.
     pub announced: Index,

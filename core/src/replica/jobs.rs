@@ -1,8 +1,9 @@
 //! Work that is too large for the node's main loop, where it would delay heartbeats.
 //!
-//! Every read and every command is first tried against a small [`Budget`]. If that does not suffice,
-//! it becomes a [`Job`] with its own clone of the store, which the driver runs on another thread.
-//! While a command is applied that way, reads see the state before it and later entries wait.
+//! Every read and every command is first tried against a small [`Budget`]. If that does not
+//! suffice, it becomes a [`Job`] with its own clone of the store, which the driver runs on another
+//! thread. While a command is applied that way, reads see the state before it and later entries
+//! wait.
 
 use crate::config::Limits;
 use crate::error::Error;
@@ -33,9 +34,12 @@ pub struct JobResult(pub(super) Box<Done>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Done {
-    Applied { id: EntryId, command: Command, result: (Index, Result<Outcome, Error>), store: Store },
+    Applied { id: EntryId, command: Command, result: Executed, store: Store },
     Answered { ticket: Ticket, response: Response },
 }
+
+/// The result of [`Store::apply`].
+type Executed = (Index, Result<Outcome, Error>);
 
 /// Produces the response to a client without changing the store.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -81,8 +81,8 @@ impl Replica {
         }
     }
 
-    /// Delivers changes to watches. A follower with watches also asks the leader to announce commits
-    /// at once; otherwise their events would wait for the next heartbeat.
+    /// Delivers changes to watches. A follower with watches also asks the leader to announce
+    /// commits at once; otherwise their events would wait for the next heartbeat.
     pub(super) fn serve_watches(&mut self) {
         self.watchers.dispatch(&self.store, &self.config.limits, &mut self.effects.watch);
         let (term, now) = (self.raft.term(), self.now);

@@ -20,7 +20,8 @@ const LOADING_RETRY_MS: u64 = 20;
 const OVERLOADED: Error = Error::Overloaded { retry_after_ms: 50 };
 
 /// The maximum number of scans (reads of more than one key) served per call to `effects`. Each can
-/// take 1 ms to build and as long again to send, so serving them all at once would delay heartbeats.
+/// take 1 ms to build and as long again to send, so serving them all at once would delay
+/// heartbeats.
 const SCANS_MAX: usize = 8;
 
 /// The maximum total size of the forwarded writes in flight, in bytes.

@@ -1,8 +1,8 @@
 //! Multi-version storage of keys: an index of the newest versions, and a history of changes.
 //!
 //! Every put or delete appends a change to the history, which links the key's new version to its
-//! previous one. A read of the past starts at the index and follows these links. A watch is a cursor
-//! into the history.
+//! previous one. A read of the past starts at the index and follows these links. A watch is a
+//! cursor into the history.
 //!
 //! Compaction has two steps. [`Mvcc::compact`] is replicated and only moves the lowest readable
 //! revision. [`Mvcc::collect_garbage`] is local and frees the memory a little at a time.
@@ -330,8 +330,8 @@ impl Mvcc {
         Ok(RangeResult { revision: now.last_revision(), items: items.collect(), count, more })
     }
 
-    /// Writes a version of `key`, or a tombstone if `value` is `None`, as part of the next revision.
-    /// Returns the version that it replaces, if the key existed.
+    /// Writes a version of `key`, or a tombstone if `value` is `None`, as part of the next
+    /// revision. Returns the version that it replaces, if the key existed.
     pub(crate) fn write(
         &mut self,
         key: Key,

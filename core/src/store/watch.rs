@@ -71,8 +71,8 @@ pub enum WatchRequest {
 pub struct Watch {
     /// The keys to watch.
     pub keys: KeyRange,
-    /// The first revision to deliver, which may be in the past or the future. The default is the one
-    /// after the revision of the [`WatchEvent::Created`] response.
+    /// The first revision to deliver, which may be in the past or the future. The default is the
+    /// one after the revision of the [`WatchEvent::Created`] response.
     #[serde(default)]
     pub from_revision: Option<Revision>,
     /// Whether events include the previous item.

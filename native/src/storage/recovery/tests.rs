@@ -458,8 +458,9 @@ fn unknown_snapshot_is_unsupported_only_with_a_valid_checksum() {
         Content::Intact(recovered) => recovered.snapshot.unwrap(),
         content => panic!("{content:?}"),
     };
-    // The version, and the variant of the first part.
-    for (offset, text) in [(7, "version 99"), (12, "does not know")] {
+    // The first part ends with a three-byte number. Ending it early leaves an unknown field.
+    let last_number = 12 + usize::from(u16::from_le_bytes([original[8], original[9]])) - 3;
+    for (offset, text) in [(7, "version 99"), (last_number, "does not know")] {
         let mut bytes = original.clone();
         bytes[offset] = 99;
         fs::write(&file, &bytes).unwrap();
