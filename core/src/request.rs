@@ -111,7 +111,7 @@ pub enum Reply {
     },
     /// The result of [`Write::Txn`] or [`Read::Txn`].
     Txn(TxnResult),
-    /// The result of [`Read::Range`].
+    /// The result of [`Read::Range`] or [`Read::Scan`].
     Range(RangeResult),
     /// The result of [`Read::History`].
     History(History),

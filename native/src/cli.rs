@@ -3,31 +3,35 @@
 
 pub mod args;
 mod bench;
+mod child;
 mod error;
 mod events;
+mod keys;
+mod lease;
+mod lock;
 mod member;
 mod output;
 mod status;
+mod txn;
 mod values;
+mod watch;
 
-use crate::client::Client;
+use crate::client::{Client, Scan};
 use crate::error::{EXIT_USAGE, StartupError};
 use args::{Cli, Command, ConditionArgs, Parsed};
 use clap::CommandFactory as _;
 use error::CliError;
 use output::Output;
-use raft_core::bytes::Bytes;
 use raft_core::config::Limits;
 use raft_core::id::Revision;
-use raft_core::request::{Consistency, Reply, Request};
-use raft_core::store::command::{Condition, Read, Write};
+use raft_core::request::Consistency;
+use raft_core::store::command::{Condition, Write};
+use raft_core::store::range::KeyRange;
+use raft_core::store::txn::Put;
 use std::ffi::OsString;
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::ffi::OsStringExt as _;
+use std::io::{self, Write as _};
 use std::process::ExitCode;
-
-/// Keys requested per page by `list`. A node may return fewer.
-const PAGE_SIZE: u32 = 1_000;
+use values::{bytes, read_stdin};
 
 /// Runs `raft-cli` with the process's arguments.
 pub fn main() -> ExitCode {
@@ -75,6 +79,7 @@ pub fn main() -> ExitCode {
             1,
         ),
         Err(CliError::Request(failure)) => output.failure(&failure),
+        Err(CliError::Exit(code)) => ExitCode::from(code),
         Err(CliError::Other { code, message, exit_code }) => {
             output.error(code, &message, exit_code)
         }
@@ -84,25 +89,45 @@ pub fn main() -> ExitCode {
 async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
     let mut client = Client::new(cli.cluster.0.clone(), cli.timeout);
     match cli.command {
-        Command::Set { key, value, stdin, condition } => {
-            let value = if stdin { read_stdin()? } else { bytes(value.unwrap_or_default()) };
-            let condition = condition.into_condition()?;
-            write(&mut client, Write::Set { key: bytes(key), value, condition }, output).await
-        }
-        Command::Get { key, local } => {
-            match client.request(read(Read::Get { key: bytes(key) }, local)).await? {
-                Reply::Item(item) => Ok(output.item(&item, client.served_by())?),
-                reply => Err(CliError::unexpected_reply(&reply)),
+        Command::Set { key, value, stdin, ttl, lease, condition } => {
+            let (key, condition) = (bytes(key), condition.into_condition());
+            let value = match value {
+                _ if stdin => read_stdin(Limits::default().request_bytes_max)?.into(),
+                value => bytes(value.unwrap_or_default()),
+            };
+            if ttl.is_none() && lease.is_none() {
+                return keys::write(&mut client, Write::Set { key, value, condition }, output)
+                    .await;
             }
+            let put = Put { lease, ..Put::new(key, value) };
+            keys::set_with_lease(&mut client, put, ttl, condition, output).await
         }
-        Command::Delete { key } => {
+        Command::Get { key, revision, local } => {
+            keys::get(&mut client, bytes(key), revision, consistency(local), output).await
+        }
+        Command::Delete { key, prefix: true } => {
+            keys::delete_prefix(&mut client, bytes(key), output).await
+        }
+        Command::Delete { key, prefix: false } => {
             let condition = Condition::Any;
-            write(&mut client, Write::Delete { key: bytes(key), condition }, output).await
+            keys::write(&mut client, Write::Delete { key: bytes(key), condition }, output).await
         }
-        Command::List { prefix, limit, keys_only, local } => {
-            let limit = limit.unwrap_or(u64::MAX);
-            list(&mut client, bytes(prefix), limit, keys_only, local, output).await
+        Command::List { prefix, limit, keys_only, revision, local } => {
+            let mut scan = Scan::new(KeyRange::Prefix(bytes(prefix)));
+            (scan.limit, scan.keys_only) = (limit.unwrap_or(u64::MAX), keys_only);
+            (scan.revision, scan.consistency) = (revision, consistency(local));
+            while let Some(items) = scan.next_page(&mut client).await? {
+                output.page(&items)?;
+            }
+            Ok(())
         }
+        Command::History { key } => keys::history(&mut client, bytes(key), output).await,
+        Command::Compact { revision } => keys::compact(&mut client, revision, output).await,
+        Command::Txn => txn::run(&mut client, output).await,
+        Command::Watch(args) => watch::run(args, &mut client, output).await,
+        Command::Lease(command) => lease::run(command, &mut client, output).await,
+        Command::Lock(args) => lock::lock(args, &mut client, output).await,
+        Command::Elect(args) => lock::elect(args, &mut client, output).await,
         Command::Status => status::run(&cli.cluster.0, cli.timeout, output).await,
         Command::Member(command) => {
             member::run(command, &cli.cluster.0, &mut client, cli.timeout, output).await
@@ -118,72 +143,17 @@ async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
     }
 }
 
-async fn write(client: &mut Client, write: Write, output: &Output) -> Result<(), CliError> {
-    let is_delete = matches!(write, Write::Delete { .. });
-    match client.request(Request::Write { session: None, write, count_replicas: true }).await? {
-        Reply::Written { revision, existed, replicas, .. } => {
-            Ok(output.written(revision, existed, replicas, is_delete)?)
-        }
-        reply => Err(CliError::unexpected_reply(&reply)),
-    }
-}
-
-async fn list(
-    client: &mut Client,
-    prefix: Bytes,
-    limit: u64,
-    keys_only: bool,
-    local: bool,
-    output: &Output,
-) -> Result<(), CliError> {
-    let (mut after, mut remaining) = (None, limit);
-    loop {
-        let limit = remaining.min(PAGE_SIZE.into()) as u32;
-        let page = Read::List { prefix: prefix.clone(), after, limit, keys_only };
-        match client.request(read(page, local)).await? {
-            Reply::Page { items, next } => {
-                output.page(&items)?;
-                remaining = remaining.saturating_sub(items.len() as u64);
-                after = next;
-            }
-            reply => return Err(CliError::unexpected_reply(&reply)),
-        }
-        if after.is_none() || remaining == 0 {
-            return Ok(());
-        }
-    }
-}
-
-fn read(read: Read, local: bool) -> Request {
-    let consistency = if local { Consistency::Local } else { Consistency::Linearizable };
-    Request::Read { read, consistency }
-}
-
-/// Reads a value from standard input. Stops one byte past the size limit, which is enough for the
-/// node to reject an oversized value.
-fn read_stdin() -> Result<Bytes, CliError> {
-    let (limit, mut bytes) = (Limits::default().request_bytes_max as u64 + 1, Vec::new());
-    match io::stdin().take(limit).read_to_end(&mut bytes) {
-        Ok(_) => Ok(bytes.into()),
-        Err(error) => {
-            let message = format!("cannot read standard input ({error}); check the file or pipe");
-            Err(CliError::Other { code: "io", message, exit_code: 1 })
-        }
-    }
+fn consistency(local: bool) -> Consistency {
+    if local { Consistency::Local } else { Consistency::Linearizable }
 }
 
 impl ConditionArgs {
-    fn into_condition(self) -> Result<Condition, CliError> {
-        Ok(match (self.if_value, self.if_revision) {
+    fn into_condition(self) -> Condition {
+        match (self.if_value, self.if_revision) {
             _ if self.if_absent => Condition::Absent,
             (Some(value), _) => Condition::Value(bytes(value)),
             (None, Some(revision)) => Condition::Revision(Revision(revision)),
             (None, None) => Condition::Any,
-        })
+        }
     }
-}
-
-/// Converts an argument to bytes. Keys and values need not be UTF-8.
-fn bytes(argument: OsString) -> Bytes {
-    argument.into_vec().into()
 }

@@ -1,6 +1,20 @@
 //! The client library. It retries a request on one node after another until the request succeeds,
 //! fails permanently or times out. A retried write keeps its session and sequence number, which
 //! makes the retry idempotent (thesis §6.3).
+//!
+//! [`Client::request`] sends any request. The other methods of [`Client`] are typed forms of it,
+//! and the recipes built on them: [`Scan`], [`Watcher`], [`Lease`], [`Lock`] and [`Observer`]. They
+//! need a tokio runtime. The repository's `examples` directory has complete programs.
+
+mod keys;
+mod lease;
+mod lock;
+mod watch;
+
+pub use keys::{Deleted, Scan, Written};
+pub use lease::Lease;
+pub use lock::{Lock, Observer};
+pub use watch::Watcher;
 
 use crate::net::websocket::{self, ConnectionError, Encoding, Socket, next_frame};
 use futures_util::{FutureExt as _, SinkExt};
@@ -131,8 +145,7 @@ impl Client {
         // By address index: when an overloaded node wants to be tried again.
         let mut not_before = BTreeMap::new();
         // A request that cannot be retried gets the whole timeout for its only attempt.
-        let mut attempt_timeout =
-            if at_most_once { self.timeout } else { ATTEMPT_TIMEOUT_MIN.max(self.timeout / 3) };
+        let mut attempt_timeout = if at_most_once { self.timeout } else { self.attempt_timeout() };
         // The first attempt that got no response in time, and the index of its address. Its node
         // may merely be slow, and would then respond sooner than to any retry.
         let mut overdue = None;
@@ -213,6 +226,27 @@ impl Client {
         }
     }
 
+    /// Creates a client for another task. It has its own session and connection, and starts at the
+    /// node that this client uses.
+    pub fn fork(&self) -> Self {
+        let (current, cluster) = (self.current, self.cluster);
+        Self { current, cluster, ..Self::new(self.addresses.clone(), self.timeout) }
+    }
+
+    /// How long to wait for a node's response before trying another node.
+    fn attempt_timeout(&self) -> Duration {
+        ATTEMPT_TIMEOUT_MIN.max(self.timeout / 3)
+    }
+
+    /// Opens a connection to the current node.
+    async fn connect(&self, deadline: Instant) -> Result<Connection, ClientError> {
+        let Some(address) = self.addresses.get(self.current) else {
+            return Err(no_addresses().into());
+        };
+        let connect_timeout = CONNECT_TIMEOUT.max(self.timeout / 10).min(self.timeout / 3);
+        Connection::open(address, self.cluster, Encoding::Binary, deadline, connect_timeout).await
+    }
+
     /// The cluster ID, or `None` before the first successful handshake.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.cluster
@@ -250,30 +284,18 @@ impl Client {
         deadline: Instant,
         attempt_timeout: Duration,
     ) -> Attempt {
-        let Some(address) = self.addresses.get(self.current) else {
-            let reason = "the address list is empty; specify at least one address".to_owned();
-            return Attempt::Response(Err(Error::Invalid { reason }));
-        };
-        let mut connection = match self.connection.take().map(Connection::if_open) {
-            Some(Some(connection)) => connection,
-            _ => {
-                let connect_timeout = CONNECT_TIMEOUT.max(self.timeout / 10).min(self.timeout / 3);
-                match Connection::open(
-                    address,
-                    self.cluster,
-                    Encoding::Binary,
-                    deadline,
-                    connect_timeout,
-                )
-                .await
-                {
-                    Ok(connection) => connection,
-                    Err(ClientError::Api(error)) if is_transient(&error) => {
-                        return Attempt::Response(Err(error));
-                    }
-                    Err(failure) => return Attempt::NotSent(failure),
+        if self.addresses.is_empty() {
+            return Attempt::Response(Err(no_addresses()));
+        }
+        let mut connection = match self.connection.take().and_then(Connection::if_open) {
+            Some(connection) => connection,
+            None => match self.connect(deadline).await {
+                Ok(connection) => connection,
+                Err(ClientError::Api(error)) if is_transient(&error) => {
+                    return Attempt::Response(Err(error));
                 }
-            }
+                Err(failure) => return Attempt::NotSent(failure),
+            },
         };
         self.cluster.get_or_insert(connection.welcome.cluster);
         if let Request::Write { session: session @ None, .. } = request {
@@ -513,7 +535,32 @@ fn unreachable(address: &str, reason: impl Into<String>) -> ClientError {
     ClientError::Unreachable { address: address.to_owned(), reason: reason.into() }
 }
 
+fn no_addresses() -> Error {
+    Error::Invalid { reason: "the address list is empty; specify at least one address".to_owned() }
+}
+
+impl From<Error> for ClientError {
+    fn from(error: Error) -> Self {
+        Self::Api(error)
+    }
+}
+
 impl ClientError {
+    /// The error for a reply whose type does not match the request.
+    pub(crate) fn unexpected(reply: &impl fmt::Debug) -> Self {
+        let reason =
+            format!("unexpected reply ({reply:?}); use the same version of the client and raft-kv");
+        Self::Api(Error::Invalid { reason })
+    }
+
+    /// Whether the request may succeed once the cluster is available again.
+    fn is_transient(&self) -> bool {
+        match self {
+            Self::Unreachable { .. } => true,
+            Self::Api(error) => is_transient(error),
+        }
+    }
+
     /// The stable error code used in JSON output.
     pub fn code(&self) -> &'static str {
         match self {

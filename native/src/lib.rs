@@ -10,6 +10,7 @@
 //! | [`inbox`] | the driver's input queue |
 //! | [`storage`] | the data directory: recovery and the writer thread |
 //! | [`net`] | addresses, the listener, connection limits, WebSocket framing |
+//! | [`clock`] | a monotonic clock that also counts suspended time |
 //! | [`console`], [`background`], [`error`] | output, low-priority threads, startup errors |
 //!
 //! The client side: the library [`client`], the command-line client `raft-cli` ([`cli`]) and a
@@ -23,6 +24,7 @@ pub mod background;
 pub mod bench;
 pub mod cli;
 pub mod client;
+pub mod clock;
 pub mod console;
 pub mod error;
 pub mod inbox;

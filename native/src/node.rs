@@ -6,7 +6,6 @@
 //! share the driver's thread; HTTP and gRPC have the threads of the [`Server`].
 
 pub mod bootstrap;
-pub mod clock;
 pub mod driver;
 pub mod loader;
 pub mod options;
@@ -14,6 +13,7 @@ pub mod transcript;
 
 use crate::api::Api;
 use crate::api::server::Server;
+use crate::clock::Clock;
 use crate::console::{Console, print_fatal};
 use crate::error::StartupError;
 use crate::inbox::Inbox;
@@ -26,7 +26,6 @@ use crate::storage::writer::{self, DiskState, WriterHandle};
 use crate::transport::LocalNode;
 use crate::transport::dial::REDIAL_DELAY_MAX;
 use bootstrap::{Bootstrapped, bootstrap, random};
-use clock::Clock;
 use driver::Driver;
 use loader::SnapshotLoader;
 use options::{NodeOptions, Parsed};

@@ -313,7 +313,9 @@ impl Model {
             Read::Leases => {
                 Reply::Leases(LeaseList { revision, ids: state.leases.keys().copied().collect() })
             }
-            Read::List { .. } | Read::Hash { .. } => unreachable!("no client requests {read:?}"),
+            Read::List { .. } | Read::Hash { .. } | Read::Scan { .. } => {
+                unreachable!("no client requests {read:?}")
+            }
         })
     }
 }

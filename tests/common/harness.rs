@@ -164,12 +164,7 @@ impl Cluster {
     /// Waits for a node to exit. Returns its exit code, standard output and standard error.
     pub(crate) fn wait_for_exit(&mut self, id: u64) -> (i32, Vec<String>, Vec<String>) {
         let mut node = self.nodes[id as usize - 1].take().expect("the node is running");
-        let watchdog = Watchdog::start(node.pid());
-        let status = node.child.wait().expect("the node exits");
-        watchdog.stop();
-        node.lines.wait_for_eof();
-        node.diagnostics.wait_for_eof();
-        (exit_code(status), node.lines.all(), node.diagnostics.all())
+        (node.wait(), node.lines.all(), node.diagnostics.all())
     }
 
     pub(crate) fn running(&self) -> Vec<u64> {
@@ -285,11 +280,12 @@ pub(crate) fn cli_command() -> Command {
 
 /// Returns the path of a workspace binary. Cargo sets `CARGO_BIN_EXE_*` only within the binary's
 /// own package, so the path is derived from the shared target directory.
-fn binary(name: &str) -> PathBuf {
+pub(crate) fn binary(name: &str) -> PathBuf {
     let test = std::env::current_exe().expect("the path of this test");
     let profile_dir = test.parent().and_then(Path::parent).expect("target/<profile>/deps/<test>");
     let path = profile_dir.join(name).with_extension(std::env::consts::EXE_EXTENSION);
-    assert!(path.exists(), "{} is missing; run `cargo build -p raft-native` first", path.display());
+    let build = "cargo build -p raft-native --bins --examples";
+    assert!(path.exists(), "{} is missing; run `{build}` first", path.display());
     path
 }
 
@@ -333,14 +329,28 @@ impl Node {
         Pid::from_child(&self.child)
     }
 
+    pub(crate) fn signal(&self, signal: Signal) {
+        kill_process(self.pid(), signal).expect("the process exists");
+    }
+
+    /// Waits until the process has exited and its output is closed. Returns its exit code.
+    pub(crate) fn wait(&mut self) -> i32 {
+        let watchdog = Watchdog::start(self.pid());
+        let status = self.child.wait().expect("the process exits");
+        watchdog.stop();
+        self.lines.wait_for_eof();
+        self.diagnostics.wait_for_eof();
+        exit_code(status)
+    }
+
     /// Pauses the process with SIGSTOP. Its sockets stay open.
     pub(crate) fn pause(&self) {
-        kill_process(self.pid(), Signal::STOP).expect("SIGSTOP");
+        self.signal(Signal::STOP);
     }
 
     /// Resumes the process with SIGCONT.
     pub(crate) fn resume(&self) {
-        kill_process(self.pid(), Signal::CONT).expect("SIGCONT");
+        self.signal(Signal::CONT);
     }
 }
 

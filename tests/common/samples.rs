@@ -358,6 +358,15 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         ("lease", read(Read::Lease { id: LEASE, keys: true })),
         ("leases", read(Read::Leases)),
         ("hash", read(Read::Hash { revision: Some(Revision(600)) })),
+        (
+            "scan",
+            read(Read::Scan {
+                keys: KeyRange::From("n".into()),
+                revision: Some(Revision(600)),
+                limit: 10,
+                keys_only: true,
+            }),
+        ),
     ]
 }
 

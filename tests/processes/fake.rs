@@ -110,7 +110,11 @@ fn serve_connection(
     }
     socket.send(Message::Binary(bytes.into()))?;
     loop {
-        let Frame::Request { id, request } = receive(&mut socket)? else { return Ok(()) };
+        let (id, request) = match receive(&mut socket)? {
+            Frame::Request { id, request } => (id, request),
+            Frame::Watch(_) => continue,
+            _ => return Ok(()),
+        };
         let _ = requests.send(request);
         let action = next();
         match &action {

@@ -168,11 +168,12 @@ fn put(tape: &mut Tape) -> Put {
 
 fn read(tape: &mut Tape) -> Read {
     let revision = (tape.below(2) == 0).then(|| revision(tape));
-    match tape.below(6) {
+    match tape.below(7) {
         0 => Read::History { key: key(tape), before: revision },
         1 => Read::Lease { id: lease(tape), keys: true },
         2 => Read::Hash { revision },
         3 => Read::Txn(txn(tape, 0)),
+        4 => Read::Scan { keys: keys(tape), revision, limit: 1, keys_only: false },
         _ => Read::Range(range(tape)),
     }
 }

@@ -446,7 +446,9 @@ impl fmt::Display for Worded<'_, Request> {
             Request::Read { read: Read::List { prefix, .. }, .. } => {
                 write!(f, "list {}", Abbreviated(prefix))
             }
-            Request::Read { read: Read::Range(_), .. } => write!(f, "get a range of keys"),
+            Request::Read { read: Read::Range(_) | Read::Scan { .. }, .. } => {
+                write!(f, "get a range of keys")
+            }
             Request::Read { read: Read::Txn(_), .. } => write!(f, "transaction that only reads"),
             Request::Read { read: Read::History { key, .. }, .. } => {
                 write!(f, "history of {}", Abbreviated(key))

@@ -163,6 +163,20 @@ pub enum Read {
         #[serde(default)]
         revision: Option<Revision>,
     },
+    /// Reads the first page of a range in key order. Unlike [`Read::Range`], it obeys the node's
+    /// limits on a page, and its `count` covers only that page, so its cost is bounded.
+    Scan {
+        /// The keys to read.
+        keys: KeyRange,
+        /// Read the store as it was at this revision. The default is the current state.
+        #[serde(default)]
+        revision: Option<Revision>,
+        /// The maximum number of items. The node's own limit also applies.
+        limit: u32,
+        /// Whether to omit the values.
+        #[serde(default)]
+        keys_only: bool,
+    },
 }
 
 /// What applying a [`Write`] did. It is small, because sessions cache it.
@@ -206,7 +220,7 @@ pub enum Found {
         /// The cursor for the next page, if any.
         next: Option<Bytes>,
     },
-    /// The result of [`Read::Range`].
+    /// The result of [`Read::Range`] or [`Read::Scan`].
     Range(RangeResult),
     /// The result of [`Read::Txn`].
     Txn(TxnResult),
@@ -344,7 +358,7 @@ impl Read {
             Self::List { prefix, after, .. } => {
                 prefix.len().max(after.as_ref().map_or(0, |after| after.len()))
             }
-            Self::Range(range) => range.keys.size(),
+            Self::Range(Range { keys, .. }) | Self::Scan { keys, .. } => keys.size(),
             Self::Txn(txn) => txn.size(),
             Self::Lease { .. } | Self::Leases | Self::Hash { .. } => 0,
         }
@@ -358,7 +372,7 @@ impl Read {
     pub fn validate(&self) -> Result<(), Error> {
         match self {
             Self::Get { key } | Self::History { key, .. } => check_key(key),
-            Self::Range(range) => check_keys(&range.keys),
+            Self::Range(Range { keys, .. }) | Self::Scan { keys, .. } => check_keys(keys),
             Self::Txn(txn) if txn.is_read_only() => txn.validate(),
             Self::Txn(_) => Err(Error::Invalid {
                 reason: "the transaction has puts or deletes; send it as a write".to_owned(),

@@ -11,7 +11,7 @@ use crate::store::command::{Found, History, LeaseList, Read, StoreHash};
 use crate::store::key::Key;
 use crate::store::lease::LeaseInfo;
 use crate::store::mvcc::{Budget, Position, ReadError};
-use crate::store::range::Item;
+use crate::store::range::{Item, RangeResult};
 
 impl Store {
     /// Serves a read from the current state.
@@ -50,6 +50,22 @@ impl Store {
             }
             Read::Hash { revision } => {
                 Found::Hash(self.checksum(revision.unwrap_or(self.revision()), budget)?)
+            }
+            Read::Scan { keys, revision, limit, keys_only } => {
+                revision.map_or(Ok(()), |revision| self.mvcc.check_readable(revision))?;
+                let at = revision.map_or(self.mvcc.head(), Position::after);
+                let mut page = Page::new((*limit as usize).max(1), limits);
+                let entries = self.mvcc.index().iter_from(&Key::new(keys.start()));
+                for (_, newest) in entries.take_while(|(key, _)| keys.contains(key.as_bytes())) {
+                    budget.spend(1)?;
+                    let version = self.mvcc.version_at(newest, at, budget)?;
+                    if version.is_some_and(|version| !page.push(version.item(*keys_only))) {
+                        break;
+                    }
+                }
+                let (count, more) = (page.items.len() as u64, page.is_cut);
+                let (revision, items) = (self.revision(), page.items);
+                Found::Range(RangeResult { revision, items, count, more })
             }
         })
     }

@@ -1,13 +1,13 @@
 //! Command-line definition and help texts of `raft-cli`.
 
-use super::values::{node_id, seconds};
-use super::{bench, events, member};
+use super::values::{lease_id, node_id, revision, seconds, ttl};
+use super::{bench, events, lease, lock, member, txn, watch};
 use crate::error::StartupError;
 use crate::net::address::Addresses;
 use clap::error::ErrorKind;
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
-use raft_core::id::NodeId;
+use raft_core::id::{LeaseId, NodeId, Revision};
 use std::ffi::OsString;
 use std::time::Duration;
 
@@ -15,8 +15,9 @@ const EXAMPLES: &str = "\
 Examples:
   raft-cli set name Alice
   raft-cli get name
-  raft-cli set lock me --if-absent
   raft-cli list user/ --limit 10
+  raft-cli watch user/ --prefix
+  raft-cli lock backup -- ./backup.sh
   raft-cli --cluster db1:8001,db2:8001,db3:8001 status
   raft-cli member add db4:8001 --dry-run";
 
@@ -25,7 +26,7 @@ Exit codes:
   0  done
   1  anything else, such as a rejected membership change
   2  usage: unknown flag, bad value
-  3  key not found
+  3  key or lease not found
   4  condition failed
   5  no leader, no quorum or no node reachable: nothing was done
   6  outcome unknown: the request may or may not take effect
@@ -43,19 +44,34 @@ Examples:
   raft-cli set lock me --if-absent
   raft-cli set counter 2 --if-value 1
   raft-cli set name Bob --if-revision 17
+  raft-cli set session/7 Alice --ttl 30
   raft-cli set picture --stdin < picture.png
   raft-cli set offset -- --5          a value that begins with dashes";
 
 const GET_EXAMPLES: &str = "\
 Examples:
   raft-cli get name
+  raft-cli get name --revision 17
   raft-cli --raw get picture > picture.png
   raft-cli --json get name            value and revisions
   raft-cli --cluster db1:8001 get name --local";
 
 const DELETE_EXAMPLES: &str = "\
 Examples:
-  raft-cli delete name";
+  raft-cli delete name
+  raft-cli delete user/ --prefix      all keys that start with user/, in one revision";
+
+const HISTORY_EXAMPLES: &str = "\
+Examples:
+  raft-cli history name
+Each line has a revision, PUT or DELETE, the key and the value, separated by tabs and escaped as in
+`list`. Versions that were replaced before the last compaction are gone.";
+
+const COMPACT_EXAMPLES: &str = "\
+Examples:
+  raft-cli compact                    keep only the current version of each key
+  raft-cli compact 1700
+The cluster also compacts by itself; see --history-retention in raft-kv --help.";
 
 const LIST_EXAMPLES: &str = "\
 Examples:
@@ -64,7 +80,7 @@ Examples:
   raft-cli list --keys-only | wc -l
   raft-cli --cluster db1:8001 list --local    works without a quorum
 Tabs, line breaks, backslashes and bytes that are not UTF-8 print as \\t, \\n, \\r, \\\\ and \\xFF.
-Each page of results is a separate read, so keys may change between pages.";
+The whole list shows the store at one revision.";
 
 const STATUS_EXAMPLES: &str = "\
 Examples:
@@ -129,6 +145,12 @@ pub(super) enum Command {
         /// Read the value from standard input
         #[arg(long, conflicts_with = "value")]
         stdin: bool,
+        /// Delete the key after this many seconds (at least 2), by attaching it to a new lease
+        #[arg(long, value_name = "SECS", value_parser = ttl, conflicts_with = "lease")]
+        ttl: Option<u64>,
+        /// Attach the key to this lease, so that it is deleted when the lease ends
+        #[arg(long, value_name = "ID", value_parser = lease_id)]
+        lease: Option<LeaseId>,
         #[command(flatten)]
         condition: ConditionArgs,
     },
@@ -137,6 +159,9 @@ pub(super) enum Command {
     Get {
         /// The key
         key: OsString,
+        /// Read the store as it was at this revision
+        #[arg(long, value_name = "R", value_parser = revision)]
+        revision: Option<Revision>,
         /// Read the contacted node's local state, which may be stale; works without a quorum
         #[arg(long)]
         local: bool,
@@ -146,6 +171,9 @@ pub(super) enum Command {
     Delete {
         /// The key
         key: OsString,
+        /// Delete all keys that start with KEY
+        #[arg(long)]
+        prefix: bool,
     },
     /// List keys and their values in key order
     #[command(after_help = LIST_EXAMPLES)]
@@ -159,9 +187,40 @@ pub(super) enum Command {
         /// Omit the values
         #[arg(long)]
         keys_only: bool,
+        /// Read the store as it was at this revision
+        #[arg(long, value_name = "R", value_parser = revision)]
+        revision: Option<Revision>,
         /// Read the contacted node's local state, which may be stale; works without a quorum
         #[arg(long)]
         local: bool,
+    },
+    /// Print the retained versions of a key, oldest first
+    #[command(after_help = HISTORY_EXAMPLES)]
+    History {
+        /// The key
+        key: OsString,
+    },
+    /// Execute a transaction, given as JSON on standard input
+    #[command(after_help = txn::EXAMPLES)]
+    Txn,
+    /// Print the changes to keys as they happen, or run a command for each
+    #[command(after_help = watch::EXAMPLES)]
+    Watch(watch::WatchArgs),
+    /// Manage leases, which delete their keys unless they are kept alive
+    #[command(subcommand, after_help = lease::EXAMPLES)]
+    Lease(lease::Command),
+    /// Run a command while holding a lock
+    #[command(after_help = lock::LOCK_EXAMPLES)]
+    Lock(lock::LockArgs),
+    /// Campaign in an election, or observe its leader
+    #[command(after_help = lock::ELECT_EXAMPLES)]
+    Elect(lock::ElectArgs),
+    /// Discard the history before a revision
+    #[command(after_help = COMPACT_EXAMPLES)]
+    Compact {
+        /// The oldest revision that stays readable [default: the current revision]
+        #[arg(value_parser = revision)]
+        revision: Option<Revision>,
     },
     /// Show the status of every node
     #[command(after_help = STATUS_EXAMPLES)]

@@ -11,6 +11,8 @@ pub(super) enum CliError {
     Request(ClientError),
     /// Writing to standard output failed.
     Output(io::Error),
+    /// Exit with this code and no message, to pass on how a child process ended.
+    Exit(u8),
     /// Any other error. `code` is the stable code for `--json`.
     Other { code: &'static str, message: String, exit_code: u8 },
 }
@@ -18,9 +20,7 @@ pub(super) enum CliError {
 impl CliError {
     /// The error for a reply whose type does not match the request.
     pub(super) fn unexpected_reply(reply: &Reply) -> Self {
-        let reason =
-            format!("unexpected reply ({reply:?}); use the same version of raft-cli and raft-kv");
-        Self::Request(ClientError::Api(Error::Invalid { reason }))
+        Self::Request(ClientError::unexpected(reply))
     }
 }
 

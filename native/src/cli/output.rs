@@ -35,6 +35,21 @@ impl Output {
         })
     }
 
+    /// Prints one line: `value` with `--json`, and `text` otherwise.
+    pub(super) fn line(&self, value: &impl Serialize, text: &str) -> io::Result<()> {
+        if self.json { self.json(value) } else { print(|out| writeln!(out, "{text}")) }
+    }
+
+    /// Prints one version of a key as a put or a delete.
+    pub(super) fn change(&self, item: &Item) -> io::Result<()> {
+        let (revision, key) = (item.mod_revision, escape(&item.key));
+        let text = match &item.value {
+            Some(value) => format!("{revision}\tPUT\t{key}\t{}", escape(value)),
+            None => format!("{revision}\tDELETE\t{key}"),
+        };
+        self.line(&ItemWithEvent { event: event_name(item), item }, &text)
+    }
+
     /// Prints the result of a set or delete.
     pub(super) fn written(
         &self,
@@ -152,8 +167,20 @@ struct ItemWithNode<'a> {
     node: Option<NodeId>,
 }
 
+#[derive(Serialize)]
+struct ItemWithEvent<'a> {
+    event: &'static str,
+    #[serde(flatten)]
+    item: &'a Item,
+}
+
+/// Names the kind of change that produced `item`.
+pub(super) fn event_name(item: &Item) -> &'static str {
+    if item.value.is_some() { "put" } else { "delete" }
+}
+
 /// Escapes bytes unambiguously, so that the result contains no tabs or line breaks.
-fn escape(bytes: &[u8]) -> String {
+pub(super) fn escape(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {

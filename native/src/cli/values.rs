@@ -1,6 +1,12 @@
-//! Parsers for argument values that several subcommands share.
+//! Parsers for the arguments and input that several subcommands share.
 
-use raft_core::id::NodeId;
+use super::error::CliError;
+use raft_core::bytes::Bytes;
+use raft_core::id::{LeaseId, NodeId, Revision};
+use raft_core::store::lease::TTL_MAX;
+use std::ffi::OsString;
+use std::io::{self, Read as _};
+use std::os::unix::ffi::OsStringExt as _;
 use std::time::Duration;
 
 /// Parses a duration in seconds, from 1 ms to 1 day.
@@ -18,5 +24,46 @@ pub(super) fn node_id(text: &str) -> Result<NodeId, String> {
     match text.parse() {
         Ok(id) if id > 0 => Ok(NodeId(id)),
         _ => Err("expected a node ID, such as 2".to_owned()),
+    }
+}
+
+/// Parses a revision. Revisions start at 1.
+pub(super) fn revision(text: &str) -> Result<Revision, String> {
+    match text.parse() {
+        Ok(revision) if revision > 0 => Ok(Revision(revision)),
+        _ => Err("expected a revision, such as 17".to_owned()),
+    }
+}
+
+/// Parses a time to live in whole seconds.
+pub(super) fn ttl(text: &str) -> Result<u64, String> {
+    match text.parse() {
+        Ok(ttl @ 1..=TTL_MAX) => Ok(ttl),
+        _ => Err(format!("expected a whole number of seconds from 1 to {TTL_MAX}")),
+    }
+}
+
+/// Parses a lease ID, which is hexadecimal as in etcdctl.
+pub(super) fn lease_id(text: &str) -> Result<LeaseId, String> {
+    match u64::from_str_radix(text, 16) {
+        Ok(id) if id > 0 => Ok(LeaseId(id)),
+        _ => Err("expected a hexadecimal lease ID, as printed by `lease grant`".to_owned()),
+    }
+}
+
+/// Converts an argument to bytes. Keys and values need not be UTF-8.
+pub(super) fn bytes(argument: OsString) -> Bytes {
+    argument.into_vec().into()
+}
+
+/// Reads standard input. Stops one byte past `bytes_max`, which is enough to reject the input.
+pub(super) fn read_stdin(bytes_max: usize) -> Result<Vec<u8>, CliError> {
+    let mut bytes = Vec::new();
+    match io::stdin().take(bytes_max as u64 + 1).read_to_end(&mut bytes) {
+        Ok(_) => Ok(bytes),
+        Err(error) => {
+            let message = format!("cannot read standard input ({error}); check the file or pipe");
+            Err(CliError::Other { code: "io", message, exit_code: 1 })
+        }
     }
 }

@@ -1,5 +1,5 @@
 //! The source of the core's [`Instant`]s: a monotonic clock that keeps running while the machine is
-//! suspended. A read lease must expire even if the leader sleeps through it.
+//! suspended. A lease must expire even if its holder sleeps through it.
 
 use raft_core::time::Instant;
 use rustix::time::{ClockId, clock_gettime};

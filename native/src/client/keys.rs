@@ -1,0 +1,220 @@
+//! Typed reads and writes of keys. Reads are linearizable, and every method can fail as
+//! [`Client::request`] does.
+
+use super::{Client, ClientError};
+use raft_core::bytes::Bytes;
+use raft_core::error::Error;
+use raft_core::id::Revision;
+use raft_core::request::{Consistency, Reply, Request};
+use raft_core::store::command::{Condition, Read, Write};
+use raft_core::store::range::{Item, KeyRange, Range, RangeResult};
+use raft_core::store::txn::{Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnResult};
+
+/// The result of writing one key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Written {
+    /// The store's revision after the write.
+    pub revision: Revision,
+    /// Whether the key existed before.
+    pub existed: bool,
+}
+
+/// The result of deleting a range of keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Deleted {
+    /// The store's revision after the delete.
+    pub revision: Revision,
+    /// The number of keys deleted.
+    pub count: u64,
+}
+
+/// Reads a range of any size page by page, in key order and at one revision.
+#[derive(Clone, Debug)]
+pub struct Scan {
+    /// The keys that have not been read yet.
+    remaining: Option<KeyRange>,
+    /// The revision to read. If it is `None`, the first page sets it to the current one.
+    pub revision: Option<Revision>,
+    /// The maximum number of items still to read.
+    pub limit: u64,
+    /// Whether to omit the values.
+    pub keys_only: bool,
+    /// The consistency of each page's read.
+    pub consistency: Consistency,
+}
+
+impl Scan {
+    /// Prepares a linearizable read of all current items in `keys`.
+    pub fn new(keys: KeyRange) -> Self {
+        let (remaining, consistency) = (Some(keys), Consistency::Linearizable);
+        Self { remaining, revision: None, limit: u64::MAX, keys_only: false, consistency }
+    }
+
+    /// Reads the next page, or returns `None` after the last one.
+    ///
+    /// # Errors
+    /// [`Error::Compacted`] if the revision is compacted before the scan ends.
+    pub async fn next_page(
+        &mut self,
+        client: &mut Client,
+    ) -> Result<Option<Vec<Item>>, ClientError> {
+        let Some(keys) = self.remaining.clone().filter(|_| self.limit > 0) else { return Ok(None) };
+        let (end, limit) = (keys.end(), u32::try_from(self.limit).unwrap_or(u32::MAX));
+        let read = Read::Scan { keys, revision: self.revision, limit, keys_only: self.keys_only };
+        let page =
+            match client.request(Request::Read { read, consistency: self.consistency }).await? {
+                Reply::Range(page) => page,
+                reply => return Err(ClientError::unexpected(&reply)),
+            };
+        self.revision.get_or_insert(page.revision);
+        self.limit = self.limit.saturating_sub(page.items.len() as u64);
+        self.remaining = page.items.last().filter(|_| page.more).map(|last| {
+            let start = [&last.key[..], &[0]].concat().into();
+            match end {
+                Some(end) => KeyRange::Between { start, end },
+                None => KeyRange::From(start),
+            }
+        });
+        Ok(Some(page.items))
+    }
+}
+
+impl Client {
+    /// Reads a key, or returns `None` if it does not exist.
+    pub async fn get(&mut self, key: impl Into<Bytes>) -> Result<Option<Item>, ClientError> {
+        Ok(self.range(Range::new(KeyRange::Key(key.into()))).await?.items.pop())
+    }
+
+    /// Reads a range in one response. For a large range, use [`Client::list`] or a [`Scan`].
+    ///
+    /// # Errors
+    /// [`Error::Compacted`] or [`Error::FutureRevision`] if the range's revision is not readable,
+    /// and [`Error::TooLarge`] if the result does not fit into one frame.
+    pub async fn range(&mut self, range: Range) -> Result<RangeResult, ClientError> {
+        match self.read(Read::Range(range)).await? {
+            Reply::Range(result) => Ok(result),
+            reply => Err(ClientError::unexpected(&reply)),
+        }
+    }
+
+    /// Reads all items in `keys` with a [`Scan`], and returns them with the revision that they were
+    /// read at. A watch from the next revision reports exactly the changes since.
+    pub async fn list(&mut self, keys: KeyRange) -> Result<(Vec<Item>, Revision), ClientError> {
+        let (mut scan, mut items) = (Scan::new(keys), Vec::new());
+        while let Some(page) = scan.next_page(self).await? {
+            items.extend(page);
+        }
+        Ok((items, scan.revision.unwrap_or_default()))
+    }
+
+    /// Reads the retained versions of a key, oldest first. A delete has no value.
+    pub async fn history(&mut self, key: impl Into<Bytes>) -> Result<Vec<Item>, ClientError> {
+        let (key, mut before, mut items) = (key.into(), None, Vec::new());
+        loop {
+            let page = match self.read(Read::History { key: key.clone(), before }).await? {
+                Reply::History(page) => page,
+                reply => return Err(ClientError::unexpected(&reply)),
+            };
+            items.extend(page.items);
+            before = page.next;
+            if before.is_none() {
+                items.reverse();
+                return Ok(items);
+            }
+        }
+    }
+
+    /// Reads the store's current revision.
+    pub async fn revision(&mut self) -> Result<Revision, ClientError> {
+        Ok(self.range(revision_probe()).await?.revision)
+    }
+
+    /// Sets a key, and detaches it from its lease.
+    pub async fn set(
+        &mut self,
+        key: impl Into<Bytes>,
+        value: impl Into<Bytes>,
+    ) -> Result<Written, ClientError> {
+        let (key, value) = (key.into(), value.into());
+        match self.write(Write::Set { key, value, condition: Condition::Any }).await? {
+            Reply::Written { revision, existed, .. } => Ok(Written { revision, existed }),
+            reply => Err(ClientError::unexpected(&reply)),
+        }
+    }
+
+    /// Executes `put`, which may name a lease, provided that `condition` holds for its key.
+    ///
+    /// # Errors
+    /// [`Error::ConditionFailed`] or [`Error::LeaseNotFound`].
+    pub async fn put(&mut self, put: Put, condition: Condition) -> Result<Written, ClientError> {
+        let keys = KeyRange::Key(put.key.clone());
+        let equals = |target| Compare { keys: keys.clone(), relation: Relation::Equal, target };
+        let compare = match condition {
+            Condition::Any => Vec::new(),
+            Condition::Absent => vec![equals(Target::Version(0))],
+            Condition::Value(value) => vec![equals(Target::Value(value))],
+            Condition::Revision(Revision(revision)) => {
+                // A missing key compares as revision 0, but must fail this condition.
+                let revision = i64::try_from(revision).ok().filter(|revision| *revision > 0);
+                vec![equals(Target::ModRevision(revision.unwrap_or(-1)))]
+            }
+        };
+        let before = Op::Range(Range { keys_only: true, ..Range::new(keys) });
+        let (success, failure) = (vec![before.clone(), Op::Put(put)], vec![before]);
+        let result = self.txn(Txn { compare, success, failure }).await?;
+        let Some(OpResult::Range(before)) = result.results.first() else {
+            return Err(ClientError::unexpected(&result));
+        };
+        let revision = before.items.first().map(|item| item.mod_revision);
+        if !result.succeeded {
+            return Err(Error::ConditionFailed { revision }.into());
+        }
+        Ok(Written { revision: result.revision, existed: revision.is_some() })
+    }
+
+    /// Deletes a key, a prefix or any other range, in one revision.
+    pub async fn delete(&mut self, keys: KeyRange) -> Result<Deleted, ClientError> {
+        let result = self.txn(Op::Delete(Delete { keys, previous: false }).into()).await?;
+        match result.results[..] {
+            [OpResult::Delete { revision, deleted, .. }] => {
+                Ok(Deleted { revision, count: deleted })
+            }
+            _ => Err(ClientError::unexpected(&result)),
+        }
+    }
+
+    /// Executes a transaction. A failed comparison is not an error; see [`TxnResult::succeeded`].
+    pub async fn txn(&mut self, txn: Txn) -> Result<TxnResult, ClientError> {
+        let reply = if txn.is_read_only() {
+            self.read(Read::Txn(txn)).await?
+        } else {
+            self.write(Write::Txn(txn)).await?
+        };
+        match reply {
+            Reply::Txn(result) => Ok(result),
+            reply => Err(ClientError::unexpected(&reply)),
+        }
+    }
+
+    /// Discards the history before `revision`, which itself stays readable.
+    ///
+    /// # Errors
+    /// [`Error::Compacted`] if the store is already compacted that far, or
+    /// [`Error::FutureRevision`].
+    pub async fn compact(&mut self, revision: Revision) -> Result<(), ClientError> {
+        self.write(Write::Compact { revision }).await.map(drop)
+    }
+
+    pub(super) async fn read(&mut self, read: Read) -> Result<Reply, ClientError> {
+        self.request(Request::Read { read, consistency: Consistency::Linearizable }).await
+    }
+
+    pub(super) async fn write(&mut self, write: Write) -> Result<Reply, ClientError> {
+        self.request(Request::Write { session: None, write, count_replicas: false }).await
+    }
+}
+
+/// The cheapest read that returns the store's revision.
+pub(super) fn revision_probe() -> Range {
+    Range { count_only: true, ..Range::new(KeyRange::Key("\0".into())) }
+}
