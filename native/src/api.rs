@@ -38,8 +38,8 @@ pub struct Api {
 }
 
 impl Api {
-    /// Creates the API of `node`, in a cluster whose members are at `addresses`. `first_client` must
-    /// be random; see [`Handle::new`].
+    /// Creates the API of `node`, in a cluster whose members are at `addresses`. `first_client`
+    /// must be random; see [`Handle::new`].
     pub fn new(node: Arc<LocalNode>, addresses: &[String], first_client: u64) -> Self {
         let hosts = AllowedHosts::new(&node.address, addresses);
         let timing = node.inbox.timing();

@@ -62,7 +62,8 @@ async fn health(State(backend): State<Backend>, uri: Uri) -> axum::response::Res
     json_response(status, body.to_string())
 }
 
-/// Checks that the node has disk space and can serve a read. An error is the reason in etcd's words.
+/// Checks that the node has disk space and can serve a read. An error is the reason in etcd's
+/// words.
 async fn check_health(backend: &Backend, query: &str) -> Result<(), String> {
     let has = |parameter| query.split('&').any(|it| it == parameter);
     let failed = |status: Status| format!("RANGE ERROR:{}", status.message());

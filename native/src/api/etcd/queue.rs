@@ -125,7 +125,10 @@ async fn join(backend: &Backend, contender: &Contender) -> Result<(Place, bool),
     enqueue.success.extend(reads.clone());
     enqueue.failure.extend(reads);
     let result = backend.execute(enqueue, Consistency::Linearizable).await?;
-    let (joined_at, is_new) = (result.revision, result.succeeded);
+    let has_new_value = matches!(result.results.first(), Some(OpResult::Txn(it)) if it.succeeded);
+    // etcd replaces the value in a later step, and reports the revision before that.
+    let joined_at = if has_new_value { result.revision.prev() } else { result.revision };
+    let is_new = result.succeeded;
     let [Some(own), Some(first)] = first_items(result)? else {
         return Err(errors::unexpected_reply());
     };

@@ -82,6 +82,8 @@ struct WatchState {
     allows_fragments: bool,
     /// Whether the watch has had events in the current progress interval.
     is_active: bool,
+    /// Whether a progress report has been requested and has not arrived.
+    awaits_progress: bool,
     /// The changes of a revision that is not complete yet.
     held: Vec<Arc<KeyChange>>,
 }
@@ -105,7 +107,7 @@ impl Session {
                         self.on_response(response).await?;
                     }
                 }
-                _ = ticks.tick() => self.request_progress_of_idle_watches().await,
+                _ = ticks.tick() => self.request_progress_of_idle_watches().await?,
             }
         }
     }
@@ -168,11 +170,20 @@ impl Session {
         }
     }
 
-    async fn request_progress_of_idle_watches(&mut self) {
+    async fn request_progress_of_idle_watches(&mut self) -> Result<(), Status> {
+        // Reports must not pile up for a slow client. But the store drops some requests, so they
+        // are repeated once no response is waiting.
+        let waiting = self.store.receive().now_or_never();
         for (id, state) in &mut self.watches {
-            if !mem::take(&mut state.is_active) && state.wants_progress {
+            let is_idle = !mem::take(&mut state.is_active);
+            if is_idle && state.wants_progress && (!state.awaits_progress || waiting.is_none()) {
+                state.awaits_progress = true;
                 self.store.send(WatchRequest::Progress { id: Some(*id) }).await;
             }
+        }
+        match waiting {
+            Some(response) => self.on_response(response).await,
+            None => Ok(()),
         }
     }
 
@@ -190,7 +201,12 @@ impl Session {
                 }
                 pb::WatchResponse { created: true, ..self.response(id, revision) }
             }
-            WatchEvent::Progress { id } => self.response(id.unwrap_or(NO_WATCH), revision),
+            WatchEvent::Progress { id } => {
+                if let Some(state) = id.and_then(|id| self.watches.get_mut(&id)) {
+                    state.awaits_progress = false;
+                }
+                self.response(id.unwrap_or(NO_WATCH), revision)
+            }
             WatchEvent::Compacted { id, compact_revision } => {
                 self.watches.remove(&id);
                 if self.compacted.len() >= COMPACTED_MAX {

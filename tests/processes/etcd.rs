@@ -1,0 +1,266 @@
+//! The etcd API, over gRPC and JSON.
+
+use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
+use crate::http::http_request;
+use crate::load::block_on;
+use futures_util::future::join_all;
+use futures_util::stream;
+use raft_etcd_api::etcdserverpb::cluster_client::ClusterClient;
+use raft_etcd_api::etcdserverpb::kv_client::KvClient;
+use raft_etcd_api::etcdserverpb::lease_client::LeaseClient;
+use raft_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
+use raft_etcd_api::etcdserverpb::watch_client::WatchClient;
+use raft_etcd_api::etcdserverpb::watch_request::RequestUnion;
+use raft_etcd_api::etcdserverpb::{self as pb, WatchResponse};
+use raft_etcd_api::mvccpb::event::EventType;
+use raft_etcd_api::v3lockpb::lock_client::LockClient;
+use raft_etcd_api::v3lockpb::{LockRequest, UnlockRequest};
+use serde_json::{Value, json};
+use std::cell::Cell;
+use tokio::time::timeout;
+use tonic::transport::Channel;
+use tonic::{Code, Request, Status, Streaming};
+
+async fn connect(cluster: &Cluster, id: u64) -> Channel {
+    let endpoint = Channel::from_shared(format!("http://{}", cluster.address(id))).unwrap();
+    endpoint.timeout(WAIT_TIMEOUT).connect().await.unwrap()
+}
+
+fn follower(cluster: &Cluster) -> u64 {
+    cluster.leader() % 3 + 1
+}
+
+/// Returns the revision of the put.
+async fn put(channel: &Channel, key: &str, value: Vec<u8>) -> Result<i64, Status> {
+    let (key, value) = (key.to_owned().into(), value.into());
+    let request = pb::PutRequest { key, value, ..Default::default() };
+    Ok(KvClient::new(channel.clone()).put(request).await?.into_inner().header.unwrap().revision)
+}
+
+async fn grant(channel: &Channel, id: i64) {
+    let request = pb::LeaseGrantRequest { id, ttl: 600 };
+    LeaseClient::new(channel.clone()).lease_grant(request).await.unwrap();
+}
+
+/// Watches all keys on a half-closed stream, and returns it once the watch exists.
+async fn watch(channel: &Channel, requires_leader: bool) -> Streaming<WatchResponse> {
+    let range_end = "\0".into();
+    let create = pb::WatchCreateRequest { range_end, prev_kv: true, ..Default::default() };
+    let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let mut request = Request::new(stream::iter([create]));
+    request.metadata_mut().insert("hasleader", requires_leader.to_string().parse().unwrap());
+    let mut client = WatchClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
+    let mut responses = client.watch(request).await.unwrap().into_inner();
+    assert!(next(&mut responses).await.unwrap().created);
+    responses
+}
+
+async fn next<T>(responses: &mut Streaming<T>) -> Result<T, Status> {
+    let message = timeout(WAIT_TIMEOUT, responses.message()).await.expect("a response arrives");
+    Ok(message?.expect("the stream continues"))
+}
+
+#[track_caller]
+fn assert_fails<T>(result: Result<T, Status>, code: Code, text: &str) {
+    let status = result.err().expect("the call fails");
+    assert_eq!((status.code(), status.message()), (code, text));
+}
+
+/// Posts to the gateway, and returns the HTTP status and the body.
+fn post(address: &str, path: &str, body: &str) -> (u16, String) {
+    let request = format!("POST /v3/{path} HTTP/1.1\r\nHost: {address}");
+    let response = http_request(address, &request, body.as_bytes());
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
+    (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+}
+
+#[test]
+fn writes_in_flight_at_a_follower_survive_the_leader_and_take_effect_once() {
+    let mut cluster = Cluster::start();
+    let leader = cluster.leader();
+    block_on(async {
+        let channel = connect(&cluster, leader % 3 + 1).await;
+        let mut events = watch(&channel, false).await;
+        let is_killed = Cell::new(false);
+        let writers = join_all((0..16).map(async |writer| {
+            let mut revisions = Vec::new();
+            loop {
+                let is_last = is_killed.get();
+                revisions.push(put(&channel, &writer.to_string(), Vec::new()).await.unwrap());
+                if is_last {
+                    return revisions;
+                }
+            }
+        }));
+        let killer = async {
+            while next(&mut events).await.unwrap().header.unwrap().revision < 100 {}
+            cluster.kill(leader);
+            is_killed.set(true);
+        };
+        let (revisions, ()) = tokio::join!(writers, killer);
+
+        // A write that took effect twice would leave a revision that nobody was told.
+        let mut revisions = revisions.concat();
+        revisions.push(put(&channel, "last", Vec::new()).await.unwrap());
+        revisions.sort_unstable();
+        assert_eq!(revisions, (2..).take(revisions.len()).collect::<Vec<i64>>());
+    });
+}
+
+#[test]
+fn a_large_revision_arrives_whole_and_bad_requests_get_the_errors_of_etcd() {
+    let cluster = Cluster::start_with_size(1, 0);
+    block_on(async {
+        let channel = connect(&cluster, 1).await;
+        for key in ["a", "b", "c", "d", "e"] {
+            put(&channel, key, vec![0; 1 << 20]).await.unwrap();
+        }
+        let mut events = watch(&channel, false).await;
+        let mut kv = KvClient::new(channel.clone());
+        let (key, range_end) = ("a".into(), "z".into());
+        kv.delete_range(pb::DeleteRangeRequest { key, range_end, prev_kv: false }).await.unwrap();
+        let deletes = next(&mut events).await.unwrap().events;
+        let sizes = deletes.iter().map(|event| event.prev_kv.as_ref().unwrap().value.len());
+        assert_eq!(sizes.collect::<Vec<_>>(), [1 << 20; 5]);
+
+        let invalid = Code::InvalidArgument;
+        let put_zeros = |key, size| put(&channel, key, vec![0; size]);
+        assert_fails(put_zeros("", 0).await, invalid, "etcdserver: key is not provided");
+        assert_fails(put_zeros("a", 1_600_000).await, invalid, "etcdserver: request is too large");
+        assert_eq!(put_zeros("a", 2_200_000).await.unwrap_err().code(), Code::ResourceExhausted);
+        let future = pb::RangeRequest { key: "a".into(), revision: 8, ..Default::default() };
+        let text = "etcdserver: mvcc: required revision is a future revision";
+        assert_fails(kv.range(future).await, Code::OutOfRange, text);
+    });
+}
+
+#[test]
+fn renewals_on_one_stream_are_answered_in_order() {
+    let cluster = Cluster::start_with_size(1, 0);
+    block_on(async {
+        let channel = connect(&cluster, 1).await;
+        grant(&channel, 7).await;
+        let requests = stream::iter((1..=2_000).map(|id| pb::LeaseKeepAliveRequest { id }));
+        let responses = LeaseClient::new(channel).lease_keep_alive(requests).await;
+        let mut responses = responses.unwrap().into_inner();
+        for id in 1..=2_000 {
+            let response = next(&mut responses).await.unwrap();
+            assert_eq!((response.id, response.ttl), (id, if id == 7 { 600 } else { 0 }));
+        }
+        assert_eq!(responses.message().await.unwrap(), None);
+    });
+}
+
+#[test]
+fn a_waiter_that_goes_away_leaves_the_queue_of_a_lock() {
+    let cluster = Cluster::start_with_size(1, 0);
+    block_on(async {
+        let channel = connect(&cluster, 1).await;
+        let mut events = watch(&channel, false).await;
+        let mut expect = async |kind: EventType, key: &str| {
+            let event = next(&mut events).await.unwrap().events.remove(0);
+            assert_eq!((event.r#type(), &event.kv.unwrap().key[..]), (kind, key.as_bytes()));
+        };
+        let mut calls = Vec::new();
+        for lease in 1..=3 {
+            grant(&channel, lease).await;
+            let mut client = LockClient::new(channel.clone());
+            let request = LockRequest { name: "lock".into(), lease };
+            calls.push(tokio::spawn(async move { client.lock(request).await.unwrap() }));
+            expect(EventType::Put, &format!("lock/{lease}")).await;
+        }
+        let [holder, quitter, waiter] = calls.try_into().unwrap();
+        quitter.abort();
+        expect(EventType::Delete, "lock/2").await;
+
+        let key = holder.await.unwrap().into_inner().key;
+        let unlocked = LockClient::new(channel.clone()).unlock(UnlockRequest { key }).await;
+        let locked = waiter.await.unwrap().into_inner();
+        assert_eq!(locked.key, "lock/3");
+        assert_eq!(locked.header, unlocked.unwrap().into_inner().header);
+    });
+}
+
+#[test]
+fn streams_end_without_a_leader_if_they_require_one_and_at_shutdown() {
+    let mut cluster = Cluster::start();
+    let survivor = follower(&cluster);
+    block_on(async {
+        let channel = connect(&cluster, survivor).await;
+        // A linearizable request, after which the node has a leader and the cluster's state.
+        put(&channel, "key", Vec::new()).await.unwrap();
+        let (mut strict, mut patient) = (watch(&channel, true).await, watch(&channel, false).await);
+        (1..=3).filter(|id| *id != survivor).for_each(|id| cluster.kill(id));
+        assert_fails(next(&mut strict).await, Code::Unavailable, "etcdserver: no leader");
+
+        let mut request = Request::new(pb::RangeRequest::default());
+        request.metadata_mut().insert("hasleader", "true".parse().unwrap());
+        let refused = KvClient::new(channel.clone()).range(request).await;
+        assert_fails(refused, Code::Unavailable, "etcdserver: no leader");
+        let request = pb::MemberListRequest { linearizable: true };
+        let list = ClusterClient::new(channel).member_list(request).await.unwrap();
+        assert_eq!(list.get_ref().members.len(), 3);
+
+        let stopping = tokio::task::spawn_blocking(move || cluster.terminate(survivor).0);
+        assert_fails(next(&mut patient).await, Code::Unavailable, "etcdserver: server stopped");
+        assert_eq!(stopping.await.unwrap(), 0);
+    });
+}
+
+#[test]
+fn a_follower_adds_a_member_before_it_starts_and_moves_the_leader() {
+    let mut cluster = Cluster::start_with_size(3, 1);
+    let follower = follower(&cluster);
+    let url = format!("http://{}", cluster.address(4));
+    let add = json!({ "peerURLs": [url] }).to_string();
+    let call = |cluster: &Cluster, path: &str, body: &str| -> Value {
+        serde_json::from_str(&post(cluster.address(follower), path, body).1).unwrap()
+    };
+    let added = call(&cluster, "cluster/member/add", &add);
+    assert_eq!(added["member"], json!({ "ID": "4", "peerURLs": [url], "isLearner": true }));
+    let again = call(&cluster, "cluster/member/add", &add);
+    assert_eq!(again["message"], "etcdserver: Peer URLs already exists");
+
+    cluster.start_node(4);
+    let voter = json!({ "ID": "4", "name": "node-4", "peerURLs": [url], "clientURLs": [url] });
+    wait_until("node 4 votes", || call(&cluster, "cluster/member/list", "")["members"][3] == voter);
+    block_on(async {
+        let channel = connect(&cluster, follower).await;
+        let mut maintenance = MaintenanceClient::new(channel);
+        maintenance.move_leader(pb::MoveLeaderRequest { target_id: follower }).await.unwrap();
+        let status = maintenance.status(pb::StatusRequest {}).await.unwrap();
+        assert_eq!(status.get_ref().leader, follower);
+    });
+    let removed = call(&cluster, "cluster/member/remove", r#"{"ID":4}"#);
+    assert_eq!(removed["members"].as_array().map(Vec::len), Some(3), "{removed}");
+}
+
+#[test]
+fn the_gateway_speaks_the_json_of_etcd_and_shares_keys_with_the_other_apis() {
+    let cluster = Cluster::start_with_size(1, 0);
+    let address = cluster.address(1);
+    let call = |path: &str, body: &str| {
+        let (status, body) = post(address, path, body);
+        (status, serde_json::from_str::<Value>(&body).unwrap())
+    };
+    assert_eq!(call("kv/put", r#"{"key":"YQ==","value":"Yg=="}"#).1["header"]["revision"], "2");
+    let get = format!("GET /v1/kv/a HTTP/1.1\r\nHost: {address}");
+    assert!(http_request(address, &get, b"").ends_with("\r\n\r\nb"));
+    assert_eq!(
+        call("kv/range", r#"{"key":"YQ","keysOnly":true}"#).1["kvs"],
+        json!([{ "key": "YQ==", "create_revision": "2", "mod_revision": "2", "version": "1" }])
+    );
+    let text = "etcdserver: requested lease not found";
+    let not_found = json!({ "code": 5, "error": text, "message": text });
+    assert_eq!(call("lease/revoke", r#"{"ID":5}"#), (404, not_found));
+    assert_eq!(call("auth/user/list", "{}").0, 501);
+
+    // Each message of a stream is one chunk and one line. An unknown lease has no `TTL`.
+    let (status, chunks) = post(address, "lease/keepalive", r#"{"ID":5} {"ID":"6"}"#);
+    let messages = chunks.split("\r\n").filter(|chunk| chunk.ends_with("}\n"));
+    let results = messages.map(|chunk| {
+        let result = &serde_json::from_str::<Value>(chunk).unwrap()["result"];
+        json!([result["ID"], result["TTL"]])
+    });
+    assert_eq!((status, results.collect()), (200, json!([["5", null], ["6", null]])));
+}
