@@ -39,7 +39,7 @@ fn heartbeat() -> Body {
 
 fn reply(match_index: u64) -> Body {
     let result = AppendResult::Matched { match_index: Index(match_index) };
-    Body::AppendEntriesReply { stream: StreamId(1), round: Round(1), result }
+    Body::AppendEntriesReply { stream: StreamId(1), round: Round(1), result, lease_promise_ms: 0 }
 }
 
 fn send(cluster: &mut Fixture, from: u64, to: u64, term: u64, body: Body) -> (Envelope, Stamp) {
