@@ -310,11 +310,21 @@ fn a_cluster_that_does_not_recover_in_time_violates_liveness() {
     assert_eq!(sim.violation().map(|violation| violation.property), Some(Property::Liveness));
 }
 
+/// A run that ends with a stability phase, and has no late message that could excuse an election.
+fn without_planned_faults() -> Sim {
+    let mut options = Options { faults: Options::swarm(1).faults, ..Options::playground(1, 5) };
+    let faults = options.faults.as_mut().expect("a swarm has faults");
+    (faults.phase_duration, faults.recovery_timeout) =
+        (Duration::from_secs(20), Duration::from_secs(600));
+    faults.targeted = TargetedFaults::default();
+    Sim::with_commands(options, [])
+}
+
 #[test]
 fn a_leader_deposed_in_the_stability_phase_violates_stability() {
-    let mut sim = Sim::new(Options::swarm(1));
+    let mut sim = without_planned_faults();
     while sim.sometimes().hits(Point::DeafNode) == 0 {
-        assert!(sim.step(), "seed 1 has a stability phase");
+        assert!(sim.step(), "the run has a stability phase");
     }
     let elections = sim.counters().elections;
     sim.command(Command::PauseLeader);
@@ -329,12 +339,7 @@ fn a_leader_deposed_in_the_stability_phase_violates_stability() {
 
 #[test]
 fn elections_that_are_excused_again_and_again_violate_stability() {
-    let mut options = Options { faults: Options::swarm(1).faults, ..Options::playground(1, 5) };
-    let faults = options.faults.as_mut().expect("a swarm has faults");
-    (faults.phase_duration, faults.recovery_timeout) =
-        (Duration::from_secs(20), Duration::from_secs(600));
-    faults.targeted = TargetedFaults::default();
-    let mut sim = Sim::with_commands(options, []);
+    let mut sim = without_planned_faults();
     let mut phases = 0;
     while sim.step() {
         if sim.sometimes().hits(Point::DeafNode) > phases {

@@ -128,10 +128,12 @@ impl Sim {
         ensure(leases == 0, Property::Lease, || format!("{leases} abandoned leases never end"))
     }
 
-    /// Whether the leader will compact its history when that has aged.
+    /// Whether the leader will compact its history, now or when that ages within the run.
     pub(super) fn is_compaction_pending(&self) -> bool {
         self.leader().is_some_and(|leader| {
-            let retention = self.options.limits_of(leader.raft().id()).history_retention;
+            let mut retention = self.options.limits_of(leader.raft().id()).history_retention;
+            let timeout = self.options.faults.as_ref().map(|faults| faults.recovery_timeout);
+            retention.age = retention.age.filter(|age| Some(*age) < timeout);
             leader.store().compaction_target(retention, ClusterTime(u64::MAX)).is_some()
         })
     }
