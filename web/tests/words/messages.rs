@@ -38,7 +38,7 @@ fn messages_say_why_a_vote_or_an_entry_is_refused() {
         "Will you vote for me in term 2? My log ends with entry 3 of term 1.",
         "No, I voted for node 3 in this term (§5.2).",
         "I lack your entry 3. Try after entry 2 of term 1.",
-        "Store x=2, no-op after entry 2 of term 1. Up to entry 4 all is committed.",
+        "Store x=2, no-op after entry 2 of term 1. Up to entry 3 all is committed.",
     ];
     messages_say(run, &sentences);
 }
@@ -83,6 +83,6 @@ fn answers_to_the_client_name_the_entry() {
 
 #[test]
 fn vote_that_is_refused_for_the_log_names_the_voters_last_entry() {
-    let run = after(&[("crash-1", 0), ("set-x-2", 3), ("crash-4", 1), ("restart-1~fire-1", 0)]);
+    let run = after(&[("crash-1", 0), ("set-x-2", 3), ("crash-4", 0), ("restart-1~fire-1", 0)]);
     messages_say(run, &["No, yours is behind my log, which ends with entry 3 of term 1."]);
 }
