@@ -40,7 +40,7 @@ use recording::{Record, Recording};
 use tape::Tape;
 
 /// The first seed, chosen because the runs from here on take many snapshots and recycle segments.
-const FIRST_RUN: u64 = 102;
+const FIRST_RUN: u64 = 282;
 const RUNS: u64 = 2;
 
 /// The length of a run's tape. One cluster action consumes about three bytes.
@@ -291,7 +291,7 @@ fn second_crash_recovers_what_was_durable_after_the_restart() {
         let mut image_number = 0;
         crash::images(&Directory::default(), &run.recording.steps, |steps, mut dir| {
             image_number += 1;
-            if image_number % 1499 > 0 {
+            if image_number % 1399 > 0 {
                 return;
             }
             let present = run.recording.records_in(&dir, steps);
