@@ -160,7 +160,7 @@ async fn hold(
                 child.stop(lease.ttl() / 10).await;
                 return Err(lost("and the command was stopped"));
             }
-            code = child.wait() => return if code == 0 { Ok(()) } else { Err(CliError::Exit(code)) },
+            code = child.wait() => return Err(CliError::Exit(code)),
             signal = signals.next() => child.signal(signal),
         }
     }
