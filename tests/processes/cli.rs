@@ -174,7 +174,9 @@ fn json_output_has_stable_fields() {
     let error = failed.json_error();
     assert_eq!((failed.code, &error["code"]), (4, &json!("condition_failed")));
     assert_eq!(error["revision"], Value::Null);
-    let too_large = cluster.cli(["--json", "get", &"k".repeat(5_000)]);
+    // No command-line argument can be long enough for a real node to reject it.
+    let node = FakeNode::start(1, vec![reject(Error::TooLarge { limit: 4_096, actual: 5_000 })]);
+    let too_large = cluster.cli(["--json", "--cluster", &node.address, "get", "name"]);
     let error = too_large.json_error();
     assert_eq!((too_large.code, &error["code"]), (8, &json!("too_large")));
     assert_eq!((&error["limit"], &error["actual"]), (&json!(4_096), &json!(5_000)));
@@ -260,6 +262,7 @@ fn every_error_has_its_exit_code_and_a_one_line_message() {
         (Action::Ignore, 6, "may or may not"),
         (reject(Error::Denied { reason: "no; use a token".to_owned() }), 7, "use a token"),
         (reject(Error::Overloaded { retry_after_ms: 5 }), 8, "overloaded"),
+        (reject(Error::TooLarge { limit: 4_096, actual: 5_000 }), 8, "4096"),
         (reject(Error::DiskFull), 8, "disk full"),
     ];
     let foreign = Error::ClusterMismatch { have: ClusterId(1), want: ClusterId(2) };
