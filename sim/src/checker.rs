@@ -359,8 +359,8 @@ impl Checker {
 
     /// Records that a message on a watch stream arrived at a node.
     pub fn on_watch_request(&mut self, node: NodeId, stream: Ticket, request: &WatchRequest) {
-        let revision = self.reference.model.state(self.applied(node)).revision;
-        self.watches.on_request((node, revision), stream, request);
+        let state = self.reference.model.state(self.applied(node));
+        self.watches.on_request((node, state), stream, request);
     }
 
     /// Whether the watches at a node have delivered every change that it has applied.

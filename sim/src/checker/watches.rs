@@ -18,8 +18,8 @@ pub(super) struct Watches(BTreeMap<Ticket, Stream>);
 #[derive(Clone, Debug)]
 struct Stream {
     node: NodeId,
-    /// The watches that await their first response, each with the node's revision at the request.
-    requested: BTreeMap<WatchId, (Watch, Revision)>,
+    /// The watches that await their first response, each with the node's state at the request.
+    requested: BTreeMap<WatchId, (Watch, State)>,
     running: BTreeMap<WatchId, Cursor>,
     /// The bytes of changes that the client has not acknowledged, and the largest single change.
     unacknowledged: usize,
@@ -32,15 +32,17 @@ struct Cursor {
     watch: Watch,
     /// The first change not yet passed: its revision, and its number within that.
     next: (Revision, usize),
-    /// Changes up to this revision, the compacted one at the start, may lack their previous item.
+    /// The compacted revision when the watch was requested, and when it was confirmed. Changes up
+    /// to the one at its creation, which lies between these, lack their previous item.
+    compacted_before: Revision,
     compacted: Revision,
 }
 
 impl Watches {
-    /// Records a request to a node whose store is at `revision`.
+    /// Records a request to a node whose store is in this `state`.
     pub(super) fn on_request(
         &mut self,
-        (node, revision): (NodeId, Revision),
+        (node, state): (NodeId, &State),
         ticket: Ticket,
         request: &WatchRequest,
     ) {
@@ -53,7 +55,7 @@ impl Watches {
         });
         match request {
             WatchRequest::Create { id, watch } => {
-                stream.requested.insert(*id, (watch.clone(), revision));
+                stream.requested.insert(*id, (watch.clone(), state.clone()));
             }
             WatchRequest::Acknowledge { bytes } => {
                 stream.unacknowledged = stream.unacknowledged.saturating_sub(*bytes);
@@ -109,12 +111,17 @@ impl Stream {
         let unknown = "responds although it is not running";
         match event {
             WatchEvent::Created { id } => {
-                let (watch, earliest) = self.requested.remove(id).ok_or("starts unasked")?;
-                require(*revision >= earliest, "starts before it was requested")?;
+                let (watch, before) = self.requested.remove(id).ok_or("starts unasked")?;
+                require(*revision >= before.revision, "starts before it was requested")?;
                 let first = watch.from_revision.unwrap_or(revision.next());
                 sometimes.hit_if(first == state.compacted, Point::WatchFromCompactedRevision);
                 sometimes.hit_if(first > revision.next(), Point::WatchFromFuture);
-                let cursor = Cursor { watch, next: (first, 0), compacted: state.compacted };
+                let cursor = Cursor {
+                    watch,
+                    next: (first, 0),
+                    compacted_before: before.compacted,
+                    compacted: state.compacted,
+                };
                 self.running.insert(*id, cursor);
             }
             WatchEvent::Rejected { id, error } => {
@@ -145,10 +152,11 @@ impl Stream {
                 }
             }
             WatchEvent::Compacted { id, compact_revision } => {
-                let Cursor { watch, next: (next, _), compacted } =
+                let Cursor { watch, next: (next, _), compacted_before, compacted } =
                     self.running.remove(id).ok_or(unknown)?;
                 // The previous items of a revision belong to the revision before it.
-                let oldest = if watch.previous && next > compacted { next.prev() } else { next };
+                let oldest =
+                    if watch.previous && next > compacted_before { next.prev() } else { next };
                 let is_gone = oldest < *compact_revision && *compact_revision <= state.compacted;
                 require(is_gone, "ends as compacted although its history is retained")?;
                 sometimes.hit_if(next < compacted, Point::WatchStartedTooEarly);
