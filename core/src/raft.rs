@@ -161,6 +161,17 @@ pub struct Candidate {
     pub election_deadline: Instant,
 }
 
+/// The kind of campaign to start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Campaign {
+    /// Polls the voters without incrementing the term (thesis §9.6).
+    PreVote,
+    /// An ordinary election (§5.2).
+    Election,
+    /// An election that the leader requested with TimeoutNow (thesis §3.10).
+    Transfer,
+}
+
 /// The effects accumulated since the last [`Raft::output`], except [messages](Raft::take_messages).
 #[derive(Clone, Debug, Default)]
 #[must_use]

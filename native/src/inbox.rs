@@ -18,8 +18,8 @@ use tokio::sync::mpsc;
 /// use stays bounded.
 pub const INBOX_CAPACITY: usize = 256;
 
-/// A watch stream acknowledges responses in steps of this many bytes. It must be below the replica's
-/// `watch_window_bytes`.
+/// A watch stream acknowledges responses in steps of this many bytes. It must be below the
+/// replica's `watch_window_bytes`.
 const ACKNOWLEDGE_BYTES: usize = 128 << 10;
 
 /// An input for the driver.

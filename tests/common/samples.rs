@@ -282,7 +282,7 @@ pub(crate) fn configuration() -> Configuration {
         learners: (3..).map(NodeId).zip(goals).collect(),
         members: [1, 2, 3, 4, 5].map(node).into(),
         cluster_incarnation: Incarnation(1),
-        founders: [Incarnation(1), Incarnation(2)].into(),
+        initial_incarnations: [Incarnation(1), Incarnation(2)].into(),
     }
 }
 

@@ -8,8 +8,8 @@
 //! - A node that has helped to bootstrap another cluster is *superseded*, and stops.
 //!
 //! Terms, log lengths and clocks do not show which of two clusters is older. The order of
-//! incarnations does: a founder existed before its cluster, and its predecessor before that, so a
-//! cluster that admitted the predecessor is the older one.
+//! incarnations does: an initial member existed before its cluster, and its predecessor before
+//! that, so a cluster that admitted the predecessor is the older one.
 
 use crate::id::{EntryId, Incarnation, NodeId};
 use crate::raft::event::{Event, StepDownReason};
@@ -54,7 +54,7 @@ impl Raft {
             if !matches!(self.role, Role::Follower(_)) {
                 self.become_follower(self.term(), StepDownReason::NotAdmitted { by: from });
             }
-        } else if self.is_founder() && self.is_credible_witness(from, message) {
+        } else if self.is_initial_incarnation() && self.is_credible_witness(from, message) {
             self.incarnations.is_superseded = true;
             self.become_follower(self.term(), StepDownReason::NotAdmitted { by: from });
             self.output.events.push(Event::Superseded { by: from });
@@ -63,10 +63,10 @@ impl Raft {
 
     /// Whether this incarnation existed before its cluster did. The predecessor of a node that
     /// joined later proves nothing: it may have belonged to a younger cluster.
-    fn is_founder(&self) -> bool {
+    fn is_initial_incarnation(&self) -> bool {
         let configuration = self.configuration();
         configuration.cluster_incarnation == Incarnation::UNKNOWN
-            || configuration.founders.contains(&self.config.incarnation)
+            || configuration.initial_incarnations.contains(&self.config.incarnation)
     }
 
     /// Whether `from` speaks for a cluster that is still in use, rather than being left over from

@@ -17,7 +17,7 @@ use crate::raft::incarnation::Sender;
 use crate::raft::message::{Body, Entry, Payload, VoteRejection};
 use crate::raft::reads::LeaderReads;
 use crate::raft::replication::Leader;
-use crate::raft::{Candidate, HardState, Raft, Role};
+use crate::raft::{Campaign, Candidate, HardState, Raft, Role};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -29,17 +29,6 @@ pub(super) struct VoteRequest {
     pub(super) pre_vote: bool,
     pub(super) transfer: bool,
     pub(super) last: EntryId,
-}
-
-/// The kind of campaign to start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Campaign {
-    /// Polls the voters without incrementing the term (thesis §9.6).
-    PreVote,
-    /// An ordinary election (§5.2).
-    Election,
-    /// An election that the leader requested with TimeoutNow (thesis §3.10).
-    Transfer,
 }
 
 /// The candidate's side.

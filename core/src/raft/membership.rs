@@ -77,7 +77,7 @@ pub struct Configuration {
     /// The incarnations that were recorded together with `cluster_incarnation`. They never change
     /// either.
     #[serde(deserialize_with = "sorted::set")]
-    pub founders: BTreeSet<Incarnation>,
+    pub initial_incarnations: BTreeSet<Incarnation>,
 }
 
 /// A requested membership change.
@@ -227,7 +227,7 @@ impl Configuration {
     }
 
     /// Fills in unknown member incarnations from `incarnations`. If the cluster incarnation is
-    /// still unknown, sets it to `leader` and records the founders.
+    /// still unknown, sets it to `leader` and records the initial incarnations.
     pub fn with_incarnations(
         &self,
         incarnations: &BTreeMap<NodeId, Incarnation>,
@@ -236,7 +236,7 @@ impl Configuration {
         let mut next = self.clone();
         if next.cluster_incarnation == Incarnation::UNKNOWN {
             next.cluster_incarnation = leader;
-            next.founders = incarnations.values().copied().collect();
+            next.initial_incarnations = incarnations.values().copied().collect();
         }
         for member in next.members.values_mut() {
             if member.incarnation == Incarnation::UNKNOWN

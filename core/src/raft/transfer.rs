@@ -7,12 +7,11 @@
 
 use crate::error::Error;
 use crate::id::NodeId;
-use crate::raft::election::Campaign;
 use crate::raft::event::Event;
 use crate::raft::membership::ConfChangeError;
 use crate::raft::message::Body;
 use crate::raft::progress::Progress;
-use crate::raft::{Raft, Role};
+use crate::raft::{Campaign, Raft, Role};
 use crate::time::Instant;
 use rand_core::Rng as _;
 use std::time::Duration;

@@ -1,8 +1,9 @@
 //! The way from a stateless API (HTTP, gRPC, the JSON gateway) to the store.
 //!
-//! Clients of these APIs neither follow redirects nor repeat writes, so the node does that for them.
-//! It gives each write a session, and retries it across elections until it has a definite result.
-//! A write in flight when the leader dies is thus sent to the new leader and takes effect once.
+//! Clients of these APIs neither follow redirects nor repeat writes, so the node does that for
+//! them. It gives each write a session, and retries it across elections until it has a definite
+//! result. A write in flight when the leader dies is thus sent to the new leader and takes effect
+//! once.
 
 use crate::inbox::WatchStream;
 use crate::transport::LocalNode;
@@ -47,8 +48,8 @@ impl Handle {
     /// Executes a write exactly once.
     ///
     /// # Errors
-    /// The store's error. If the timeout has passed, [`Error::OutcomeUnknown`], or a retriable error
-    /// if no attempt can have been executed.
+    /// The store's error. If the timeout has passed, [`Error::OutcomeUnknown`], or a retriable
+    /// error if no attempt can have been executed.
     pub async fn write(&self, write: Write) -> Response {
         let mut session = self.take_session();
         let request = |may_be_executed: bool| {
@@ -79,8 +80,8 @@ impl Handle {
         })
     }
 
-    /// Sends the request until it has a definite result. `request` is told whether an earlier attempt
-    /// may have been executed.
+    /// Sends the request until it has a definite result. `request` is told whether an earlier
+    /// attempt may have been executed.
     async fn retry(&self, mut request: impl FnMut(bool) -> Request) -> Response {
         let deadline = Instant::now() + self.timeout;
         let mut may_be_executed = false;

@@ -38,8 +38,9 @@ impl AllowedHosts {
         *self.origins.write().unwrap_or_else(PoisonError::into_inner) = origins;
     }
 
-    /// Checks a request, unless it cannot come from a page. A browser sends `Origin` with every POST,
-    /// and never uses HTTP/2 without TLS. Clients of etcd's API may therefore use any host name.
+    /// Checks a request, unless it cannot come from a page. A browser sends `Origin` with every
+    /// POST, and never uses HTTP/2 without TLS. Clients of etcd's API may therefore use any host
+    /// name.
     ///
     /// # Errors
     /// As for [`AllowedHosts::check`].

@@ -1,5 +1,5 @@
-//! The HTTP API: keys at `/v1/kv/{key}`, watches at `/v1/watch/{key}`, status and health checks, and
-//! the web page.
+//! The HTTP API: keys at `/v1/kv/{key}`, watches at `/v1/watch/{key}`, status and health checks,
+//! and the web page.
 
 mod body;
 mod keys;
@@ -78,7 +78,8 @@ async fn reject_method(request: Request<Body>) -> HttpResponse {
     not_allowed("GET, HEAD")
 }
 
-/// The key in a path of the form `/v1/{route}/{key}`. Unlike axum's parameters, it may be any bytes.
+/// The key in a path of the form `/v1/{route}/{key}`. Unlike axum's parameters, it may be any
+/// bytes.
 fn key_of(uri: &Uri) -> Result<Bytes, Error> {
     unescape(uri.path().splitn(4, '/').nth(3).unwrap_or_default())
 }

@@ -54,8 +54,8 @@ const HEAD_BYTES_MAX: usize = 32 << 10;
 /// Maximum number of headers in a request.
 const HEADERS_MAX: usize = 64;
 
-/// Maximum number of HTTP/2 streams per connection. Each watch of a client may take one, and further
-/// calls would wait for it forever, so this exceeds the node's limit on watches.
+/// Maximum number of HTTP/2 streams per connection. Each watch of a client may take one, and
+/// further calls would wait for it forever, so this exceeds the node's limit on watches.
 const STREAMS_MAX: u32 = 250_000;
 
 /// The HTTP/2 flow-control window of a stream. It fits the largest request.
