@@ -33,7 +33,7 @@ pub(crate) fn draw(series: &[Series]) -> String {
          <title>Writes per second by number of clients</title>\n\
          <rect width=\"100%\" height=\"100%\" fill=\"#fffefa\"/>\n\
          <text x=\"{left}\" y=\"28\" font-size=\"16\" font-weight=\"bold\">\
-         Writes per second by number of clients</text>\n"
+         Writes per second (raft-kv: WebSocket, etcd: gRPC)</text>\n"
     );
     for line in 0..=steps as u32 {
         let rate = step * f64::from(line);

@@ -3,19 +3,22 @@
 
 mod chart;
 mod cluster;
-mod etcd;
+mod coordination;
 mod fsync_probe;
+mod grpc;
 mod measure;
 mod pauses;
 mod report;
+mod results;
 mod scenarios;
 mod targets;
 
 use clap::Parser;
 use cluster::{Cluster, Programs, System};
-use measure::{Workload, fill, measure};
+use measure::{Protocol, Workload, fill, measure};
 use raft_native::bench::Operation;
-use report::{Machine, Row};
+use report::Machine;
+use results::Row;
 use scenarios::Scenario;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -34,10 +37,10 @@ struct Arguments {
     /// Directory for data and results, on a real disk; earlier contents are overwritten
     #[arg(long, value_name = "DIR", default_value = "target/bench")]
     dir: PathBuf,
-    /// Number of times to repeat each measurement
-    #[arg(long, value_name = "N", default_value_t = 3)]
+    /// Number of times to repeat each measurement [default: 3, or 1 with `--only aims`]
+    #[arg(long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u8).range(1..=20))]
-    repetitions: u8,
+    repetitions: Option<u8>,
     /// Duration of each measurement
     #[arg(long, value_name = "N", default_value_t = 5)]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=600))]
@@ -48,30 +51,11 @@ struct Arguments {
     /// Value size in bytes
     #[arg(long, value_name = "N", default_value_t = 256)]
     value_bytes: usize,
-    /// Run only benchmarks whose name contains this text, such as `put`, `256 clients`, `failover`,
-    /// `catching up`, `many keys` or `many writes`
+    /// Run only benchmarks whose name contains this text, such as `gRPC`, `put`, `256 clients`,
+    /// `watchers`, `range`, `leases`, `failover`, `catching up`, `many keys` or `many writes`.
+    /// `aims` selects the main comparisons, which take about two minutes
     #[arg(long, value_name = "TEXT", default_value = "")]
     only: String,
-}
-
-/// The workloads to compare.
-fn workloads() -> Vec<Workload> {
-    let plain = |operation, clients: &[usize]| -> Vec<Workload> {
-        clients
-            .iter()
-            .map(|clients| Workload { operation, clients: *clients, json: false })
-            .collect()
-    };
-    [
-        plain(Operation::Put, &[1, 16, 64, 256, 1_000, 4_000]),
-        plain(Operation::Get, &[1, 16, 64, 256]),
-        plain(Operation::LocalGet, &[64]),
-        vec![
-            Workload { operation: Operation::Put, clients: 256, json: true },
-            Workload { operation: Operation::Get, clients: 256, json: true },
-        ],
-    ]
-    .concat()
 }
 
 fn main() -> ExitCode {
@@ -94,13 +78,14 @@ async fn run(arguments: &Arguments) -> Result<(), String> {
     let programs = Programs { ours: arguments.ours.clone(), etcd: arguments.etcd.clone() };
     let mut machine = Machine::detect(&programs)?;
     println!("{machine}\n");
-    let chosen: Vec<Workload> = workloads()
-        .into_iter()
-        .filter(|workload| workload.name().contains(&arguments.only))
-        .collect();
-    let mut rows: Vec<Row> = chosen.iter().map(|workload| Row::new(*workload)).collect();
-    let repetitions = if rows.is_empty() { 0 } else { arguments.repetitions };
-    for repetition in 1..=repetitions {
+    let only_aims = arguments.only == "aims";
+    let is_selected =
+        |name: &str, is_aim: bool| if only_aims { is_aim } else { name.contains(&arguments.only) };
+    let repetitions = arguments.repetitions.unwrap_or(if only_aims { 1 } else { 3 });
+    let mut rows: Vec<Row> = Workload::all().into_iter().map(Row::new).collect();
+    rows.retain(|row| is_selected(&row.workload.name(), row.workload.is_aim()));
+    let rounds = if rows.is_empty() { 0 } else { repetitions };
+    for repetition in 1..=rounds {
         let mut clusters = Vec::new();
         for system in [System::RaftKv, System::Etcd] {
             let cluster = Cluster::start(system, &programs, &arguments.dir)?;
@@ -111,7 +96,7 @@ async fn run(arguments: &Arguments) -> Result<(), String> {
         // that is not being measured is idle.
         for row in &mut rows {
             for &(system, ref cluster) in &clusters {
-                if system == System::Etcd && row.workload.json {
+                if system == System::Etcd && row.workload.protocol == Protocol::WebSocketJson {
                     continue;
                 }
                 let duration = Duration::from_secs(arguments.seconds);
@@ -129,8 +114,7 @@ async fn run(arguments: &Arguments) -> Result<(), String> {
                     machine.sample_fsync_latency(&arguments.dir)?;
                 }
                 println!(
-                    "{repetition}/{}  {:8}  {:24}  {:>9.0} ops/s  p50 {:.2} ms  p99 {:.2} ms",
-                    arguments.repetitions,
+                    "{repetition}/{rounds}  {:8}  {:32}  {:>9.0} ops/s  p50 {:.2} ms  p99 {:.2} ms",
                     system.name(),
                     row.workload.name(),
                     measurement.ops_per_second,
@@ -143,10 +127,10 @@ async fn run(arguments: &Arguments) -> Result<(), String> {
     }
     let mut metrics = Vec::new();
     for scenario in
-        Scenario::ALL.into_iter().filter(|scenario| scenario.name().contains(&arguments.only))
+        Scenario::ALL.into_iter().filter(|scenario| is_selected(scenario.name(), scenario.is_aim()))
     {
-        let Arguments { dir, value_bytes, repetitions, .. } = arguments;
-        metrics.extend(scenario.run(&programs, dir, *value_bytes, *repetitions).await?);
+        let Arguments { dir, value_bytes, .. } = arguments;
+        metrics.extend(scenario.run(&programs, dir, *value_bytes, repetitions).await?);
     }
     report::write(&machine, &rows, &metrics, &arguments.dir)
 }

@@ -1,7 +1,7 @@
 //! Runs one workload on a cluster and measures throughput, latency and resource use.
 
 use crate::cluster::{Cluster, System};
-use crate::etcd::EtcdConnection;
+use crate::grpc::GrpcConnection;
 use raft_native::bench::connection::NodeConnection;
 use raft_native::bench::{CLIENTS_PER_CONNECTION, Load, Operation, Report};
 use raft_native::net::websocket::Encoding;
@@ -19,15 +19,26 @@ const WARM_UP: Duration = Duration::from_secs(1);
 /// Duration of a background load, which is cancelled long before this elapses.
 const ENDLESS: Duration = Duration::from_secs(86_400);
 
+/// How the load generator talks to a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub(crate) enum Protocol {
+    /// The etcd API.
+    Grpc,
+    /// raft-kv's own protocol, with binary frames.
+    WebSocket,
+    /// raft-kv's own protocol, with JSON frames.
+    WebSocketJson,
+}
+
 /// A request type and a level of concurrency.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Workload {
     /// The type of request.
     pub(crate) operation: Operation,
     /// Number of concurrent clients.
     pub(crate) clients: usize,
-    /// Use JSON frames instead of the binary encoding. Applies only to raft-kv.
-    pub(crate) json: bool,
+    /// The protocol for raft-kv. etcd always gets gRPC.
+    pub(crate) protocol: Protocol,
 }
 
 /// The result of running a workload once.
@@ -51,11 +62,53 @@ pub(crate) struct Measurement {
     pub(crate) failed: u64,
 }
 
+impl Protocol {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Grpc => "gRPC",
+            Self::WebSocket => "WebSocket",
+            Self::WebSocketJson => "WebSocket JSON",
+        }
+    }
+
+    /// This protocol if `system` speaks it, or else gRPC.
+    fn spoken_by(self, system: System) -> Self {
+        if system == System::Etcd { Self::Grpc } else { self }
+    }
+}
+
 impl Workload {
-    /// The name in tables, such as "put, 64 clients".
+    /// The workloads to compare.
+    pub(crate) fn all() -> Vec<Self> {
+        let groups: [(Protocol, Operation, &[usize]); 7] = [
+            (Protocol::Grpc, Operation::Put, &[1, 256]),
+            (Protocol::Grpc, Operation::Get, &[256]),
+            (Protocol::WebSocket, Operation::Put, &[1, 16, 64, 256, 1_000, 4_000]),
+            (Protocol::WebSocket, Operation::Get, &[1, 16, 64, 256]),
+            (Protocol::WebSocket, Operation::LocalGet, &[64]),
+            (Protocol::WebSocketJson, Operation::Put, &[256]),
+            (Protocol::WebSocketJson, Operation::Get, &[256]),
+        ];
+        let mut all = Vec::new();
+        for (protocol, operation, counts) in groups {
+            all.extend(counts.iter().map(|&clients| Self { operation, clients, protocol }));
+        }
+        all
+    }
+
+    /// Puts through raft-kv's fastest protocol.
+    pub(crate) fn puts(clients: usize) -> Self {
+        Self { operation: Operation::Put, clients, protocol: Protocol::WebSocket }
+    }
+
+    /// Whether `--only aims` selects this workload.
+    pub(crate) fn is_aim(&self) -> bool {
+        self.protocol == Protocol::Grpc || *self == Self::puts(256)
+    }
+
+    /// The name in tables, such as "gRPC put, 256 clients".
     pub(crate) fn name(&self) -> String {
-        let form = if self.json { " (JSON)" } else { "" };
-        format!("{}{form}, {} clients", self.operation.name(), self.clients)
+        format!("{} {}, {} clients", self.protocol.name(), self.operation.name(), self.clients)
     }
 
     fn load(&self, keys: u64, value_bytes: usize, duration: Duration) -> Load {
@@ -67,31 +120,44 @@ impl Workload {
             value_bytes,
             warm_up: Duration::ZERO,
             duration,
-            form: if self.json { Encoding::Text } else { Encoding::Binary },
+            form: match self.protocol {
+                Protocol::WebSocketJson => Encoding::Text,
+                Protocol::WebSocket | Protocol::Grpc => Encoding::Binary,
+            },
             leader: None,
         }
     }
 }
 
-/// Writes every key once.
+/// Writes every key once, through the system's fastest protocol.
 pub(crate) async fn fill(
     cluster: &Cluster,
     system: System,
     keys: u64,
     value_bytes: usize,
 ) -> Result<(), String> {
-    let put = Workload { operation: Operation::Put, clients: 256, json: false };
-    let load = put.load(keys, value_bytes, Duration::ZERO);
-    let leader = leader_address(cluster)?;
-    let filled = match system {
-        System::RaftKv => load.fill::<NodeConnection>(&leader, |_| {}).await,
-        System::Etcd => load.fill::<EtcdConnection>(&leader, |_| {}).await,
+    fill_through(cluster, Protocol::WebSocket.spoken_by(system), keys, value_bytes).await
+}
+
+/// Writes every key once.
+pub(crate) async fn fill_through(
+    cluster: &Cluster,
+    protocol: Protocol,
+    keys: u64,
+    value_bytes: usize,
+) -> Result<(), String> {
+    let load = Workload { protocol, ..Workload::puts(256) }.load(keys, value_bytes, Duration::ZERO);
+    let leader = [leader_address(cluster)?];
+    let filled = if protocol == Protocol::Grpc {
+        load.fill::<GrpcConnection>(&leader, |_| {}).await
+    } else {
+        load.fill::<NodeConnection>(&leader, |_| {}).await
     };
     let filled = filled.map_err(|failure| failure.to_string())?;
     if filled.failed.is_empty() {
         Ok(())
     } else {
-        Err(format!("{} rejected writes: {:?}", system.name(), filled.failed))
+        Err(format!("writes through {} failed: {:?}", protocol.name(), filled.failed))
     }
 }
 
@@ -104,15 +170,15 @@ pub(crate) async fn measure(
     value_bytes: usize,
     duration: Duration,
 ) -> Result<Measurement, String> {
-    let leader = leader_address(cluster)?;
+    let (leader, protocol) = (leader_address(cluster)?, workload.protocol.spoken_by(system));
     // Counting fsyncs slows down every system call, so count them during the warm-up.
     let fsyncs = FsyncCounter::start(&cluster.pids());
-    let warm_up = run(system, &workload.load(keys, value_bytes, WARM_UP), &leader).await?;
+    let warm_up = run(protocol, &workload.load(keys, value_bytes, WARM_UP), &leader).await?;
     let fsyncs_per_op = fsyncs
         .and_then(FsyncCounter::stop)
         .map(|fsyncs| fsyncs as f64 / warm_up.latency_us.len() as f64);
     let before = cluster.cpu()?;
-    let report = run(system, &workload.load(keys, value_bytes, duration), &leader).await?;
+    let report = run(protocol, &workload.load(keys, value_bytes, duration), &leader).await?;
     let cpu = (cluster.cpu()? - before).as_secs_f64();
     let operations = report.latency_us.len() as f64;
     let ms = |quantile| report.latency_us.value_at_quantile(quantile) as f64 / 1_000.0;
@@ -143,7 +209,7 @@ pub(crate) fn under_load<T>(
         let runtime = runtime::Builder::new_current_thread().enable_all().build();
         runtime.map_err(|error| error.to_string())?.block_on(async {
             tokio::select! {
-                ended = run(System::RaftKv, &load, &leader) => ended.map(drop),
+                ended = run(workload.protocol, &load, &leader) => ended.map(drop),
                 _ = stopped => Ok(()),
             }
         })
@@ -153,16 +219,19 @@ pub(crate) fn under_load<T>(
     busy.join().expect("load thread panicked").and(result)
 }
 
-async fn run(system: System, load: &Load, leader: &[String]) -> Result<Report, String> {
-    let report = match system {
-        System::RaftKv => load.run::<NodeConnection>(leader, |_| {}).await,
-        System::Etcd => load.run::<EtcdConnection>(leader, |_| {}).await,
+async fn run(protocol: Protocol, load: &Load, leader: &str) -> Result<Report, String> {
+    let addresses = [leader.to_owned()];
+    let report = if protocol == Protocol::Grpc {
+        load.run::<GrpcConnection>(&addresses, |_| {}).await
+    } else {
+        load.run::<NodeConnection>(&addresses, |_| {}).await
     };
     report.map_err(|failure| failure.to_string())
 }
 
-fn leader_address(cluster: &Cluster) -> Result<Vec<String>, String> {
-    Ok(vec![cluster.addresses().swap_remove(cluster.leader()?)])
+/// Waits for a leader and returns its client address.
+pub(crate) fn leader_address(cluster: &Cluster) -> Result<String, String> {
+    Ok(cluster.addresses().swap_remove(cluster.leader()?))
 }
 
 /// Counts fsync and fdatasync calls with `perf`, if it is installed and permitted.

@@ -1,11 +1,11 @@
 //! Formats the results: medians, ranges, and ratios between raft-kv and etcd.
 
 use crate::chart::{self, Series};
-use crate::cluster::{Programs, System};
+use crate::cluster::Programs;
 use crate::fsync_probe::median_fsync_latency;
 use crate::measure::{Measurement, Workload};
+use crate::results::{Metric, Row, Spread, median};
 use crate::targets;
-use raft_native::bench::Operation;
 use serde::Serialize;
 use std::fmt::{self, Write as _};
 use std::fs;
@@ -21,24 +21,6 @@ pub(crate) struct Machine {
     etcd: String,
     /// Latency of an append plus fsync, sampled before and after each single-client put workload.
     fsync_ms: Vec<f64>,
-}
-
-/// A workload and its measurements, one per repetition.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct Row {
-    /// The workload.
-    pub(crate) workload: Workload,
-    pub(crate) ours: Vec<Measurement>,
-    pub(crate) etcd: Vec<Measurement>,
-}
-
-/// The samples of one scenario metric.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct Metric {
-    /// The metric's name, including its unit.
-    pub(crate) name: &'static str,
-    pub(crate) ours: Vec<f64>,
-    pub(crate) etcd: Vec<f64>,
 }
 
 impl Machine {
@@ -84,58 +66,25 @@ impl fmt::Display for Machine {
     }
 }
 
-impl Row {
-    /// Creates a row without measurements.
-    pub(crate) fn new(workload: Workload) -> Self {
-        Self { workload, ours: Vec::new(), etcd: Vec::new() }
+fn row_line(row: &Row) -> String {
+    let mut line = format!("| {} |", row.workload.name());
+    let values: [(Column, usize); 6] = [
+        (|measurement| Some(measurement.ops_per_second), 0),
+        (|measurement| Some(measurement.p50_ms), 2),
+        (|measurement| Some(measurement.p99_ms), 2),
+        (|measurement| Some(measurement.cpu_seconds_per_1000), 4),
+        (|measurement| measurement.fsyncs_per_op, 3),
+        (|measurement| Some(measurement.resident_mib), 0),
+    ];
+    for (value, digits) in values {
+        let of = |measurements: &[Measurement]| measurements.iter().map(value).collect();
+        line.push_str(&comparison_cells(of(&row.ours), of(&row.etcd), digits));
     }
-
-    /// Adds the measurement of one repetition.
-    pub(crate) fn add(&mut self, system: System, measurement: Measurement) {
-        match system {
-            System::RaftKv => self.ours.push(measurement),
-            System::Etcd => self.etcd.push(measurement),
-        }
-    }
-
-    fn line(&self) -> String {
-        let mut line = format!("| {} |", self.workload.name());
-        let values: [(Column, usize); 6] = [
-            (|measurement| Some(measurement.ops_per_second), 0),
-            (|measurement| Some(measurement.p50_ms), 2),
-            (|measurement| Some(measurement.p99_ms), 2),
-            (|measurement| Some(measurement.cpu_seconds_per_1000), 4),
-            (|measurement| measurement.fsyncs_per_op, 3),
-            (|measurement| Some(measurement.resident_mib), 0),
-        ];
-        for (value, digits) in values {
-            let of = |measurements: &[Measurement]| measurements.iter().map(value).collect();
-            line.push_str(&comparison_cells(of(&self.ours), of(&self.etcd), digits));
-        }
-        line
-    }
+    line
 }
 
-impl Metric {
-    /// Creates a metric with its first sample.
-    pub(crate) fn new(name: &'static str, system: System, value: f64) -> Self {
-        let mut metric = Self { name, ours: Vec::new(), etcd: Vec::new() };
-        metric.add(system, value);
-        metric
-    }
-
-    /// Adds a sample.
-    pub(crate) fn add(&mut self, system: System, value: f64) {
-        match system {
-            System::RaftKv => self.ours.push(value),
-            System::Etcd => self.etcd.push(value),
-        }
-    }
-
-    fn line(&self) -> String {
-        format!("| {} |", self.name)
-            + &comparison_cells(Some(self.ours.clone()), Some(self.etcd.clone()), 2)
-    }
+fn metric_line(Metric { name, ours, etcd }: &Metric) -> String {
+    format!("| {name} |") + &comparison_cells(Some(ours.clone()), Some(etcd.clone()), 2)
 }
 
 /// Formats three table cells: raft-kv, etcd and their ratio. `None` or empty means not measured.
@@ -163,26 +112,6 @@ fn comparison_cells(ours: Option<Vec<f64>>, etcd: Option<Vec<f64>>, digits: usiz
 /// Extracts a column's value from a measurement, or `None` if it was not measured.
 type Column = fn(&Measurement) -> Option<f64>;
 
-/// Minimum, median and maximum over all repetitions.
-struct Spread {
-    min: f64,
-    median: f64,
-    max: f64,
-}
-
-impl Spread {
-    fn of(mut values: Vec<f64>) -> Option<Self> {
-        values.sort_by(f64::total_cmp);
-        let (min, max) = (*values.first()?, *values.last()?);
-        Some(Self { min, median: values[values.len() / 2], max })
-    }
-}
-
-/// The median, or `None` if there are no values.
-pub(crate) fn median(values: &[f64]) -> Option<f64> {
-    Spread::of(values.to_vec()).map(|spread| spread.median)
-}
-
 /// Prints the tables, and saves them in `dir` with the chart and the raw results.
 pub(crate) fn write(
     machine: &Machine,
@@ -205,7 +134,7 @@ pub(crate) fn write(
     if !metrics.is_empty() {
         table.push_str("\n| metric | raft-kv | etcd | ratio |\n|---|---|---|---|\n");
         for metric in metrics {
-            let _ = writeln!(table, "{}", metric.line());
+            let _ = writeln!(table, "{}", metric_line(metric));
         }
     }
     let targets = targets::evaluate(rows, metrics, median(&machine.fsync_ms));
@@ -240,7 +169,7 @@ pub(crate) fn write(
 /// Median put throughput with binary frames, by number of clients.
 fn puts(rows: &[Row], measurements: impl Fn(&Row) -> &[Measurement]) -> Vec<(usize, f64)> {
     rows.iter()
-        .filter(|row| row.workload.operation == Operation::Put && !row.workload.json)
+        .filter(|row| row.workload == Workload::puts(row.workload.clients))
         .filter_map(|row| {
             let rates =
                 measurements(row).iter().map(|measurement| measurement.ops_per_second).collect();
@@ -250,13 +179,14 @@ fn puts(rows: &[Row], measurements: impl Fn(&Row) -> &[Measurement]) -> Vec<(usi
 }
 
 fn add_rows(rows: &[Row], table: &mut String) {
-    table.push_str("| workload |");
+    table
+        .push_str("Each workload names raft-kv's protocol. etcd always gets gRPC.\n\n| workload |");
     let values = ["ops/s", "p50 ms", "p99 ms", "CPU s per 1,000", "fsyncs/op", "MiB per node"];
     for value in values {
         let _ = write!(table, " {value}: raft-kv | etcd | ratio |");
     }
     let _ = writeln!(table, "\n|---|{}", "---|".repeat(3 * values.len()));
     for row in rows {
-        let _ = writeln!(table, "{}", row.line());
+        let _ = writeln!(table, "{}", row_line(row));
     }
 }

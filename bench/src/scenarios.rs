@@ -1,12 +1,12 @@
 //! Benchmarks of rare but important situations: failover, a follower catching up, a large store,
-//! and a long-running cluster.
+//! and a long-running cluster. Also runs those of [`coordination`].
 
 use crate::cluster::{Cluster, Programs, System};
+use crate::coordination;
 use crate::fsync_probe::FsyncProbe;
 use crate::measure::{Workload, fill, measure, under_load};
 use crate::pauses;
-use crate::report::Metric;
-use raft_native::bench::Operation;
+use crate::results::{Metric, Samples};
 use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread;
@@ -57,6 +57,12 @@ pub(crate) const THROUGHPUT_RETAINED: &str =
 /// A benchmark scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scenario {
+    /// Events per second to 1,000 watchers.
+    Watchers,
+    /// Time to read a range of 100,000 keys.
+    Range,
+    /// Renewals per second of 50,000 leases.
+    Leases,
     /// Time from `kill -9` of a lightly loaded leader to the next acknowledged write.
     Failover,
     /// Time from restarting a lagging follower until it has applied the entries it missed.
@@ -70,12 +76,27 @@ pub(crate) enum Scenario {
 
 impl Scenario {
     /// All scenarios.
-    pub(crate) const ALL: [Self; 4] =
-        [Self::Failover, Self::CatchingUp, Self::ManyKeys, Self::ManyWrites];
+    pub(crate) const ALL: [Self; 7] = [
+        Self::Watchers,
+        Self::Range,
+        Self::Leases,
+        Self::Failover,
+        Self::CatchingUp,
+        Self::ManyKeys,
+        Self::ManyWrites,
+    ];
+
+    /// Whether `--only aims` selects this scenario.
+    pub(crate) fn is_aim(self) -> bool {
+        matches!(self, Self::Watchers | Self::Range | Self::Leases)
+    }
 
     /// The name that `--only` matches.
     pub(crate) fn name(self) -> &'static str {
         match self {
+            Self::Watchers => "watchers",
+            Self::Range => "range",
+            Self::Leases => "leases",
             Self::Failover => "failover",
             Self::CatchingUp => "catching up",
             Self::ManyKeys => "many keys",
@@ -95,13 +116,20 @@ impl Scenario {
         let mut metrics: Vec<Metric> = Vec::new();
         let both = [System::RaftKv, System::Etcd];
         let systems = match self {
-            Self::Failover | Self::ManyKeys => both.to_vec(),
+            Self::Watchers | Self::Range | Self::Leases | Self::Failover | Self::ManyKeys => {
+                both.to_vec()
+            }
             Self::CatchingUp => both.repeat(repetitions.into()),
             Self::ManyWrites => vec![System::RaftKv],
         };
         for system in systems {
             let mut cluster = Cluster::start(system, programs, dir)?;
             let values = match self {
+                Self::Watchers => {
+                    coordination::watchers(&cluster, value_bytes, repetitions).await?
+                }
+                Self::Range => coordination::range(&cluster, value_bytes, repetitions).await?,
+                Self::Leases => coordination::leases(&cluster, repetitions).await?,
                 Self::Failover => failover(&mut cluster)?,
                 Self::CatchingUp => catching_up(&mut cluster, system, value_bytes).await?,
                 Self::ManyKeys => {
@@ -122,9 +150,6 @@ impl Scenario {
         Ok(metrics)
     }
 }
-
-/// Pairs of metric name and value.
-type Samples = Vec<(&'static str, f64)>;
 
 fn failover(cluster: &mut Cluster) -> Result<Samples, String> {
     let mut downtime_ms = Vec::with_capacity(KILLS);
@@ -214,7 +239,7 @@ async fn many_keys(
         (DISK, sizes_mib(cluster)?.1),
         ("1,000,000 keys: disk per node right after the last write (MiB)", disk_after_fill),
     ];
-    let put = Workload { operation: Operation::Put, clients: LARGE_STORE_CLIENTS, json: false };
+    let put = Workload::puts(LARGE_STORE_CLIENTS);
     let probe = FsyncProbe::start(dir).map_err(|error| error.to_string())?;
     let max_ms = match system {
         System::Etcd => {
@@ -291,7 +316,7 @@ async fn many_writes(
     value_bytes: usize,
     repetitions: u8,
 ) -> Result<Samples, String> {
-    let put = Workload { operation: Operation::Put, clients: LONG_RUN_CLIENTS, json: false };
+    let put = Workload::puts(LONG_RUN_CLIENTS);
     let rate = async |cluster: &Cluster| {
         let measurement =
             measure(cluster, System::RaftKv, put, LONG_RUN_KEYS, value_bytes, SAMPLE_DURATION)

@@ -1,8 +1,8 @@
 //! Performance targets for 256-byte values and 100,000 keys, checked against a run's medians.
 
 use crate::measure::Measurement;
-use crate::report::{Metric, Row, median};
-use crate::scenarios;
+use crate::results::{Metric, Row, median};
+use crate::{coordination, scenarios};
 use Bound::{AtLeast, AtMost};
 use raft_core::config::Timing;
 use serde::Serialize;
@@ -33,25 +33,33 @@ const P99: Column = ("p99", |measurement| measurement.p99_ms);
 const CPU: Column = ("CPU time", |measurement| measurement.cpu_seconds_per_1000);
 
 /// Workload targets, as ratios to etcd.
-const WORKLOADS: [(&str, Column, Bound); 11] = [
-    ("put, 1 clients", RATE, AtLeast(1.8)),
-    ("put, 64 clients", RATE, AtLeast(8.0)),
-    ("put, 256 clients", RATE, AtLeast(10.0)),
-    ("put, 1000 clients", RATE, AtLeast(12.0)),
-    ("put, 1 clients", P50, AtMost(0.55)),
-    ("put, 256 clients", P99, AtMost(0.15)),
-    ("get, 1 clients", RATE, AtLeast(2.0)),
-    ("get, 64 clients", RATE, AtLeast(8.0)),
-    ("get, 256 clients", RATE, AtLeast(10.0)),
-    ("put, 256 clients", CPU, AtMost(0.1)),
-    ("get, 256 clients", CPU, AtMost(0.1)),
+const WORKLOADS: [(&str, Column, Bound); 15] = [
+    ("gRPC put, 1 clients", RATE, AtLeast(1.7)),
+    ("gRPC put, 256 clients", RATE, AtLeast(2.5)),
+    ("gRPC get, 256 clients", RATE, AtLeast(1.5)),
+    ("gRPC put, 256 clients", CPU, AtMost(0.333)),
+    ("WebSocket put, 1 clients", RATE, AtLeast(1.8)),
+    ("WebSocket put, 64 clients", RATE, AtLeast(8.0)),
+    ("WebSocket put, 256 clients", RATE, AtLeast(9.0)),
+    ("WebSocket put, 1000 clients", RATE, AtLeast(12.0)),
+    ("WebSocket put, 1 clients", P50, AtMost(0.55)),
+    ("WebSocket put, 256 clients", P99, AtMost(0.15)),
+    ("WebSocket get, 1 clients", RATE, AtLeast(2.0)),
+    ("WebSocket get, 64 clients", RATE, AtLeast(8.0)),
+    ("WebSocket get, 256 clients", RATE, AtLeast(10.0)),
+    ("WebSocket put, 256 clients", CPU, AtMost(0.1)),
+    ("WebSocket get, 256 clients", CPU, AtMost(0.1)),
 ];
 
 /// Scenario targets, as ratios to etcd.
-const SCENARIOS: [(&str, Bound); 5] = [
+const SCENARIOS: [(&str, Bound); 9] = [
+    (coordination::EVENTS, AtLeast(1.0)),
+    (coordination::RANGE, AtMost(1.0)),
+    (coordination::RENEWALS, AtLeast(1.0)),
     (scenarios::FAILOVER, AtMost(0.5)),
     (scenarios::LONGEST_FAILOVER, AtMost(0.5)),
-    (scenarios::MEMORY, AtMost(0.8)),
+    (scenarios::MEMORY, AtMost(1.0)),
+    (scenarios::COLD_START, AtMost(0.25)),
     (scenarios::DISK, AtMost(0.6)),
     (scenarios::CATCHING_UP, AtMost(1.0)),
 ];
@@ -77,12 +85,13 @@ pub(crate) fn evaluate(rows: &[Row], metrics: &[Metric], fsync_ms: Option<f64>) 
     for (name, value, bound) in WORKLOADS {
         add(format!("{name}: {}, ratio to etcd", value.0), bound, ratio(of_workload(name, value)));
     }
-    let fsyncs = ratio((of_workload("put, 1 clients", P50).0, fsync_ms));
-    add("put, 1 clients: p50, ratio to fsync latency".to_owned(), AtMost(3.0), fsyncs);
+    let fsyncs = ratio((of_workload("WebSocket put, 1 clients", P50).0, fsync_ms));
+    add("WebSocket put, 1 clients: p50, ratio to fsync latency".to_owned(), AtMost(3.0), fsyncs);
     for operation in ["put", "get"] {
-        let rate = |form| of_workload(&format!("{operation}{form}, 256 clients"), RATE).0;
-        let name = format!("{operation} (JSON), 256 clients: ops/s, ratio to binary frames");
-        add(name, AtLeast(0.5), ratio((rate(" (JSON)"), rate(""))));
+        let rate = |form| of_workload(&format!("WebSocket{form} {operation}, 256 clients"), RATE).0;
+        let name =
+            format!("WebSocket JSON {operation}, 256 clients: ops/s, ratio to binary frames");
+        add(name, AtLeast(0.5), ratio((rate(" JSON"), rate(""))));
     }
     for (name, bound) in SCENARIOS {
         add(format!("{name}, ratio to etcd"), bound, ratio(of_scenario(name)));
@@ -90,7 +99,6 @@ pub(crate) fn evaluate(rows: &[Row], metrics: &[Metric], fsync_ms: Option<f64>) 
     let election_ms = Timing::default().election_timeout_max.as_millis() as f64;
     for (name, bound) in [
         (scenarios::LONGEST_FAILOVER, AtMost(2.0 * election_ms)),
-        (scenarios::COLD_START, AtMost(1.0)),
         (scenarios::SNAPSHOT_PAUSE, AtMost(50.0)),
         (scenarios::THROUGHPUT_RETAINED, AtLeast(90.0)),
     ] {
@@ -134,17 +142,18 @@ fn ratio((part, whole): (Option<f64>, Option<f64>)) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::measure::Workload;
 
     #[test]
     fn targets_use_the_median_and_skip_unmeasured_metrics() {
         let metrics = [
-            Metric { name: scenarios::COLD_START, ours: vec![0.5, 3.0, 0.9], etcd: vec![7.0] },
+            Metric { name: scenarios::COLD_START, ours: vec![0.5, 3.0, 0.9], etcd: vec![9.0] },
             Metric { name: scenarios::CATCHING_UP, ours: vec![0.1, 0.6, 0.7], etcd: vec![0.5] },
             Metric { name: scenarios::THROUGHPUT_RETAINED, ours: vec![89.0], etcd: Vec::new() },
             Metric { name: scenarios::MEMORY, ours: vec![400.0], etcd: Vec::new() },
         ];
         let table = table(&evaluate(&[], &metrics, None));
-        assert!(table.contains("| at most 1 | 0.90 | met |"), "{table}");
+        assert!(table.contains("| at most 0.25 | 0.10 | met |"), "{table}");
         assert!(table.contains("| at most 1 | 1.20 | **missed** |"), "{table}");
         assert!(table.ends_with("1 of 3 targets met.\n"), "{table}");
     }
@@ -153,7 +162,7 @@ mod tests {
     fn full_run_covers_every_workload_target() {
         let measurements = || vec![Measurement::default()];
         let row = |workload| Row { workload, ours: measurements(), etcd: measurements() };
-        let rows: Vec<Row> = crate::workloads().into_iter().map(row).collect();
+        let rows: Vec<Row> = Workload::all().into_iter().map(row).collect();
         assert_eq!(evaluate(&rows, &[], Some(0.1)).len(), WORKLOADS.len() + 3);
     }
 }

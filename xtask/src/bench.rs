@@ -10,14 +10,19 @@ usage: cargo xtask bench [--repetitions N] [--seconds N] [--keys N]
 
 Measures raft-kv and etcd in alternation: three nodes each on localhost, fresh
 data directories on a real disk, and the same load generator. Reports
-throughput, latency, CPU time and fsyncs with their ratios, then failover time,
-catch-up time, and memory and disk use. Writes DIR/bench.md, DIR/bench.json and
-DIR/puts.svg. Keep the machine otherwise idle.
+throughput, latency, CPU time and fsyncs with their ratios, then watches, a
+large range, leases, failover time, catch-up time, and memory and disk use.
+Writes DIR/bench.md, DIR/bench.json and DIR/puts.svg. Keep the machine otherwise
+idle. A row names raft-kv's protocol; etcd always gets gRPC.
 
-Uses the etcd binary in ETCD, or the one on PATH, or unpacks Debian's package
-into target/tools. Counts fsyncs with perf if it is available.
+`--only aims` runs the main comparisons once: gRPC puts and gets, WebSocket
+puts, watchers, the range and leases. Any other TEXT selects by name.
 
-  cargo xtask bench                          about 15 minutes
+Needs etcd 3.5.13 or later: the one in ETCD or on PATH, or else apt's, which it
+unpacks into target/tools. Counts fsyncs with perf if it is available.
+
+  cargo xtask bench                          about 20 minutes
+  cargo xtask bench --only aims              about 2 minutes
   cargo xtask bench --only put --repetitions 1
   cargo xtask bench --only failover
   ETCD=/opt/etcd/etcd cargo xtask bench --dir /mnt/ssd

@@ -1,11 +1,13 @@
-//! A minimal etcd client for the load generator. It encodes gRPC calls by hand on one HTTP/2
-//! connection, so that generating load costs no more CPU for etcd than for raft-kv.
+//! The load generator's client of the etcd API, for both systems. It sends the generated messages
+//! directly on one HTTP/2 connection, to leave as much CPU as possible to the nodes.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use h2::client::{ResponseFuture, SendRequest};
 use http::Request;
+use prost::Message;
+use raft_etcd_api::etcdserverpb::{PutRequest, RangeRequest};
 use raft_native::bench::Load;
 use raft_native::bench::connection::{LoadConnection, LoadRequest, LoadResponse};
 use raft_native::client::ClientError;
@@ -16,8 +18,8 @@ use tokio::net::TcpStream;
 /// HTTP/2 flow-control window, large enough that no call ever waits for it.
 const WINDOW_BYTES: u32 = 16 << 20;
 
-/// A connection to an etcd node.
-pub(crate) struct EtcdConnection {
+/// A connection to a node of either system.
+pub(crate) struct GrpcConnection {
     send: SendRequest<Bytes>,
     authority: String,
     calls: FuturesUnordered<Call>,
@@ -25,7 +27,7 @@ pub(crate) struct EtcdConnection {
 
 type Call = Pin<Box<dyn Future<Output = LoadResponse> + Send>>;
 
-impl LoadConnection for EtcdConnection {
+impl LoadConnection for GrpcConnection {
     async fn connect(address: &str, _: &Load, _: usize) -> Result<Self, ClientError> {
         let failed =
             |reason: String| ClientError::Unreachable { address: address.to_owned(), reason };
@@ -41,17 +43,20 @@ impl LoadConnection for EtcdConnection {
     }
 
     async fn send(&mut self, client: usize, request: LoadRequest) -> Result<(), String> {
-        let (path, message) = match request {
-            LoadRequest::Put { key, value } => {
-                ("/etcdserverpb.KV/Put", [field(1, &key), field(2, &value)].concat())
-            }
-            LoadRequest::Get(key) => ("/etcdserverpb.KV/Range", field(1, &key)),
-            LoadRequest::LocalGet(key) => {
-                // Field 7, `serializable`, reads the node's local state.
-                ("/etcdserverpb.KV/Range", [field(1, &key), vec![7 << 3, 1]].concat())
-            }
+        let range = |key: &[u8], serializable| {
+            let key = Bytes::copy_from_slice(key);
+            let request = RangeRequest { key, serializable, ..Default::default() };
+            ("/etcdserverpb.KV/Range", frame(&request))
         };
-        let response = call(&mut self.send, &self.authority, path, &message).await?;
+        let (path, frame) = match request {
+            LoadRequest::Put { key, value } => {
+                let (key, value) = (Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value));
+                ("/etcdserverpb.KV/Put", frame(&PutRequest { key, value, ..Default::default() }))
+            }
+            LoadRequest::Get(key) => range(&key, false),
+            LoadRequest::LocalGet(key) => range(&key, true),
+        };
+        let response = call(&mut self.send, &self.authority, path, frame).await?;
         self.calls
             .push(Box::pin(async move { LoadResponse { client, result: finish(response).await } }));
         Ok(())
@@ -76,7 +81,7 @@ async fn call(
     send: &mut SendRequest<Bytes>,
     authority: &str,
     path: &str,
-    message: &[u8],
+    frame: Bytes,
 ) -> Result<ResponseFuture, String> {
     std::future::poll_fn(|context| send.poll_ready(context)).await.map_err(|e| e.to_string())?;
     let request = Request::post(format!("http://{authority}{path}"))
@@ -86,12 +91,7 @@ async fn call(
         .expect("invalid HTTP request");
     let (response, mut body) =
         send.send_request(request, false).map_err(|error| error.to_string())?;
-    // The gRPC message header: a compression flag and the length.
-    let mut frame = BytesMut::with_capacity(5 + message.len());
-    frame.put_u8(0);
-    frame.put_u32(message.len() as u32);
-    frame.put_slice(message);
-    body.send_data(frame.freeze(), true).map_err(|error| error.to_string())?;
+    body.send_data(frame, true).map_err(|error| error.to_string())?;
     Ok(response)
 }
 
@@ -112,16 +112,12 @@ async fn finish(response: ResponseFuture) -> Result<(), &'static str> {
     }
 }
 
-/// Encodes a length-delimited protobuf field.
-fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(bytes.len() + 6);
-    out.push(number << 3 | 2);
-    let mut length = bytes.len();
-    while length >= 0x80 {
-        out.push(length as u8 | 0x80);
-        length >>= 7;
-    }
-    out.push(length as u8);
-    out.extend_from_slice(bytes);
-    out
+/// Encodes a message after the gRPC header: a compression flag and the length.
+fn frame(message: &impl Message) -> Bytes {
+    let length = message.encoded_len();
+    let mut frame = BytesMut::with_capacity(5 + length);
+    frame.put_u8(0);
+    frame.put_u32(length as u32);
+    message.encode(&mut frame).expect("the buffer grows as needed");
+    frame.freeze()
 }
