@@ -2,6 +2,7 @@
 
 use crate::cluster::Cluster;
 use crate::episode::Outcome;
+use crate::grpc::{self, WATCHED_PREFIX};
 use crate::history::{Expectations, KeyState, check_history};
 use crate::load::{LONG_TIMEOUT, Load};
 use crate::random::Random;
@@ -31,6 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) async fn run(
     mut cluster: Cluster,
     load: Load,
+    grpc: grpc::Clients,
     random: &mut Random,
     outcome: &mut Outcome,
 ) {
@@ -43,6 +45,7 @@ pub(crate) async fn run(
     outcome.violations.extend(anomalies);
     let history = load.stop().await;
     outcome.counts = history.counts;
+    outcome.grpc = grpc.finish(&mut outcome.violations).await;
     let expectations = history.finish();
     expectations.findings.iter().for_each(|finding| outcome.report(finding));
     if let Err(violation) = compare(&mut cluster, expectations, outcome).await {
@@ -140,7 +143,8 @@ fn check_contents(items: &[Item], expectations: Expectations, outcome: &mut Outc
         }
     }
     outcome.lost = Some(lost);
-    for key in found.keys() {
+    // The watched keys have their own audit.
+    for key in found.keys().filter(|key| !key.starts_with(WATCHED_PREFIX.as_bytes())) {
         outcome.violations.push(format!("{key:?} exists, but no client wrote it"));
     }
 }

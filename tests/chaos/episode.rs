@@ -3,6 +3,7 @@
 use crate::audit;
 use crate::cluster::{Cluster, HEAL_TIMEOUT};
 use crate::faults::Fault;
+use crate::grpc;
 use crate::history::{Counts, Finding, History};
 use crate::load::Load;
 use crate::machine::Machine;
@@ -35,6 +36,7 @@ pub(crate) struct Outcome {
     /// The episode's directory, in which failing histories are saved.
     dir: PathBuf,
     pub(crate) counts: Counts,
+    pub(crate) grpc: grpc::Counts,
     /// Per fault: how often it was injected, and the longest unavailability when injected alone.
     pub(crate) faults: BTreeMap<Fault, (u64, Option<Duration>)>,
     /// Number of keys that lost an acknowledged write. `None` if the audit did not get that far.
@@ -60,6 +62,7 @@ pub(crate) async fn play(
     }
     let cluster = Cluster::bootstrap(dir, nodes, has_leases, machine, random).await?;
     let load = Load::start(&cluster.addresses, random);
+    let grpc = grpc::Clients::start(&cluster.addresses, random);
     let outcome = Outcome { dir: dir.to_owned(), ..Outcome::default() };
     let mut round = Round { cluster, load, random, outcome };
     while Instant::now() < end && round.outcome.violations.is_empty() {
@@ -76,7 +79,7 @@ pub(crate) async fn play(
         }
     }
     let Round { cluster, load, random, mut outcome } = round;
-    audit::run(cluster, load, random, &mut outcome).await;
+    audit::run(cluster, load, grpc, random, &mut outcome).await;
     Ok(outcome)
 }
 

@@ -4,12 +4,13 @@
 //! In reading order: [`machine`] probes which faults the host supports, and [`episode`] tests one
 //! cluster. [`faults`] are injected through [`cluster`], [`links`] and [`volume`]. [`load`] runs
 //! the clients, [`history`] records and checks their operations, and [`audit`] compares the
-//! acknowledged writes with the final state.
+//! acknowledged writes with the final state. [`grpc`] runs and audits watches and leases.
 
 mod audit;
 mod cluster;
 mod episode;
 mod faults;
+mod grpc;
 mod history;
 mod links;
 mod load;
@@ -157,6 +158,7 @@ fn run_dir(seed: u64) -> Result<PathBuf, String> {
 struct Total {
     clusters: u64,
     counts: Counts,
+    grpc: grpc::Counts,
     faults: BTreeMap<Fault, (u64, Option<Duration>)>,
     /// Acknowledged writes lost. `None` if an episode failed before its audit could count them.
     lost: Option<u64>,
@@ -170,6 +172,7 @@ impl Total {
         self.counts.written += outcome.counts.written;
         self.counts.rejected += outcome.counts.rejected;
         self.counts.unknown += outcome.counts.unknown;
+        self.grpc += outcome.grpc;
         for (fault, (times, longest)) in outcome.faults {
             let total = self.faults.entry(fault).or_default();
             total.0 += times;
@@ -195,11 +198,12 @@ impl Total {
         let Counts { acknowledged, written, rejected, unknown } = self.counts;
         println!(
             "\n{:.1} min, {} clusters: {acknowledged} operations acknowledged ({written} writes), \
-             {rejected} rejected, {unknown} of unknown outcome; {faults} faults, {cuts} power \
-             cuts; {} acknowledged writes lost, longest unavailability after a single fault \
+             {rejected} rejected, {unknown} of unknown outcome; {}; {faults} faults, {cuts} \
+             power cuts; {} acknowledged writes lost, longest unavailability after a single fault \
              {:.2} s, {} violations; seed {seed}",
             elapsed.as_secs_f64() / 60.0,
             self.clusters,
+            self.grpc,
             self.lost.map_or("unknown".to_owned(), |lost| lost.to_string()),
             longest.as_secs_f64(),
             self.violations.len(),
@@ -211,7 +215,8 @@ impl Total {
         for violation in &self.violations {
             eprintln!("violation: {violation}");
         }
-        match (self.violations.len(), self.faults.is_empty() || self.counts.written == 0) {
+        let is_idle = self.counts.written == 0 || self.grpc.events == 0 || self.grpc.renewals == 0;
+        match (self.violations.len(), self.faults.is_empty() || is_idle) {
             (0, false) => {
                 let _ = fs::remove_dir_all(dir);
                 Ok(())
