@@ -1,9 +1,9 @@
 //! The two test tiers: `cargo xtask test` for every change, `cargo xtask verify` for long checks.
 
 use crate::run::{self, Result, cargo};
-use crate::{chaos, deny, explore, injected, mutants, soak, store_bugs, tools, web};
+use crate::steps::{Step, run_steps};
+use crate::{chaos, compat, deny, explore, injected, mutants, soak, store_bugs, tools, web};
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 pub(crate) const TEST_HELP: &str = "\
 usage: cargo xtask test [STEP]...
@@ -42,6 +42,7 @@ change to the core, and before a release.
   injected-bugs   the simulator and the page catch every injected bug
   store-bugs      the simulator catches every bug in tests/store-bugs
   chaos           1 minute of real nodes under real faults
+  compat          etcd's clients, Kubernetes and Patroni on real nodes
   browser         the remaining end-to-end tests, accessibility included
   mutants         mutation tests of the quorum arithmetic
 
@@ -50,11 +51,6 @@ change to the core, and before a release.
   cargo xtask verify
   cargo xtask verify chaos browser
 ";
-
-struct Step {
-    name: &'static str,
-    run: fn() -> Result,
-}
 
 /// The page is built before the tests because the node binary embeds it.
 const TEST: &[Step] = &[
@@ -77,6 +73,7 @@ const VERIFY: &[Step] = &[
     Step { name: "injected-bugs", run: || injected::run(&[]).and_then(|()| injected::in_page()) },
     Step { name: "store-bugs", run: || store_bugs::run(&[]) },
     Step { name: "chaos", run: || chaos::run(&["--minutes", "1", "--seed", "1"]) },
+    Step { name: "compat", run: || compat::run(&[]) },
     Step { name: "browser", run: remaining_end_to_end },
     Step { name: "mutants", run: || mutants::run(&["--slice"]) },
 ];
@@ -87,39 +84,6 @@ pub(crate) fn test(arguments: &[&str]) -> Result {
 
 pub(crate) fn verify(arguments: &[&str]) -> Result {
     run_steps(VERIFY, arguments)
-}
-
-/// Runs the steps named in `selected`, or all if it is empty, and prints how long each took.
-fn run_steps(steps: &[Step], selected: &[&str]) -> Result {
-    if let Some(unknown) = selected.iter().find(|name| steps.iter().all(|step| step.name != **name))
-    {
-        return Err(run::bad_arguments(&[unknown]));
-    }
-    let is_selected = |step: &&Step| selected.is_empty() || selected.contains(&step.name);
-    let steps: Vec<&Step> = steps.iter().filter(is_selected).collect();
-    let mut times = Vec::new();
-    for (number, Step { name, run }) in (1..).zip(&steps) {
-        println!("\n=== {number}/{} {name}", steps.len());
-        let start = Instant::now();
-        let result = run();
-        times.push((*name, start.elapsed()));
-        if let Err(error) = result {
-            print_times(&times);
-            return Err(format!("step `{name}`: {error}"));
-        }
-    }
-    print_times(&times);
-    println!("All {} steps passed.", steps.len());
-    Ok(())
-}
-
-fn print_times(times: &[(&str, Duration)]) {
-    println!("\n=== summary");
-    for (name, time) in times {
-        println!("{:>7.1} s  {name}", time.as_secs_f64());
-    }
-    let total: Duration = times.iter().map(|(_, time)| time).sum();
-    println!("{:>7.1} s  total", total.as_secs_f64());
 }
 
 fn install_tools() -> Result {

@@ -3,6 +3,7 @@
 mod bench;
 mod chaos;
 mod checks;
+mod compat;
 mod demo;
 mod deny;
 mod explore;
@@ -12,6 +13,7 @@ mod instructions;
 mod mutants;
 mod run;
 mod soak;
+mod steps;
 mod store_bugs;
 mod tools;
 mod web;
@@ -33,6 +35,7 @@ usage: cargo xtask COMMAND
   injected-bugs  check that the simulator catches known Raft bugs
   store-bugs     check that the simulator catches known bugs of other stores
   chaos          run real nodes under crashes, power loss, full disks and partitions
+  compat         run etcdctl, Kubernetes, Patroni and other etcd clients on real nodes
   mutants        mutation-test the core
   fuzz           fuzz every decoder
   deny           check the dependencies' licences and advisories
@@ -56,6 +59,7 @@ const COMMANDS: &[Command] = &[
     Command { name: "verify", help: checks::VERIFY_HELP, run: checks::verify },
     Command { name: "web", help: web::HELP, run: web::run },
     Command { name: "chaos", help: chaos::HELP, run: chaos::run },
+    Command { name: "compat", help: compat::HELP, run: compat::run },
     Command { name: "explore", help: explore::HELP, run: explore::run },
     Command { name: "fuzz", help: fuzz::HELP, run: fuzz::run },
     Command { name: "soak", help: soak::HELP, run: soak::run },

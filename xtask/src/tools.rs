@@ -4,7 +4,7 @@ use crate::run::{self, Result, cargo, output};
 use std::env;
 use std::ffi::OsString;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 use std::process::Command;
 
 /// The page's compilation target.
@@ -14,6 +14,9 @@ const CARGO_DENY_VERSION: &str = "0.20.2";
 const CARGO_FUZZ_VERSION: &str = "0.13.2";
 const CARGO_MUTANTS_VERSION: &str = "27.1.0";
 const AXE_VERSION: &str = "4.14.1";
+const KUBERNETES_VERSION: &str = "1.34";
+/// Older versions answer some calls differently, and Kubernetes does not trust their watches.
+const ETCD_VERSION_MIN: [u32; 3] = [3, 5, 13];
 
 /// Returns a command that searches target/tools before the rest of `PATH`.
 pub(crate) fn tool<const N: usize>(name: &str, arguments: [&str; N]) -> Result<Command> {
@@ -137,42 +140,163 @@ pub(crate) fn perf() -> Result {
     }
 }
 
-/// Returns the etcd binary: the one in `ETCD`, the one on `PATH`, or Debian's. The Debian package
-/// is unpacked into target/tools, because installing it would start a service.
+/// Returns the program that `variable` names, or else the program `name` on `PATH`, if any.
+pub(crate) fn find(variable: &str, name: &str) -> Result<Option<PathBuf>> {
+    let Some(chosen) = env::var_os(variable).map(PathBuf::from) else {
+        return Ok(on_path(Path::new(name)));
+    };
+    let found = if chosen.is_file() { path::absolute(&chosen).ok() } else { on_path(&chosen) };
+    let missing = || format!("{variable} names {chosen:?}, which is missing; correct or unset it");
+    found.ok_or_else(missing).map(Some)
+}
+
+fn on_path(name: &Path) -> Option<PathBuf> {
+    env::split_paths(&env::var_os("PATH")?).map(|dir| dir.join(name)).find(|path| path.is_file())
+}
+
 pub(crate) fn etcd() -> Result<PathBuf> {
-    let runs = |program: &Path| output(Command::new(program).arg("--version")).is_some();
-    if let Some(chosen) = env::var_os("ETCD") {
-        return Ok(chosen.into());
+    etcd_program("ETCD", "etcd", "--version", "etcd-server")
+}
+
+pub(crate) fn etcdctl() -> Result<PathBuf> {
+    etcd_program("ETCDCTL", "etcdctl", "version", "etcd-client")
+}
+
+/// Finds a recent enough program of etcd, or takes it from a Debian package. The package is
+/// unpacked into target/tools, because installing it would start a service.
+fn etcd_program(variable: &str, name: &str, version_flag: &str, package: &str) -> Result<PathBuf> {
+    let prints_recent = |command: &mut Command| output(command).is_some_and(|o| is_recent_etcd(&o));
+    let is_usable = |program: &PathBuf| prints_recent(Command::new(program).arg(version_flag));
+    let minimum = ETCD_VERSION_MIN.map(|number| number.to_string()).join(".");
+    let advice = format!(
+        "{name} {minimum} or later is needed; install a release of etcd 3.5 (or {package} of \
+         Debian 13 or later), and put it on PATH or name it in {variable}"
+    );
+    if let Some(found) = find(variable, name)?.filter(is_usable) {
+        return Ok(found);
     }
-    let dir = run::target_dir()?.join("tools/etcd");
-    let unpacked = dir.join("usr/bin/etcd");
-    if let Some(found) = [Path::new("etcd"), &unpacked].into_iter().find(|program| runs(program)) {
-        return Ok(found.to_owned());
+    if env::var_os(variable).is_some() {
+        return Err(advice);
     }
-    fs::create_dir_all(&dir)
-        .map_err(|error| format!("cannot create {} ({error})", dir.display()))?;
-    let download =
-        run::run(Command::new("apt-get").args(["download", "etcd-server"]).current_dir(&dir));
-    download.map_err(|error| format!("{error}; or set ETCD to an etcd binary"))?;
-    let entries = fs::read_dir(&dir).map_err(|error| format!("cannot read {dir:?} ({error})"))?;
-    let package = entries
-        .flatten()
-        .map(|entry| entry.path())
-        .find(|path| path.extension().is_some_and(|e| e == "deb"));
-    let package = package.ok_or("apt-get downloaded no package")?;
-    run::run(Command::new("dpkg").arg("--extract").arg(package).arg(&dir))?;
-    if runs(&unpacked) {
-        Ok(unpacked)
+    let dir = run::target_dir()?.join("tools").join(package);
+    let unpacked = dir.join("usr/bin").join(name);
+    if !is_usable(&unpacked)
+        && prints_recent(Command::new("apt-cache").args(["show", "--no-all-versions", package]))
+    {
+        unpack_package(package, &dir).map_err(|error| format!("{error}; {advice}"))?;
+    }
+    Some(unpacked).filter(is_usable).ok_or(advice)
+}
+
+/// Whether the first `version: X.Y.Z` in `text` is at least [`ETCD_VERSION_MIN`].
+fn is_recent_etcd(text: &str) -> bool {
+    let text = text.to_lowercase();
+    let version = text.split_once("version: ").map_or("", |(_, version)| version);
+    let numbers = version.split(['.', '-', '+', '\n']).map_while(|number| number.parse().ok());
+    numbers.collect::<Vec<u32>>().as_slice() >= ETCD_VERSION_MIN.as_slice()
+}
+
+/// Replaces the contents of `dir` with those of a Debian package.
+fn unpack_package(package: &str, dir: &Path) -> Result {
+    let _ = fs::remove_dir_all(dir);
+    fs::create_dir_all(dir).map_err(run::file_error(dir))?;
+    run::run(Command::new("apt-get").args(["download", package]).current_dir(dir))?;
+    let downloaded = fs::read_dir(dir).map_err(run::file_error(dir))?.flatten().next();
+    let downloaded = downloaded.ok_or("apt-get downloaded no package")?;
+    run::run(Command::new("dpkg").arg("--extract").arg(downloaded.path()).arg(dir))
+}
+
+/// Finds a server program of Kubernetes, or installs them into target/tools with micromamba.
+pub(crate) fn kubernetes(variable: &str, name: &str) -> Result<PathBuf> {
+    let dir = run::target_dir()?.join("tools/kubernetes");
+    let dir = path::absolute(&dir).map_err(run::file_error(&dir))?;
+    let installed = dir.join("bin").join(name);
+    if let Some(found) = find(variable, name)? {
+        return Ok(found);
+    }
+    if !installed.exists() && on_path(Path::new("micromamba")).is_some() {
+        println!("Installing Kubernetes {KUBERNETES_VERSION} into {}", dir.display());
+        run::run(
+            Command::new("micromamba")
+                .args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"])
+                .arg(&dir)
+                .arg(format!("kubernetes-server={KUBERNETES_VERSION}")),
+        )?;
+    }
+    installed.exists().then_some(installed).ok_or_else(|| {
+        format!(
+            "{name} is missing; install micromamba, or install Kubernetes {KUBERNETES_VERSION} \
+             and put {name} on PATH or name it in {variable}"
+        )
+    })
+}
+
+pub(crate) fn openssl() -> Result<PathBuf> {
+    if find("OPENSSL", "openssl")?.is_none() {
+        apt_install(&["openssl"])?;
+    }
+    Ok(find("OPENSSL", "openssl")?.ok_or("openssl is missing; install it and try again")?)
+}
+
+/// Returns the directory of PostgreSQL's server programs.
+pub(crate) fn postgresql() -> Result<PathBuf> {
+    let locate = || {
+        let dir = env::var_os("PG_BIN").map(PathBuf::from);
+        let dir = dir.or_else(|| Some(on_path(Path::new("initdb"))?.parent()?.to_owned()));
+        // Debian keeps the server programs off the PATH.
+        let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+        let has_server = |dir: &PathBuf| dir.join("initdb").exists();
+        let newest = versions.map(|version| version.path().join("bin")).filter(has_server).max();
+        dir.or(newest).filter(has_server)
+    };
+    if locate().is_none() && env::var_os("PG_BIN").is_none() {
+        apt_install(&["postgresql"])?;
+    }
+    let advice = "PostgreSQL's initdb is missing; install PostgreSQL (on Debian: apt-get install \
+                  postgresql), or name its bin directory in PG_BIN";
+    Ok(locate().ok_or(advice)?)
+}
+
+/// Returns a Python of version 3.11 or later. The system's comes before the one on `PATH`, which
+/// may be in a home directory that other users cannot read.
+pub(crate) fn python() -> Result<PathBuf> {
+    let is_recent = |python: &PathBuf| {
+        let check = "import sys; sys.exit(sys.version_info < (3, 11))";
+        output(Command::new(python).args(["-c", check])).is_some()
+    };
+    let system = env::var_os("PYTHON").is_none().then(|| PathBuf::from("/usr/bin/python3"));
+    let found = system.into_iter().chain(find("PYTHON", "python3")?).find(is_recent);
+    Ok(found.ok_or("Python 3.11 or later is needed; put python3 on PATH or name it in PYTHON")?)
+}
+
+/// Installs a file of requirements into our virtual environment, and returns its Python.
+pub(crate) fn python_with(requirements: &str) -> Result<PathBuf> {
+    // Root runs PostgreSQL and Patroni as another user, who may not be able to read target/.
+    let dir = if is_root() {
+        PathBuf::from("/var/cache/raft-kv-venv")
     } else {
-        Err("no etcd found; set ETCD to an etcd binary".to_owned())
+        run::target_dir()?.join("tools/venv")
+    };
+    let installed = dir.join("bin/python");
+    if output(Command::new(&installed).args(["-c", "import pip"])).is_none() {
+        let python = python()?;
+        if output(Command::new(&python).args(["-c", "import ensurepip"])).is_none() {
+            apt_install(&["python3-venv"])?;
+        }
+        run::run(Command::new(python).args(["-m", "venv", "--clear"]).arg(&dir))?;
     }
+    let install = ["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r"];
+    run::run(Command::new(&installed).args(install).arg(requirements))?;
+    Ok(installed)
+}
+
+fn is_root() -> bool {
+    output(Command::new("id").arg("-u")).as_deref().map(str::trim) == Some("0")
 }
 
 /// Installs Debian packages if apt-get exists and we are root. Otherwise does nothing.
 fn apt_install(packages: &[&str]) -> Result {
-    if output(Command::new("id").arg("-u")).as_deref().map(str::trim) != Some("0")
-        || output(Command::new("apt-get").arg("--version")).is_none()
-    {
+    if !is_root() || output(Command::new("apt-get").arg("--version")).is_none() {
         return Ok(());
     }
     println!("Installing {} with apt-get", packages.join(", "));
@@ -247,4 +371,19 @@ fn search_path() -> Result<OsString> {
     let path = env::var_os("PATH").unwrap_or_default();
     env::join_paths(std::iter::once(tools).chain(env::split_paths(&path)))
         .map_err(|error| format!("the PATH cannot be extended: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn etcd_versions_are_compared_as_numbers() {
+        for text in ["etcd Version: 3.5.13\n", "etcdctl version: 3.6.0\n", "Version: 3.5.16-4\n"] {
+            assert!(is_recent_etcd(text), "{text}");
+        }
+        for text in ["etcd Version: 3.5.9\nGo Version: 9.9.9\n", "Version: 3.4.23-4+b4\n", ""] {
+            assert!(!is_recent_etcd(text), "{text}");
+        }
+    }
 }

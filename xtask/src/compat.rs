@@ -1,0 +1,119 @@
+//! `cargo xtask compat`: runs programs written for etcd on raft-kv. The checks are in tests/compat.
+
+use crate::run::{self, Result, cargo};
+use crate::steps::{Step, run_steps};
+use crate::tools;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+pub(crate) const HELP: &str = "\
+usage: cargo xtask compat [--seeds N] [STEP]...
+
+Runs programs written for etcd on three release-built nodes, and stops at the
+first step that fails.
+
+  differ       random requests get the same answers as from etcd; N seeds per
+               area against a leader and against a follower (default 5)
+  etcdctl      etcdctl's commands, except those for auth and snapshots
+  kubernetes   kube-apiserver and kube-controller-manager
+  patroni      two PostgreSQL servers under Patroni
+  examples     the Python examples
+
+A program named by its variable or found on PATH is used first. Otherwise it is
+installed if possible, or the step says what to install.
+
+  ETCD, ETCDCTL             3.5.13 or later; unpacked into target/tools if apt
+                            offers such a version
+  KUBE_APISERVER,           installed into target/tools with micromamba
+  KUBE_CONTROLLER_MANAGER
+  PATRONI, PATRONICTL       installed with pip
+  PG_BIN                    PostgreSQL's programs; installed with apt, as root
+  PYTHON                    3.11 or later, to create a virtual environment
+
+The virtual environment is target/tools/venv. For root it is
+/var/cache/raft-kv-venv, because Patroni then runs as PG_USER (default nobody),
+who must be able to read it.
+
+  cargo xtask compat
+  cargo xtask compat --seeds 200 differ    before a release
+";
+
+const DEFAULT_SEEDS: &str = "5";
+
+pub(crate) fn run(arguments: &[&str]) -> Result {
+    let mut selected = arguments.to_vec();
+    let mut seeds = DEFAULT_SEEDS;
+    if let Some(at) = arguments.iter().position(|argument| *argument == "--seeds") {
+        let is_valid = |text: &&str| text.parse::<u32>().is_ok_and(|count| count > 0);
+        let given = arguments.get(at + 1).copied().filter(is_valid);
+        seeds = given.ok_or("--seeds needs a positive number; see --help")?;
+        selected.drain(at..at + 2);
+    }
+    let steps: [Step<&dyn Fn() -> Result>; 5] = [
+        Step { name: "differ", run: &|| differ(seeds) },
+        Step { name: "etcdctl", run: &etcdctl },
+        Step { name: "kubernetes", run: &kubernetes },
+        Step { name: "patroni", run: &patroni },
+        Step { name: "examples", run: &examples },
+    ];
+    run_steps(&steps, &selected)
+}
+
+fn differ(seeds: &str) -> Result {
+    let etcd = tools::etcd()?;
+    let python = tools::python_with("tests/compat/requirements.txt")?;
+    run::run(script(&python, "on_cluster.py")?.args(["differ", "--seeds", seeds]).env("ETCD", etcd))
+}
+
+fn etcdctl() -> Result {
+    let etcdctl = tools::etcdctl()?;
+    run::run(script(&tools::python()?, "on_cluster.py")?.arg("etcdctl").env("ETCDCTL", etcdctl))
+}
+
+fn kubernetes() -> Result {
+    let programs = [
+        ("ETCDCTL", tools::etcdctl()?),
+        ("OPENSSL", tools::openssl()?),
+        ("KUBE_APISERVER", tools::kubernetes("KUBE_APISERVER", "kube-apiserver")?),
+        (
+            "KUBE_CONTROLLER_MANAGER",
+            tools::kubernetes("KUBE_CONTROLLER_MANAGER", "kube-controller-manager")?,
+        ),
+    ];
+    consumer("kubernetes.py", programs)
+}
+
+fn patroni() -> Result {
+    let program = |variable, name| match tools::find(variable, name)? {
+        Some(found) => Ok(found),
+        None => tools::python_with("tests/compat/requirements-patroni.txt")
+            .map(|python| python.with_file_name(name)),
+    };
+    let programs = [
+        ("ETCDCTL", tools::etcdctl()?),
+        ("PG_BIN", tools::postgresql()?),
+        ("PATRONI", program("PATRONI", "patroni")?),
+        ("PATRONICTL", program("PATRONICTL", "patronictl")?),
+    ];
+    consumer("patroni.py", programs)
+}
+
+fn examples() -> Result {
+    let python = tools::python_with("examples/python/requirements.txt")?;
+    run::run(script(&python, "on_cluster.py")?.arg("examples"))
+}
+
+/// Runs a script that starts its own cluster, and passes it `programs` as environment variables.
+fn consumer(name: &str, programs: [(&str, PathBuf); 4]) -> Result {
+    run::run(script(&tools::python()?, name)?.args(["--store", "raft-kv"]).envs(programs))
+}
+
+/// Builds the node, and returns the command that runs a script of tests/compat on it.
+fn script(python: &Path, name: &str) -> Result<Command> {
+    run::run(&mut cargo(["build", "--release", "--package", "raft-native", "--bin", "raft-kv"]))?;
+    let mut command = Command::new(python);
+    // -B keeps bytecode files out of the source tree.
+    command.arg("-B").arg(Path::new("tests/compat").join(name));
+    command.env("RAFT_BIN", run::target_dir()?.join("release/raft-kv"));
+    Ok(command)
+}
