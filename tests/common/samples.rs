@@ -120,6 +120,7 @@ pub(crate) fn errors() -> Vec<Error> {
         Error::LeaseExists,
         Error::DuplicateKey,
         Error::TooManyOperations,
+        Error::ResultOmitted { revision: Revision(701), succeeded: true },
     ];
     errors.extend(conf_change_errors().into_iter().map(|reason| Error::Refused { reason }));
     errors
