@@ -82,6 +82,8 @@ pub struct Checker {
     leases: Leases,
     /// The size of the largest store that any node has had, in bytes.
     store_bytes_max: usize,
+    /// Whether a node is handing out its urgent effects, before it can consider a snapshot.
+    pub(crate) is_mid_step: bool,
     nodes: BTreeMap<NodeId, Box<TrackedNode>>,
     reads: BTreeMap<Ticket, PendingRead>,
     evidence: Evidence,
@@ -118,8 +120,6 @@ struct TrackedNode {
     snapshot: EntryId,
     last: EntryId,
     disk_is_full: bool,
-    /// Whether this process has started a job.
-    has_jobs: bool,
     log: TrackedLog,
     disk: DiskModel,
 }
@@ -138,6 +138,7 @@ impl Checker {
             watches: Watches::default(),
             leases: Leases::default(),
             store_bytes_max: 0,
+            is_mid_step: false,
             nodes: BTreeMap::new(),
             reads: BTreeMap::new(),
             evidence: Evidence::default(),
@@ -235,7 +236,6 @@ impl Checker {
             snapshot: base,
             last: base,
             disk_is_full: false,
-            has_jobs: false,
             log: TrackedLog::starting_at(base, &self.chains)?,
             disk: std::mem::take(&mut tracked.disk),
         };
@@ -300,9 +300,6 @@ impl Checker {
             disk.submit(write);
             bounds::check_writes(view.node, disk.writes_in_flight(), &self.limits)?;
             bounds::check_reserve(view, write)?;
-        }
-        if !effects.jobs.is_empty() {
-            self.nodes.entry(view.node).or_default().has_jobs = true;
         }
         self.check_store(view, applied, effects, sometimes)
     }
@@ -431,13 +428,9 @@ impl Checker {
         // A disk that was full until this step has had no chance to store a snapshot yet.
         let disk_is_full = tracked.disk_is_full || view.disk_is_full;
         self.store_bytes_max = self.store_bytes_max.max(view.store.bytes());
-        bounds::check_node(
-            view,
-            disk_is_full,
-            self.store_bytes_max,
-            tracked.has_jobs,
-            &self.limits,
-        )?;
+        if !self.is_mid_step {
+            bounds::check_node(view, disk_is_full, self.store_bytes_max, &self.limits)?;
+        }
         let still_leader = tracked.leads && view.followers.is_some() && tracked.term == view.term;
         let last = tracked.log.last();
         let changed = tracked.log.update(view.node, view.log, &mut self.chains)?;

@@ -16,15 +16,12 @@ pub(super) fn check_node(
     view: &View<'_>,
     disk_is_full: bool,
     store_bytes: usize,
-    has_jobs: bool,
     limits: &Limits,
 ) -> Check {
     let node = view.node;
     let entries = view.applied.0.saturating_sub(view.snapshot.index.0);
     let scale = (store_bytes / limits.snapshot_log_bytes.max(1)).max(1) as u64;
-    // A job's entry counts as applied on arrival, before the node can consider a snapshot.
-    let limit =
-        limits.snapshot_log_entries.saturating_mul(4 * scale).saturating_add(has_jobs.into());
+    let limit = limits.snapshot_log_entries.saturating_mul(4 * scale);
     let is_first = view.snapshot.index == Index(0);
     if Exemption::CannotSnapshot.applies_if(is_first || disk_is_full) || entries < limit {
         return Ok(());

@@ -142,7 +142,9 @@ impl Sim {
             self.schedule_run(index);
         }
         if self.options.native_fast_paths {
+            self.checker.is_mid_step = true;
             self.execute_effects(index, Replica::urgent_effects)?;
+            self.checker.is_mid_step = false;
         }
         self.execute_effects(index, Replica::effects)?;
         self.replace_if_superseded(index)
