@@ -323,6 +323,15 @@ pub enum ConfChangeError {
     TransferInProgress,
     /// The transferee was not elected within an election timeout, so the transfer was aborted.
     TransferTimedOut(NodeId),
+    /// The node cannot apply the cluster's commands. Peers also reject its hello with this reason.
+    TooOld {
+        /// The node.
+        node: NodeId,
+        /// The highest cluster version that it supports.
+        supported: u32,
+        /// The cluster's version.
+        required: u32,
+    },
 }
 
 impl fmt::Display for ConfChangeError {
@@ -372,6 +381,11 @@ impl fmt::Display for ConfChangeError {
             Self::TransferInProgress => {
                 write!(f, "a leadership transfer is in progress; retry in a moment")
             }
+            Self::TooOld { node, supported, required } => write!(
+                f,
+                "node {node} supports cluster version {supported}, but the cluster is at version \
+                 {required}; upgrade raft-kv on that node"
+            ),
             Self::TransferTimedOut(node) => write!(
                 f,
                 "the leadership transfer to node {node} timed out; check that it is up and retry"

@@ -10,6 +10,7 @@ mod jobs;
 mod maintenance;
 mod pending;
 mod requests;
+mod version;
 
 pub use jobs::{Job, JobResult};
 
@@ -26,6 +27,7 @@ use crate::raft::{Output, Raft};
 use crate::replica::jobs::QueryJobs;
 use crate::replica::maintenance::{Maintenance, SUBSCRIPTION};
 use crate::replica::pending::{Origin, Pending};
+use crate::replica::version::Versions;
 use crate::request::{FollowerStatus, Request, Response, Status, StoreStatus};
 use crate::store::Store;
 use crate::store::watch::{WatchRequest, WatchResponse, Watchers};
@@ -164,6 +166,7 @@ pub struct Replica {
     query_jobs: QueryJobs,
     watchers: Watchers,
     maintenance: Maintenance,
+    versions: Versions,
     /// Whether an [`Input::Snapshot`] is waiting to be handled.
     snapshot_requested: bool,
     /// The latest snapshot. Kept until it has been handed to the driver and no follower needs it.
@@ -198,6 +201,7 @@ impl Replica {
             query_jobs: QueryJobs::default(),
             watchers: Watchers::default(),
             maintenance: Maintenance::default(),
+            versions: Versions::default(),
             snapshot_requested: false,
             snapshot: None,
             wanted_chunks: BTreeMap::new(),
@@ -498,7 +502,7 @@ impl Replica {
                 bytes: self.store.bytes() as u64,
                 leases: self.store.lease_count() as u64,
                 watches: self.watchers.len() as u64,
-                cluster_version: self.store.settings().cluster_version,
+                cluster_version: self.cluster_version(),
             },
             disk: raft.disk_health(),
             configuration: raft.configuration().clone(),

@@ -18,8 +18,22 @@ use crate::telemetry::StatusReport;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The protocol version, and the first byte of every binary frame.
-pub const VERSION: u8 = 3;
+/// The highest protocol version that this build speaks, and the first byte of every binary frame.
+///
+/// All later versions must keep the encoding of [`Hello`], [`Welcome`] and
+/// [`Error::VersionMismatch`], and send those frames with the first byte 4, so that any two builds
+/// can [`negotiate`].
+pub const VERSION: u8 = 4;
+
+/// The lowest protocol version that this build speaks.
+pub const VERSION_MIN: u8 = 4;
+
+/// The protocol version for a connection whose other side speaks up to `theirs`, or `None` if that
+/// is too old. The accepting node applies this to the hello and the dialling side to the welcome, so
+/// they agree on the highest version in both ranges.
+pub fn negotiate(theirs: u8) -> Option<u8> {
+    (theirs >= VERSION_MIN).then_some(theirs.min(VERSION))
+}
 
 /// The maximum size of a client frame in bytes: a key, a value and overhead, doubled to allow for
 /// JSON escaping.
@@ -69,7 +83,7 @@ pub enum Frame {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub struct Hello {
-    /// The sender's [`VERSION`]. Needed because JSON frames have no version byte.
+    /// The highest protocol version that the sender speaks.
     pub version: u8,
     /// The expected cluster. A client may omit it.
     pub cluster: Option<ClusterId>,
@@ -93,12 +107,14 @@ pub struct PeerId {
     /// Whether this connection is for bulk data, mainly snapshots. A separate connection avoids
     /// head-of-line blocking.
     pub bulk: bool,
+    /// The highest cluster version whose commands the dialling node can apply.
+    pub cluster_version_max: u32,
 }
 
 /// The accepting node's half of the handshake.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Welcome {
-    /// The node's [`VERSION`].
+    /// The protocol version of the connection; see [`negotiate`].
     pub version: u8,
     /// The node's cluster.
     pub cluster: ClusterId,

@@ -31,6 +31,8 @@ pub enum Inbound {
         node: NodeId,
         /// The address that the peer advertises, as `host:port`.
         address: String,
+        /// The highest cluster version that the peer supports.
+        cluster_version_max: u32,
     },
     /// Messages from a peer. Their sender and recipient have been validated.
     Peer(Vec<Envelope>),

@@ -30,7 +30,7 @@ use driver::Driver;
 use loader::SnapshotLoader;
 use options::{NodeOptions, Parsed};
 use raft_core::config::{Config, Limits};
-use raft_core::id::{Incarnation, NodeId};
+use raft_core::id::Incarnation;
 use raft_core::raft::membership::{Configuration, Member};
 use raft_core::replica::Replica;
 use raft_core::request::Request;
@@ -125,9 +125,12 @@ async fn run_incarnation(
         () = signals.received() => return Ok(Exit::Graceful),
         bootstrapped = bootstrap(options, data_loss) => bootstrapped?,
     };
-    let (inbox, inbound) = Inbox::new(options.timing.clone(), limits(options.id));
+    let (inbox, inbound) = Inbox::new(options.timing.clone(), limits(options));
     let identity = opened.identity.clone();
-    let node = Arc::new(LocalNode::new(identity, start, options.address.clone(), inbox));
+    let node = Arc::new(LocalNode {
+        cluster_version_max: options.cluster_version_max,
+        ..LocalNode::new(identity, start, options.address.clone(), inbox)
+    });
     let api = Arc::new(Api::new(node.clone(), &addresses, random()?));
     let has_quarantined_files = opened.has_quarantined_files;
     let snapshot = opened.snapshot.take();
@@ -232,17 +235,18 @@ async fn transfer_leadership(node: &LocalNode) {
 /// share one. More thresholds would lie closer together.
 const SNAPSHOT_SLOTS: u64 = 4;
 
-/// The default limits, with the snapshot thresholds staggered by node id.
+/// The node's limits, with the snapshot thresholds staggered by node id.
 ///
 /// All nodes apply the same log, so with equal thresholds they would all take a snapshot at the
 /// same moment. Every threshold stays above half of the default, so that no node takes twice as
 /// many snapshots as another.
-fn limits(node: NodeId) -> Limits {
+fn limits(options: &NodeOptions) -> Limits {
     let Limits { snapshot_log_bytes: bytes, snapshot_log_entries: entries, .. } = Limits::default();
-    let (slot, steps) = (node.0 % SNAPSHOT_SLOTS, 2 * SNAPSHOT_SLOTS);
+    let (slot, steps) = (options.id.0 % SNAPSHOT_SLOTS, 2 * SNAPSHOT_SLOTS);
     Limits {
         snapshot_log_bytes: bytes - bytes / steps as usize * slot as usize,
         snapshot_log_entries: entries - entries / steps * slot,
+        history_retention: options.history_retention,
         ..Limits::default()
     }
 }
@@ -256,7 +260,7 @@ fn restore(
 ) -> Result<(Replica, WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>), StartupError> {
     let Opened { dir, identity, durable, replayed, spares, .. } = opened;
     let Identity { node, incarnation, .. } = identity;
-    let limits = limits(node);
+    let limits = limits(options);
     let wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &replayed);
     let current = replayed.tail.segments.last().map(|(number, _)| *number);
     let (writer, disk_state, thread) =
@@ -278,6 +282,7 @@ fn restore(
     };
     let timer_start = config.timing.election_timer_start(durable.hard_state.term, clock.now());
     let mut replica = Replica::restore(config, durable, timer_start);
+    replica.set_supported_version(node, options.cluster_version_max);
     replica.delay_bootstrap(REDIAL_DELAY_MAX);
     Ok((replica, writer, disk_state, thread))
 }

@@ -21,8 +21,9 @@ pub mod registry;
 use crate::inbox::Inbox;
 use crate::storage::identity::Identity;
 use raft_core::id::{NodeId, StartId, Term};
+use raft_core::store::command::CLUSTER_VERSION_MAX;
 use registry::PeerRegistry;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
 use tokio::sync::{SetOnce, watch};
 
@@ -62,6 +63,10 @@ pub struct LocalNode {
     pub known_commit: AtomicU64,
     /// The store's revision. It is at least that of every response sent so far.
     pub revision: AtomicU64,
+    /// The highest cluster version that this node supports.
+    pub cluster_version_max: u32,
+    /// The cluster version as of the last applied entry. Peers must support it.
+    pub cluster_version: AtomicU32,
     /// The current term and leader.
     pub leadership: watch::Sender<Leadership>,
     /// Set, with the reason, if the data directory turns out to be stale or corrupt. The node then
@@ -83,6 +88,8 @@ impl LocalNode {
             peers: PeerRegistry::default(),
             known_commit: AtomicU64::new(0),
             revision: AtomicU64::new(1),
+            cluster_version_max: CLUSTER_VERSION_MAX,
+            cluster_version: AtomicU32::new(0),
             leadership: watch::Sender::default(),
             data_loss: SetOnce::new(),
             superseded_by: SetOnce::new(),

@@ -75,6 +75,7 @@ fn peer_hello() -> (String, Frame) {
         start: StartId::new(7, 0x1234),
         address: "h1:8000".to_owned(),
         bulk: true,
+        cluster_version_max: 1,
     };
     ("hello of a peer".to_owned(), hello(Some(peer)))
 }
@@ -120,7 +121,7 @@ pub(crate) fn errors() -> Vec<Error> {
         Error::LeaseExists,
         Error::DuplicateKey,
         Error::TooManyOperations,
-        Error::ResultOmitted { revision: Revision(701), succeeded: true },
+        Error::ResultOmitted { revision: Revision(9), succeeded: true },
     ];
     errors.extend(conf_change_errors().into_iter().map(|reason| Error::Refused { reason }));
     errors
@@ -146,6 +147,7 @@ fn conf_change_errors() -> Vec<ConfChangeError> {
         ConfChangeError::AlreadyLeader(node),
         ConfChangeError::TransferInProgress,
         ConfChangeError::TransferTimedOut(node),
+        ConfChangeError::TooOld { node, supported: 1, required: 2 },
     ]
 }
 

@@ -21,7 +21,7 @@ use tokio_tungstenite::tungstenite::http::HeaderValue;
 use tokio_tungstenite::tungstenite::{self, Message};
 use tokio_tungstenite::{WebSocketStream, client_async};
 
-type Socket = WebSocketStream<TcpStream>;
+pub(crate) type Socket = WebSocketStream<TcpStream>;
 
 // Opcodes and the FIN bit in the first byte of a WebSocket fragment (RFC 6455 §5.2).
 const CONTINUATION: u8 = 0;
@@ -45,7 +45,7 @@ fn malformed_or_unexpected_frames_close_the_connection_with_a_reason() {
         ("garbage", vec![VERSION, 0xff, 0xff, 0xff], "invalid"),
         ("trailing bytes", trailing, "invalid"),
         ("a newer version's frame", newer, "version_mismatch"),
-        ("a newer version's hello", hello(VERSION + 1, None, None), "version_mismatch"),
+        ("an older version's hello", hello(VERSION - 1, None, None), "version_mismatch"),
         ("another cluster's client", hello(VERSION, Some(foreign_id), None), "cluster_mismatch"),
         ("a peer on the client path", hello(VERSION, None, Some(peer)), "denied"),
         ("a request before the hello", request(1), "invalid"),
@@ -82,6 +82,18 @@ fn malformed_or_unexpected_frames_close_the_connection_with_a_reason() {
         assert_goodbye(&mut socket, "JSON that is not a frame", "invalid").await;
     });
     assert_still_serving(&cluster);
+}
+
+#[test]
+fn hello_of_a_newer_version_is_welcomed_at_this_version() {
+    let cluster = Cluster::start_with_size(1, 0);
+    block_on(async {
+        let mut socket = dial(cluster.address(1), CLIENT_PATH).await;
+        let hello = Frame::Hello(Hello { version: VERSION + 1, cluster: None, peer: None });
+        socket.send(Message::Binary(hello.encode().into())).await.unwrap();
+        let Some(Frame::Welcome(welcome)) = next_frame(&mut socket).await else { panic!() };
+        assert_eq!(welcome.version, VERSION);
+    });
 }
 
 #[test]
@@ -359,6 +371,7 @@ fn peer_id(node: u64, to: u64) -> PeerId {
         start: StartId::new(1, 0),
         address: "localhost:1".to_owned(),
         bulk: false,
+        cluster_version_max: 1,
     }
 }
 
@@ -383,7 +396,7 @@ async fn dial(address: &str, path: &str) -> Socket {
 }
 
 /// Opens a client connection, completes the handshake and checks that it serves a request.
-async fn connect_client(address: &str) -> Socket {
+pub(crate) async fn connect_client(address: &str) -> Socket {
     let mut socket = dial(address, CLIENT_PATH).await;
     let hello = Frame::Hello(Hello { version: VERSION, cluster: None, peer: None });
     socket.send(Message::Binary(hello.encode().into())).await.unwrap();
@@ -404,7 +417,7 @@ async fn next_message(socket: &mut Socket) -> Option<Message> {
     }
 }
 
-async fn next_frame(socket: &mut Socket) -> Option<Frame> {
+pub(crate) async fn next_frame(socket: &mut Socket) -> Option<Frame> {
     let message = next_message(socket).await?;
     Some(Frame::decode(&message.into_data()).unwrap())
 }

@@ -133,3 +133,89 @@ fn client_can_read_an_error_sent_before_its_body_is_consumed() {
         assert!(response.starts_with(expected), "{response}");
     }
 }
+
+/// Sends a request with further header lines. Returns the status, the lowercased head and the body.
+pub(crate) fn call(address: &str, line: &str, headers: &str, body: &str) -> (u16, String, String) {
+    let request = format!("{line} HTTP/1.1\r\nHost: {address}\r\n{headers}");
+    let response = http_request(address, request.trim_end(), body.as_bytes());
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
+    (head[9..12].parse().unwrap(), head.to_ascii_lowercase(), body.to_owned())
+}
+
+/// Sends a request that must succeed, and returns its JSON body.
+pub(crate) fn call_json(address: &str, line: &str, body: &str) -> Value {
+    let (status, _, body) = call(address, line, "", body);
+    assert_eq!(status, 200, "{line}: {body}");
+    serde_json::from_str(&body).unwrap()
+}
+
+#[test]
+fn entity_tags_make_requests_conditional() {
+    let cluster = Cluster::start_with_size(1, 0);
+    let address = cluster.address(1);
+    // Each successful write adds a revision, starting at 2.
+    for (method, header, expected) in [
+        ("PUT", "If-Match: *", 412),
+        ("PUT", "If-Match: \"0\"", 412),
+        ("PUT", "If-None-Match: *", 200),
+        ("PUT", "If-None-Match: *", 412),
+        ("GET", "If-None-Match: \"2\"", 304),
+        ("GET", "If-Match: \"1\"", 412),
+        ("PUT", "If-Match: W/\"2\"", 412),
+        ("PUT", "If-Match: 2", 400),
+        ("PUT", "Content-Range: bytes 0-0/2", 400),
+        ("PUT", "If-Match: \"2\"", 200),
+        ("PUT", "If-Match: \"1\", \"2\"", 412),
+        ("PUT", "If-None-Match: \"3\"", 412),
+        ("PUT", "If-Match: \"2\", \"3\"", 200),
+        ("DELETE", "If-Match: \"3\"", 412),
+    ] {
+        let (status, _, body) = call(address, &format!("{method} /v1/kv/lock"), header, "");
+        assert_eq!(status, expected, "{method} {header}: {body}");
+    }
+    assert!(call(address, "GET /v1/kv/lock", "", "").1.contains("\r\netag: \"4\""));
+    assert_eq!(call(address, "DELETE /v1/kv/lock", "If-Match: \"4\"", "").0, 200);
+}
+
+#[test]
+fn prefix_is_listed_in_pages_at_one_revision_and_deleted_at_once() {
+    let cluster = Cluster::start_with_size(1, 0);
+    let address = cluster.address(1);
+    for key in ["/a", "/b", "/c%ff", "0"] {
+        call_json(address, &format!("PUT /v1/kv/{key}"), key);
+    }
+    let first = call_json(address, "GET /v1/kv//?prefix&limit=2", "");
+    assert_eq!((&first["revision"], &first["next"]), (&json!(5), &json!("/b")));
+    let deleted = call_json(address, "DELETE /v1/kv//?prefix", "");
+    assert_eq!(deleted, json!({ "revision": 6, "deleted": 3 }));
+    let second = call_json(address, "GET /v1/kv//?prefix&after=/b&revision=5", "");
+    assert_eq!((&second["items"][0]["value"], &second["next"]), (&json!("/c%ff"), &Value::Null));
+    assert_eq!(call(address, "GET /v1/kv//a?revision=5", "", "").2, "/a");
+    assert_eq!(call_json(address, "GET /v1/kv/?prefix", "")["items"][0]["key"], "0");
+}
+
+#[test]
+fn ttl_grants_a_lease_that_expires_and_that_other_keys_can_share() {
+    let cluster = Cluster::start_with_size(1, 0);
+    let address = cluster.address(1);
+    let lease = call_json(address, "PUT /v1/kv/long?ttl=600", "")["lease"].clone();
+    let lease = lease.as_str().unwrap();
+    call_json(address, &format!("PUT /v1/kv/attached?lease={lease}"), "");
+    assert!(call(address, "GET /v1/kv/attached", "", "").1.contains(lease));
+    assert_eq!(call(address, "PUT /v1/kv/long?ttl=600&if_absent", "", "").0, 412);
+    assert_eq!(call_json(address, "GET /v1/status", "")["store"]["leases"], 1);
+    call_json(address, "PUT /v1/kv/short?ttl=2", "");
+    wait_until("the key expires", || call(address, "GET /v1/kv/short", "", "").0 == 404);
+}
+
+#[test]
+fn post_may_name_any_host_unless_it_comes_from_a_page() {
+    let cluster = Cluster::start_with_size(1, 0);
+    let is_denied = |headers: &str| {
+        let request = format!("POST /v3/kv/put HTTP/1.1\r\n{headers}");
+        http_request(cluster.address(1), &request, b"{}").starts_with("HTTP/1.1 403")
+    };
+    assert!(!is_denied("Host: etcd:2379"));
+    assert!(is_denied("Host: evil.example\r\nOrigin: http://evil.example"));
+    assert!(is_denied(&format!("Host: {}\r\nOrigin: http://evil.example", cluster.address(1))));
+}

@@ -407,6 +407,7 @@ async fn connect_as_node_2(
         start: StartId::new(1, 0),
         address: "localhost:1".to_owned(),
         bulk: false,
+        cluster_version_max: 1,
     };
     let hello = Hello { version: VERSION, cluster: Some(cluster), peer: Some(peer) };
     socket.send(Message::Binary(Frame::Hello(hello).encode().into())).await.unwrap();

@@ -23,3 +23,5 @@ mod operator;
 mod readme;
 mod retries;
 mod startup;
+mod versions;
+mod watches;

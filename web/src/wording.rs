@@ -270,6 +270,7 @@ impl fmt::Display for Worded<'_, ConfChangeError> {
             ConfChangeError::TransferInProgress => {
                 write!(f, "leadership is being handed over; try again in a moment")
             }
+            reason @ ConfChangeError::TooOld { .. } => write!(f, "{reason}"),
             ConfChangeError::TransferTimedOut(node) => write!(
                 f,
                 "node {node} did not take over in time, the leader leads on; \

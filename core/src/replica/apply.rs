@@ -49,9 +49,11 @@ impl Replica {
         }
     }
 
-    /// Whether there is a committed entry to apply, and no job is applying it.
+    /// Whether there is a committed entry that this node can apply, and no job is applying it.
     pub(super) fn can_apply(&self) -> bool {
-        self.applied.index < self.raft.commit_index() && self.applying.is_none()
+        self.applied.index < self.raft.commit_index()
+            && self.applying.is_none()
+            && !self.is_outdated()
     }
 
     pub(super) fn is_out_of_work(&self) -> bool {

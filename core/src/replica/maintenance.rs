@@ -39,7 +39,7 @@ impl Replica {
             return;
         }
         let sessions_max = u32::try_from(self.config.limits.sessions_max).unwrap_or(u32::MAX);
-        let settings = Settings { sessions_max, ..self.store.settings() };
+        let settings = Settings { cluster_version: self.next_cluster_version(), sessions_max };
         let retention = self.config.limits.history_retention;
         let write = if settings != self.store.settings() {
             Some(Write::Configure(settings))

@@ -30,7 +30,8 @@ const FORWARDED_BYTES_MAX: usize = 16 << 20;
 impl Replica {
     /// Handles a request from a client, or one forwarded by a peer.
     pub(super) fn on_request(&mut self, origin: Origin, request: Request) {
-        if let Err(error) = request.validate(&self.config.limits) {
+        let valid = request.validate(&self.config.limits);
+        if let Err(error) = valid.and_then(|()| self.check_version(&request)) {
             return self.respond(origin, Err(error));
         }
         match &request {

@@ -9,6 +9,9 @@ use crate::store::txn::{Txn, TxnOutcome, TxnResult, check_key, check_keys};
 use crate::{binary, text};
 use serde::{Deserialize, Serialize};
 
+/// The highest [`Write::version`] that this build can apply.
+pub const CLUSTER_VERSION_MAX: u32 = 1;
+
 /// Identifies a write within a client session, for deduplication. See [`crate::store::session`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {
@@ -74,7 +77,8 @@ pub enum Write {
     },
     /// Advances the lease clock and ends the leases that have expired. Only leaders propose it.
     Tick,
-    /// Changes the replicated settings. Only leaders propose it.
+    /// Changes the replicated settings. Only leaders propose it. Its encoding never changes, so
+    /// that an outdated node can read the cluster version.
     Configure(Settings),
 }
 
@@ -312,6 +316,21 @@ struct BorrowedSet<'a> {
 }
 
 impl Write {
+    /// The cluster version that introduced this write.
+    pub fn version(&self) -> u32 {
+        match self {
+            Self::Set { .. }
+            | Self::Delete { .. }
+            | Self::Txn(_)
+            | Self::Compact { .. }
+            | Self::Grant { .. }
+            | Self::KeepAlive { .. }
+            | Self::Revoke { .. }
+            | Self::Tick
+            | Self::Configure(_) => 1,
+        }
+    }
+
     /// The total length of all keys and values in bytes.
     pub fn size(&self) -> usize {
         let condition_size = |condition: &Condition| match condition {

@@ -87,7 +87,7 @@ async fn handshake(api: &Api, socket: &mut Socket) -> Result<Encoding, Connectio
         let reason = format!("this endpoint is for clients; peers connect to {PEER_PATH}");
         return Err(ConnectionError::Protocol(Error::Denied { reason }));
     }
-    api.node.send_welcome(socket, encoding).await.map(|()| encoding)
+    api.node.send_welcome(socket, hello.version, encoding).await.map(|()| encoding)
 }
 
 /// A client connection after the handshake.

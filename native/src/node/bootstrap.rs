@@ -21,7 +21,7 @@ use crate::transport::SILENCE_TIMEOUT;
 use crate::transport::handshake::hello;
 use crate::transport::probe::{PROBE_TIMEOUT, probe_peers};
 use futures_util::future::join_all;
-use raft_core::error::Error;
+use raft_core::error::{ConfChangeError, Error};
 use raft_core::id::{ClusterId, Incarnation, NodeId, Process, StartId};
 use raft_core::raft::membership::Configuration;
 use std::time::Duration;
@@ -99,7 +99,14 @@ pub async fn bootstrap(
         let identity = identity(options, known.cluster, &inspected, data_loss.as_deref())?;
         let start = StartId::new(identity.starts, random_start);
         // The recipient is a placeholder, which the probe replaces for each peer.
-        let hello = hello(&identity, start, &options.address, options.id, false);
+        let hello = hello(
+            &identity,
+            start,
+            &options.address,
+            options.id,
+            false,
+            options.cluster_version_max,
+        );
         let responses = probe_peers(&hello, &peers).await;
         let is_welcome = responses.iter().any(Result::is_ok);
         let rejections: Vec<Error> = responses.into_iter().filter_map(Result::err).collect();
@@ -109,7 +116,12 @@ pub async fn bootstrap(
         let is_foreign = |error: &&Error| {
             matches!(error, Error::ClusterMismatch { .. } | Error::VersionMismatch { .. })
         };
-        if data_loss.is_none() && rejections.iter().any(is_stale) {
+        let is_too_old = |error: &&Error| {
+            matches!(error, Error::Refused { reason: ConfChangeError::TooOld { .. } })
+        };
+        if let Some(too_old) = rejections.iter().find(is_too_old) {
+            return Err(StartupError::identity(too_old.to_string()));
+        } else if data_loss.is_none() && rejections.iter().any(is_stale) {
             data_loss = Some(Process::OLDER_COPY.to_owned());
         } else if let Some(taken) = rejections.iter().find(is_taken) {
             if Instant::now() >= deadline {

@@ -10,6 +10,7 @@ use crate::api::observers::PendingReport;
 use crate::background;
 use crate::clock::Clock;
 use crate::console::{Console, exit_with};
+use crate::error::StartupError;
 use crate::inbox::{INBOX_CAPACITY, Inbound, Inputs, Replies};
 use crate::node::loader::SnapshotLoader;
 use crate::node::transcript::Transcript;
@@ -20,6 +21,7 @@ use crate::transport::links::Links;
 use crate::transport::{Leadership, LocalNode};
 use batching::Batcher;
 use hashbrown::HashMap;
+use raft_core::error::ConfChangeError;
 use raft_core::id::Ticket;
 use raft_core::raft::event::Event;
 use raft_core::raft::membership::{Configuration, Member};
@@ -125,6 +127,7 @@ impl Driver {
                 self.writer.write(write);
             }
             let effects = self.replica.effects();
+            self.exit_if_outdated();
             self.execute(effects);
             let raft = self.replica.raft();
             self.writer.set_commit(raft.durable_commit());
@@ -180,7 +183,8 @@ impl Driver {
         inbound.take_ready(batch);
         for input in batch.drain(..) {
             match input {
-                Inbound::PeerConnected { node, address } => {
+                Inbound::PeerConnected { node, address, cluster_version_max } => {
+                    self.replica.set_supported_version(node, cluster_version_max);
                     self.links.peer_connected(node, &address);
                 }
                 Inbound::Peer(envelopes) => {
@@ -271,9 +275,22 @@ impl Driver {
         self.transcript.record(&events, |line| self.console.print(line));
     }
 
-    /// Shares the revision, term and leader with the connections.
+    /// Ends the process if the cluster may use commands that this build does not know.
+    fn exit_if_outdated(&self) {
+        if self.replica.is_outdated() {
+            let reason = ConfChangeError::TooOld {
+                node: self.node.identity.node,
+                supported: self.node.cluster_version_max,
+                required: self.replica.cluster_version(),
+            };
+            exit_with(&StartupError::identity(format!("{reason}, and keep its data directory")));
+        }
+    }
+
+    /// Shares the revision, cluster version, term and leader with the connections.
     fn publish_state(&self) {
         self.node.revision.store(self.replica.store().revision().0, Ordering::Relaxed);
+        self.node.cluster_version.store(self.replica.cluster_version(), Ordering::Relaxed);
         let raft = self.replica.raft();
         let leadership = Leadership { term: raft.term(), leader: raft.leader() };
         if *self.node.leadership.borrow() != leadership {

@@ -1,17 +1,26 @@
 //! The command-line flags of `raft-kv`.
 
+mod retention;
+
 use crate::error::StartupError;
 use crate::net::address::{Address, Addresses, parse_bind_address};
-use clap::Parser;
 use clap::error::ErrorKind;
-use raft_core::config::Timing;
+use clap::{ArgGroup, Parser};
+use raft_core::config::{Retention, Timing};
 use raft_core::id::NodeId;
+use raft_core::store::command::CLUSTER_VERSION_MAX;
+use retention::Bound;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
+/// The address of a node that is started without `--cluster` or `--join`.
+const DEFAULT_ADDRESS: &str = "localhost:8001";
+
 const EXAMPLES: &str = "\
 Examples:
+  A one-node cluster on localhost:8001:
+    raft-kv
   Three nodes on one machine, each in its own terminal:
     raft-kv --id 1 --cluster localhost:8001,localhost:8002,localhost:8003
     raft-kv --id 2 --cluster localhost:8001,localhost:8002,localhost:8003
@@ -40,14 +49,16 @@ Exit codes:
 /// One node of a raft-kv cluster: a replicated key-value store.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "raft-kv", version, after_help = EXAMPLES)]
+#[command(group = ArgGroup::new("mode").args(["cluster", "join"]).requires("id"))]
 struct Args {
     /// This node's id: its 1-based position in --cluster, or any unused id with --join
-    #[arg(long, value_name = "N")]
-    id: u64,
+    #[arg(long, value_name = "N", requires = "mode")]
+    id: Option<u64>,
 
     /// The initial members, the same list on every node; the N-th address is node N's
+    /// [default: a one-node cluster on localhost:8001]
     #[arg(long, value_name = "HOST:PORT,...")]
-    #[arg(required_unless_present = "join", conflicts_with_all = ["join", "listen"])]
+    #[arg(conflicts_with_all = ["join", "listen"])]
     cluster: Option<Addresses>,
 
     /// Instead of --cluster: some nodes of a running cluster. This node then waits to be added
@@ -88,6 +99,16 @@ struct Args {
     /// timeout of every node [default: 50]
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(5..=20_000))]
     heartbeat_interval: Option<u64>,
+
+    /// How much history to keep for watches and reads at earlier revisions: a duration (30s, 10m,
+    /// 2h, 7d), a size (256MiB, 1GB), or one of each. `off` keeps it until a client compacts it. The
+    /// leader's value applies [default: 1h,256MiB]
+    #[arg(long, value_name = "DURATION|SIZE", value_delimiter = ',')]
+    history_retention: Vec<Bound>,
+
+    /// For tests of upgrades: act as a build that supports cluster versions up to this one
+    #[arg(long, hide = true, default_value_t = CLUSTER_VERSION_MAX)]
+    test_cluster_version: u32,
 }
 
 /// The minimum number of heartbeats per election timeout. With fewer, one late heartbeat could
@@ -145,6 +166,10 @@ pub struct NodeOptions {
     pub data_dir: PathBuf,
     /// The timeouts, and whether read leases are enabled.
     pub timing: Timing,
+    /// How much history this node keeps while it is the leader.
+    pub history_retention: Retention,
+    /// The highest cluster version that the node supports.
+    pub cluster_version_max: u32,
 }
 
 /// How a node finds its cluster.
@@ -171,7 +196,14 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         Err(error) => return Err(StartupError::from_clap(&error, "raft-kv")),
     };
     let timing = args.timing()?;
+    let history_retention = retention::combine(&args.history_retention).ok_or_else(|| {
+        let advice = "give at most one duration and one size, or only off";
+        StartupError::usage(format!("conflicting values for --history-retention; {advice}"))
+    })?;
     let Args { id, cluster, join, listen, no_bootstrap, bind, data_dir, .. } = args;
+    let id = id.unwrap_or(1);
+    let default = || join.is_none().then(|| Addresses(vec![DEFAULT_ADDRESS.to_owned()]));
+    let cluster = cluster.or_else(default);
     let (mode, address) = match (cluster, join, listen) {
         (Some(Addresses(addresses)), ..) => {
             let nodes = addresses.len();
@@ -193,7 +225,17 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
     let data_dir = data_dir.unwrap_or_else(|| format!("raft-data/node-{id}").into());
     let bind = bind.unwrap_or_else(|| address.clone());
     let id = NodeId(id);
-    Ok(Parsed::Run(NodeOptions { id, address, bind, mode, no_bootstrap, data_dir, timing }))
+    Ok(Parsed::Run(NodeOptions {
+        id,
+        address,
+        bind,
+        mode,
+        no_bootstrap,
+        data_dir,
+        timing,
+        history_retention,
+        cluster_version_max: args.test_cluster_version,
+    }))
 }
 
 #[cfg(test)]
@@ -227,6 +269,27 @@ mod tests {
     }
 
     #[test]
+    fn no_flags_mean_a_one_node_cluster() {
+        assert_eq!(options(&[]), options(&["--id", "1", "--cluster", ONE]));
+    }
+
+    #[test]
+    fn history_retention_replaces_both_default_bounds() {
+        let flag = "--history-retention";
+        for (args, seconds, bytes) in [
+            (vec![], Some(3_600), Some(256 << 20)),
+            (vec![flag, "10m"], Some(600), None),
+            (vec![flag, "2GB"], None, Some(2_000_000_000)),
+            (vec![flag, "1MiB,7d"], Some(604_800), Some(1 << 20)),
+            (vec![flag, "30s", flag, "4kib"], Some(30), Some(4_096)),
+            (vec![flag, "off"], None, None),
+        ] {
+            let expected = Retention { age: seconds.map(Duration::from_secs), bytes };
+            assert_eq!(options(&args).history_retention, expected, "{args:?}");
+        }
+    }
+
+    #[test]
     fn read_leases_are_off_by_default() {
         assert_eq!(options(&["--id", "1", "--cluster", ONE]).timing.read_lease_drift_percent, None);
         let enabled = options(&["--id", "1", "--cluster", ONE, "--lease-reads", "5"]);
@@ -247,7 +310,12 @@ mod tests {
     #[test]
     fn bad_command_lines_give_a_one_line_usage_error() {
         for args in [
-            vec![],
+            vec!["--history-retention", "5"],
+            vec!["--history-retention", "5M"],
+            vec!["--history-retention", "1h,2h"],
+            vec!["--history-retention", "off,1h"],
+            vec!["--history-retention", "99999999999999999d"],
+            vec!["--join", ONE, "--listen", "localhost:8004"],
             vec!["--id", "1"],
             vec!["--cluster", THREE],
             vec!["--id", "0", "--cluster", THREE],

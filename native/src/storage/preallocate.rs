@@ -29,6 +29,9 @@ pub(super) const SPARES_TARGET: usize = 2;
 /// snapshots, so a busy log neither creates nor deletes files.
 pub(super) const SPARES_KEPT_MAX: usize = 10;
 
+/// If no segment has filled up for this long, the spares beyond [`SPARES_TARGET`] are deleted.
+const SPARES_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// How many bytes of a file are allocated, or deleted, per step. Allocating or deleting a whole
 /// snapshot's worth at once delayed client writes by up to 190 ms.
 const CREATE_CHUNK_BYTES: u64 = 1 << 20;
@@ -54,6 +57,8 @@ pub(super) struct Preallocator {
     obsolete: Vec<PathBuf>,
     /// Set while the disk is full: when to retry creating a spare.
     retry_at: Option<Instant>,
+    /// When a spare was last taken.
+    taken_at: Instant,
     tasks: SyncSender<Task>,
     done: Receiver<io::Result<TaskOutput>>,
     thread: JoinHandle<()>,
@@ -104,6 +109,7 @@ impl Preallocator {
             retirement: None,
             obsolete: Vec::new(),
             retry_at: None,
+            taken_at: Instant::now(),
             tasks,
             done,
             thread,
@@ -144,6 +150,7 @@ impl Preallocator {
             self.schedule();
         }
         let spare = self.ready.pop().ok_or(io::ErrorKind::StorageFull)?;
+        self.taken_at = Instant::now();
         self.schedule();
         Ok(spare)
     }
@@ -241,6 +248,12 @@ impl Preallocator {
             let keep = SPARES_KEPT_MAX.saturating_sub(self.ready.len());
             return self.start_task(Task::Retire(Retirement { keep, ..retirement }));
         }
+        if self.ready.len() > SPARES_TARGET && self.taken_at.elapsed() > SPARES_IDLE_TIMEOUT {
+            // A created spare is never deleted, because its name may be needed again meanwhile.
+            let (excess, created) = (self.ready.len() - SPARES_TARGET, self.created_names());
+            let recycled = self.ready.extract_if(.., |path| !created.contains(path));
+            self.obsolete.extend(recycled.take(excess));
+        }
         let may_create = self.retry_at.is_none_or(|at| at <= Instant::now());
         if self.ready.len() >= SPARES_TARGET || !may_create {
             if let Some(path) = self.obsolete.pop() {
@@ -248,13 +261,16 @@ impl Preallocator {
             }
             return;
         }
-        // Segment numbers start at 1 and never reach the maximum, so no recycled spare has these
-        // names.
-        let path = [0, u64::MAX].map(|number| self.dir.spare(number));
-        let free = path.into_iter().find(|path| !self.ready.contains(path));
+        let free = self.created_names().into_iter().find(|path| !self.ready.contains(path));
         if let Some(path) = free {
             self.start_task(Task::Create(path));
         }
+    }
+
+    /// The names for new spares. Segment numbers start at 1 and never reach the maximum, so no
+    /// recycled spare has them.
+    fn created_names(&self) -> [PathBuf; SPARES_TARGET] {
+        [0, u64::MAX].map(|number| self.dir.spare(number))
     }
 }
 

@@ -7,10 +7,11 @@ use crate::net::websocket::{self, ConnectionError, Encoding, Socket, invalid};
 use crate::transport::registry::Registration;
 use crate::transport::{LocalNode, PING_INTERVAL, SILENCE_TIMEOUT};
 use futures_util::StreamExt;
-use raft_core::error::Error;
+use raft_core::error::{ConfChangeError, Error};
 use raft_core::replica::Envelope;
 use raft_core::wire::{Frame, Hello, PeerId};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 use tokio::task::yield_now;
 use tracing::debug;
@@ -27,10 +28,10 @@ const LARGE_FRAME_BYTES: usize = 512 << 10;
 /// the remote side has been accepted as a peer.
 pub async fn serve_peer(node: Arc<LocalNode>, mut socket: Socket, on_admitted: impl FnOnce()) {
     let error = match node.receive_hello(&mut socket).await {
-        Ok((hello, Encoding::Binary)) => match admit(&node, hello) {
+        Ok((hello @ Hello { version, .. }, Encoding::Binary)) => match admit(&node, hello) {
             Ok((peer, registration)) => {
                 on_admitted();
-                receive_batches(&node, &mut socket, peer, registration).await
+                receive_batches(&node, &mut socket, version, peer, registration).await
             }
             Err(error) => ConnectionError::Protocol(error),
         },
@@ -73,6 +74,12 @@ fn admit(node: &LocalNode, hello: Hello) -> Result<(PeerId, Registration), Error
     if peer.address.parse::<Address>().is_err() {
         return Err(denied("the hello has no valid address; a peer must send one".to_owned()));
     }
+    let (supported, required) =
+        (peer.cluster_version_max, node.cluster_version.load(Ordering::Relaxed));
+    if supported < required {
+        let reason = ConfChangeError::TooOld { node: peer.node, supported, required };
+        return Err(Error::Refused { reason });
+    }
     let registration = node.peers.register(&peer)?;
     Ok((peer, registration))
 }
@@ -80,14 +87,19 @@ fn admit(node: &LocalNode, hello: Hello) -> Result<(PeerId, Registration), Error
 async fn receive_batches(
     node: &LocalNode,
     socket: &mut Socket,
+    version: u8,
     peer: PeerId,
     mut registration: Registration,
 ) -> ConnectionError {
-    if let Err(error) = node.send_welcome(socket, Encoding::Binary).await {
+    if let Err(error) = node.send_welcome(socket, version, Encoding::Binary).await {
         return error;
     }
     node.inbox
-        .send(Inbound::PeerConnected { node: peer.node, address: peer.address.clone() })
+        .send(Inbound::PeerConnected {
+            node: peer.node,
+            address: peer.address.clone(),
+            cluster_version_max: peer.cluster_version_max,
+        })
         .await;
     let mut last_received = Instant::now();
     let mut keepalive = tokio::time::interval(PING_INTERVAL);

@@ -10,7 +10,7 @@ use raft_core::id::{NodeId, Process};
 use raft_core::raft::message::Body;
 use raft_core::replica::{Envelope, PeerBody};
 use raft_core::request::Request;
-use raft_core::wire::{Frame, Hello, PEER_FRAME_BYTES_MAX, VERSION, Welcome};
+use raft_core::wire::{Frame, Hello, PEER_FRAME_BYTES_MAX, VERSION, Welcome, negotiate};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -253,8 +253,8 @@ async fn dial_at(
         Err(_) => Err(LinkError::network("handshake timed out")),
         Ok(Err(error)) => Err(error.into()),
         Ok(Ok((_, Frame::Goodbye(error)))) => Err(LinkError::rejected(error)),
-        Ok(Ok((socket, Frame::Welcome(Welcome { version, cluster, node: responder, .. }))))
-            if (version, cluster, responder) == (VERSION, node.identity.cluster, to) =>
+        Ok(Ok((socket, Frame::Welcome(Welcome { cluster, node: responder, .. }))))
+            if (cluster, responder) == (node.identity.cluster, to) =>
         {
             Ok(socket)
         }
@@ -281,7 +281,12 @@ pub(super) async fn send_hello(
             .await;
     let (mut socket, _) = upgraded.map_err(closed)?;
     socket.send(websocket::encode(&Frame::Hello(hello), Encoding::Binary)).await.map_err(closed)?;
-    let frame = websocket::receive_hello_response(&mut socket).await?;
+    let frame = match websocket::receive_hello_response(&mut socket).await? {
+        Frame::Welcome(Welcome { version, .. }) if negotiate(version) != Some(version) => {
+            Frame::Goodbye(Error::VersionMismatch { have: version, want: VERSION })
+        }
+        frame => frame,
+    };
     Ok((socket, frame))
 }
 

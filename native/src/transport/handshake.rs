@@ -8,7 +8,7 @@ use futures_util::SinkExt;
 use raft_core::error::Error;
 use raft_core::id::{Index, NodeId, StartId};
 use raft_core::request::{Reply, Request};
-use raft_core::wire::{Frame, Hello, PeerId, VERSION, Welcome};
+use raft_core::wire::{Frame, Hello, PeerId, VERSION, Welcome, negotiate};
 use std::sync::atomic::Ordering;
 use tokio::time::timeout;
 
@@ -16,22 +16,38 @@ use tokio::time::timeout;
 const HELLO_BYTES_MAX: u64 = 16 << 10;
 
 /// Builds the hello that a node with this identity sends to peer `to`.
-pub fn hello(identity: &Identity, start: StartId, address: &str, to: NodeId, bulk: bool) -> Hello {
+pub fn hello(
+    identity: &Identity,
+    start: StartId,
+    address: &str,
+    to: NodeId,
+    bulk: bool,
+    cluster_version_max: u32,
+) -> Hello {
     let Identity { cluster, node, incarnation, .. } = *identity;
-    let peer = PeerId { node, to, incarnation, start, address: address.to_owned(), bulk };
+    let peer = PeerId {
+        node,
+        to,
+        incarnation,
+        start,
+        address: address.to_owned(),
+        bulk,
+        cluster_version_max,
+    };
     Hello { version: VERSION, cluster: Some(cluster), peer: Some(peer) }
 }
 
 impl LocalNode {
     /// Builds this node's hello for its main or bulk connection to peer `to`.
     pub fn hello(&self, to: NodeId, bulk: bool) -> Hello {
-        hello(&self.identity, self.start, &self.address, to, bulk)
+        hello(&self.identity, self.start, &self.address, to, bulk, self.cluster_version_max)
     }
 
-    /// Reads and validates the hello on an accepted connection.
+    /// Reads and validates the hello on an accepted connection, and lowers its version to the
+    /// negotiated one.
     ///
     /// # Errors
-    /// No hello arrives in time, or it names another protocol version or cluster.
+    /// No hello arrives in time, or its protocol version is too old, or it names another cluster.
     pub async fn receive_hello(
         &self,
         socket: &mut Socket,
@@ -39,7 +55,7 @@ impl LocalNode {
         websocket::set_read_limit(socket, Some(HELLO_BYTES_MAX));
         let first = timeout(HANDSHAKE_TIMEOUT, websocket::next_frame(socket)).await;
         websocket::set_read_limit(socket, None);
-        let (hello, encoding) = match first {
+        let (mut hello, encoding) = match first {
             Ok(Ok((Frame::Hello(hello), encoding))) => (hello, encoding),
             Ok(Ok(_)) => {
                 return Err(ConnectionError::Protocol(invalid(
@@ -52,10 +68,8 @@ impl LocalNode {
                 return Err(ConnectionError::Protocol(invalid(reason)));
             }
         };
-        if hello.version != VERSION {
-            let error = Error::VersionMismatch { have: VERSION, want: hello.version };
-            return Err(ConnectionError::Protocol(error));
-        }
+        let mismatch = Error::VersionMismatch { have: VERSION, want: hello.version };
+        hello.version = negotiate(hello.version).ok_or(ConnectionError::Protocol(mismatch))?;
         match hello.cluster {
             Some(want) if want != self.identity.cluster => {
                 Err(ConnectionError::Protocol(Error::ClusterMismatch {
@@ -67,13 +81,14 @@ impl LocalNode {
         }
     }
 
-    /// Sends this node's identity, term, leader and commit index.
+    /// Sends the negotiated `version` and this node's identity, term, leader and commit index.
     ///
     /// # Errors
     /// The replica reports no status, or the send fails.
     pub async fn send_welcome(
         &self,
         socket: &mut Socket,
+        version: u8,
         encoding: Encoding,
     ) -> Result<(), ConnectionError> {
         let status = match self.inbox.call(Request::Status).await {
@@ -82,7 +97,7 @@ impl LocalNode {
             Err(error) => return Err(ConnectionError::Protocol(error)),
         };
         let welcome = Frame::Welcome(Welcome {
-            version: VERSION,
+            version,
             cluster: self.identity.cluster,
             node: self.identity.node,
             incarnation: self.identity.incarnation,

@@ -181,6 +181,7 @@ mod tests {
             start,
             address: String::new(),
             bulk: false,
+            cluster_version_max: 1,
         }
     }
 
