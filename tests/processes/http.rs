@@ -124,7 +124,7 @@ fn client_can_read_an_error_sent_before_its_body_is_consumed() {
     let cluster = Cluster::start();
     let address = cluster.address(1);
     for (path, host, expected) in [
-        ("/v1/kv/name?if_rev=6", address, "HTTP/1.1 400 Bad Request"),
+        ("/v1/nothing", address, "HTTP/1.1 404 Not Found"),
         ("/v1/kv/name", "db.example:8001", "HTTP/1.1 403 Forbidden"),
         ("/v1/status", address, "HTTP/1.1 405 Method Not Allowed"),
     ] {

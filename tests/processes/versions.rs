@@ -47,7 +47,7 @@ fn old_node_that_connected_before_the_upgrade_is_not_added() {
     cluster.start_node(2);
     cluster.leader();
     cluster.start_node(3);
-    cluster.lines(3).wait_for("the start", |line| line.contains("Waiting for leader"));
+    cluster.lines(3).wait_for("the start", |line| line.contains("Waiting to be added"));
     restart_at_version_2(&mut cluster, 2);
     let version = || call_json(cluster.address(1), "GET /v1/status", "")["store"].take();
     wait_until("the version rises", || version()["cluster_version"] == 2);
