@@ -89,6 +89,7 @@ fn refusal(reason: ConfChangeError) -> Status {
         | ConfChangeError::TransferTimedOut(_) => Status::unavailable(reason.to_string()),
         ConfChangeError::NotAVoter(_)
         | ConfChangeError::Full
+        | ConfChangeError::TooOld { .. }
         | ConfChangeError::NoOtherVoter
         | ConfChangeError::AlreadyLeader(_) => Status::failed_precondition(reason.to_string()),
     }
