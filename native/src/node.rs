@@ -8,6 +8,7 @@
 pub mod bootstrap;
 pub mod driver;
 pub mod loader;
+mod memory;
 pub mod options;
 pub mod transcript;
 
@@ -151,6 +152,7 @@ async fn run_incarnation(
     let load = |snapshot| SnapshotLoader::start(snapshot, node.inbox.clone());
     let loader = snapshot.map(load).transpose().map_err(cannot_start)?;
     let _server = Server::start(&api, listener)?;
+    tokio::spawn(memory::release_periodically());
     let driver = Driver::new(
         api.clone(),
         replica,
