@@ -48,9 +48,9 @@ impl Flavor for Appender<'_> {
         // stall on store forwarding, so short slices are copied bytewise.
         const VARINT_BYTES_MAX: usize = 10;
         if bytes.len() <= VARINT_BYTES_MAX {
-            bytes.iter().for_each(|byte| self.0.push(*byte))
+            bytes.iter().for_each(|byte| self.0.push(*byte));
         } else {
-            self.0.extend_from_slice(bytes)
+            self.0.extend_from_slice(bytes);
         }
         Ok(())
     }

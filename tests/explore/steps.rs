@@ -31,7 +31,7 @@ impl Cluster {
         for node_index in 0..usize::from(bounds.nodes) {
             let first = steps.len();
             self.inputs(node_index, space, bounds, |input| {
-                steps.push(Step::immediate(node_index, input))
+                steps.push(Step::immediate(node_index, input));
             });
             let is_idle = space.node(self.nodes[node_index]).disk.in_flight.is_empty();
             for i in first..steps.len() {
@@ -52,7 +52,7 @@ impl Cluster {
                 }
             }
             self.faults(node_index, space, bounds, |input| {
-                steps.push(Step::immediate(node_index, input))
+                steps.push(Step::immediate(node_index, input));
             });
         }
     }

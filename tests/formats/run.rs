@@ -62,9 +62,9 @@ fn apply((durable, newest): &mut (Durable, Option<Snapshot>), write: &Write) {
     if let Some(snapshot) = &write.snapshot {
         let covered = (snapshot.meta.last.index.0 - base(durable)) as usize;
         if write.replaces_log {
-            durable.entries.clear()
+            durable.entries.clear();
         } else {
-            drop(durable.entries.drain(..covered))
+            drop(durable.entries.drain(..covered));
         }
         durable.snapshot = Some(snapshot.meta.clone());
         *newest = Some(Snapshot::clone(snapshot));

@@ -271,7 +271,7 @@ impl Driver {
                 self.step(Step::Rename { from, to });
                 self.spares.push((to, file, length));
             } else {
-                self.step(Step::Remove { name: from })
+                self.step(Step::Remove { name: from });
             }
         }
         self.step(Step::SyncDirectory);

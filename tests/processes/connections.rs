@@ -184,9 +184,9 @@ fn many_pending_handshakes_neither_block_nor_evict_connections() {
             let (mut silent, mut without_hello) = (Vec::new(), Vec::new());
             for _ in 0..200 {
                 if is_upgraded {
-                    without_hello.push(dial(cluster.address(1), PEER_PATH).await)
+                    without_hello.push(dial(cluster.address(1), PEER_PATH).await);
                 } else {
-                    silent.push(TcpStream::connect(cluster.address(1)).await.unwrap())
+                    silent.push(TcpStream::connect(cluster.address(1)).await.unwrap());
                 }
             }
             connect_client(cluster.address(1)).await;

@@ -95,9 +95,9 @@ impl<'a> Args<'a> {
         let mut left = Vec::new();
         for envelope in from.drain(..) {
             if wanted(&envelope) && taken.len() < limit {
-                taken.push(envelope)
+                taken.push(envelope);
             } else {
-                left.push(envelope)
+                left.push(envelope);
             }
         }
         *from = left;
@@ -204,7 +204,7 @@ impl<'a> Args<'a> {
                 ["else"] => branch = &mut txn.failure,
                 ["get", range] => branch.push(Op::Range(Range::new(keys(range)))),
                 ["delete", range] => {
-                    branch.push(Op::Delete(Delete { keys: keys(range), previous: false }))
+                    branch.push(Op::Delete(Delete { keys: keys(range), previous: false }));
                 }
                 ["put", key, value] => {
                     let put = Put::new(key.to_owned().into(), value.to_owned().into());

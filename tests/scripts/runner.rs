@@ -52,7 +52,7 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
             | "partition" | "heal" => network(cluster, name, &mut args)?,
             "disk" | "configure" | "sync" | "crash" | "restart" | "load" | "join" | "wipe"
             | "corrupt" | "backup" | "restore" | "freed" | "finish" => {
-                machine(cluster, name, &mut args)?
+                machine(cluster, name, &mut args)?;
             }
             "time" | "timeout" | "heartbeat" | "wake" => clock(cluster, name, &mut args)?,
             "set" | "delete" | "get" | "list" | "add" | "promote" | "remove" | "replace"

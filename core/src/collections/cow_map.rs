@@ -28,7 +28,7 @@ enum Node<K, V> {
     /// `children[i + 1]`.
     Branch {
         separators: Vec<K>,
-        children: Vec<Arc<Node<K, V>>>,
+        children: Vec<Arc<Self>>,
     },
 }
 

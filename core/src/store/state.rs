@@ -154,7 +154,7 @@ impl Builder {
         leases.clock = lease_clock;
         let (mvcc, sessions) =
             (Mvcc::restore(revision, compact_revision), Sessions::new(evicted_up_to));
-        is_valid.then(|| Self {
+        is_valid.then_some(Self {
             store: Store { mvcc, leases, sessions, settings },
             last: Cursor::Start,
         })

@@ -438,17 +438,16 @@ impl Watchers {
 
     /// Adds the changes at the shared cursor to the batches of the synced watches.
     fn advance_cursor(&mut self, store: &Store, limits: &Limits) {
-        let mut work = 0;
-        for (position, change) in store.mvcc.history().iter_from(&self.cursor) {
-            if work >= limits.watch_work_max {
+        let mut matches = 0;
+        for (seen, (position, change)) in store.mvcc.history().iter_from(&self.cursor).enumerate() {
+            if seen + matches >= limits.watch_work_max {
                 self.cursor = *position;
                 return;
             }
-            work += 1;
             // Built on demand, without and with the previous item.
             let mut shared = [None, None];
             self.index.for_each_containing(&change.new.key, |(ticket, id)| {
-                work += 1;
+                matches += 1;
                 let stream = self.streams.get_mut(&ticket).expect("an indexed watch exists");
                 let watcher = stream.watchers.get_mut(&id).expect("an indexed watch exists");
                 if watcher.is_lagging || !watcher.wants(*position, change) {

@@ -75,7 +75,7 @@ pub async fn serve_client(api: Arc<Api>, mut socket: Socket) {
     };
     match error {
         ConnectionError::Protocol(error) => {
-            websocket::close_with_error(socket, encoding, error).await
+            websocket::close_with_error(socket, encoding, error).await;
         }
         ConnectionError::Closed(_) => websocket::acknowledge_close(socket).await,
     }

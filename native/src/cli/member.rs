@@ -190,7 +190,7 @@ async fn identify_new_node(
         match client::welcome(&address, remaining()).await {
             // Leave the last attempt enough time to find the real reason.
             Err(ClientError::Unreachable { .. }) if remaining() > 2 * CONNECT_RETRY => {
-                sleep(CONNECT_RETRY).await
+                sleep(CONNECT_RETRY).await;
             }
             result => break result,
         }

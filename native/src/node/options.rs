@@ -144,7 +144,7 @@ impl Args {
 #[derive(Debug)]
 pub enum Parsed {
     /// Run a node.
-    Run(NodeOptions),
+    Run(Box<NodeOptions>),
     /// Print the help text or the version.
     Print(clap::Error),
 }
@@ -225,7 +225,7 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
     let data_dir = data_dir.unwrap_or_else(|| format!("raft-data/node-{id}").into());
     let bind = bind.unwrap_or_else(|| address.clone());
     let id = NodeId(id);
-    Ok(Parsed::Run(NodeOptions {
+    Ok(Parsed::Run(Box::new(NodeOptions {
         id,
         address,
         bind,
@@ -235,7 +235,7 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         timing,
         history_retention,
         cluster_version_max: args.test_cluster_version,
-    }))
+    })))
 }
 
 #[cfg(test)]
@@ -252,7 +252,7 @@ mod tests {
 
     fn options(args: &[&str]) -> NodeOptions {
         let Ok(Parsed::Run(options)) = parse_args(args) else { panic!("{args:?}") };
-        options
+        *options
     }
 
     #[test]

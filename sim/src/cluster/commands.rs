@@ -342,9 +342,9 @@ impl Sim {
             MessageAction::Deliver => (flight.arrives_at, flight.lost) = (self.now, false),
         }
         if flight.held && matches!(action, MessageAction::Delay(_) | MessageAction::Duplicate) {
-            self.network.hold(*flight)
+            self.network.hold(*flight);
         } else {
-            self.schedule_arrival(flight)
+            self.schedule_arrival(flight);
         }
     }
 

@@ -141,7 +141,7 @@ fn on_late_message(s: &mut Sometimes, raft: &Raft, message: &Message) {
             s.hit_if(leads_again, Point::ReplyInNextLeadership);
         }
         Body::RequestVoteReply { pre_vote: false, rejection: None, .. } => {
-            s.hit(Point::VoteAfterElection)
+            s.hit(Point::VoteAfterElection);
         }
         Body::ReadIndexReply { .. } => s.hit(Point::ReadIndexAfterElection),
         _ => {}

@@ -76,9 +76,9 @@ fn promoting_a_lagging_learner_is_detected() {
         leader.entries.push(configuration(5, &next));
         cluster.configuration = next;
         if has_caught_up {
-            cluster.show(leader).unwrap()
+            cluster.show(leader).unwrap();
         } else {
-            assert_eq!(violated(cluster.show(leader)), Property::Membership)
+            assert_eq!(violated(cluster.show(leader)), Property::Membership);
         }
     }
 }

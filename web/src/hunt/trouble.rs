@@ -55,9 +55,9 @@ pub fn in_trouble(seed: u64, nodes: u64, wanted: &Wanted) -> Session {
     for (at, number) in turns.take_while(|(at, _)| *at < LASTING) {
         let key = "x".into();
         if reads && number % 2 == 0 {
-            add(at, Command::Read { key })
+            add(at, Command::Read { key });
         } else {
-            add(at, Command::Write { key, value: number.to_string().into() })
+            add(at, Command::Write { key, value: number.to_string().into() });
         }
     }
     (1..=nodes).for_each(|node| add(SNAPSHOT_AT, Command::Snapshot(NodeId(node))));

@@ -198,9 +198,9 @@ fn write_if(key: &str, value: &str, condition: Condition) -> Option<Command> {
 fn plain(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, byte| {
         if byte.is_ascii_alphanumeric() {
-            text.push(char::from(*byte))
+            text.push(char::from(*byte));
         } else {
-            text.push_str(&format!("!{byte:02x}"))
+            text.push_str(&format!("!{byte:02x}"));
         }
         text
     })

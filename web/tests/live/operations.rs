@@ -182,7 +182,7 @@ fn fork_says_that_a_change_of_members_does_not_go_on() {
 fn majority_that_is_wiped_is_not_taken_for_a_backup() {
     let mut live = Live::default();
     heard(&mut live, &[1, 2, 3], |seen| {
-        seen.status.configuration.cluster_incarnation = Incarnation(2)
+        seen.status.configuration.cluster_incarnation = Incarnation(2);
     });
     [1, 2, 3].into_iter().for_each(|id| live.lose(live.end(), NodeId(id)));
     heard(&mut live, &[1, 3], |seen| {
