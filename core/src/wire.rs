@@ -29,8 +29,8 @@ pub const VERSION: u8 = 4;
 pub const VERSION_MIN: u8 = 4;
 
 /// The protocol version for a connection whose other side speaks up to `theirs`, or `None` if that
-/// is too old. The accepting node applies this to the hello and the dialling side to the welcome, so
-/// they agree on the highest version in both ranges.
+/// is too old. The accepting node applies this to the hello and the dialling side to the welcome,
+/// so they agree on the highest version in both ranges.
 pub fn negotiate(theirs: u8) -> Option<u8> {
     (theirs >= VERSION_MIN).then_some(theirs.min(VERSION))
 }

@@ -115,7 +115,8 @@ fn history_beyond_the_retention_is_gone() {
 fn websocket_watcher_that_reads_late_gets_every_change_in_bounded_frames() {
     let cluster = Cluster::start_with_size(1, 0);
     let address = cluster.address(1);
-    call_json(address, "GET /v1/kv/?prefix", "");
+    // A node accepts watches once it serves local reads.
+    call_json(address, "GET /v1/kv/?prefix&consistency=local", "");
     block_on(async {
         let mut socket = connect_client(address).await;
         let watch = Watch { previous: true, ..Watch::new(KeyRange::Prefix("".into())) };

@@ -42,9 +42,9 @@ change to the core, and before a release.
   injected-bugs   the simulator and the page catch every injected bug
   store-bugs      the simulator catches every bug in tests/store-bugs
   chaos           1 minute of real nodes under real faults
-  compat          etcd's clients, Kubernetes and Patroni on real nodes
   browser         the remaining end-to-end tests, accessibility included
   mutants         mutation tests of the quorum arithmetic
+  compat          etcd's clients, Kubernetes and Patroni on real nodes
 
 `cargo xtask help` lists the commands that run one of these checks for longer.
 
@@ -73,9 +73,9 @@ const VERIFY: &[Step] = &[
     Step { name: "injected-bugs", run: || injected::run(&[]).and_then(|()| injected::in_page()) },
     Step { name: "store-bugs", run: || store_bugs::run(&[]) },
     Step { name: "chaos", run: || chaos::run(&["--minutes", "1", "--seed", "1"]) },
-    Step { name: "compat", run: || compat::run(&[]) },
     Step { name: "browser", run: remaining_end_to_end },
     Step { name: "mutants", run: || mutants::run(&["--slice"]) },
+    Step { name: "compat", run: || compat::run(&[]) },
 ];
 
 pub(crate) fn test(arguments: &[&str]) -> Result {

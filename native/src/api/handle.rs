@@ -66,8 +66,11 @@ impl Handle {
         response
     }
 
-    /// Opens a watch stream.
+    /// Opens a watch stream. Like a read, it waits for a node that is still loading or catching up.
     pub async fn watch(&self) -> WatchStream {
+        // A node accepts watches as soon as it serves local reads. If the wait times out, the
+        // stream's first watch is rejected with the reason.
+        let _ = self.read(Read::Get { key: "\0".into() }, Consistency::Local).await;
         self.node.inbox.open_watch_stream().await
     }
 

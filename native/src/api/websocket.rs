@@ -199,7 +199,7 @@ impl<'a> Connection<'a> {
                 Ok(Received::Request(id, request)) => requests.push((id, request)),
                 Ok(Received::Watch(request)) => {
                     if self.watch.is_none() {
-                        self.watch = Some(self.api.handle.watch().await);
+                        self.watch = Some(self.api.node.inbox.open_watch_stream().await);
                     }
                     if let Some(watch) = &self.watch {
                         watch.send(request).await;

@@ -101,8 +101,8 @@ struct Args {
     heartbeat_interval: Option<u64>,
 
     /// How much history to keep for watches and reads at earlier revisions: a duration (30s, 10m,
-    /// 2h, 7d), a size (256MiB, 1GB), or one of each. `off` keeps it until a client compacts it. The
-    /// leader's value applies [default: 1h,256MiB]
+    /// 2h, 7d), a size (256MiB, 1GB), or one of each. `off` keeps it until a client compacts it.
+    /// The leader's value applies [default: 1h,256MiB]
     #[arg(long, value_name = "DURATION|SIZE", value_delimiter = ',')]
     history_retention: Vec<Bound>,
 
