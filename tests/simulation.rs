@@ -354,7 +354,7 @@ fn elections_that_are_excused_again_and_again_violate_stability() {
         }
     }
     assert_eq!(sim.violation().map(|violation| violation.property), Some(Property::Stability));
-    assert_eq!(sim.sometimes().hits(Point::StabilityRestarted), 3);
+    assert_eq!(sim.counters().stability_restarts, 3);
 }
 
 #[test]

@@ -63,6 +63,8 @@ pub struct LocalNode {
     pub known_commit: AtomicU64,
     /// The store's revision. It is at least that of every response sent so far.
     pub revision: AtomicU64,
+    /// The store's lowest readable revision, or 0 if it has never been compacted.
+    pub compact_revision: AtomicU64,
     /// The highest cluster version that this node supports.
     pub cluster_version_max: u32,
     /// The cluster version as of the last applied entry. Peers must support it.
@@ -88,6 +90,7 @@ impl LocalNode {
             peers: PeerRegistry::default(),
             known_commit: AtomicU64::new(0),
             revision: AtomicU64::new(1),
+            compact_revision: AtomicU64::new(0),
             cluster_version_max: CLUSTER_VERSION_MAX,
             cluster_version: AtomicU32::new(0),
             leadership: watch::Sender::default(),

@@ -326,7 +326,21 @@ impl Options {
             load_max: timing.election_timeout_max * random.pick(&[0, 0, 1, 5]),
             timing,
         };
-        options.with_targeted_faults().with_store_clients()
+        options.with_targeted_faults().with_store_clients().with_timely_messages()
+    }
+
+    /// Limits one AppendEntries to what a slow link carries in half an election timeout.
+    ///
+    /// No leader lasts if a single message blocks its heartbeats for longer than that timeout
+    /// (§5.6). Real nodes avoid this with a second connection, which the simulator does not model.
+    fn with_timely_messages(mut self) -> Self {
+        let NetworkOptions { in_order, kib_time, .. } = self.network;
+        if in_order && !kib_time.is_zero() {
+            let kib = (self.timing.election_timeout_min / 2).as_micros() / kib_time.as_micros();
+            let bytes = usize::try_from(kib << 10).unwrap_or(usize::MAX);
+            self.limits.append_bytes_max = self.limits.append_bytes_max.min(bytes);
+        }
+        self
     }
 
     /// Bounds the history, and for half of the seeds replaces some clients with store clients.

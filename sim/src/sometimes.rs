@@ -234,7 +234,6 @@ points! {
     // The network and paused nodes.
     HalfConnected: "a node was only partly connected during the stability phase",
     DeafNode: "a node could not hear its leader during the stability phase",
-    StabilityRestarted: "a late effect of a fault restarted the stability phase",
     ReplyAfterElection: "a reply arrived after a leader of a later term was elected",
     ReplyInNextLeadership: "a leader received a reply from one of its earlier terms as leader",
     VoteAfterElection: "a vote arrived after a leader of a later term was elected",

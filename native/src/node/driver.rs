@@ -287,9 +287,11 @@ impl Driver {
         }
     }
 
-    /// Shares the revision, cluster version, term and leader with the connections.
+    /// Shares the revisions, cluster version, term and leader with the connections.
     fn publish_state(&self) {
-        self.node.revision.store(self.replica.store().revision().0, Ordering::Relaxed);
+        let store = self.replica.store();
+        self.node.revision.store(store.revision().0, Ordering::Relaxed);
+        self.node.compact_revision.store(store.compact_revision().0, Ordering::Relaxed);
         self.node.cluster_version.store(self.replica.cluster_version(), Ordering::Relaxed);
         let raft = self.replica.raft();
         let leadership = Leadership { term: raft.term(), leader: raft.leader() };

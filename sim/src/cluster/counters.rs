@@ -35,6 +35,8 @@ pub struct Counters {
     pub incarnations_lost: u64,
     /// Runs that ended with the cluster correctly halted after a majority lost its data.
     pub halts: u64,
+    /// Times that a late effect of a fault restarted the stability phase.
+    pub stability_restarts: u64,
     /// Snapshots taken.
     pub snapshots_taken: u64,
     /// Snapshots installed from a leader.
@@ -60,6 +62,7 @@ impl Counters {
         self.torn_tails += other.torn_tails;
         self.incarnations_lost += other.incarnations_lost;
         self.halts += other.halts;
+        self.stability_restarts += other.stability_restarts;
         self.snapshots_taken += other.snapshots_taken;
         self.snapshots_installed += other.snapshots_installed;
     }

@@ -110,7 +110,7 @@ impl Sim {
                 return Err(CheckFailure { property: Property::Stability, facts });
             }
             self.stability_restarts += 1;
-            self.coverage.sometimes.hit(Point::StabilityRestarted);
+            self.counters.stability_restarts += 1;
             // An effect of the fault phase arrived late: a write is still in flight, leadership was
             // transferred, or a stale data directory was detected. Start a new recovery period.
             self.stability = None;

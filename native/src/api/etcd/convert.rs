@@ -139,20 +139,29 @@ fn compare(compare: &pb::Compare) -> Result<Compare, Status> {
     Ok(Compare { keys, relation, target })
 }
 
-pub(super) fn txn(request: &pb::TxnRequest) -> Result<Txn, Status> {
-    txn_within(request, OPERATIONS_MAX)
+/// Translates a transaction. `is_compacted` says whether the store has ever been compacted.
+pub(super) fn txn(request: &pb::TxnRequest, is_compacted: bool) -> Result<Txn, Status> {
+    txn_within(request, OPERATIONS_MAX, is_compacted)
 }
 
 /// Translates a transaction whose lists may have `limit` entries each.
-fn txn_within(request: &pb::TxnRequest, limit: usize) -> Result<Txn, Status> {
+fn txn_within(request: &pb::TxnRequest, limit: usize, is_compacted: bool) -> Result<Txn, Status> {
     let longest = request.compare.len().max(request.success.len()).max(request.failure.len());
     let left =
         limit.checked_sub(longest).ok_or_else(|| errors::status(Error::TooManyOperations))?;
     let operation = |operation: &pb::RequestOp| match &operation.request {
+        // In a transaction, etcd compares a negative revision with the compacted one and fails.
+        Some(request_op::Request::RequestRange(request))
+            if request.revision < 0 && is_compacted =>
+        {
+            Ok(Op::Range(Range { revision: Some(Revision(0)), ..range(request)? }))
+        }
         Some(request_op::Request::RequestRange(request)) => range(request).map(Op::Range),
         Some(request_op::Request::RequestPut(request)) => put(request).map(Op::Put),
         Some(request_op::Request::RequestDeleteRange(request)) => delete(request).map(Op::Delete),
-        Some(request_op::Request::RequestTxn(request)) => txn_within(request, left).map(Op::Txn),
+        Some(request_op::Request::RequestTxn(request)) => {
+            txn_within(request, left, is_compacted).map(Op::Txn)
+        }
         None => Err(invalid("key not found")),
     };
     Ok(Txn {

@@ -9,6 +9,7 @@ use raft_core::store::range::KeyRange;
 use raft_core::store::txn::{Delete, Op, OpResult, Put};
 use raft_etcd_api::etcdserverpb::kv_server::Kv;
 use raft_etcd_api::etcdserverpb::{self as pb, request_op};
+use std::sync::atomic::Ordering;
 use tonic::{Request, Response};
 
 #[tonic::async_trait]
@@ -52,7 +53,8 @@ impl Kv for Backend {
 
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Answer<pb::TxnResponse> {
         let request = request.into_inner();
-        let txn = convert::txn(&request)?;
+        let is_compacted = self.api.node.compact_revision.load(Ordering::Relaxed) > 0;
+        let txn = convert::txn(&request, is_compacted)?;
         let result = self.execute(txn, consistency(is_serializable(&request))).await?;
         Ok(Response::new(convert::txn_response(self.header(result.revision), result)))
     }
