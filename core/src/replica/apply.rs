@@ -2,7 +2,7 @@
 
 use crate::error::Error;
 use crate::id::{EntryId, Index, Ticket};
-use crate::raft::message::Payload;
+use crate::raft::message::{Entry, Payload};
 use crate::replica::jobs::{Done, Job, JobResult, Query};
 use crate::replica::pending::{Origin, PendingCount};
 use crate::replica::{Dropped, Replica};
@@ -27,9 +27,8 @@ impl Replica {
             let entry = self.raft.log().entry(index);
             let entry = entry.expect("entries are not compacted before they are applied");
             let (id, time) = (EntryId { term: entry.term, index }, entry.time);
-            self.applied_bytes += entry.size();
             let Payload::Command(bytes) = &entry.payload else {
-                self.applied = id;
+                self.advance_applied(id);
                 if let Some((origin, preview)) = self.pending.take_change(id) {
                     self.respond(origin, Ok(Reply::changed(preview, Some(index))));
                 }
@@ -47,6 +46,13 @@ impl Replica {
                 self.effects.jobs.push(Job::apply(self.store.clone(), id, time, command));
             }
         }
+    }
+
+    /// Records that entry `id` has been applied. Its size counts only now, because a snapshot taken
+    /// while a job applies the entry does not include it.
+    fn advance_applied(&mut self, id: EntryId) {
+        self.applied = id;
+        self.applied_bytes += self.raft.log().entry(id.index).map_or(0, Entry::size);
     }
 
     /// Whether there is a committed entry that this node can apply, and no job is applying it.
@@ -92,7 +98,7 @@ impl Replica {
         command: Command,
         (executed_at, result): (Index, Result<Outcome, Error>),
     ) {
-        self.applied = id;
+        self.advance_applied(id);
         let Some((origin, count_replicas)) = self.pending.take_write(id) else { return };
         let reply = match result {
             Ok(outcome) => Reply::applied(executed_at, outcome),

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 pub(super) fn check_node(
     view: &View<'_>,
     disk_is_full: bool,
+    transferred_bytes: u64,
     store_bytes: usize,
     limits: &Limits,
 ) -> Check {
@@ -29,17 +30,16 @@ pub(super) fn check_node(
     let since =
         (view.snapshot.index.next().0..=view.applied.0).filter_map(|i| view.log.entry(Index(i)));
     let bytes = since.map(Entry::size).sum::<usize>() as u64;
-    let transferred = view
-        .followers
-        .into_iter()
-        .flat_map(BTreeMap::values)
-        .filter_map(|p| p.snapshot_bytes)
-        .max();
-    let is_postponed =
-        Exemption::SnapshotTransferInProgress.applies_if(bytes < transferred.unwrap_or_default());
+    let is_postponed = Exemption::SnapshotTransferInProgress.applies_if(bytes < transferred_bytes);
     ensure(is_postponed, Property::Bounds, || {
         format!("the log of node {node} has grown by {entries} entries since its snapshot")
     })
+}
+
+/// The most bytes of a snapshot that a follower of this node has received and is catching up from.
+pub(super) fn transferred_bytes(view: &View<'_>) -> u64 {
+    let followers = view.followers.into_iter().flat_map(BTreeMap::values);
+    followers.filter_map(|progress| progress.snapshot_bytes).max().unwrap_or_default()
 }
 
 /// Checks the number of disk writes in flight.
