@@ -36,12 +36,20 @@ use key::Key;
 use lease::{Leases, TTL_MIN};
 use mvcc::{Mvcc, Position};
 use session::{CachedResponse, Sessions};
+use std::hint::black_box;
+use std::sync::Arc;
 
 /// The most leases that one tick ends. The next tick follows at once if more have expired.
 const EXPIRIES_MAX: usize = 1_000;
 
 /// The most changes that one automatic compaction covers, which bounds the search for its revision.
 const AUTO_COMPACTION_CHANGES_MAX: usize = 32_768;
+
+/// A store with fewer keys fits into the CPU cache, so prefetching would only cost time.
+const PREFETCH_KEYS_MIN: usize = 4_096;
+
+/// How many leading bytes of a value to prefetch. The hardware prefetcher handles the rest.
+const PREFETCH_BYTES: usize = 512;
 
 /// The state that results from applying a prefix of the log.
 ///
@@ -195,6 +203,28 @@ impl Store {
 
 /// Maintenance.
 impl Store {
+    /// How many keys [`Store::prefetch`] should get at a time.
+    pub(crate) const PREFETCH_BATCH: usize = 16;
+
+    /// Loads keys that are about to be read or written into the CPU cache. In a large store, a
+    /// lookup otherwise spends most of its time on one cache miss after another.
+    pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+        if self.len() < PREFETCH_KEYS_MIN {
+            return;
+        }
+        let keys: Vec<Key> = keys.map(Key::new).collect();
+        let load = |key: &Key| _ = black_box(matches!(key, Key::Long(_)));
+        let versions = self.mvcc.index().get_many(&keys, load);
+        for version in &versions {
+            black_box((Arc::strong_count(version), version.position, version.version));
+        }
+        for value in versions.iter().filter_map(|version| version.value.as_ref()) {
+            black_box(
+                value.iter().take(PREFETCH_BYTES).step_by(64).fold(0, |all, byte| all ^ byte),
+            );
+        }
+    }
+
     /// Whether [`Store::collect_garbage`] has work to do with this `pinned` revision.
     pub fn has_garbage(&self, pinned: Revision) -> bool {
         self.mvcc.has_garbage(pinned)

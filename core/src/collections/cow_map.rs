@@ -49,6 +49,31 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
         }
     }
 
+    /// Looks up several keys together, one level at a time, so that their cache misses overlap.
+    /// `load` reads a stored key, which brings it into the CPU cache before it is searched.
+    pub fn get_many(&self, keys: &[K], load: impl Fn(&K)) -> Vec<&V> {
+        let mut nodes = vec![&*self.root; keys.len()];
+        let mut found = Vec::with_capacity(keys.len());
+        let mut is_last_level = keys.is_empty();
+        while !is_last_level {
+            for Node::Leaf { keys, .. } | Node::Branch { separators: keys, .. } in &nodes {
+                keys.iter().step_by(2).for_each(&load);
+            }
+            for (node, key) in nodes.iter_mut().zip(keys) {
+                match *node {
+                    Node::Branch { separators, children } => {
+                        *node = &children[child_index(separators, key)];
+                    }
+                    Node::Leaf { keys, values } => {
+                        found.extend(keys.binary_search(key).ok().map(|at| &values[at]));
+                        is_last_level = true;
+                    }
+                }
+            }
+        }
+        found
+    }
+
     /// The value for `key`, mutably. Copies the shared nodes on its path even if it is absent.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         let mut node = &mut self.root;
@@ -347,6 +372,8 @@ mod tests {
             }
             let probe = rng.next_u32() % 5_000;
             assert_eq!(map.get(&probe), model.get(&probe));
+            let present: Vec<_> = [probe, key].iter().filter_map(|key| model.get(key)).collect();
+            assert_eq!(map.get_many(&[probe, key], |_| {}), present);
             assert!(map.iter_from(&probe).take(3).eq(model.range(probe..).take(3)));
             assert_eq!(map.iter_after(Some(&probe)).next(), model.range(probe + 1..).next());
             assert_eq!((map.len(), map.last_key()), (model.len(), model.keys().next_back()));

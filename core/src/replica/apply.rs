@@ -10,7 +10,7 @@ use crate::request::Reply;
 use crate::store::command::{Command, Outcome, Write};
 use crate::store::lease::LeaseInfo;
 use crate::store::txn::Txn;
-use crate::store::{Budget, ReadError};
+use crate::store::{Budget, ReadError, Store};
 
 /// One call to `effects` stops applying and responding after this many times
 /// [`inline_work_max`](crate::config::Limits::inline_work_max).
@@ -19,11 +19,14 @@ const WORK_FACTOR: usize = 8;
 impl Replica {
     /// Applies a bounded number of committed entries, so that heartbeats are not delayed.
     pub(super) fn apply(&mut self) {
-        for _ in 0..self.config.limits.apply_entries_max {
+        for count in 0..self.config.limits.apply_entries_max {
             if !self.can_apply() || self.is_out_of_work() {
                 return;
             }
             let index = self.applied.index.next();
+            if count % Store::PREFETCH_BATCH == 0 {
+                self.prefetch_from(index);
+            }
             let entry = self.raft.log().entry(index);
             let entry = entry.expect("entries are not compacted before they are applied");
             let (id, time) = (EntryId { term: entry.term, index }, entry.time);
@@ -46,6 +49,16 @@ impl Replica {
                 self.effects.jobs.push(Job::apply(self.store.clone(), id, time, command));
             }
         }
+    }
+
+    /// Prefetches the keys of a batch of committed entries.
+    fn prefetch_from(&self, first: Index) {
+        let indexes = (first.0..=self.raft.commit_index().0).take(Store::PREFETCH_BATCH);
+        let entries = indexes.filter_map(|index| self.raft.log().entry(Index(index)));
+        self.store.prefetch(entries.filter_map(|entry| match &entry.payload {
+            Payload::Command(bytes) => Command::peek_key(bytes),
+            Payload::Noop | Payload::Configuration(_) => None,
+        }));
     }
 
     /// Records that entry `id` has been applied. Its size counts only now, because a snapshot taken

@@ -9,6 +9,7 @@ use crate::replica::jobs::Query;
 use crate::replica::pending::{Origin, PendingCount, PendingForward, PendingTransfer};
 use crate::replica::{PeerBody, Replica};
 use crate::request::{Consistency, ReplicaCount, Reply, Request, Response};
+use crate::store::Store;
 use crate::store::command::{Command, Read, Session, Write};
 use crate::store::watch::WatchRequest;
 use rand_core::Rng as _;
@@ -272,7 +273,13 @@ impl Replica {
                 self.respond(origin, Err(Error::NotLeader { hint }));
             }
         }
-        for (origin, read) in self.pending.take_ready_reads(self.applied.index) {
+        let mut ready = self.pending.take_ready_reads(self.applied.index).into_iter();
+        for count in 0.. {
+            if count % Store::PREFETCH_BATCH == 0 {
+                let batch = ready.as_slice().iter().take(Store::PREFETCH_BATCH);
+                self.store.prefetch(batch.filter_map(|(_, read)| read.key()));
+            }
+            let Some((origin, read)) = ready.next() else { break };
             if read.is_point_read() {
                 self.serve_read(origin, read);
             } else {

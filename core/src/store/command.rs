@@ -286,6 +286,15 @@ impl Command {
         binary::encode_shared(self)
     }
 
+    /// The key of an encoded `Set`, for prefetching. Allocates nothing.
+    pub(crate) fn peek_key(bytes: &[u8]) -> Option<&[u8]> {
+        let (BorrowedSet { variant: 0, key, .. }, _) = postcard::take_from_bytes(bytes).ok()?
+        else {
+            return None;
+        };
+        Some(key)
+    }
+
     /// Decodes a command from the log, or returns `None` if `bytes` are malformed.
     ///
     /// The value of an unconditional `Set` shares `bytes` if it makes up most of them, so that the
@@ -397,6 +406,14 @@ impl Read {
                 reason: "the transaction has puts or deletes; send it as a write".to_owned(),
             }),
             Self::List { .. } | Self::Lease { .. } | Self::Leases | Self::Hash { .. } => Ok(()),
+        }
+    }
+
+    /// The key, if this reads exactly one.
+    pub(crate) fn key(&self) -> Option<&[u8]> {
+        match self {
+            Self::Get { key } | Self::Range(Range { keys: KeyRange::Key(key), .. }) => Some(key),
+            _ => None,
         }
     }
 
