@@ -23,7 +23,7 @@ const QUERY_JOBS_MAX: usize = 2;
 pub struct Job(Box<(Store, Task)>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::large_enum_variant, reason = "it is only used inside a box")]
+#[allow(clippy::large_enum_variant, reason = "it is only used inside a box")]
 enum Task {
     Apply { id: EntryId, time: ClusterTime, command: Command },
     Query { ticket: Ticket, query: Query, limits: Limits },
@@ -34,7 +34,7 @@ enum Task {
 pub struct JobResult(pub(super) Box<Done>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::large_enum_variant, reason = "it is only used inside a box")]
+#[allow(clippy::large_enum_variant, reason = "it is only used inside a box")]
 pub(super) enum Done {
     Applied { id: EntryId, command: Command, result: Executed, store: Store },
     Answered { ticket: Ticket, response: Response },
