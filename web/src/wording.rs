@@ -50,6 +50,7 @@ pub(crate) fn summary(violation: &Violation) -> &str {
     match violation.property {
         // This message lists the state of every node. The panel of checks shows it in full.
         Property::Liveness => "the cluster makes no progress",
+        Property::Stability => "the cluster did not keep its leader, although a majority was well",
         _ => &violation.facts,
     }
 }

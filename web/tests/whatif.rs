@@ -125,7 +125,7 @@ fn link_to_a_run_in_which_a_node_stops_opens_one_event_before() {
     let replay =
         (0..100).map(Replay::from_seed).find(stops).expect("a node finds its commits cut off");
     let link = Link::read(&replay.link()).expect("a good link");
-    let (mut sim, seen) = (replay.begin(), link.seen.expect("a moment"));
+    let (mut sim, seen) = (replay.start(), link.seen.expect("a moment"));
     (0..seen.steps).for_each(|_| assert!(sim.step()));
     assert_eq!(sim.trace_hash(), seen.hash);
     assert!(std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| sim.step())).is_err());
