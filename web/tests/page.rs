@@ -245,7 +245,7 @@ fn screen_reader_is_told_what_is_picked_what_was_done_and_what_is_answered() {
     visit.key("r");
     visit.key(" ");
     visit.until_it_says("#live", "client: answer: written");
-    visit.until_it_says("#live", "client: answer: 1, from entry");
+    visit.until_it_says("#live", "client: answer: 1, from revision");
 }
 
 #[wasm_bindgen_test]
