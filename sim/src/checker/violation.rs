@@ -152,8 +152,7 @@ pub struct Violation {
     pub event: u64,
     /// The seed of the run.
     pub seed: u64,
-    /// The evidence, as a sentence. The page links the words `node N`, `leader N` and `entry N`,
-    /// and its summary omits everything from the first `: node ` on.
+    /// The evidence, as a sentence.
     pub facts: String,
 }
 
