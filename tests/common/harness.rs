@@ -45,7 +45,7 @@ pub(crate) struct CommandOutput {
 }
 
 impl Cluster {
-    /// Starts three nodes and waits for a leader.
+    /// Starts three nodes and waits until they are ready.
     pub(crate) fn start() -> Self {
         Self::start_with_size(3, 0)
     }
@@ -70,12 +70,14 @@ impl Cluster {
         }
     }
 
-    /// Like [`Cluster::with_size`], but also starts the initial members and waits for a leader.
+    /// Like [`Cluster::with_size`], but also starts the initial members and waits until they are
+    /// ready.
     pub(crate) fn start_with_size(initial_members: usize, joiners: usize) -> Self {
         let mut cluster = Self::with_size(initial_members, joiners);
         for id in 1..=initial_members as u64 {
             cluster.start_node(id);
         }
+        cluster.wait_until_ready();
         cluster.leader();
         cluster
     }
@@ -197,6 +199,21 @@ impl Cluster {
             leader.is_some()
         });
         leader.expect("wait_until found a leader")
+    }
+
+    /// Waits until all running nodes are ready. A new cluster accepts writes slightly earlier,
+    /// before its leader has recorded the members' incarnations.
+    pub(crate) fn wait_until_ready(&self) {
+        wait_until("all nodes are ready", || {
+            let report = self.report();
+            let nodes = report["nodes"].as_array().expect("a list of nodes");
+            let is_ready = |node: &serde_json::Value| {
+                node["status"]["not_ready"].as_array().is_some_and(Vec::is_empty)
+            };
+            self.running()
+                .into_iter()
+                .all(|id| nodes.iter().any(|node| node["node"] == id && is_ready(node)))
+        });
     }
 
     /// Returns the parsed output of `raft-cli --json status`.

@@ -18,6 +18,7 @@ fn three_nodes_elect_serve_survive_kill_9_and_catch_up() {
         assert_eq!(lines[1], format!("Cluster: [{}]", cluster.addresses().join(", ")));
         assert_eq!(lines[2], "[FOLLOWER] Waiting for leader...");
     }
+    cluster.wait_until_ready();
     let first = cluster.leader();
     let term = wait_for_elected_line(&cluster, first);
     wait_for_leader_lines(&cluster, first);
@@ -41,6 +42,7 @@ fn three_nodes_elect_serve_survive_kill_9_and_catch_up() {
     assert_eq!(get_name.all(), (0, "Alice\n", format!(" (from node {})\n", ids[1]).as_str()));
     let set_name = cluster.cli(["set", "name", "Bob"]);
     assert_eq!(set_name.all(), (0, "OK (committed to 2/3 nodes)\n", ""));
+    cluster.wait_until_ready();
     let status = cluster.cli(["status"]);
     assert_eq!((status.code, status.stderr.as_str()), (0, ""));
     let down = format!("  Node {first}: DOWN      (unreachable)\n");
