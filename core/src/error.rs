@@ -1,6 +1,10 @@
 //! The errors that clients see. The Rust API, the wire protocol, HTTP statuses and exit codes all
 //! derive from this one list.
 
+mod auth;
+
+pub use auth::AuthError;
+
 use crate::id::{ClusterId, NodeId, Revision};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -113,6 +117,18 @@ pub enum Error {
         /// Whether its comparisons held.
         succeeded: bool,
     },
+    /// The caller is unknown or lacks a permission, or a change to users or roles is impossible.
+    /// The request was not executed.
+    Auth {
+        /// The reason.
+        reason: AuthError,
+    },
+}
+
+impl From<AuthError> for Error {
+    fn from(reason: AuthError) -> Self {
+        Self::Auth { reason }
+    }
 }
 
 impl Error {
@@ -152,6 +168,7 @@ impl Error {
             Self::DuplicateKey => "duplicate_key",
             Self::TooManyOperations => "too_many_operations",
             Self::ResultOmitted { .. } => "result_omitted",
+            Self::Auth { reason } => reason.code(),
         }
     }
 
@@ -257,6 +274,7 @@ impl fmt::Display for Error {
                  at revision {revision}",
                 if *succeeded { "success" } else { "failure" }
             ),
+            Self::Auth { reason } => reason.fmt(f),
             Self::Denied { reason } => write!(f, "denied: {reason}"),
             Self::Invalid { reason } => write!(f, "invalid request: {reason}"),
             Self::ClusterMismatch { have, want } => write!(

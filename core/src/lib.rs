@@ -30,8 +30,10 @@
 //!    pause must not campaign while the leader's heartbeat is waiting in its socket.
 //! 5. Read the disk only at startup: the log before [`restore`](replica::Replica::restore), and the
 //!    snapshot, which can be slow, while the node already participates in Raft. Until
-//!    [`load_snapshot`](replica::Replica::load_snapshot), it serves only status and leadership
-//!    transfer requests.
+//!    [`load_snapshot`](replica::Replica::load_snapshot), it serves only status requests and the
+//!    node's own leadership transfer.
+//! 6. Verify who sends each client request, and pass that as its [`Caller`](store::auth::Caller).
+//!    A client must never be able to choose it.
 //!
 //! The core, not the driver, ensures that no message promises more than is on disk. A message is
 //! released only after its term and the vote cast in that term are durable, and an acknowledgement

@@ -5,6 +5,7 @@
 //! requests fail immediately instead of timing out. Clients can then retry reads, and also writes
 //! with a session, which are idempotent.
 
+mod access;
 mod apply;
 mod jobs;
 mod maintenance;
@@ -30,6 +31,7 @@ use crate::replica::pending::{Origin, Pending};
 use crate::replica::version::Versions;
 use crate::request::{FollowerStatus, Request, Response, Status, StoreStatus};
 use crate::store::Store;
+use crate::store::auth::Caller;
 use crate::store::watch::{WatchRequest, WatchResponse, Watchers};
 use crate::time::Instant;
 use crate::wal::snapshot::{Decoder, Encoder};
@@ -49,6 +51,8 @@ pub enum Input {
     Client {
         /// The driver's ID for the request. Must not be reused.
         ticket: Ticket,
+        /// Who sent the request, as verified by the driver.
+        caller: Caller,
         /// The request.
         request: Request,
     },
@@ -68,6 +72,8 @@ pub enum Input {
     Watch {
         /// The driver's ID for the stream. Must not be reused.
         stream: Ticket,
+        /// Who sent the message, as verified by the driver.
+        caller: Caller,
         /// The message.
         request: WatchRequest,
     },
@@ -98,6 +104,8 @@ pub enum PeerBody {
     Forward {
         /// The forwarding node's ID for the request.
         ticket: Ticket,
+        /// Who sent the request, as verified by the forwarding node.
+        caller: Caller,
         /// The request, boxed to keep the other variants small.
         request: Box<Request>,
     },
@@ -240,12 +248,16 @@ impl Replica {
         self.now = self.now.max(now);
         match input {
             Input::Peer(envelope) => self.on_envelope(envelope),
-            Input::Client { ticket, request } => self.on_request(Origin::Client(ticket), request),
+            Input::Client { ticket, caller, request } => {
+                self.on_request(Origin::Client(ticket), caller, request);
+            }
             Input::Persisted(seq) => self.raft.persisted(now, seq),
             Input::Wake => self.raft.wake(now),
             Input::DiskFull(is_full) => self.raft.disk_full(now, is_full),
             Input::Snapshot => self.snapshot_requested = true,
-            Input::Watch { stream, request } => self.on_watch_request(stream, request),
+            Input::Watch { stream, caller, request } => {
+                self.on_watch_request(stream, caller, request);
+            }
             Input::JobDone(result) => self.on_job_done(result),
         }
     }
@@ -313,10 +325,10 @@ impl Replica {
                 self.raft.step(self.now, from, incarnation, message);
                 self.receive_chunk();
             }
-            PeerBody::Forward { ticket, request } => {
+            PeerBody::Forward { ticket, caller, request } => {
                 // The follower responds to its client once it has applied the write itself.
                 self.raft.announce_commits_to(from, self.now + SUBSCRIPTION);
-                self.on_request(Origin::Peer { node: from, ticket }, *request);
+                self.on_request(Origin::Peer { node: from, ticket }, caller, *request);
             }
             PeerBody::Forwarded { ticket, response } => {
                 let no_duplicates = self.config.no_duplicates;

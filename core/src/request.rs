@@ -9,6 +9,7 @@ use crate::raft::disk::DiskHealth;
 use crate::raft::event::RoleName;
 use crate::raft::membership::{Change, Configuration};
 use crate::raft::readiness::NotReady;
+use crate::store::auth::AuthInfo;
 use crate::store::command::{Found, History, LeaseList, Outcome, Read, Session, StoreHash, Write};
 use crate::store::lease::LeaseInfo;
 use crate::store::range::{Item, RangeResult};
@@ -121,7 +122,7 @@ pub enum Reply {
     Leases(LeaseList),
     /// The result of [`Read::Hash`].
     Hash(StoreHash),
-    /// A [`Write::Revoke`] or [`Write::Compact`] is committed and applied.
+    /// A [`Write::Revoke`], [`Write::Compact`] or [`Write::Auth`] is committed and applied.
     Done {
         /// The store's revision after the write.
         revision: Revision,
@@ -134,6 +135,8 @@ pub enum Reply {
         /// What the write did.
         outcome: Outcome,
     },
+    /// The result of [`Read::Auth`].
+    Auth(AuthInfo),
 }
 
 /// The result or preview of a membership change.
@@ -264,6 +267,7 @@ impl From<Found> for Reply {
             Found::Lease(lease) => Self::Lease(lease),
             Found::Leases(leases) => Self::Leases(leases),
             Found::Hash(hash) => Self::Hash(hash),
+            Found::Auth(info) => Self::Auth(info),
         }
     }
 }

@@ -9,10 +9,12 @@
 //! | [`range`], [`txn`] | Range reads and transactions |
 //! | [`lease`] | Leases and their clock |
 //! | [`watch`] | Streams of changes, which are local to a node and not replicated |
+//! | [`auth`] | Users, roles and permissions |
 //! | [`session`] | Deduplication of retried writes |
 //! | `mvcc` | The versions of keys, and compaction |
 //! | `state` | The logical state as a sequence of parts, for snapshots and equality |
 
+pub mod auth;
 pub mod command;
 mod key;
 pub mod lease;
@@ -31,6 +33,7 @@ use crate::config::Retention;
 use crate::error::Error;
 use crate::id::{Index, LeaseId, Revision};
 use crate::time::{ClusterTime, micros};
+use auth::Auth;
 use command::{Command, Condition, Outcome, Settings, Write};
 use key::Key;
 use lease::{Leases, TTL_MIN};
@@ -61,6 +64,7 @@ pub struct Store {
     leases: Leases,
     sessions: Sessions,
     settings: Settings,
+    auth: Auth,
 }
 
 impl Store {
@@ -76,15 +80,26 @@ impl Store {
         command: &Command,
     ) -> (Index, Result<Outcome, Error>) {
         self.leases.clock = self.leases.clock.advanced_to(time);
-        let Some(session) = &command.session else {
-            return (index, self.execute(index, &command.write));
+        let Command { session, write, caller } = command;
+        let permitted = self.authorize_write(caller, write).map_err(Error::from);
+        let Some(session) = session else {
+            return (index, permitted.and_then(|()| self.execute(index, write)));
         };
-        if let Some(cached) = self.sessions.cached(session, index) {
-            return cached;
+        match self.sessions.cached(session, caller.name(), index) {
+            // A transaction's result is derived from the retry, which may ask for other keys.
+            Some((_, Ok(Outcome::Txn(_)))) if permitted.is_err() => {
+                return (index, Err(Error::OutcomeUnknown));
+            }
+            Some(cached) => return cached,
+            None => {}
         }
-        let result = self.execute(index, &command.write);
-        let response =
-            CachedResponse { last_used: index, sequence: session.sequence, result: result.clone() };
+        let result = permitted.and_then(|()| self.execute(index, write));
+        let response = CachedResponse {
+            last_used: index,
+            sequence: session.sequence,
+            result: result.clone(),
+            user: caller.name().cloned(),
+        };
         self.sessions.record(session.client, response, self.settings.sessions_max as usize);
         (index, result)
     }
@@ -143,6 +158,7 @@ impl Store {
             }
             Write::Compact { revision } => self.mvcc.compact(*revision)?,
             Write::Configure(settings) => self.settings = *settings,
+            Write::Auth(change) => self.auth.apply(change)?,
         }
         Ok(Outcome::Done { revision: self.revision() })
     }

@@ -13,6 +13,7 @@ use crate::error::Error;
 use crate::id::{ClusterId, Incarnation, Index, NodeId, StartId, Term};
 use crate::replica::Envelope;
 use crate::request::{Request, Response};
+use crate::store::auth::{Name, Secret};
 use crate::store::watch::{WatchRequest, WatchResponse};
 use crate::telemetry::StatusReport;
 use serde::{Deserialize, Serialize};
@@ -77,6 +78,26 @@ pub enum Frame {
     Watch(WatchRequest),
     /// The node's message on the connection's watch stream.
     Watched(WatchResponse),
+    /// Identifies the client for all its later frames. The response is [`Frame::LoggedIn`].
+    LogIn(Credentials),
+    /// A token that is valid at every node, or why the log-in failed. A failure leaves the client
+    /// as it was before its first log-in.
+    LoggedIn(Result<Secret, Error>),
+}
+
+/// What a client logs in with.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Credentials {
+    /// A user's password.
+    Password {
+        /// The user's name.
+        user: Name,
+        /// The password.
+        password: Secret,
+    },
+    /// The token of an earlier log-in.
+    Token(Secret),
 }
 
 /// The dialling side's half of the handshake.

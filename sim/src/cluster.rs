@@ -41,6 +41,7 @@ use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Term};
 use raft_core::raft::membership::{ConfChangeError, Configuration, Member};
 use raft_core::replica::Input;
 use raft_core::request::{Consistency, Request};
+use raft_core::store::auth::Caller;
 use raft_core::time::Instant;
 use raft_core::wal::Owner;
 use std::time::Duration;
@@ -423,7 +424,7 @@ impl Sim {
             }
             (Endpoint::Node(node), Packet::Request { ticket, request }) => {
                 self.checker.on_request(node, ticket, &request);
-                self.deliver(node, Input::Client { ticket, request })
+                self.deliver(node, Input::Client { ticket, caller: Caller::Anonymous, request })
             }
             (Endpoint::Client(client), Packet::Response { response, .. })
                 if client == self.workload.operator() =>

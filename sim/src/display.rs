@@ -61,6 +61,7 @@ impl fmt::Display for DisplayRequest<'_> {
                     Write::Revoke { id } => write!(f, "revoke lease {id}"),
                     Write::Tick => write!(f, "tick"),
                     Write::Configure(_) => write!(f, "configure"),
+                    Write::Auth(change) => write!(f, "{change}"),
                 }?;
                 match session {
                     Some(session) => write!(f, " (write {} of its session)", session.sequence),
@@ -76,6 +77,7 @@ impl fmt::Display for DisplayRequest<'_> {
                 Read::History { .. } => "history",
                 Read::Lease { .. } | Read::Leases => "lease query",
                 Read::Hash { .. } => "hash",
+                Read::Auth(_) => "auth query",
                 _ => "range",
             }),
             Request::Status => write!(f, "status"),
@@ -110,6 +112,7 @@ impl fmt::Display for DisplayResponse<'_> {
             Ok(Reply::Lease(lease)) => write!(f, "lease {}", lease.id),
             Ok(Reply::Leases(leases)) => write!(f, "{} leases", leases.ids.len()),
             Ok(Reply::Hash(hash)) => write!(f, "hash {:08x}", hash.hash),
+            Ok(Reply::Auth(_)) => write!(f, "users or roles"),
             Ok(Reply::Done { revision }) => write!(f, "done at revision {revision}"),
             Err(error) => write!(f, "{}", error.code()),
         }

@@ -174,6 +174,7 @@ impl Model {
             }
             Write::Compact { revision } => state.compacted = state.readable(*revision)?,
             Write::Configure(settings) => self.sessions.limit = settings.sessions_max as usize,
+            Write::Auth(_) => unreachable!("no client requests {write:?}"),
         }
         Ok(Reply::Done { revision: state.revision })
     }
@@ -313,7 +314,7 @@ impl Model {
             Read::Leases => {
                 Reply::Leases(LeaseList { revision, ids: state.leases.keys().copied().collect() })
             }
-            Read::List { .. } | Read::Hash { .. } | Read::Scan { .. } => {
+            Read::List { .. } | Read::Hash { .. } | Read::Scan { .. } | Read::Auth(_) => {
                 unreachable!("no client requests {read:?}")
             }
         })

@@ -348,7 +348,7 @@ impl fmt::Display for Packet {
         match self {
             Self::Peer(Envelope { body: PeerBody::Raft(message), .. }) => write!(f, "{message}"),
             Self::Peer(Envelope { body: PeerBody::Subscribe, .. }) => write!(f, "subscribe"),
-            Self::Peer(Envelope { body: PeerBody::Forward { ticket, request }, .. }) => {
+            Self::Peer(Envelope { body: PeerBody::Forward { ticket, request, .. }, .. }) => {
                 write!(f, "Forward #{ticket} {}", DisplayRequest(request))
             }
             Self::Peer(Envelope { body: PeerBody::Forwarded { ticket, response }, .. }) => {

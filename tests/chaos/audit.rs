@@ -193,8 +193,8 @@ fn read_store_from_disk(cluster: &Cluster, id: usize, commit: Index) -> Result<S
             break;
         }
         if let Payload::Command(bytes) = entry.payload {
-            let command: Command = postcard::from_bytes(&bytes)
-                .map_err(|error| format!("entry {last} of node {id} is unreadable: {error}"))?;
+            let command = Command::decode(&bytes)
+                .ok_or_else(|| format!("entry {last} of node {id} is unreadable"))?;
             // A command may fail, for example on its condition. That is a normal result.
             let _ = store.apply(last, entry.time, &command);
         }

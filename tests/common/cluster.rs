@@ -11,6 +11,7 @@ use raft_core::raft::membership::{Change, Goal, Member};
 use raft_core::raft::message::Entry;
 use raft_core::replica::{Effects, Envelope, Input, Replica};
 use raft_core::request::{Consistency, Request};
+use raft_core::store::auth::Caller;
 use raft_core::store::command::{self, Condition, Read};
 use raft_core::time::Instant;
 use raft_core::wal::{Snapshot, Write};
@@ -194,7 +195,7 @@ impl Cluster {
     fn request(&mut self, node: usize, request: Request) {
         let ticket = Ticket(self.next);
         self.next += 1;
-        self.step(node, [Input::Client { ticket, request }]);
+        self.step(node, [Input::Client { ticket, caller: Caller::Anonymous, request }]);
     }
 
     fn persist(&mut self, node: usize) {

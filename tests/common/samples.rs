@@ -17,6 +17,7 @@ use raft_core::request::{
     Changed, Consistency, FollowerStatus, ReplicaCount, Reply, Request, Response, Status,
     StoreStatus,
 };
+use raft_core::store::auth::Caller;
 use raft_core::store::command::{
     Command, Condition, History, LeaseList, Outcome, Read, Session, Settings, StoreHash, Write,
 };
@@ -163,7 +164,11 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
     };
     let mut bodies: Vec<(String, PeerBody)> = messages().into_iter().map(raft).collect();
     let request = write(set(Condition::Any), None);
-    let forward = PeerBody::Forward { ticket: Ticket(12), request: Box::new(request) };
+    let forward = PeerBody::Forward {
+        ticket: Ticket(12),
+        caller: Caller::Anonymous,
+        request: Box::new(request),
+    };
     bodies.push(("forward".to_owned(), forward));
     let forwarded = PeerBody::Forwarded { ticket: Ticket(12), response: Err(Error::NoQuorum) };
     bodies.push(("forwarded".to_owned(), forwarded));
@@ -260,7 +265,7 @@ fn messages() -> Vec<(&'static str, Body)> {
 /// Returns an entry of every kind.
 pub(crate) fn entries() -> Vec<Entry> {
     let entry = |payload| Entry { term: Term(5), time: ClusterTime(1_000_000), payload };
-    let command = Command { session: Some(session()), write: set(Condition::Absent) };
+    let command = Command::new(Some(session()), set(Condition::Absent));
     let command = postcard::to_allocvec(&command).expect("commands encode");
     vec![
         entry(Payload::Noop),

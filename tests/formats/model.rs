@@ -33,7 +33,7 @@ pub(super) fn random_command(rng: &mut Pcg32, index: u64) -> Command {
         opened: Index(index - 1),
         sequence: Sequence(below(4)),
     };
-    Command { session: (below(2) == 0).then_some(session), write }
+    Command::new((below(2) == 0).then_some(session), write)
 }
 
 /// A version of a key. A delete has no value.
@@ -243,7 +243,8 @@ pub(super) fn session_part(
     result: &Result<Outcome, Error>,
 ) -> Vec<u8> {
     let result = postcard::to_allocvec(result).expect("it encodes");
-    [vec![3], varint(client), varint(last_used), varint(sequence), result].concat()
+    let user = option(None);
+    [vec![3], varint(client), varint(last_used), varint(sequence), result, user].concat()
 }
 
 fn option(encoded: Option<Vec<u8>>) -> Vec<u8> {

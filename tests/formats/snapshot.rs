@@ -53,7 +53,7 @@ fn encoding_does_not_depend_on_how_much_garbage_is_collected() {
 fn random_states_encode_like_the_reference_model() {
     let write = Write::Configure(Settings { cluster_version: 1, sessions_max: SESSIONS_MAX });
     let mut empty = Store::default();
-    apply(&mut empty, 0, &Command { session: None, write });
+    apply(&mut empty, 0, &Command::new(None, write));
     let mut evicted = false;
     for seed in 0..200 {
         let mut rng = Pcg32::seed_from_u64(seed);
@@ -165,7 +165,7 @@ fn chunk_holds_a_bounded_number_of_small_keys() {
     for index in 0..20_000_u32 {
         let (key, value) = (index.to_be_bytes().to_vec().into(), Bytes::new());
         let write = Write::Set { key, value, condition: Condition::Any };
-        apply(&mut store, 1, &Command { session: None, write });
+        apply(&mut store, 1, &Command::new(None, write));
     }
     let whole = encode(&meta(), &store);
     let next_part = |start: &usize| {
@@ -331,7 +331,7 @@ fn store() -> Store {
             sequence: Sequence(1),
         });
         let (_, result) =
-            store.apply(Index(index), ClusterTime(index), &Command { session, write });
+            store.apply(Index(index), ClusterTime(index), &Command::new(session, write));
         assert_eq!(result.is_err(), index == 3);
     }
     store
@@ -357,11 +357,11 @@ fn large_store() -> Store {
             value: vec![rng.next_u32() as u8; value_bytes].into(),
             condition: Condition::Any,
         };
-        let command = Command { session: (index % 3 == 0).then_some(session), write };
+        let command = Command::new((index % 3 == 0).then_some(session), write);
         apply(&mut store, index, &command);
     }
     let write = Write::Compact { revision: Revision(6_000) };
-    apply(&mut store, 12_001, &Command { session: None, write });
+    apply(&mut store, 12_001, &Command::new(None, write));
     store
 }
 

@@ -125,7 +125,7 @@ pub(crate) fn command(tape: &mut Tape) -> Command {
     };
     let (client, sequence) = (ClientId(tape.below(8) as u64), Sequence(tape.below(4) as u64));
     let session = Session { client, opened: Index(0), sequence };
-    Command { session: (client.0 > 5).then_some(session), write }
+    Command::new((client.0 > 5).then_some(session), write)
 }
 
 fn txn(tape: &mut Tape, depth: usize) -> Txn {

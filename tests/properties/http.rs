@@ -9,6 +9,7 @@ use raft_core::id::{ClusterId, Incarnation, NodeId, StartId, Ticket};
 use raft_core::raft::disk::Durable;
 use raft_core::raft::membership::Member;
 use raft_core::replica::{Input, Replica};
+use raft_core::store::auth::Caller;
 use raft_core::time::Instant;
 use raft_core::wire::{Frame, Hello, VERSION};
 use raft_native::api::Api;
@@ -229,7 +230,7 @@ async fn drive(mut replica: Replica, inbound: &mut tokio::sync::mpsc::Receiver<I
             for (number, (id, request)) in (0..).zip(requests) {
                 let ticket = Ticket(next << 32 | number);
                 pending.insert(ticket, (id, replies.clone()));
-                replica.step(now, Input::Client { ticket, request });
+                replica.step(now, Input::Client { ticket, caller: Caller::Anonymous, request });
             }
         }
     }

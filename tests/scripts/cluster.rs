@@ -9,6 +9,7 @@ use raft_core::raft::membership::Member;
 use raft_core::raft::message::{Body, Message};
 use raft_core::replica::{Dropped, Effects, Envelope, Input, Job, PeerBody, Replica};
 use raft_core::request::Request;
+use raft_core::store::auth::Caller;
 use raft_core::store::watch::WatchRequest;
 use raft_core::time::Instant;
 use raft_core::wal::{Wal, Write};
@@ -152,14 +153,21 @@ impl Cluster {
     pub(crate) fn request(&mut self, id: NodeId, request: Request) -> Result<(), String> {
         let ticket = Ticket(self.requests.len() as u64 + 1);
         self.requests.insert(ticket, show::request(&request));
-        self.step(id, Input::Client { ticket, request })
+        self.step(id, Input::Client { ticket, caller: Caller::Anonymous, request })
     }
 
     /// Acknowledges everything that a node has sent on a watch stream.
     pub(crate) fn acknowledge(&mut self, id: NodeId, stream: Ticket) -> Result<(), String> {
         let bytes =
             self.node(id)?.unacknowledged.remove(&stream).ok_or("nothing to acknowledge")?;
-        self.step(id, Input::Watch { stream, request: WatchRequest::Acknowledge { bytes } })
+        self.step(
+            id,
+            Input::Watch {
+                stream,
+                caller: Caller::Anonymous,
+                request: WatchRequest::Acknowledge { bytes },
+            },
+        )
     }
 
     /// Runs a node's oldest job, and reports the result to the node.

@@ -8,6 +8,7 @@ use raft_core::id::{Index, NodeId, Term, Ticket, WriteSeq};
 use raft_core::raft::HardState;
 use raft_core::raft::message::{Entry, Payload};
 use raft_core::replica::{Envelope, Input, Replica};
+use raft_core::store::auth::Caller;
 use raft_core::time::ClusterTime;
 use raft_core::wal::Write;
 use std::fmt::Write as _;
@@ -247,7 +248,10 @@ fn watch(cluster: &mut Cluster, name: &str, args: &mut Args<'_>) -> Result<(), S
     if name == "acknowledge" {
         return cluster.acknowledge(id, stream);
     }
-    cluster.step(id, Input::Watch { stream, request: args.watch_request(name)? })
+    cluster.step(
+        id,
+        Input::Watch { stream, caller: Caller::Anonymous, request: args.watch_request(name)? },
+    )
 }
 
 /// Executes an inspection command on the `named` nodes, or on all nodes if none is named.

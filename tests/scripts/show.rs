@@ -101,9 +101,9 @@ fn entry(id: EntryId, entry: &Entry) -> String {
     match &entry.payload {
         Payload::Noop => format!("{id} noop"),
         Payload::Configuration(configuration) => format!("{id} {configuration}"),
-        Payload::Command(bytes) => match postcard::from_bytes::<Command>(bytes) {
-            Ok(command) => format!("{id} {}", change(&command.write)),
-            Err(_) => format!("{id} unreadable"),
+        Payload::Command(bytes) => match Command::decode(bytes) {
+            Some(command) => format!("{id} {}", change(&command.write)),
+            None => format!("{id} unreadable"),
         },
     }
 }
@@ -178,6 +178,7 @@ fn change(write: &Write) -> String {
         Write::Grant { id, ttl } => format!("grant lease {} for {ttl} s", id.map_or(0, |id| id.0)),
         Write::KeepAlive { id } => format!("renew lease {}", id.0),
         Write::Revoke { id } => format!("revoke lease {}", id.0),
+        Write::Auth(change) => change.to_string(),
         Write::Tick => "tick".to_owned(),
         Write::Configure(settings) => format!("configure sessions_max={}", settings.sessions_max),
     }
@@ -273,6 +274,7 @@ pub(crate) fn watched(WatchResponse { revision, event }: &WatchResponse) -> Stri
         WatchEvent::Compacted { id, compact_revision } => {
             format!("watch {id} ends, compacted to revision {compact_revision}")
         }
+        WatchEvent::Denied { id, error } => format!("watch {id} ended: {error}"),
         WatchEvent::Canceled { id } => format!("watch {id} canceled"),
     }
 }

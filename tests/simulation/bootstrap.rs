@@ -13,6 +13,7 @@ use raft_core::raft::membership::{Change, Goal};
 use raft_core::raft::message::{Body, Entry, Message, Payload};
 use raft_core::replica::{Envelope, Input, Replica};
 use raft_core::request::Request;
+use raft_core::store::auth::Caller;
 use raft_core::time::{ClusterTime, Instant};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
@@ -116,7 +117,10 @@ impl World {
         let request = Request::Change { change, dry_run: false };
         let leader = self.leaders()[0];
         let (_, leader) = self.nodes.get_mut(&leader).unwrap();
-        leader.step(self.now, Input::Client { ticket: Ticket(id.0), request });
+        leader.step(
+            self.now,
+            Input::Client { ticket: Ticket(id.0), caller: Caller::Anonymous, request },
+        );
         self.run_until_ready();
     }
 

@@ -96,7 +96,7 @@ fn a_diverging_store_is_detected() {
     cluster.show(applied.clone()).unwrap();
     let mut store = Store::default();
     let write = StoreWrite::Set { key: "k".into(), value: "v".into(), condition: Condition::Any };
-    let _ = store.apply(Index(1), ClusterTime(0), &Command { session: None, write });
+    let _ = store.apply(Index(1), ClusterTime(0), &Command::new(None, write));
     let other = Node { id: 3, vote: 3, store, ..applied };
     assert_eq!(violated(cluster.show(other)), Property::StateMachineSafety);
 }

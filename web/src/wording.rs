@@ -430,6 +430,7 @@ impl fmt::Display for Worded<'_, Write> {
             Write::Revoke { id } => write!(f, "revoke lease {id}"),
             Write::Tick => write!(f, "end the leases that have run out"),
             Write::Configure(_) => write!(f, "change the store's settings"),
+            Write::Auth(change) => write!(f, "{change}"),
         }
     }
 }
@@ -458,6 +459,7 @@ impl fmt::Display for Worded<'_, Request> {
             Request::Read { read: Read::Lease { id, .. }, .. } => write!(f, "get lease {id}"),
             Request::Read { read: Read::Leases, .. } => write!(f, "list the leases"),
             Request::Read { read: Read::Hash { .. }, .. } => write!(f, "checksum of the store"),
+            Request::Read { read: Read::Auth(_), .. } => write!(f, "get users or roles"),
             Request::Status => write!(f, "status"),
             Request::Change { .. } => write!(f, "change of the members"),
             Request::Transfer { .. } => write!(f, "transfer of leadership"),
@@ -488,6 +490,7 @@ impl fmt::Display for Worded<'_, Response> {
             }
             Ok(Reply::Leases(leases)) => write!(f, "{} leases", leases.ids.len()),
             Ok(Reply::Hash(hash)) => write!(f, "checksum {:08x}", hash.hash),
+            Ok(Reply::Auth(_)) => write!(f, "users or roles"),
             Ok(Reply::Done { revision }) => write!(f, "done at revision {revision}"),
             Ok(Reply::Status(status)) => write!(f, "status of node {}", status.node),
             Ok(Reply::Changed(changed)) => write!(f, "{}", Worded(&changed.after)),

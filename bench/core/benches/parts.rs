@@ -65,7 +65,7 @@ fn command(number: u64) -> Command {
     let key = format!("key-{:012}", number * 7_919 % KEYS).into();
     let value = Bytes::from(vec![1; VALUE_BYTES]);
     let write = raft_core::store::command::Write::Set { key, value, condition: Condition::Any };
-    Command { session: None, write }
+    Command::new(None, write)
 }
 
 fn entries(first: u64) -> Vec<Entry> {

@@ -9,6 +9,7 @@ use raft_core::raft::event::RoleName;
 use raft_core::raft::membership::Member;
 use raft_core::replica::{Effects, Input, Replica};
 use raft_core::request::{Consistency, Request};
+use raft_core::store::auth::Caller;
 use raft_core::store::command::{Condition, Read, Session, Write};
 use raft_core::time::Instant;
 use raft_core::wal::{Owner, Replayed, SEGMENT_BYTES, Wal};
@@ -65,7 +66,9 @@ impl Cluster {
             let Ok(Frame::Request { request, .. }) = Frame::decode(frame) else { continue };
             let ticket = Ticket(self.next_ticket);
             self.next_ticket += 1;
-            self.nodes[0].replica.step(self.now, Input::Client { ticket, request });
+            self.nodes[0]
+                .replica
+                .step(self.now, Input::Client { ticket, caller: Caller::Anonymous, request });
         }
         let mut succeeded = 0;
         loop {

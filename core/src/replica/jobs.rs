@@ -9,6 +9,7 @@ use crate::config::Limits;
 use crate::error::Error;
 use crate::id::{EntryId, Index, Ticket};
 use crate::request::{Reply, Response};
+use crate::store::auth::Caller;
 use crate::store::command::{Command, Outcome, Read};
 use crate::store::txn::{Txn, TxnOutcome};
 use crate::store::{Budget, ReadError, Store};
@@ -46,7 +47,7 @@ type Executed = (Index, Result<Outcome, Error>);
 /// Produces the response to a client without changing the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Query {
-    Read(Read),
+    Read(Caller, Read),
     /// The result of a transaction that has been applied.
     TxnResult(Txn, TxnOutcome),
 }
@@ -59,7 +60,14 @@ impl Query {
         budget: &mut Budget,
     ) -> Result<Reply, ReadError> {
         match self {
-            Self::Read(read) => store.read(read, limits, budget).map(Reply::from),
+            Self::Read(caller, read) => {
+                // Checking the list of leases takes as long as reading it.
+                if matches!(read, Read::Leases) && store.auth().require_root(caller).is_err() {
+                    budget.spend(store.lease_count())?;
+                }
+                store.authorize_read(caller, read).map_err(Error::from)?;
+                store.read(read, limits, budget).map(Reply::from)
+            }
             Self::TxnResult(txn, outcome) => {
                 store.txn_result(txn, *outcome, budget).map(Reply::Txn)
             }

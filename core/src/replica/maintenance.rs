@@ -4,6 +4,7 @@
 use crate::id::{EntryId, Revision, Term};
 use crate::raft::message::Payload;
 use crate::replica::{PeerBody, Replica};
+use crate::store::auth::Caller;
 use crate::store::command::{Command, Settings, Write};
 use crate::time::Instant;
 use std::time::Duration;
@@ -50,8 +51,8 @@ impl Replica {
                 .compaction_target(retention, time)
                 .map(|revision| Write::Compact { revision })
         };
-        let payload =
-            write.map(|write| Payload::Command(Command { session: None, write }.encode()));
+        let command = write.map(|write| Command { session: None, write, caller: Caller::Node });
+        let payload = command.map(|command| Payload::Command(command.encode()));
         match payload.map(|payload| self.raft.propose(self.now, payload)) {
             Some(Ok(id)) => self.maintenance.proposed = id,
             None | Some(Err(_)) => {

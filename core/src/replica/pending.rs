@@ -6,6 +6,7 @@ use crate::id::{EntryId, Index, NodeId, Revision, Term, Ticket};
 use crate::raft::change::ChangePreview;
 use crate::raft::reads::{ConfirmedRead, ReadToken};
 use crate::request::{Reply, Response};
+use crate::store::auth::Caller;
 use crate::store::command::{Read, Session};
 use crate::store::txn::Txn;
 use crate::time::Instant;
@@ -48,11 +49,18 @@ pub(super) struct ConfirmedForward {
     pub(super) reply: Reply,
 }
 
+/// A read and its caller, whose permissions are checked when the read is served.
+#[derive(Clone, Debug)]
+pub(super) struct ClientRead {
+    pub(super) caller: Caller,
+    pub(super) read: Read,
+}
+
 /// A linearizable read, waiting for its read index to be confirmed and then applied.
 #[derive(Clone, Debug)]
 struct PendingRead {
     origin: Origin,
-    read: Read,
+    read: ClientRead,
     /// The leader and term when the read started.
     leader: (NodeId, Term),
     /// When the read times out.
@@ -91,7 +99,7 @@ pub(super) struct Pending {
     /// Those of `reads` whose read index is confirmed, but possibly not yet applied.
     confirmed: Vec<ConfirmedRead>,
     /// Reads of more than one key that are ready to be served from the current state.
-    scans: VecDeque<(Origin, Read)>,
+    scans: VecDeque<(Origin, ClientRead)>,
     counts: Vec<PendingCount>,
     /// Forwarded writes by this node's own ticket, which is also deadline order.
     forwarded: Queue<Ticket, PendingForward>,
@@ -172,7 +180,7 @@ impl Pending {
     pub(super) fn add_read(
         &mut self,
         origin: Origin,
-        read: Read,
+        read: ClientRead,
         leader: (NodeId, Term),
         deadline: Instant,
     ) -> ReadToken {
@@ -186,13 +194,13 @@ impl Pending {
     }
 
     /// Removes the confirmed reads whose read index is at most `applied`.
-    pub(super) fn take_ready_reads(&mut self, applied: Index) -> Vec<(Origin, Read)> {
+    pub(super) fn take_ready_reads(&mut self, applied: Index) -> Vec<(Origin, ClientRead)> {
         let ready = self.confirmed.iter().take_while(|read| read.index <= applied).count();
         let ready = self.confirmed.drain(..ready).filter_map(|read| self.reads.take(read.token));
         ready.map(|pending| (pending.origin, pending.read)).collect()
     }
 
-    pub(super) fn add_scan(&mut self, origin: Origin, read: Read) {
+    pub(super) fn add_scan(&mut self, origin: Origin, read: ClientRead) {
         self.scans.push_back((origin, read));
     }
 
@@ -201,7 +209,7 @@ impl Pending {
     }
 
     /// Removes up to `limit` of the oldest scans.
-    pub(super) fn take_scans(&mut self, limit: usize) -> Vec<(Origin, Read)> {
+    pub(super) fn take_scans(&mut self, limit: usize) -> Vec<(Origin, ClientRead)> {
         (0..limit).map_while(|_| self.scans.pop_front()).collect()
     }
 

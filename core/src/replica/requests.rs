@@ -6,11 +6,12 @@ use crate::id::{ClientId, NodeId, Sequence, Ticket};
 use crate::raft::Role;
 use crate::raft::message::Payload;
 use crate::replica::jobs::Query;
-use crate::replica::pending::{Origin, PendingCount, PendingForward, PendingTransfer};
+use crate::replica::pending::{ClientRead, Origin, PendingCount, PendingForward, PendingTransfer};
 use crate::replica::{PeerBody, Replica};
 use crate::request::{Consistency, ReplicaCount, Reply, Request, Response};
 use crate::store::Store;
-use crate::store::command::{Command, Read, Session, Write};
+use crate::store::auth::Caller;
+use crate::store::command::{Command, Session, Write};
 use crate::store::watch::WatchRequest;
 use rand_core::Rng as _;
 
@@ -30,8 +31,9 @@ const FORWARDED_BYTES_MAX: usize = 16 << 20;
 
 impl Replica {
     /// Handles a request from a client, or one forwarded by a peer.
-    pub(super) fn on_request(&mut self, origin: Origin, request: Request) {
+    pub(super) fn on_request(&mut self, origin: Origin, caller: Caller, request: Request) {
         let valid = request.validate(&self.config.limits);
+        let valid = valid.and_then(|()| self.authorize(&caller, &request));
         if let Err(error) = valid.and_then(|()| self.check_version(&request)) {
             return self.respond(origin, Err(error));
         }
@@ -42,11 +44,15 @@ impl Replica {
             {
                 self.respond(origin, Err(Error::Overloaded { retry_after_ms: LOADING_RETRY_MS }));
             }
+            // The users are part of the snapshot.
+            Request::Transfer { .. } if self.raft.is_loading() && caller != Caller::Node => {
+                self.respond(origin, Err(Error::Overloaded { retry_after_ms: LOADING_RETRY_MS }));
+            }
             Request::Read { consistency: Consistency::Local, .. } if !self.has_complete_state() => {
                 self.respond(origin, Err(Error::Incomplete));
             }
             Request::Read { read, consistency: Consistency::Local } if read.is_point_read() => {
-                self.serve_read(origin, read.clone());
+                self.serve_read(origin, ClientRead { caller, read: read.clone() });
             }
             // Receiving a snapshot can take long, so redirect the read to the leader.
             Request::Read { consistency: Consistency::Linearizable, .. }
@@ -76,19 +82,22 @@ impl Replica {
                 let hint = self.raft.leader();
                 match (request, hint, origin) {
                     (Request::Read { read, consistency: Consistency::Local }, ..) => {
-                        self.pending.add_scan(origin, read);
+                        self.pending.add_scan(origin, ClientRead { caller, read });
                     }
                     (Request::Read { read, .. }, Some(leader), _) => {
-                        self.start_read(leader, origin, read);
+                        self.start_read(leader, origin, ClientRead { caller, read });
                     }
                     (request, Some(leader), _) if leader == self.config.id => {
-                        self.handle_as_leader(origin, request);
+                        self.handle_as_leader(origin, caller, request);
                     }
                     (
                         Request::Write { session, write, count_replicas },
                         Some(leader),
                         Origin::Client(ticket),
-                    ) => self.forward(leader, ticket, session, write, count_replicas),
+                    ) => {
+                        let command = Command { session, write, caller };
+                        self.forward(leader, ticket, command, count_replicas);
+                    }
                     // A write is forwarded at most one hop. Membership changes and transfers are
                     // never forwarded, because they are not idempotent.
                     (_, hint, _) => self.respond(origin, Err(Error::NotLeader { hint })),
@@ -99,7 +108,7 @@ impl Replica {
 
     /// Starts a linearizable read. It stays pending until the applied state is known to include
     /// every previously acknowledged write (ReadIndex, thesis §6.4).
-    fn start_read(&mut self, leader: NodeId, origin: Origin, read: Read) {
+    fn start_read(&mut self, leader: NodeId, origin: Origin, read: ClientRead) {
         // The read needs a deadline even under a live leader: commits can stall for a long time
         // while a follower needed for the quorum receives a snapshot.
         let deadline = self.now + self.config.timing.request_timeout;
@@ -108,10 +117,10 @@ impl Replica {
     }
 
     /// Proposes a write or a membership change, or starts a leadership transfer.
-    fn handle_as_leader(&mut self, origin: Origin, request: Request) {
+    fn handle_as_leader(&mut self, origin: Origin, caller: Caller, request: Request) {
         match request {
             Request::Write { session, write, count_replicas } => {
-                let payload = Payload::Command(Command { session, write }.encode());
+                let payload = Payload::Command(Command { session, write, caller }.encode());
                 match self.raft.propose(self.now, payload) {
                     Ok(id) => self.pending.add_write(id, origin, count_replicas),
                     Err(error) => self.respond(origin, Err(error)),
@@ -133,14 +142,8 @@ impl Replica {
     }
 
     /// Forwards a client's write to the leader.
-    fn forward(
-        &mut self,
-        leader: NodeId,
-        ticket: Ticket,
-        session: Option<Session>,
-        write: Write,
-        count_replicas: bool,
-    ) {
+    fn forward(&mut self, leader: NodeId, ticket: Ticket, command: Command, count_replicas: bool) {
+        let Command { session, write, caller } = command;
         let bytes = write.size();
         if self.pending.forwarded_bytes() > FORWARDED_BYTES_MAX.saturating_sub(bytes) {
             return self.effects.reply.push((ticket, Err(OVERLOADED)));
@@ -160,7 +163,7 @@ impl Replica {
         };
         let ticket = self.pending.add_forward(forwarded);
         let request = Request::Write { session: session.or(lent_session), write, count_replicas };
-        self.send(leader, PeerBody::Forward { ticket, request: Box::new(request) });
+        self.send(leader, PeerBody::Forward { ticket, caller, request: Box::new(request) });
     }
 
     /// Whether this is a follower that will not apply new entries soon.
@@ -189,7 +192,12 @@ impl Replica {
     }
 
     /// Handles a message on a watch stream.
-    pub(super) fn on_watch_request(&mut self, stream: Ticket, request: WatchRequest) {
+    pub(super) fn on_watch_request(
+        &mut self,
+        stream: Ticket,
+        caller: Caller,
+        request: WatchRequest,
+    ) {
         let available = if self.raft.is_loading() {
             Err(Error::Overloaded { retry_after_ms: LOADING_RETRY_MS })
         } else if self.has_complete_state() {
@@ -198,7 +206,7 @@ impl Replica {
             Err(Error::Incomplete)
         };
         let (limits, out) = (&self.config.limits, &mut self.effects.watch);
-        self.watchers.on_request(stream, request, &self.store, available, limits, out);
+        self.watchers.on_request((stream, caller), request, &self.store, available, limits, out);
     }
 
     /// Returns an idle session of this node, or a new one, for a single forwarded write.
@@ -277,10 +285,10 @@ impl Replica {
         for count in 0.. {
             if count % Store::PREFETCH_BATCH == 0 {
                 let batch = ready.as_slice().iter().take(Store::PREFETCH_BATCH);
-                self.store.prefetch(batch.filter_map(|(_, read)| read.key()));
+                self.store.prefetch(batch.filter_map(|(_, it)| it.read.key()));
             }
             let Some((origin, read)) = ready.next() else { break };
-            if read.is_point_read() {
+            if read.read.is_point_read() {
                 self.serve_read(origin, read);
             } else {
                 self.pending.add_scan(origin, read);
@@ -291,10 +299,10 @@ impl Replica {
         }
     }
 
-    fn serve_read(&mut self, origin: Origin, read: Read) {
+    fn serve_read(&mut self, origin: Origin, read: ClientRead) {
         // Peers forward only writes.
         if let Origin::Client(ticket) = origin {
-            self.run_query(ticket, Query::Read(read));
+            self.run_query(ticket, Query::Read(read.caller, read.read));
         }
     }
 

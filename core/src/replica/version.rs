@@ -105,6 +105,7 @@ mod tests {
     use crate::raft::disk::Durable;
     use crate::raft::message::{Entry, Payload};
     use crate::replica::Input;
+    use crate::store::auth::Caller;
     use crate::store::command::{Command, Settings, Write};
     use crate::time::{ClusterTime, Instant};
 
@@ -138,7 +139,7 @@ mod tests {
 
     fn configure(cluster_version: u32) -> Vec<u8> {
         let write = Write::Configure(Settings { cluster_version, ..Settings::default() });
-        Command { session: None, write }.encode().to_vec()
+        Command::new(None, write).encode().to_vec()
     }
 
     #[test]
@@ -153,7 +154,10 @@ mod tests {
         let write = Write::Grant { id: None, ttl: 5 };
         let mut replica = replica(vec![configure(write.version() - 1)]);
         let request = Request::Write { session: None, write, count_replicas: false };
-        replica.step(Instant(0), Input::Client { ticket: Ticket(1), request });
+        replica.step(
+            Instant(0),
+            Input::Client { ticket: Ticket(1), caller: Caller::Anonymous, request },
+        );
         let error = replica.effects().reply.remove(0).1.unwrap_err();
         assert!(error.to_string().contains("needs cluster version 1"), "{error}");
     }

@@ -3,6 +3,7 @@
 use crate::bytes::Bytes;
 use crate::error::Error;
 use crate::id::{ClientId, Index, LeaseId, Revision, Sequence};
+use crate::store::auth::{AuthChange, AuthInfo, AuthQuery, Caller};
 use crate::store::lease::{LeaseInfo, TTL_MAX};
 use crate::store::range::{Item, KeyRange, Range, RangeResult};
 use crate::store::txn::{Txn, TxnOutcome, TxnResult, check_key, check_keys};
@@ -80,6 +81,8 @@ pub enum Write {
     /// Changes the replicated settings. Only leaders propose it. Its encoding never changes, so
     /// that an outdated node can read the cluster version.
     Configure(Settings),
+    /// Changes users, roles or permissions.
+    Auth(AuthChange),
 }
 
 /// The settings that affect the result of applying a command. They are replicated state, so that
@@ -181,6 +184,8 @@ pub enum Read {
         #[serde(default)]
         keys_only: bool,
     },
+    /// Describes users or roles.
+    Auth(AuthQuery),
 }
 
 /// What applying a [`Write`] did. It is small, because sessions cache it.
@@ -236,6 +241,8 @@ pub enum Found {
     Leases(LeaseList),
     /// The result of [`Read::Hash`].
     Hash(StoreHash),
+    /// The result of [`Read::Auth`].
+    Auth(AuthInfo),
 }
 
 /// A page of a key's versions.
@@ -271,16 +278,24 @@ pub struct StoreHash {
     pub hash: u32,
 }
 
-/// The payload of a log entry: a write and its session.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The payload of a log entry: a write, its session and its caller.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Command {
     /// The session that deduplicates retries, if any.
     pub session: Option<Session>,
     /// The operation.
     pub write: Write,
+    /// Who sent the write. An anonymous caller takes no space in the log.
+    #[serde(skip_serializing_if = "Caller::is_anonymous")]
+    pub caller: Caller,
 }
 
 impl Command {
+    /// Creates the command of an anonymous caller.
+    pub fn new(session: Option<Session>, write: Write) -> Self {
+        Self { session, write, caller: Caller::Anonymous }
+    }
+
     /// Encodes the command for the log.
     pub fn encode(&self) -> Bytes {
         binary::encode_shared(self)
@@ -300,18 +315,27 @@ impl Command {
     /// The value of an unconditional `Set` shares `bytes` if it makes up most of them, so that the
     /// log and the store hold one copy.
     pub fn decode(bytes: &Bytes) -> Option<Self> {
-        if let Ok((BorrowedSet { session, variant: 0, key, value, condition: 0 }, [])) =
+        if let Ok((BorrowedSet { session, variant: 0, key, value, condition: 0 }, rest)) =
             postcard::take_from_bytes(bytes)
         {
             let is_most = value.len() > bytes.len() / 2;
             let value =
                 if is_most { bytes.slice_ref(value) } else { Bytes::copy_from_slice(value) };
             let write = Write::Set { key: bytes.slice_ref(key), value, condition: Condition::Any };
-            return Some(Self { session, write });
+            return Some(Self { session, write, caller: decode_caller(rest)? });
         }
-        let (command, []) = postcard::take_from_bytes(bytes).ok()? else { return None };
-        Some(command)
+        let ((session, write), rest) = postcard::take_from_bytes(bytes).ok()?;
+        Some(Self { session, write, caller: decode_caller(rest)? })
     }
+}
+
+/// Decodes what follows the write in a [`Command`].
+fn decode_caller(bytes: &[u8]) -> Option<Caller> {
+    if bytes.is_empty() {
+        return Some(Caller::Anonymous);
+    }
+    let (caller, rest) = postcard::take_from_bytes::<Caller>(bytes).ok()?;
+    (rest.is_empty() && !caller.is_anonymous()).then_some(caller)
 }
 
 /// A zero-copy view with the same encoding as a [`Command`] with an unconditional `Set`.
@@ -336,7 +360,8 @@ impl Write {
             | Self::KeepAlive { .. }
             | Self::Revoke { .. }
             | Self::Tick
-            | Self::Configure(_) => 1,
+            | Self::Configure(_)
+            | Self::Auth(_) => 1,
         }
     }
 
@@ -352,6 +377,7 @@ impl Write {
             }
             Self::Delete { key, condition } => key.len() + condition_size(condition),
             Self::Txn(txn) => txn.size(),
+            Self::Auth(change) => change.size(),
             _ => 0,
         }
     }
@@ -366,6 +392,7 @@ impl Write {
         match self {
             Self::Set { key, .. } | Self::Delete { key, .. } => check_key(key),
             Self::Txn(txn) => txn.validate(),
+            Self::Auth(change) => change.validate(),
             Self::Grant { ttl, .. } if *ttl > TTL_MAX => {
                 invalid("the time to live is too long; use at most 9000000000 seconds")
             }
@@ -388,7 +415,8 @@ impl Read {
             }
             Self::Range(Range { keys, .. }) | Self::Scan { keys, .. } => keys.size(),
             Self::Txn(txn) => txn.size(),
-            Self::Lease { .. } | Self::Leases | Self::Hash { .. } => 0,
+            Self::Auth(AuthQuery::User(name) | AuthQuery::Role(name)) => name.len(),
+            Self::Lease { .. } | Self::Leases | Self::Hash { .. } | Self::Auth(_) => 0,
         }
     }
 
@@ -406,6 +434,7 @@ impl Read {
                 reason: "the transaction has puts or deletes; send it as a write".to_owned(),
             }),
             Self::List { .. } | Self::Lease { .. } | Self::Leases | Self::Hash { .. } => Ok(()),
+            Self::Auth(_) => Ok(()),
         }
     }
 
@@ -451,7 +480,7 @@ mod tests {
         ];
         for (write, is_shared) in writes {
             for session in [None, Some(session)] {
-                let command = Command { session, write: write.clone() };
+                let command = Command::new(session, write.clone());
                 let bytes = command.encode();
                 let decoded = Command::decode(&bytes).unwrap();
                 assert_eq!(decoded, command);

@@ -132,6 +132,12 @@ impl Leases {
         attached.map_while(move |((lease, key), ())| (*lease == id).then_some(key))
     }
 
+    /// The first key of a lease that is not below `from`.
+    pub(crate) fn first_key_from(&self, id: LeaseId, from: &[u8]) -> Option<&Key> {
+        let ((lease, key), ()) = self.keys.iter_from(&(id, Key::new(from))).next()?;
+        (*lease == id).then_some(key)
+    }
+
     /// The leases that have run out at `clock`, earliest first.
     pub(crate) fn expired(&self, clock: LeaseClock) -> impl Iterator<Item = LeaseId> {
         self.by_expiry.iter().map_while(move |((at, id), ())| (*at <= clock.now).then_some(*id))

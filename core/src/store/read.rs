@@ -51,6 +51,7 @@ impl Store {
             Read::Hash { revision } => {
                 Found::Hash(self.checksum(revision.unwrap_or(self.revision()), budget)?)
             }
+            Read::Auth(query) => Found::Auth(self.auth.query(query).map_err(Error::from)?),
             Read::Scan { keys, revision, limit, keys_only } => {
                 revision.map_or(Ok(()), |revision| self.mvcc.check_readable(revision))?;
                 let at = revision.map_or(self.mvcc.head(), Position::after);

@@ -16,6 +16,7 @@ use crate::collections::cow_map::CowMap;
 use crate::error::Error;
 use crate::id::{ClientId, Index, Sequence};
 use crate::injected::{Bug, injected};
+use crate::store::auth::Name;
 use crate::store::command::{Outcome, Session};
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
@@ -38,6 +39,8 @@ pub(crate) struct CachedResponse {
     pub(crate) last_used: Index,
     pub(crate) sequence: Sequence,
     pub(crate) result: Result<Outcome, Error>,
+    /// The user who sent the write. Nobody else gets its result.
+    pub(crate) user: Option<Name>,
 }
 
 impl Sessions {
@@ -46,12 +49,15 @@ impl Sessions {
     pub(crate) fn cached(
         &self,
         session: &Session,
+        user: Option<&Name>,
         index: Index,
     ) -> Option<(Index, Result<Outcome, Error>)> {
         let cached = match self.by_client.get(&session.client) {
             Some(known) => match session.sequence.cmp(&known.sequence) {
-                Ordering::Equal => Some((known.last_used, known.result.clone())),
-                Ordering::Less => Some((index, Err(Error::SequencePassed))),
+                Ordering::Equal if known.user.as_ref() == user => {
+                    Some((known.last_used, known.result.clone()))
+                }
+                Ordering::Equal | Ordering::Less => Some((index, Err(Error::SequencePassed))),
                 Ordering::Greater => None,
             },
             None if session.opened < self.evicted_up_to => {

@@ -5,6 +5,7 @@
 
 use crate::id::{ClientId, Index, LeaseId, Revision};
 use crate::store::Store;
+use crate::store::auth::Auth;
 use crate::store::command::Settings;
 use crate::store::key::Key;
 use crate::store::lease::{Lease, LeaseClock, Leases};
@@ -45,6 +46,8 @@ pub(crate) enum Part {
     Lease(LeaseId, Lease),
     /// In ID order.
     Session(ClientId, CachedResponse),
+    /// The users and roles, unless there have never been any.
+    Auth(Auth),
 }
 
 /// The last element visited, after which the sequence can be resumed.
@@ -56,6 +59,7 @@ pub(crate) enum Cursor {
     Change(Position),
     Lease(LeaseId),
     Session(ClientId),
+    Auth,
 }
 
 impl Store {
@@ -105,17 +109,24 @@ impl Store {
 
         let leases = match cursor {
             Cursor::Lease(last) => Some(self.leases.by_id().iter_after(Some(last))),
-            Cursor::Session(_) => None,
+            Cursor::Session(_) | Cursor::Auth => None,
             _ => Some(self.leases.by_id().iter()),
         };
         let leases = leases.into_iter().flatten();
         let leases = leases.map(|(id, lease)| (Cursor::Lease(*id), Some(Part::Lease(*id, *lease))));
 
-        let last_client = if let Cursor::Session(last) = cursor { Some(*last) } else { None };
-        let sessions = self.sessions.after(last_client).map(|(client, cached)| {
+        let sessions = match cursor {
+            Cursor::Session(last) => Some(self.sessions.after(Some(*last))),
+            Cursor::Auth => None,
+            _ => Some(self.sessions.after(None)),
+        };
+        let sessions = sessions.into_iter().flatten().map(|(client, cached)| {
             (Cursor::Session(client), Some(Part::Session(client, cached.clone())))
         });
-        keys.chain(changes).chain(leases).chain(sessions)
+
+        let has_auth = *cursor < Cursor::Auth && self.auth.generation() > 0;
+        let auth = has_auth.then(|| (Cursor::Auth, Some(Part::Auth(self.auth.clone()))));
+        keys.chain(changes).chain(leases).chain(sessions).chain(auth)
     }
 
     fn parts(&self) -> impl Iterator<Item = Part> {
@@ -155,7 +166,7 @@ impl Builder {
         let (mvcc, sessions) =
             (Mvcc::restore(revision, compact_revision), Sessions::new(evicted_up_to));
         is_valid.then_some(Self {
-            store: Store { mvcc, leases, sessions, settings },
+            store: Store { mvcc, leases, sessions, settings, auth: Auth::default() },
             last: Cursor::Start,
         })
     }
@@ -167,6 +178,7 @@ impl Builder {
             Part::Change { new, .. } => Cursor::Change(new.position),
             Part::Lease(id, _) => Cursor::Lease(*id),
             Part::Session(client, _) => Cursor::Session(*client),
+            Part::Auth(_) => Cursor::Auth,
         };
         if cursor <= self.last {
             return false;
@@ -185,6 +197,10 @@ impl Builder {
                 id != LeaseId::NONE
             }
             Part::Session(client, cached) => self.store.sessions.push(client, cached),
+            Part::Auth(auth) => {
+                self.store.auth = auth;
+                self.store.auth.generation() > 0
+            }
         }
     }
 

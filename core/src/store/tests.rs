@@ -16,7 +16,7 @@ struct Fixture {
 impl Fixture {
     fn write(&mut self, write: Write) -> Result<Outcome, Error> {
         self.index = self.index.next();
-        self.store.apply(self.index, self.time, &Command { session: None, write }).1
+        self.store.apply(self.index, self.time, &Command::new(None, write)).1
     }
 
     fn txn(&mut self, txn: impl Into<Txn>) -> Result<TxnResult, Error> {
@@ -167,7 +167,7 @@ fn the_deepest_valid_transaction_decodes_and_a_deeper_one_does_not() {
     let nest = |depth| (0..depth).fold(Txn::default(), |txn, _| Op::Txn(txn).into());
     for (depth, is_valid) in [(txn::DEPTH_MAX, true), (txn::DEPTH_MAX + 1, false)] {
         assert_eq!(nest(depth).validate().is_ok(), is_valid);
-        let bytes = Command { session: None, write: Write::Txn(nest(depth)) }.encode();
+        let bytes = Command::new(None, Write::Txn(nest(depth))).encode();
         assert_eq!(Command::decode(&bytes).is_some(), is_valid);
     }
 }

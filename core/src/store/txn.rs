@@ -530,6 +530,8 @@ impl Store {
                     if put.previous {
                         check_intact(before)?;
                         let change = self.mvcc.history().get(&replay.position);
+                        // A retry can differ from the transaction that was executed.
+                        let change = change.filter(|it| it.new.key.as_bytes() == &put.key[..]);
                         previous = change.and_then(|change| change.previous_item());
                     }
                     replay.position = replay.position.next();

@@ -15,6 +15,7 @@ use crate::config::Limits;
 use crate::error::Error;
 use crate::id::{Revision, Ticket};
 use crate::store::Store;
+use crate::store::auth::Caller;
 use crate::store::mvcc::{Change, Position};
 use crate::store::range::{Item, KeyRange};
 use index::RangeIndex;
@@ -161,6 +162,13 @@ pub enum WatchEvent {
         /// The watch.
         id: WatchId,
     },
+    /// The watch has ended, because its creator may no longer read its keys.
+    Denied {
+        /// The watch.
+        id: WatchId,
+        /// The reason.
+        error: Error,
+    },
 }
 
 impl WatchResponse {
@@ -194,6 +202,8 @@ pub(crate) struct Watchers {
     dirty: Vec<WatcherId>,
     /// The streams that wait for a progress report.
     awaiting_progress: BTreeSet<Ticket>,
+    /// The generation of users and roles against which all watches were last checked.
+    auth_generation: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -210,6 +220,7 @@ struct Stream {
 #[derive(Clone, Debug)]
 struct Watcher {
     watch: Watch,
+    caller: Caller,
     /// The first revision to deliver.
     first: Revision,
     /// No change before this position is due. For a lagging watch, this is its cursor.
@@ -295,7 +306,7 @@ impl Watchers {
     /// Handles a request. `available` is the reason, if any, why this node cannot create watches.
     pub(crate) fn on_request(
         &mut self,
-        ticket: Ticket,
+        (ticket, caller): (Ticket, Caller),
         request: WatchRequest,
         store: &Store,
         available: Result<(), Error>,
@@ -307,8 +318,10 @@ impl Watchers {
         };
         match request {
             WatchRequest::Create { id, watch } => {
+                let permitted = store.auth().require_read(&caller, &watch.keys);
+                let permitted = available.and(permitted.map_err(Error::from));
                 if let Err(error) =
-                    available.and_then(|()| self.check_create(ticket, id, &watch, limits))
+                    permitted.and_then(|()| self.check_create(ticket, id, &watch, limits))
                 {
                     return respond(self, WatchEvent::Rejected { id, error });
                 }
@@ -318,7 +331,7 @@ impl Watchers {
                 if watch.from_revision.is_some_and(|first| first < compact_revision) {
                     return respond(self, WatchEvent::Compacted { id, compact_revision });
                 }
-                self.insert((ticket, id), watch, store, limits);
+                self.insert((ticket, id), watch, caller, store, limits);
             }
             WatchRequest::Cancel { id } => {
                 self.remove((ticket, id));
@@ -373,7 +386,14 @@ impl Watchers {
         }
     }
 
-    fn insert(&mut self, (ticket, id): WatcherId, watch: Watch, store: &Store, limits: &Limits) {
+    fn insert(
+        &mut self,
+        (ticket, id): WatcherId,
+        watch: Watch,
+        caller: Caller,
+        store: &Store,
+        limits: &Limits,
+    ) {
         if self.count == 0 {
             self.cursor = store.mvcc.head();
         }
@@ -382,6 +402,7 @@ impl Watchers {
         let next = watch.from_revision.map_or(store.mvcc.head(), Position::start_of);
         let watcher = Watcher {
             watch,
+            caller,
             first: next.revision,
             next,
             is_lagging: next < self.cursor,
@@ -424,6 +445,7 @@ impl Watchers {
     /// Delivers new changes, lets lagging watches catch up, and sends the progress reports that are
     /// due. The work is bounded by [`Limits::watch_work_max`].
     pub(crate) fn dispatch(&mut self, store: &Store, limits: &Limits, out: &mut Responses) {
+        self.end_denied(store, out);
         if self.count > 0 {
             self.advance_cursor(store, limits);
         }
@@ -434,6 +456,26 @@ impl Watchers {
             let stream = self.streams.get_mut(ticket);
             stream.is_some_and(|stream| !report_progress(*ticket, stream, self.cursor, out))
         });
+    }
+
+    /// Ends the watches that a change to users or roles has left without permission.
+    fn end_denied(&mut self, store: &Store, out: &mut Responses) {
+        let generation = store.auth().generation();
+        if std::mem::replace(&mut self.auth_generation, generation) == generation {
+            return;
+        }
+        let mut denied = Vec::new();
+        for (ticket, stream) in &self.streams {
+            for (id, Watcher { watch, caller, .. }) in &stream.watchers {
+                let reason = store.auth().require_read(caller, &watch.keys).err();
+                denied.extend(reason.map(|reason| (*ticket, *id, Error::from(reason))));
+            }
+        }
+        for (ticket, id, error) in denied {
+            self.remove((ticket, id));
+            let stream = self.streams.entry(ticket).or_default();
+            stream.send(ticket, store.revision(), WatchEvent::Denied { id, error }, out);
+        }
     }
 
     /// Adds the changes at the shared cursor to the batches of the synced watches.

@@ -1,7 +1,7 @@
 //! Errors and exit codes of `raft-cli`.
 
 use crate::client::ClientError;
-use raft_core::error::Error;
+use raft_core::error::{AuthError, Error};
 use raft_core::request::Reply;
 use std::io;
 
@@ -46,6 +46,16 @@ pub(super) fn exit_code(failure: &ClientError) -> u8 {
         Error::ConditionFailed { .. } | Error::LeaseExists => 4,
         Error::OutcomeUnknown | Error::SessionExpired | Error::SequencePassed => 6,
         Error::Denied { .. } => 7,
+        Error::Auth { reason } => match reason {
+            AuthError::LoginRequired
+            | AuthError::InvalidToken
+            | AuthError::LoginFailed
+            | AuthError::PermissionDenied => 7,
+            AuthError::EmptyUserName | AuthError::EmptyRoleName | AuthError::InvalidRange => 2,
+            AuthError::UserNotFound | AuthError::RoleNotFound => 3,
+            AuthError::Full => 8,
+            _ => 1,
+        },
         Error::TooLarge { .. }
         | Error::ResultOmitted { .. }
         | Error::Overloaded { .. }

@@ -113,7 +113,9 @@ impl Cursor {
             WatchEvent::Compacted { compact_revision, .. } => {
                 return Err(Error::Compacted { compact_revision });
             }
-            WatchEvent::Rejected { error, .. } => return Err(error),
+            WatchEvent::Rejected { error, .. } | WatchEvent::Denied { error, .. } => {
+                return Err(error);
+            }
             WatchEvent::Created { .. }
             | WatchEvent::Progress { .. }
             | WatchEvent::Canceled { .. } => {}

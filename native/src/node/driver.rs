@@ -26,6 +26,7 @@ use raft_core::id::Ticket;
 use raft_core::raft::event::Event;
 use raft_core::raft::membership::{Configuration, Member};
 use raft_core::replica::{Effects, Input, Job, Replica};
+use raft_core::store::auth::Caller;
 use raft_core::store::watch::{WatchRequest, WatchResponse};
 use raft_core::telemetry::Collector;
 use std::future::{poll_fn, ready};
@@ -202,7 +203,8 @@ impl Driver {
                     if request == WatchRequest::Close {
                         self.watch_streams.remove(&stream);
                     }
-                    self.replica.step(now, Input::Watch { stream, request });
+                    self.replica
+                        .step(now, Input::Watch { stream, caller: Caller::Anonymous, request });
                 }
                 Inbound::JobDone(result) => self.replica.step(now, Input::JobDone(result)),
                 Inbound::SnapshotLoaded(Ok(snapshot)) => self.replica.load_snapshot(*snapshot),
@@ -226,7 +228,8 @@ impl Driver {
                 let ticket = Ticket(self.next_ticket);
                 self.next_ticket = self.next_ticket.wrapping_add(1);
                 self.in_flight.insert(ticket, (id, replies.clone()));
-                self.replica.step(now, Input::Client { ticket, request });
+                self.replica
+                    .step(now, Input::Client { ticket, caller: Caller::Anonymous, request });
             }
         }
     }

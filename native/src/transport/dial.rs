@@ -410,6 +410,7 @@ mod tests {
     use super::*;
     use raft_core::id::{EntryId, Incarnation, Index, Round, StreamId, Term, Ticket};
     use raft_core::raft::message::{Entry, Message as Raft, Payload};
+    use raft_core::store::auth::Caller;
     use raft_core::store::command::{Condition, Write};
     use raft_core::time::ClusterTime;
 
@@ -417,7 +418,11 @@ mod tests {
         let value = vec![0; value_bytes].into();
         let write = Write::Set { key: "key".into(), value, condition: Condition::Any };
         let request = Request::Write { session: None, write, count_replicas: false };
-        let body = PeerBody::Forward { ticket: Ticket(ticket), request: Box::new(request) };
+        let body = PeerBody::Forward {
+            ticket: Ticket(ticket),
+            caller: Caller::Anonymous,
+            request: Box::new(request),
+        };
         Envelope { from: NodeId(1), incarnation: Incarnation(1), to: NodeId(2), body }
     }
 

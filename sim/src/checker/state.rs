@@ -57,7 +57,7 @@ impl Reference {
     ) -> Result<bool, CheckFailure> {
         let mut is_executed = false;
         if let Payload::Command(bytes) = &entry.payload {
-            let command: Command = postcard::from_bytes(bytes).expect("committed commands decode");
+            let command = Command::decode(bytes).expect("committed commands decode");
             is_executed = self.apply(&command, entry, sometimes)?;
         } else {
             self.model.skip();
@@ -176,8 +176,7 @@ impl Reference {
             }
             index = index.next();
             if let Payload::Command(bytes) = &entry.payload {
-                let command: Command =
-                    postcard::from_bytes(bytes).expect("committed commands decode");
+                let command = Command::decode(bytes).expect("committed commands decode");
                 let _ = store.apply(index, entry.time, &command);
             }
         }

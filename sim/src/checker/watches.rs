@@ -124,7 +124,7 @@ impl Stream {
                 };
                 self.running.insert(*id, cursor);
             }
-            WatchEvent::Rejected { id, error } => {
+            WatchEvent::Rejected { id, error } | WatchEvent::Denied { id, error } => {
                 require(
                     self.requested.remove(id).is_some() && error.is_retriable(),
                     "is rejected",

@@ -12,6 +12,7 @@ use crate::workload::watch_client::WatchClient;
 use raft_core::id::Ticket;
 use raft_core::replica::Input;
 use raft_core::request::Response;
+use raft_core::store::auth::Caller;
 use raft_core::time::ClusterTime;
 use std::time::Duration;
 
@@ -109,7 +110,7 @@ impl Sim {
         for request in requests {
             if self.nodes[self.index_of(node)].is_up() {
                 self.checker.on_watch_request(node, stream, &request);
-                self.deliver(node, Input::Watch { stream, request })?;
+                self.deliver(node, Input::Watch { stream, caller: Caller::Anonymous, request })?;
             }
         }
         Ok(())

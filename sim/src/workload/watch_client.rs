@@ -131,7 +131,7 @@ impl WatchClient {
                 let ended = self.watches.remove(id);
                 self.interrupted.extend(ended.map(|it| Watch { from_revision, ..it.watch }));
             }
-            WatchEvent::Rejected { id, .. } => {
+            WatchEvent::Rejected { id, .. } | WatchEvent::Denied { id, .. } => {
                 self.interrupted.extend(self.watches.remove(id).map(|it| it.watch));
             }
             WatchEvent::Canceled { .. } => {}

@@ -37,7 +37,7 @@ pub(crate) fn voters(ids: &[u64]) -> Configuration {
 
 pub(crate) fn set(key: &'static str, value: &'static str) -> Payload {
     let write = StoreWrite::Set { key: key.into(), value: value.into(), condition: Condition::Any };
-    Payload::Command(postcard::to_allocvec(&Command { session: None, write }).unwrap().into())
+    Payload::Command(postcard::to_allocvec(&Command::new(None, write)).unwrap().into())
 }
 
 /// The state of a fake node.

@@ -21,7 +21,7 @@ fn tick(times: &[(u64, u64)]) -> Check {
     for (write, (stamp, now)) in
         [grant].into_iter().chain(times.iter().map(|it| (Write::Tick, *it)))
     {
-        let payload = Payload::Command(Command { session: None, write }.encode());
+        let payload = Payload::Command(Command::new(None, write).encode());
         entries.push(Entry { payload, time: ClusterTime(stamp * 1_000), ..entry(2) });
         cluster.checker.on_true_time(Instant(now * 1_000));
         (1..=3).for_each(|node| cluster.write(node, 2, 1, entries.clone()));
@@ -44,7 +44,7 @@ fn stores_that_differ_only_in_their_settings_are_detected() {
     cluster.commit(1, 2, &[2]).unwrap();
     let mut store = Store::default();
     let write = Write::Configure(Settings { sessions_max: 1, ..Settings::default() });
-    let _ = store.apply(Index(1), ClusterTime(0), &Command { session: None, write });
+    let _ = store.apply(Index(1), ClusterTime(0), &Command::new(None, write));
     let node = Node { commit: 1, applied: 1, store, ..Node::new(2, 2, &[2]) };
     assert_eq!(violated(cluster.show(node)), Property::SameState);
 }
@@ -69,7 +69,7 @@ fn a_follower_must_apply_a_write_before_it_acknowledges_it_and_then_read_it() {
     let early = cluster.step(node.clone(), &respond(1, Ok(written.clone())));
     assert_eq!(violated(early), Property::Model);
 
-    let _ = node.store.apply(Index(1), ClusterTime(0), &Command { session: None, write });
+    let _ = node.store.apply(Index(1), ClusterTime(0), &Command::new(None, write));
     node.applied = 1;
     cluster.step(node.clone(), &respond(2, Ok(written))).unwrap();
     let read =

@@ -152,6 +152,7 @@ pub(super) fn says(entry: &Entry) -> String {
                     Write::Revoke { .. } => "revoke".to_owned(),
                     Write::Tick => "tick".to_owned(),
                     Write::Configure(_) => "settings".to_owned(),
+                    Write::Auth(_) => "auth".to_owned(),
                 }
             }
             None => "command".to_owned(),

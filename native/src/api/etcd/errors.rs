@@ -1,6 +1,6 @@
 //! etcd's status codes and error texts. Clients match the texts, so they must be exact.
 
-use raft_core::error::{ConfChangeError, Error};
+use raft_core::error::{AuthError, ConfChangeError, Error};
 use tonic::{Code, Status};
 
 /// An error with one of etcd's texts.
@@ -58,6 +58,7 @@ pub(super) fn status(error: Error) -> Status {
         Error::DiskFull => etcd(Code::ResourceExhausted, "mvcc: database space exceeded"),
         Error::Denied { .. } => etcd(Code::PermissionDenied, "permission denied"),
         Error::ResultOmitted { .. } => Status::resource_exhausted(error.to_string()),
+        Error::Auth { reason } => auth(reason),
         Error::Refused { reason } => refusal(reason),
         Error::Invalid { .. } => Status::invalid_argument(error.to_string()),
         Error::ConditionFailed { .. }
@@ -66,6 +67,35 @@ pub(super) fn status(error: Error) -> Status {
         | Error::NodeTaken { .. }
         | Error::OlderCopy { .. } => Status::failed_precondition(error.to_string()),
     }
+}
+
+fn auth(reason: AuthError) -> Status {
+    let failed = |text| etcd(Code::FailedPrecondition, text);
+    match reason {
+        AuthError::LoginRequired | AuthError::EmptyUserName => invalid("user name is empty"),
+        AuthError::InvalidToken => etcd(Code::Unauthenticated, "invalid auth token"),
+        AuthError::LoginFailed => invalid("authentication failed, invalid user ID or password"),
+        AuthError::PermissionDenied => etcd(Code::PermissionDenied, "permission denied"),
+        AuthError::NotEnabled => failed("authentication is not enabled"),
+        AuthError::UserExists => failed("user name already exists"),
+        AuthError::UserNotFound => failed("user name not found"),
+        AuthError::RoleExists => failed("role name already exists"),
+        AuthError::RoleNotFound => failed("role name not found"),
+        AuthError::RoleNotGranted => failed("role is not granted to the user"),
+        AuthError::PermissionNotGranted => failed("permission is not granted to the role"),
+        AuthError::RootUserMissing => failed("root user does not exist"),
+        AuthError::RootRoleMissing => failed("root user does not have root role"),
+        AuthError::RootProtected | AuthError::InvalidRange => invalid("invalid auth management"),
+        AuthError::EmptyRoleName => invalid("role name is empty"),
+        AuthError::Full => Status::resource_exhausted(reason.to_string()),
+    }
+}
+
+/// The reason for denying a watch. etcd's is the text of a Go error, which its client matches in
+/// order to log in again.
+pub(super) fn cancel_reason(error: Error) -> String {
+    let status = status(error);
+    format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
 }
 
 /// Translates the refusal of a membership change. A reason that etcd lacks keeps our text.

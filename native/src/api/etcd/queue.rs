@@ -199,7 +199,9 @@ pub(super) async fn next_changes(
         match stream.receive().await.ok_or_else(errors::stopped)?.event {
             WatchEvent::Changes { changes, .. } => return Ok(Some(changes)),
             WatchEvent::Compacted { .. } => return Ok(None),
-            WatchEvent::Rejected { error, .. } => return Err(errors::status(error)),
+            WatchEvent::Rejected { error, .. } | WatchEvent::Denied { error, .. } => {
+                return Err(errors::status(error));
+            }
             _ => {}
         }
     }

@@ -217,6 +217,11 @@ impl Session {
                 let response = self.response(id, Revision(0));
                 pb::WatchResponse { canceled: true, compact_revision, ..response }
             }
+            WatchEvent::Denied { id, error } => {
+                self.watches.remove(&id);
+                let cancel_reason = errors::cancel_reason(error);
+                pb::WatchResponse { canceled: true, cancel_reason, ..self.response(id, revision) }
+            }
             WatchEvent::Canceled { id } => {
                 self.pending = None;
                 self.watches.remove(&id);
@@ -229,6 +234,7 @@ impl Session {
 
     async fn on_rejected(&mut self, error: Error) -> Result<(), Status> {
         match (self.pending.take(), error) {
+            (_, error @ Error::Auth { .. }) => self.refuse(&errors::cancel_reason(error)).await,
             (Some(Pending::Create { is_range_empty: true, .. }), _) => {
                 self.refuse("mvcc: watcher range is empty").await
             }

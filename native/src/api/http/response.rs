@@ -4,7 +4,7 @@ use crate::net::websocket::invalid;
 use axum::body::Body;
 use hyper::StatusCode;
 use hyper::header::{self, HeaderValue};
-use raft_core::error::Error;
+use raft_core::error::{AuthError, Error};
 use raft_core::request::Reply;
 
 /// A response with any body.
@@ -37,7 +37,13 @@ pub fn rejection(error: &Error) -> HttpResponse {
         | Error::DuplicateKey
         | Error::TooManyOperations
         | Error::FutureRevision { .. } => StatusCode::BAD_REQUEST,
-        Error::Denied { .. } => StatusCode::FORBIDDEN,
+        Error::Denied { .. } | Error::Auth { reason: AuthError::PermissionDenied } => {
+            StatusCode::FORBIDDEN
+        }
+        Error::Auth {
+            reason: AuthError::LoginRequired | AuthError::InvalidToken | AuthError::LoginFailed,
+        } => StatusCode::UNAUTHORIZED,
+        Error::Auth { .. } => StatusCode::CONFLICT,
         Error::Compacted { .. } => StatusCode::GONE,
         Error::NotFound | Error::LeaseNotFound => StatusCode::NOT_FOUND,
         Error::SequencePassed
@@ -56,6 +62,11 @@ pub fn rejection(error: &Error) -> HttpResponse {
         Error::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
     };
     let mut response = error_response(status, error.code(), &error.to_string());
+    if status == StatusCode::UNAUTHORIZED {
+        // Offering Basic would make a browser cache the password and send it for any page.
+        let challenge = HeaderValue::from_static("Bearer realm=\"raft-kv\"");
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+    }
     if let Error::Overloaded { retry_after_ms } = error {
         response.headers_mut().insert(header::RETRY_AFTER, retry_after_ms.div_ceil(1_000).into());
     }

@@ -1,0 +1,181 @@
+//! Which permissions each request needs.
+
+use crate::error::AuthError;
+use crate::id::LeaseId;
+use crate::store::Store;
+use crate::store::auth::role::{End, FIRST_KEY, Intervals, Role};
+use crate::store::auth::{Auth, AuthQuery, Caller, ROOT, User};
+use crate::store::command::{Condition, Read, Write};
+use crate::store::lease::Leases;
+use crate::store::range::{KeyRange, Range};
+use crate::store::txn::{Op, Txn};
+
+type Verdict = Result<(), AuthError>;
+
+/// Selects the keys on which a role has one kind of access.
+type Right = fn(&Role) -> &Intervals;
+
+const READ: Right = |role| &role.readable;
+const WRITE: Right = |role| &role.writable;
+
+fn permit_if(is_permitted: bool) -> Verdict {
+    if is_permitted { Ok(()) } else { Err(AuthError::PermissionDenied) }
+}
+
+/// A user who is not an administrator.
+struct Restricted<'a> {
+    auth: &'a Auth,
+    user: &'a User,
+}
+
+impl Auth {
+    /// Checks that `caller` is logged in, if authentication is on.
+    ///
+    /// # Errors
+    ///
+    /// [`AuthError::LoginRequired`], [`AuthError::InvalidToken`], or
+    /// [`AuthError::PermissionDenied`] for a certificate that names no user.
+    pub fn require_login(&self, caller: &Caller) -> Result<(), AuthError> {
+        self.restrictions(caller).map(drop)
+    }
+
+    /// Checks that `caller` has the role [`ROOT`], if authentication is on.
+    ///
+    /// # Errors
+    ///
+    /// As [`Auth::require_login`], or [`AuthError::PermissionDenied`].
+    pub fn require_root(&self, caller: &Caller) -> Result<(), AuthError> {
+        permit_if(self.restrictions(caller)?.is_none())
+    }
+
+    /// Checks that `caller` may read all of `keys`, if authentication is on.
+    ///
+    /// # Errors
+    ///
+    /// As [`Auth::require_login`], or [`AuthError::PermissionDenied`].
+    pub fn require_read(&self, caller: &Caller, keys: &KeyRange) -> Result<(), AuthError> {
+        self.restrictions(caller)?.map_or(Ok(()), |user| user.range(READ, keys))
+    }
+
+    /// Returns `None` if `caller` may do everything.
+    fn restrictions(&self, caller: &Caller) -> Result<Option<Restricted<'_>>, AuthError> {
+        let user = match caller {
+            _ if !self.is_enabled() => return Ok(None),
+            Caller::Node => return Ok(None),
+            Caller::Anonymous => return Err(AuthError::LoginRequired),
+            Caller::Unverified => return Err(AuthError::InvalidToken),
+            Caller::User { name, password_revision: None } => {
+                self.user(name).ok_or(AuthError::PermissionDenied)?
+            }
+            Caller::User { name, password_revision: Some(revision) } => {
+                let user = self.user(name).filter(|user| user.password_revision == *revision);
+                user.ok_or(AuthError::InvalidToken)?
+            }
+        };
+        Ok((!user.roles.contains(ROOT)).then_some(Restricted { auth: self, user }))
+    }
+}
+
+impl Restricted<'_> {
+    /// How far one of the user's roles extends `right` from `key` on.
+    fn reach(&self, right: Right, key: &[u8]) -> Result<&End, AuthError> {
+        let roles = self.user.roles.iter().filter_map(|name| self.auth.roles.get(name));
+        roles.filter_map(|role| right(role).end_from(key)).max().ok_or(AuthError::PermissionDenied)
+    }
+
+    fn key(&self, right: Right, key: &[u8]) -> Verdict {
+        self.reach(right, key).map(drop)
+    }
+
+    /// Several permissions may cover the range together. An empty range counts as its start.
+    fn range(&self, right: Right, keys: &KeyRange) -> Verdict {
+        if let KeyRange::Key(key) = keys {
+            return self.key(right, key);
+        }
+        let (mut next, wanted) = (FIRST_KEY.max(&keys.start()[..]), End::of(keys));
+        loop {
+            match self.reach(right, next)? {
+                reached @ End::Before(end) if *reached < wanted => next = end,
+                _ => return Ok(()),
+            }
+        }
+    }
+
+    /// Checks all keys of a lease. It skips those within one permission, so the work does not grow
+    /// with their number.
+    fn lease(&self, right: Right, leases: &Leases, id: LeaseId) -> Verdict {
+        let mut next = FIRST_KEY;
+        while let Some(key) = leases.first_key_from(id, next) {
+            let End::Before(end) = self.reach(right, key.as_bytes())? else { break };
+            next = end;
+        }
+        Ok(())
+    }
+
+    /// Checks both branches, so that the verdict reveals nothing about the comparisons.
+    fn txn(&self, txn: &Txn, leases: &Leases) -> Verdict {
+        txn.compare.iter().try_for_each(|compare| self.range(READ, &compare.keys))?;
+        txn.success.iter().chain(&txn.failure).try_for_each(|op| match op {
+            Op::Range(range) => self.range(READ, &range.keys),
+            Op::Put(put) => {
+                self.key(WRITE, &put.key)?;
+                if put.previous {
+                    self.key(READ, &put.key)?;
+                }
+                // A foreign key would keep the lease's holder from renewing or revoking it.
+                put.lease.map_or(Ok(()), |id| self.lease(WRITE, leases, id))
+            }
+            Op::Delete(delete) => {
+                self.range(WRITE, &delete.keys)?;
+                if delete.previous { self.range(READ, &delete.keys) } else { Ok(()) }
+            }
+            Op::Txn(nested) => self.txn(nested, leases),
+        })
+    }
+}
+
+impl Store {
+    /// The users and roles.
+    pub fn auth(&self) -> &Auth {
+        &self.auth
+    }
+
+    /// Checks that `caller` may execute `write` in the current state.
+    pub(in crate::store) fn authorize_write(&self, caller: &Caller, write: &Write) -> Verdict {
+        let Some(user) = self.auth.restrictions(caller)? else { return Ok(()) };
+        match write {
+            Write::Set { key, condition, .. } | Write::Delete { key, condition } => {
+                user.key(WRITE, key)?;
+                // The result of a condition reveals the key's value or revision.
+                if *condition == Condition::Any { Ok(()) } else { user.key(READ, key) }
+            }
+            Write::Txn(txn) => user.txn(txn, &self.leases),
+            Write::Grant { .. } => Ok(()),
+            Write::KeepAlive { id } | Write::Revoke { id } => user.lease(WRITE, &self.leases, *id),
+            Write::Compact { .. } | Write::Tick | Write::Configure(_) | Write::Auth(_) => {
+                Err(AuthError::PermissionDenied)
+            }
+        }
+    }
+
+    /// Checks that `caller` may see the result of `read` in the current state.
+    pub(crate) fn authorize_read(&self, caller: &Caller, read: &Read) -> Verdict {
+        let Some(user) = self.auth.restrictions(caller)? else { return Ok(()) };
+        let leases = &self.leases;
+        match read {
+            Read::Get { key } | Read::History { key, .. } => user.key(READ, key),
+            Read::List { prefix, .. } => user.range(READ, &KeyRange::Prefix(prefix.clone())),
+            Read::Range(Range { keys, .. }) | Read::Scan { keys, .. } => user.range(READ, keys),
+            Read::Txn(txn) => user.txn(txn, leases),
+            Read::Lease { keys: false, .. } => Ok(()),
+            Read::Lease { id, keys: true } => user.lease(READ, leases, *id),
+            Read::Leases => {
+                leases.by_id().iter().try_for_each(|it| user.lease(READ, leases, *it.0))
+            }
+            Read::Auth(AuthQuery::User(name)) => permit_if(caller.name() == Some(name)),
+            Read::Auth(AuthQuery::Role(name)) => permit_if(user.user.roles.contains(name)),
+            Read::Auth(AuthQuery::Status | AuthQuery::Users | AuthQuery::Roles)
+            | Read::Hash { .. } => Err(AuthError::PermissionDenied),
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! A role: a list of permissions on key ranges.
+
+use crate::bytes::Bytes;
+use crate::store::range::KeyRange;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// The lowest key that can exist.
+pub(super) const FIRST_KEY: &[u8] = &[0];
+
+/// What a permission allows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Access {
+    /// Reading, comparing and watching.
+    Read,
+    /// Putting and deleting.
+    Write,
+    /// Both.
+    ReadWrite,
+}
+
+/// Access to a range of keys.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Permission {
+    /// What is allowed.
+    pub access: Access,
+    /// On which keys. A role stores a prefix as the equivalent range.
+    pub keys: KeyRange,
+}
+
+impl fmt::Display for Permission {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let access = match self.access {
+            Access::Read => "read",
+            Access::Write => "write",
+            Access::ReadWrite => "readwrite",
+        };
+        write!(f, "{access} on {}", describe(&self.keys))
+    }
+}
+
+/// Describes a range in words.
+pub(super) fn describe(keys: &KeyRange) -> String {
+    let start = keys.start().escape_ascii();
+    let is_prefix = keys.end() == KeyRange::Prefix(keys.start().clone()).end();
+    match (keys, keys.end()) {
+        (KeyRange::Key(_), _) => format!("key \"{start}\""),
+        (_, None) if &keys.start()[..] <= FIRST_KEY => "all keys".to_owned(),
+        _ if is_prefix => format!("prefix \"{start}\""),
+        (_, None) => format!("keys from \"{start}\""),
+        (_, Some(end)) => format!("keys from \"{start}\" up to \"{}\"", end.escape_ascii()),
+    }
+}
+
+/// Turns a prefix into the range that etcd's clients send for it, so that either API can revoke
+/// what the other has granted.
+pub(super) fn canonical(keys: &KeyRange) -> KeyRange {
+    match (keys, keys.end()) {
+        (KeyRange::Prefix(start), _) if start.is_empty() => {
+            KeyRange::From(Bytes::copy_from_slice(FIRST_KEY))
+        }
+        (KeyRange::Prefix(start), None) => KeyRange::From(start.clone()),
+        (KeyRange::Prefix(start), Some(end)) => KeyRange::Between { start: start.clone(), end },
+        _ => keys.clone(),
+    }
+}
+
+/// The exclusive upper bound of a range.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum End {
+    Before(Bytes),
+    Unbounded,
+}
+
+impl End {
+    pub(super) fn of(keys: &KeyRange) -> Self {
+        keys.end().map_or(Self::Unbounded, Self::Before)
+    }
+
+    fn is_above(&self, key: &[u8]) -> bool {
+        match self {
+            Self::Before(end) => key < &end[..],
+            Self::Unbounded => true,
+        }
+    }
+}
+
+/// A set of keys as disjoint intervals in order.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Intervals(Vec<(Bytes, End)>);
+
+impl Intervals {
+    /// Merges ranges that are ordered by their start.
+    fn union<'a>(ranges: impl Iterator<Item = &'a KeyRange>) -> Self {
+        let mut merged: Vec<(Bytes, End)> = Vec::new();
+        for keys in ranges {
+            match merged.last_mut() {
+                Some((_, end)) if end.is_above(keys.start()) => {
+                    *end = End::of(keys).max(end.clone());
+                }
+                _ => merged.push((keys.start().clone(), End::of(keys))),
+            }
+        }
+        Self(merged)
+    }
+
+    /// The end of the interval that contains `key`, if there is one.
+    pub(super) fn end_from(&self, key: &[u8]) -> Option<&End> {
+        let after = self.0.partition_point(|(start, _)| &start[..] <= key);
+        self.0[..after].last().map(|(_, end)| end).filter(|end| end.is_above(key))
+    }
+}
+
+/// An immutable role. Its intervals are derived whenever one is built or decoded, so they cannot
+/// become stale (etcd #14571).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(from = "Vec<Permission>", into = "Vec<Permission>")]
+pub(super) struct Role {
+    /// Ordered by their start, and then by when they were first granted.
+    permissions: Vec<Permission>,
+    pub(super) readable: Intervals,
+    pub(super) writable: Intervals,
+}
+
+impl From<Vec<Permission>> for Role {
+    fn from(mut permissions: Vec<Permission>) -> Self {
+        permissions.sort_by(|a, b| a.keys.start().cmp(b.keys.start()));
+        let all_but = |excluded| {
+            let included = permissions.iter().filter(|it| it.access != excluded);
+            Intervals::union(included.map(|it| &it.keys))
+        };
+        Self { readable: all_but(Access::Write), writable: all_but(Access::Read), permissions }
+    }
+}
+
+impl From<Role> for Vec<Permission> {
+    fn from(role: Role) -> Self {
+        role.permissions
+    }
+}
+
+impl Role {
+    pub(super) fn permissions(&self) -> &[Permission] {
+        &self.permissions
+    }
+
+    /// This role with `permission` added, in place of any other for the same range.
+    pub(super) fn with(&self, permission: Permission) -> Self {
+        let mut permissions = self.permissions.clone();
+        match permissions.iter_mut().find(|it| it.keys == permission.keys) {
+            Some(existing) => *existing = permission,
+            None => permissions.push(permission),
+        }
+        permissions.into()
+    }
+
+    /// This role without its permission for `keys`, or `None` if it has none.
+    pub(super) fn without(&self, keys: &KeyRange) -> Option<Self> {
+        let mut permissions = self.permissions.clone();
+        permissions.remove(permissions.iter().position(|it| it.keys == *keys)?);
+        Some(permissions.into())
+    }
+}

@@ -1,0 +1,172 @@
+use super::*;
+use crate::config::Limits;
+use crate::id::{ClientId, Index, LeaseId, Sequence, Ticket};
+use crate::store::command::{Command, Condition, Outcome, Read, Session, Write};
+use crate::store::state::{Builder, Cursor};
+use crate::store::txn::{Op, OpResult, Put};
+use crate::store::watch::{Watch, WatchEvent, WatchRequest, Watchers};
+use crate::store::{Budget, Store};
+use crate::time::ClusterTime;
+
+const DENIED: Error = Error::Auth { reason: AuthError::PermissionDenied };
+
+fn user(name: &str) -> Caller {
+    Caller::User { name: name.into(), password_revision: None }
+}
+
+fn between(start: &str, end: &str) -> KeyRange {
+    KeyRange::Between { start: start.into(), end: end.into() }
+}
+
+fn set(key: &str, condition: Condition) -> Write {
+    Write::Set { key: key.into(), value: "v".into(), condition }
+}
+
+fn put(key: &str, previous: bool, lease: Option<LeaseId>) -> Write {
+    Write::Txn(Op::Put(Put { previous, lease, ..Put::new(key.into(), "v".into()) }).into())
+}
+
+/// Applies `write` as the first of session `client`, if there is one.
+fn apply(
+    store: &mut Store,
+    caller: &Caller,
+    client: Option<u64>,
+    write: Write,
+) -> Result<Outcome, Error> {
+    let session =
+        client.map(|id| Session { client: ClientId(id), opened: Index(0), sequence: Sequence(1) });
+    let command = Command { session, write, caller: caller.clone() };
+    assert_eq!(Command::decode(&command.encode()).as_ref(), Some(&command));
+    store.apply(Index(1), ClusterTime(0), &command).1
+}
+
+fn change(store: &mut Store, change: AuthChange) {
+    apply(store, &Caller::Node, None, Write::Auth(change)).unwrap();
+}
+
+/// A store in which ann has each permission through a role of its own.
+fn store_with(permissions: &[(Access, KeyRange)]) -> Store {
+    let mut store = Store::default();
+    for name in [ROOT, "ann"] {
+        change(&mut store, AuthChange::AddUser { user: name.into(), password_hash: None });
+    }
+    change(&mut store, AuthChange::GrantRole { user: ROOT.into(), role: ROOT.into() });
+    for (number, (access, keys)) in permissions.iter().cloned().enumerate() {
+        let (role, permission) = (Name::from(number.to_string()), Permission { access, keys });
+        change(&mut store, AuthChange::AddRole { role: role.clone() });
+        change(&mut store, AuthChange::GrantPermission { role: role.clone(), permission });
+        change(&mut store, AuthChange::GrantRole { user: "ann".into(), role });
+    }
+    change(&mut store, AuthChange::Enable { token_key: Secret::new("hidden") });
+    store
+}
+
+#[test]
+fn range_needs_permissions_without_a_gap() {
+    let ranges = [between("b", "d"), between("d", "f"), between("g", "h")];
+    let store = store_with(&ranges.map(|keys| (Access::Read, keys)));
+    let may_read = |keys| store.auth().require_read(&user("ann"), &keys).is_ok();
+    assert!(may_read(between("b", "f")) && may_read(KeyRange::Prefix("e".into())));
+    assert!(!may_read(between("b", "f\0")) && !may_read(between("a", "c")));
+    assert!(!may_read(between("e", "h")) && !may_read(KeyRange::From("g".into())));
+    assert!(!may_read(KeyRange::Key("f".into())) && !may_read(KeyRange::Prefix("".into())));
+
+    let store = store_with(&[(Access::Read, KeyRange::Prefix("".into()))]);
+    assert_eq!(store.auth().require_read(&user("ann"), &KeyRange::Prefix("".into())), Ok(()));
+}
+
+#[test]
+fn write_that_reveals_a_key_needs_read_access() {
+    let (mut store, ann) = (store_with(&[(Access::Write, between("a", "b"))]), user("ann"));
+    assert!(apply(&mut store, &ann, None, set("a", Condition::Any)).is_ok());
+    assert_eq!(apply(&mut store, &ann, None, set("a", Condition::Absent)), Err(DENIED));
+    assert_eq!(apply(&mut store, &ann, None, put("a", true, None)), Err(DENIED));
+}
+
+#[test]
+fn lease_needs_access_to_all_its_keys() {
+    let (mut store, ann) = (store_with(&[(Access::ReadWrite, between("a", "b"))]), user("ann"));
+    let id = LeaseId(7);
+    apply(&mut store, &ann, None, Write::Grant { id: Some(id), ttl: 9 }).unwrap();
+    apply(&mut store, &ann, None, put("a1", false, Some(id))).unwrap();
+    apply(&mut store, &ann, None, Write::KeepAlive { id }).unwrap();
+    apply(&mut store, &user(ROOT), None, put("b", false, Some(id))).unwrap();
+    for write in [put("a2", false, Some(id)), Write::KeepAlive { id }, Write::Revoke { id }] {
+        assert_eq!(apply(&mut store, &ann, None, write), Err(DENIED));
+    }
+    for read in [Read::Lease { id, keys: true }, Read::Leases] {
+        assert_eq!(store.authorize_read(&ann, &read), Err(AuthError::PermissionDenied));
+    }
+}
+
+#[test]
+fn log_in_ends_with_the_password() {
+    let mut store = store_with(&[]);
+    let password_revision = store.auth().user("ann").map(|ann| ann.password_revision);
+    let ann = Caller::User { name: "ann".into(), password_revision };
+    assert_eq!(store.auth().require_login(&ann), Ok(()));
+    change(&mut store, AuthChange::SetPassword { user: "ann".into(), password_hash: None });
+    assert_eq!(store.auth().require_login(&ann), Err(AuthError::InvalidToken));
+}
+
+#[test]
+fn cached_response_reveals_nothing_to_a_forged_retry() {
+    let permissions = [(Access::ReadWrite, between("a", "b")), (Access::Write, between("w", "x"))];
+    let (mut store, ann) = (store_with(&permissions), user("ann"));
+    apply(&mut store, &user(ROOT), Some(1), put("w", false, None)).unwrap();
+    assert_eq!(apply(&mut store, &ann, Some(1), put("a", true, None)), Err(Error::SequencePassed));
+
+    apply(&mut store, &ann, Some(2), put("w", false, None)).unwrap();
+    assert_eq!(apply(&mut store, &ann, Some(2), put("w", true, None)), Err(Error::OutcomeUnknown));
+    let (Ok(Outcome::Txn(outcome)), Write::Txn(forged)) =
+        (apply(&mut store, &ann, Some(2), put("a", true, None)), put("a", true, None))
+    else {
+        panic!("the retry gets the cached outcome");
+    };
+    let result = store.txn_result(&forged, outcome, &mut Budget(9)).unwrap();
+    assert!(matches!(result.results[..], [OpResult::Put { previous: None, .. }]));
+}
+
+#[test]
+fn watch_ends_before_the_first_change_after_a_revocation() {
+    let mut store = store_with(&[(Access::Read, between("a", "b"))]);
+    let (mut watchers, limits, mut out) = (Watchers::default(), Limits::default(), Vec::new());
+    let create = WatchRequest::Create { id: 1, watch: Watch::new(between("a", "b")) };
+    watchers.on_request((Ticket(0), user("ann")), create, &store, Ok(()), &limits, &mut out);
+    change(&mut store, AuthChange::DeleteRole { role: "0".into() });
+    apply(&mut store, &user(ROOT), None, set("a", Condition::Any)).unwrap();
+    watchers.dispatch(&store, &limits, &mut out);
+    let events: Vec<_> = out.into_iter().map(|(_, response)| response.event).collect();
+    assert_eq!(
+        events,
+        [WatchEvent::Created { id: 1 }, WatchEvent::Denied { id: 1, error: DENIED }]
+    );
+}
+
+#[test]
+fn snapshot_restores_permissions_and_debug_hides_secrets() {
+    let mut store = store_with(&[(Access::Write, between("a", "b"))]);
+    apply(&mut store, &user("ann"), Some(1), set("a", Condition::Any)).unwrap();
+    let mut builder = Builder::new(store.header()).unwrap();
+    for part in store.parts_after(&Cursor::Start).filter_map(|(_, part)| part) {
+        assert!(
+            builder.push(postcard::from_bytes(&postcard::to_allocvec(&part).unwrap()).unwrap())
+        );
+    }
+    let mut restored = builder.finish();
+    assert_eq!(restored, store);
+    assert!(apply(&mut restored, &user("ann"), None, set("a", Condition::Any)).is_ok());
+    assert_eq!(apply(&mut restored, &user("ann"), None, set("b", Condition::Any)), Err(DENIED));
+    assert!(!format!("{restored:?}").contains("hidden"));
+}
+
+#[test]
+fn users_and_roles_are_bounded() {
+    let mut store = store_with(&[(Access::Read, between("a", "b"))]);
+    let keys = KeyRange::Key("k".repeat(AUTH_BYTES_MAX).into());
+    let permission = Permission { access: Access::Read, keys };
+    let write = Write::Auth(AuthChange::GrantPermission { role: "0".into(), permission });
+    let before = store.clone();
+    assert_eq!(apply(&mut store, &user(ROOT), None, write), Err(AuthError::Full.into()));
+    assert_eq!(store, before);
+}
