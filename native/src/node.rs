@@ -60,7 +60,7 @@ enum Exit {
 /// Runs `raft-kv` with the arguments of the process.
 pub fn main() -> ExitCode {
     ignore_signals();
-    let result = match options::parse(std::env::args_os()) {
+    let result = match options::parse_with_environment(std::env::args_os(), std::env::vars_os()) {
         Ok(Parsed::Print(text)) => {
             // The reader may have closed the pipe.
             let _ = text.print();

@@ -1,15 +1,17 @@
 //! The command-line flags of `raft-kv`.
 
 mod retention;
+mod sources;
 
 use crate::error::StartupError;
 use crate::net::address::{Address, Addresses, parse_bind_address};
 use clap::error::ErrorKind;
-use clap::{ArgGroup, Parser};
+use clap::{ArgGroup, CommandFactory, Parser};
 use raft_core::config::{Retention, Timing};
 use raft_core::id::NodeId;
 use raft_core::store::command::CLUSTER_VERSION_MAX;
 use retention::Bound;
+use sources::Settings;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -37,6 +39,9 @@ Examples:
 Restart a node with the same flags. If its data directory is lost or corrupt, the node
 rejoins empty and catches up from the leader before it votes again.
 
+Every flag is also an environment variable and a key of the --config file: --data-dir is
+RAFT_KV_DATA_DIR and data-dir. A flag overrides a variable, which overrides the file.
+
 Diagnostics go to standard error. RUST_LOG sets their level (default: info).
 
 Exit codes:
@@ -51,6 +56,11 @@ Exit codes:
 #[command(name = "raft-kv", version, after_help = EXAMPLES)]
 #[command(group = ArgGroup::new("mode").args(["cluster", "join"]).requires("id"))]
 struct Args {
+    /// A TOML file whose keys are the names of these flags. A relative path in it starts at the
+    /// file's directory
+    #[arg(long, value_name = "FILE", global = true)]
+    config: Option<PathBuf>,
+
     /// This node's id: its 1-based position in --cluster, or any unused id with --join
     #[arg(long, value_name = "N", requires = "mode")]
     id: Option<u64>,
@@ -181,7 +191,21 @@ pub enum BootstrapMode {
     Join(Vec<String>),
 }
 
-/// Parses a command line that starts with the program name.
+/// Parses a command line, and takes the flags that it lacks from the `RAFT_KV_*` variables of
+/// `environment` and from the `--config` file.
+///
+/// # Errors
+/// A one-line usage error, which names the variable or the file that is at fault.
+pub fn parse_with_environment(
+    command_line: impl IntoIterator<Item = OsString>,
+    environment: impl IntoIterator<Item = (OsString, OsString)>,
+) -> Result<Parsed, StartupError> {
+    let command_line: Vec<OsString> = command_line.into_iter().collect();
+    let settings = Settings::collect(&Args::command(), &command_line, environment)?;
+    parse(settings.apply(command_line)).map_err(|error| settings.attribute(error))
+}
+
+/// Parses a command line that starts with the program name. Uses no other source of settings.
 ///
 /// # Errors
 /// A one-line usage error.

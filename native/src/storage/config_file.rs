@@ -1,0 +1,33 @@
+//! Reads the file that `--config` names.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+/// The limit keeps a wrong path, such as that of a device or a backup, from exhausting memory.
+const BYTES_MAX: u64 = 1 << 20;
+
+/// Returns the text of the file.
+///
+/// # Errors
+/// The file is unreadable, is not UTF-8, or is larger than 1 MiB.
+pub fn read(path: &Path) -> io::Result<String> {
+    let mut text = String::new();
+    if File::open(path)?.take(BYTES_MAX + 1).read_to_string(&mut text)? as u64 > BYTES_MAX {
+        return Err(io::Error::other("the file is larger than 1 MiB"));
+    }
+    Ok(text)
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use tempfile::TempDir;
+
+    /// Writes `text` to a file in a temporary directory. Returns the directory and the file's path.
+    pub(crate) fn temporary(text: &str) -> (TempDir, String) {
+        let dir = TempDir::new().unwrap();
+        let path = dir.path().join("raft-kv.toml");
+        std::fs::write(&path, text).unwrap();
+        (dir, path.display().to_string())
+    }
+}
