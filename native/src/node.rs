@@ -7,9 +7,11 @@
 
 pub mod bootstrap;
 pub mod driver;
+mod init;
 pub mod loader;
 mod memory;
 pub mod options;
+mod systemd;
 pub mod transcript;
 
 use crate::api::Api;
@@ -20,6 +22,7 @@ use crate::error::StartupError;
 use crate::inbox::Inbox;
 use crate::net::address::{host_and_port, is_loopback};
 use crate::net::listener::Listener;
+use crate::storage::bootstrap_marker;
 use crate::storage::identity::Identity;
 use crate::storage::recovery::Opened;
 use crate::storage::superseded;
@@ -36,7 +39,7 @@ use raft_core::raft::membership::{Configuration, Member};
 use raft_core::replica::Replica;
 use raft_core::request::Request;
 use raft_core::wal::{SEGMENT_BYTES, Wal};
-use std::io;
+use std::io::{self, Write as _};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -55,6 +58,8 @@ enum Exit {
     Forced,
     /// The data directory is stale or corrupt, so the node restarts as a new incarnation.
     DataLoss(String),
+    /// `raft-kv init` has permitted a bootstrap, so the node restarts as an initial member.
+    Init,
 }
 
 /// Runs `raft-kv` with the arguments of the process.
@@ -67,6 +72,12 @@ pub fn main() -> ExitCode {
             Ok(())
         }
         Ok(Parsed::Run(options)) => run(&options),
+        Ok(Parsed::Init(data_dir)) => init::run(&data_dir),
+        Ok(Parsed::Completions(script)) => {
+            // The reader may have closed the pipe.
+            let _ = io::stdout().write_all(&script);
+            Ok(())
+        }
         Err(error) => Err(error),
     };
     match result {
@@ -104,6 +115,7 @@ fn run(options: &NodeOptions) -> Result<(), StartupError> {
         console.flush();
         match exit? {
             Exit::DataLoss(reason) if !is_interrupted => data_loss = Some(reason),
+            Exit::Init if !is_interrupted => data_loss = None,
             _ => return Ok(()),
         }
     }
@@ -122,9 +134,10 @@ async fn run_incarnation(
     writer_thread: &mut Option<JoinHandle<()>>,
 ) -> Result<Exit, StartupError> {
     let mut signals = Signals::new().map_err(cannot_start)?;
+    let is_marked = bootstrap_marker::exists(&options.data_dir);
     let Bootstrapped { mut opened, start, addresses, warning } = tokio::select! {
         () = signals.received() => return Ok(Exit::Graceful),
-        bootstrapped = bootstrap(options, data_loss) => bootstrapped?,
+        bootstrapped = bootstrap(options, data_loss, is_marked) => bootstrapped?,
     };
     let (inbox, inbound) = Inbox::new(options.timing.clone(), limits(options));
     let identity = opened.identity.clone();
@@ -135,7 +148,7 @@ async fn run_incarnation(
     let api = Arc::new(Api::new(node.clone(), &addresses, random()?));
     let has_quarantined_files = opened.has_quarantined_files;
     let snapshot = opened.snapshot.take();
-    let (replica, writer, disk_state, thread) = restore(options, opened, clock)?;
+    let (replica, writer, disk_state, thread) = restore(options, opened, clock, is_marked)?;
     *writer_thread = Some(thread);
 
     if data_loss.is_none() {
@@ -169,6 +182,8 @@ async fn run_incarnation(
         () = signals.received() => {}
         reason = node.data_loss.wait() => return Ok(Exit::DataLoss(reason.clone())),
         by = node.superseded_by.wait() => return Err(superseded::mark(&options.data_dir, *by)),
+        () = init::requested(options, &node, is_marked) => return Ok(Exit::Init),
+        never = systemd::report(&node) => match never {},
         // A panic in the driver or the writer has already printed its cause.
         _ = driver => {
             return Err(StartupError::other("the node has stopped; see the lines above".to_owned()));
@@ -176,7 +191,7 @@ async fn run_incarnation(
     }
 
     let shut_down = async {
-        transfer_leadership(&node).await;
+        tokio::join!(systemd::report_stopping(), transfer_leadership(&node));
         listener.close(&api.limits).await;
     };
     tokio::select! {
@@ -253,12 +268,14 @@ fn limits(options: &NodeOptions) -> Limits {
     }
 }
 
-/// Restores the replica from the recovered state, and starts its writer thread.
+/// Restores the replica from the recovered state, and starts its writer thread. `is_marked` is
+/// whether `raft-kv init` has permitted a bootstrap.
 #[allow(clippy::type_complexity)]
 fn restore(
     options: &NodeOptions,
     opened: Opened,
     clock: Clock,
+    is_marked: bool,
 ) -> Result<(Replica, WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>), StartupError> {
     let Opened { dir, identity, durable, replayed, spares, .. } = opened;
     let Identity { node, incarnation, .. } = identity;
@@ -269,7 +286,7 @@ fn restore(
         writer::start(dir, wal, current, spares, limits.writes_max).map_err(cannot_start)?;
     // An earlier start without --no-bootstrap may have stored the initial members.
     let must_wait =
-        options.no_bootstrap && durable.entries.is_empty() && durable.snapshot.is_none();
+        options.no_bootstrap && !is_marked && durable.entries.is_empty() && durable.snapshot.is_none();
     let initial_members = identity.initial_members().filter(|_| !must_wait).map(|(id, address)| {
         Member { id, address: address.to_owned(), incarnation: Incarnation::UNKNOWN }
     });

@@ -5,6 +5,7 @@
 //! has the durable file operations, `name` the file names, and [`identity`] the identity file.
 //! `live_files` detects files that are removed while the node runs.
 
+pub mod bootstrap_marker;
 pub mod config_file;
 pub mod datadir;
 pub mod identity;

@@ -5,6 +5,7 @@ mod bulk;
 mod cli;
 mod connections;
 mod coordination;
+mod deployment;
 mod etcd;
 mod events;
 mod examples;

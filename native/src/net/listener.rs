@@ -59,9 +59,10 @@ impl Listener {
         }
     }
 
-    /// Whether only loopback addresses are bound. Meaningful only before [`Listener::serve`].
+    /// Whether only loopback addresses are bound.
     pub fn is_loopback_only(&self) -> bool {
-        let mut addresses = self.bound.iter().map(TcpSocket::local_addr);
+        let bound = self.bound.iter().map(TcpSocket::local_addr);
+        let mut addresses = bound.chain(self.listening.iter().map(TcpListener::local_addr));
         addresses.all(|address| address.is_ok_and(|address| address.ip().is_loopback()))
     }
 

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | empty, with `--cluster` | an initial member of that cluster |
 //! | empty, with `--join` or `--no-bootstrap` | a new incarnation that waits to be added |
+//! | without a log, after `raft-kv init` | an initial member, even with `--no-bootstrap` |
 //! | marked as [superseded] | the start is refused |
 //! | intact | the stored incarnation continues |
 //! | corrupt or stale | its files are quarantined, and a new incarnation waits to be admitted |
@@ -57,7 +58,8 @@ struct KnownCluster {
 
 /// Checks the data directory against the flags and the peers, and opens it.
 ///
-/// `data_loss` is the reason to quarantine a directory even though it looks intact.
+/// `data_loss` is the reason to quarantine a directory even though it looks intact. `is_marked` is
+/// whether `raft-kv init` has permitted a bootstrap.
 ///
 /// # Errors
 /// The directory is unusable or belongs to another node or cluster, the node's id or address is in
@@ -65,6 +67,7 @@ struct KnownCluster {
 pub async fn bootstrap(
     options: &NodeOptions,
     data_loss: Option<&str>,
+    is_marked: bool,
 ) -> Result<Bootstrapped, StartupError> {
     superseded::check(&options.data_dir)?;
     let inspected = recovery::inspect(&options.data_dir)?;
@@ -96,7 +99,7 @@ pub async fn bootstrap(
     let random_start = random()? as u32;
     let deadline = Instant::now() + SILENCE_TIMEOUT;
     let (identity, start) = loop {
-        let identity = identity(options, known.cluster, &inspected, data_loss.as_deref())?;
+        let identity = identity(options, known.cluster, &inspected, data_loss.as_deref(), is_marked)?;
         let start = StartId::new(identity.starts, random_start);
         // The recipient is a placeholder, which the probe replaces for each peer.
         let hello = hello(
@@ -254,13 +257,20 @@ fn identity(
     cluster: ClusterId,
     inspected: &Inspected,
     data_loss: Option<&str>,
+    is_marked: bool,
 ) -> Result<Identity, StartupError> {
     let origin = match (&inspected.content, &options.mode, data_loss) {
+        (Content::Intact(recovered), BootstrapMode::InitialMember(addresses), None)
+            if is_marked && recovered.identity.segment == 0 =>
+        {
+            let origin = Origin::Bootstrapped(addresses.clone());
+            return Ok(Identity { origin, ..recovered.identity.clone().started() });
+        }
         (Content::Intact(recovered), _, None) => return Ok(recovered.identity.clone().started()),
         (_, BootstrapMode::InitialMember(addresses), Some(reason)) if addresses.len() == 1 => {
             return Err(inspected.sole_member_error(reason));
         }
-        (Content::Empty, BootstrapMode::InitialMember(addresses), _) if !options.no_bootstrap => {
+        (Content::Empty, BootstrapMode::InitialMember(addresses), _) if is_marked || !options.no_bootstrap => {
             Origin::Bootstrapped(addresses.clone())
         }
         _ => Origin::Joined,

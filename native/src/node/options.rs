@@ -6,7 +6,8 @@ mod sources;
 use crate::error::StartupError;
 use crate::net::address::{Address, Addresses, parse_bind_address};
 use clap::error::ErrorKind;
-use clap::{ArgGroup, CommandFactory, Parser};
+use clap::{ArgGroup, CommandFactory, Parser, Subcommand};
+use clap_complete::Shell;
 use raft_core::config::{Retention, Timing};
 use raft_core::id::NodeId;
 use raft_core::store::command::CLUSTER_VERSION_MAX;
@@ -53,9 +54,12 @@ Exit codes:
 
 /// One node of a raft-kv cluster: a replicated key-value store.
 #[derive(Clone, Debug, Parser)]
-#[command(name = "raft-kv", version, after_help = EXAMPLES)]
+#[command(name = "raft-kv", version, after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
 #[command(group = ArgGroup::new("mode").args(["cluster", "join"]).requires("id"))]
 struct Args {
+    #[command(subcommand)]
+    command: Option<Command>,
+
     /// A TOML file whose keys are the names of these flags. A relative path in it starts at the
     /// file's directory
     #[arg(long, value_name = "FILE", global = true)]
@@ -80,7 +84,7 @@ struct Args {
     listen: Option<Address>,
 
     /// Never create a new cluster: with an empty data directory, wait to be refilled by the
-    /// existing one. Add it to every node's command once the cluster has started
+    /// existing one. Use it in production, and create the cluster once with `raft-kv init`
     #[arg(long)]
     no_bootstrap: bool,
 
@@ -121,6 +125,24 @@ struct Args {
     test_cluster_version: u32,
 }
 
+#[derive(Clone, Debug, Subcommand)]
+enum Command {
+    /// Permit a node with --no-bootstrap to create a new cluster, this one time
+    ///
+    /// Run it on every initial member, before the node starts or while it waits. The permission is
+    /// stored in the data directory, so a node that loses its data also loses the permission.
+    Init {
+        /// The node's data directory
+        #[arg(long, value_name = "DIR")]
+        data_dir: PathBuf,
+    },
+    /// Print a shell completion script
+    Completions {
+        /// The shell
+        shell: Shell,
+    },
+}
+
 /// The minimum number of heartbeats per election timeout. With fewer, one late heartbeat could
 /// start an election.
 const HEARTBEATS_PER_TIMEOUT_MIN: u32 = 3;
@@ -155,6 +177,10 @@ impl Args {
 pub enum Parsed {
     /// Run a node.
     Run(Box<NodeOptions>),
+    /// Permit a bootstrap in this data directory.
+    Init(PathBuf),
+    /// Print this completion script.
+    Completions(Vec<u8>),
     /// Print the help text or the version.
     Print(clap::Error),
 }
@@ -219,6 +245,15 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         }
         Err(error) => return Err(StartupError::from_clap(&error, "raft-kv")),
     };
+    match args.command {
+        Some(Command::Init { data_dir }) => return Ok(Parsed::Init(data_dir)),
+        Some(Command::Completions { shell }) => {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Args::command(), "raft-kv", &mut script);
+            return Ok(Parsed::Completions(script));
+        }
+        None => {}
+    }
     let timing = args.timing()?;
     let history_retention = retention::combine(&args.history_retention).ok_or_else(|| {
         let advice = "give at most one duration and one size, or only off";

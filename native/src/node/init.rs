@@ -1,0 +1,64 @@
+//! `raft-kv init`: the one-time permission to bootstrap, for nodes that run with `--no-bootstrap`.
+//!
+//! The command leaves a [marker](bootstrap_marker) in the data directory. A node that starts with
+//! the marker acts as an initial member, and a waiting node restarts when the marker appears. The
+//! node removes it as soon as the cluster has committed an entry.
+
+use crate::error::StartupError;
+use crate::node::options::{BootstrapMode, NodeOptions};
+use crate::storage::bootstrap_marker;
+use crate::transport::LocalNode;
+use std::future::pending;
+use std::io::{self, Write};
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+/// How often a node without a cluster looks for the marker.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Runs the command on `data_dir`.
+pub(super) fn run(data_dir: &Path) -> Result<(), StartupError> {
+    let path = data_dir.display();
+    let line = if bootstrap_marker::create(data_dir)? {
+        format!("OK ({path} may take part in a new cluster; run init on every initial member)")
+    } else {
+        format!("OK ({path} already belongs to a cluster; nothing was changed)")
+    };
+    // The reader may have closed the pipe.
+    let _ = writeln!(io::stdout(), "{line}");
+    Ok(())
+}
+
+/// Resolves if the marker appears while the node waits for a cluster. `was_marked` is whether the
+/// node started with the marker.
+pub(super) async fn requested(options: &NodeOptions, node: &LocalNode, was_marked: bool) {
+    let is_waiting = options.no_bootstrap
+        && matches!(options.mode, BootstrapMode::InitialMember(_))
+        && node.identity.segment == 0
+        && !was_marked;
+    if is_waiting {
+        info!(
+            "the data directory is empty, so this node waits for an existing cluster; to create a \
+             new one, run `raft-kv init --data-dir {}` on every initial member",
+            options.data_dir.display()
+        );
+    }
+    if is_waiting || was_marked {
+        while node.known_commit.load(Ordering::Relaxed) == 0 {
+            if is_waiting && bootstrap_marker::exists(&options.data_dir) {
+                info!("restarting as an initial member, as raft-kv init requested");
+                return;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        let dir = options.data_dir.clone();
+        if let Ok(Err(error)) = spawn_blocking(move || bootstrap_marker::remove(&dir)).await {
+            warn!(%error, "cannot remove the file `bootstrap` from the data directory; delete it");
+        }
+    }
+    pending().await
+}
