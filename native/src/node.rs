@@ -285,8 +285,10 @@ fn restore(
     let (writer, disk_state, thread) =
         writer::start(dir, wal, current, spares, limits.writes_max).map_err(cannot_start)?;
     // An earlier start without --no-bootstrap may have stored the initial members.
-    let must_wait =
-        options.no_bootstrap && !is_marked && durable.entries.is_empty() && durable.snapshot.is_none();
+    let must_wait = options.no_bootstrap
+        && !is_marked
+        && durable.entries.is_empty()
+        && durable.snapshot.is_none();
     let initial_members = identity.initial_members().filter(|_| !must_wait).map(|(id, address)| {
         Member { id, address: address.to_owned(), incarnation: Incarnation::UNKNOWN }
     });

@@ -26,6 +26,7 @@ use registry::PeerRegistry;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
 use tokio::sync::{SetOnce, watch};
+use tokio::time::timeout;
 
 /// The HTTP path at which a node accepts peer connections.
 pub const PEER_PATH: &str = "/v1/peer";
@@ -35,6 +36,9 @@ pub const PING_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A peer connection is closed after this long without traffic: 3 missed pings.
 pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// For how many election timeouts a stream that needs a leader continues without one, as in etcd.
+const LEADERLESS_TIMEOUTS: u32 = 3;
 
 /// A node's current term, and the leader of that term if it is known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,6 +75,9 @@ pub struct LocalNode {
     pub cluster_version: AtomicU32,
     /// The current term and leader.
     pub leadership: watch::Sender<Leadership>,
+    /// Whether the node has data, but is not a member and has no leader. Its state then stays stale
+    /// until an operator adds it again.
+    pub is_removed: watch::Sender<bool>,
     /// Set, with the reason, if the data directory turns out to be stale or corrupt. The node then
     /// restarts as a new incarnation.
     pub data_loss: SetOnce<String>,
@@ -94,8 +101,28 @@ impl LocalNode {
             cluster_version_max: CLUSTER_VERSION_MAX,
             cluster_version: AtomicU32::new(0),
             leadership: watch::Sender::default(),
+            is_removed: watch::Sender::default(),
             data_loss: SetOnce::new(),
             superseded_by: SetOnce::new(),
+        }
+    }
+
+    /// Resolves once the node is [removed](Self::is_removed).
+    pub async fn removed(&self) {
+        let _ = self.is_removed.subscribe().wait_for(|is_removed| *is_removed).await;
+    }
+
+    /// Resolves once the node has had no leader for longer than an election normally takes. It has
+    /// then lost contact with the quorum, and its watches receive no changes.
+    pub async fn isolated(&self) {
+        let grace = LEADERLESS_TIMEOUTS * self.inbox.timing().election_timeout_max;
+        let mut leadership = self.leadership.subscribe();
+        loop {
+            let _ = leadership.wait_for(|current| current.leader.is_none()).await;
+            let elected = leadership.wait_for(|current| current.leader.is_some());
+            if timeout(grace, elected).await.is_err() {
+                return;
+            }
         }
     }
 }

@@ -33,7 +33,7 @@ pub(crate) struct Node {
     /// Standard output.
     pub(crate) lines: Lines,
     /// Standard error.
-    diagnostics: Lines,
+    pub(crate) diagnostics: Lines,
 }
 
 /// The exit code and output of a finished command.

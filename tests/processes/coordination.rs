@@ -235,6 +235,8 @@ fn lock_passes_to_waiters_in_order_across_a_failover() {
     let mut waiters = [2, 3, 4].map(|queued| {
         let waiter = lock("echo $RAFT_FENCING_TOKEN");
         wait_for_contenders(&cluster, "job/", queued);
+        let notice = "Waiting for lock job, queued behind the key job/";
+        waiter.diagnostics.wait_for("the notice", |line| line.starts_with(notice));
         waiter
     });
     // The departure of the contender before it must not let the last one in.

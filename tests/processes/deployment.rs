@@ -21,7 +21,8 @@ impl Notifications {
             let mut buffer = [0; 4_096];
             while let Ok(length) = socket.recv(&mut buffer)
                 && sender.send(String::from_utf8_lossy(&buffer[..length]).into_owned()).is_ok()
-            {}
+            {
+            }
         });
         let mut command = cluster.command(id);
         command.env("NOTIFY_SOCKET", path).env("WATCHDOG_USEC", "1000000");
@@ -42,7 +43,8 @@ impl Notifications {
 
 fn init(cluster: &Cluster, id: u64) -> String {
     let mut command = Command::new(binary("raft-kv"));
-    let output = CommandOutput::run(command.arg("init").env("RAFT_KV_DATA_DIR", cluster.data_dir(id)));
+    let output =
+        CommandOutput::run(command.arg("init").env("RAFT_KV_DATA_DIR", cluster.data_dir(id)));
     assert_eq!(output.code, 0, "{output:?}");
     output.stdout
 }

@@ -67,6 +67,17 @@ fn fill(address: &str, count: usize) {
 }
 
 #[test]
+fn event_stream_ends_with_the_reason_when_its_node_loses_the_quorum() {
+    let mut cluster = Cluster::start();
+    call_json(cluster.address(1), "PUT /v1/kv/key", "value");
+    let mut events = Events::open(cluster.address(1), "key", "");
+    cluster.kill(2);
+    cluster.kill(3);
+    wait_until("the last event", || events.block()[0] == "event: no_leader");
+    assert!(events.0.next().is_none());
+}
+
+#[test]
 fn event_stream_resumes_at_another_node_after_its_last_event() {
     let cluster = Cluster::start();
     let address = cluster.address(1);

@@ -82,6 +82,9 @@ where
     S::Future: Send,
 {
     let call = move |request: Request| async move {
+        if *backend.api.node.is_removed.borrow() {
+            return errors::stopped().into_http();
+        }
         if requires_leader(request.headers()) && backend.leader().is_none() {
             return errors::no_leader().into_http();
         }

@@ -114,7 +114,8 @@ impl Handle {
                 error => return Err(error),
             };
             may_be_executed |= error == Error::OutcomeUnknown;
-            if Instant::now() + delay >= deadline {
+            // No leader will contact a removed node, so its clients must try another one.
+            if Instant::now() + delay >= deadline || *self.node.is_removed.borrow() {
                 return Err(if may_be_executed { Error::OutcomeUnknown } else { error });
             }
             let mut changes = self.node.leadership.subscribe();

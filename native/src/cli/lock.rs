@@ -18,7 +18,7 @@ Examples:
   raft-cli lock deploy --ttl 60 -- sh -c 'deploy --token $RAFT_FENCING_TOKEN'
   raft-cli lock maintenance           hold the lock until Ctrl-C
 Waits for the lock, runs COMMAND, releases the lock, and exits with COMMAND's exit code. Signals are
-passed on to COMMAND. The lock also excludes `etcdctl lock`.
+forwarded to COMMAND. The lock also excludes `etcdctl lock`.
 If the lock is lost, COMMAND gets SIGTERM, and SIGKILL a tenth of --ttl later, and raft-cli exits
 with 1. A paused or killed raft-cli cannot stop COMMAND, so let the protected resource check
 RAFT_FENCING_TOKEN, which is higher for each new holder.";
@@ -130,8 +130,13 @@ async fn hold(
 ) -> Result<(), CliError> {
     let mut signals = Signals::install()?;
     let state = if value.is_some() { "elected" } else { "locked" };
+    let goal = format!("{} {}", if value.is_some() { "election" } else { "lock" }, escape(&name));
+    let on_wait = |ahead: &Bytes| {
+        output.info(&format!("Waiting for {goal}, queued behind the key {}", escape(ahead)));
+    };
+    let acquire = client.campaign_with_progress(name, value.unwrap_or_default(), lease, on_wait);
     let mut lock = tokio::select! {
-        lock = client.campaign(name, value.unwrap_or_default(), lease) => match lock {
+        lock = acquire => match lock {
             Err(ClientError::Api(Error::LeaseNotFound | Error::NotFound)) => {
                 return Err(lost("while waiting"));
             }

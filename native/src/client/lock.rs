@@ -38,8 +38,8 @@ impl Client {
     /// canceled.
     ///
     /// # Errors
-    /// [`Error::LeaseNotFound`] if the lease is lost first, and [`Error::NotFound`] if somebody
-    /// deletes the contender's key. Once it is queued, the call outlasts outages of the cluster.
+    /// [`Error::LeaseNotFound`] if the lease is lost first, and [`Error::NotFound`] if the
+    /// contender's key is deleted. Once it is queued, the call outlasts outages of the cluster.
     pub async fn lock(
         &mut self,
         name: impl Into<Bytes>,
@@ -58,6 +58,21 @@ impl Client {
         value: impl Into<Bytes>,
         lease: &Lease,
     ) -> Result<Lock, ClientError> {
+        self.campaign_with_progress(name, value, lease, |_| ()).await
+    }
+
+    /// Like [`Client::campaign`], but calls `on_wait` with the key of the contender just ahead in
+    /// the queue, whenever it starts to wait for that key to be deleted.
+    ///
+    /// # Errors
+    /// As for [`Client::lock`].
+    pub async fn campaign_with_progress(
+        &mut self,
+        name: impl Into<Bytes>,
+        value: impl Into<Bytes>,
+        lease: &Lease,
+        on_wait: impl FnMut(&Bytes),
+    ) -> Result<Lock, ClientError> {
         let (prefix, value) = (prefix_of(&name.into()), value.into());
         let key = Bytes::from([&prefix[..], format!("{:x}", lease.id().0).as_bytes()].concat());
         let acquire = async {
@@ -68,7 +83,7 @@ impl Client {
                 [_, OpResult::Range(own)] if own.items.len() == 1 => own.items[0].create_revision,
                 _ => return Err(ClientError::unexpected(&result)),
             };
-            self.wait_for_turn(prefix, &key, token).await.map(|()| token)
+            self.wait_for_turn(prefix, &key, token, on_wait).await.map(|()| token)
         };
         let token = tokio::select! {
             token = acquire => token?,
@@ -91,6 +106,7 @@ impl Client {
         prefix: Bytes,
         key: &Bytes,
         token: Revision,
+        mut on_wait: impl FnMut(&Bytes),
     ) -> Result<(), ClientError> {
         let predecessor = Range {
             limit: Some(1),
@@ -101,8 +117,10 @@ impl Client {
             ..Range::new(KeyRange::Prefix(prefix))
         };
         loop {
-            let found = self.read_patiently(Some(is_created_at(key, token)), &predecessor).await?;
+            let found =
+                self.read_with_retries(Some(is_created_at(key, token)), &predecessor).await?;
             let Some(item) = found.items.first() else { return Ok(()) };
+            on_wait(&item.key);
             let watch = Watch { no_puts: true, ..Watch::new(KeyRange::Key(item.key.clone())) };
             self.wait_for_change(watch, found.revision).await?;
         }
@@ -110,7 +128,7 @@ impl Client {
 
     /// Reads `range`, retrying for as long as the cluster is unavailable. Fails with
     /// [`Error::NotFound`] unless `guard` holds.
-    async fn read_patiently(
+    async fn read_with_retries(
         &mut self,
         guard: Option<Compare>,
         range: &Range,
@@ -167,7 +185,7 @@ impl Lock {
         let (guard, own) = (self.guard(), without_value(&self.key));
         let watch = Watch { no_puts: true, ..Watch::new(own.keys.clone()) };
         let deleted = async {
-            while let Ok(found) = self.client.read_patiently(Some(guard.clone()), &own).await
+            while let Ok(found) = self.client.read_with_retries(Some(guard.clone()), &own).await
                 && self.client.wait_for_change(watch.clone(), found.revision).await.is_ok()
             {
             }
@@ -197,7 +215,7 @@ impl Observer {
         let keys = KeyRange::Prefix(self.prefix.clone());
         let oldest = Range { limit: Some(1), sort_by: SortBy::CreateRevision, ..Range::new(keys) };
         loop {
-            let mut found = self.client.read_patiently(None, &oldest).await?;
+            let mut found = self.client.read_with_retries(None, &oldest).await?;
             let leader = found.items.pop();
             if self.reported.as_ref() != Some(&leader) {
                 self.reported = Some(leader.clone());

@@ -99,7 +99,8 @@ pub async fn bootstrap(
     let random_start = random()? as u32;
     let deadline = Instant::now() + SILENCE_TIMEOUT;
     let (identity, start) = loop {
-        let identity = identity(options, known.cluster, &inspected, data_loss.as_deref(), is_marked)?;
+        let identity =
+            identity(options, known.cluster, &inspected, data_loss.as_deref(), is_marked)?;
         let start = StartId::new(identity.starts, random_start);
         // The recipient is a placeholder, which the probe replaces for each peer.
         let hello = hello(
@@ -270,7 +271,9 @@ fn identity(
         (_, BootstrapMode::InitialMember(addresses), Some(reason)) if addresses.len() == 1 => {
             return Err(inspected.sole_member_error(reason));
         }
-        (Content::Empty, BootstrapMode::InitialMember(addresses), _) if is_marked || !options.no_bootstrap => {
+        (Content::Empty, BootstrapMode::InitialMember(addresses), _)
+            if is_marked || !options.no_bootstrap =>
+        {
             Origin::Bootstrapped(addresses.clone())
         }
         _ => Origin::Joined,

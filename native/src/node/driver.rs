@@ -22,7 +22,7 @@ use crate::transport::{Leadership, LocalNode};
 use batching::Batcher;
 use hashbrown::HashMap;
 use raft_core::error::ConfChangeError;
-use raft_core::id::Ticket;
+use raft_core::id::{Index, Ticket};
 use raft_core::raft::event::Event;
 use raft_core::raft::membership::{Configuration, Member};
 use raft_core::replica::{Effects, Input, Job, Replica};
@@ -276,6 +276,19 @@ impl Driver {
             }
         }
         self.transcript.record(&events, |line| self.console.print(line));
+        self.publish_removal();
+    }
+
+    /// Tells the connections whether the node has been removed. A node with an empty log does not
+    /// count, because its clients can wait until a leader admits it.
+    fn publish_removal(&self) {
+        let raft = self.replica.raft();
+        let is_removed = !self.transcript.is_member()
+            && raft.leader().is_none()
+            && raft.log().last_index() > Index(0);
+        if *self.node.is_removed.borrow() != is_removed {
+            self.node.is_removed.send_replace(is_removed);
+        }
     }
 
     /// Ends the process if the cluster may use commands that this build does not know.

@@ -13,11 +13,9 @@ use raft_core::store::command::{Read, Write};
 use raft_core::store::range::{Range, RangeResult};
 use raft_core::store::txn::{Txn, TxnResult};
 use raft_etcd_api::etcdserverpb::ResponseHeader;
-use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
 use tonic::codegen::BoxStream;
 use tonic::{Response, Status};
 
@@ -26,9 +24,6 @@ pub(super) const MESSAGE_BYTES_MAX: usize = 2 << 20;
 
 /// The metadata with which a client asks a node without a leader to refuse its call.
 pub(super) const REQUIRE_LEADER: &str = "hasleader";
-
-/// For how many election timeouts a call that requires a leader continues without one, as in etcd.
-const LEADERLESS_TIMEOUTS: u32 = 3;
 
 /// How many responses of a stream may wait for a slow client.
 const STREAM_CAPACITY: usize = 8;
@@ -153,26 +148,13 @@ impl Backend {
         }
     }
 
-    /// Resolves when a long-running call must end: at shutdown, or, if it `requires_leader`, once
-    /// the node has had none for [`LEADERLESS_TIMEOUTS`]. The client then uses another node.
+    /// Resolves when a long-running call must end: at shutdown, when the node is removed, or, if
+    /// the call `requires_leader`, when the node is isolated. The client then uses another node.
     pub(super) async fn interrupted(&self, requires_leader: bool) -> Status {
-        let leaderless = async {
-            if !requires_leader {
-                return pending().await;
-            }
-            let patience = LEADERLESS_TIMEOUTS * self.api.node.inbox.timing().election_timeout_max;
-            let mut leadership = self.api.node.leadership.subscribe();
-            loop {
-                let _ = leadership.wait_for(|current| current.leader.is_none()).await;
-                let elected = leadership.wait_for(|current| current.leader.is_some());
-                if timeout(patience, elected).await.is_err() {
-                    return;
-                }
-            }
-        };
         tokio::select! {
             () = self.api.limits.shutting_down() => errors::stopped(),
-            () = leaderless => errors::no_leader(),
+            () = self.api.node.removed() => errors::stopped(),
+            () = self.api.node.isolated(), if requires_leader => errors::no_leader(),
         }
     }
 

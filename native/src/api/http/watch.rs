@@ -3,6 +3,8 @@
 //! Each event is one whole revision, and has that revision as its ID. A client discards an event
 //! that lacks the final blank line, so a large revision can be sent in pieces without buffering it,
 //! and a client that resumes with `Last-Event-ID` neither misses nor repeats a change.
+//!
+//! A node that is cut off from the quorum ends its watches, because they would look merely quiet.
 
 use crate::api::Api;
 use crate::api::http::query::Query;
@@ -51,9 +53,12 @@ pub(super) async fn serve(api: &Api, key: Bytes, head: &Parts) -> Result<HttpRes
         _ => return Err(Error::NotLeader { hint: None }),
     };
     let first = stream::iter([progress(start)]);
-    let rest = stream::unfold((watch, Encoder::default()), |(mut watch, mut encoder)| async move {
-        let text = next_text(&mut watch, &mut encoder).await?;
-        Some((text, (watch, encoder)))
+    let node = api.node.clone();
+    let isolated = Box::pin(async move { node.isolated().await });
+    let state = (watch, Encoder::default(), isolated);
+    let rest = stream::unfold(state, |(mut watch, mut encoder, mut isolated)| async move {
+        let text = next_text(&mut watch, &mut encoder, &mut isolated).await?;
+        Some((text, (watch, encoder, isolated)))
     });
     let limits = api.limits.clone();
     let events = first.chain(rest).take_until(async move { limits.shutting_down().await });
@@ -77,9 +82,23 @@ async fn check_retained(api: &Api, revision: Option<Revision>) -> Result<(), Err
 }
 
 /// Waits for the next piece of the response. Returns `None` at its end.
-async fn next_text(watch: &mut WatchStream, encoder: &mut Encoder) -> Option<String> {
+async fn next_text(
+    watch: &mut WatchStream,
+    encoder: &mut Encoder,
+    isolated: &mut (impl Future<Output = ()> + Unpin),
+) -> Option<String> {
     while !encoder.has_ended {
-        let text = match timeout(PROGRESS_INTERVAL, watch.receive()).await {
+        let received = tokio::select! {
+            // The changes that the node already has come first.
+            biased;
+            received = timeout(PROGRESS_INTERVAL, watch.receive()) => received,
+            () = &mut *isolated => {
+                let message = "the node has no leader, so changes may be missing; resume at \
+                               another node with Last-Event-ID";
+                return Some(encoder.end("no_leader", &serde_json::json!({ "message": message })));
+            }
+        };
+        let text = match received {
             Ok(response) => encoder.encode(response?),
             Err(_) => {
                 watch.send(WatchRequest::Progress { id: Some(ID) }).await;
@@ -127,20 +146,21 @@ impl Encoder {
             }
             WatchEvent::Progress { .. } if self.open.is_none() => text = progress(revision),
             WatchEvent::Compacted { compact_revision, .. } => {
-                self.has_ended = true;
-                // An open event must stay incomplete. The client gets the error when it resumes.
-                if self.open.is_none() {
-                    let message = Error::Compacted { compact_revision }.to_string();
-                    let data = serde_json::json!({
-                        "compact_revision": compact_revision,
-                        "message": message,
-                    });
-                    text = format!("event: compacted\ndata: {data}\n\n");
-                }
+                let message = Error::Compacted { compact_revision }.to_string();
+                let data =
+                    serde_json::json!({ "compact_revision": compact_revision, "message": message });
+                text = self.end("compacted", &data);
             }
             _ => {}
         }
         text
+    }
+
+    /// Ends the watch with an event that gives the reason. If an event is open, it must stay
+    /// incomplete, and the client learns the reason when it resumes.
+    fn end(&mut self, name: &str, data: &serde_json::Value) -> String {
+        self.has_ended = true;
+        if self.open.is_some() { String::new() } else { format!("event: {name}\ndata: {data}\n\n") }
     }
 
     /// The ID comes last, for clients that record it before the event is complete.
