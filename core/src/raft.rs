@@ -539,6 +539,11 @@ impl Raft {
         self.commit
     }
 
+    /// When this node last heard from a leader, or else when it started.
+    pub fn leader_heard_at(&self) -> Instant {
+        self.leader_heard_at
+    }
+
     /// The active configuration: the latest one in the log, committed or not (§6).
     pub fn configuration(&self) -> &Configuration {
         &self.configurations.latest().1

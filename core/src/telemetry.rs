@@ -1,7 +1,11 @@
 //! Status reports that a node streams to observers: its status, recent events and sent messages.
 //!
 //! Reports never contain keys or values. They are bounded in size and count what they omit. A node
-//! without observers collects nothing.
+//! without observers collects nothing. Every node keeps a [`history`], though, which a [`bundle`]
+//! gathers into a file.
+
+pub mod bundle;
+pub mod history;
 
 use crate::id::{Index, NodeId, Term};
 use crate::raft::event::Event;

@@ -16,6 +16,8 @@ use crate::request::{Request, Response};
 use crate::store::auth::{Name, Secret};
 use crate::store::watch::{WatchRequest, WatchResponse};
 use crate::telemetry::StatusReport;
+use crate::telemetry::bundle::Diagnostics;
+use crate::telemetry::history::{Cursor, NodeHistory};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -83,6 +85,18 @@ pub enum Frame {
     /// A token that is valid at every node, or why the log-in failed. A failure leaves the client
     /// as it was before its first log-in.
     LoggedIn(Result<Secret, Error>),
+    /// Asks the node for its recent events and load.
+    GetHistory {
+        /// The cursor of an earlier response, to get only what has changed since.
+        #[serde(default)]
+        since: Option<Cursor>,
+    },
+    /// The response to [`Frame::GetHistory`].
+    History(Box<NodeHistory>),
+    /// Asks the node for its settings and metrics.
+    GetDiagnostics,
+    /// The response to [`Frame::GetDiagnostics`].
+    Diagnostics(Box<Diagnostics>),
 }
 
 /// What a client logs in with.

@@ -3,12 +3,15 @@
 //! Every connection starts in the [`server`], which routes requests to [`http`] for keys, health
 //! checks and the web [`page`], or upgrades to the [`websocket`] protocol or the peer transport.
 //! It also routes the [`etcd`] API.
-//! [`hosts`] keeps out foreign web pages, and [`observers`] streams status reports.
+//! [`hosts`] keeps out foreign web pages, and [`observers`] streams status reports. [`methods`]
+//! times the requests, and [`monitoring`] serves the metrics.
 
 pub mod etcd;
 pub mod handle;
 pub mod hosts;
 pub mod http;
+pub mod methods;
+pub mod monitoring;
 pub mod observers;
 pub mod page;
 pub mod server;
@@ -19,8 +22,10 @@ use crate::transport::LocalNode;
 use axum::Router;
 use handle::Handle;
 use hosts::AllowedHosts;
+use methods::Methods;
 use observers::Observers;
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 
 /// The state that all API connections share.
 #[derive(Debug)]
@@ -35,6 +40,10 @@ pub struct Api {
     pub limits: Arc<ConnectionLimits>,
     /// The clients that receive status reports.
     pub observers: Observers,
+    /// The request metrics of each method.
+    pub methods: Methods,
+    /// Held while a history or diagnostics are built, so that they occupy at most one thread.
+    reporting: Semaphore,
 }
 
 impl Api {
@@ -46,7 +55,16 @@ impl Api {
         // Enough for one attempt that times out, and for the elections that follow.
         let retry_timeout = timing.request_timeout + 3 * timing.election_timeout_max;
         let handle = Handle::new(node.clone(), retry_timeout, first_client);
-        Self { node, handle, hosts, limits: Arc::default(), observers: Observers::default() }
+        let methods = Methods::new(&node.metrics.requests);
+        Self {
+            methods,
+            reporting: Semaphore::new(1),
+            node,
+            handle,
+            hosts,
+            limits: Arc::default(),
+            observers: Observers::default(),
+        }
     }
 
     /// The routes of all APIs, for HTTP/1.1 and HTTP/2 alike.

@@ -3,7 +3,9 @@
 
 pub mod args;
 mod bench;
+mod bundle;
 mod child;
+mod doctor;
 mod error;
 mod events;
 mod keys;
@@ -128,7 +130,11 @@ async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
         Command::Lease(command) => lease::run(command, &mut client, output).await,
         Command::Lock(args) => lock::lock(args, &mut client, output).await,
         Command::Elect(args) => lock::elect(args, &mut client, output).await,
-        Command::Status => status::run(&cli.cluster.0, cli.timeout, output).await,
+        Command::Status { verbose } => {
+            status::run(&cli.cluster.0, cli.timeout, verbose, output).await
+        }
+        Command::Doctor => doctor::run(&cli.cluster.0, cli.timeout, output).await,
+        Command::Bundle { file } => bundle::run(&file, &cli.cluster.0, cli.timeout, output).await,
         Command::Member(command) => {
             member::run(command, &cli.cluster.0, &mut client, cli.timeout, output).await
         }

@@ -9,11 +9,13 @@
 mod keys;
 mod lease;
 mod lock;
+mod monitoring;
 mod watch;
 
 pub use keys::{Deleted, Scan, Written};
 pub use lease::Lease;
 pub use lock::{Lock, Observer};
+pub use monitoring::{diagnostics, node_history};
 pub use watch::Watcher;
 
 use crate::net::websocket::{self, ConnectionError, Encoding, Socket, next_frame};
@@ -558,6 +560,14 @@ impl ClientError {
         match self {
             Self::Unreachable { .. } => true,
             Self::Api(error) => is_transient(error),
+        }
+    }
+
+    /// What went wrong at one node, for a command that queries each node separately.
+    pub(crate) fn reason(&self) -> String {
+        match self {
+            Self::Unreachable { reason, .. } => reason.clone(),
+            Self::Api(error) => error.to_string(),
         }
     }
 

@@ -1,7 +1,8 @@
 //! The source of the core's [`Instant`]s: a monotonic clock that keeps running while the machine is
 //! suspended. A lease must expire even if its holder sleeps through it.
 
-use raft_core::time::Instant;
+use raft_core::telemetry::history::UnixTime;
+use raft_core::time::{Instant, micros};
 use rustix::time::{ClockId, clock_gettime};
 use std::time::Duration;
 
@@ -41,6 +42,16 @@ impl Clock {
         let sleep = (deadline - self.now()).min(SLEEP_MAX);
         tokio::time::Instant::now() + sleep
     }
+}
+
+/// The wall clock. It can jump, so it is only for times that people read.
+pub fn wall_time() -> UnixTime {
+    UnixTime(clock_gettime(ClockId::Realtime).try_into().map_or(0, micros))
+}
+
+/// The CPU time that this process has used.
+pub fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()
 }
 
 fn since_boot() -> Duration {

@@ -5,17 +5,24 @@
 //!
 //! A diagnostic is one line, `level: message field=value`. `RUST_LOG` selects levels and modules,
 //! for example `warn` or `raft_native::transport=debug`. The default level is `info`.
+//!
+//! With [`LogFormat::Json`], all output is on standard error, as one object per line with
+//! `timestamp`, `level`, `message`, `target` and the event's fields. The transcript's lines have
+//! the target `transcript`, and `RUST_LOG` does not filter them.
 
 use crate::error::StartupError;
+use serde_json::json;
 use std::fmt;
 use std::io::{self, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::Duration;
-use tracing::{Event, Level, Subscriber, warn};
+use tracing::{Event, Level, Subscriber, info, warn};
 use tracing_subscriber::filter::{ParseError, Targets};
+use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, format};
-use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::layer::{Layer as _, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
 
 /// Maximum number of lines queued for the printing thread.
@@ -24,10 +31,26 @@ const QUEUED_LINES_MAX: usize = 1_024;
 /// How long an exiting process waits for its last lines to be printed.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The `tracing` target of the transcript in JSON output.
+const TRANSCRIPT: &str = "transcript";
+
+/// Whether the output is JSON. A fatal error can occur on any thread, without a [`Console`].
+static IS_JSON: AtomicBool = AtomicBool::new(false);
+
+/// The format of a node's output.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum LogFormat {
+    /// The transcript on standard output, and diagnostics on standard error
+    Text,
+    /// Both on standard error, as one JSON object per line
+    Json,
+}
+
 /// A handle to the printing thread.
 #[derive(Clone, Debug)]
 pub struct Console {
     queue: SyncSender<Output>,
+    format: LogFormat,
 }
 
 /// A job for the printing thread.
@@ -46,10 +69,14 @@ impl Console {
     ///
     /// # Errors
     /// The thread cannot be spawned, or the process already has a subscriber.
-    pub fn start() -> io::Result<Self> {
+    pub fn start(format: LogFormat) -> io::Result<Self> {
         let (queue, outputs) = sync_channel(QUEUED_LINES_MAX);
         thread::Builder::new().name("console".to_owned()).spawn(move || print_all(&outputs))?;
-        let console = Self { queue };
+        let console = Self { queue, format };
+        if format == LogFormat::Json {
+            IS_JSON.store(true, Ordering::Relaxed);
+            std::panic::set_hook(Box::new(|panic| print_fatal(panic.to_string())));
+        }
 
         let directives = std::env::var("RUST_LOG").unwrap_or_default();
         let (filter, error) = match parse_filter(&directives) {
@@ -64,9 +91,12 @@ impl Console {
         Ok(console)
     }
 
-    /// Queues a transcript line for standard output. Never blocks.
+    /// Queues a transcript line. Never blocks.
     pub fn print(&self, line: String) {
-        self.enqueue(Output::Stdout(line));
+        match self.format {
+            LogFormat::Text => self.enqueue(Output::Stdout(line)),
+            LogFormat::Json => info!(target: TRANSCRIPT, "{line}"),
+        }
     }
 
     /// Waits up to 1 s for all queued output to be printed.
@@ -81,11 +111,14 @@ impl Console {
     }
 
     fn subscriber(&self, filter: Targets) -> impl Subscriber + use<> {
-        let console = self.clone();
-        let layer = tracing_subscriber::fmt::layer()
-            .event_format(DiagnosticFormat)
-            .with_writer(move || DiagnosticWriter(console.clone()));
-        tracing_subscriber::registry().with(filter).with(layer)
+        let layer = |console: Self| {
+            tracing_subscriber::fmt::layer().with_writer(move || DiagnosticWriter(console.clone()))
+        };
+        let layer = match self.format {
+            LogFormat::Text => layer(self.clone()).event_format(DiagnosticFormat).boxed(),
+            LogFormat::Json => layer(self.clone()).json().flatten_event(true).boxed(),
+        };
+        tracing_subscriber::registry().with(filter.with_target(TRANSCRIPT, Level::INFO)).with(layer)
     }
 }
 
@@ -93,6 +126,7 @@ impl Console {
 ///
 /// Waits at most 1 s, so that a paused terminal or a full pipe cannot keep the process alive.
 pub fn print_fatal(line: String) {
+    let line = if IS_JSON.load(Ordering::Relaxed) { fatal_json(&line) } else { line };
     let (printed, done) = sync_channel(1);
     let print = move || {
         let _ = writeln!(io::stderr(), "{line}");
@@ -105,11 +139,21 @@ pub fn print_fatal(line: String) {
     }
 }
 
+/// Formats a fatal line like the subscriber's JSON events.
+fn fatal_json(line: &str) -> String {
+    let mut timestamp = String::new();
+    let _ = SystemTime.format_time(&mut format::Writer::new(&mut timestamp));
+    let message = line.strip_prefix("error: ").unwrap_or(line);
+    json!({ "timestamp": timestamp, "level": "ERROR", "message": message, "target": "fatal" })
+        .to_string()
+}
+
 /// Prints `error` and ends the process at once, from any thread.
 pub fn exit_with(error: &StartupError) -> ! {
     print_fatal(format!("error: {error}"));
     std::process::exit(error.exit.into());
 }
+
 /// Parses the value of `RUST_LOG`. Modules that it does not cover log at level `info`.
 fn parse_filter(directives: &str) -> Result<Targets, ParseError> {
     let filter = if directives.is_empty() { Targets::new() } else { directives.parse()? };
@@ -174,7 +218,8 @@ mod tests {
     /// Runs `log` with no thread draining the queue, and returns the queued diagnostics.
     fn diagnostics(directives: &str, log: impl FnOnce()) -> Vec<String> {
         let (queue, outputs) = sync_channel(QUEUED_LINES_MAX);
-        let subscriber = Console { queue }.subscriber(parse_filter(directives).unwrap());
+        let subscriber = Console { queue, format: LogFormat::Text }
+            .subscriber(parse_filter(directives).unwrap());
         tracing::subscriber::with_default(subscriber, log);
         let text = |output| match output {
             Output::Stderr(line) => String::from_utf8(line).unwrap(),

@@ -9,6 +9,7 @@
 //! | [`transport`] | connections between nodes |
 //! | [`inbox`] | the driver's input queue |
 //! | [`storage`] | the data directory: recovery and the writer thread |
+//! | [`metrics`] | counters, histograms, and the history of events and load |
 //! | [`net`] | addresses, the listener, connection limits, WebSocket framing |
 //! | [`clock`] | a monotonic clock that also counts suspended time |
 //! | [`console`], [`background`], [`error`] | output, low-priority threads, startup errors |
@@ -28,6 +29,7 @@ pub mod clock;
 pub mod console;
 pub mod error;
 pub mod inbox;
+pub mod metrics;
 pub mod net;
 pub mod node;
 pub mod storage;

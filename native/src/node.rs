@@ -10,6 +10,7 @@ pub mod driver;
 mod init;
 pub mod loader;
 mod memory;
+mod monitor;
 pub mod options;
 mod systemd;
 pub mod transcript;
@@ -20,6 +21,7 @@ use crate::clock::Clock;
 use crate::console::{Console, print_fatal};
 use crate::error::StartupError;
 use crate::inbox::Inbox;
+use crate::metrics::Metrics;
 use crate::net::address::{host_and_port, is_loopback};
 use crate::net::listener::Listener;
 use crate::storage::bootstrap_marker;
@@ -38,6 +40,7 @@ use raft_core::id::Incarnation;
 use raft_core::raft::membership::{Configuration, Member};
 use raft_core::replica::Replica;
 use raft_core::request::Request;
+use raft_core::telemetry::bundle::NodeSettings;
 use raft_core::wal::{SEGMENT_BYTES, Wal};
 use std::io::{self, Write as _};
 use std::process::ExitCode;
@@ -93,8 +96,8 @@ pub fn main() -> ExitCode {
 /// port conflict changes nothing.
 fn run(options: &NodeOptions) -> Result<(), StartupError> {
     let clock = Clock::start();
+    let console = Console::start(options.log_format).map_err(cannot_start)?;
     let mut listener = Listener::bind(&options.bind)?;
-    let console = Console::start().map_err(cannot_start)?;
     let mut data_loss = None;
     loop {
         let runtime = new_runtime()?;
@@ -143,12 +146,14 @@ async fn run_incarnation(
     let identity = opened.identity.clone();
     let node = Arc::new(LocalNode {
         cluster_version_max: options.cluster_version_max,
+        metrics: Arc::new(Metrics::new(settings(options, listener))),
         ..LocalNode::new(identity, start, options.address.clone(), inbox)
     });
     let api = Arc::new(Api::new(node.clone(), &addresses, random()?));
     let has_quarantined_files = opened.has_quarantined_files;
     let snapshot = opened.snapshot.take();
-    let (replica, writer, disk_state, thread) = restore(options, opened, clock, is_marked)?;
+    let (replica, writer, disk_state, thread) =
+        restore(options, opened, clock, is_marked, &node.metrics)?;
     *writer_thread = Some(thread);
 
     if data_loss.is_none() {
@@ -197,6 +202,25 @@ async fn run_incarnation(
     tokio::select! {
         () = shut_down => Ok(Exit::Graceful),
         () = signals.received() => Ok(Exit::Forced),
+    }
+}
+
+/// The settings that the node reports to clients. They must not include secrets.
+fn settings(options: &NodeOptions, listener: &Listener) -> NodeSettings {
+    let NodeOptions { timing, history_retention, .. } = options;
+    NodeSettings {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        cluster_version_max: options.cluster_version_max,
+        bind: options.bind.clone(),
+        is_loopback_only: listener.is_loopback_only(),
+        data_dir: options.data_dir.display().to_string(),
+        no_bootstrap: options.no_bootstrap,
+        election_timeout_ms: timing.election_timeout_min.as_millis() as u64,
+        heartbeat_interval_ms: timing.heartbeat_interval.as_millis() as u64,
+        read_lease_drift_percent: timing.read_lease_drift_percent,
+        history_retention_ms: history_retention.age.map(|age| age.as_millis() as u64),
+        history_retention_bytes: history_retention.bytes,
+        slow_request_ms: options.slow_request_ms,
     }
 }
 
@@ -276,6 +300,7 @@ fn restore(
     opened: Opened,
     clock: Clock,
     is_marked: bool,
+    metrics: &Metrics,
 ) -> Result<(Replica, WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>), StartupError> {
     let Opened { dir, identity, durable, replayed, spares, .. } = opened;
     let Identity { node, incarnation, .. } = identity;
@@ -283,7 +308,8 @@ fn restore(
     let wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &replayed);
     let current = replayed.tail.segments.last().map(|(number, _)| *number);
     let (writer, disk_state, thread) =
-        writer::start(dir, wal, current, spares, limits.writes_max).map_err(cannot_start)?;
+        writer::start(dir, wal, current, spares, limits.writes_max, metrics.fsyncs.clone())
+            .map_err(cannot_start)?;
     // An earlier start without --no-bootstrap may have stored the initial members.
     let must_wait = options.no_bootstrap
         && !is_marked

@@ -19,10 +19,13 @@ pub mod probe;
 pub mod registry;
 
 use crate::inbox::Inbox;
+use crate::metrics::Metrics;
 use crate::storage::identity::Identity;
 use raft_core::id::{NodeId, StartId, Term};
 use raft_core::store::command::CLUSTER_VERSION_MAX;
+use raft_core::telemetry::bundle::NodeSettings;
 use registry::PeerRegistry;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::time::Duration;
 use tokio::sync::{SetOnce, watch};
@@ -62,6 +65,8 @@ pub struct LocalNode {
     pub inbox: Inbox,
     /// The peers that are connected to this node.
     pub peers: PeerRegistry,
+    /// What the node measures about itself.
+    pub metrics: Arc<Metrics>,
     /// The highest index known to be committed, which may be beyond the local log. Clients start
     /// their sessions at this index.
     pub known_commit: AtomicU64,
@@ -95,6 +100,7 @@ impl LocalNode {
             address,
             inbox,
             peers: PeerRegistry::default(),
+            metrics: Arc::new(Metrics::new(NodeSettings::default())),
             known_commit: AtomicU64::new(0),
             revision: AtomicU64::new(1),
             compact_revision: AtomicU64::new(0),

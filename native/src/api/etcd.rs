@@ -26,6 +26,8 @@ mod maintenance;
 mod queue;
 mod watch;
 
+pub use gateway::calls;
+
 use crate::api::Api;
 use axum::Router;
 use axum::body::Body;

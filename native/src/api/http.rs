@@ -10,7 +10,7 @@ mod watch;
 
 pub use body::discard_request;
 
-use crate::api::{Api, page};
+use crate::api::{Api, monitoring, page};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
@@ -46,6 +46,7 @@ pub fn router(api: Arc<Api>) -> Router {
         .route("/v1/watch/", read_only(get(serve_watch)))
         .route("/v1/watch/{*key}", read_only(get(serve_watch)))
         .route("/v1/status", read_only(get(status)))
+        .route("/metrics", read_only(get(metrics)))
         .route("/livez", read_only(get(liveness)))
         .route("/readyz", read_only(get(readiness)))
         .with_state(api)
@@ -108,6 +109,10 @@ async fn status(State(api): State<Arc<Api>>) -> HttpResponse {
     }))
 }
 
+async fn metrics(State(api): State<Arc<Api>>) -> HttpResponse {
+    content(monitoring::CONTENT_TYPE, monitoring::metrics(api).await)
+}
+
 /// The Content-Security-Policy of the page. It may run its own code and connect to any host, since
 /// nodes can join after it was loaded. It uses `http:` to poll whether a node is back.
 const PAGE_CSP: &str = "default-src 'none'; script-src 'self' 'wasm-unsafe-eval'; \
@@ -116,8 +121,8 @@ const PAGE_CSP: &str = "default-src 'none'; script-src 'self' 'wasm-unsafe-eval'
 
 fn page(path: &str, accepts_gzip: bool) -> HttpResponse {
     let Some(file) = page::file(path, accepts_gzip) else {
-        let message =
-            "no such page; try /, /v1/kv/KEY, /v1/watch/KEY, /v1/status, /livez or /readyz";
+        let message = "no such page; try /, /v1/kv/KEY, /v1/watch/KEY, /v1/status, /metrics, \
+                       /livez or /readyz";
         return error_response(StatusCode::NOT_FOUND, "no_such_page", message);
     };
     let mut response = content(file.content_type, file.bytes);

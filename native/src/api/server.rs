@@ -235,6 +235,7 @@ impl Connection {
     ) -> Result<HttpResponse, Infallible> {
         let _unanswered = self.unanswered.subscribe();
         let (is_http2, is_grpc) = (request.version() == Version::HTTP_2, http::is_grpc(&request));
+        let timer = self.shared.api.methods.start(&request);
         let mut request = request.map(Body::new);
         let mut response = match self.admit(&request).and_then(|()| self.upgrade(&mut request)) {
             Ok(Some(switching)) => switching,
@@ -246,6 +247,9 @@ impl Connection {
                 rejection(&error)
             }
         };
+        if let Some(timer) = timer {
+            timer.finish(&response);
+        }
         if is_grpc {
             return Ok(response);
         }
@@ -275,7 +279,7 @@ impl Connection {
         let Api { hosts, limits, .. } = &*self.shared.api;
         let path = request.uri().path();
         // A prober may not know the node's host name, and a node at its client limit is healthy.
-        if matches!(path, "/livez" | "/readyz" | "/health" | "/version") {
+        if matches!(path, "/livez" | "/readyz" | "/health" | "/version" | "/metrics") {
             return Ok(());
         }
         let allowed = hosts.check_request(request);

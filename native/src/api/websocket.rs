@@ -7,8 +7,11 @@
 mod size;
 
 use crate::api::Api;
+use crate::api::methods::Batch;
+use crate::api::monitoring::{self, Query};
 use crate::api::observers::{Subscription, next_report};
 use crate::inbox::{Inbound, Replies, WatchStream};
+use crate::metrics::requests::{Outcome, Series};
 use crate::net::websocket::{
     self, ConnectionError, Encoding, PingLimiter, Socket, invalid, with_send_timeout,
 };
@@ -92,11 +95,13 @@ async fn handshake(api: &Api, socket: &mut Socket) -> Result<Encoding, Connectio
 
 /// A client connection after the handshake.
 struct Connection<'a> {
-    api: &'a Api,
+    api: &'a Arc<Api>,
     /// The encoding of the client's hello, used for all responses.
     encoding: Encoding,
     /// The requests in flight, by id.
-    in_flight: HashMap<u64, InFlight>,
+    in_flight: HashMap<u64, InFlight<'a>>,
+    /// When the current batch of requests was read. One clock reading serves them all.
+    read_at: std::time::Instant,
     in_flight_bytes: usize,
     replies: Replies,
     responses: mpsc::Receiver<(u64, Response)>,
@@ -107,27 +112,30 @@ struct Connection<'a> {
     pings: PingLimiter,
 }
 
-#[derive(Default)]
-struct InFlight {
+struct InFlight<'a> {
     /// What the request counts for against [`IN_FLIGHT_BYTES_MAX`].
     bytes: usize,
     is_write: bool,
+    series: &'a Series,
+    read_at: std::time::Instant,
 }
 
 /// What a client has sent.
 enum Received {
     Request(u64, Request),
     Watch(WatchRequest),
+    Query(Query),
     Nothing,
 }
 
 impl<'a> Connection<'a> {
-    fn new(api: &'a Api, encoding: Encoding) -> Self {
+    fn new(api: &'a Arc<Api>, encoding: Encoding) -> Self {
         let (replies, responses) = mpsc::channel(IN_FLIGHT_MAX);
         Self {
             api,
             encoding,
             in_flight: HashMap::new(),
+            read_at: std::time::Instant::now(),
             in_flight_bytes: 0,
             replies,
             responses,
@@ -194,6 +202,8 @@ impl<'a> Connection<'a> {
         mut received: Option<Result<Message, tungstenite::Error>>,
     ) -> Result<(), ConnectionError> {
         let mut requests = Vec::with_capacity(BATCH_CAPACITY);
+        let mut query = None;
+        self.read_at = std::time::Instant::now();
         let result = loop {
             match self.read_request(socket, received) {
                 Ok(Received::Request(id, request)) => requests.push((id, request)),
@@ -204,6 +214,10 @@ impl<'a> Connection<'a> {
                     if let Some(watch) = &self.watch {
                         watch.send(request).await;
                     }
+                    break Ok(());
+                }
+                Ok(Received::Query(received)) => {
+                    query = Some(received);
                     break Ok(());
                 }
                 Ok(Received::Nothing) => {}
@@ -222,6 +236,11 @@ impl<'a> Connection<'a> {
         if !requests.is_empty() || self.subscription.is_some() {
             let replies = self.replies.clone();
             self.api.node.inbox.send(Inbound::Client { requests, replies }).await;
+        }
+        if let Some(query) = query
+            && let Some(message) = monitoring::answer(self.api, query, self.encoding).await
+        {
+            with_send_timeout(self.send_timeout(), socket.send(message)).await?;
         }
         result
     }
@@ -242,7 +261,12 @@ impl<'a> Connection<'a> {
                 websocket::refund(socket, bytes);
                 let bytes = bytes + size::reserved_bytes(&request, self.api.node.inbox.limits());
                 let is_write = matches!(request, Request::Write { .. });
-                if self.in_flight.insert(id, InFlight { bytes, is_write }).is_some() {
+                let (series, read_at) = (self.api.methods.websocket(&request), self.read_at);
+                if self
+                    .in_flight
+                    .insert(id, InFlight { bytes, is_write, series, read_at })
+                    .is_some()
+                {
                     let reason = format!("request id {id} is already in flight; use unique ids");
                     return Err(ConnectionError::Protocol(Error::Invalid { reason }));
                 }
@@ -257,6 +281,14 @@ impl<'a> Connection<'a> {
             Some((Frame::Watch(request), _)) => {
                 websocket::refund(socket, bytes);
                 Ok(Received::Watch(request))
+            }
+            Some((Frame::GetHistory { since }, _)) => {
+                websocket::refund(socket, bytes);
+                Ok(Received::Query(Query::History(since)))
+            }
+            Some((Frame::GetDiagnostics, _)) => {
+                websocket::refund(socket, bytes);
+                Ok(Received::Query(Query::Diagnostics))
             }
             Some((Frame::Observe, _)) => {
                 self.subscription =
@@ -279,8 +311,13 @@ impl<'a> Connection<'a> {
         mut watched: Option<WatchResponse>,
     ) -> Result<(), ConnectionError> {
         let limit = self.send_timeout();
+        let mut measured = Batch::new(std::time::Instant::now());
         for (id, mut response) in ready.drain(..) {
-            let InFlight { bytes, is_write } = self.in_flight.remove(&id).unwrap_or_default();
+            let Some(InFlight { bytes, is_write, series, read_at }) = self.in_flight.remove(&id)
+            else {
+                continue;
+            };
+            measured.add(series, read_at, Outcome::of(&response));
             self.in_flight_bytes -= bytes;
             if !size::fits(&response) {
                 response = Err(size::replace(response, is_write).await);
@@ -288,6 +325,7 @@ impl<'a> Connection<'a> {
             let frame = websocket::encode(&Frame::Response { id, response }, self.encoding);
             with_send_timeout(limit, socket.feed(frame)).await?;
         }
+        drop(measured);
         let Some(watch) = &mut self.watch else {
             return with_send_timeout(limit, socket.flush()).await;
         };

@@ -1,7 +1,7 @@
 //! Command-line definition and help texts of `raft-cli`.
 
 use super::values::{lease_id, node_id, revision, seconds, ttl};
-use super::{bench, events, lease, lock, member, txn, watch};
+use super::{bench, bundle, doctor, events, lease, lock, member, txn, watch};
 use crate::error::StartupError;
 use crate::net::address::Addresses;
 use clap::error::ErrorKind;
@@ -9,6 +9,7 @@ use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 use raft_core::id::{LeaseId, NodeId, Revision};
 use std::ffi::OsString;
+use std::path::PathBuf;
 use std::time::Duration;
 
 const EXAMPLES: &str = "\
@@ -85,6 +86,7 @@ The whole list shows the store at one revision.";
 const STATUS_EXAMPLES: &str = "\
 Examples:
   raft-cli status
+  raft-cli status --verbose
   raft-cli --json status
 Exits with 0 if any node responds, even without a quorum. Scripts can check the JSON field
 `problem`, which is null if there is a leader and every node is reachable and healthy.";
@@ -224,7 +226,20 @@ pub(super) enum Command {
     },
     /// Show the status of every node
     #[command(after_help = STATUS_EXAMPLES)]
-    Status,
+    Status {
+        /// Also show each node's lag, size and version
+        #[arg(long, short)]
+        verbose: bool,
+    },
+    /// Check the cluster's health and setup, and say what to do about each problem
+    #[command(after_help = doctor::EXAMPLES)]
+    Doctor,
+    /// Save every node's status, metrics and recent events, without keys or values
+    #[command(after_help = bundle::EXAMPLES)]
+    Bundle {
+        /// The JSON file to write
+        file: PathBuf,
+    },
     /// List or change the cluster's members
     #[command(subcommand, after_help = member::EXAMPLES)]
     Member(member::Command),

@@ -179,6 +179,19 @@ pub(super) fn event_name(item: &Item) -> &'static str {
     if item.value.is_some() { "put" } else { "delete" }
 }
 
+/// Formats "node 1 and node 2", or returns `None` if there are no nodes.
+pub(super) fn list_nodes(nodes: impl IntoIterator<Item = NodeId>) -> Option<String> {
+    nodes.into_iter().map(|id| format!("node {id}")).reduce(|all, next| all + " and " + &next)
+}
+
+/// Formats a number of bytes, such as `1.5 MiB`.
+pub(super) fn size(bytes: u64) -> String {
+    let power = (bytes.max(1).ilog2() / 10).min(4);
+    let unit = ["B", "KiB", "MiB", "GiB", "TiB"][power as usize];
+    let decimals = usize::from(power > 0);
+    format!("{:.decimals$} {unit}", bytes as f64 / (1_u64 << (10 * power)) as f64)
+}
+
 /// Escapes bytes unambiguously, so that the result contains no tabs or line breaks.
 pub(super) fn escape(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());

@@ -1,7 +1,7 @@
 //! `raft-cli status`. Every node is queried directly, so the command works without a quorum.
 
 use super::error::CliError;
-use super::output::{Output, print};
+use super::output::{Output, list_nodes, print, size};
 use crate::client::{self, ClientError};
 use futures_util::future::join_all;
 use raft_core::error::Error;
@@ -10,6 +10,7 @@ use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::event::RoleName;
 use raft_core::raft::membership::{Configuration, Member};
 use raft_core::request::Status;
+use raft_core::telemetry::bundle::NodeReport;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 use std::time::Duration;
@@ -33,18 +34,27 @@ struct NodeStatus {
     /// [`Incarnation::UNKNOWN`] if the node did not respond.
     incarnation: Incarnation,
     result: Result<Status, ClientError>,
+    /// The version of raft-kv, if it was asked for and the node gave it.
+    version: Option<String>,
 }
 
 pub(super) async fn run(
     addresses: &[String],
     timeout: Duration,
+    verbose: bool,
     output: &Output,
 ) -> Result<(), CliError> {
-    let cluster = ClusterStatus::fetch(addresses, timeout).await?;
+    let mut cluster = ClusterStatus::fetch(addresses, timeout).await?;
+    if verbose {
+        cluster.fetch_versions(timeout.min(STATUS_TIMEOUT)).await;
+    }
     if output.json {
-        output.json(&cluster.to_json())?;
+        output.json(&cluster.to_json(verbose))?;
     } else {
         cluster.print()?;
+        if verbose {
+            cluster.print_table()?;
+        }
         cluster.print_unready();
     }
     if cluster.most_recent().is_some() { Ok(()) } else { cluster.fail() }
@@ -106,9 +116,35 @@ impl ClusterStatus {
             }
             let result = result.map(|(_, status)| status);
             let id = result.as_ref().map_or(NodeId(position), |status| status.node);
-            self.nodes.push(NodeStatus { id, address: address.clone(), incarnation, result });
+            self.nodes.push(NodeStatus {
+                id,
+                address: address.clone(),
+                incarnation,
+                result,
+                version: None,
+            });
         }
         Ok(())
+    }
+
+    async fn fetch_versions(&mut self, timeout: Duration) {
+        let up = self.nodes.iter_mut().filter(|node| node.result.is_ok());
+        join_all(up.map(|node| async move {
+            let fetched = client::diagnostics(&node.address, timeout).await;
+            node.version = fetched.ok().map(|(diagnostics, _)| diagnostics.settings.version);
+        }))
+        .await;
+    }
+
+    /// Each node's status or error, as the start of its part of a bundle.
+    pub(super) fn reports(&self) -> impl Iterator<Item = NodeReport> {
+        self.nodes.iter().map(|node| NodeReport {
+            node: node.id,
+            address: node.address.clone(),
+            error: node.result.as_ref().err().map(ClientError::reason),
+            status: node.result.as_ref().ok().cloned(),
+            ..NodeReport::default()
+        })
     }
 
     fn statuses(&self) -> impl Iterator<Item = &Status> {
@@ -146,7 +182,7 @@ impl ClusterStatus {
     }
 
     /// Explains why the cluster cannot serve requests, or returns `None` if it appears available.
-    fn outage(&self) -> Option<String> {
+    pub(super) fn outage(&self) -> Option<String> {
         if let Some(id) = self.foreign_node() {
             return Some(format!(
                 "Node {id} belongs to another cluster that was bootstrapped with the same \
@@ -318,6 +354,48 @@ impl ClusterStatus {
         })
     }
 
+    /// How many entries a node lacks, as the leader sees it. That is one node's view at one moment,
+    /// and covers nodes that are down. Without a leader, the nodes' logs are compared.
+    fn replication_lag(&self, id: NodeId) -> Option<u64> {
+        let seen_by_leader = self.leader().and_then(|leader| {
+            let follower = leader.followers.iter().find(|follower| follower.node == id)?;
+            follower.last_contact_ms?;
+            Some(leader.last_index.0.saturating_sub(follower.match_index.0))
+        });
+        seen_by_leader.or_else(|| self.lag(id))
+    }
+
+    /// Prints the table of `--verbose`.
+    fn print_table(&self) -> io::Result<()> {
+        let header = ["NODE", "ADDRESS", "VERSION", "TERM", "LAG", "CONTACT", "KEYS", "SIZE"];
+        let mut rows = vec![header.map(str::to_owned)];
+        for node in &self.nodes {
+            let status = node.result.as_ref().ok();
+            let mut followers = self.leader().into_iter().flat_map(|leader| &leader.followers);
+            let contact = followers.find(|it| it.node == node.id).and_then(|it| it.last_contact_ms);
+            let cells = [
+                Some(node.id.to_string()),
+                Some(node.address.clone()),
+                node.version.clone(),
+                status.map(|status| status.term.to_string()),
+                self.replication_lag(node.id).map(|lag| lag.to_string()),
+                contact.map(|ms| format!("{ms} ms ago")),
+                status.map(|status| status.keys.to_string()),
+                status.map(|status| size(status.store.bytes)),
+            ];
+            rows.push(cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned())));
+        }
+        let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
+        print(|out| {
+            writeln!(out)?;
+            rows.iter().try_for_each(|row| {
+                let padded = |(column, cell)| format!("{cell:<0$}", width(column));
+                let cells: Vec<String> = row.iter().enumerate().map(padded).collect();
+                writeln!(out, "  {}", cells.join("  ").trim_end())
+            })
+        })
+    }
+
     /// Explains on standard error why nodes are not ready, unless an outage explains it already.
     fn print_unready(&self) {
         for status in self.statuses().filter(|_| self.outage().is_none()) {
@@ -327,13 +405,20 @@ impl ClusterStatus {
         }
     }
 
-    fn to_json(&self) -> Value {
+    fn to_json(&self, verbose: bool) -> Value {
         let nodes = self.nodes.iter().map(|node| match &node.result {
             Ok(status) => json!({ "node": node.id, "address": node.address, "status": status }),
             Err(failure) => {
                 let error = json!({ "code": failure.code(), "message": failure.to_string() });
                 json!({ "node": node.id, "address": node.address, "error": error })
             }
+        });
+        let nodes = nodes.zip(&self.nodes).map(|(mut object, node)| {
+            if verbose {
+                object["version"] = json!(node.version);
+                object["lag"] = json!(self.replication_lag(node.id));
+            }
+            object
         });
         json!({
             "nodes": nodes.collect::<Vec<Value>>(),
@@ -343,11 +428,6 @@ impl ClusterStatus {
             "problem": self.outage().or_else(|| self.degradation()),
         })
     }
-}
-
-/// Formats "node 1 and node 2", or returns `None` if there are no nodes.
-fn list_nodes(nodes: impl IntoIterator<Item = NodeId>) -> Option<String> {
-    nodes.into_iter().map(|id| format!("node {id}")).reduce(|all, next| all + " and " + &next)
 }
 
 /// Joins the sentences that are present.

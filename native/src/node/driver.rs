@@ -13,6 +13,7 @@ use crate::console::{Console, exit_with};
 use crate::error::StartupError;
 use crate::inbox::{INBOX_CAPACITY, Inbound, Inputs, Replies};
 use crate::node::loader::SnapshotLoader;
+use crate::node::monitor::{Monitor, RequestKind};
 use crate::node::transcript::Transcript;
 use crate::storage::identity::Identity;
 use crate::storage::recovery::{RecoveryError, unsupported_error};
@@ -48,6 +49,7 @@ pub struct Driver {
     links: Links,
     console: Console,
     transcript: Transcript,
+    monitor: Monitor,
     /// The disk state that the replica was last told about.
     reported: DiskState,
     /// Set if the node started with a snapshot, which is loaded in the background.
@@ -61,7 +63,7 @@ pub struct Driver {
     batcher: Batcher,
     /// The request id and reply channel of each request in flight. The replica bounds their number
     /// and responds to every one.
-    in_flight: HashMap<Ticket, (u64, Replies)>,
+    in_flight: HashMap<Ticket, (u64, Replies, RequestKind)>,
     /// The response channel of each open watch stream.
     watch_streams: HashMap<Ticket, mpsc::UnboundedSender<WatchResponse>>,
 }
@@ -79,7 +81,9 @@ impl Driver {
     ) -> Self {
         let node = api.node.clone();
         let configuration = replica.raft().configuration().clone();
+        let silence = node.inbox.timing().election_timeout_min;
         let mut driver = Self {
+            monitor: Monitor::new(node.metrics.clone(), replica.raft(), silence, clock.now()),
             links: Links::new(&node),
             transcript: Transcript::new(&node.identity, &configuration),
             node,
@@ -141,6 +145,7 @@ impl Driver {
             }
             let wake_at = deadline
                 .min(self.api.observers.deadline(&self.next_report))
+                .min(self.monitor.deadline())
                 .min(self.batcher.deadline());
             timer.as_mut().reset(self.clock.timer(wake_at));
             tokio::select! {
@@ -227,7 +232,7 @@ impl Driver {
             for (id, request) in requests {
                 let ticket = Ticket(self.next_ticket);
                 self.next_ticket = self.next_ticket.wrapping_add(1);
-                self.in_flight.insert(ticket, (id, replies.clone()));
+                self.in_flight.insert(ticket, (id, replies.clone(), RequestKind::of(&request)));
                 self.replica
                     .step(now, Input::Client { ticket, caller: Caller::Anonymous, request });
             }
@@ -241,6 +246,10 @@ impl Driver {
         self.api.observers.publish(&mut self.next_report, &effects, now, build_report);
         let Effects { write, send, reply, watch, jobs, events, dropped } = effects;
         self.publish_state();
+        if now >= self.monitor.deadline() {
+            self.monitor.poll(now, &self.replica.status());
+        }
+        self.monitor.on_effects(now, &events, self.replica.raft());
         jobs.into_iter().for_each(|job| self.start_job(job));
         if !dropped.is_empty() {
             // Freeing a large state is slow. It happens here only if no thread can be spawned.
@@ -255,7 +264,8 @@ impl Driver {
         }
         for (ticket, response) in reply {
             // Sending fails if the client has disconnected.
-            if let Some((id, replies)) = self.in_flight.remove(&ticket) {
+            if let Some((id, replies, kind)) = self.in_flight.remove(&ticket) {
+                self.monitor.on_response(kind, &response);
                 let _ = replies.try_send((id, response));
             }
         }

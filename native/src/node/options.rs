@@ -3,6 +3,7 @@
 mod retention;
 mod sources;
 
+use crate::console::LogFormat;
 use crate::error::StartupError;
 use crate::net::address::{Address, Addresses, parse_bind_address};
 use clap::error::ErrorKind;
@@ -120,6 +121,15 @@ struct Args {
     #[arg(long, value_name = "DURATION|SIZE", value_delimiter = ',')]
     history_retention: Vec<Bound>,
 
+    /// With `json`, every line of output is a JSON object with a timestamp, on standard error
+    #[arg(long, value_name = "FORMAT", value_enum, default_value = "text")]
+    log_format: LogFormat,
+
+    /// Log requests that take at least MS milliseconds, at most one per second and without their
+    /// keys or values. 0 turns this off
+    #[arg(long, value_name = "MS", default_value_t = 500)]
+    slow_request: u64,
+
     /// For tests of upgrades: act as a build that supports cluster versions up to this one
     #[arg(long, hide = true, default_value_t = CLUSTER_VERSION_MAX)]
     test_cluster_version: u32,
@@ -204,6 +214,10 @@ pub struct NodeOptions {
     pub timing: Timing,
     /// How much history this node keeps while it is the leader.
     pub history_retention: Retention,
+    /// The format of the node's output.
+    pub log_format: LogFormat,
+    /// Requests that take at least this long are logged, unless it is 0.
+    pub slow_request_ms: u64,
     /// The highest cluster version that the node supports.
     pub cluster_version_max: u32,
 }
@@ -293,6 +307,8 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         data_dir,
         timing,
         history_retention,
+        log_format: args.log_format,
+        slow_request_ms: args.slow_request,
         cluster_version_max: args.test_cluster_version,
     })))
 }

@@ -8,6 +8,7 @@
 use crate::background;
 use crate::console::exit_with;
 use crate::error::StartupError;
+use crate::metrics::histogram::Histogram;
 use crate::storage::datadir::{DataDir, is_full};
 use crate::storage::live_files::{Fingerprint, LiveFiles};
 use crate::storage::name::{IDENTITY, Name};
@@ -100,7 +101,7 @@ impl WriterHandle {
 /// Starts the writer thread, with `current` as the segment in which the log ends.
 ///
 /// At most `writes_max` writes may be in flight. After the returned [`WriterHandle`] is dropped,
-/// the thread finishes the queued writes and exits.
+/// the thread finishes the queued writes and exits. It times the log's fsyncs in `fsyncs`.
 ///
 /// # Errors
 /// The current segment cannot be opened, or a thread cannot be spawned.
@@ -110,6 +111,7 @@ pub fn start(
     current: Option<u64>,
     spares: Vec<PathBuf>,
     writes_max: usize,
+    fsyncs: Arc<Histogram>,
 ) -> io::Result<(WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>)> {
     let (queue, jobs) = sync_channel(writes_max + 1);
     let (report, state) = watch::channel(DiskState::default());
@@ -127,6 +129,7 @@ pub fn start(
         jobs,
         deferred: VecDeque::new(),
         report,
+        fsyncs,
         snapshot_save: SnapshotSave::Idle,
         is_marked: false,
         has_unsynced: false,
@@ -145,6 +148,7 @@ struct Writer {
     /// Jobs received while waiting for free space.
     deferred: VecDeque<Job>,
     report: watch::Sender<DiskState>,
+    fsyncs: Arc<Histogram>,
     /// The open segments: the current one, and its predecessors until the next fsync.
     segments: BTreeMap<u64, File>,
     live_files: LiveFiles,
@@ -359,7 +363,9 @@ impl Writer {
             return Ok(());
         }
         for (number, file) in &self.segments {
+            let started_at = Instant::now();
             file.sync_data().map_err(|error| Failure::new(&self.dir.segment(*number), error))?;
+            self.fsyncs.record(started_at.elapsed(), 1);
         }
         self.exit_if_files_are_lost();
         self.last_synced = self.last_written;

@@ -1,5 +1,6 @@
 //! Outbound connections to one peer: dialing, reconnecting with backoff, and sending batches.
 
+use crate::metrics::peers::Connected;
 use crate::net::websocket::{
     self, ConnectionError, Encoding, HANDSHAKE_TIMEOUT, Socket, with_send_timeout,
 };
@@ -111,7 +112,8 @@ pub async fn run_main(
                 while queue.try_recv().is_ok() {}
                 *peer.connected() =
                     socket.get_ref().writer().peer_addr().ok().map(|at| (at, address));
-                let failure = send_batches(&mut socket, &mut queue, None).await;
+                let connected = node.metrics.peers.connected(to);
+                let failure = send_batches(&mut socket, &mut queue, None, Some(connected)).await;
                 *peer.connected() = None;
                 failure
             }
@@ -148,7 +150,7 @@ pub async fn run_bulk(
         let mut messages = Vec::new();
         encode_batch(first, stale_at, &mut messages);
         if send_all(&mut socket, messages).await.is_ok() {
-            send_batches(&mut socket, &mut queue, Some(BULK_IDLE_TIMEOUT)).await;
+            send_batches(&mut socket, &mut queue, Some(BULK_IDLE_TIMEOUT), None).await;
         }
     }
 }
@@ -291,14 +293,16 @@ pub(super) async fn send_hello(
 }
 
 /// Sends batches until the connection fails or has been idle for `idle_timeout`. Returns the
-/// reason.
+/// reason. The round trips of the pings are reported to `connected`.
 async fn send_batches(
     socket: &mut Socket,
     queue: &mut mpsc::Receiver<Batch>,
     idle_timeout: Option<Duration>,
+    connected: Option<Connected<'_>>,
 ) -> LinkError {
     let mut batches = Vec::with_capacity(BATCHES_MAX);
     let (mut last_received, mut last_sent) = (Instant::now(), Instant::now());
+    let mut pinged_at = None;
     let mut ping = interval_at(tokio::time::Instant::now() + PING_INTERVAL, PING_INTERVAL);
     loop {
         let mut messages = Vec::new();
@@ -307,6 +311,9 @@ async fn send_batches(
             received = socket.next() => match websocket::decode(received) {
                 Ok(None) => {
                     last_received = Instant::now();
+                    if let (Some(connected), Some(at)) = (&connected, pinged_at.take()) {
+                        connected.record_pong(at, last_received);
+                    }
                     continue;
                 }
                 Ok(Some((Frame::Goodbye(error), _))) => return LinkError::rejected(error),
@@ -320,6 +327,7 @@ async fn send_batches(
                 if idle_timeout.is_some_and(|max| last_sent.elapsed() > max) {
                     return LinkError::network("idle");
                 }
+                pinged_at.get_or_insert_with(Instant::now);
                 let message = Message::Ping(Vec::new().into());
                 messages.push(Outgoing { message, stale_at: None });
             }

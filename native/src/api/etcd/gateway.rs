@@ -132,6 +132,22 @@ async fn serve(State(services): State<Router>, request: Request) -> Response {
     }
 }
 
+/// Every call: its path, its API (`grpc` or `gateway`), and a name such as `KV.Put`.
+pub fn calls() -> Vec<(String, &'static str, String)> {
+    let name = |it: &MethodDescriptor| format!("{}.{}", it.parent_service().name(), it.name());
+    let mut calls = Vec::new();
+    for service in DESCRIPTORS.services() {
+        let path = |it: &MethodDescriptor| format!("/{}/{}", service.full_name(), it.name());
+        calls.extend(service.methods().map(|method| (path(&method), "grpc", name(&method))));
+    }
+    for (path, _) in ROUTES.iter().flat_map(|(_, methods)| *methods) {
+        let Some(method) = find_method(path) else { continue };
+        calls
+            .extend(["v3", "v3beta"].map(|it| (format!("/{it}/{path}"), "gateway", name(&method))));
+    }
+    calls
+}
+
 fn find_method(path: &str) -> Option<MethodDescriptor> {
     ROUTES.iter().find_map(|(service, methods)| {
         let (_, name) = methods.iter().find(|(known, _)| *known == path)?;

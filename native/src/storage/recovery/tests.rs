@@ -98,7 +98,8 @@ fn used_directory(with_snapshot: bool) -> TempDir {
 fn use_directory(directory: TempDir, with_snapshot: bool) -> TempDir {
     let opened = open(directory.path(), &identity(1));
     let wal = Wal::resume(identity(1).owner(), 7, SEGMENT_BYTES, &opened.replayed);
-    let (disk, mut state, thread) = writer::start(opened.dir, wal, None, opened.spares, 4).unwrap();
+    let (disk, mut state, thread) =
+        writer::start(opened.dir, wal, None, opened.spares, 4, Default::default()).unwrap();
     let hard_state = Some(HardState { term: Term(3), vote: None });
     let entries = vec![noop(3), noop(3)];
     let (seq, first) = (WriteSeq(1), Index(1));

@@ -34,7 +34,8 @@ impl Running {
         let recovery::Opened { dir, identity, replayed, spares, .. } = open(path);
         let wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &replayed);
         let current = replayed.tail.segments.last().map(|(number, _)| *number);
-        let (disk, state, thread) = start(dir, wal, current, spares, 4).unwrap();
+        let (disk, state, thread) =
+            start(dir, wal, current, spares, 4, Default::default()).unwrap();
         Self { disk, state, thread }
     }
 

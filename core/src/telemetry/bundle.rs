@@ -1,0 +1,105 @@
+//! What a node tells about its own setup, and the file that `raft-cli bundle` writes. Neither
+//! contains keys, values, user names or secrets.
+
+use crate::id::NodeId;
+use crate::request::Status;
+use crate::telemetry::history::{NodeHistory, UnixTime};
+use serde::{Deserialize, Serialize};
+
+/// The value of [`Bundle::format`] that this build writes.
+pub const BUNDLE_FORMAT: u32 = 1;
+
+/// The state and recent past of a cluster, as one JSON object.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Bundle {
+    /// The version of the file format. Its key tells a bundle from other JSON files.
+    #[serde(rename = "raft_kv_bundle")]
+    pub format: u32,
+    /// When the bundle was made, by the clock of the machine that made it.
+    pub created_at: UnixTime,
+    /// The version of `raft-cli`.
+    pub version: String,
+    /// Every known member, sorted by ID.
+    pub nodes: Vec<NodeReport>,
+}
+
+/// What could be collected from one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeReport {
+    /// The node's ID. If no node responded, its position in the list of addresses.
+    pub node: NodeId,
+    /// The address at which it was queried.
+    pub address: String,
+    /// Why the remaining fields are missing, if any are.
+    pub error: Option<String>,
+    /// Its status.
+    pub status: Option<Status>,
+    /// Its settings and metrics.
+    pub diagnostics: Option<Diagnostics>,
+    /// How far its clock is from the clock of [`Bundle::created_at`].
+    pub clock: Option<ClockOffset>,
+    /// Its history.
+    pub history: Option<NodeHistory>,
+}
+
+/// The difference between a node's wall clock and an observer's.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClockOffset {
+    /// How far the node's clock is ahead. Negative if it is behind.
+    pub ahead_us: i64,
+    /// The largest possible error: half of the round trip of the measurement.
+    pub error_us: u64,
+}
+
+/// A node's setup and its current measurements.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Diagnostics {
+    /// The node's clock when it responded.
+    pub now: UnixTime,
+    /// Its settings.
+    pub settings: NodeSettings,
+    /// Its view of the other members.
+    pub peers: Vec<PeerStatus>,
+    /// Its metrics, as served at `/metrics`.
+    pub metrics: String,
+}
+
+/// The settings with which a node was started, with defaults filled in.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeSettings {
+    /// The version of raft-kv.
+    pub version: String,
+    /// The highest cluster version that the node supports.
+    pub cluster_version_max: u32,
+    /// The address that it listens on.
+    pub bind: String,
+    /// Whether only its own machine can connect.
+    pub is_loopback_only: bool,
+    /// `--data-dir`.
+    pub data_dir: String,
+    /// `--no-bootstrap`.
+    pub no_bootstrap: bool,
+    /// `--election-timeout`.
+    pub election_timeout_ms: u64,
+    /// `--heartbeat-interval`.
+    pub heartbeat_interval_ms: u64,
+    /// `--lease-reads`.
+    pub read_lease_drift_percent: Option<u32>,
+    /// The duration in `--history-retention`.
+    pub history_retention_ms: Option<u64>,
+    /// The size in `--history-retention`.
+    pub history_retention_bytes: Option<u64>,
+    /// `--slow-request`; 0 if slow requests are not logged.
+    pub slow_request_ms: u64,
+}
+
+/// Another member, as one node sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PeerStatus {
+    /// The member.
+    pub node: NodeId,
+    /// Whether the node is in contact with it.
+    pub is_up: bool,
+    /// The median round trip of the last pings, if the current connection has carried one.
+    pub round_trip_us: Option<u64>,
+}

@@ -1,0 +1,178 @@
+//! Maps the requests of each API to the [`Series`] that counts them.
+
+use crate::api::etcd;
+use crate::metrics::requests::{Outcome, Requests, Series};
+use hashbrown::HashMap;
+use hyper::{Method, StatusCode};
+use raft_core::request::Request;
+use raft_core::store::command::{Read, Write};
+use std::sync::Arc;
+use std::time::Instant;
+use tonic::Code;
+
+/// The calls of the etcd API that wait for other clients.
+const BLOCKING_CALLS: [&str; 3] = ["Lock.Lock", "Election.Campaign", "Election.Observe"];
+
+/// Defines a struct with one series per field. The name of a field is its `method` label.
+macro_rules! methods {
+    ($name:ident, $api:literal: $($method:ident),*) => {
+        #[derive(Debug)]
+        struct $name {
+            $($method: Arc<Series>),*
+        }
+
+        impl $name {
+            fn register(requests: &Requests) -> Self {
+                Self { $($method: requests.register($api, stringify!($method), false)),* }
+            }
+        }
+    };
+}
+
+methods!(Http, "http": get, put, delete, watch, status);
+
+methods!(
+    WebSocket, "websocket":
+    set, delete, txn, compact, lease_grant, lease_keep_alive, lease_revoke, lease_read, get, range,
+    history, status, member_change, transfer, other
+);
+
+/// The series of all methods.
+#[derive(Debug)]
+pub struct Methods {
+    websocket: WebSocket,
+    http: Http,
+    /// The calls of gRPC and of the JSON gateway, by path.
+    etcd: HashMap<String, Arc<Series>>,
+}
+
+impl Methods {
+    /// Registers the methods of all APIs.
+    pub fn new(requests: &Requests) -> Self {
+        let register = |(path, api, name): (String, &'static str, String)| {
+            (path, requests.register(api, &name, BLOCKING_CALLS.contains(&name.as_str())))
+        };
+        Self {
+            websocket: WebSocket::register(requests),
+            http: Http::register(requests),
+            etcd: etcd::calls().into_iter().map(register).collect(),
+        }
+    }
+
+    /// The series of a request on a WebSocket connection.
+    pub fn websocket(&self, request: &Request) -> &Series {
+        let methods = &self.websocket;
+        match request {
+            Request::Write { write, .. } => match write {
+                Write::Set { .. } => &methods.set,
+                Write::Delete { .. } => &methods.delete,
+                Write::Txn(_) => &methods.txn,
+                Write::Compact { .. } => &methods.compact,
+                Write::Grant { .. } => &methods.lease_grant,
+                Write::KeepAlive { .. } => &methods.lease_keep_alive,
+                Write::Revoke { .. } => &methods.lease_revoke,
+                _ => &methods.other,
+            },
+            Request::Read { read, .. } => match read {
+                Read::Get { .. } => &methods.get,
+                Read::List { .. } | Read::Range(_) | Read::Scan { .. } => &methods.range,
+                Read::Txn(_) => &methods.txn,
+                Read::History { .. } => &methods.history,
+                Read::Lease { .. } | Read::Leases => &methods.lease_read,
+                _ => &methods.other,
+            },
+            Request::Status => &methods.status,
+            Request::Change { .. } => &methods.member_change,
+            Request::Transfer { .. } => &methods.transfer,
+        }
+    }
+
+    /// Starts to time an HTTP or gRPC request. Probes, scrapes, the page and unknown paths are not
+    /// measured.
+    pub fn start<B>(&self, request: &hyper::Request<B>) -> Option<Timer<'_>> {
+        let (path, http) = (request.uri().path(), &self.http);
+        let series = match *request.method() {
+            Method::POST => self.etcd.get(path)?,
+            Method::GET | Method::HEAD if path.starts_with("/v1/kv/") => &http.get,
+            Method::PUT if path.starts_with("/v1/kv/") => &http.put,
+            Method::DELETE if path.starts_with("/v1/kv/") => &http.delete,
+            Method::GET if path.starts_with("/v1/watch/") => &http.watch,
+            Method::GET if path == "/v1/status" => &http.status,
+            _ => return None,
+        };
+        Some(Timer { series, started_at: Instant::now(), outcome: Outcome::Cancelled })
+    }
+}
+
+/// Times a request. If it is dropped without a response, the request counts as cancelled.
+#[derive(Debug)]
+pub struct Timer<'a> {
+    series: &'a Series,
+    started_at: Instant,
+    outcome: Outcome,
+}
+
+impl Timer<'_> {
+    /// Records the request with the head of its response. A stream thus counts once, when it opens.
+    pub fn finish<B>(mut self, response: &hyper::Response<B>) {
+        // A gRPC call that fails before its first message has its status in the headers.
+        let code = response.headers().get("grpc-status").map(|it| Code::from_bytes(it.as_bytes()));
+        self.outcome = match (code, response.status()) {
+            (Some(Code::Unavailable | Code::ResourceExhausted | Code::Internal), _)
+            | (Some(Code::DeadlineExceeded | Code::DataLoss), _)
+            | (_, StatusCode::TOO_MANY_REQUESTS) => Outcome::Failed,
+            (_, status) if status.is_server_error() => Outcome::Failed,
+            (None | Some(Code::Ok), status) if !status.is_client_error() => Outcome::Ok,
+            _ => Outcome::Rejected,
+        };
+    }
+}
+
+impl Drop for Timer<'_> {
+    fn drop(&mut self) {
+        self.series.record(self.started_at.elapsed(), self.outcome, 1);
+    }
+}
+
+/// Records the responses of one flush of a WebSocket connection. Pipelined requests are read and
+/// answered in batches, so consecutive ones with equal measurements are recorded together.
+#[derive(Debug)]
+pub struct Batch<'a> {
+    now: Instant,
+    /// The series, start time and outcome of the last responses, and their number.
+    run: Option<(&'a Series, Instant, Outcome, u64)>,
+}
+
+impl<'a> Batch<'a> {
+    /// Creates a batch of responses that are sent at `now`.
+    pub fn new(now: Instant) -> Self {
+        Self { now, run: None }
+    }
+
+    /// Adds the response to a request that was read at `started_at`.
+    pub fn add(&mut self, series: &'a Series, started_at: Instant, outcome: Outcome) {
+        match &mut self.run {
+            Some((last, at, result, count))
+                if std::ptr::eq(*last, series) && (*at, *result) == (started_at, outcome) =>
+            {
+                *count += 1;
+            }
+            _ => {
+                self.record_run();
+                self.run = Some((series, started_at, outcome, 1));
+            }
+        }
+    }
+
+    fn record_run(&mut self) {
+        if let Some((series, started_at, outcome, count)) = self.run.take() {
+            series.record(self.now - started_at, outcome, count);
+        }
+    }
+}
+
+impl Drop for Batch<'_> {
+    fn drop(&mut self) {
+        self.record_run();
+    }
+}

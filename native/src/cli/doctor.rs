@@ -1,0 +1,50 @@
+//! `raft-cli doctor`: checks a cluster's health and setup, and says what to do about each problem.
+
+mod checks;
+
+use super::bundle::collect;
+use super::error::CliError;
+use super::output::{Output, print};
+use super::status::ClusterStatus;
+use checks::{Finding, Level};
+use serde_json::json;
+use std::io::Write as _;
+use std::time::Duration;
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  raft-cli doctor
+  raft-cli --json doctor | jq '.checks[] | select(.level != \"ok\")'
+Prints one line per check: OK, WARN or FAIL, what was found, and what to do. The checks change
+nothing and need no quorum. Exits with 1 if a check fails, with 5 if no node responds, and with 0
+if there are only warnings.";
+
+pub(super) async fn run(
+    addresses: &[String],
+    timeout: Duration,
+    output: &Output,
+) -> Result<(), CliError> {
+    let cluster = ClusterStatus::fetch(addresses, timeout).await?;
+    let Some(most_recent) = cluster.most_recent() else { return cluster.fail() };
+    let (nodes, denial) = collect(&cluster, timeout).await;
+    if let Some(denial) = denial {
+        return Err(denial.into());
+    }
+    let findings = checks::run(&checks::Cluster { most_recent, nodes, outage: cluster.outage() });
+    let has_failed = findings.iter().any(|(_, finding)| finding.level == Level::Fail);
+    if output.json {
+        let checks = findings.iter().map(|(check, Finding { level, found, advice })| {
+            json!({ "check": check, "level": level.name(), "found": found, "advice": advice })
+        });
+        output.json(&json!({ "ok": !has_failed, "checks": checks.collect::<Vec<_>>() }))?;
+    } else {
+        print(|out| {
+            findings.iter().try_for_each(|(check, Finding { level, found, advice })| {
+                let level = level.name().to_ascii_uppercase();
+                let advice = advice.as_ref().map_or(String::new(), |advice| format!("; {advice}"));
+                writeln!(out, "{level:<4}  {check:<12}  {found}{advice}")
+            })
+        })?;
+    }
+    if has_failed { Err(CliError::Exit(1)) } else { Ok(()) }
+}

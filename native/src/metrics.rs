@@ -1,0 +1,62 @@
+//! What a node measures about itself, for `/metrics`, its history and `raft-cli doctor`.
+//!
+//! The parts of a node record here from their own threads. Whatever happens per request or per
+//! write is an atomic addition; the locks are taken a few times per second.
+
+pub mod histogram;
+pub mod history;
+pub mod peers;
+pub mod requests;
+
+use histogram::Histogram;
+use history::SharedHistory;
+use peers::Peers;
+use raft_core::telemetry::bundle::NodeSettings;
+use requests::Requests;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+/// The measurements of one node since it started.
+#[derive(Debug)]
+pub struct Metrics {
+    /// The node's settings.
+    pub settings: NodeSettings,
+    /// Client requests, by API and method.
+    pub requests: Requests,
+    /// The time from appending an entry to committing it, while this node is the leader.
+    pub commits: Histogram,
+    /// The duration of the log's fsyncs. Shared with the writer thread.
+    pub fsyncs: Arc<Histogram>,
+    /// The elections that this node has started, not counting pre-votes.
+    pub elections: AtomicU64,
+    /// The terms in which this node has known a leader, not counting the first.
+    pub leader_changes: AtomicU64,
+    /// The snapshots that this node has taken.
+    pub snapshots_taken: AtomicU64,
+    /// The snapshots that it has received from a leader.
+    pub snapshots_installed: AtomicU64,
+    /// The contact with the other members.
+    pub peers: Peers,
+    /// Recent events and samples.
+    pub history: SharedHistory,
+}
+
+impl Metrics {
+    /// Creates the measurements of a node that starts now.
+    pub fn new(settings: NodeSettings) -> Self {
+        let slow = (settings.slow_request_ms > 0).then_some(settings.slow_request_ms);
+        Self {
+            settings,
+            requests: Requests::new(slow.map_or(Duration::MAX, Duration::from_millis)),
+            commits: Histogram::default(),
+            fsyncs: Arc::default(),
+            elections: AtomicU64::new(0),
+            leader_changes: AtomicU64::new(0),
+            snapshots_taken: AtomicU64::new(0),
+            snapshots_installed: AtomicU64::new(0),
+            peers: Peers::default(),
+            history: SharedHistory::default(),
+        }
+    }
+}
