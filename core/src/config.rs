@@ -69,6 +69,10 @@ pub struct Timing {
     /// This is safe only if every clock stays within the bound. With `None`, a quorum confirms
     /// every read and no clock is trusted.
     pub read_lease_drift_percent: Option<u32>,
+    /// How often a leader has the members compare a hash of their stores. A large store is checked
+    /// less often, and a node that has started or installed a snapshot is checked sooner. With
+    /// `None`, this node neither starts nor requests a check, but still takes part in them.
+    pub state_check_interval: Option<Duration>,
 }
 
 impl Default for Timing {
@@ -79,7 +83,7 @@ impl Default for Timing {
 
 impl Timing {
     /// Derives all timeouts from the minimum election timeout and the heartbeat interval. Read
-    /// leases are off.
+    /// leases and state checks are off.
     pub fn new(election_timeout: Duration, heartbeat_interval: Duration) -> Self {
         let election_timeout_max = election_timeout * 2;
         Self {
@@ -93,6 +97,7 @@ impl Timing {
             replica_count_timeout: (election_timeout / 4)
                 .clamp(Duration::from_millis(250), Duration::from_secs(1)),
             read_lease_drift_percent: None,
+            state_check_interval: None,
         }
     }
 

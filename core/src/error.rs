@@ -123,6 +123,9 @@ pub enum Error {
         /// The reason.
         reason: AuthError,
     },
+    /// The node has stopped, because its state differs from the majority's. The request was not
+    /// executed.
+    Diverged,
 }
 
 impl From<AuthError> for Error {
@@ -169,6 +172,7 @@ impl Error {
             Self::TooManyOperations => "too_many_operations",
             Self::ResultOmitted { .. } => "result_omitted",
             Self::Auth { reason } => reason.code(),
+            Self::Diverged => "diverged",
         }
     }
 
@@ -177,7 +181,11 @@ impl Error {
     pub fn is_retriable(&self) -> bool {
         matches!(
             self,
-            Self::NoQuorum | Self::NotLeader { .. } | Self::Overloaded { .. } | Self::Incomplete
+            Self::NoQuorum
+                | Self::NotLeader { .. }
+                | Self::Overloaded { .. }
+                | Self::Incomplete
+                | Self::Diverged
         )
     }
 }
@@ -242,6 +250,11 @@ impl fmt::Display for Error {
                 f,
                 "this node does not have the cluster's data yet; read from another node, or retry \
                  when it has caught up"
+            ),
+            Self::Diverged => write!(
+                f,
+                "this node has stopped, because its state differs from the majority's; use another \
+                 node, and see this one's log"
             ),
             Self::Compacted { compact_revision } => write!(
                 f,

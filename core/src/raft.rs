@@ -103,6 +103,8 @@ pub struct Raft {
     has_followed: bool,
     /// Whether the state machine is still being loaded from the snapshot on disk.
     is_loading: bool,
+    /// Whether the node has stopped for good, because its state machine is wrong.
+    is_diverged: bool,
     /// The request number for the next ReadIndex.
     next_read_index: u64,
     /// The progress of the snapshot being received, if any.
@@ -211,6 +213,7 @@ impl Raft {
             incarnations: Incarnations::default(),
             leader_heard_at: now,
             has_followed: false,
+            is_diverged: false,
             next_read_index: 0,
             incoming_snapshot: None,
             received_chunk: None,
@@ -235,11 +238,21 @@ impl Raft {
         self.is_loading = false;
     }
 
+    /// Stops this node for good, because its state machine differed from a quorum's after entry
+    /// `index`. It steps down and ignores all messages, so it can never send its snapshot.
+    pub fn stop_as_diverged(&mut self, now: Instant, index: Index) {
+        let before = self.begin_step(now);
+        self.is_diverged = true;
+        self.output.events.push(Event::Diverged { index });
+        self.become_follower(self.term(), StepDownReason::Diverged);
+        before.check(self);
+    }
+
     /// Handles a message from the given incarnation of node `from` (Figure 2, "Rules for Servers").
     pub fn step(&mut self, now: Instant, from: NodeId, incarnation: Incarnation, message: Message) {
         let before = self.begin_step(now);
         // A message with our own id was misdelivered, or comes from another incarnation of us.
-        if from == self.id() || self.is_implausible(&message) {
+        if from == self.id() || self.is_implausible(&message) || self.is_diverged {
             return;
         }
         self.check_for_predecessor(from, &message);
@@ -518,6 +531,11 @@ impl Raft {
     /// Whether the state machine is still being loaded from the snapshot on disk.
     pub fn is_loading(&self) -> bool {
         self.is_loading
+    }
+
+    /// Whether the node has [stopped as diverged](Raft::stop_as_diverged).
+    pub fn is_diverged(&self) -> bool {
+        self.is_diverged
     }
 
     /// When the election timeout expires; `None` for a leader. See also [`Raft::can_campaign`].

@@ -11,9 +11,11 @@ mod jobs;
 mod maintenance;
 mod pending;
 mod requests;
+mod state_check;
 mod version;
 
 pub use jobs::{Job, JobResult};
+pub use state_check::StateCheckMessage;
 
 use crate::collections::chunked_vec::ChunkedVec;
 use crate::config::Config;
@@ -28,6 +30,7 @@ use crate::raft::{Output, Raft};
 use crate::replica::jobs::QueryJobs;
 use crate::replica::maintenance::{Maintenance, SUBSCRIPTION};
 use crate::replica::pending::{Origin, Pending};
+use crate::replica::state_check::StateChecks;
 use crate::replica::version::Versions;
 use crate::request::{FollowerStatus, Request, Response, Status, StoreStatus};
 use crate::store::Store;
@@ -119,6 +122,8 @@ pub enum PeerBody {
     /// A follower with watches asks its leader to announce commits without delay, for a few
     /// seconds.
     Subscribe,
+    /// A step in the comparison of the members' stores.
+    StateCheck(StateCheckMessage),
 }
 
 /// Work for the driver. The fields can be handled independently of each other; see the [driver
@@ -175,6 +180,7 @@ pub struct Replica {
     watchers: Watchers,
     maintenance: Maintenance,
     versions: Versions,
+    state_checks: StateChecks,
     /// Whether an [`Input::Snapshot`] is waiting to be handled.
     snapshot_requested: bool,
     /// The latest snapshot. Kept until it has been handed to the driver and no follower needs it.
@@ -210,6 +216,7 @@ impl Replica {
             watchers: Watchers::default(),
             maintenance: Maintenance::default(),
             versions: Versions::default(),
+            state_checks: StateChecks::default(),
             snapshot_requested: false,
             snapshot: None,
             wanted_chunks: BTreeMap::new(),
@@ -283,7 +290,12 @@ impl Replica {
             self.expire_requests();
             return self.urgent_effects();
         }
+        if self.is_diverged() {
+            self.abandon_requests();
+            return self.urgent_effects();
+        }
         self.work_done = 0;
+        self.hash_if_at_target();
         self.apply();
         self.complete_forwards();
         self.raft.step_down_if_removed();
@@ -292,6 +304,7 @@ impl Replica {
         self.collect_garbage();
         self.maybe_snapshot();
         self.propose_maintenance();
+        self.poll_state_check();
         let output = self.raft.output();
         self.handle_output(output);
         self.serve_reads();
@@ -309,7 +322,7 @@ impl Replica {
             || self.pending.has_confirmed_forward(self.applied.index)
             || !self.wanted_chunks.is_empty()
             || self.pending.has_scans();
-        if has_work && !self.raft.is_loading() {
+        if has_work && !self.raft.is_loading() && !self.is_diverged() {
             return self.now;
         }
         self.raft.deadline().min(self.pending.deadline())
@@ -336,6 +349,9 @@ impl Replica {
                 self.effects.reply.extend(reply);
             }
             PeerBody::Subscribe => self.raft.announce_commits_to(from, self.now + SUBSCRIPTION),
+            PeerBody::StateCheck(message) => {
+                self.on_state_check_message(from, incarnation, message)
+            }
         }
     }
 
@@ -439,6 +455,7 @@ impl Replica {
                     self.effects.dropped.push(Dropped::Store(old));
                     self.watchers.on_store_replaced(&self.store, &self.config.limits);
                 }
+                self.state_checks.on_store_replaced(self.config.id);
                 self.set_snapshot(snapshot);
             }
             Ok(_) | Err(_) => self.raft.reject_snapshot(&meta),
@@ -520,6 +537,7 @@ impl Replica {
             configuration: raft.configuration().clone(),
             followers: raft.followers().map(follower).collect(),
             not_ready: raft.not_ready(self.applied.index),
+            state_check: self.state_check_status(),
         }
     }
 
@@ -528,6 +546,7 @@ impl Replica {
     pub fn has_complete_state(&self) -> bool {
         !self.raft.is_loading()
             && !self.raft.is_superseded()
+            && !self.is_diverged()
             && self.applied.index >= self.restored_commit
             && self.raft.is_admitted_by(self.applied.index)
     }

@@ -194,6 +194,35 @@ pub struct Status {
     pub followers: Vec<FollowerStatus>,
     /// Why the node is not ready. Empty if it is.
     pub not_ready: Vec<NotReady>,
+    /// How its store compares with those of the other members.
+    pub state_check: StateCheckStatus,
+}
+
+/// What a node has learned from comparing the hash of its store with the other members'.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StateCheckStatus {
+    /// The result of the latest check that had one.
+    pub result: StateCheckResult,
+    /// The last entry at which a quorum had the same state as this node, or 0 if there has been
+    /// none since the node started.
+    pub verified_index: Index,
+    /// The members whose state is wrong or, without a majority, may be. Can include this node.
+    pub suspects: Vec<NodeId>,
+}
+
+/// The result of a state check. Variant order is part of the wire format: only append.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StateCheckResult {
+    /// No check has had a result since the node started or installed a snapshot.
+    #[default]
+    Unverified,
+    /// A quorum has the same state as this node.
+    Verified,
+    /// Another member's state differs, and no quorum agrees on any. All nodes keep serving.
+    NoMajority,
+    /// A quorum agrees on another state, so this node has stopped.
+    Diverged,
 }
 
 /// A summary of a node's store.

@@ -110,8 +110,9 @@ impl Collector {
             }
         }
         let capacity = MESSAGES_MAX - self.sent.len();
-        self.sent.extend(effects.send.iter().take(capacity).map(SentMessage::of));
-        self.omitted += effects.send.len().saturating_sub(capacity) as u64;
+        let mut sent = effects.send.iter().filter_map(SentMessage::of);
+        self.sent.extend(sent.by_ref().take(capacity));
+        self.omitted += sent.count() as u64;
     }
 
     /// Builds a report of the replica's current state, and resets the collector.
@@ -130,14 +131,16 @@ fn tail(log: &Log) -> Vec<Term> {
 }
 
 impl SentMessage {
-    fn of(envelope: &Envelope) -> Self {
+    /// Returns `None` for the messages of state checks, whose result is part of the status.
+    fn of(envelope: &Envelope) -> Option<Self> {
         let kind = match &envelope.body {
             PeerBody::Raft(message) => MessageKind::of(&message.body),
             PeerBody::Forward { .. } | PeerBody::Forwarded { .. } | PeerBody::Subscribe => {
                 MessageKind::Forwarded
             }
+            PeerBody::StateCheck(_) => return None,
         };
-        Self { to: envelope.to, kind }
+        Some(Self { to: envelope.to, kind })
     }
 }
 

@@ -11,7 +11,7 @@
 use crate::binary;
 use crate::error::Error;
 use crate::id::{ClusterId, Incarnation, Index, NodeId, StartId, Term};
-use crate::replica::Envelope;
+use crate::replica::{Envelope, PeerBody};
 use crate::request::{Request, Response};
 use crate::store::auth::{Name, Secret};
 use crate::store::watch::{WatchRequest, WatchResponse};
@@ -21,12 +21,12 @@ use crate::telemetry::history::{Cursor, NodeHistory};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The highest protocol version that this build speaks, and the first byte of every binary frame.
+/// The highest protocol version that this build speaks. Version 5 adds the messages of state checks.
 ///
 /// All later versions must keep the encoding of [`Hello`], [`Welcome`] and
 /// [`Error::VersionMismatch`], and send those frames with the first byte 4, so that any two builds
 /// can [`negotiate`].
-pub const VERSION: u8 = 4;
+pub const VERSION: u8 = 5;
 
 /// The lowest protocol version that this build speaks.
 pub const VERSION_MIN: u8 = 4;
@@ -182,7 +182,9 @@ impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Empty => write!(f, "an empty frame"),
-            Self::Version(have) => write!(f, "a frame of version {have} (expected {VERSION})"),
+            Self::Version(have) => {
+                write!(f, "a frame of version {have} (expected {VERSION_MIN} to {VERSION})")
+            }
             Self::Malformed => write!(f, "a malformed frame"),
             Self::Trailing => write!(f, "a frame with trailing bytes"),
         }
@@ -191,17 +193,34 @@ impl fmt::Display for DecodeError {
 
 impl std::error::Error for DecodeError {}
 
+impl PeerBody {
+    /// The protocol version that introduced this message. It must not be sent on a connection of a
+    /// lower version.
+    pub fn version(&self) -> u8 {
+        match self {
+            Self::Raft(_) | Self::Forward { .. } | Self::Forwarded { .. } | Self::Subscribe => 4,
+            Self::StateCheck(_) => 5,
+        }
+    }
+}
+
 impl Frame {
+    /// The lowest protocol version that has this frame, and the first byte of its binary encoding.
+    pub fn version(&self) -> u8 {
+        let Self::Peer(envelopes) = self else { return VERSION_MIN };
+        envelopes.iter().map(|envelope| envelope.body.version()).fold(VERSION_MIN, u8::max)
+    }
+
     /// Encodes the frame as a binary message.
     pub fn encode(&self) -> Vec<u8> {
-        binary::encode(&[VERSION], self)
+        binary::encode(&[self.version()], self)
     }
 
     /// Encodes the frame after `headroom` zero bytes, where the caller can put a header without
     /// copying the frame.
     pub fn encode_with_headroom(&self, headroom: usize) -> Vec<u8> {
         let mut prefix = vec![0; headroom + 1];
-        prefix[headroom] = VERSION;
+        prefix[headroom] = self.version();
         binary::encode(&prefix, self)
     }
 
@@ -209,13 +228,14 @@ impl Frame {
     ///
     /// # Errors
     ///
-    /// If `bytes` are not exactly one frame of the current version.
+    /// If `bytes` are not exactly one frame of a version that this build speaks.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (version, body) = bytes.split_first().ok_or(DecodeError::Empty)?;
-        if *version != VERSION {
+        if !(VERSION_MIN..=VERSION).contains(version) {
             return Err(DecodeError::Version(*version));
         }
-        match postcard::take_from_bytes(body) {
+        match postcard::take_from_bytes::<Self>(body) {
+            Ok((frame, _)) if frame.version() != *version => Err(DecodeError::Malformed),
             Ok((frame, [])) => Ok(frame),
             Ok(_) => Err(DecodeError::Trailing),
             Err(_) => Err(DecodeError::Malformed),

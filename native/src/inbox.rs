@@ -185,7 +185,8 @@ impl WatchStream {
         self.responses.len()
     }
 
-    /// Receives the next response, or `None` if the node is shutting down. Cancel safe.
+    /// Receives the next response, or `None` if the node is shutting down or has diverged. Cancel
+    /// safe.
     pub async fn receive(&mut self) -> Option<WatchResponse> {
         if self.consumed_bytes >= ACKNOWLEDGE_BYTES {
             self.send(WatchRequest::Acknowledge { bytes: self.consumed_bytes }).await;

@@ -27,8 +27,8 @@ use crate::net::listener::Listener;
 use crate::storage::bootstrap_marker;
 use crate::storage::identity::Identity;
 use crate::storage::recovery::Opened;
-use crate::storage::superseded;
 use crate::storage::writer::{self, DiskState, WriterHandle};
+use crate::storage::{diverged, superseded};
 use crate::transport::LocalNode;
 use crate::transport::dial::REDIAL_DELAY_MAX;
 use bootstrap::{Bootstrapped, bootstrap, random};
@@ -43,6 +43,7 @@ use raft_core::request::Request;
 use raft_core::telemetry::bundle::NodeSettings;
 use raft_core::wal::{SEGMENT_BYTES, Wal};
 use std::io::{self, Write as _};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -145,8 +146,8 @@ async fn run_incarnation(
     let (inbox, inbound) = Inbox::new(options.timing.clone(), limits(options));
     let identity = opened.identity.clone();
     let node = Arc::new(LocalNode {
-        cluster_version_max: options.cluster_version_max,
         metrics: Arc::new(Metrics::new(settings(options, listener))),
+        versions: options.versions,
         ..LocalNode::new(identity, start, options.address.clone(), inbox)
     });
     let api = Arc::new(Api::new(node.clone(), &addresses, random()?));
@@ -171,6 +172,7 @@ async fn run_incarnation(
     let loader = snapshot.map(load).transpose().map_err(cannot_start)?;
     let _server = Server::start(&api, listener)?;
     tokio::spawn(memory::release_periodically());
+    tokio::spawn(mark_if_diverged(node.clone(), options.data_dir.clone()));
     let driver = Driver::new(
         api.clone(),
         replica,
@@ -210,7 +212,7 @@ fn settings(options: &NodeOptions, listener: &Listener) -> NodeSettings {
     let NodeOptions { timing, history_retention, .. } = options;
     NodeSettings {
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        cluster_version_max: options.cluster_version_max,
+        cluster_version_max: options.versions.cluster,
         bind: options.bind.clone(),
         is_loopback_only: listener.is_loopback_only(),
         data_dir: options.data_dir.display().to_string(),
@@ -222,6 +224,12 @@ fn settings(options: &NodeOptions, listener: &Listener) -> NodeSettings {
         history_retention_bytes: history_retention.bytes,
         slow_request_ms: options.slow_request_ms,
     }
+}
+
+/// Marks the data directory once the node has diverged. The process stays up to report its status.
+async fn mark_if_diverged(node: Arc<LocalNode>, dir: PathBuf) {
+    node.diverged.wait().await;
+    spawn_blocking(move || diverged::mark(&dir));
 }
 
 /// Warns if a host name that looks public resolves only to loopback addresses.
@@ -329,7 +337,7 @@ fn restore(
     };
     let timer_start = config.timing.election_timer_start(durable.hard_state.term, clock.now());
     let mut replica = Replica::restore(config, durable, timer_start);
-    replica.set_supported_version(node, options.cluster_version_max);
+    replica.set_supported_version(node, options.versions.cluster);
     replica.delay_bootstrap(REDIAL_DELAY_MAX);
     Ok((replica, writer, disk_state, thread))
 }

@@ -8,6 +8,7 @@
 pub mod bootstrap_marker;
 pub mod config_file;
 pub mod datadir;
+pub mod diverged;
 pub mod identity;
 mod live_files;
 mod name;

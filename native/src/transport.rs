@@ -24,6 +24,7 @@ use crate::storage::identity::Identity;
 use raft_core::id::{NodeId, StartId, Term};
 use raft_core::store::command::CLUSTER_VERSION_MAX;
 use raft_core::telemetry::bundle::NodeSettings;
+use raft_core::wire::VERSION;
 use registry::PeerRegistry;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64};
@@ -52,6 +53,15 @@ pub struct Leadership {
     pub leader: Option<NodeId>,
 }
 
+/// The highest versions that a node supports. Tests lower them to act as an older build.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SupportedVersions {
+    /// The version of the [wire protocol](raft_core::wire).
+    pub protocol: u8,
+    /// The cluster version.
+    pub cluster: u32,
+}
+
 /// The state of this node that its connections share with the driver.
 #[derive(Debug)]
 pub struct LocalNode {
@@ -74,8 +84,8 @@ pub struct LocalNode {
     pub revision: AtomicU64,
     /// The store's lowest readable revision, or 0 if it has never been compacted.
     pub compact_revision: AtomicU64,
-    /// The highest cluster version that this node supports.
-    pub cluster_version_max: u32,
+    /// The highest versions that this node supports.
+    pub versions: SupportedVersions,
     /// The cluster version as of the last applied entry. Peers must support it.
     pub cluster_version: AtomicU32,
     /// The current term and leader.
@@ -89,6 +99,8 @@ pub struct LocalNode {
     /// Set if this node's cluster was bootstrapped at the addresses of an older one, to the member
     /// of that cluster that made contact. The node then exits.
     pub superseded_by: SetOnce<NodeId>,
+    /// Set if this node has stopped serving, because its state differs from the majority's.
+    pub diverged: SetOnce<()>,
 }
 
 impl LocalNode {
@@ -104,12 +116,13 @@ impl LocalNode {
             known_commit: AtomicU64::new(0),
             revision: AtomicU64::new(1),
             compact_revision: AtomicU64::new(0),
-            cluster_version_max: CLUSTER_VERSION_MAX,
+            versions: SupportedVersions { protocol: VERSION, cluster: CLUSTER_VERSION_MAX },
             cluster_version: AtomicU32::new(0),
             leadership: watch::Sender::default(),
             is_removed: watch::Sender::default(),
             data_loss: SetOnce::new(),
             superseded_by: SetOnce::new(),
+            diverged: SetOnce::new(),
         }
     }
 

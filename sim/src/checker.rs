@@ -265,7 +265,7 @@ impl Checker {
         for Envelope { to, body, .. } in &effects.send {
             match body {
                 PeerBody::Raft(message) => self.check_message(view, *to, message)?,
-                PeerBody::Forward { .. } | PeerBody::Subscribe => {}
+                PeerBody::Forward { .. } | PeerBody::Subscribe | PeerBody::StateCheck(_) => {}
                 PeerBody::Forwarded { response, .. } => {
                     promises::check_response(view, response, self.committed())?;
                 }

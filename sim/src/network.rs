@@ -348,6 +348,9 @@ impl fmt::Display for Packet {
         match self {
             Self::Peer(Envelope { body: PeerBody::Raft(message), .. }) => write!(f, "{message}"),
             Self::Peer(Envelope { body: PeerBody::Subscribe, .. }) => write!(f, "subscribe"),
+            Self::Peer(Envelope { body: PeerBody::StateCheck(message), .. }) => {
+                write!(f, "StateCheck {message:?}")
+            }
             Self::Peer(Envelope { body: PeerBody::Forward { ticket, request, .. }, .. }) => {
                 write!(f, "Forward #{ticket} {}", DisplayRequest(request))
             }

@@ -264,6 +264,7 @@ impl Options {
                 request_timeout: ms(10_000),
                 replica_count_timeout: ms(1_000),
                 read_lease_drift_percent: None,
+                state_check_interval: None,
             },
             limits: Limits {
                 requests_max: 256,
@@ -375,6 +376,9 @@ impl Options {
             job_max: heartbeat_interval * random.pick(&[1, 5, 20]) / 10,
             limits_differ: random.chance(500_000),
         });
+        if random.chance(500_000) {
+            self.timing.state_check_interval = Some(heartbeat_interval * random.pick(&[2, 10, 50]));
+        }
         self
     }
 
@@ -450,6 +454,7 @@ fn timing(random: &mut Random, clock_skew_ppm: u32) -> Timing {
         replica_count_timeout: heartbeat_interval * 4,
         // Read leases are safe only if the configured drift bound covers the actual skew.
         read_lease_drift_percent: random.pick(&[None, Some(clock_skew_ppm.div_ceil(10_000))]),
+        state_check_interval: None,
     }
 }
 

@@ -223,6 +223,7 @@ points! {
     LeaseOutlivedOutage: "a lease was renewed after an outage had outlasted its time to live",
     SnapshotWithLeases: "an installed snapshot contained leases",
     SnapshotUnderWatches: "a node with watches installed a snapshot",
+    StateVerified: "a quorum confirmed the hash of a node's state",
     WatchFromCompactedRevision: "a watch started exactly at the compacted revision",
     WatchFromFuture: "a watch started at a revision that its node had not reached",
     WatchStartedTooEarly: "a watch ended at once because its first revision was compacted",

@@ -12,10 +12,10 @@ use raft_core::raft::message::{
     AppendResult, Body, Entry, Message, Payload, SnapshotMeta, VoteRejection,
 };
 use raft_core::raft::readiness::NotReady;
-use raft_core::replica::{Envelope, PeerBody};
+use raft_core::replica::{Envelope, PeerBody, StateCheckMessage};
 use raft_core::request::{
-    Changed, Consistency, FollowerStatus, ReplicaCount, Reply, Request, Response, Status,
-    StoreStatus,
+    Changed, Consistency, FollowerStatus, ReplicaCount, Reply, Request, Response, StateCheckResult,
+    StateCheckStatus, Status, StoreStatus,
 };
 use raft_core::store::auth::Caller;
 use raft_core::store::command::{
@@ -123,6 +123,7 @@ pub(crate) fn errors() -> Vec<Error> {
         Error::DuplicateKey,
         Error::TooManyOperations,
         Error::ResultOmitted { revision: Revision(9), succeeded: true },
+        Error::Diverged,
     ];
     errors.extend(conf_change_errors().into_iter().map(|reason| Error::Refused { reason }));
     errors
@@ -173,6 +174,13 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
     let forwarded = PeerBody::Forwarded { ticket: Ticket(12), response: Err(Error::NoQuorum) };
     bodies.push(("forwarded".to_owned(), forwarded));
     bodies.push(("subscribe".to_owned(), PeerBody::Subscribe));
+    for (name, message) in [
+        ("request", StateCheckMessage::Request),
+        ("start", StateCheckMessage::Start { index: Index(901) }),
+        ("hash", StateCheckMessage::Hash { index: Index(901), hash: 0x1234_5678 }),
+    ] {
+        bodies.push((format!("state check {name}"), PeerBody::StateCheck(message)));
+    }
     bodies
 }
 
@@ -581,6 +589,11 @@ fn status() -> Status {
         },
         configuration: configuration(),
         not_ready: vec![NotReady::CatchingUp],
+        state_check: StateCheckStatus {
+            result: StateCheckResult::Verified,
+            verified_index: Index(880),
+            suspects: vec![NodeId(3)],
+        },
         followers: vec![FollowerStatus {
             node: NodeId(2),
             match_index: Index(901),

@@ -5,7 +5,7 @@ use crate::samples::{configuration, frames, requests, responses};
 use crate::{flip_every_bit, golden, hex};
 use raft_core::raft::membership::Configuration;
 use raft_core::store::txn::DEPTH_MAX;
-use raft_core::wire::{DecodeError, Frame, VERSION};
+use raft_core::wire::{DecodeError, Frame, VERSION, VERSION_MIN};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 
@@ -86,7 +86,7 @@ fn truncated_frames_and_trailing_bytes_are_rejected() {
 fn other_versions_are_rejected_with_a_version_error() {
     for (_, frame) in frames() {
         let mut bytes = frame.encode();
-        for version in (0..=u8::MAX).filter(|version| *version != VERSION) {
+        for version in (0..=u8::MAX).filter(|version| !(VERSION_MIN..=VERSION).contains(version)) {
             bytes[0] = version;
             assert_eq!(Frame::decode(&bytes), Err(DecodeError::Version(version)));
         }
@@ -142,7 +142,7 @@ fn random_mutations_are_decoded_in_bounded_memory() {
                 _ => bytes[offset] = rng.next_u32() as u8,
             }
         }
-        bytes[0] = VERSION;
+        bytes[0] = VERSION_MIN;
         let _ = decode_within_bounds(&format!("round {round}"), &bytes);
     }
 }
@@ -152,17 +152,17 @@ fn random_mutations_are_decoded_in_bounded_memory() {
 fn many_tiny_elements_are_decoded_in_bounded_memory() {
     const MANY: usize = 100_000;
     let count = |n: usize| postcard::to_allocvec(&(n as u64)).expect("numbers encode");
-    let peer = |body: &[u8]| [&[VERSION, 3, 1, 1, 1, 2][..], body].concat();
+    let peer = |body: &[u8]| [&[VERSION_MIN, 3, 1, 1, 1, 2][..], body].concat();
     // An AppendEntries with term 1, cluster incarnation 1 and all other numbers 0, up to its
     // entries.
     let append = peer(&[0, 1, 1, 0, 2, 0, 0, 0, 0, 0]);
-    let page: &[u8] = &[VERSION, 5, 7, 0, 2];
+    let page: &[u8] = &[VERSION_MIN, 5, 7, 0, 2];
     for (name, head, small) in [
-        ("envelopes", vec![VERSION, 3], &[1, 1, 2, 2, 1, 1, 2][..]),
+        ("envelopes", vec![VERSION_MIN, 3], &[1, 1, 2, 2, 1, 1, 2][..]),
         ("entries", append, &[1, 0, 0][..]),
         ("items", page.to_vec(), &[0; 6][..]),
         // A write without a session, of a transaction without comparisons.
-        ("operations", vec![VERSION, 4, 7, 0, 0, 2, 0], &[3, 0, 0, 0][..]),
+        ("operations", vec![VERSION_MIN, 4, 7, 0, 0, 2, 0], &[3, 0, 0, 0][..]),
     ] {
         let mut bytes = [head, count(MANY), small.repeat(MANY)].concat();
         match name {
@@ -191,8 +191,9 @@ fn truncated_or_deeply_nested_json_is_rejected() {
 #[test]
 fn deeply_nested_transactions_and_results_are_rejected() {
     for (depth, is_valid) in [(DEPTH_MAX, true), (DEPTH_MAX + 1, false), (100_000, false)] {
-        let request = [vec![VERSION, 4, 7, 0, 0, 2], [0, 1, 3].repeat(depth), vec![0; depth + 4]];
-        let response = [vec![VERSION, 5, 7, 0, 6], [1, 1, 1, 3].repeat(depth), vec![1, 1, 0]];
+        let request =
+            [vec![VERSION_MIN, 4, 7, 0, 0, 2], [0, 1, 3].repeat(depth), vec![0; depth + 4]];
+        let response = [vec![VERSION_MIN, 5, 7, 0, 6], [1, 1, 1, 3].repeat(depth), vec![1, 1, 0]];
         for bytes in [request.concat(), response.concat()] {
             assert_eq!(decode_within_bounds("nested", &bytes).is_ok(), is_valid, "{depth} levels");
         }

@@ -9,7 +9,7 @@ use raft_core::error::Error;
 use raft_core::id::{ClusterId, Incarnation, NodeId, StartId};
 use raft_core::replica::{Envelope, PeerBody};
 use raft_core::request::Request;
-use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Frame, Hello, PeerId, VERSION};
+use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Frame, Hello, PeerId, VERSION, VERSION_MIN};
 use raft_native::client::CLIENT_PATH;
 use raft_native::transport::PEER_PATH;
 use std::future::ready;
@@ -45,7 +45,7 @@ fn malformed_or_unexpected_frames_close_the_connection_with_a_reason() {
         ("garbage", vec![VERSION, 0xff, 0xff, 0xff], "invalid"),
         ("trailing bytes", trailing, "invalid"),
         ("a newer version's frame", newer, "version_mismatch"),
-        ("an older version's hello", hello(VERSION - 1, None, None), "version_mismatch"),
+        ("an older version's hello", hello(VERSION_MIN - 1, None, None), "version_mismatch"),
         ("another cluster's client", hello(VERSION, Some(foreign_id), None), "cluster_mismatch"),
         ("a peer on the client path", hello(VERSION, None, Some(peer)), "denied"),
         ("a request before the hello", request(1), "invalid"),

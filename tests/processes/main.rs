@@ -6,6 +6,7 @@ mod cli;
 mod connections;
 mod coordination;
 mod deployment;
+mod divergence;
 mod etcd;
 mod events;
 mod examples;

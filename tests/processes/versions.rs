@@ -1,25 +1,46 @@
-//! Rolling upgrades, between processes that pretend to support different cluster versions.
+//! Rolling upgrades. Hidden flags make a process act as the build before state checks, which speaks
+//! protocol version 4 and supports cluster version 1.
 
+use crate::files::contents;
 use crate::harness::{Cluster, CommandOutput, wait_until};
 use crate::http::call_json;
+use crate::load::{Load, block_on};
+use raft_core::wire::VERSION;
+use raft_native::client;
+use serde_json::Value;
+use std::process::Command;
+use std::time::Duration;
 
-fn restart_at_version_2(cluster: &mut Cluster, id: u64) {
-    cluster.terminate(id);
-    start_at_version_2(cluster, id);
-}
-
-fn start_at_version_2(cluster: &mut Cluster, id: u64) {
+fn old_build(cluster: &Cluster, id: u64) -> Command {
     let mut command = cluster.command(id);
-    command.args(["--test-cluster-version", "2"]);
-    cluster.start_as(id, command);
-    cluster.lines(id).wait_for("the start", |line| line.contains("Waiting for leader"));
+    command.args(["--test-protocol-version", "4", "--test-cluster-version", "1"]);
+    command
 }
 
-/// The cluster version after a write, which follows any raise that the leader could make before.
-fn cluster_version(cluster: &Cluster) -> u64 {
-    let address = cluster.address(cluster.leader());
-    call_json(address, "PUT /v1/kv/barrier", "");
-    call_json(address, "GET /v1/status", "")["store"]["cluster_version"].as_u64().unwrap()
+fn start(cluster: &mut Cluster, id: u64, command: Command) {
+    cluster.start_as(id, command);
+    cluster.lines(id).wait_for("the start", |line| line.contains("Waiting"));
+}
+
+fn start_old(cluster: &mut Cluster, id: u64) {
+    start(cluster, id, old_build(cluster, id));
+}
+
+fn start_new(cluster: &mut Cluster, id: u64) {
+    start(cluster, id, cluster.command(id));
+}
+
+fn status(cluster: &Cluster, id: u64) -> Value {
+    call_json(cluster.address(id), "GET /v1/status", "")
+}
+
+fn cluster_version(cluster: &Cluster, id: u64) -> u64 {
+    status(cluster, id)["store"]["cluster_version"].as_u64().unwrap()
+}
+
+fn protocol_version(cluster: &Cluster, id: u64) -> u8 {
+    let status = client::status(cluster.address(id), Duration::from_secs(60));
+    block_on(status).unwrap().0.version
 }
 
 fn assert_too_old(output: &CommandOutput) {
@@ -27,45 +48,82 @@ fn assert_too_old(output: &CommandOutput) {
     assert!(output.stderr.contains(expected), "{}", output.stderr);
 }
 
+/// Runs the old build as node `id`, which must be refused and leave the directory as it is.
+fn assert_downgrade_is_refused(cluster: &Cluster, id: u64) {
+    let before = contents(&cluster.data_dir(id));
+    let downgraded = CommandOutput::run(&mut old_build(cluster, id));
+    assert_eq!(downgraded.code, 9);
+    assert_too_old(&downgraded);
+    assert!(contents(&cluster.data_dir(id)) == before, "the data directory has changed");
+}
+
 #[test]
-fn version_rises_with_the_last_member_and_then_keeps_old_nodes_out() {
-    let mut cluster = Cluster::start_with_size(3, 1);
+fn cluster_is_upgraded_node_by_node_under_load_and_then_keeps_old_builds_out() {
+    let mut cluster = Cluster::with_size(3, 1);
+    (1..=3).for_each(|id| start_old(&mut cluster, id));
+    cluster.leader();
+    let load = Load::start(&cluster.running_addresses());
     for id in 1..=3 {
-        assert_eq!(cluster_version(&cluster), 1, "before node {id} is upgraded");
-        restart_at_version_2(&mut cluster, id);
+        // Each mix of versions runs under an old leader and under a new one, if it has both.
+        for leader in [3, 1] {
+            wait_until("the leadership has moved", || {
+                cluster.cli(["transfer", &leader.to_string()]);
+                status(&cluster, leader)["role"] == "leader"
+            });
+            load.wait_for_requests(100);
+        }
+        for node in 1..=3 {
+            assert_eq!(protocol_version(&cluster, node), if node < id { VERSION } else { 4 });
+            assert_eq!(cluster_version(&cluster, node), 1, "before node {id} is upgraded");
+        }
+        // An old node closes a connection on which it receives a message of the new protocol.
+        assert!(!cluster.transcript().contains("wrong protocol version"));
+        cluster.terminate(id);
+        start_new(&mut cluster, id);
+        wait_until("the node is ready", || {
+            status(&cluster, id)["not_ready"] == Value::Array(vec![])
+        });
     }
-    wait_until("the version rises", || cluster_version(&cluster) == 2);
-    let joining = CommandOutput::run(&mut cluster.command(4));
+    for id in 1..=3 {
+        wait_until("the version rises", || cluster_version(&cluster, id) == 2);
+        wait_until("state checks run", || {
+            status(&cluster, id)["state_check"]["result"] == "verified"
+        });
+    }
+
+    let joining = CommandOutput::run(&mut old_build(&cluster, 4));
     assert_eq!(joining.code, 9);
     assert_too_old(&joining);
+    assert!(!cluster.data_dir(4).exists());
+    cluster.terminate(2);
+    assert_downgrade_is_refused(&cluster, 2);
+    load.wait_for_requests(100);
+    start_new(&mut cluster, 2);
+    load.stop_and_check();
 }
 
 #[test]
 fn old_node_that_connected_before_the_upgrade_is_not_added() {
     let mut cluster = Cluster::with_size(2, 1);
-    start_at_version_2(&mut cluster, 1);
-    cluster.start_node(2);
+    start_new(&mut cluster, 1);
+    start_old(&mut cluster, 2);
     cluster.leader();
-    cluster.start_node(3);
-    cluster.lines(3).wait_for("the start", |line| line.contains("Waiting to be added"));
-    restart_at_version_2(&mut cluster, 2);
-    let version = || call_json(cluster.address(1), "GET /v1/status", "")["store"].take();
-    wait_until("the version rises", || version()["cluster_version"] == 2);
+    start_old(&mut cluster, 3);
+    cluster.terminate(2);
+    start_new(&mut cluster, 2);
+    wait_until("the version rises", || cluster_version(&cluster, 1) == 2);
     // Only node 1 has been running since node 3 reported its version.
     cluster.cli(["transfer", "1"]);
     assert_too_old(&cluster.cli(["member", "add", cluster.address(3)]));
 }
 
 #[test]
-fn downgraded_node_stops_with_a_reason_and_keeps_its_data() {
+fn downgrade_is_refused_without_a_peer_to_ask() {
     let mut cluster = Cluster::start_with_size(1, 0);
-    restart_at_version_2(&mut cluster, 1);
-    wait_until("the version rises", || cluster_version(&cluster) == 2);
+    call_json(cluster.address(1), "PUT /v1/kv/key", "");
+    wait_until("the version rises", || cluster_version(&cluster, 1) == 2);
     cluster.terminate(1);
-    let downgraded = CommandOutput::run(&mut cluster.command(1));
-    assert_eq!(downgraded.code, 9);
-    assert_too_old(&downgraded);
-    cluster.add_flags(["--test-cluster-version", "2"]);
+    assert_downgrade_is_refused(&cluster, 1);
     cluster.start_node(1);
-    assert_eq!(cluster.cli(["get", "barrier"]).code, 0);
+    assert_eq!(cluster.cli(["get", "key"]).code, 0);
 }

@@ -115,6 +115,7 @@ pub(crate) fn body(body: &PeerBody) -> String {
         PeerBody::Forward { request: inner, .. } => format!("Forward {}", request(inner)),
         PeerBody::Forwarded { response: inner, .. } => format!("Forwarded {}", response(inner)),
         PeerBody::Subscribe => "Subscribe".to_owned(),
+        PeerBody::StateCheck(message) => format!("StateCheck {message:?}"),
     }
 }
 

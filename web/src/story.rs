@@ -224,6 +224,8 @@ impl Told {
             | Event::QuorumLost { .. }
             | Event::DiskFull { .. }
             | Event::Superseded { .. }
+            | Event::StateDiffers { .. }
+            | Event::Diverged { .. }
             | Event::ForeignLeader { .. } => Turn::Members,
             Event::VoteGranted { pre_vote: false, .. } => Turn::Voted,
             Event::VoteGranted { .. }

@@ -141,6 +141,8 @@ impl fmt::Display for Worded<'_, Event> {
             Event::QuorumLost { .. } => write!(f, "cannot go on"),
             Event::DiskFull { is_full: true } => write!(f, "has a full disk and takes no writes"),
             Event::DiskFull { is_full: false } => write!(f, "has space on its disk again"),
+            Event::StateDiffers { node, .. } => write!(f, "has another state than node {node}"),
+            Event::Diverged { .. } => write!(f, "stops, because its state is not the majority's"),
             Event::Superseded { by } => {
                 write!(f, "stops, because node {by} belongs to an older cluster of the same name")
             }
@@ -172,6 +174,7 @@ impl fmt::Display for Worded<'_, StepDownReason> {
             StepDownReason::NotAdmitted { by } => {
                 write!(f, "node {by} says that it is not admitted")
             }
+            StepDownReason::Diverged => write!(f, "its state is not the majority's"),
             StepDownReason::Removed => write!(f, "it is no voter any more (thesis §4.2.2)"),
         }
     }

@@ -80,6 +80,7 @@ impl Raft {
             && !self.is_listed_as_other_incarnation()
             && !self.incarnations.not_admitted
             && !self.is_superseded()
+            && !self.is_diverged
             && !self.defers_while_loading()
     }
 

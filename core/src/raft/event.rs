@@ -165,6 +165,19 @@ pub enum Event {
         /// The member of the older cluster that made contact.
         by: NodeId,
     },
+    /// A state check found that another member's store differs from this node's.
+    StateDiffers {
+        /// The member.
+        node: NodeId,
+        /// The last entry applied to both stores.
+        index: Index,
+    },
+    /// The node has stopped, because its store differs from that of a quorum. The driver must not
+    /// restart it on the same data.
+    Diverged {
+        /// The last entry applied to the compared stores.
+        index: Index,
+    },
 }
 
 /// Why a leader or candidate became a follower.
@@ -192,6 +205,8 @@ pub enum StepDownReason {
         /// The node that reported it.
         by: NodeId,
     },
+    /// Its state differs from that of a quorum.
+    Diverged,
 }
 
 impl fmt::Display for RoleName {
@@ -215,6 +230,7 @@ impl fmt::Display for StepDownReason {
             }
             Self::DiskStalled => write!(f, "its disk stalled for an election timeout"),
             Self::NotAdmitted { by } => write!(f, "node {by} reports that it is not admitted"),
+            Self::Diverged => write!(f, "its state differs from the majority's"),
             Self::Removed => write!(f, "it is no longer a voter (thesis §4.2.2)"),
         }
     }
@@ -292,6 +308,12 @@ impl fmt::Display for Event {
             }
             Self::DiskFull { is_full: true } => write!(f, "has a full disk and takes no writes"),
             Self::DiskFull { is_full: false } => write!(f, "has free disk space again"),
+            Self::StateDiffers { node, index } => {
+                write!(f, "has another state than node {node} after entry {index}")
+            }
+            Self::Diverged { index } => {
+                write!(f, "stops: its state after entry {index} differs from the majority's")
+            }
             Self::Superseded { by } => {
                 write!(f, "stops: node {by} belongs to an older cluster with the same addresses")
             }

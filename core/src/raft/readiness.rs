@@ -32,6 +32,8 @@ pub enum NotReady {
     DiskFull,
     /// The node's disk does not complete writes.
     DiskHung,
+    /// The node has stopped, because its state differs from the majority's.
+    Diverged,
 }
 
 impl fmt::Display for NotReady {
@@ -49,6 +51,10 @@ impl fmt::Display for NotReady {
             Self::CatchingUp => "the node is catching up with the leader; wait",
             Self::DiskFull => "the disk is full; free some space",
             Self::DiskHung => "the disk is hung; check the device",
+            Self::Diverged => {
+                "the node has stopped, because its state differs from the majority's; stop it, \
+                 move its data directory away, and start it with --no-bootstrap"
+            }
         })
     }
 }
@@ -57,6 +63,9 @@ impl Raft {
     /// Why this node is not ready, given the index that it has `applied`. Empty if it is ready. A
     /// learner that is meant to stay one needs no vote to be ready.
     pub fn not_ready(&self, applied: Index) -> Vec<NotReady> {
+        if self.is_diverged {
+            return vec![NotReady::Diverged];
+        }
         let (latest, committed) = (self.configuration(), self.configurations.at(self.commit));
         let is_admitted = self.is_recorded_in(committed) && self.is_recorded_in(latest);
         let has_final_role = [committed, latest].iter().all(|configuration| {

@@ -66,6 +66,7 @@ impl Replica {
     fn advance_applied(&mut self, id: EntryId) {
         self.applied = id;
         self.applied_bytes += self.raft.log().entry(id.index).map_or(0, Entry::size);
+        self.hash_if_at_target();
     }
 
     /// Whether there is a committed entry that this node can apply, and no job is applying it.
@@ -97,6 +98,7 @@ impl Replica {
                 }
                 self.effects.dropped.push(Dropped::Store(store));
             }
+            Done::Hashed(hash) => self.on_hashed(hash),
             Done::Answered { ticket, response } => {
                 self.effects.reply.push((ticket, response));
                 self.effects.jobs.extend(self.query_jobs.finish());

@@ -28,6 +28,7 @@ pub struct Job(Box<(Store, Task)>);
 enum Task {
     Apply { id: EntryId, time: ClusterTime, command: Command },
     Query { ticket: Ticket, query: Query, limits: Limits },
+    Hash,
 }
 
 /// The result of a [`Job`], for [`Input::JobDone`](super::Input::JobDone).
@@ -39,6 +40,7 @@ pub struct JobResult(pub(super) Box<Done>);
 pub(super) enum Done {
     Applied { id: EntryId, command: Command, result: Executed, store: Store },
     Answered { ticket: Ticket, response: Response },
+    Hashed(u32),
 }
 
 /// The result of [`Store::apply`].
@@ -84,6 +86,10 @@ impl Job {
         Self(Box::new((store, Task::Query { ticket, query, limits })))
     }
 
+    pub(super) fn hash(store: Store) -> Self {
+        Self(Box::new((store, Task::Hash)))
+    }
+
     /// Does the work. This may take seconds, and touches nothing outside the job.
     pub fn run(self) -> JobResult {
         let (mut store, task) = *self.0;
@@ -92,6 +98,7 @@ impl Job {
                 let result = store.apply(id.index, time, &command);
                 Done::Applied { id, command, result, store }
             }
+            Task::Hash => Done::Hashed(store.state_hash()),
             Task::Query { ticket, query, limits } => {
                 let response = Budget::unlimited(|budget| query.run(&store, &limits, budget));
                 Done::Answered { ticket, response }

@@ -39,6 +39,9 @@ impl Replica {
         }
         match &request {
             Request::Status => self.respond(origin, Ok(Reply::Status(Box::new(self.status())))),
+            _ if self.is_diverged() && matches!(origin, Origin::Client(_)) => {
+                self.respond(origin, Err(Error::Diverged));
+            }
             Request::Read { .. } | Request::Write { .. } | Request::Change { .. }
                 if self.raft.is_loading() =>
             {
@@ -200,6 +203,8 @@ impl Replica {
     ) {
         let available = if self.raft.is_loading() {
             Err(Error::Overloaded { retry_after_ms: LOADING_RETRY_MS })
+        } else if self.is_diverged() {
+            Err(Error::Diverged)
         } else if self.has_complete_state() {
             Ok(())
         } else {

@@ -33,15 +33,17 @@ impl Default for Versions {
 
 impl Replica {
     /// Records the highest cluster version that `node` supports. The driver calls this whenever a
-    /// peer connects. For this node itself, the default is [`CLUSTER_VERSION_MAX`].
+    /// peer connects, and once for this node itself. A driver that never does keeps the cluster at
+    /// its current version.
     pub fn set_supported_version(&mut self, node: NodeId, version: u32) {
         if node == self.config.id {
             self.versions.own = version;
-            return;
         }
         if self.versions.reported.len() >= REPORTS_MAX {
             let members = &self.raft.configuration().members;
-            self.versions.reported.retain(|node, _| members.contains_key(node));
+            self.versions
+                .reported
+                .retain(|node, _| members.contains_key(node) || *node == self.config.id);
         }
         self.versions.reported.insert(node, version);
     }
@@ -61,8 +63,8 @@ impl Replica {
     /// including learners, are known to support.
     pub(super) fn next_cluster_version(&mut self) -> u32 {
         let Versions { own, reported, proposed } = &mut self.versions;
-        let peers = self.raft.configuration().members.keys().filter(|id| **id != self.config.id);
-        let common = peers.map(|id| reported.get(id).copied().unwrap_or(0)).fold(*own, u32::min);
+        let members = self.raft.configuration().members.keys();
+        let common = members.map(|id| reported.get(id).copied().unwrap_or(0)).fold(*own, u32::min);
         *proposed = common.max(*proposed);
         common.max(self.store.settings().cluster_version)
     }

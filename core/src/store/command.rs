@@ -10,8 +10,9 @@ use crate::store::txn::{Txn, TxnOutcome, TxnResult, check_key, check_keys};
 use crate::{binary, text};
 use serde::{Deserialize, Serialize};
 
-/// The highest [`Write::version`] that this build can apply.
-pub const CLUSTER_VERSION_MAX: u32 = 1;
+/// The highest cluster version that this build supports. Version 1 has all current
+/// [writes](Write::version), and version 2 adds state checks.
+pub const CLUSTER_VERSION_MAX: u32 = 2;
 
 /// Identifies a write within a client session, for deduplication. See [`crate::store::session`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,6 +3,8 @@
 //! Replicas that have applied the same commands yield the same parts, however much garbage each has
 //! collected. Snapshots encode this sequence, so one leader can resume another's transfer.
 
+use crate::binary;
+use crate::checksum::crc32;
 use crate::id::{ClientId, Index, LeaseId, Revision};
 use crate::store::Store;
 use crate::store::auth::Auth;
@@ -15,6 +17,9 @@ use crate::time::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
+
+/// How many encoded bytes are hashed at a time. Short inputs would make the CRC slow.
+const HASH_BLOCK_BYTES: usize = 64 << 10;
 
 /// The scalar part of the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -129,6 +134,20 @@ impl Store {
         keys.chain(changes).chain(leases).chain(sessions).chain(auth)
     }
 
+    /// The CRC-32 of the encoded header and parts. All builds that support the current cluster
+    /// version must compute the same value.
+    pub(crate) fn state_hash(&self) -> u32 {
+        let (mut hash, mut block) = (0, binary::encode(&[], &self.header()));
+        for part in self.parts() {
+            binary::append(&part, &mut block);
+            if block.len() >= HASH_BLOCK_BYTES {
+                hash = crc32(hash, &block);
+                block.clear();
+            }
+        }
+        crc32(hash, &block)
+    }
+
     fn parts(&self) -> impl Iterator<Item = Part> {
         self.parts_after(&Cursor::Start).filter_map(|(_, part)| part)
     }
@@ -214,6 +233,10 @@ impl Builder {
         let old_lease = replaced.map_or(LeaseId::NONE, |old| old.lease);
         self.store.leases.move_key(&new.key, old_lease, new.lease);
         true
+    }
+
+    pub(crate) fn settings(&self) -> Settings {
+        self.store.settings
     }
 
     pub(crate) fn finish(self) -> Store {

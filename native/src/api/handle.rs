@@ -108,7 +108,7 @@ impl Handle {
                 Error::NoQuorum | Error::NotLeader { .. } | Error::Incomplete => RETRY_DELAY,
                 Error::OutcomeUnknown => RETRY_DELAY,
                 Error::SessionExpired if !may_be_executed => RETRY_DELAY,
-                Error::SessionExpired | Error::DiskFull if may_be_executed => {
+                Error::SessionExpired | Error::DiskFull | Error::Diverged if may_be_executed => {
                     return Err(Error::OutcomeUnknown);
                 }
                 error => return Err(error),

@@ -137,6 +137,7 @@ mod tests {
             configuration: Configuration::default(),
             followers: Vec::new(),
             not_ready: Vec::new(),
+            state_check: Default::default(),
         };
         let (events, sent, tail) = (Vec::new(), Vec::new(), Vec::new());
         StatusReport { at, status, events, sent, tail, omitted: 0, missed: 0 }

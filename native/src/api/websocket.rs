@@ -169,9 +169,10 @@ impl<'a> Connection<'a> {
                     }
                     continue;
                 }
-                watched = next_watched(&mut self.watch) => {
-                    self.send_ready(socket, &mut ready, Some(watched)).await
-                }
+                watched = next_watched(&mut self.watch) => match watched {
+                    Some(_) => self.send_ready(socket, &mut ready, watched).await,
+                    None => return ConnectionError::Closed("the watch stream ended".to_owned()),
+                },
                 report = next_report(&mut self.subscription) => {
                     let frame = Frame::StatusReport(Box::new(report));
                     let message = websocket::encode(&frame, self.encoding);
@@ -374,12 +375,11 @@ impl<'a> Connection<'a> {
     }
 }
 
-/// Waits for the next response on the watch stream. Never resolves without one. Cancel safe.
-async fn next_watched(watch: &mut Option<WatchStream>) -> WatchResponse {
-    if let Some(watch) = watch
-        && let Some(response) = watch.receive().await
-    {
-        return response;
+/// Waits for the next response on the watch stream. Never resolves without a stream, and returns
+/// `None` once it has ended. Cancel safe.
+async fn next_watched(watch: &mut Option<WatchStream>) -> Option<WatchResponse> {
+    match watch {
+        Some(watch) => watch.receive().await,
+        None => pending().await,
     }
-    pending().await
 }

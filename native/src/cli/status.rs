@@ -9,7 +9,7 @@ use raft_core::id::{ClusterId, Incarnation, NodeId};
 use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::event::RoleName;
 use raft_core::raft::membership::{Configuration, Member};
-use raft_core::request::Status;
+use raft_core::request::{StateCheckResult, Status};
 use raft_core::telemetry::bundle::NodeReport;
 use serde_json::{Value, json};
 use std::io::{self, Write};
@@ -56,6 +56,9 @@ pub(super) async fn run(
             cluster.print_table()?;
         }
         cluster.print_unready();
+        if let Some(divergence) = cluster.divergence() {
+            let _ = writeln!(io::stderr(), "  {divergence}");
+        }
     }
     if cluster.most_recent().is_some() { Ok(()) } else { cluster.fail() }
 }
@@ -243,6 +246,23 @@ impl ClusterStatus {
         ])
     }
 
+    /// Names the nodes whose state differs, and the remedy.
+    fn divergence(&self) -> Option<String> {
+        let checks = self.statuses().map(|status| &status.state_check);
+        let check = checks
+            .filter(|check| !check.suspects.is_empty())
+            .min_by_key(|check| check.result == StateCheckResult::NoMajority)?;
+        let nodes = list_nodes(check.suspects.iter().copied())?;
+        Some(if check.result == StateCheckResult::NoMajority {
+            format!(
+                "Different states on {nodes}, and no majority for any; start the voters that are \
+                 down, or restore the cluster from a backup of the node that you trust"
+            )
+        } else {
+            format!("Diverged state on {nodes}; see the log there, and replace the data directory")
+        })
+    }
+
     /// A node whose cluster incarnation differs from the most up-to-date node's.
     fn foreign_node(&self) -> Option<NodeId> {
         let cluster_incarnation = |status: &Status| status.configuration.cluster_incarnation;
@@ -258,7 +278,7 @@ impl ClusterStatus {
     /// Problems that the cluster tolerates. Only used for JSON: text output shows them per node.
     fn degradation(&self) -> Option<String> {
         let missing = list_nodes(self.down()).map(|nodes| format!("No response from {nodes}"));
-        join_sentences([missing, self.bad_disks()])
+        join_sentences([missing, self.bad_disks(), self.divergence()])
     }
 
     fn why_no_leader(&self) -> String {
@@ -431,7 +451,7 @@ impl ClusterStatus {
 }
 
 /// Joins the sentences that are present.
-fn join_sentences(all: [Option<String>; 2]) -> Option<String> {
+fn join_sentences<const N: usize>(all: [Option<String>; N]) -> Option<String> {
     all.into_iter().flatten().reduce(|all, next| all + ". " + &next)
 }
 

@@ -5,7 +5,7 @@
 //! | empty, with `--cluster` | an initial member of that cluster |
 //! | empty, with `--join` or `--no-bootstrap` | a new incarnation that waits to be added |
 //! | without a log, after `raft-kv init` | an initial member, even with `--no-bootstrap` |
-//! | marked as [superseded] | the start is refused |
+//! | marked as [superseded] or [diverged] | the start is refused |
 //! | intact | the stored incarnation continues |
 //! | corrupt or stale | its files are quarantined, and a new incarnation waits to be admitted |
 //!
@@ -17,7 +17,7 @@ use crate::error::StartupError;
 use crate::node::options::{BootstrapMode, NodeOptions};
 use crate::storage::identity::{Identity, Origin};
 use crate::storage::recovery::{self, Content, Inspected, Opened};
-use crate::storage::superseded;
+use crate::storage::{diverged, superseded};
 use crate::transport::SILENCE_TIMEOUT;
 use crate::transport::handshake::hello;
 use crate::transport::probe::{PROBE_TIMEOUT, probe_peers};
@@ -70,7 +70,9 @@ pub async fn bootstrap(
     is_marked: bool,
 ) -> Result<Bootstrapped, StartupError> {
     superseded::check(&options.data_dir)?;
+    diverged::check(&options.data_dir)?;
     let inspected = recovery::inspect(&options.data_dir)?;
+    inspected.check_cluster_version(options.versions.cluster)?;
     inspected.check_commands()?;
     let expected_cluster = match &options.mode {
         BootstrapMode::InitialMember(addresses) => Some(ClusterId::of(addresses)),
@@ -103,14 +105,7 @@ pub async fn bootstrap(
             identity(options, known.cluster, &inspected, data_loss.as_deref(), is_marked)?;
         let start = StartId::new(identity.starts, random_start);
         // The recipient is a placeholder, which the probe replaces for each peer.
-        let hello = hello(
-            &identity,
-            start,
-            &options.address,
-            options.id,
-            false,
-            options.cluster_version_max,
-        );
+        let hello = hello(&identity, start, &options.address, options.id, false, options.versions);
         let responses = probe_peers(&hello, &peers).await;
         let is_welcome = responses.iter().any(Result::is_ok);
         let rejections: Vec<Error> = responses.into_iter().filter_map(Result::err).collect();

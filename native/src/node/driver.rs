@@ -281,6 +281,11 @@ impl Driver {
                 (Event::Superseded { by }, _) => {
                     let _ = self.node.superseded_by.set(*by);
                 }
+                (Event::Diverged { .. }, _) => {
+                    // The clients resume their watches at other nodes.
+                    self.watch_streams.clear();
+                    let _ = self.node.diverged.set(());
+                }
                 (Event::LeaderKnown { .. }, Some(loader)) => loader.lower_priority(),
                 _ => {}
             }
@@ -306,7 +311,7 @@ impl Driver {
         if self.replica.is_outdated() {
             let reason = ConfChangeError::TooOld {
                 node: self.node.identity.node,
-                supported: self.node.cluster_version_max,
+                supported: self.node.versions.cluster,
                 required: self.replica.cluster_version(),
             };
             exit_with(&StartupError::identity(format!("{reason}, and keep its data directory")));

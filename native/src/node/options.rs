@@ -6,12 +6,14 @@ mod sources;
 use crate::console::LogFormat;
 use crate::error::StartupError;
 use crate::net::address::{Address, Addresses, parse_bind_address};
+use crate::transport::SupportedVersions;
 use clap::error::ErrorKind;
 use clap::{ArgGroup, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use raft_core::config::{Retention, Timing};
 use raft_core::id::NodeId;
 use raft_core::store::command::CLUSTER_VERSION_MAX;
+use raft_core::wire::{VERSION, VERSION_MIN};
 use retention::Bound;
 use sources::Settings;
 use std::ffi::OsString;
@@ -130,6 +132,17 @@ struct Args {
     #[arg(long, value_name = "MS", default_value_t = 500)]
     slow_request: u64,
 
+    /// Seconds between comparisons of the nodes' states; a node that differs from the majority
+    /// stops serving. A large store is checked less often, to use about 1% of a core. 0 turns the
+    /// checks off. The leader's value applies
+    #[arg(long, value_name = "SECS", default_value_t = 300)]
+    state_check_interval: u32,
+
+    /// For tests of upgrades: act as a build that speaks protocol versions up to this one
+    #[arg(long, hide = true, default_value_t = VERSION)]
+    #[arg(value_parser = clap::value_parser!(u8).range(i64::from(VERSION_MIN)..=i64::from(VERSION)))]
+    test_protocol_version: u8,
+
     /// For tests of upgrades: act as a build that supports cluster versions up to this one
     #[arg(long, hide = true, default_value_t = CLUSTER_VERSION_MAX)]
     test_cluster_version: u32,
@@ -177,6 +190,8 @@ impl Args {
         }
         Ok(Timing {
             read_lease_drift_percent: self.lease_reads,
+            state_check_interval: Some(Duration::from_secs(self.state_check_interval.into()))
+                .filter(|interval| !interval.is_zero()),
             ..Timing::new(election, heartbeat)
         })
     }
@@ -218,8 +233,8 @@ pub struct NodeOptions {
     pub log_format: LogFormat,
     /// Requests that take at least this long are logged, unless it is 0.
     pub slow_request_ms: u64,
-    /// The highest cluster version that the node supports.
-    pub cluster_version_max: u32,
+    /// The highest versions that the node supports.
+    pub versions: SupportedVersions,
 }
 
 /// How a node finds its cluster.
@@ -309,7 +324,10 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         history_retention,
         log_format: args.log_format,
         slow_request_ms: args.slow_request,
-        cluster_version_max: args.test_cluster_version,
+        versions: SupportedVersions {
+            protocol: args.test_protocol_version,
+            cluster: args.test_cluster_version,
+        },
     })))
 }
 
@@ -374,7 +392,8 @@ mod tests {
     #[test]
     fn timeouts_follow_the_timing_flags() {
         let node = ["--id", "1", "--cluster", ONE];
-        assert_eq!(options(&node).timing, Timing::default());
+        let state_check_interval = Some(Duration::from_secs(300));
+        assert_eq!(options(&node).timing, Timing { state_check_interval, ..Timing::default() });
         let flags = ["--election-timeout", "3000", "--heartbeat-interval", "1000"];
         let timing = options(&[node, flags].concat()).timing;
         let Timing { heartbeat_interval, election_timeout_max, request_timeout, .. } = timing;

@@ -153,6 +153,19 @@ impl Transcript {
                 );
                 None
             }
+            Event::StateDiffers { node, index } => {
+                error!(
+                    "node {node} has another state than this node after entry {index}; the one \
+                     that differs from the majority stops, and without a majority all keep \
+                     serving; see raft-cli status"
+                );
+                None
+            }
+            Event::Diverged { index } => {
+                (self.is_leader, self.is_candidate) = (false, false);
+                error!("this node's state after entry {index} differs from the majority's");
+                Some(format!("[{}] Stopped: state differs from the majority", self.role()))
+            }
             Event::QuorumLost { lost } => {
                 let lost: Vec<String> = lost.iter().map(ToString::to_string).collect();
                 error!(

@@ -19,10 +19,11 @@ use crate::storage::datadir::{DataDir, io_error, retry_if_full};
 use crate::storage::identity::{Identity, IdentityError, VERSION};
 use crate::storage::name::{IDENTITY, QUARANTINE_PREFIX};
 use listing::Listing;
+use raft_core::error::ConfChangeError;
 use raft_core::id::{ClusterId, NodeId};
 use raft_core::raft::disk::Durable;
 use raft_core::raft::message::{Entry, Payload};
-use raft_core::store::command::Command;
+use raft_core::store::command::{Command, Write};
 use raft_core::wal::{Replayed, SEGMENT_HEADER_BYTES, SegmentHeader, Unsupported};
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -119,6 +120,31 @@ impl Inspected {
         }
         Ok(())
     }
+
+    /// Checks that a build that `supported` cluster versions up to this one can run on the data.
+    ///
+    /// # Errors
+    /// The log or the snapshot has a higher cluster version.
+    pub fn check_cluster_version(&self, supported: u32) -> Result<(), StartupError> {
+        let (Content::Intact(recovered), Some(dir)) = (&self.content, &self.dir) else {
+            return Ok(());
+        };
+        let configured = |entry: &Entry| match &entry.payload {
+            Payload::Command(bytes) => match Command::decode(bytes)?.write {
+                Write::Configure(settings) => Some(settings.cluster_version),
+                _ => None,
+            },
+            Payload::Noop | Payload::Configuration(_) => None,
+        };
+        let in_log = recovered.durable.entries.iter().rev().find_map(configured);
+        let in_snapshot = || recovered.snapshot.as_ref()?.cluster_version_above(dir, supported);
+        let Some(required) = in_log.or_else(in_snapshot).filter(|it| *it > supported) else {
+            return Ok(());
+        };
+        let reason = ConfChangeError::TooOld { node: recovered.identity.node, supported, required };
+        Err(StartupError::identity(format!("{reason}, and keep its data directory")))
+    }
+
     /// Checks that the directory is empty or belongs to `node` and, if given, to `cluster`.
     ///
     /// # Errors

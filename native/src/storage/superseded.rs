@@ -17,7 +17,7 @@ const MARKER: &str = "superseded";
 /// Durably marks `dir`, because node `by` belongs to an older cluster. Returns the error to exit
 /// with.
 pub fn mark(dir: &Path, by: NodeId) -> StartupError {
-    if let Err(error) = create_marker(dir) {
+    if let Err(error) = create_marker(dir, MARKER) {
         error!(%error, "cannot mark the data directory as superseded; do not restart this node");
     }
     refusal(dir, &format!("node {by} belongs to an older cluster"))
@@ -34,10 +34,11 @@ pub fn check(dir: &Path) -> Result<(), StartupError> {
     Ok(())
 }
 
-fn create_marker(dir: &Path) -> io::Result<()> {
+/// Durably creates the empty file `name` in `dir`.
+pub(super) fn create_marker(dir: &Path, name: &str) -> io::Result<()> {
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(false).mode(0o600);
-    options.open(dir.join(MARKER))?.sync_all()?;
+    options.open(dir.join(name))?.sync_all()?;
     File::open(dir)?.sync_all()
 }
 

@@ -120,6 +120,10 @@ async fn receive_batches(
         last_received = Instant::now();
         let is_large = matches!(&received, Some(Ok(message)) if message.len() >= LARGE_FRAME_BYTES);
         let envelopes = match websocket::decode(received) {
+            Ok(Some((frame, _))) if frame.version() > version => {
+                let mismatch = Error::VersionMismatch { have: version, want: frame.version() };
+                return ConnectionError::Protocol(mismatch);
+            }
             Ok(Some((Frame::Peer(envelopes), _))) => envelopes,
             Ok(Some((Frame::Goodbye(error), _))) => {
                 return ConnectionError::Closed(error.to_string());

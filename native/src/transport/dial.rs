@@ -58,6 +58,9 @@ const BULK_VALUE_BYTES: usize = 16 << 10;
 /// Envelopes for one peer, and the time after which forwarded requests among them are stale.
 pub type Batch = (Vec<Envelope>, Instant);
 
+/// A connection after its handshake, and its protocol version.
+type Connection = (Socket, u8);
+
 /// An encoded message that is waiting to be sent.
 #[derive(Debug)]
 struct Outgoing {
@@ -105,7 +108,7 @@ pub async fn run_main(
     let (mut logged, mut backoff) = (None, BACKOFF_MIN);
     loop {
         let failure = match connect(&node, to, &peer, false).await {
-            Ok((mut socket, address)) => {
+            Ok(((mut socket, version), address)) => {
                 info!(node = %to, %address, "connected to peer");
                 (logged, backoff) = (None, BACKOFF_MIN);
                 // Discard the batches that went stale during the outage.
@@ -113,7 +116,8 @@ pub async fn run_main(
                 *peer.connected() =
                     socket.get_ref().writer().peer_addr().ok().map(|at| (at, address));
                 let connected = node.metrics.peers.connected(to);
-                let failure = send_batches(&mut socket, &mut queue, None, Some(connected)).await;
+                let failure =
+                    send_batches(&mut socket, version, &mut queue, None, Some(connected)).await;
                 *peer.connected() = None;
                 failure
             }
@@ -141,7 +145,7 @@ pub async fn run_bulk(
     mut queue: mpsc::Receiver<Batch>,
 ) {
     while let Some((first, stale_at)) = queue.recv().await {
-        let Ok((mut socket, _)) = connect(&node, to, &peer, true).await else {
+        let Ok(((mut socket, version), _)) = connect(&node, to, &peer, true).await else {
             // Discard the batches that went stale during the attempt.
             while queue.try_recv().is_ok() {}
             tokio::time::sleep(jitter(BACKOFF_MIN)).await;
@@ -150,7 +154,7 @@ pub async fn run_bulk(
         let mut messages = Vec::new();
         encode_batch(first, stale_at, &mut messages);
         if send_all(&mut socket, messages).await.is_ok() {
-            send_batches(&mut socket, &mut queue, Some(BULK_IDLE_TIMEOUT), None).await;
+            send_batches(&mut socket, version, &mut queue, Some(BULK_IDLE_TIMEOUT), None).await;
         }
     }
 }
@@ -201,7 +205,7 @@ async fn connect(
     to: NodeId,
     peer: &PeerAddress,
     bulk: bool,
-) -> Result<(Socket, String), LinkError> {
+) -> Result<(Connection, String), LinkError> {
     let connected = peer.connected().clone().filter(|_| bulk);
     if let Some((target, name)) = connected
         && let Ok(socket) = dial_at(target, node, to, &name, bulk).await
@@ -227,7 +231,7 @@ async fn dial(
     to: NodeId,
     address: &str,
     bulk: bool,
-) -> Result<Socket, LinkError> {
+) -> Result<Connection, LinkError> {
     let mut failure = LinkError::network("the host name has no addresses");
     for target in lookup_host(address).await.map_err(LinkError::network)? {
         match dial_at(target, node, to, address, bulk).await {
@@ -246,7 +250,7 @@ async fn dial_at(
     to: NodeId,
     address: &str,
     bulk: bool,
-) -> Result<Socket, LinkError> {
+) -> Result<Connection, LinkError> {
     let stream = match timeout(CONNECT_TIMEOUT, TcpStream::connect(target)).await {
         Ok(connected) => connected.map_err(LinkError::network)?,
         Err(_) => return Err(LinkError::network("connect timed out")),
@@ -255,10 +259,10 @@ async fn dial_at(
         Err(_) => Err(LinkError::network("handshake timed out")),
         Ok(Err(error)) => Err(error.into()),
         Ok(Ok((_, Frame::Goodbye(error)))) => Err(LinkError::rejected(error)),
-        Ok(Ok((socket, Frame::Welcome(Welcome { cluster, node: responder, .. }))))
+        Ok(Ok((socket, Frame::Welcome(Welcome { version, cluster, node: responder, .. }))))
             if (cluster, responder) == (node.identity.cluster, to) =>
         {
-            Ok(socket)
+            Ok((socket, version))
         }
         Ok(Ok((_, Frame::Welcome(Welcome { node: responder, .. })))) => {
             Err(LinkError::unexpected(&format!("the address belongs to node {responder}")))
@@ -296,6 +300,7 @@ pub(super) async fn send_hello(
 /// reason. The round trips of the pings are reported to `connected`.
 async fn send_batches(
     socket: &mut Socket,
+    version: u8,
     queue: &mut mpsc::Receiver<Batch>,
     idle_timeout: Option<Duration>,
     connected: Option<Connected<'_>>,
@@ -334,7 +339,11 @@ async fn send_batches(
             // Polled last, so that a busy queue cannot starve the pings, and with them the pongs.
             _ = queue.recv_many(&mut batches, BATCHES_MAX) => {
                 last_sent = Instant::now();
-                batches.drain(..).for_each(|(batch, at)| encode_batch(batch, at, &mut messages));
+                for (mut batch, stale_at) in batches.drain(..) {
+                    // An older peer would close the connection on a message that it does not know.
+                    batch.retain(|envelope| envelope.body.version() <= version);
+                    encode_batch(batch, stale_at, &mut messages);
+                }
             }
         }
         let started = Instant::now();
@@ -398,7 +407,7 @@ pub(super) fn is_bulk(envelope: &Envelope) -> bool {
             Request::Write { write, .. } => write.size() > BULK_VALUE_BYTES,
             _ => false,
         },
-        PeerBody::Forwarded { .. } | PeerBody::Subscribe => false,
+        PeerBody::Forwarded { .. } | PeerBody::Subscribe | PeerBody::StateCheck(_) => false,
     }
 }
 

@@ -3,12 +3,12 @@
 
 use crate::net::websocket::{self, ConnectionError, Encoding, HANDSHAKE_TIMEOUT, Socket, invalid};
 use crate::storage::identity::Identity;
-use crate::transport::LocalNode;
+use crate::transport::{LocalNode, SupportedVersions};
 use futures_util::SinkExt;
 use raft_core::error::Error;
 use raft_core::id::{Index, NodeId, StartId};
 use raft_core::request::{Reply, Request};
-use raft_core::wire::{Frame, Hello, PeerId, VERSION, Welcome, negotiate};
+use raft_core::wire::{Frame, Hello, PeerId, Welcome, negotiate};
 use std::sync::atomic::Ordering;
 use tokio::time::timeout;
 
@@ -22,7 +22,7 @@ pub fn hello(
     address: &str,
     to: NodeId,
     bulk: bool,
-    cluster_version_max: u32,
+    versions: SupportedVersions,
 ) -> Hello {
     let Identity { cluster, node, incarnation, .. } = *identity;
     let peer = PeerId {
@@ -32,15 +32,15 @@ pub fn hello(
         start,
         address: address.to_owned(),
         bulk,
-        cluster_version_max,
+        cluster_version_max: versions.cluster,
     };
-    Hello { version: VERSION, cluster: Some(cluster), peer: Some(peer) }
+    Hello { version: versions.protocol, cluster: Some(cluster), peer: Some(peer) }
 }
 
 impl LocalNode {
     /// Builds this node's hello for its main or bulk connection to peer `to`.
     pub fn hello(&self, to: NodeId, bulk: bool) -> Hello {
-        hello(&self.identity, self.start, &self.address, to, bulk, self.cluster_version_max)
+        hello(&self.identity, self.start, &self.address, to, bulk, self.versions)
     }
 
     /// Reads and validates the hello on an accepted connection, and lowers its version to the
@@ -68,8 +68,10 @@ impl LocalNode {
                 return Err(ConnectionError::Protocol(invalid(reason)));
             }
         };
-        let mismatch = Error::VersionMismatch { have: VERSION, want: hello.version };
-        hello.version = negotiate(hello.version).ok_or(ConnectionError::Protocol(mismatch))?;
+        let have = self.versions.protocol;
+        let mismatch = Error::VersionMismatch { have, want: hello.version };
+        hello.version =
+            negotiate(hello.version.min(have)).ok_or(ConnectionError::Protocol(mismatch))?;
         match hello.cluster {
             Some(want) if want != self.identity.cluster => {
                 Err(ConnectionError::Protocol(Error::ClusterMismatch {

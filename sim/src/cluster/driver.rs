@@ -15,6 +15,7 @@ use raft_core::id::{NodeId, Process};
 use raft_core::raft::event::Event as RaftEvent;
 use raft_core::replica::{Effects, Input, Replica};
 use raft_core::request::StoreStatus;
+use raft_core::store::command::CLUSTER_VERSION_MAX;
 use raft_core::time::Instant;
 use raft_core::wal::Snapshot;
 use std::time::Duration;
@@ -72,7 +73,12 @@ impl Sim {
         } else {
             now
         };
-        let replica = Replica::restore(config, recovered.durable, silent_since);
+        let mut replica = Replica::restore(config, recovered.durable, silent_since);
+        if self.options.timing.state_check_interval.is_some() {
+            for id in 1..=self.options.nodes + self.options.spares {
+                replica.set_supported_version(NodeId(id), CLUSTER_VERSION_MAX);
+            }
+        }
         let (term, last) = (replica.raft().term(), replica.raft().log().last());
         self.trace.record(
             self.now,
@@ -185,6 +191,10 @@ impl Sim {
                 RaftEvent::ForeignLeader { node } => ensure(false, Property::Membership, || {
                     format!("node {id} mistakes node {node} for the leader of another cluster")
                 })?,
+                // No simulated fault alters a store.
+                RaftEvent::StateDiffers { .. } | RaftEvent::Diverged { .. } => {
+                    ensure(false, Property::SameState, || format!("node {id} {event}"))?;
+                }
                 RaftEvent::SnapshotTaken { .. } => self.counters.snapshots_taken += 1,
                 RaftEvent::SnapshotInstalled { .. } => {
                     self.counters.snapshots_installed += 1;

@@ -11,6 +11,7 @@ use crate::trace::TraceEvent;
 use raft_core::raft::log::Log;
 use raft_core::raft::membership::{Goal, Member};
 use raft_core::replica::Replica;
+use raft_core::request::StateCheckResult;
 use std::fmt::Write as _;
 
 /// Maximum number of recovery periods. Another period is granted while the slowest member is
@@ -98,6 +99,8 @@ impl Sim {
             let is_member = members.as_ref().is_some_and(|members| members.contains_key(&node.id));
             let is_checked = is_member && !Exemption::AbandonedNode.applies_if(node.abandoned);
             let Some(replica) = node.replica().filter(|_| is_checked) else { continue };
+            let is_verified = replica.status().state_check.result == StateCheckResult::Verified;
+            self.coverage.sometimes.hit_if(is_verified, Point::StateVerified);
             let found = node.disk.read();
             let found = found.map_err(|error| CheckFailure {
                 property: Property::Recovery,

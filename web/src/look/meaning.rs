@@ -34,6 +34,10 @@ pub(super) fn of(cargo: &Packet) -> (String, &'static str) {
             "Tell me of each commit at once.".to_owned(),
             "A follower whose clients watch keys does not wait for the next heartbeat.",
         ),
+        Packet::Peer(Envelope { body: PeerBody::StateCheck(_), .. }) => (
+            "Let us compare our stores.".to_owned(),
+            "Nodes exchange a hash of their state. One that differs from the majority stops.",
+        ),
         Packet::Request { request, .. } => (Worded(request).to_string(), of_client),
         Packet::Response { response, .. } => (
             answer(response),

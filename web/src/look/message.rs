@@ -69,7 +69,10 @@ pub(crate) fn kind(sim: &Sim, flight: &Flight) -> (Kind, Option<bool>, Term) {
         Packet::Response { response, .. } => {
             return (Kind::Forward, Some(response.is_ok()), Term(0));
         }
-        Packet::Peer(Envelope { body: PeerBody::Forward { .. } | PeerBody::Subscribe, .. }) => {
+        Packet::Peer(Envelope {
+            body: PeerBody::Forward { .. } | PeerBody::Subscribe | PeerBody::StateCheck(_),
+            ..
+        }) => {
             return (Kind::Forward, None, Term(0));
         }
         Packet::Peer(Envelope { body: PeerBody::Forwarded { response, .. }, .. }) => {

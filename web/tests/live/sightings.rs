@@ -54,6 +54,7 @@ pub(crate) fn sighting(node: u64, leader: u64, term: u64, last: u64) -> StatusRe
         configuration: members(),
         followers,
         not_ready: Vec::new(),
+        state_check: Default::default(),
     };
     let tail = (1..=last.min(12)).map(|_| Term(term)).collect();
     let at = Instant(0);

@@ -39,6 +39,11 @@ enum Next {
 }
 
 impl Decoder {
+    /// The store's cluster version, once the first part is decoded. No checksum has confirmed it.
+    pub fn cluster_version(&self) -> Option<u32> {
+        self.decoded.as_ref().map(|decoded| decoded.store.settings().cluster_version)
+    }
+
     /// Decodes the next chunk. Chunks may be split at any byte.
     ///
     /// # Errors

@@ -27,7 +27,9 @@ impl Health for Backend {
         if !request.get_ref().service.is_empty() {
             return Err(Status::not_found("unknown service"));
         }
-        Ok(Response::new(HealthCheckResponse { status: ServingStatus::Serving.into() }))
+        let is_diverged = self.api.node.diverged.initialized();
+        let status = if is_diverged { ServingStatus::NotServing } else { ServingStatus::Serving };
+        Ok(Response::new(HealthCheckResponse { status: status.into() }))
     }
 
     type WatchStream = BoxStream<HealthCheckResponse>;
@@ -70,6 +72,9 @@ async fn check_health(backend: &Backend, query: &str) -> Result<(), String> {
     let status = backend.node_status().await.map_err(failed)?;
     if status.disk == DiskHealth::Full && !has("exclude=NOSPACE") {
         return Err("ALARM NOSPACE".to_owned());
+    }
+    if backend.api.node.diverged.initialized() {
+        return Err("ALARM CORRUPT".to_owned());
     }
     let consistency = match status.leader {
         _ if has("serializable=true") => Consistency::Local,

@@ -17,7 +17,7 @@ pub(super) const ETCD_VERSION: &str = "3.5.30";
 
 #[tonic::async_trait]
 impl Maintenance for Backend {
-    /// The only alarm is this node's full disk. It ends by itself, so there is nothing to disarm.
+    /// Every alarm ends with its cause, so there is nothing to disarm.
     async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Answer<pb::AlarmResponse> {
         let (request, status) = (request.into_inner(), self.node_status().await?);
         let mut alarms = Vec::new();
@@ -26,6 +26,12 @@ impl Maintenance for Backend {
                 if status.disk == DiskHealth::Full && request.alarm() != pb::AlarmType::Corrupt {
                     let alarm = pb::AlarmType::Nospace.into();
                     alarms.push(pb::AlarmMember { member_id: status.node.0, alarm });
+                }
+                if request.alarm() != pb::AlarmType::Nospace {
+                    let (suspects, alarm) = (&status.state_check.suspects, pb::AlarmType::Corrupt);
+                    let corrupt =
+                        |node: &NodeId| pb::AlarmMember { member_id: node.0, alarm: alarm.into() };
+                    alarms.extend(suspects.iter().map(corrupt));
                 }
             }
             AlarmAction::Activate => return Err(errors::unimplemented()),
@@ -43,6 +49,8 @@ impl Maintenance for Backend {
         if status.disk == DiskHealth::Full {
             problems.push(format!("memberID:{} alarm:NOSPACE", status.node));
         }
+        let suspects = status.state_check.suspects.iter();
+        problems.extend(suspects.map(|node| format!("memberID:{node} alarm:CORRUPT")));
         // Tools divide by the size.
         let size = status.store.bytes.max(1).cast_signed();
         Ok(Response::new(pb::StatusResponse {

@@ -56,6 +56,7 @@ pub fn rejection(error: &Error) -> HttpResponse {
         Error::TooLarge { .. } | Error::ResultOmitted { .. } => StatusCode::PAYLOAD_TOO_LARGE,
         Error::NoQuorum
         | Error::Incomplete
+        | Error::Diverged
         | Error::NotLeader { .. }
         | Error::Overloaded { .. } => StatusCode::SERVICE_UNAVAILABLE,
         Error::OutcomeUnknown => StatusCode::GATEWAY_TIMEOUT,

@@ -157,6 +157,15 @@ impl StoredSnapshot {
         }
     }
 
+    /// The snapshot's cluster version, if it is higher than `supported`. Only then is the whole file
+    /// read, so that corruption is not mistaken for a newer version.
+    pub(super) fn cluster_version_above(&self, dir: &DataDir, supported: u32) -> Option<u32> {
+        let mut decoder = Decoder::default();
+        decoder.push(&super::read_prefix(&self.path, READ_CHUNK_BYTES as u64)).ok()?;
+        let version = decoder.cluster_version().filter(|version| *version > supported)?;
+        Self::open(dir, &self.meta).and_then(|whole| whole.read(|| ())).is_ok().then_some(version)
+    }
+
     /// The file size in MiB, rounded down. 0 if the size is unavailable.
     pub fn size_mib(&self) -> u64 {
         self.file.metadata().map_or(0, |metadata| metadata.len() >> 20)

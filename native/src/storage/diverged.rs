@@ -1,0 +1,42 @@
+//! The marker file that keeps a [diverged](raft_core::replica::Replica::is_diverged) node stopped.
+//!
+//! The node's data is left alone. It is the only evidence of the cause, and it may even be right,
+//! if a faulty leader has sent its snapshot to a majority.
+
+use super::superseded::create_marker;
+use crate::error::StartupError;
+use std::path::Path;
+use tracing::error;
+
+/// The name of the marker, an empty file in the data directory.
+const MARKER: &str = "diverged";
+
+/// Durably marks `dir`, and logs what the operator has to do.
+pub fn mark(dir: &Path) {
+    if let Err(error) = create_marker(dir, MARKER) {
+        error!(%error, "cannot mark the data directory as diverged; do not restart this node");
+    }
+    error!("this node serves no more requests; stop it, {}", remedy(dir));
+}
+
+/// Checks that `dir` is not marked.
+///
+/// # Errors
+/// It is marked.
+pub fn check(dir: &Path) -> Result<(), StartupError> {
+    if dir.join(MARKER).is_file() {
+        return Err(StartupError::other(format!(
+            "an earlier run found that this node's state differs from the majority's; {}",
+            remedy(dir)
+        )));
+    }
+    Ok(())
+}
+
+fn remedy(dir: &Path) -> String {
+    format!(
+        "move {} away, keep it for a bug report, and start the node with --no-bootstrap to refill \
+         it from the leader",
+        dir.display()
+    )
+}

@@ -1,0 +1,97 @@
+//! State checks, with a node whose snapshot was altered and given a valid checksum.
+
+use crate::files::files;
+use crate::harness::{Cluster, CommandOutput, wait_until};
+use crate::http::{call_json, http_request};
+use crate::load::{block_on, set};
+use raft_core::id::Index;
+use raft_core::store::command::{Command, Condition, Write};
+use raft_core::time::ClusterTime;
+use raft_core::wal::{Snapshot, snapshot};
+use raft_native::client::Client;
+use serde_json::{Value, json};
+use std::fs;
+use std::time::Duration;
+
+fn status(cluster: &Cluster, id: u64) -> Value {
+    call_json(cluster.address(id), "GET /v1/status", "")
+}
+
+fn start(cluster: &mut Cluster, id: u64, flags: &[&str]) {
+    let mut command = cluster.command(id);
+    command.args(flags);
+    cluster.start_as(id, command);
+    cluster.lines(id).wait_for("the start", |line| line.contains("Waiting"));
+}
+
+/// Makes node 3 take a snapshot, by compacting most of the data.
+fn take_snapshot(cluster: &Cluster) {
+    let mut client = Client::new(cluster.addresses().to_vec(), Duration::from_secs(60));
+    block_on(async {
+        for _ in 0..18 {
+            set(&mut client, "key", &"x".repeat(1 << 20)).await.unwrap();
+        }
+        set(&mut client, "key", "genuine").await.unwrap();
+    });
+    // The outcome may be unknown on a busy machine, but the wait below needs only the effect.
+    cluster.cli(["--timeout", "50", "compact"]);
+    wait_until("node 3 has a snapshot", || status(cluster, 3)["snapshot_index"] != 0);
+}
+
+#[test]
+fn leader_with_an_altered_snapshot_stops_until_its_data_is_replaced() {
+    // Nodes 1 and 2 start no checks, so node 3 is checked only once it leads.
+    let mut cluster = Cluster::prepare();
+    for id in 1..=3 {
+        start(&mut cluster, id, &["--state-check-interval", "0"]);
+    }
+    cluster.leader();
+    wait_until("the version rises", || status(&cluster, 3)["store"]["cluster_version"] == 2);
+    take_snapshot(&cluster);
+    cluster.terminate(3);
+    let file = files(&cluster.data_dir(3), "snapshot-").pop().unwrap();
+    let Snapshot { meta, mut store } = snapshot::decode(&fs::read(&file).unwrap()).unwrap();
+    let write = Write::Set { key: "key".into(), value: "forged".into(), condition: Condition::Any };
+    store.apply(Index(1), ClusterTime(0), &Command::new(None, write)).1.unwrap();
+    fs::write(&file, snapshot::encode(&meta, &store)).unwrap();
+
+    start(&mut cluster, 3, &[]);
+    wait_until("node 3 leads and diverges", || {
+        cluster.cli(["transfer", "3"]);
+        status(&cluster, 3)["state_check"]["result"] == "diverged"
+    });
+    cluster.diagnostics(3).wait_for("the remedy", |line| line.contains("--no-bootstrap"));
+    let get = |path: &str| {
+        let address = cluster.address(3);
+        http_request(address, &format!("GET {path} HTTP/1.1\r\nHost: {address}"), b"")
+    };
+    for path in ["/readyz", "/v1/kv/key?consistency=local"] {
+        let response = get(path);
+        assert!(
+            response.starts_with("HTTP/1.1 503") && response.contains("diverged"),
+            "{response}"
+        );
+    }
+    for id in 1..=3 {
+        wait_until("the alarm names node 3", || {
+            let alarms = call_json(cluster.address(id), "POST /v3/maintenance/alarm", "{}");
+            alarms["alarms"] == json!([{ "memberID": "3", "alarm": "CORRUPT" }])
+        });
+    }
+    assert_eq!(cluster.cli(["--timeout", "50", "--raw", "get", "key"]).stdout, "genuine");
+
+    cluster.kill(3);
+    let refused = CommandOutput::run(&mut cluster.command(3));
+    assert_eq!(refused.code, 1);
+    assert!(refused.stderr.contains("differs from the majority's; move"), "{refused:?}");
+
+    fs::rename(cluster.data_dir(3), cluster.dir().join("evidence")).unwrap();
+    start(&mut cluster, 3, &["--no-bootstrap"]);
+    wait_until("the refilled node is verified", || {
+        cluster.cli(["transfer", "3"]);
+        (1..=3).all(|id| {
+            let check = &status(&cluster, id)["state_check"];
+            check["result"] == "verified" && check["suspects"] == json!([])
+        })
+    });
+}
