@@ -4,6 +4,7 @@ use crate::cluster::{Cluster, System};
 use crate::grpc::GrpcConnection;
 use raft_native::bench::connection::NodeConnection;
 use raft_native::bench::{CLIENTS_PER_CONNECTION, Load, Operation, Report};
+use raft_native::client::ConnectOptions;
 use raft_native::net::websocket::Encoding;
 use serde::Serialize;
 use std::io::Read as _;
@@ -124,6 +125,7 @@ impl Workload {
                 Protocol::WebSocketJson => Encoding::Text,
                 Protocol::WebSocket | Protocol::Grpc => Encoding::Binary,
             },
+            options: ConnectOptions::default(),
             leader: None,
         }
     }

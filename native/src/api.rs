@@ -3,9 +3,10 @@
 //! Every connection starts in the [`server`], which routes requests to [`http`] for keys, health
 //! checks and the web [`page`], or upgrades to the [`websocket`] protocol or the peer transport.
 //! It also routes the [`etcd`] API.
-//! [`hosts`] keeps out foreign web pages, and [`observers`] streams status reports. [`methods`]
-//! times the requests, and [`monitoring`] serves the metrics.
+//! [`admission`] checks certificates, [`hosts`] keeps out foreign web pages, and [`observers`]
+//! streams status reports. [`methods`] times the requests, and [`monitoring`] serves the metrics.
 
+pub mod admission;
 pub mod etcd;
 pub mod handle;
 pub mod hosts;
@@ -36,6 +37,8 @@ pub struct Api {
     pub handle: Handle,
     /// The accepted values of the `Host` and `Origin` headers.
     pub hosts: AllowedHosts,
+    /// Whether TLS clients without a certificate are served.
+    pub allow_anonymous: bool,
     /// The connection limits and the shutdown signal.
     pub limits: Arc<ConnectionLimits>,
     /// The clients that receive status reports.
@@ -62,6 +65,7 @@ impl Api {
             node,
             handle,
             hosts,
+            allow_anonymous: false,
             limits: Arc::default(),
             observers: Observers::default(),
         }

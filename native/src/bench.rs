@@ -6,7 +6,7 @@ pub mod connection;
 pub mod leader;
 mod worker;
 
-use crate::client::ClientError;
+use crate::client::{ClientError, ConnectOptions};
 use crate::net::websocket::Encoding;
 use clap::ValueEnum;
 use connection::LoadConnection;
@@ -65,6 +65,8 @@ pub struct Load {
     pub duration: Duration,
     /// Frame encoding: binary or JSON.
     pub form: Encoding,
+    /// How to connect to the nodes.
+    pub options: ConnectOptions,
     /// If set, connections move to each new leader. Otherwise a lost connection is replaced by one
     /// to the next address.
     pub leader: Option<watch::Receiver<Leader>>,

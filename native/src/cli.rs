@@ -4,7 +4,9 @@
 pub mod args;
 mod bench;
 mod bundle;
+mod certs;
 mod child;
+mod connect;
 mod doctor;
 mod error;
 mod events;
@@ -18,7 +20,7 @@ mod txn;
 mod values;
 mod watch;
 
-use crate::client::{Client, Scan};
+use crate::client::{Client, ConnectOptions, Scan};
 use crate::error::{EXIT_USAGE, StartupError};
 use args::{Cli, Command, ConditionArgs, Parsed};
 use clap::CommandFactory as _;
@@ -89,7 +91,12 @@ pub fn main() -> ExitCode {
 }
 
 async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
-    let mut client = Client::new(cli.cluster.0.clone(), cli.timeout);
+    let options = match cli.command {
+        // These contact no node, and the files that the environment names may not exist yet.
+        Command::Certs(_) | Command::Completions { .. } => ConnectOptions::default(),
+        _ => cli.connect.options()?,
+    };
+    let mut client = Client::new(cli.cluster.0.clone(), cli.timeout).with_options(options.clone());
     match cli.command {
         Command::Set { key, value, stdin, ttl, lease, condition } => {
             let (key, condition) = (bytes(key), condition.into_condition());
@@ -131,16 +138,21 @@ async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
         Command::Lock(args) => lock::lock(args, &mut client, output).await,
         Command::Elect(args) => lock::elect(args, &mut client, output).await,
         Command::Status { verbose } => {
-            status::run(&cli.cluster.0, cli.timeout, verbose, output).await
+            status::run(&cli.cluster.0, &options, cli.timeout, verbose, output).await
         }
-        Command::Doctor => doctor::run(&cli.cluster.0, cli.timeout, output).await,
-        Command::Bundle { file } => bundle::run(&file, &cli.cluster.0, cli.timeout, output).await,
+        Command::Doctor => doctor::run(&cli.cluster.0, &options, cli.timeout, output).await,
+        Command::Bundle { file } => {
+            bundle::run(&file, &cli.cluster.0, &options, cli.timeout, output).await
+        }
         Command::Member(command) => {
             member::run(command, &cli.cluster.0, &mut client, cli.timeout, output).await
         }
         Command::Transfer { id } => member::transfer(id, &mut client, output).await,
-        Command::Events { all } => events::run(&cli.cluster.0, all, output).await,
-        Command::Bench(load) => bench::run(load, &cli.cluster.0, cli.timeout, output).await,
+        Command::Events { all } => events::run(&cli.cluster.0, &options, all, output).await,
+        Command::Certs(command) => certs::run(command, output),
+        Command::Bench(load) => {
+            bench::run(load, &cli.cluster.0, &options, cli.timeout, output).await
+        }
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "raft-cli", &mut script);

@@ -10,14 +10,18 @@ mod keys;
 mod lease;
 mod lock;
 mod monitoring;
+mod options;
 mod watch;
 
+pub use crate::storage::certificates::CertificatePaths;
 pub use keys::{Deleted, Scan, Written};
 pub use lease::Lease;
 pub use lock::{Lock, Observer};
 pub use monitoring::{diagnostics, node_history};
+pub use options::ConnectOptions;
 pub use watch::Watcher;
 
+use crate::net::tls::{self, Stream};
 use crate::net::websocket::{self, ConnectionError, Encoding, Socket, next_frame};
 use futures_util::{FutureExt as _, SinkExt};
 use raft_core::error::Error;
@@ -36,6 +40,7 @@ use tokio_tungstenite::client_async_with_config;
 use tokio_tungstenite::tungstenite::{
     self,
     http::{self, StatusCode},
+    protocol::WebSocketConfig,
 };
 
 /// The WebSocket path for client connections.
@@ -64,6 +69,7 @@ const READ_BUFFER_BYTES: usize = 8 << 10;
 pub struct Client {
     addresses: Vec<String>,
     timeout: Duration,
+    options: ConnectOptions,
     /// Index into `addresses` of the node in use.
     current: usize,
     connection: Option<Connection>,
@@ -117,6 +123,7 @@ impl Client {
         Self {
             addresses,
             timeout,
+            options: ConnectOptions::default(),
             current: 0,
             connection: None,
             cluster: None,
@@ -124,6 +131,17 @@ impl Client {
             leader_hint: None,
             fallback: None,
         }
+    }
+
+    /// Sets how the client connects, for example with TLS.
+    #[must_use]
+    pub fn with_options(self, options: ConnectOptions) -> Self {
+        Self { options, connection: None, ..self }
+    }
+
+    /// How the client connects.
+    pub fn options(&self) -> &ConnectOptions {
+        &self.options
     }
 
     /// Executes a request, with retries. A write without a session gets the client's session and
@@ -231,8 +249,8 @@ impl Client {
     /// Creates a client for another task. It has its own session and connection, and starts at the
     /// node that this client uses.
     pub fn fork(&self) -> Self {
-        let (current, cluster) = (self.current, self.cluster);
-        Self { current, cluster, ..Self::new(self.addresses.clone(), self.timeout) }
+        let (current, cluster, options) = (self.current, self.cluster, self.options.clone());
+        Self { current, cluster, options, ..Self::new(self.addresses.clone(), self.timeout) }
     }
 
     /// How long to wait for a node's response before trying another node.
@@ -246,7 +264,9 @@ impl Client {
             return Err(no_addresses().into());
         };
         let connect_timeout = CONNECT_TIMEOUT.max(self.timeout / 10).min(self.timeout / 3);
-        Connection::open(address, self.cluster, Encoding::Binary, deadline, connect_timeout).await
+        let Self { options, cluster, .. } = self;
+        Connection::open(address, options, *cluster, Encoding::Binary, deadline, connect_timeout)
+            .await
     }
 
     /// The cluster ID, or `None` before the first successful handshake.
@@ -376,10 +396,14 @@ fn holds_for_all_attempts(error: &Error) -> bool {
 ///
 /// # Errors
 /// If the node rejects the connection or does not respond within `timeout`.
-pub async fn status(address: &str, timeout: Duration) -> Result<(Welcome, Status), ClientError> {
+pub async fn status(
+    address: &str,
+    options: &ConnectOptions,
+    timeout: Duration,
+) -> Result<(Welcome, Status), ClientError> {
     let deadline = Instant::now() + timeout;
     let mut connection =
-        Connection::open(address, None, Encoding::Binary, deadline, timeout).await?;
+        Connection::open(address, options, None, Encoding::Binary, deadline, timeout).await?;
     match connection.call(&Request::Status, deadline).await {
         Ok(Ok(Reply::Status(status))) => Ok((connection.welcome, *status)),
         Ok(Ok(_)) => Err(unreachable(address, "unexpected response type")),
@@ -392,9 +416,13 @@ pub async fn status(address: &str, timeout: Duration) -> Result<(Welcome, Status
 ///
 /// # Errors
 /// If the node rejects the connection or does not respond within `timeout`.
-pub async fn welcome(address: &str, timeout: Duration) -> Result<Welcome, ClientError> {
+pub async fn welcome(
+    address: &str,
+    options: &ConnectOptions,
+    timeout: Duration,
+) -> Result<Welcome, ClientError> {
     let deadline = Instant::now() + timeout;
-    Ok(Connection::open(address, None, Encoding::Binary, deadline, timeout).await?.welcome)
+    Ok(Connection::open(address, options, None, Encoding::Binary, deadline, timeout).await?.welcome)
 }
 
 impl Connection {
@@ -403,6 +431,7 @@ impl Connection {
     /// resolver has to fall back to a second DNS server.
     pub(crate) async fn open(
         address: &str,
+        options: &ConnectOptions,
         cluster: Option<ClusterId>,
         form: Encoding,
         deadline: Instant,
@@ -418,7 +447,8 @@ impl Connection {
             .collect();
         for (untried, socket_addr) in (1..=resolved.len() as u32).rev().zip(&resolved) {
             let dial_timeout = connect_timeout.min(remaining() / untried);
-            match timeout(dial_timeout, Self::dial(address, *socket_addr, cluster, form)).await {
+            let dial = Self::dial(address, *socket_addr, options, cluster, form);
+            match timeout(dial_timeout, dial).await {
                 Ok(Ok((socket, Frame::Welcome(welcome)))) => {
                     return Ok(Self { socket, welcome, last_id: 0 });
                 }
@@ -436,20 +466,14 @@ impl Connection {
     async fn dial(
         address: &str,
         socket_addr: SocketAddr,
+        options: &ConnectOptions,
         cluster: Option<ClusterId>,
         form: Encoding,
     ) -> Result<(Socket, Frame), ClientError> {
-        let io_error = |error: io::Error| unreachable(address, error.to_string());
-        let stream = TcpStream::connect(socket_addr).await.map_err(io_error)?;
-        // Disable Nagle's algorithm: a small request must not wait for the previous one's ACK.
-        stream.set_nodelay(true).map_err(io_error)?;
+        let tcp = TcpStream::connect(socket_addr).await;
+        let tcp = tcp.map_err(|error| io_failure(address, &error))?;
         let config = websocket::config(CLIENT_FRAME_BYTES_MAX, READ_BUFFER_BYTES);
-        let url = format!("ws://{address}{CLIENT_PATH}");
-        let upgraded = client_async_with_config(url, websocket::stream(stream), Some(config)).await;
-        let (mut socket, _) = upgraded.map_err(|error| match error {
-            tungstenite::Error::Http(response) => upgrade_error(address, &response),
-            error => unreachable(address, error.to_string()),
-        })?;
+        let mut socket = open_websocket(tcp, address, CLIENT_PATH, options, config).await?;
         let hello = Frame::Hello(Hello { version: VERSION, cluster, peer: None });
         let sent = socket.send(websocket::encode(&hello, form)).await;
         sent.map_err(|error| unreachable(address, error.to_string()))?;
@@ -504,6 +528,39 @@ impl Connection {
                 _ => {}
             }
         }
+    }
+}
+
+/// Performs the TLS handshake if `options` ask for one, and upgrades `tcp` to a WebSocket at
+/// `path`.
+pub(crate) async fn open_websocket(
+    tcp: TcpStream,
+    address: &str,
+    path: &str,
+    options: &ConnectOptions,
+    config: WebSocketConfig,
+) -> Result<Socket, ClientError> {
+    let failed = |error| io_failure(address, &error);
+    // Disable Nagle's algorithm: a small message must not wait for the previous one's ACK.
+    tcp.set_nodelay(true).map_err(failed)?;
+    let stream = match &options.tls {
+        Some(connector) => connector.connect(tcp, address).await.map_err(failed)?,
+        None => Stream::plain(tcp),
+    };
+    let url = format!("ws://{address}{path}");
+    match client_async_with_config(url, websocket::stream(stream), Some(config)).await {
+        Ok((socket, _)) => Ok(socket),
+        Err(tungstenite::Error::Http(response)) => Err(upgrade_error(address, &response)),
+        Err(tungstenite::Error::Io(error)) => Err(failed(error)),
+        Err(error) => Err(unreachable(address, error.to_string())),
+    }
+}
+
+/// Converts the error of a new connection. A TLS error is a rejection, since a retry cannot help.
+fn io_failure(address: &str, error: &io::Error) -> ClientError {
+    match tls::explain(error, address) {
+        Some(reason) => ClientError::Api(Error::Denied { reason }),
+        None => unreachable(address, error.to_string()),
     }
 }
 

@@ -10,7 +10,7 @@
 //! | [`inbox`] | the driver's input queue |
 //! | [`storage`] | the data directory: recovery and the writer thread |
 //! | [`metrics`] | counters, histograms, and the history of events and load |
-//! | [`net`] | addresses, the listener, connection limits, WebSocket framing |
+//! | [`net`] | addresses, the listener, connection limits, TLS, WebSocket framing |
 //! | [`clock`] | a monotonic clock that also counts suspended time |
 //! | [`console`], [`background`], [`error`] | output, low-priority threads, startup errors |
 //!

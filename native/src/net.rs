@@ -3,4 +3,5 @@
 pub mod address;
 pub mod limits;
 pub mod listener;
+pub mod tls;
 pub mod websocket;

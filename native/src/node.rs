@@ -6,6 +6,7 @@
 //! share the driver's thread; HTTP and gRPC have the threads of the [`Server`].
 
 pub mod bootstrap;
+mod certificates;
 pub mod driver;
 mod init;
 pub mod loader;
@@ -24,6 +25,7 @@ use crate::inbox::Inbox;
 use crate::metrics::Metrics;
 use crate::net::address::{host_and_port, is_loopback};
 use crate::net::listener::Listener;
+use crate::net::tls::NodeTls;
 use crate::storage::bootstrap_marker;
 use crate::storage::identity::Identity;
 use crate::storage::recovery::Opened;
@@ -34,7 +36,7 @@ use crate::transport::dial::REDIAL_DELAY_MAX;
 use bootstrap::{Bootstrapped, bootstrap, random};
 use driver::Driver;
 use loader::SnapshotLoader;
-use options::{NodeOptions, Parsed};
+use options::{NodeOptions, Parsed, Security};
 use raft_core::config::{Config, Limits};
 use raft_core::id::Incarnation;
 use raft_core::raft::membership::{Configuration, Member};
@@ -99,6 +101,7 @@ fn run(options: &NodeOptions) -> Result<(), StartupError> {
     let clock = Clock::start();
     let console = Console::start(options.log_format).map_err(cannot_start)?;
     let mut listener = Listener::bind(&options.bind)?;
+    let tls = secure(options, &listener)?;
     let mut data_loss = None;
     loop {
         let runtime = new_runtime()?;
@@ -106,6 +109,7 @@ fn run(options: &NodeOptions) -> Result<(), StartupError> {
         let exit = runtime.block_on(run_incarnation(
             options,
             &mut listener,
+            tls.as_ref(),
             clock,
             &console,
             data_loss.as_deref(),
@@ -125,6 +129,25 @@ fn run(options: &NodeOptions) -> Result<(), StartupError> {
     }
 }
 
+/// Loads the node's certificates if it has any, and otherwise checks that it may do without.
+fn secure(
+    options: &NodeOptions,
+    listener: &Listener,
+) -> Result<Option<Arc<NodeTls>>, StartupError> {
+    match &options.security {
+        Security::Tls { paths, .. } => certificates::start(paths, &options.address).map(Some),
+        Security::LoopbackOnly if !listener.is_loopback_only() => {
+            Err(StartupError::usage(format!(
+                "refusing to listen on {} without TLS, since anyone who reaches the port could \
+             read and change all data; run raft-cli certs init DIR HOST... and add \
+             --certs-dir DIR, or add --insecure",
+                options.bind
+            )))
+        }
+        Security::LoopbackOnly | Security::Insecure => Ok(None),
+    }
+}
+
 /// Runs one incarnation, from bootstrap to shutdown.
 ///
 /// `data_loss` is set if the previous incarnation in this process ended with [`Exit::DataLoss`].
@@ -132,6 +155,7 @@ fn run(options: &NodeOptions) -> Result<(), StartupError> {
 async fn run_incarnation(
     options: &NodeOptions,
     listener: &mut Listener,
+    tls: Option<&Arc<NodeTls>>,
     clock: Clock,
     console: &Console,
     data_loss: Option<&str>,
@@ -139,18 +163,24 @@ async fn run_incarnation(
 ) -> Result<Exit, StartupError> {
     let mut signals = Signals::new().map_err(cannot_start)?;
     let is_marked = bootstrap_marker::exists(&options.data_dir);
-    let Bootstrapped { mut opened, start, addresses, warning } = tokio::select! {
+    let connect = tls.map(|tls| tls.connector()).into();
+    let Bootstrapped { mut opened, start, peers, addresses, warning } = tokio::select! {
         () = signals.received() => return Ok(Exit::Graceful),
-        bootstrapped = bootstrap(options, data_loss, is_marked) => bootstrapped?,
+        bootstrapped = bootstrap(options, &connect, data_loss, is_marked) => bootstrapped?,
     };
     let (inbox, inbound) = Inbox::new(options.timing.clone(), limits(options));
     let identity = opened.identity.clone();
     let node = Arc::new(LocalNode {
         metrics: Arc::new(Metrics::new(settings(options, listener))),
         versions: options.versions,
+        tls: tls.cloned(),
+        startup_members: peers,
+        startup_addresses: addresses.clone(),
         ..LocalNode::new(identity, start, options.address.clone(), inbox)
     });
-    let api = Arc::new(Api::new(node.clone(), &addresses, random()?));
+    let mut api = Api::new(node.clone(), &addresses, random()?);
+    api.allow_anonymous = matches!(options.security, Security::Tls { allow_anonymous: true, .. });
+    let api = Arc::new(api);
     let has_quarantined_files = opened.has_quarantined_files;
     let snapshot = opened.snapshot.take();
     let (replica, writer, disk_state, thread) =

@@ -3,9 +3,11 @@
 //! At startup, [`recovery`] reads the directory, detects corruption and repairs the effects of a
 //! crash. The [`writer`] thread then owns it, with segments supplied by `preallocate`. [`datadir`]
 //! has the durable file operations, `name` the file names, and [`identity`] the identity file.
-//! `live_files` detects files that are removed while the node runs.
+//! `live_files` detects files that are removed while the node runs. [`certificates`] has the files
+//! for TLS, which are outside the data directory.
 
 pub mod bootstrap_marker;
+pub mod certificates;
 pub mod config_file;
 pub mod datadir;
 pub mod diverged;

@@ -9,17 +9,21 @@
 //!
 //! - Outbound: [`links`] keeps a queue per peer, and [`dial`] connects and sends.
 //! - Inbound: [`accept`] receives, and [`registry`] tracks which peer processes are connected.
+//! - With TLS, [`authenticate`] checks the certificate of an inbound peer.
 //! - [`handshake`] opens every connection, and [`probe`] contacts the peers before startup.
 
 pub mod accept;
+pub mod authenticate;
 pub mod dial;
 pub mod handshake;
 pub mod links;
 pub mod probe;
 pub mod registry;
 
+use crate::client::ConnectOptions;
 use crate::inbox::Inbox;
 use crate::metrics::Metrics;
+use crate::net::tls::NodeTls;
 use crate::storage::identity::Identity;
 use raft_core::id::{NodeId, StartId, Term};
 use raft_core::store::command::CLUSTER_VERSION_MAX;
@@ -71,6 +75,12 @@ pub struct LocalNode {
     pub start: StartId,
     /// The address that this node advertises, as `host:port`.
     pub address: String,
+    /// The node's certificates, if it uses TLS.
+    pub tls: Option<Arc<NodeTls>>,
+    /// The other members as known at startup, from the data directory, the flags or `--join`.
+    pub startup_members: Vec<(NodeId, String)>,
+    /// The addresses of the cluster as known at startup.
+    pub startup_addresses: Vec<String>,
     /// The driver's input queue.
     pub inbox: Inbox,
     /// The peers that are connected to this node.
@@ -110,6 +120,9 @@ impl LocalNode {
             identity,
             start,
             address,
+            tls: None,
+            startup_members: Vec::new(),
+            startup_addresses: Vec::new(),
             inbox,
             peers: PeerRegistry::default(),
             metrics: Arc::new(Metrics::new(NodeSettings::default())),
@@ -143,5 +156,10 @@ impl LocalNode {
                 return;
             }
         }
+    }
+
+    /// The options for connecting to other nodes, with this node's current certificate.
+    pub fn connect_options(&self) -> ConnectOptions {
+        self.tls.as_deref().map(NodeTls::connector).into()
     }
 }

@@ -62,11 +62,13 @@ async fn compare(
     outcome: &mut Outcome,
 ) -> Result<(), String> {
     let commit = await_convergence(cluster).await?;
-    let mut client = Client::new(cluster.addresses.clone(), LONG_TIMEOUT);
+    let mut client =
+        Client::new(cluster.addresses.clone(), LONG_TIMEOUT).with_options(cluster.options.clone());
     let items = list(&mut client, Consistency::Linearizable).await?;
     check_contents(&items, expectations, outcome);
     for id in cluster.ids() {
-        let mut client = Client::new(vec![cluster.address(id).to_owned()], LONG_TIMEOUT);
+        let mut client = Client::new(vec![cluster.address(id).to_owned()], LONG_TIMEOUT)
+            .with_options(cluster.options.clone());
         if list(&mut client, Consistency::Local).await? != items {
             return Err(format!("node {id}'s local store differs from a linearizable listing"));
         }

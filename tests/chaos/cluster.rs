@@ -1,5 +1,6 @@
 //! A cluster of real node processes, each with its own volume and its own `/etc/hosts`.
 
+use crate::certificates;
 use crate::links::{Links, PORT, free_addresses, write_hosts};
 use crate::machine::{Machine, run, tracer};
 use crate::node::{EXIT_TIMEOUT, Node, wait_for_exit};
@@ -8,7 +9,7 @@ use futures_util::future::join_all;
 use raft_core::id::{Index, NodeId};
 use raft_core::raft::event::RoleName;
 use raft_core::request::Status;
-use raft_native::client;
+use raft_native::client::{self, ConnectOptions};
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -33,9 +34,19 @@ const STARVE_INTERVAL: Duration = Duration::from_millis(50);
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// What kind of cluster to create.
+#[derive(Clone, Copy)]
+pub(crate) struct Shape {
+    /// Number of initial members.
+    pub(crate) nodes: usize,
+    pub(crate) has_tls: bool,
+}
+
 pub(crate) struct Cluster {
     /// The addresses that clients dial, for all nodes including spares.
     pub(crate) addresses: Vec<String>,
+    /// How clients connect.
+    pub(crate) options: ConnectOptions,
     pub(crate) links: Option<Links>,
     /// Number of initial members.
     pub(crate) initial_size: usize,
@@ -51,7 +62,7 @@ impl Cluster {
     /// nodes.
     pub(crate) async fn bootstrap(
         dir: &Path,
-        initial_size: usize,
+        Shape { nodes: initial_size, has_tls }: Shape,
         has_leases: bool,
         machine: &Machine,
         random: &mut Random,
@@ -69,10 +80,15 @@ impl Cluster {
         };
         let create =
             |id| Node::create(dir, id, &addresses, initial_size, machine, has_leases, random);
-        let nodes = (1..=all).map(create).collect::<Result<_, _>>()?;
+        let mut nodes: Vec<Node> = (1..=all).map(create).collect::<Result<_, _>>()?;
+        let mut options = ConnectOptions::default();
+        if has_tls {
+            options = certificates::create(dir, &addresses).map_err(|error| error.to_string())?;
+            nodes.iter_mut().for_each(|node| node.use_tls(certificates::directory(dir, node.id)));
+        }
         let (members, tracers, starvers) = ((1..=initial_size).collect(), Vec::new(), Vec::new());
         let mut cluster =
-            Self { addresses, links, initial_size, members, nodes, tracers, starvers };
+            Self { addresses, options, links, initial_size, members, nodes, tracers, starvers };
         cluster.ids().into_iter().try_for_each(|id| cluster.start(id))?;
         cluster.await_recovery().await?;
         Ok(cluster)
@@ -305,8 +321,9 @@ impl Cluster {
 
     /// Queries the status of each member, and of each other node that is still running.
     pub(crate) async fn statuses(&self) -> Vec<Option<Status>> {
-        let requests =
-            self.nodes_to_query().map(|id| client::status(self.address(id), STATUS_TIMEOUT));
+        let requests = self
+            .nodes_to_query()
+            .map(|id| client::status(self.address(id), &self.options, STATUS_TIMEOUT));
         let responses = join_all(requests).await;
         responses.into_iter().map(|response| Some(response.ok()?.1)).collect()
     }

@@ -1,7 +1,7 @@
 //! An episode tests one cluster: bootstrap, a sequence of faults under load, and a final audit.
 
 use crate::audit;
-use crate::cluster::{Cluster, HEAL_TIMEOUT};
+use crate::cluster::{Cluster, HEAL_TIMEOUT, Shape};
 use crate::faults::Fault;
 use crate::grpc;
 use crate::history::{Counts, Finding, History};
@@ -49,7 +49,7 @@ pub(crate) struct Outcome {
 /// copy of `faults` when empty, so that every fault gets its turn.
 pub(crate) async fn play(
     dir: &Path,
-    nodes: usize,
+    shape: Shape,
     machine: &Machine,
     random: &mut Random,
     faults: &[Fault],
@@ -60,9 +60,9 @@ pub(crate) async fn play(
     if has_leases {
         println!("  read leases enabled");
     }
-    let cluster = Cluster::bootstrap(dir, nodes, has_leases, machine, random).await?;
-    let load = Load::start(&cluster.addresses, random);
-    let grpc = grpc::Clients::start(&cluster.addresses, random);
+    let cluster = Cluster::bootstrap(dir, shape, has_leases, machine, random).await?;
+    let load = Load::start(&cluster.addresses, &cluster.options, random);
+    let grpc = grpc::Clients::start(&cluster.addresses, &cluster.options, random);
     let outcome = Outcome { dir: dir.to_owned(), ..Outcome::default() };
     let mut round = Round { cluster, load, random, outcome };
     while Instant::now() < end && round.outcome.violations.is_empty() {

@@ -9,6 +9,7 @@ use crate::cluster::HEAL_TIMEOUT;
 use crate::random::Random;
 use leases::Leases;
 use nodes::Nodes;
+use raft_native::client::ConnectOptions;
 use std::fmt;
 use std::ops::AddAssign;
 pub(crate) use watches::PREFIX as WATCHED_PREFIX;
@@ -35,8 +36,12 @@ pub(crate) struct Counts {
 }
 
 impl Clients {
-    pub(crate) fn start(addresses: &[String], random: &mut Random) -> Self {
-        let mut nodes = Nodes::new(addresses, random.fork());
+    pub(crate) fn start(
+        addresses: &[String],
+        options: &ConnectOptions,
+        random: &mut Random,
+    ) -> Self {
+        let mut nodes = Nodes::new(addresses, options, random.fork());
         Self { watches: Watches::start(&mut nodes), leases: Leases::start(&mut nodes) }
     }
 

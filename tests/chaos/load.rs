@@ -8,7 +8,7 @@ use raft_core::error::Error;
 use raft_core::id::{ClientId, Index, Revision, Sequence};
 use raft_core::request::{Consistency, Reply, Request};
 use raft_core::store::command::{Condition, Read, Session, Write};
-use raft_native::client::{Client, ClientError};
+use raft_native::client::{Client, ClientError, ConnectOptions};
 use raft_sim::linearizability::{Call, Operation, Outcome};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -73,7 +73,11 @@ struct Shared {
 }
 
 impl Load {
-    pub(crate) fn start(addresses: &[String], random: &mut Random) -> Self {
+    pub(crate) fn start(
+        addresses: &[String],
+        options: &ConnectOptions,
+        random: &mut Random,
+    ) -> Self {
         let shared = Rc::new(Shared {
             begin: Instant::now(),
             is_stopped: Cell::new(false),
@@ -84,7 +88,7 @@ impl Load {
             anomalies: RefCell::default(),
         });
         let mut start = |id| {
-            let worker = Worker::new(id, addresses, shared.clone(), random.fork());
+            let worker = Worker::new(id, addresses, options, shared.clone(), random.fork());
             spawn_local(worker.run())
         };
         let clients = (1..=CLIENTS).map(&mut start).collect();
@@ -169,13 +173,19 @@ struct Worker {
 }
 
 impl Worker {
-    fn new(id: u64, addresses: &[String], shared: Rc<Shared>, mut random: Random) -> Self {
+    fn new(
+        id: u64,
+        addresses: &[String],
+        options: &ConnectOptions,
+        shared: Rc<Shared>,
+        mut random: Random,
+    ) -> Self {
         let timeout = if id.is_multiple_of(2) { LONG_TIMEOUT } else { SHORT_TIMEOUT };
         let client = |first: u64| {
             let mut addresses = addresses.to_vec();
             let nodes = addresses.len();
             addresses.rotate_left(first as usize % nodes);
-            Client::new(addresses, timeout)
+            Client::new(addresses, timeout).with_options(options.clone())
         };
         let name = ClientId(random.below(u64::MAX));
         Self {

@@ -7,6 +7,7 @@
 //! acknowledged writes with the final state. [`grpc`] runs and audits watches and leases.
 
 mod audit;
+mod certificates;
 mod cluster;
 mod episode;
 mod faults;
@@ -21,6 +22,7 @@ mod random;
 mod value;
 mod volume;
 
+use crate::cluster::Shape;
 use crate::episode::Outcome;
 use crate::faults::Fault;
 use crate::history::Counts;
@@ -35,7 +37,8 @@ use tokio::signal::ctrl_c;
 use tokio::task::LocalSet;
 use tokio::time::Instant;
 
-const USAGE: &str = "usage: chaos --minutes M [--seed S] [--nodes 3|5] [--only TEXT]";
+const USAGE: &str =
+    "usage: chaos --minutes M [--seed S] [--nodes 3|5] [--tls yes|no] [--only TEXT]";
 
 /// Maximum time spent on one cluster: long enough for snapshots, short enough for frequent audits.
 const EPISODE: Duration = Duration::from_secs(120);
@@ -44,6 +47,8 @@ struct Options {
     duration: Duration,
     seed: u64,
     nodes: Option<usize>,
+    /// Whether clusters use TLS. By default, every other one does.
+    tls: Option<bool>,
     /// Restricts the run to faults whose names contain this text.
     only: String,
 }
@@ -72,6 +77,7 @@ impl Options {
             duration: Duration::ZERO,
             seed: getrandom::u32().map_err(|error| error.to_string())?.into(),
             nodes: None,
+            tls: None,
             only: String::new(),
         };
         for pair in arguments.chunks(2) {
@@ -88,6 +94,8 @@ impl Options {
                     let nodes = value.parse().ok().filter(|nodes| [3, 5].contains(nodes));
                     options.nodes = Some(nodes.ok_or_else(invalid)?);
                 }
+                "--tls" if value == "yes" || value == "no" => options.tls = Some(value == "yes"),
+                "--tls" => return Err(invalid()),
                 "--only" => options.only = value.clone(),
                 _ => return Err(format!("unknown flag {flag}")),
             }
@@ -119,13 +127,16 @@ fn run(options: &Options) -> Result<(), String> {
     for number in 1..=episodes {
         let drawn = random.pick(&[3, 3, 5]);
         let nodes = options.nodes.unwrap_or(drawn);
-        println!("Cluster {number} of {episodes}: {nodes} nodes");
+        let has_tls = options.tls.unwrap_or((options.seed ^ u64::from(number)).is_multiple_of(2));
+        let transport = if has_tls { "mutual TLS" } else { "no TLS" };
+        println!("Cluster {number} of {episodes}: {nodes} nodes, {transport}");
+        let shape = Shape { nodes, has_tls };
         let dir = dir.join(format!("cluster-{number}"));
         fs::create_dir_all(&dir).map_err(|error| format!("{}: {error}", dir.display()))?;
         let end = begin + options.duration * number / episodes;
         // Dropping the set cancels any tasks that the episode left running.
         let tasks = LocalSet::new();
-        let play = episode::play(&dir, nodes, &machine, &mut random, &faults, &mut deck, end);
+        let play = episode::play(&dir, shape, &machine, &mut random, &faults, &mut deck, end);
         let episode = async {
             tokio::select! {
                 outcome = play => outcome,

@@ -86,7 +86,9 @@ impl Cluster {
     async fn identify(&self, id: usize) -> Option<Member> {
         let deadline = Instant::now() + START_TIMEOUT;
         while Instant::now() < deadline {
-            if let Ok(welcome) = client::welcome(self.address(id), CHANGE_TIMEOUT).await {
+            if let Ok(welcome) =
+                client::welcome(self.address(id), &self.options, CHANGE_TIMEOUT).await
+            {
                 let address = self.address(id).to_owned();
                 return Some(Member { id: node_id(id), address, incarnation: welcome.incarnation });
             }
@@ -102,7 +104,10 @@ impl Cluster {
 
     async fn send(&self, request: Request) {
         let members = self.members.iter().map(|id| self.address(*id).to_owned()).collect();
-        let _ = Client::new(members, CHANGE_TIMEOUT).request(request).await;
+        let _ = Client::new(members, CHANGE_TIMEOUT)
+            .with_options(self.options.clone())
+            .request(request)
+            .await;
     }
 }
 

@@ -95,6 +95,11 @@ impl Node {
         })
     }
 
+    /// Makes the node use the certificates in `dir` from its next start.
+    pub(crate) fn use_tls(&mut self, dir: PathBuf) {
+        self.command.extend(["--certs-dir".into(), dir.into()]);
+    }
+
     pub(crate) fn data_dir(&self) -> PathBuf {
         data_dir(&self.volume)
     }

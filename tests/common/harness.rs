@@ -23,6 +23,7 @@ pub(crate) struct Cluster {
     initial_members: usize,
     /// Extra command-line flags for every node.
     flags: Vec<String>,
+    has_tls: bool,
     _ports: Vec<ClaimedPort>,
     nodes: Vec<Option<Node>>,
 }
@@ -65,6 +66,7 @@ impl Cluster {
             addresses: ports.iter().map(|port| format!("localhost:{}", port.number)).collect(),
             initial_members,
             flags: Vec::new(),
+            has_tls: false,
             _ports: ports,
             nodes: (0..nodes).map(|_| None).collect(),
         }
@@ -122,6 +124,22 @@ impl Cluster {
     /// Adds flags for every node that is started from now on.
     pub(crate) fn add_flags<const N: usize>(&mut self, flags: [&str; N]) {
         self.flags.extend(flags.map(str::to_owned));
+    }
+
+    /// Creates certificates for `localhost`. Nodes that are started from now on use them, and so
+    /// does [`Cluster::cli`].
+    pub(crate) fn use_tls(&mut self) {
+        let dir = self.certs_dir();
+        let mut init = cli_command();
+        let created = CommandOutput::run(init.args(["certs", "init"]).arg(&dir).arg("localhost"));
+        assert_eq!(created.code, 0, "{created:?}");
+        self.add_flags(["--certs-dir", dir.to_str().expect("a UTF-8 path")]);
+        self.has_tls = true;
+    }
+
+    /// Returns the directory in which [`Cluster::use_tls`] creates the certificates.
+    pub(crate) fn certs_dir(&self) -> PathBuf {
+        self.dir.path().join("certs")
     }
 
     pub(crate) fn start_node(&mut self, id: u64) {
@@ -227,7 +245,9 @@ impl Cluster {
         &self,
         arguments: impl IntoIterator<Item = A>,
     ) -> CommandOutput {
-        CommandOutput::run(cli_command().env("RAFT_CLUSTER", self.list()).args(arguments))
+        let mut command = cli_command();
+        command.envs(self.has_tls.then(|| ("RAFT_CERTS_DIR", self.certs_dir())));
+        CommandOutput::run(command.env("RAFT_CLUSTER", self.list()).args(arguments))
     }
 
     /// Returns the output of all running nodes, for failure messages.
@@ -291,7 +311,9 @@ pub(crate) fn join_command(id: u64, join: &str, listen: &str, data_dir: &Path) -
 /// Returns a `raft-cli` command with no flags.
 pub(crate) fn cli_command() -> Command {
     let mut command = Command::new(binary("raft-cli"));
-    command.env_remove("RAFT_CLUSTER");
+    for name in ["CLUSTER", "CERTS_DIR", "CA_FILE", "CERT_FILE", "KEY_FILE"] {
+        command.env_remove(format!("RAFT_{name}"));
+    }
     command
 }
 

@@ -212,7 +212,7 @@ fn bind_address_may_differ_from_advertised_address() {
     for id in 1..=3 {
         let mut command = cluster.command(id);
         let (_, port) = cluster.address(id).rsplit_once(':').unwrap();
-        command.args(["--bind", &format!("0.0.0.0:{port}")]);
+        command.args(["--insecure", "--bind", &format!("0.0.0.0:{port}")]);
         cluster.start_as(id, command);
     }
     cluster.leader();

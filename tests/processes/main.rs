@@ -25,5 +25,6 @@ mod operator;
 mod readme;
 mod retries;
 mod startup;
+mod tls;
 mod versions;
 mod watches;

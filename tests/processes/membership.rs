@@ -62,7 +62,12 @@ fn learner_replicates_writes_and_votes_once_promoted() {
     });
     wait_until("the leader sees that the learner has caught up", || {
         let leader = cluster.address(cluster.leader());
-        let (_, status) = block_on(client::status(leader, Duration::from_secs(5))).unwrap();
+        let (_, status) = block_on(client::status(
+            leader,
+            &client::ConnectOptions::default(),
+            Duration::from_secs(5),
+        ))
+        .unwrap();
         let mut followers = status.followers.iter();
         followers
             .any(|follower| follower.node == NodeId(4) && follower.match_index == status.last_index)

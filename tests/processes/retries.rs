@@ -72,7 +72,9 @@ fn at_most_once_request_is_not_sent_on_a_closed_connection() {
     block_on(async {
         set(&mut client, "name", "Alice").await.unwrap();
         // The fake node serves one connection at a time, so this proves that the first is closed.
-        client::welcome(&node.address, LONG_TIMEOUT).await.unwrap();
+        client::welcome(&node.address, &client::ConnectOptions::default(), LONG_TIMEOUT)
+            .await
+            .unwrap();
         assert_eq!(client.request(Request::Transfer { to: None }).await, Ok(transferred));
     });
 }

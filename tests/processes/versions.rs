@@ -39,7 +39,8 @@ fn cluster_version(cluster: &Cluster, id: u64) -> u64 {
 }
 
 fn protocol_version(cluster: &Cluster, id: u64) -> u8 {
-    let status = client::status(cluster.address(id), Duration::from_secs(60));
+    let options = client::ConnectOptions::default();
+    let status = client::status(cluster.address(id), &options, Duration::from_secs(60));
     block_on(status).unwrap().0.version
 }
 

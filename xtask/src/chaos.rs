@@ -5,13 +5,14 @@ use crate::tools;
 use std::process::Command;
 
 pub(crate) const HELP: &str = "\
-usage: cargo xtask chaos --minutes M [--seed S] [--nodes 3|5] [--only TEXT]
+usage: cargo xtask chaos --minutes M [--seed S] [--nodes 3|5] [--tls yes|no] [--only TEXT]
 
 Runs clusters of release-built nodes under client load and injects faults:
 kill -9, SIGSTOP, cut, delayed and broken links, full, slow and failing disks,
 power loss, lost and corrupted data, clock skew, and membership changes. The
 clients' history must be linearizable, and no acknowledged write may be lost.
 Watches must get every change once and in order, and leases must not end early.
+Without --tls, every other cluster uses mutual TLS.
 
 As root it runs in private namespaces and leaves nothing behind. With fewer
 privileges it skips some faults and lists them. On a failure it exits 1 and

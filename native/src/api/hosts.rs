@@ -52,6 +52,26 @@ impl AllowedHosts {
         self.check(request.headers())
     }
 
+    /// Checks a request that arrived over TLS. Any host is allowed, because a page that points its
+    /// own name at this node fails the browser's check of the certificate.
+    ///
+    /// # Errors
+    /// [`Error::Denied`] if the origin is not allowed.
+    pub fn check_tls_request<B>(&self, request: &Request<B>) -> Result<(), Error> {
+        let Some(origin) = single(request.headers(), ORIGIN)? else { return Ok(()) };
+        let authority = request.uri().authority().map(|name| name.as_str().to_ascii_lowercase());
+        let host = authority.or(single(request.headers(), HOST)?);
+        let is_node = |name: &str| {
+            host.as_deref() == Some(name) || self.is_cluster_origin(&format!("http://{name}"))
+        };
+        if origin.strip_prefix("https://").is_some_and(is_node) {
+            return Ok(());
+        }
+        Err(denied(&format!(
+            "origin {origin} is not allowed; use the page served by a node of this cluster"
+        )))
+    }
+
     /// Checks a request's headers. `Origin` may be absent, as it is for clients other than pages.
     ///
     /// # Errors

@@ -114,10 +114,11 @@ async fn metrics(State(api): State<Arc<Api>>) -> HttpResponse {
 }
 
 /// The Content-Security-Policy of the page. It may run its own code and connect to any host, since
-/// nodes can join after it was loaded. It uses `http:` to poll whether a node is back.
+/// nodes can join after it was loaded. It uses HTTP to poll whether a node is back.
 const PAGE_CSP: &str = "default-src 'none'; script-src 'self' 'wasm-unsafe-eval'; \
-     style-src 'self' 'unsafe-inline'; img-src 'self' data:; connect-src 'self' ws: http:; \
-     base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+     style-src 'self' 'unsafe-inline'; img-src 'self' data:; \
+     connect-src 'self' ws: wss: http: https:; base-uri 'none'; form-action 'none'; \
+     frame-ancestors 'none'";
 
 fn page(path: &str, accepts_gzip: bool) -> HttpResponse {
     let Some(file) = page::file(path, accepts_gzip) else {

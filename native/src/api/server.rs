@@ -6,6 +6,7 @@
 
 mod stream;
 
+use crate::api::admission::{self, Channel};
 use crate::api::http::response::{HttpResponse, rejection};
 use crate::api::websocket::{CLIENT_READ_BUFFER_BYTES, serve_client};
 use crate::api::{Api, http};
@@ -13,6 +14,7 @@ use crate::client::CLIENT_PATH;
 use crate::error::StartupError;
 use crate::net::limits::ConnectionPermit;
 use crate::net::listener::Listener;
+use crate::net::tls::Stream;
 use crate::net::websocket::{self, HANDSHAKE_TIMEOUT, Socket, invalid};
 use crate::transport::{PEER_PATH, accept};
 use axum::Router;
@@ -41,6 +43,7 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tower_service::Service;
+use tracing::debug;
 
 /// The name of the threads that serve HTTP.
 pub const THREAD_NAME: &str = "http";
@@ -77,6 +80,9 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a connection stays open at shutdown for a request or response that may be in transit.
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(100);
+
+/// The first byte that a TLS client sends: the type of a handshake record.
+const TLS_HANDSHAKE: u8 = 22;
 
 /// The HTTP threads of a node. Dropping the server stops them.
 #[derive(Debug)]
@@ -159,20 +165,39 @@ struct Shared {
 struct Connection {
     shared: Arc<Shared>,
     permit: ConnectionPermit,
+    channel: Channel,
     /// Set once the connection may carry a response that takes unlimited time, such as a watch.
     has_streams: SetOnce<()>,
     /// Each request holds a receiver until its response has begun.
     unanswered: watch::Sender<()>,
 }
 
+/// Performs the TLS handshake if both sides use TLS, and finds out whether HTTP/2 follows.
+///
+/// A plaintext client of a node with TLS gets this far, so that it can be told what is wrong.
+async fn negotiate(api: &Api, tcp: TcpStream) -> io::Result<(Stream, bool)> {
+    let mut start = [0; 3];
+    tcp.peek(&mut start).await?;
+    let Some(tls) = api.node.tls.as_ref().filter(|_| start[0] == TLS_HANDSHAKE) else {
+        return Ok((Stream::plain(tcp), start == *b"PRI"));
+    };
+    // Nagle's algorithm would delay the handshake.
+    tcp.set_nodelay(true)?;
+    let stream =
+        tls.accept(tcp).await.inspect_err(|error| debug!(%error, "TLS handshake failed"))?;
+    let is_http2 = stream.negotiated_http2();
+    Ok((stream, is_http2))
+}
+
 /// Serves an accepted connection until it closes or is upgraded to WebSocket.
 async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: ConnectionPermit) {
     let limits = &shared.api.limits;
-    let mut start = [0; 3];
-    let Ok(Ok(_)) = timeout(HANDSHAKE_TIMEOUT, stream.peek(&mut start)).await else { return };
+    let negotiated = timeout(HANDSHAKE_TIMEOUT, negotiate(&shared.api, stream)).await;
+    let Ok(Ok((stream, is_http2))) = negotiated else { return };
+    let channel = Channel::of(&stream);
     // gRPC clients send the HTTP/2 preface at once, but may make their first call much later.
-    let is_http2 = start == *b"PRI";
-    if is_http2 && !permit.admit_as_client(limits) {
+    let is_client = is_http2 && admission::check(&shared.api, &channel, CLIENT_PATH).is_ok();
+    if is_client && !permit.admit_as_client(limits) {
         return;
     }
     let Ok(stream) = SharedStream::new(stream) else { return };
@@ -180,6 +205,7 @@ async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: Connec
     let connection = Arc::new(Connection {
         shared: shared.clone(),
         permit,
+        channel,
         has_streams: SetOnce::new_with(is_http2.then_some(())),
         unanswered: watch::Sender::default(),
     });
@@ -237,9 +263,16 @@ impl Connection {
         let (is_http2, is_grpc) = (request.version() == Version::HTTP_2, http::is_grpc(&request));
         let timer = self.shared.api.methods.start(&request);
         let mut request = request.map(Body::new);
+        if let Some(certificate) = self.channel.certificate() {
+            request.extensions_mut().insert(certificate.clone());
+        }
         let mut response = match self.admit(&request).and_then(|()| self.upgrade(&mut request)) {
             Ok(Some(switching)) => switching,
             Ok(None) => self.shared.router.clone().call(request).await?,
+            // gRPC clients show only a gRPC status, not the body of an HTTP error.
+            Err(error @ Error::Denied { .. }) if is_grpc => {
+                tonic::Status::unauthenticated(error.to_string()).into_http()
+            }
             Err(error) => {
                 if self.permit.is_client() {
                     http::discard_request(request).await;
@@ -274,15 +307,19 @@ impl Connection {
         Ok(response)
     }
 
-    /// Checks the request's host and origin, and the limit on clients.
+    /// Checks the client's certificate, the request's host and origin, and the limit on clients.
     fn admit(&self, request: &Request<Body>) -> Result<(), Error> {
         let Api { hosts, limits, .. } = &*self.shared.api;
         let path = request.uri().path();
+        admission::check(&self.shared.api, &self.channel, path)?;
         // A prober may not know the node's host name, and a node at its client limit is healthy.
         if matches!(path, "/livez" | "/readyz" | "/health" | "/version" | "/metrics") {
             return Ok(());
         }
-        let allowed = hosts.check_request(request);
+        let allowed = match self.channel {
+            Channel::Plaintext => hosts.check_request(request),
+            Channel::Tls(_) => hosts.check_tls_request(request),
+        };
         let is_peer = path == PEER_PATH && allowed.is_ok();
         let is_admitted = is_peer || self.permit.admit_as_client(limits);
         // A call of etcd's API may wait for a lock before it responds at all.

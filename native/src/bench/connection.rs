@@ -84,7 +84,8 @@ impl LoadConnection for NodeConnection {
     async fn connect(address: &str, load: &Load, clients: usize) -> Result<Self, ClientError> {
         let deadline = Instant::now() + CONNECT_TIMEOUT;
         let connection =
-            Connection::open(address, None, load.form, deadline, CONNECT_TIMEOUT).await?;
+            Connection::open(address, &load.options, None, load.form, deadline, CONNECT_TIMEOUT)
+                .await?;
         let mut this = Self { connection, form: load.form, sessions: Vec::new() };
         this.sessions = (0..clients).map(|_| this.new_session()).collect();
         Ok(this)

@@ -1,6 +1,6 @@
 //! Finds the leader, and follows it during a run.
 
-use crate::client::{self, ClientError};
+use crate::client::{self, ClientError, ConnectOptions};
 use futures_util::future::join_all;
 use raft_core::error::Error;
 use raft_core::id::NodeId;
@@ -31,8 +31,12 @@ impl Leader {
     ///
     /// # Errors
     /// If no node in `cluster` is reachable or none knows a leader.
-    pub async fn find(cluster: &[String], timeout: Duration) -> Result<Self, ClientError> {
-        let results = join_all(cluster.iter().map(|at| client::status(at, timeout))).await;
+    pub async fn find(
+        cluster: &[String],
+        options: &ConnectOptions,
+        timeout: Duration,
+    ) -> Result<Self, ClientError> {
+        let results = join_all(cluster.iter().map(|at| client::status(at, options, timeout))).await;
         let statuses = || {
             let results = cluster.iter().zip(&results);
             results.filter_map(|(address, result)| Some((address, &result.as_ref().ok()?.1)))
@@ -59,13 +63,13 @@ impl Leader {
 
     /// Spawns a task that publishes every new leader, until all receivers are dropped. It polls,
     /// because a leader that is paused or partitioned does not close its connections.
-    pub fn follow(self) -> watch::Receiver<Self> {
+    pub fn follow(self, options: ConnectOptions) -> watch::Receiver<Self> {
         let (sender, receiver) = watch::channel(self);
         tokio::spawn(async move {
             while !sender.is_closed() {
                 sleep(POLL_INTERVAL).await;
                 let known = sender.borrow().clone();
-                if let Ok(leader) = Self::find(&known.cluster, POLL_TIMEOUT).await
+                if let Ok(leader) = Self::find(&known.cluster, &options, POLL_TIMEOUT).await
                     && leader.id != known.id
                 {
                     sender.send_replace(leader);

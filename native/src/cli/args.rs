@@ -1,7 +1,8 @@
 //! Command-line definition and help texts of `raft-cli`.
 
+use super::connect::ConnectArgs;
 use super::values::{lease_id, node_id, revision, seconds, ttl};
-use super::{bench, bundle, doctor, events, lease, lock, member, txn, watch};
+use super::{bench, bundle, certs, doctor, events, lease, lock, member, txn, watch};
 use crate::error::StartupError;
 use crate::net::address::Addresses;
 use clap::error::ErrorKind;
@@ -19,7 +20,7 @@ Examples:
   raft-cli list user/ --limit 10
   raft-cli watch user/ --prefix
   raft-cli lock backup -- ./backup.sh
-  raft-cli --cluster db1:8001,db2:8001,db3:8001 status
+  raft-cli --cluster db1:8001,db2:8001,db3:8001 --certs-dir certs status
   raft-cli member add db4:8001 --dry-run";
 
 const EXIT_CODES: &str = "\
@@ -129,6 +130,9 @@ pub struct Cli {
     /// For `get`: print only the value's bytes, without a newline
     #[arg(long, global = true, help_heading = GLOBAL, conflicts_with = "json")]
     pub(super) raw: bool,
+
+    #[command(flatten)]
+    pub(super) connect: ConnectArgs,
 
     #[command(subcommand)]
     pub(super) command: Command,
@@ -257,6 +261,9 @@ pub(super) enum Command {
         #[arg(long)]
         all: bool,
     },
+    /// Create a CA and certificates for TLS
+    #[command(subcommand, after_help = certs::EXAMPLES)]
+    Certs(certs::Command),
     /// Measure throughput and latency
     #[command(after_help = bench::EXAMPLES)]
     Bench(bench::Bench),

@@ -6,7 +6,7 @@ use super::values::seconds;
 use crate::bench::connection::NodeConnection;
 use crate::bench::leader::Leader;
 use crate::bench::{self, CLIENTS_PER_CONNECTION, Load, Operation, Report};
-use crate::client::{Client, ClientError};
+use crate::client::{Client, ClientError, ConnectOptions};
 use crate::net::websocket::Encoding;
 use clap::Args;
 use raft_core::error::Error;
@@ -66,13 +66,14 @@ fn one_to(max: u64) -> clap::builder::RangedU64ValueParser<u64> {
 pub(super) async fn run(
     bench: Bench,
     cluster: &[String],
+    options: &ConnectOptions,
     timeout: Duration,
     output: &Output,
 ) -> Result<(), CliError> {
     let clients = bench.clients as usize;
     let connections =
         bench.connections.map_or(clients.div_ceil(CLIENTS_PER_CONNECTION), |n| n as usize);
-    let leader = Leader::find(cluster, timeout).await?;
+    let leader = Leader::find(cluster, options, timeout).await?;
     let load = Load {
         operation: bench.operation,
         clients,
@@ -82,9 +83,10 @@ pub(super) async fn run(
         warm_up: Duration::from_secs(1),
         duration: bench.seconds,
         form: if bench.json_frames { Encoding::Text } else { Encoding::Binary },
-        leader: (!bench.all_nodes).then(|| leader.clone().follow()),
+        options: options.clone(),
+        leader: (!bench.all_nodes).then(|| leader.clone().follow(options.clone())),
     };
-    let mut client = Client::new(leader.cluster, timeout);
+    let mut client = Client::new(leader.cluster, timeout).with_options(options.clone());
     let addresses = if bench.all_nodes { cluster.to_vec() } else { vec![leader.address] };
     let to = if bench.all_nodes { "all nodes".to_owned() } else { format!("leader {}", leader.id) };
     let Load { connections, keys, value_bytes, .. } = load;

@@ -3,7 +3,7 @@
 use super::error::CliError;
 use super::output::Output;
 use super::status::ClusterStatus;
-use crate::client::{self, ClientError};
+use crate::client::{self, ClientError, ConnectOptions};
 use crate::clock::wall_time;
 use crate::storage::output_file;
 use futures_util::future::join_all;
@@ -23,14 +23,15 @@ Nodes keep their history in memory, so make the bundle before you restart them."
 pub(super) async fn run(
     file: &Path,
     addresses: &[String],
+    options: &ConnectOptions,
     timeout: Duration,
     output: &Output,
 ) -> Result<(), CliError> {
-    let cluster = ClusterStatus::fetch(addresses, timeout).await?;
+    let cluster = ClusterStatus::fetch(addresses, options, timeout).await?;
     if cluster.most_recent().is_none() {
         return cluster.fail();
     }
-    let (nodes, denial) = collect(&cluster, timeout).await;
+    let (nodes, denial) = collect(&cluster, options, timeout).await;
     if let Some(denial) = denial {
         return Err(denial.into());
     }
@@ -59,6 +60,7 @@ pub(super) async fn run(
 /// error if all of those rejected the request, which points to the caller's credentials.
 pub(super) async fn collect(
     cluster: &ClusterStatus,
+    options: &ConnectOptions,
     timeout: Duration,
 ) -> (Vec<NodeReport>, Option<ClientError>) {
     let complete = |mut report: NodeReport| async move {
@@ -66,9 +68,11 @@ pub(super) async fn collect(
             return (report, None);
         }
         let fetched = async {
-            let (diagnostics, clock) = client::diagnostics(&report.address, timeout).await?;
+            let (diagnostics, clock) =
+                client::diagnostics(&report.address, options, timeout).await?;
             (report.diagnostics, report.clock) = (Some(diagnostics), Some(clock));
-            report.history = Some(client::node_history(&report.address, None, timeout).await?);
+            report.history =
+                Some(client::node_history(&report.address, options, None, timeout).await?);
             Ok::<(), ClientError>(())
         };
         let failure = fetched.await.err();

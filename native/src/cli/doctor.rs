@@ -6,6 +6,7 @@ use super::bundle::collect;
 use super::error::CliError;
 use super::output::{Output, print};
 use super::status::ClusterStatus;
+use crate::client::ConnectOptions;
 use checks::{Finding, Level};
 use serde_json::json;
 use std::io::Write as _;
@@ -21,12 +22,13 @@ if there are only warnings.";
 
 pub(super) async fn run(
     addresses: &[String],
+    options: &ConnectOptions,
     timeout: Duration,
     output: &Output,
 ) -> Result<(), CliError> {
-    let cluster = ClusterStatus::fetch(addresses, timeout).await?;
+    let cluster = ClusterStatus::fetch(addresses, options, timeout).await?;
     let Some(most_recent) = cluster.most_recent() else { return cluster.fail() };
-    let (nodes, denial) = collect(&cluster, timeout).await;
+    let (nodes, denial) = collect(&cluster, options, timeout).await;
     if let Some(denial) = denial {
         return Err(denial.into());
     }

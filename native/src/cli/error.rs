@@ -1,6 +1,8 @@
 //! Errors and exit codes of `raft-cli`.
 
 use crate::client::ClientError;
+use crate::error::EXIT_USAGE;
+use crate::net::tls::TlsError;
 use raft_core::error::{AuthError, Error};
 use raft_core::request::Reply;
 use std::io;
@@ -27,6 +29,12 @@ impl CliError {
 impl From<ClientError> for CliError {
     fn from(failure: ClientError) -> Self {
         Self::Request(failure)
+    }
+}
+
+impl From<TlsError> for CliError {
+    fn from(TlsError(message): TlsError) -> Self {
+        Self::Other { code: "certificate", message, exit_code: EXIT_USAGE }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::error::CliError;
 use super::output::{Output, print};
-use crate::client::{ClientError, Connection};
+use crate::client::{ClientError, ConnectOptions, Connection};
 use crate::net::websocket::{self, ConnectionError, Encoding, next_frame};
 use futures_util::SinkExt;
 use raft_core::id::NodeId;
@@ -55,11 +55,16 @@ enum Update {
     Disconnected(ClientError),
 }
 
-pub(super) async fn run(addresses: &[String], all: bool, output: &Output) -> Result<(), CliError> {
+pub(super) async fn run(
+    addresses: &[String],
+    options: &ConnectOptions,
+    all: bool,
+    output: &Output,
+) -> Result<(), CliError> {
     let start = Instant::now();
     let (sender, mut updates) = mpsc::channel(64);
     for address in addresses {
-        tokio::spawn(observe_forever(address.clone(), sender.clone()));
+        tokio::spawn(observe_forever(address.clone(), options.clone(), sender.clone()));
     }
     let mut members = KnownMembers::default();
     let mut views: BTreeMap<String, NodeView> = BTreeMap::new();
@@ -76,7 +81,7 @@ pub(super) async fn run(addresses: &[String], all: bool, output: &Output) -> Res
         };
         if let Update::Report(report) = &update {
             for new in members.added(&report.status).filter(|new| !addresses.contains(new)) {
-                tokio::spawn(observe_forever(new, sender.clone()));
+                tokio::spawn(observe_forever(new, options.clone(), sender.clone()));
             }
         }
         let view = views.entry(address.clone()).or_default();
@@ -197,9 +202,13 @@ fn print_lines(start: Instant, label: &str, lines: &[String]) -> io::Result<()> 
 }
 
 /// Observes the node at `address`, reconnecting until the receiver is dropped.
-async fn observe_forever(address: String, updates: mpsc::Sender<(String, Update)>) {
+async fn observe_forever(
+    address: String,
+    options: ConnectOptions,
+    updates: mpsc::Sender<(String, Update)>,
+) {
     loop {
-        let failure = observe(&address, &updates).await;
+        let failure = observe(&address, &options, &updates).await;
         if updates.send((address.clone(), Update::Disconnected(failure))).await.is_err() {
             return;
         }
@@ -208,11 +217,16 @@ async fn observe_forever(address: String, updates: mpsc::Sender<(String, Update)
 }
 
 /// Forwards a node's reports until the connection fails, and returns the failure.
-async fn observe(address: &str, updates: &mpsc::Sender<(String, Update)>) -> ClientError {
+async fn observe(
+    address: &str,
+    options: &ConnectOptions,
+    updates: &mpsc::Sender<(String, Update)>,
+) -> ClientError {
     let unreachable =
         |reason: String| ClientError::Unreachable { address: address.to_owned(), reason };
     let deadline = Instant::now() + CONNECT_TIMEOUT;
-    let opened = Connection::open(address, None, Encoding::Binary, deadline, CONNECT_TIMEOUT).await;
+    let opened =
+        Connection::open(address, options, None, Encoding::Binary, deadline, CONNECT_TIMEOUT).await;
     let mut socket = match opened {
         Ok(connection) => connection.socket,
         Err(failure) => return failure,

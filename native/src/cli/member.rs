@@ -4,7 +4,7 @@ use super::error::CliError;
 use super::output::{Output, print};
 use super::status::ClusterStatus;
 use super::values::node_id;
-use crate::client::{self, Client, ClientError};
+use crate::client::{self, Client, ClientError, ConnectOptions};
 use crate::net::address::Address;
 use clap::Subcommand;
 use raft_core::error::Error;
@@ -120,7 +120,7 @@ pub(super) async fn run(
     output: &Output,
 ) -> Result<(), CliError> {
     let (change, options) = match command {
-        Command::List => return list(addresses, timeout, output).await,
+        Command::List => return list(addresses, client.options(), timeout, output).await,
         Command::Add { address, learner, options } => {
             let goal = if learner { Goal::Stay } else { Goal::Vote };
             (
@@ -187,7 +187,7 @@ async fn identify_new_node(
     let deadline = Instant::now() + timeout;
     let remaining = || deadline.saturating_duration_since(Instant::now());
     let welcome = loop {
-        match client::welcome(&address, remaining()).await {
+        match client::welcome(&address, client.options(), remaining()).await {
             // Leave the last attempt enough time to find the real reason.
             Err(ClientError::Unreachable { .. }) if remaining() > 2 * CONNECT_RETRY => {
                 sleep(CONNECT_RETRY).await;
@@ -267,8 +267,13 @@ fn print_change(change: &Change, changed: &Changed, output: &Output) -> Result<(
     })?)
 }
 
-async fn list(addresses: &[String], timeout: Duration, output: &Output) -> Result<(), CliError> {
-    let cluster = ClusterStatus::fetch(addresses, timeout).await?;
+async fn list(
+    addresses: &[String],
+    options: &ConnectOptions,
+    timeout: Duration,
+    output: &Output,
+) -> Result<(), CliError> {
+    let cluster = ClusterStatus::fetch(addresses, options, timeout).await?;
     let Some(most_recent) = cluster.most_recent() else { return cluster.fail() };
     let configuration = &most_recent.configuration;
     let tolerance = FaultTolerance::of(configuration);

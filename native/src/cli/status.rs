@@ -2,7 +2,7 @@
 
 use super::error::CliError;
 use super::output::{Output, list_nodes, print, size};
-use crate::client::{self, ClientError};
+use crate::client::{self, ClientError, ConnectOptions};
 use futures_util::future::join_all;
 use raft_core::error::Error;
 use raft_core::id::{ClusterId, Incarnation, NodeId};
@@ -40,13 +40,14 @@ struct NodeStatus {
 
 pub(super) async fn run(
     addresses: &[String],
+    options: &ConnectOptions,
     timeout: Duration,
     verbose: bool,
     output: &Output,
 ) -> Result<(), CliError> {
-    let mut cluster = ClusterStatus::fetch(addresses, timeout).await?;
+    let mut cluster = ClusterStatus::fetch(addresses, options, timeout).await?;
     if verbose {
-        cluster.fetch_versions(timeout.min(STATUS_TIMEOUT)).await;
+        cluster.fetch_versions(options, timeout.min(STATUS_TIMEOUT)).await;
     }
     if output.json {
         output.json(&cluster.to_json(verbose))?;
@@ -68,12 +69,13 @@ impl ClusterStatus {
     /// nodes belong to different clusters.
     pub(super) async fn fetch(
         addresses: &[String],
+        options: &ConnectOptions,
         timeout: Duration,
     ) -> Result<Self, ClientError> {
         let timeout = timeout.min(STATUS_TIMEOUT);
         let mut this = Self { nodes: Vec::new() };
         let mut cluster = None;
-        this.query(addresses, timeout, &mut cluster).await?;
+        this.query(addresses, options, timeout, &mut cluster).await?;
         let members: Vec<Member> = this.most_recent().map_or_else(Vec::new, |most_recent| {
             most_recent.configuration.members.values().cloned().collect()
         });
@@ -83,7 +85,7 @@ impl ClusterStatus {
         };
         let others: Vec<String> =
             members.iter().filter(|m| !is_queried(m)).map(|m| m.address.clone()).collect();
-        this.query(&others, timeout, &mut cluster).await?;
+        this.query(&others, options, timeout, &mut cluster).await?;
         // Drop unreachable addresses that are not a member's: they may be aliases of members, and
         // every member has been queried anyway.
         this.nodes.retain_mut(|node| {
@@ -102,11 +104,13 @@ impl ClusterStatus {
     async fn query(
         &mut self,
         addresses: &[String],
+        options: &ConnectOptions,
         timeout: Duration,
         cluster: &mut Option<ClusterId>,
     ) -> Result<(), ClientError> {
         let results =
-            join_all(addresses.iter().map(|address| client::status(address, timeout))).await;
+            join_all(addresses.iter().map(|address| client::status(address, options, timeout)))
+                .await;
         for ((address, result), position) in addresses.iter().zip(results).zip(1..) {
             let mut incarnation = Incarnation::UNKNOWN;
             if let Ok((welcome, _)) = &result {
@@ -130,10 +134,10 @@ impl ClusterStatus {
         Ok(())
     }
 
-    async fn fetch_versions(&mut self, timeout: Duration) {
+    async fn fetch_versions(&mut self, options: &ConnectOptions, timeout: Duration) {
         let up = self.nodes.iter_mut().filter(|node| node.result.is_ok());
         join_all(up.map(|node| async move {
-            let fetched = client::diagnostics(&node.address, timeout).await;
+            let fetched = client::diagnostics(&node.address, options, timeout).await;
             node.version = fetched.ok().map(|(diagnostics, _)| diagnostics.settings.version);
         }))
         .await;

@@ -1,6 +1,6 @@
 //! Fetches one node's diagnostics and history. Neither needs a quorum.
 
-use super::{ClientError, Connection, describe, unreachable};
+use super::{ClientError, ConnectOptions, Connection, describe, unreachable};
 use crate::clock::wall_time;
 use crate::net::websocket::{self, Encoding, next_frame};
 use futures_util::SinkExt as _;
@@ -17,10 +17,11 @@ use tokio::time::{Instant, timeout_at};
 /// If the node rejects the request or does not respond within `timeout`.
 pub async fn diagnostics(
     address: &str,
+    options: &ConnectOptions,
     timeout: Duration,
 ) -> Result<(Diagnostics, ClockOffset), ClientError> {
     let (Frame::Diagnostics(diagnostics), time) =
-        exchange(address, &Frame::GetDiagnostics, timeout).await?
+        exchange(address, options, &Frame::GetDiagnostics, timeout).await?
     else {
         return Err(unreachable(address, "unexpected response type"));
     };
@@ -36,10 +37,11 @@ pub async fn diagnostics(
 /// If the node rejects the request or does not respond within `timeout`.
 pub async fn node_history(
     address: &str,
+    options: &ConnectOptions,
     since: Option<Cursor>,
     timeout: Duration,
 ) -> Result<NodeHistory, ClientError> {
-    match exchange(address, &Frame::GetHistory { since }, timeout).await? {
+    match exchange(address, options, &Frame::GetHistory { since }, timeout).await? {
         (Frame::History(history), _) => Ok(*history),
         _ => Err(unreachable(address, "unexpected response type")),
     }
@@ -48,12 +50,13 @@ pub async fn node_history(
 /// Sends `frame` on a new connection. Returns the response, and the time from sending to receiving.
 async fn exchange(
     address: &str,
+    options: &ConnectOptions,
     frame: &Frame,
     timeout: Duration,
 ) -> Result<(Frame, Range<UnixTime>), ClientError> {
     let deadline = Instant::now() + timeout;
     let mut socket =
-        Connection::open(address, None, Encoding::Binary, deadline, timeout).await?.socket;
+        Connection::open(address, options, None, Encoding::Binary, deadline, timeout).await?.socket;
     let sent_at = wall_time();
     let exchange = async {
         let sent = socket.send(websocket::encode(frame, Encoding::Binary)).await;

@@ -3,6 +3,7 @@
 
 mod reader;
 
+use crate::net::tls;
 use futures_util::future::poll_immediate;
 use futures_util::{SinkExt, StreamExt};
 use raft_core::error::Error;
@@ -10,9 +11,7 @@ use raft_core::wire::{DecodeError, Frame, VERSION};
 use reader::Reader;
 use std::pin::pin;
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, Join, join};
-use tokio::net::TcpStream;
-use tokio::net::tcp::OwnedWriteHalf;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite;
@@ -23,8 +22,8 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Message, WebSocketCon
 /// An established WebSocket connection.
 pub type Socket = WebSocketStream<Stream>;
 
-/// The TCP stream under a [`Socket`]. It supports a [read limit](set_read_limit).
-pub type Stream = Join<Reader, OwnedWriteHalf>;
+/// The stream under a [`Socket`]. It supports a [read limit](set_read_limit).
+pub type Stream = Reader;
 
 /// The timeout for each step of a handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -93,23 +92,22 @@ impl PingLimiter {
     }
 }
 
-/// Wraps a TCP connection for use in a [`Socket`], without a read limit.
-pub fn stream(connection: TcpStream) -> Stream {
-    let (reader, writer) = connection.into_split();
-    join(Reader::new(reader), writer)
+/// Wraps a connection for use in a [`Socket`], without a read limit.
+pub fn stream(connection: tls::Stream) -> Stream {
+    Reader::new(connection)
 }
 
 /// Limits the connection to `bytes` more bytes, after which it reads as closed. While a limit is
 /// set, reading also yields to other tasks regularly. `None` removes the limit.
 pub fn set_read_limit(socket: &mut Socket, bytes: Option<u64>) {
-    socket.get_mut().reader_mut().set_limit(bytes);
+    socket.get_mut().set_limit(bytes);
 }
 
 /// Credits a valid message of `bytes` bytes, and its fragment headers, back to the read limit.
 /// Only traffic that carries no requests then uses up the limit.
 pub fn refund(socket: &mut Socket, bytes: usize) {
     let headers = HEADER_BYTES_MAX * (1 + bytes / FRAGMENT_BYTES_MIN);
-    socket.get_mut().reader_mut().refund(bytes + headers);
+    socket.get_mut().refund(bytes + headers);
 }
 
 /// The WebSocket configuration for the given maximum frame size and read buffer size.

@@ -12,7 +12,7 @@
 //! Nothing is written until all checks have passed, including a [probe](crate::transport::probe) of
 //! the peers.
 
-use crate::client;
+use crate::client::{self, ConnectOptions};
 use crate::error::StartupError;
 use crate::node::options::{BootstrapMode, NodeOptions};
 use crate::storage::identity::{Identity, Origin};
@@ -42,6 +42,8 @@ pub struct Bootstrapped {
     pub opened: Opened,
     /// Identifies this process in its hellos.
     pub start: StartId,
+    /// The known members, other than this node.
+    pub peers: Vec<(NodeId, String)>,
     /// The known addresses of the cluster.
     pub addresses: Vec<String>,
     /// A message for the operator if the directory was repaired or quarantined.
@@ -66,6 +68,7 @@ struct KnownCluster {
 /// use, or no `--join` address responds.
 pub async fn bootstrap(
     options: &NodeOptions,
+    connect: &ConnectOptions,
     data_loss: Option<&str>,
     is_marked: bool,
 ) -> Result<Bootstrapped, StartupError> {
@@ -79,13 +82,13 @@ pub async fn bootstrap(
         BootstrapMode::Join(_) => None,
     };
     inspected.check_owner(options.id, expected_cluster)?;
-    let known = KnownCluster::discover(options, &inspected).await?;
+    let known = KnownCluster::discover(options, connect, &inspected).await?;
     inspected.check_owner(options.id, Some(known.cluster))?;
     if let (Content::Intact(_), BootstrapMode::Join(addresses)) =
         (&inspected.content, &options.mode)
     {
         // Reject a --join for another cluster, or the node would silently rejoin its old one.
-        let responding = cluster_ids(addresses).await;
+        let responding = cluster_ids(addresses, connect).await;
         if !responding.contains(&known.cluster) {
             inspected.check_owner(options.id, responding.first().copied())?;
         }
@@ -106,7 +109,7 @@ pub async fn bootstrap(
         let start = StartId::new(identity.starts, random_start);
         // The recipient is a placeholder, which the probe replaces for each peer.
         let hello = hello(&identity, start, &options.address, options.id, false, options.versions);
-        let responses = probe_peers(&hello, &peers).await;
+        let responses = probe_peers(&hello, &peers, connect).await;
         let is_welcome = responses.iter().any(Result::is_ok);
         let rejections: Vec<Error> = responses.into_iter().filter_map(Result::err).collect();
         let is_stale = |error: &Error| matches!(error, Error::OlderCopy { .. });
@@ -149,13 +152,17 @@ pub async fn bootstrap(
         }
     };
     let warning = warning.or_else(|| opened.repair.clone());
-    Ok(Bootstrapped { opened, start, addresses: known.addresses, warning })
+    Ok(Bootstrapped { opened, start, peers, addresses: known.addresses, warning })
 }
 
 impl KnownCluster {
     /// Takes the members from the data directory if it is intact, and otherwise from the flags or
     /// from a `--join` address.
-    async fn discover(options: &NodeOptions, inspected: &Inspected) -> Result<Self, StartupError> {
+    async fn discover(
+        options: &NodeOptions,
+        connect: &ConnectOptions,
+        inspected: &Inspected,
+    ) -> Result<Self, StartupError> {
         if let Content::Intact(recovered) = &inspected.content {
             let cluster = recovered.identity.cluster;
             let configuration = recovered.configuration().filter(|last| !last.members.is_empty());
@@ -182,7 +189,7 @@ impl KnownCluster {
                 addresses: addresses.clone(),
             }),
             BootstrapMode::Join(addresses) => {
-                let (cluster, configuration) = fetch_configuration(addresses).await?;
+                let (cluster, configuration) = fetch_configuration(addresses, connect).await?;
                 check_id_and_address(options, &configuration)?;
                 let members = members_of(&configuration);
                 let mut addresses = addresses_of(&members);
@@ -194,29 +201,36 @@ impl KnownCluster {
 }
 
 /// The cluster ids of the nodes at `addresses` that respond within the probe timeout.
-async fn cluster_ids(addresses: &[String]) -> Vec<ClusterId> {
-    let statuses = addresses.iter().map(|address| client::status(address, PROBE_TIMEOUT));
+async fn cluster_ids(addresses: &[String], connect: &ConnectOptions) -> Vec<ClusterId> {
+    let statuses = addresses.iter().map(|address| client::status(address, connect, PROBE_TIMEOUT));
     join_all(statuses).await.into_iter().flatten().map(|(welcome, _)| welcome.cluster).collect()
 }
 
 /// Fetches the cluster id and configuration from the first address that responds.
 async fn fetch_configuration(
     addresses: &[String],
+    connect: &ConnectOptions,
 ) -> Result<(ClusterId, Configuration), StartupError> {
     let mut reason = "no address is given".to_owned();
-    let mut mismatch = None;
+    let (mut mismatch, mut denial) = (None, None);
     for address in addresses {
-        match client::status(address, JOIN_TIMEOUT).await {
+        match client::status(address, connect, JOIN_TIMEOUT).await {
             Ok((welcome, status)) => return Ok((welcome.cluster, status.configuration)),
             Err(client::ClientError::Unreachable { reason: cause, .. }) => reason = cause,
             Err(client::ClientError::Api(error @ Error::VersionMismatch { .. })) => {
                 mismatch = Some(error);
+            }
+            Err(client::ClientError::Api(error @ Error::Denied { .. })) => {
+                denial = Some(format!("cannot join at {address}: {error}"));
             }
             Err(client::ClientError::Api(error)) => reason = error.to_string(),
         }
     }
     if let Some(error) = mismatch {
         return Err(StartupError::identity(error.to_string()));
+    }
+    if let Some(denial) = denial {
+        return Err(StartupError::other(denial));
     }
     Err(StartupError::other(format!(
         "no node answers at --join {} ({reason}); start one of them or check the addresses",

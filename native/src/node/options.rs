@@ -2,6 +2,9 @@
 
 mod retention;
 mod sources;
+mod tls;
+
+pub use tls::Security;
 
 use crate::console::LogFormat;
 use crate::error::StartupError;
@@ -34,8 +37,9 @@ Examples:
   Then:
     raft-cli set name Alice
     Open http://localhost:8001/ for a live view of the cluster and a simulator
-  On several machines, the same command on each, with its own --id:
-    raft-kv --id 1 --cluster db1:8001,db2:8001,db3:8001 --bind 0.0.0.0:8001
+  On several machines, create certificates once and copy them. Then, with each node's --id:
+    raft-cli certs init certs db1 db2 db3
+    raft-kv --id 1 --cluster db1:8001,db2:8001,db3:8001 --bind 0.0.0.0:8001 --certs-dir certs
   Start a fourth node, then add it to the cluster:
     raft-kv --id 4 --join localhost:8001 --listen localhost:8004
     raft-cli member add localhost:8004
@@ -49,7 +53,8 @@ RAFT_KV_DATA_DIR and data-dir. A flag overrides a variable, which overrides the 
 Diagnostics go to standard error. RUST_LOG sets their level (default: info).
 
 Exit codes:
-  0  stopped by SIGINT or SIGTERM; a leader transfers leadership first (SIGHUP is ignored)
+  0  stopped by SIGINT or SIGTERM; a leader transfers leadership first (SIGHUP only
+     reloads the certificates)
   1  other errors: port in use, disk failure, directory locked, unwritable or unrecoverable
   2  usage: unknown flag, bad value, id outside the list
   9  data directory of another node, cluster or version, node id already in use, or an
@@ -146,6 +151,9 @@ struct Args {
     /// For tests of upgrades: act as a build that supports cluster versions up to this one
     #[arg(long, hide = true, default_value_t = CLUSTER_VERSION_MAX)]
     test_cluster_version: u32,
+
+    #[command(flatten)]
+    tls: tls::TlsArgs,
 }
 
 #[derive(Clone, Debug, Subcommand)]
@@ -219,6 +227,8 @@ pub struct NodeOptions {
     pub address: String,
     /// The address to listen on.
     pub bind: String,
+    /// Whether the node uses TLS.
+    pub security: Security,
     /// How the node finds its cluster.
     pub mode: BootstrapMode,
     /// Whether the node must not create a new cluster.
@@ -284,6 +294,7 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         None => {}
     }
     let timing = args.timing()?;
+    let security = args.tls.security()?;
     let history_retention = retention::combine(&args.history_retention).ok_or_else(|| {
         let advice = "give at most one duration and one size, or only off";
         StartupError::usage(format!("conflicting values for --history-retention; {advice}"))
@@ -317,6 +328,7 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         id,
         address,
         bind,
+        security,
         mode,
         no_bootstrap,
         data_dir,
@@ -410,6 +422,11 @@ mod tests {
             vec!["--history-retention", "off,1h"],
             vec!["--history-retention", "99999999999999999d"],
             vec!["--join", ONE, "--listen", "localhost:8004"],
+            vec!["--allow-anonymous"],
+            vec!["--certs-dir", "certs", "--insecure"],
+            vec!["--ca-file", "ca.crt"],
+            vec!["--certs-dir", "certs", "--cert-file", "node.crt"],
+            vec!["--cert-file", "node.crt", "--key-file", "node.key"],
             vec!["--id", "1"],
             vec!["--cluster", THREE],
             vec!["--id", "0", "--cluster", THREE],

@@ -3,7 +3,9 @@
 use crate::client::CLIENT_PATH;
 use crate::inbox::Inbound;
 use crate::net::address::Address;
+use crate::net::tls::RemoteCertificate;
 use crate::net::websocket::{self, ConnectionError, Encoding, Socket, invalid};
+use crate::transport::authenticate::check_peer;
 use crate::transport::registry::Registration;
 use crate::transport::{LocalNode, PING_INTERVAL, SILENCE_TIMEOUT};
 use futures_util::StreamExt;
@@ -27,14 +29,17 @@ const LARGE_FRAME_BYTES: usize = 512 << 10;
 /// Serves an inbound peer connection, from the handshake until it closes. Calls `on_admitted` once
 /// the remote side has been accepted as a peer.
 pub async fn serve_peer(node: Arc<LocalNode>, mut socket: Socket, on_admitted: impl FnOnce()) {
+    let certificate = socket.get_ref().connection().remote_certificate();
     let error = match node.receive_hello(&mut socket).await {
-        Ok((hello @ Hello { version, .. }, Encoding::Binary)) => match admit(&node, hello) {
-            Ok((peer, registration)) => {
-                on_admitted();
-                receive_batches(&node, &mut socket, version, peer, registration).await
+        Ok((hello @ Hello { version, .. }, Encoding::Binary)) => {
+            match admit(&node, hello, certificate).await {
+                Ok((peer, registration)) => {
+                    on_admitted();
+                    receive_batches(&node, &mut socket, version, peer, registration).await
+                }
+                Err(error) => ConnectionError::Protocol(error),
             }
-            Err(error) => ConnectionError::Protocol(error),
-        },
+        }
         Ok((_, Encoding::Text)) => {
             ConnectionError::Protocol(invalid("peers cannot use JSON; send binary frames"))
         }
@@ -47,11 +52,15 @@ pub async fn serve_peer(node: Arc<LocalNode>, mut socket: Socket, on_admitted: i
     }
 }
 
-/// Validates a peer's hello and registers the connection.
+/// Validates a peer's hello and certificate, and registers the connection.
 ///
-/// The peer need not be in any configuration known here: a joining node has no configuration yet,
-/// and so cannot know the leader that adds it.
-fn admit(node: &LocalNode, hello: Hello) -> Result<(PeerId, Registration), Error> {
+/// The peer need not be in this node's configuration: a joining node has none yet, and so cannot
+/// know the leader that adds it.
+async fn admit(
+    node: &LocalNode,
+    hello: Hello,
+    certificate: Option<RemoteCertificate>,
+) -> Result<(PeerId, Registration), Error> {
     let denied = |reason: String| Error::Denied { reason };
     let own_id = node.identity.node;
     let Some(peer) = hello.peer else {
@@ -80,6 +89,7 @@ fn admit(node: &LocalNode, hello: Hello) -> Result<(PeerId, Registration), Error
         let reason = ConfChangeError::TooOld { node: peer.node, supported, required };
         return Err(Error::Refused { reason });
     }
+    check_peer(node, &peer, certificate).await?;
     let registration = node.peers.register(&peer)?;
     Ok((peer, registration))
 }

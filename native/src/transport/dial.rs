@@ -1,5 +1,6 @@
 //! Outbound connections to one peer: dialing, reconnecting with backoff, and sending batches.
 
+use crate::client::{ClientError, ConnectOptions, open_websocket};
 use crate::metrics::peers::Connected;
 use crate::net::websocket::{
     self, ConnectionError, Encoding, HANDSHAKE_TIMEOUT, Socket, with_send_timeout,
@@ -114,7 +115,7 @@ pub async fn run_main(
                 // Discard the batches that went stale during the outage.
                 while queue.try_recv().is_ok() {}
                 *peer.connected() =
-                    socket.get_ref().writer().peer_addr().ok().map(|at| (at, address));
+                    socket.get_ref().connection().tcp().peer_addr().ok().map(|at| (at, address));
                 let connected = node.metrics.peers.connected(to);
                 let failure =
                     send_batches(&mut socket, version, &mut queue, None, Some(connected)).await;
@@ -255,7 +256,8 @@ async fn dial_at(
         Ok(connected) => connected.map_err(LinkError::network)?,
         Err(_) => return Err(LinkError::network("connect timed out")),
     };
-    match timeout(HANDSHAKE_TIMEOUT, send_hello(node.hello(to, bulk), address, stream)).await {
+    let (hello, options) = (node.hello(to, bulk), node.connect_options());
+    match timeout(HANDSHAKE_TIMEOUT, send_hello(hello, address, &options, stream)).await {
         Err(_) => Err(LinkError::network("handshake timed out")),
         Ok(Err(error)) => Err(error.into()),
         Ok(Ok((_, Frame::Goodbye(error)))) => Err(LinkError::rejected(error)),
@@ -275,17 +277,18 @@ async fn dial_at(
 pub(super) async fn send_hello(
     hello: Hello,
     address: &str,
+    options: &ConnectOptions,
     stream: TcpStream,
 ) -> Result<(Socket, Frame), ConnectionError> {
     let closed = |error: tungstenite::Error| ConnectionError::Closed(error.to_string());
-    // Batches are flushed explicitly, so Nagle's algorithm would only add latency.
-    stream.set_nodelay(true).map_err(|error| ConnectionError::Closed(error.to_string()))?;
-    let url = format!("ws://{address}{PEER_PATH}");
     let config = websocket::config(PEER_FRAME_BYTES_MAX, READ_BUFFER_BYTES);
-    let upgraded =
-        tokio_tungstenite::client_async_with_config(url, websocket::stream(stream), Some(config))
-            .await;
-    let (mut socket, _) = upgraded.map_err(closed)?;
+    let mut socket = match open_websocket(stream, address, PEER_PATH, options, config).await {
+        Ok(socket) => socket,
+        Err(ClientError::Api(error)) => return Err(ConnectionError::Protocol(error)),
+        Err(ClientError::Unreachable { reason, .. }) => {
+            return Err(ConnectionError::Closed(reason));
+        }
+    };
     socket.send(websocket::encode(&Frame::Hello(hello), Encoding::Binary)).await.map_err(closed)?;
     let frame = match websocket::receive_hello_response(&mut socket).await? {
         Frame::Welcome(Welcome { version, .. }) if negotiate(version) != Some(version) => {

@@ -3,6 +3,7 @@
 //! A peer rejects the hello if another process with the same id is running, if the data directory
 //! is a stale copy, or if the peer belongs to another cluster.
 
+use crate::client::ConnectOptions;
 use crate::net::websocket::ConnectionError;
 use crate::transport::dial::send_hello;
 use futures_util::future::join_all;
@@ -22,22 +23,31 @@ pub const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 ///
 /// Returns one item per response: `Ok` for a welcome, or the rejection. Unreachable addresses are
 /// left out. A probe leaves no trace in the peer's registry.
-pub async fn probe_peers(hello: &Hello, peers: &[(NodeId, String)]) -> Vec<Result<(), Error>> {
+pub async fn probe_peers(
+    hello: &Hello,
+    peers: &[(NodeId, String)],
+    options: &ConnectOptions,
+) -> Vec<Result<(), Error>> {
     let per_peer = peers.iter().map(|(to, address)| async move {
         let peer = hello.peer.clone().map(|peer| PeerId { to: *to, ..peer });
         let hello = Hello { peer, ..hello.clone() };
         let resolved = timeout(PROBE_TIMEOUT, lookup_host(address)).await;
         let resolved = resolved.into_iter().flatten().flatten();
-        let probes = resolved.map(|target| probe(target, address, hello.clone()));
+        let probes = resolved.map(|target| probe(target, address, options, hello.clone()));
         join_all(probes.map(|probe| timeout(PROBE_TIMEOUT, probe))).await
     });
     join_all(per_peer).await.into_iter().flatten().filter_map(|response| response.ok()?).collect()
 }
 
 /// Probes one socket address. Returns `None` if there is no response.
-async fn probe(target: SocketAddr, address: &str, hello: Hello) -> Option<Result<(), Error>> {
+async fn probe(
+    target: SocketAddr,
+    address: &str,
+    options: &ConnectOptions,
+    hello: Hello,
+) -> Option<Result<(), Error>> {
     let stream = TcpStream::connect(target).await.ok()?;
-    match send_hello(hello, address, stream).await {
+    match send_hello(hello, address, options, stream).await {
         Ok((_, Frame::Goodbye(error))) | Err(ConnectionError::Protocol(error)) => Some(Err(error)),
         Ok(_) => Some(Ok(())),
         Err(ConnectionError::Closed(_)) => None,

@@ -4,6 +4,7 @@ use crate::random::Random;
 use raft_etcd_api::etcdserverpb::RangeRequest;
 use raft_etcd_api::etcdserverpb::kv_client::KvClient;
 use raft_etcd_api::mvccpb::KeyValue;
+use raft_native::client::ConnectOptions;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
@@ -20,10 +21,14 @@ pub(super) struct Nodes {
 
 impl Nodes {
     /// Connections are opened on first use, and again after they break.
-    pub(super) fn new(addresses: &[String], random: Random) -> Self {
+    pub(super) fn new(addresses: &[String], options: &ConnectOptions, random: Random) -> Self {
         let channel = |address| {
             let endpoint = Endpoint::from_shared(format!("http://{address}"));
-            endpoint.expect("a node's address is valid").connect_lazy()
+            let endpoint = endpoint.expect("a node's address is valid");
+            match &options.tls {
+                Some(tls) => endpoint.connect_with_connector_lazy(tls.clone()),
+                None => endpoint.connect_lazy(),
+            }
         };
         Self { channels: addresses.iter().map(channel).collect(), random }
     }

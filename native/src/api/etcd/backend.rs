@@ -141,7 +141,8 @@ impl Backend {
         let mut members: Vec<_> = status.configuration.members.into_values().collect();
         members.sort_by_key(|member| Some(member.id) != status.leader);
         let addresses = members.into_iter().map(|member| member.address).collect();
-        match Client::new(addresses, inbox.timing().request_timeout).request(request).await {
+        let client = Client::new(addresses, inbox.timing().request_timeout);
+        match client.with_options(self.api.node.connect_options()).request(request).await {
             Ok(reply) => Ok(reply),
             Err(ClientError::Api(error)) => Err(error),
             Err(_) => Err(Error::NoQuorum),

@@ -24,7 +24,7 @@ impl Cluster for Backend {
         request: Request<pb::MemberAddRequest>,
     ) -> Answer<pb::MemberAddResponse> {
         let request = request.into_inner();
-        let new = self.identify(address(&request.peer_ur_ls)?).await?;
+        let new = self.identify(address(self.scheme(), &request.peer_ur_ls)?).await?;
         let (id, goal) = (new.id.0, if request.is_learner { Goal::Stay } else { Goal::Vote });
         let members = self.change(Change::Add { member: new, goal }).await?;
         let member = members.iter().find(|member| member.id == id).cloned();
@@ -44,7 +44,7 @@ impl Cluster for Backend {
         request: Request<pb::MemberUpdateRequest>,
     ) -> Answer<pb::MemberUpdateResponse> {
         let request = request.into_inner();
-        let address = address(&request.peer_ur_ls)?;
+        let address = address(self.scheme(), &request.peer_ur_ls)?;
         let configuration = self.configuration(true).await?;
         let member = configuration.members.get(&NodeId(request.id));
         if member.ok_or_else(errors::member_not_found)?.address != address {
@@ -52,7 +52,7 @@ impl Cluster for Backend {
                 "a member's address cannot change; remove the member and add it at its new address",
             ));
         }
-        let members = members(&configuration);
+        let members = members(self.scheme(), &configuration);
         Ok(Response::new(pb::MemberUpdateResponse { header: self.member_header(), members }))
     }
 
@@ -60,7 +60,8 @@ impl Cluster for Backend {
         &self,
         request: Request<pb::MemberListRequest>,
     ) -> Answer<pb::MemberListResponse> {
-        let members = members(&self.configuration(request.get_ref().linearizable).await?);
+        let members =
+            members(self.scheme(), &self.configuration(request.get_ref().linearizable).await?);
         Ok(Response::new(pb::MemberListResponse { header: self.member_header(), members }))
     }
 
@@ -74,6 +75,11 @@ impl Cluster for Backend {
 }
 
 impl Backend {
+    /// The start of every member's URL. Either all nodes of a cluster use TLS, or none.
+    fn scheme(&self) -> &'static str {
+        if self.api.node.tls.is_some() { "https://" } else { "http://" }
+    }
+
     /// The headers of this service have no revision.
     fn member_header(&self) -> Option<pb::ResponseHeader> {
         self.header(Revision(0))
@@ -93,7 +99,7 @@ impl Backend {
     /// in use, and the leader records its incarnation when it first responds.
     async fn identify(&self, address: String) -> Result<Member, Status> {
         let want = self.api.node.identity.cluster;
-        match client::welcome(&address, CONTACT_TIMEOUT).await {
+        match client::welcome(&address, &self.api.node.connect_options(), CONTACT_TIMEOUT).await {
             Ok(welcome) if welcome.cluster == want => {
                 Ok(Member { id: welcome.node, address, incarnation: welcome.incarnation })
             }
@@ -113,15 +119,15 @@ impl Backend {
     async fn change(&self, change: Change) -> Result<Vec<pb::Member>, Status> {
         let request = request::Request::Change { change, dry_run: false };
         match self.call_leader(request).await.map_err(errors::status)? {
-            Reply::Changed(changed) => Ok(members(&changed.after)),
+            Reply::Changed(changed) => Ok(members(self.scheme(), &changed.after)),
             _ => Err(errors::unexpected_reply()),
         }
     }
 }
 
-fn members(configuration: &Configuration) -> Vec<pb::Member> {
+fn members(scheme: &str, configuration: &Configuration) -> Vec<pb::Member> {
     let describe = |member: &Member| {
-        let urls = vec![format!("http://{}", member.address)];
+        let urls = vec![format!("{scheme}{}", member.address)];
         let is_learner = !configuration.is_voter(member.id);
         // etcd's tools recognize a member that has never started by its lack of a name.
         let has_started = !is_learner || member.incarnation != Incarnation::UNKNOWN;
@@ -136,9 +142,9 @@ fn members(configuration: &Configuration) -> Vec<pb::Member> {
     configuration.members.values().map(describe).collect()
 }
 
-/// The `host:port` of a member's peer URLs, which must be one `http://` URL.
-fn address(urls: &[String]) -> Result<String, Status> {
-    let address = if let [url] = urls { url.strip_prefix("http://") } else { None };
+/// The `host:port` of a member's peer URLs, which must be one URL that starts with `scheme`.
+fn address(scheme: &str, urls: &[String]) -> Result<String, Status> {
+    let address = if let [url] = urls { url.strip_prefix(scheme) } else { None };
     match address.map(str::parse) {
         Some(Ok(Address(address))) => Ok(address),
         _ => Err(errors::invalid("given member URLs are invalid")),

@@ -1,14 +1,14 @@
-//! A TCP connection that can be checked for a disconnect while hyper owns it.
+//! A connection that can be checked for a disconnect while hyper owns it.
 
+use crate::net::tls::Stream;
+use futures_util::FutureExt as _;
 use socket2::{SockRef, TcpKeepalive};
 use std::io::{self, ErrorKind, IoSlice};
-use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::time::sleep;
 
 /// The idle time before a TCP keepalive probe, and between probes. They detect a dead machine
@@ -19,15 +19,15 @@ const KEEPALIVE: Duration = Duration::from_secs(15);
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// An accepted connection. Only its own task takes the lock.
-pub(super) struct SharedStream(Arc<Mutex<TcpStream>>);
+pub(super) struct SharedStream(Arc<Mutex<Stream>>);
 
 impl SharedStream {
     /// Sets the socket's options and wraps it.
-    pub(super) fn new(stream: TcpStream) -> io::Result<Self> {
+    pub(super) fn new(stream: Stream) -> io::Result<Self> {
         // Responses are small and clients wait for them, so Nagle's algorithm only adds latency.
-        stream.set_nodelay(true)?;
+        stream.tcp().set_nodelay(true)?;
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
-        SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
+        SockRef::from(stream.tcp()).set_tcp_keepalive(&keepalive)?;
         Ok(Self(Arc::new(Mutex::new(stream))))
     }
 
@@ -45,17 +45,18 @@ impl SharedStream {
     }
 
     fn is_open(&self) -> bool {
-        let peeked = SockRef::from(&*self.lock()).peek(&mut [MaybeUninit::uninit()]);
-        peeked.map_or_else(|error| error.kind() == ErrorKind::WouldBlock, |bytes| bytes > 0)
+        // Peeking would not do: a TLS client sends a last record before it closes.
+        let ready = self.lock().tcp().ready(Interest::READABLE).now_or_never();
+        ready.is_none_or(|ready| ready.is_ok_and(|ready| !ready.is_read_closed()))
     }
 
     /// Unwraps the connection and registers it with the calling task's runtime.
-    pub(super) fn move_to_current_runtime(self) -> io::Result<TcpStream> {
+    pub(super) fn move_to_current_runtime(self) -> io::Result<Stream> {
         let stream = Arc::into_inner(self.0).ok_or(ErrorKind::ResourceBusy)?;
-        TcpStream::from_std(stream.into_inner().unwrap_or_else(PoisonError::into_inner).into_std()?)
+        stream.into_inner().unwrap_or_else(PoisonError::into_inner).move_to_current_runtime()
     }
 
-    fn lock(&self) -> MutexGuard<'_, TcpStream> {
+    fn lock(&self) -> MutexGuard<'_, Stream> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,13 +1,13 @@
-//! A TCP reader with a byte limit and cooperative yielding.
+//! A connection whose reads have a byte limit and yield cooperatively.
 //!
 //! Limiting messages is not enough: one message can consist of an endless stream of empty
 //! fragments (RFC 6455 §5.4), which the WebSocket library never surfaces.
 
+use crate::net::tls::Stream;
 use std::io;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
-use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf, Take};
-use tokio::net::tcp::OwnedReadHalf;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf, Take};
 use tokio::task::yield_now;
 
 /// How many bytes of its limit a connection may use before it yields. All sockets share the
@@ -15,10 +15,10 @@ use tokio::task::yield_now;
 /// empty fragments were enough to delay a leader's heartbeats.
 const TURN_BYTES: usize = 16 << 10;
 
-/// The read half of a connection.
+/// A connection with limited reads. Writes pass through.
 #[derive(Debug)]
 pub struct Reader {
-    bytes: Take<OwnedReadHalf>,
+    bytes: Take<Stream>,
     /// The full read limit, if one is set. `bytes` tracks the remainder.
     limit: Option<u64>,
     /// Bytes of the limit used since the last yield.
@@ -27,8 +27,13 @@ pub struct Reader {
 
 impl Reader {
     /// Creates a reader without a limit.
-    pub fn new(bytes: OwnedReadHalf) -> Self {
+    pub fn new(bytes: Stream) -> Self {
         Self { bytes: bytes.take(u64::MAX), limit: None, turn_bytes: 0 }
+    }
+
+    /// The connection.
+    pub fn connection(&self) -> &Stream {
+        self.bytes.get_ref()
     }
 
     /// Reports end of file after `bytes` more bytes. `None` removes the limit, and the yielding.
@@ -65,6 +70,24 @@ impl AsyncRead for Reader {
     }
 }
 
+impl AsyncWrite for Reader {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(self.bytes.get_mut()).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context) -> Poll<io::Result<()>> {
+        Pin::new(self.bytes.get_mut()).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context) -> Poll<io::Result<()>> {
+        Pin::new(self.bytes.get_mut()).poll_shutdown(context)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -80,7 +103,7 @@ mod tests {
         let mut bytes = vec![0; 2 * TURN_BYTES + 1];
         sender.write_all(&bytes).await.unwrap();
         while connection.peek(&mut bytes).await.unwrap() < bytes.len() {}
-        let mut reader = Reader::new(connection.into_split().0);
+        let mut reader = Reader::new(Stream::plain(connection));
         reader.set_limit(limit);
 
         let (mut near, mut far) = UnixStream::pair().unwrap();

@@ -1,0 +1,50 @@
+//! The flags that say how `raft-cli` connects to nodes.
+
+use crate::client::{CertificatePaths, ConnectOptions};
+use crate::net::tls::TlsError;
+use clap::Args;
+use std::path::PathBuf;
+
+const HEADING: &str = "Connection options";
+
+#[derive(Args, Debug)]
+pub(super) struct ConnectArgs {
+    /// Use TLS, with ca.crt and the client certificate in this directory; see `certs`
+    #[arg(long, global = true, help_heading = HEADING, value_name = "DIR")]
+    #[arg(env = "RAFT_CERTS_DIR", hide_env_values = true)]
+    certs_dir: Option<PathBuf>,
+
+    /// Use TLS, and trust the CAs in this file
+    #[arg(long, global = true, help_heading = HEADING, value_name = "FILE")]
+    #[arg(env = "RAFT_CA_FILE", hide_env_values = true)]
+    ca_file: Option<PathBuf>,
+
+    /// The client certificate to present
+    #[arg(long, global = true, help_heading = HEADING, value_name = "FILE")]
+    #[arg(env = "RAFT_CERT_FILE", hide_env_values = true)]
+    cert_file: Option<PathBuf>,
+
+    /// The private key of --cert-file
+    #[arg(long, global = true, help_heading = HEADING, value_name = "FILE")]
+    #[arg(env = "RAFT_KEY_FILE", hide_env_values = true)]
+    key_file: Option<PathBuf>,
+}
+
+impl ConnectArgs {
+    /// Reads the files that the flags name.
+    pub(super) fn options(&self) -> Result<ConnectOptions, TlsError> {
+        if self.cert_file.is_some() != self.key_file.is_some() {
+            let message = "--cert-file and --key-file belong together; give both";
+            return Err(TlsError(message.to_owned()));
+        }
+        let paths = CertificatePaths {
+            dir: self.certs_dir.clone(),
+            ca: self.ca_file.clone(),
+            own: self.cert_file.clone().zip(self.key_file.clone()),
+        };
+        if paths == CertificatePaths::default() {
+            return Ok(ConnectOptions::default());
+        }
+        ConnectOptions::with_tls(&paths)
+    }
+}

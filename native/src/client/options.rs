@@ -1,0 +1,38 @@
+//! The settings with which a client connects to nodes.
+
+use crate::net::tls::{Connector, TlsError};
+use crate::storage::certificates::CertificatePaths;
+
+/// How to connect to a node. The default is plain TCP. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct ConnectOptions {
+    /// If set, connections use TLS.
+    pub tls: Option<Connector>,
+}
+
+impl ConnectOptions {
+    /// Options for TLS with the CA and, if there is one, the client certificate at `paths`. The
+    /// files are read once.
+    ///
+    /// ```no_run
+    /// use raft_native::client::{CertificatePaths, Client, ConnectOptions};
+    /// use std::time::Duration;
+    ///
+    /// let options = ConnectOptions::with_tls(&CertificatePaths::in_directory("certs"))?;
+    /// let addresses = vec!["db1:8001".to_owned()];
+    /// let client = Client::new(addresses, Duration::from_secs(5)).with_options(options);
+    /// # Ok::<(), raft_native::net::tls::TlsError>(())
+    /// ```
+    ///
+    /// # Errors
+    /// A file is unreadable or malformed, or the key is not the certificate's.
+    pub fn with_tls(paths: &CertificatePaths) -> Result<Self, TlsError> {
+        Ok(Some(Connector::new(&paths.read_for_client()?)?).into())
+    }
+}
+
+impl From<Option<Connector>> for ConnectOptions {
+    fn from(tls: Option<Connector>) -> Self {
+        Self { tls }
+    }
+}

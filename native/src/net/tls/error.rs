@@ -1,0 +1,71 @@
+//! Descriptions of unusable certificates and failed handshakes.
+
+use rustls::{AlertDescription, CertificateError, Error};
+use std::{fmt, io};
+
+/// A certificate, key or CA is unusable. Holds one line of the form `what happened; what to do`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TlsError(pub String);
+
+impl fmt::Display for TlsError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for TlsError {}
+
+/// Explains an error of a connection to `address` as `what happened; what to do`. Returns `None`
+/// unless TLS caused the error, in which case retrying the same node will not help.
+pub fn explain(error: &io::Error, address: &str) -> Option<String> {
+    Some(match error.get_ref()?.downcast_ref::<Error>()? {
+        error @ Error::InvalidCertificate(_) => {
+            format!("the certificate of {address} {}", certificate_problem(error))
+        }
+        Error::InvalidMessage(_) => format!(
+            "{address} does not use TLS; remove --certs-dir and --ca-file here, or start that node \
+             with --certs-dir"
+        ),
+        Error::AlertReceived(AlertDescription::CertificateExpired) => format!(
+            "{address} rejected our certificate as expired or not yet valid; renew it, or check \
+             the clocks"
+        ),
+        Error::AlertReceived(alert) => format!(
+            "{address} rejected our certificate or TLS settings ({alert:?}); use a client \
+             certificate from the cluster's CA"
+        ),
+        error => format!("TLS with {address} failed ({error}); check the address"),
+    })
+}
+
+/// Completes the sentence "The certificate ...". The text does not depend on the current time, so
+/// that a repeated failure is logged once.
+pub(super) fn certificate_problem(error: &Error) -> String {
+    use CertificateError::*;
+    match error {
+        Error::InvalidCertificate(Expired | ExpiredContext { .. }) => {
+            "has expired; renew it with raft-cli certs node, or check the clock".to_owned()
+        }
+        Error::InvalidCertificate(NotValidYet | NotValidYetContext { .. }) => {
+            "is not valid yet; check the clock".to_owned()
+        }
+        Error::InvalidCertificate(UnknownIssuer | BadSignature) => {
+            "is not signed by a trusted CA; give --certs-dir or --ca-file with the issuing CA"
+                .to_owned()
+        }
+        Error::InvalidCertificate(NotValidForNameContext { expected, presented }) => format!(
+            "is not valid for the host {} (its names: {}); use one of its names, or reissue it \
+             with raft-cli certs node",
+            expected.to_str(),
+            if presented.is_empty() { "none".to_owned() } else { presented.join(", ") },
+        ),
+        Error::InvalidCertificate(InvalidPurpose | InvalidPurposeContext { .. }) => {
+            NOT_A_NODE.to_owned()
+        }
+        error => format!("is unusable ({error}); use an X.509 v3 certificate that is not a CA"),
+    }
+}
+
+/// Completes the sentence "The certificate ..." for one that lacks a node's key usages.
+pub(super) const NOT_A_NODE: &str = "is not a node's; a node needs the extended key usages \
+     serverAuth and clientAuth, as raft-cli certs node issues them";

@@ -1,0 +1,113 @@
+//! Certificates and keys as PEM text, and their conversion for rustls.
+
+use super::certificate::Validity;
+use super::error::TlsError;
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+use rustls::{Error, RootCertStore};
+use std::fmt;
+use std::sync::Arc;
+
+/// The contents of a PEM file. `Debug` omits them, because they may include a private key.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Pem {
+    /// The file's path, for error messages.
+    pub source: String,
+    /// The contents.
+    pub bytes: Vec<u8>,
+}
+
+/// A certificate, followed by any intermediate CAs, and its private key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyPairPem {
+    /// The certificate chain.
+    pub certificate: Pem,
+    /// The unencrypted key, in PKCS #8, PKCS #1 or SEC 1 format.
+    pub key: Pem,
+}
+
+/// All that one side of a connection needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PemFiles {
+    /// The trusted CAs.
+    pub ca: Pem,
+    /// This side's certificate. A client may have none.
+    pub own: Option<KeyPairPem>,
+}
+
+/// A certificate that has been parsed, but not verified.
+pub(super) type Dated = (CertificateDer<'static>, Validity);
+
+#[expect(deprecated, reason = "the post-quantum alternative, aws-lc-rs, is much slower to build")]
+pub(super) fn provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}
+
+impl Pem {
+    /// The certificates in the file, of which there is at least one.
+    pub(super) fn certificates(&self) -> Result<Vec<Dated>, TlsError> {
+        let parsed = CertificateDer::pem_slice_iter(&self.bytes).map(|der| {
+            let der = der.ok()?;
+            Validity::of(&der).map(|validity| (der, validity))
+        });
+        let all: Option<Vec<Dated>> = parsed.collect();
+        all.filter(|all| !all.is_empty()).ok_or_else(|| self.not_certificates())
+    }
+
+    /// The CAs in the file that have not expired. rustls itself ignores the dates of a CA.
+    pub(super) fn authorities(&self) -> Result<(Vec<Dated>, Arc<RootCertStore>), TlsError> {
+        let mut authorities = self.certificates()?;
+        authorities.retain(|(_, validity)| validity.remaining_seconds() >= 0);
+        if authorities.is_empty() {
+            return Err(TlsError(format!(
+                "the CA in {} has expired; create a new one with raft-cli certs init, or check the \
+                 clock",
+                self.source
+            )));
+        }
+        let mut roots = RootCertStore::empty();
+        for (der, _) in &authorities {
+            roots.add(der.clone()).map_err(|_| self.not_certificates())?;
+        }
+        Ok((authorities, Arc::new(roots)))
+    }
+
+    fn not_certificates(&self) -> TlsError {
+        TlsError(format!(
+            "{} has no certificate or a damaged one; give X.509 certificates in PEM format",
+            self.source
+        ))
+    }
+}
+
+impl KeyPairPem {
+    /// Parses both files and checks that they belong together.
+    pub(super) fn certified_key(&self) -> Result<Arc<CertifiedKey>, TlsError> {
+        let chain = self.certificate.certificates()?.into_iter().map(|(der, _)| der).collect();
+        let (certificate, key) = (&self.certificate.source, &self.key.source);
+        // The parser's error may quote the key, so it is not passed on.
+        let der = PrivateKeyDer::from_pem_slice(&self.key.bytes).map_err(|_| {
+            TlsError(format!("{key} has no private key; give an unencrypted key in PEM format"))
+        })?;
+        CertifiedKey::from_der(chain, der, &provider()).map(Arc::new).map_err(|error| {
+            TlsError(match error {
+                Error::InconsistentKeys(_) => format!(
+                    "{key} is not the key of the certificate {certificate}; give the pair that was \
+                     issued together"
+                ),
+                error => format!(
+                    "cannot use {certificate} with {key} ({error}); use an X.509 v3 certificate \
+                     with a P-256, P-384, Ed25519 or RSA key of 2048 to 4096 bits"
+                ),
+            })
+        })
+    }
+}
+
+impl fmt::Debug for Pem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pem").field("source", &self.source).finish_non_exhaustive()
+    }
+}

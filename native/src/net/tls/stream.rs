@@ -1,0 +1,156 @@
+//! A TCP connection with or without TLS.
+
+use super::certificate::RemoteCertificate;
+use rustls::pki_types::UnixTime;
+use rustls::server::danger::ClientCertVerifier;
+use std::io::{self, ErrorKind, IoSlice};
+use std::os::fd::AsFd as _;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio_rustls::TlsStream;
+
+/// The ALPN name of HTTP/2.
+pub(super) const ALPN_HTTP2: &[u8] = b"h2";
+
+/// The ALPN name of HTTP/1.1.
+pub(super) const ALPN_HTTP1: &[u8] = b"http/1.1";
+
+/// Receives a node's new verifier whenever the node stops trusting a CA.
+pub(super) type CaRemovals = watch::Receiver<Arc<dyn ClientCertVerifier>>;
+
+/// An established connection.
+///
+/// A node's TLS connection fails at its next read or write once the CA of the remote certificate
+/// has been removed.
+#[derive(Debug)]
+pub struct Stream(Inner);
+
+#[derive(Debug)]
+enum Inner {
+    Plain(TcpStream),
+    Tls(Box<TlsStream<TcpStream>>, Option<CaRemovals>),
+}
+
+trait Io: AsyncRead + AsyncWrite + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin> Io for T {}
+
+impl Stream {
+    /// Wraps a connection without TLS.
+    pub fn plain(tcp: TcpStream) -> Self {
+        Self(Inner::Plain(tcp))
+    }
+
+    pub(super) fn tls(tls: TlsStream<TcpStream>, removals: Option<CaRemovals>) -> Self {
+        Self(Inner::Tls(Box::new(tls), removals))
+    }
+
+    /// The underlying socket.
+    pub fn tcp(&self) -> &TcpStream {
+        match &self.0 {
+            Inner::Plain(tcp) => tcp,
+            Inner::Tls(tls, _) => tls.get_ref().0,
+        }
+    }
+
+    /// Whether the connection uses TLS.
+    pub fn is_encrypted(&self) -> bool {
+        matches!(self.0, Inner::Tls(..))
+    }
+
+    /// Whether the TLS handshake selected HTTP/2.
+    pub fn negotiated_http2(&self) -> bool {
+        matches!(&self.0, Inner::Tls(tls, _) if tls.get_ref().1.alpn_protocol() == Some(ALPN_HTTP2))
+    }
+
+    /// The verified certificate of the remote side, if it presented one.
+    pub fn remote_certificate(&self) -> Option<RemoteCertificate> {
+        let Inner::Tls(tls, _) = &self.0 else { return None };
+        RemoteCertificate::parse(tls.get_ref().1.peer_certificates()?.first()?)
+    }
+
+    /// Registers the connection with the calling task's runtime instead of its current one.
+    ///
+    /// # Errors
+    /// The system is out of file descriptors or memory.
+    pub fn move_to_current_runtime(self) -> io::Result<Self> {
+        match self.0 {
+            Inner::Plain(tcp) => TcpStream::from_std(tcp.into_std()?).map(Self::plain),
+            Inner::Tls(mut tls, removals) => {
+                // The socket cannot be taken out of the TLS stream, so a duplicate replaces it.
+                let tcp = tls.get_mut().0;
+                *tcp = TcpStream::from_std(tcp.as_fd().try_clone_to_owned()?.into())?;
+                Ok(Self(Inner::Tls(tls, removals)))
+            }
+        }
+    }
+
+    /// The stream to read and write, if the remote certificate is still trusted.
+    fn trusted(&mut self) -> io::Result<Pin<&mut dyn Io>> {
+        let (tls, removals) = match &mut self.0 {
+            Inner::Plain(tcp) => return Ok(Pin::new(tcp as &mut dyn Io)),
+            Inner::Tls(tls, removals) => (&mut **tls, removals),
+        };
+        if let Some(removals) = removals
+            && removals.has_changed().unwrap_or(false)
+        {
+            let verifier = removals.borrow_and_update().clone();
+            if let Some([leaf, chain @ ..]) = tls.get_ref().1.peer_certificates()
+                && let Err(error) = verifier.verify_client_cert(leaf, chain, UnixTime::now())
+            {
+                // Later reads and writes must fail too.
+                removals.mark_changed();
+                return Err(io::Error::new(ErrorKind::InvalidData, error));
+            }
+        }
+        Ok(Pin::new(tls as &mut dyn Io))
+    }
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Poll::Ready(match ready!(self.trusted()?.poll_read(context, buffer)) {
+            // Many clients omit TLS's close_notify. HTTP and WebSocket detect truncation anyway.
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(()),
+            result => result,
+        })
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.trusted()?.poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.trusted()?.poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.trusted()?.poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.trusted()?.poll_shutdown(context)
+    }
+}
