@@ -126,6 +126,11 @@ pub enum Error {
     /// The node has stopped, because its state differs from the majority's. The request was not
     /// executed.
     Diverged,
+    /// The store has reached its quota, and the write would add to it. Nothing was written.
+    QuotaExceeded {
+        /// The quota in bytes.
+        quota: u64,
+    },
 }
 
 impl From<AuthError> for Error {
@@ -156,6 +161,7 @@ impl Error {
             Self::TooLarge { .. } => "too_large",
             Self::Overloaded { .. } => "overloaded",
             Self::DiskFull => "disk_full",
+            Self::QuotaExceeded { .. } => "quota_exceeded",
             Self::Refused { .. } => "refused",
             Self::NodeTaken { .. } => "node_taken",
             Self::OlderCopy { .. } => "older_copy",
@@ -237,6 +243,11 @@ impl fmt::Display for Error {
             Self::DiskFull => {
                 write!(f, "disk full: the request was not executed; free disk space on the node")
             }
+            Self::QuotaExceeded { quota } => write!(
+                f,
+                "quota exceeded: the store has reached its {quota} bytes, and nothing was written; \
+                 delete keys, or raise --quota on every node"
+            ),
             Self::Refused { reason } => write!(f, "rejected: {reason}"),
             Self::NodeTaken { node } => {
                 write!(f, "another process is already connected as node {node}; stop one of them")

@@ -10,6 +10,7 @@ mod apply;
 mod jobs;
 mod maintenance;
 mod pending;
+mod quota;
 mod requests;
 mod state_check;
 mod version;
@@ -32,7 +33,7 @@ use crate::replica::maintenance::{Maintenance, SUBSCRIPTION};
 use crate::replica::pending::{Origin, Pending};
 use crate::replica::state_check::StateChecks;
 use crate::replica::version::Versions;
-use crate::request::{FollowerStatus, Request, Response, Status, StoreStatus};
+use crate::request::{FollowerStatus, Request, Resources, Response, Status, StoreStatus};
 use crate::store::Store;
 use crate::store::auth::Caller;
 use crate::store::watch::{WatchRequest, WatchResponse, Watchers};
@@ -181,6 +182,8 @@ pub struct Replica {
     maintenance: Maintenance,
     versions: Versions,
     state_checks: StateChecks,
+    /// The quota in bytes that each node has reported, including this one.
+    quotas: BTreeMap<NodeId, u64>,
     /// Whether an [`Input::Snapshot`] is waiting to be handled.
     snapshot_requested: bool,
     /// The latest snapshot. Kept until it has been handed to the driver and no follower needs it.
@@ -217,6 +220,7 @@ impl Replica {
             maintenance: Maintenance::default(),
             versions: Versions::default(),
             state_checks: StateChecks::default(),
+            quotas: BTreeMap::new(),
             snapshot_requested: false,
             snapshot: None,
             wanted_chunks: BTreeMap::new(),
@@ -528,12 +532,15 @@ impl Replica {
             store: StoreStatus {
                 revision: self.store.revision(),
                 compact_revision: self.store.compact_revision(),
-                bytes: self.store.bytes() as u64,
+                bytes: self.store.used_bytes() + self.store.history_bytes(),
+                used_bytes: self.store.used_bytes(),
+                quota_bytes: self.store.quota(),
                 leases: self.store.lease_count() as u64,
                 watches: self.watchers.len() as u64,
                 cluster_version: self.cluster_version(),
             },
             disk: raft.disk_health(),
+            resources: Resources::default(),
             configuration: raft.configuration().clone(),
             followers: raft.followers().map(follower).collect(),
             not_ready: raft.not_ready(self.applied.index),

@@ -188,6 +188,9 @@ pub struct Status {
     pub store: StoreStatus,
     /// The health of its disk.
     pub disk: DiskHealth,
+    /// Its connections, buffers and disk space. The driver fills them in.
+    #[serde(default)]
+    pub resources: Resources,
     /// Its latest configuration, committed or not.
     pub configuration: Configuration,
     /// The replication progress of the other members. Empty unless this node is the leader.
@@ -232,14 +235,44 @@ pub struct StoreStatus {
     pub revision: Revision,
     /// The lowest readable revision, or 0 if the store has never been compacted.
     pub compact_revision: Revision,
-    /// The approximate memory of the keys and their history.
+    /// The approximate memory of the keys, the leases and the history.
     pub bytes: u64,
+    /// The part of `bytes` that counts against the quota: all but the history.
+    #[serde(default)]
+    pub used_bytes: u64,
+    /// The cluster's quota, or `None` until a leader has set one.
+    #[serde(default)]
+    pub quota_bytes: Option<u64>,
     /// The number of leases.
     pub leases: u64,
     /// The number of watches at this node.
     pub watches: u64,
     /// The version of the command set that every member can apply.
     pub cluster_version: u32,
+}
+
+impl StoreStatus {
+    /// Whether the store has reached its quota, and so rejects writes that add to it.
+    pub fn is_full(&self) -> bool {
+        self.quota_bytes.is_some_and(|quota| self.used_bytes >= quota)
+    }
+}
+
+/// The resources of a node's process. They are zero in a simulation and in a status report.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Resources {
+    /// The number of client connections.
+    pub connections: u64,
+    /// The limit on `connections`.
+    pub connections_max: u64,
+    /// The number of connections that are admitted neither as a client nor as a peer.
+    pub pending_connections: u64,
+    /// The memory of the large requests and responses in transit.
+    pub buffer_bytes: u64,
+    /// The limit on `buffer_bytes`.
+    pub buffer_bytes_max: u64,
+    /// The free space for the data directory, if it is known.
+    pub disk_free_bytes: Option<u64>,
 }
 
 /// A follower as its leader sees it.

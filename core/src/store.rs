@@ -11,6 +11,7 @@
 //! | [`watch`] | Streams of changes, which are local to a node and not replicated |
 //! | [`auth`] | Users, roles and permissions |
 //! | [`session`] | Deduplication of retried writes |
+//! | `quota` | The bound on the store's memory |
 //! | `mvcc` | The versions of keys, and compaction |
 //! | `state` | The logical state as a sequence of parts, for snapshots and equality |
 
@@ -19,6 +20,7 @@ pub mod command;
 mod key;
 pub mod lease;
 mod mvcc;
+mod quota;
 pub mod range;
 mod read;
 pub mod session;
@@ -65,6 +67,7 @@ pub struct Store {
     sessions: Sessions,
     settings: Settings,
     auth: Auth,
+    quota: Option<u64>,
 }
 
 impl Store {
@@ -142,6 +145,7 @@ impl Store {
                 if self.leases.get(id).is_some() {
                     return Err(Error::LeaseExists);
                 }
+                self.check_space()?;
                 return Ok(self.start_lease(id, TTL_MIN.max(*ttl)));
             }
             Write::KeepAlive { id } => {
@@ -159,6 +163,7 @@ impl Store {
             Write::Compact { revision } => self.mvcc.compact(*revision)?,
             Write::Configure(settings) => self.settings = *settings,
             Write::Auth(change) => self.auth.apply(change)?,
+            Write::SetQuota { bytes } => self.quota = Some(*bytes),
         }
         Ok(Outcome::Done { revision: self.revision() })
     }
@@ -189,6 +194,7 @@ impl Store {
                 return Ok(Outcome::Written { revision: self.revision(), existed: false });
             }
         }
+        value.as_ref().map_or(Ok(()), |value| self.check_space_for(key, value))?;
         let existed = self.write_key(Key::new(key), value, LeaseId::NONE);
         self.mvcc.commit();
         Ok(Outcome::Written { revision: self.revision(), existed })
@@ -256,7 +262,7 @@ impl Store {
         self.leases.next_tick()
     }
 
-    /// The revision to compact to, if the history exceeds `retention` at `now`.
+    /// The revision to compact to, if the history exceeds `retention` at `now` or the quota.
     ///
     /// A limit must be exceeded by a tenth before it triggers a compaction, so that compactions are
     /// batched.
@@ -269,8 +275,8 @@ impl Store {
         let mut changes = changes.peekable();
         let age = |time: ClusterTime| now.0.saturating_sub(time.0);
         let age_max = retention.age.map_or(u64::MAX, micros);
-        let bytes_max = retention.bytes.unwrap_or(u64::MAX);
-        let mut bytes = self.mvcc.history_bytes() as u64;
+        let bytes_max = retention.bytes.unwrap_or(u64::MAX).min(self.history_bytes_max());
+        let mut bytes = self.history_bytes();
         let exceeds = |value: u64, limit: u64| value > limit.saturating_add(limit / 10);
         if !exceeds(age(changes.peek()?.1.time), age_max) && !exceeds(bytes, bytes_max) {
             return None;

@@ -21,7 +21,8 @@ use crate::telemetry::history::{Cursor, NodeHistory};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The highest protocol version that this build speaks. Version 5 adds the messages of state checks.
+/// The highest protocol version that this build speaks. Version 5 adds the messages of state
+/// checks.
 ///
 /// All later versions must keep the encoding of [`Hello`], [`Welcome`] and
 /// [`Error::VersionMismatch`], and send those frames with the first byte 4, so that any two builds
@@ -144,6 +145,9 @@ pub struct PeerId {
     pub bulk: bool,
     /// The highest cluster version whose commands the dialling node can apply.
     pub cluster_version_max: u32,
+    /// The dialling node's quota in bytes, or `None` in a probe.
+    #[serde(default)]
+    pub quota_bytes: Option<u64>,
 }
 
 /// The accepting node's half of the handshake.

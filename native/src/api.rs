@@ -15,18 +15,21 @@ pub mod methods;
 pub mod monitoring;
 pub mod observers;
 pub mod page;
+mod reply_size;
 pub mod server;
 pub mod websocket;
 
-use crate::net::limits::ConnectionLimits;
+use crate::net::limits::{Capacity, ConnectionLimits};
 use crate::transport::LocalNode;
 use axum::Router;
 use handle::Handle;
 use hosts::AllowedHosts;
 use methods::Methods;
 use observers::Observers;
+use raft_core::request::Resources;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
+use websocket::Turns;
 
 /// The state that all API connections share.
 #[derive(Debug)]
@@ -47,18 +50,26 @@ pub struct Api {
     pub methods: Methods,
     /// Held while a history or diagnostics are built, so that they occupy at most one thread.
     reporting: Semaphore,
+    /// The WebSocket clients' share of the driver's thread.
+    pub turns: Turns,
 }
 
 impl Api {
     /// Creates the API of `node`, in a cluster whose members are at `addresses`. `first_client`
     /// must be random; see [`Handle::new`].
-    pub fn new(node: Arc<LocalNode>, addresses: &[String], first_client: u64) -> Self {
+    pub fn new(
+        node: Arc<LocalNode>,
+        addresses: &[String],
+        first_client: u64,
+        capacity: Capacity,
+    ) -> Self {
         let hosts = AllowedHosts::new(&node.address, addresses);
         let timing = node.inbox.timing();
         // Enough for one attempt that times out, and for the elections that follow.
         let retry_timeout = timing.request_timeout + 3 * timing.election_timeout_max;
         let handle = Handle::new(node.clone(), retry_timeout, first_client);
         let methods = Methods::new(&node.metrics.requests);
+        let limits = Arc::new(ConnectionLimits::new(capacity));
         Self {
             methods,
             reporting: Semaphore::new(1),
@@ -66,8 +77,17 @@ impl Api {
             handle,
             hosts,
             allow_anonymous: false,
-            limits: Arc::default(),
+            limits,
             observers: Observers::default(),
+            turns: Turns::default(),
+        }
+    }
+
+    /// The node's connections, buffers and free disk space.
+    pub fn resources(&self) -> Resources {
+        Resources {
+            disk_free_bytes: *self.node.disk_free_bytes.borrow(),
+            ..self.limits.resources()
         }
     }
 

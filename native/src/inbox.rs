@@ -33,6 +33,8 @@ pub enum Inbound {
         address: String,
         /// The highest cluster version that the peer supports.
         cluster_version_max: u32,
+        /// The peer's quota in bytes, if it has reported one.
+        quota_bytes: Option<u64>,
     },
     /// Messages from a peer. Their sender and recipient have been validated.
     Peer(Vec<Envelope>),

@@ -11,6 +11,7 @@
 //! | [`storage`] | the data directory: recovery and the writer thread |
 //! | [`metrics`] | counters, histograms, and the history of events and load |
 //! | [`net`] | addresses, the listener, connection limits, TLS, WebSocket framing |
+//! | [`descriptors`], [`throttle`] | the limit on open files; a rate limit for diagnostics |
 //! | [`clock`] | a monotonic clock that also counts suspended time |
 //! | [`console`], [`background`], [`error`] | output, low-priority threads, startup errors |
 //!
@@ -27,10 +28,12 @@ pub mod cli;
 pub mod client;
 pub mod clock;
 pub mod console;
+pub mod descriptors;
 pub mod error;
 pub mod inbox;
 pub mod metrics;
 pub mod net;
 pub mod node;
 pub mod storage;
+pub mod throttle;
 pub mod transport;

@@ -13,6 +13,7 @@ pub mod loader;
 mod memory;
 mod monitor;
 pub mod options;
+pub mod resources;
 mod systemd;
 pub mod transcript;
 
@@ -27,6 +28,7 @@ use crate::net::address::{host_and_port, is_loopback};
 use crate::net::listener::Listener;
 use crate::net::tls::NodeTls;
 use crate::storage::bootstrap_marker;
+use crate::storage::capacity::memory_bytes;
 use crate::storage::identity::Identity;
 use crate::storage::recovery::Opened;
 use crate::storage::writer::{self, DiskState, WriterHandle};
@@ -44,6 +46,7 @@ use raft_core::replica::Replica;
 use raft_core::request::Request;
 use raft_core::telemetry::bundle::NodeSettings;
 use raft_core::wal::{SEGMENT_BYTES, Wal};
+use resources::MemoryPlan;
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -168,23 +171,29 @@ async fn run_incarnation(
         () = signals.received() => return Ok(Exit::Graceful),
         bootstrapped = bootstrap(options, &connect, data_loss, is_marked) => bootstrapped?,
     };
-    let (inbox, inbound) = Inbox::new(options.timing.clone(), limits(options));
+    let plan = MemoryPlan::new(memory_bytes());
+    let quota_bytes = options.quota_bytes.unwrap_or(plan.quota_bytes());
+    let (inbox, inbound) = Inbox::new(options.timing.clone(), limits(options, plan));
     let identity = opened.identity.clone();
     let node = Arc::new(LocalNode {
         metrics: Arc::new(Metrics::new(settings(options, listener))),
+        quota_bytes: Some(quota_bytes),
         versions: options.versions,
         tls: tls.cloned(),
         startup_members: peers,
         startup_addresses: addresses.clone(),
         ..LocalNode::new(identity, start, options.address.clone(), inbox)
     });
-    let mut api = Api::new(node.clone(), &addresses, random()?);
+    let mut api =
+        Api::new(node.clone(), &addresses, random()?, plan.capacity(options.connections_max));
     api.allow_anonymous = matches!(options.security, Security::Tls { allow_anonymous: true, .. });
+    api.hosts.set_names(options.allowed_hosts.clone());
     let api = Arc::new(api);
     let has_quarantined_files = opened.has_quarantined_files;
     let snapshot = opened.snapshot.take();
-    let (replica, writer, disk_state, thread) =
-        restore(options, opened, clock, is_marked, &node.metrics)?;
+    let (mut replica, writer, disk_state, thread) =
+        restore(options, node.inbox.limits().clone(), opened, clock, is_marked, &node.metrics)?;
+    replica.set_quota(options.id, quota_bytes);
     *writer_thread = Some(thread);
 
     if data_loss.is_none() {
@@ -195,12 +204,14 @@ async fn run_incarnation(
     }
     if data_loss.is_none() {
         warn_if_unreachable(options, listener);
+        warn_if_overcommitted(options, plan, &api);
     }
     warn_if_moved(options, replica.raft().configuration());
 
     let load = |snapshot| SnapshotLoader::start(snapshot, node.inbox.clone());
     let loader = snapshot.map(load).transpose().map_err(cannot_start)?;
     let _server = Server::start(&api, listener)?;
+    tokio::spawn(resources::measure_disk(options.data_dir.clone(), node.disk_free_bytes.clone()));
     tokio::spawn(memory::release_periodically());
     tokio::spawn(mark_if_diverged(node.clone(), options.data_dir.clone()));
     let driver = Driver::new(
@@ -273,6 +284,24 @@ fn warn_if_unreachable(options: &NodeOptions, listener: &Listener) {
     }
 }
 
+/// Warns if the flags ask for more memory or file descriptors than the process may use.
+fn warn_if_overcommitted(options: &NodeOptions, plan: MemoryPlan, api: &Api) {
+    let (quota, clients) = (plan.quota_bytes(), api.limits.capacity().clients_max);
+    if options.quota_bytes.is_some_and(|bytes| bytes > quota) {
+        warn!(
+            "the node may run out of memory before it reaches its quota; give it more memory, or \
+             set --quota to at most {}MiB",
+            quota >> 20
+        );
+    }
+    if options.connections_max.is_some_and(|count| count > clients) {
+        warn!(
+            "the limit on open files allows only {clients} client connections; raise it, or lower \
+             --max-connections"
+        );
+    }
+}
+
 /// Warns if the stored configuration lists this node at another address.
 fn warn_if_moved(options: &NodeOptions, configuration: &Configuration) {
     let NodeOptions { id, address, .. } = options;
@@ -319,14 +348,14 @@ const SNAPSHOT_SLOTS: u64 = 4;
 /// All nodes apply the same log, so with equal thresholds they would all take a snapshot at the
 /// same moment. Every threshold stays above half of the default, so that no node takes twice as
 /// many snapshots as another.
-fn limits(options: &NodeOptions) -> Limits {
-    let Limits { snapshot_log_bytes: bytes, snapshot_log_entries: entries, .. } = Limits::default();
+fn limits(options: &NodeOptions, plan: MemoryPlan) -> Limits {
+    let Limits { snapshot_log_bytes: bytes, snapshot_log_entries: entries, .. } = plan.limits();
     let (slot, steps) = (options.id.0 % SNAPSHOT_SLOTS, 2 * SNAPSHOT_SLOTS);
     Limits {
         snapshot_log_bytes: bytes - bytes / steps as usize * slot as usize,
         snapshot_log_entries: entries - entries / steps * slot,
         history_retention: options.history_retention,
-        ..Limits::default()
+        ..plan.limits()
     }
 }
 
@@ -335,6 +364,7 @@ fn limits(options: &NodeOptions) -> Limits {
 #[allow(clippy::type_complexity)]
 fn restore(
     options: &NodeOptions,
+    limits: Limits,
     opened: Opened,
     clock: Clock,
     is_marked: bool,
@@ -342,7 +372,6 @@ fn restore(
 ) -> Result<(Replica, WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>), StartupError> {
     let Opened { dir, identity, durable, replayed, spares, .. } = opened;
     let Identity { node, incarnation, .. } = identity;
-    let limits = limits(options);
     let wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &replayed);
     let current = replayed.tail.segments.last().map(|(number, _)| *number);
     let (writer, disk_state, thread) =

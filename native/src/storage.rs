@@ -4,9 +4,11 @@
 //! crash. The [`writer`] thread then owns it, with segments supplied by `preallocate`. [`datadir`]
 //! has the durable file operations, `name` the file names, and [`identity`] the identity file.
 //! `live_files` detects files that are removed while the node runs. [`certificates`] has the files
-//! for TLS, which are outside the data directory.
+//! for TLS, which are outside the data directory. [`capacity`] reads the limits on memory
+//! and disk space.
 
 pub mod bootstrap_marker;
+pub mod capacity;
 pub mod certificates;
 pub mod config_file;
 pub mod datadir;

@@ -96,6 +96,10 @@ pub struct LocalNode {
     pub compact_revision: AtomicU64,
     /// The highest versions that this node supports.
     pub versions: SupportedVersions,
+    /// This node's quota in bytes. The smallest among the members applies.
+    pub quota_bytes: Option<u64>,
+    /// The free space for the data directory in bytes, as last measured.
+    pub disk_free_bytes: watch::Sender<Option<u64>>,
     /// The cluster version as of the last applied entry. Peers must support it.
     pub cluster_version: AtomicU32,
     /// The current term and leader.
@@ -130,6 +134,8 @@ impl LocalNode {
             revision: AtomicU64::new(1),
             compact_revision: AtomicU64::new(0),
             versions: SupportedVersions { protocol: VERSION, cluster: CLUSTER_VERSION_MAX },
+            quota_bytes: None,
+            disk_free_bytes: watch::Sender::default(),
             cluster_version: AtomicU32::new(0),
             leadership: watch::Sender::default(),
             is_removed: watch::Sender::default(),

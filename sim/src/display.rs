@@ -59,6 +59,7 @@ impl fmt::Display for DisplayRequest<'_> {
                     Write::Grant { ttl, .. } => write!(f, "grant a lease of {ttl} s"),
                     Write::KeepAlive { id } => write!(f, "renew lease {id}"),
                     Write::Revoke { id } => write!(f, "revoke lease {id}"),
+                    Write::SetQuota { bytes } => write!(f, "set the quota to {bytes} bytes"),
                     Write::Tick => write!(f, "tick"),
                     Write::Configure(_) => write!(f, "configure"),
                     Write::Auth(change) => write!(f, "{change}"),

@@ -35,6 +35,10 @@ const LEASE_REPORT_MARGIN_US: u64 = SECOND_US / 2;
 
 const TTL_MIN: u64 = 2;
 
+/// What the quota counts for a key apart from its bytes, and for a lease.
+const KEY_BYTES: usize = 256;
+const LEASE_BYTES: usize = 128;
+
 /// Every state that the committed log has passed through.
 #[derive(Clone, Debug)]
 pub(crate) struct Model {
@@ -51,6 +55,7 @@ pub(crate) struct Model {
 pub(crate) struct State {
     pub(crate) revision: Revision,
     pub(crate) compacted: Revision,
+    quota: Option<u64>,
     pub(crate) leases: Arc<BTreeMap<LeaseId, Lease>>,
     /// The entry's command, if it has one, and the correct response to it.
     pub(crate) command: Option<Arc<(Command, Response)>>,
@@ -155,6 +160,7 @@ impl Model {
                 if state.leases.contains_key(&id) {
                     return Err(Error::LeaseExists);
                 }
+                self.check_space(state)?;
                 return Ok(state.start_lease(id, TTL_MIN.max(*ttl)));
             }
             Write::KeepAlive { id } => return Ok(state.start_lease(*id, state.lease(*id)?.ttl)),
@@ -173,6 +179,7 @@ impl Model {
                 return Err(Error::Compacted { compact_revision: state.compacted });
             }
             Write::Compact { revision } => state.compacted = state.readable(*revision)?,
+            Write::SetQuota { bytes } => state.quota = Some(*bytes),
             Write::Configure(settings) => self.sessions.limit = settings.sessions_max as usize,
             Write::Auth(_) => unreachable!("no client requests {write:?}"),
         }
@@ -203,6 +210,7 @@ impl Model {
             Some(value) => _ = draft.put(key, value.clone(), None),
             None => _ = draft.delete(|item| item.key == *key),
         }
+        self.check_growth(state, &draft)?;
         self.commit(state, draft);
         let existed = revision.is_some();
         Ok(Reply::Written { revision: state.revision, index, existed, replicas: None })
@@ -231,7 +239,22 @@ impl Model {
     fn transact(&self, state: &State, txn: &Txn) -> Result<(TxnResult, Draft), Error> {
         let (mut draft, mut range_error) = (self.draft(state), None);
         let result = self.run(state, txn, &mut draft, &mut range_error)?;
-        range_error.map_or(Ok((result, draft)), Err)
+        range_error.map_or_else(|| self.check_growth(state, &draft), Err)?;
+        Ok((result, draft))
+    }
+
+    /// Fails if the keys and leases have reached the quota.
+    fn check_space(&self, state: &State) -> Result<(), Error> {
+        let Some(quota) = state.quota else { return Ok(()) };
+        let keys: usize = self.keys(state.revision).values().map(size).sum();
+        let used = (keys + state.leases.len() * LEASE_BYTES) as u64;
+        if used < quota { Ok(()) } else { Err(Error::QuotaExceeded { quota }) }
+    }
+
+    /// Fails if the store is full and the draft adds a key or makes one larger.
+    fn check_growth(&self, state: &State, draft: &Draft) -> Result<(), Error> {
+        let grows = |it: &KeyChange| size(&it.item) > it.previous.as_ref().map_or(0, size);
+        if draft.changes.iter().any(grows) { self.check_space(state) } else { Ok(()) }
     }
 
     fn run(
@@ -319,6 +342,11 @@ impl Model {
             }
         })
     }
+}
+
+/// What an item counts for against the quota. A deleted one counts for nothing.
+fn size(item: &Item) -> usize {
+    item.value.as_ref().map_or(0, |value| KEY_BYTES + item.key.len() + value.len())
 }
 
 impl State {

@@ -242,6 +242,8 @@ pub struct StoreOptions {
     pub job_max: Duration,
     /// Gives some nodes lower limits for the store than [`Options::limits`].
     pub limits_differ: bool,
+    /// The nodes' quota in bytes. It is lifted when the faults end, so that all writes complete.
+    pub quota_bytes: Option<u64>,
 }
 
 impl Options {
@@ -375,6 +377,7 @@ impl Options {
             acknowledge_ppm: random.pick(&[50_000, 500_000, 1_000_000]),
             job_max: heartbeat_interval * random.pick(&[1, 5, 20]) / 10,
             limits_differ: random.chance(500_000),
+            quota_bytes: random.pick(&[None, None, None, Some(1_500), Some(3_000)]),
         });
         if random.chance(500_000) {
             self.timing.state_check_interval = Some(heartbeat_interval * random.pick(&[2, 10, 50]));

@@ -304,6 +304,8 @@ impl Workload {
             Err(Error::ConditionFailed { revision }) => {
                 known(Outcome::ConditionFailed { revision: *revision })
             }
+            // The write had no effect, and a retry in its session would get the same result.
+            Err(Error::QuotaExceeded { .. }) => (Some(now), None),
             Err(Error::OutcomeUnknown) if no_retry => (None, None),
             Err(Error::SessionExpired) => {
                 self.clients[client].session = None;

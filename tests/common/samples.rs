@@ -14,8 +14,8 @@ use raft_core::raft::message::{
 use raft_core::raft::readiness::NotReady;
 use raft_core::replica::{Envelope, PeerBody, StateCheckMessage};
 use raft_core::request::{
-    Changed, Consistency, FollowerStatus, ReplicaCount, Reply, Request, Response, StateCheckResult,
-    StateCheckStatus, Status, StoreStatus,
+    Changed, Consistency, FollowerStatus, ReplicaCount, Reply, Request, Resources, Response,
+    StateCheckResult, StateCheckStatus, Status, StoreStatus,
 };
 use raft_core::store::auth::Caller;
 use raft_core::store::command::{
@@ -77,6 +77,7 @@ fn peer_hello() -> (String, Frame) {
         address: "h1:8000".to_owned(),
         bulk: true,
         cluster_version_max: 1,
+        quota_bytes: Some(8192),
     };
     ("hello of a peer".to_owned(), hello(Some(peer)))
 }
@@ -124,6 +125,7 @@ pub(crate) fn errors() -> Vec<Error> {
         Error::TooManyOperations,
         Error::ResultOmitted { revision: Revision(9), succeeded: true },
         Error::Diverged,
+        Error::QuotaExceeded { quota: 8192 },
     ];
     errors.extend(conf_change_errors().into_iter().map(|reason| Error::Refused { reason }));
     errors
@@ -362,6 +364,7 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         ("grant with an ID", write(Write::Grant { id: Some(LEASE), ttl: 60 }, None)),
         ("keep alive", write(Write::KeepAlive { id: LEASE }, None)),
         ("revoke", write(Write::Revoke { id: LEASE }, None)),
+        ("set quota", write(Write::SetQuota { bytes: 8192 }, None)),
         ("tick", write(Write::Tick, None)),
         (
             "configure",
@@ -578,11 +581,21 @@ fn status() -> Status {
         applied_index: Index(901),
         snapshot_index: Index(900),
         disk: DiskHealth::Hung,
+        resources: Resources {
+            connections: 5,
+            connections_max: 900,
+            pending_connections: 1,
+            buffer_bytes: 20_000,
+            buffer_bytes_max: 1 << 20,
+            disk_free_bytes: Some(1 << 30),
+        },
         keys: 17,
         store: StoreStatus {
             revision: Revision(701),
             compact_revision: Revision(500),
             bytes: 4096,
+            used_bytes: 3072,
+            quota_bytes: Some(8192),
             leases: 2,
             watches: 3,
             cluster_version: 1,

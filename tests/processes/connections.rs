@@ -344,7 +344,7 @@ fn foreign_origin_or_host_is_rejected_before_the_upgrade() {
         for origin in ["http://evil.example", "null", "http://localhost:1", "https://localhost"] {
             assert_eq!(upgrade(address, Some(origin)).await, 403, "{origin}");
         }
-        for host in ["evil.example", "localhost:1", cluster.address(2)] {
+        for host in ["evil.example", "localhost.evil.example:1"] {
             assert_eq!(upgrade(host, None).await, 403, "{host}");
         }
     });
@@ -372,6 +372,7 @@ fn peer_id(node: u64, to: u64) -> PeerId {
         address: "localhost:1".to_owned(),
         bulk: false,
         cluster_version_max: 1,
+        quota_bytes: None,
     }
 }
 

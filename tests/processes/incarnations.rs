@@ -408,6 +408,7 @@ async fn connect_as_node_2(
         address: "localhost:1".to_owned(),
         bulk: false,
         cluster_version_max: 1,
+        quota_bytes: None,
     };
     let hello = Hello { version: VERSION, cluster: Some(cluster), peer: Some(peer) };
     socket.send(Message::Binary(Frame::Hello(hello).encode().into())).await.unwrap();

@@ -19,6 +19,7 @@ mod full_disk;
 mod harness;
 mod http;
 mod incarnations;
+mod limits;
 mod load;
 mod membership;
 mod operator;

@@ -208,6 +208,7 @@ fn pose_as_peer(
         address: format!("{host}:1"),
         bulk: false,
         cluster_version_max: CLUSTER_VERSION_MAX,
+        quota_bytes: None,
     };
     let cluster_id = Some(ClusterId::of(cluster.addresses()));
     let hello = Frame::Hello(Hello { version: VERSION, cluster: cluster_id, peer: Some(peer) });

@@ -92,7 +92,8 @@ fn valid_command(tape: &mut Tape) -> Option<Command> {
     };
     let command = Command::decode(&bytes.into())?;
     assert_eq!(Command::decode(&command.encode()).as_ref(), Some(&command));
-    let is_leaders = matches!(command.write, Write::Tick | Write::Configure(_));
+    let is_leaders =
+        matches!(command.write, Write::Tick | Write::Configure(_) | Write::SetQuota { .. });
     (is_leaders || command.write.validate().is_ok()).then_some(command)
 }
 

@@ -195,7 +195,7 @@ fn run(started: &mpsc::Sender<u16>) {
             origin: Origin::Bootstrapped(vec![ADDRESS.to_owned()]),
         };
         let node = LocalNode::new(identity, StartId::new(1, 1), ADDRESS.to_owned(), inbox);
-        let api = Arc::new(Api::new(Arc::new(node), &[ADDRESS.to_owned()], 1));
+        let api = Arc::new(Api::new(Arc::new(node), &[ADDRESS.to_owned()], 1, Default::default()));
         let free = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
         let port = free.expect("a port is free").port();
         let mut listening =

@@ -180,6 +180,7 @@ fn change(write: &Write) -> String {
         Write::KeepAlive { id } => format!("renew lease {}", id.0),
         Write::Revoke { id } => format!("revoke lease {}", id.0),
         Write::Auth(change) => change.to_string(),
+        Write::SetQuota { bytes } => format!("set_quota {bytes}"),
         Write::Tick => "tick".to_owned(),
         Write::Configure(settings) => format!("configure sessions_max={}", settings.sessions_max),
     }

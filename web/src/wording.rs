@@ -431,6 +431,7 @@ impl fmt::Display for Worded<'_, Write> {
             Write::Grant { ttl, .. } => write!(f, "grant a lease of {ttl} s"),
             Write::KeepAlive { id } => write!(f, "renew lease {id}"),
             Write::Revoke { id } => write!(f, "revoke lease {id}"),
+            Write::SetQuota { .. } => write!(f, "set the store's quota"),
             Write::Tick => write!(f, "end the leases that have run out"),
             Write::Configure(_) => write!(f, "change the store's settings"),
             Write::Auth(change) => write!(f, "{change}"),

@@ -44,6 +44,8 @@ impl Replica {
         let retention = self.config.limits.history_retention;
         let write = if settings != self.store.settings() {
             Some(Write::Configure(settings))
+        } else if let Some(bytes) = self.next_quota() {
+            Some(Write::SetQuota { bytes })
         } else if self.store.next_tick().is_some_and(|due| due <= time) {
             Some(Write::Tick)
         } else {

@@ -122,6 +122,11 @@ impl Replica {
     /// Proposes a write or a membership change, or starts a leadership transfer.
     fn handle_as_leader(&mut self, origin: Origin, caller: Caller, request: Request) {
         match request {
+            Request::Write { write, .. }
+                if self.store.has_compaction_backlog() && write.can_put() =>
+            {
+                self.respond(origin, Err(OVERLOADED));
+            }
             Request::Write { session, write, count_replicas } => {
                 let payload = Payload::Command(Command { session, write, caller }.encode());
                 match self.raft.propose(self.now, payload) {

@@ -84,6 +84,11 @@ pub enum Write {
     Configure(Settings),
     /// Changes users, roles or permissions.
     Auth(AuthChange),
+    /// Sets the store's quota. Only leaders propose it.
+    SetQuota {
+        /// The limit on [`Store::used_bytes`](crate::store::Store::used_bytes).
+        bytes: u64,
+    },
 }
 
 /// The settings that affect the result of applying a command. They are replicated state, so that
@@ -360,6 +365,7 @@ impl Write {
             | Self::Grant { .. }
             | Self::KeepAlive { .. }
             | Self::Revoke { .. }
+            | Self::SetQuota { .. }
             | Self::Tick
             | Self::Configure(_)
             | Self::Auth(_) => 1,
@@ -383,6 +389,11 @@ impl Write {
         }
     }
 
+    /// Whether this write can put a key.
+    pub(crate) fn can_put(&self) -> bool {
+        matches!(self, Self::Set { .. }) || matches!(self, Self::Txn(txn) if txn.can_put())
+    }
+
     /// Checks the form of a client's write, independently of any state.
     ///
     /// # Errors
@@ -399,7 +410,7 @@ impl Write {
             }
             Self::Compact { .. } | Self::Grant { .. } => Ok(()),
             Self::KeepAlive { .. } | Self::Revoke { .. } => Ok(()),
-            Self::Tick | Self::Configure(_) => {
+            Self::Tick | Self::Configure(_) | Self::SetQuota { .. } => {
                 invalid("only the leader proposes this command; send a client write")
             }
         }

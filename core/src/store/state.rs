@@ -53,6 +53,8 @@ pub(crate) enum Part {
     Session(ClientId, CachedResponse),
     /// The users and roles, unless there have never been any.
     Auth(Auth),
+    /// The quota in bytes, if there is one. It precedes all other parts.
+    Quota(u64),
 }
 
 /// The last element visited, after which the sequence can be resumed.
@@ -60,6 +62,7 @@ pub(crate) enum Part {
 pub(crate) enum Cursor {
     #[default]
     Start,
+    Quota,
     Key(Key),
     Change(Position),
     Lease(LeaseId),
@@ -90,8 +93,11 @@ impl Store {
         };
         let (index, history) = (self.mvcc.index(), self.mvcc.history());
 
+        let quota = self.quota.filter(|_| *cursor == Cursor::Start);
+        let quota = quota.map(|bytes| (Cursor::Quota, Some(Part::Quota(bytes))));
+
         let keys = match cursor {
-            Cursor::Start => Some(index.iter()),
+            Cursor::Start | Cursor::Quota => Some(index.iter()),
             Cursor::Key(last) => Some(index.iter_after(Some(last))),
             _ => None,
         };
@@ -100,7 +106,7 @@ impl Store {
         });
 
         let changes = match cursor {
-            Cursor::Start | Cursor::Key(_) => {
+            Cursor::Start | Cursor::Quota | Cursor::Key(_) => {
                 Some(history.iter_from(&Position::start_of(compacted)))
             }
             Cursor::Change(last) => Some(history.iter_after(Some(last))),
@@ -131,7 +137,7 @@ impl Store {
 
         let has_auth = *cursor < Cursor::Auth && self.auth.generation() > 0;
         let auth = has_auth.then(|| (Cursor::Auth, Some(Part::Auth(self.auth.clone()))));
-        keys.chain(changes).chain(leases).chain(sessions).chain(auth)
+        quota.into_iter().chain(keys).chain(changes).chain(leases).chain(sessions).chain(auth)
     }
 
     /// The CRC-32 of the encoded header and parts. All builds that support the current cluster
@@ -185,7 +191,7 @@ impl Builder {
         let (mvcc, sessions) =
             (Mvcc::restore(revision, compact_revision), Sessions::new(evicted_up_to));
         is_valid.then_some(Self {
-            store: Store { mvcc, leases, sessions, settings, auth: Auth::default() },
+            store: Store { mvcc, leases, sessions, settings, auth: Auth::default(), quota: None },
             last: Cursor::Start,
         })
     }
@@ -193,6 +199,7 @@ impl Builder {
     /// Adds the next part. Returns `false` if it is invalid or out of order.
     pub(crate) fn push(&mut self, part: Part) -> bool {
         let cursor = match &part {
+            Part::Quota(_) => Cursor::Quota,
             Part::Key(version) => Cursor::Key(version.key.clone()),
             Part::Change { new, .. } => Cursor::Change(new.position),
             Part::Lease(id, _) => Cursor::Lease(*id),
@@ -204,6 +211,7 @@ impl Builder {
         }
         self.last = cursor;
         match part {
+            Part::Quota(bytes) => self.store.quota.replace(bytes).is_none(),
             Part::Key(version) => self.push_base(version),
             Part::Change { new, time, base } => {
                 let is_after_base = new.position.revision > self.store.compact_revision();

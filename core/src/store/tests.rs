@@ -204,3 +204,45 @@ fn history_is_compacted_by_age_and_by_size() {
     assert_eq!(target(Some(5), None), Some(5), "the newest change older than 5 s");
     assert_eq!(target(None, Some(35_000)), Some(8), "3 replaced values remain");
 }
+
+#[test]
+fn a_full_store_rejects_only_the_writes_that_add_to_it() {
+    let mut it = Fixture::default();
+    let (id, large) = (LeaseId(7), "x".repeat(1_000));
+    it.write(Write::SetQuota { bytes: 2_000 }).unwrap();
+    it.write(Write::Grant { id: Some(id), ttl: 3 }).unwrap();
+    it.txn(put("a", &large)).unwrap();
+    it.txn(put("b", &large)).unwrap();
+    let full = Some(Error::QuotaExceeded { quota: 2_000 });
+    assert_eq!(it.txn(ops([delete(key("a")), put("c", "")])).err(), full);
+    assert_eq!(it.txn(put("a", &large.repeat(2))).err(), full);
+    assert_eq!(it.write(Write::Grant { id: None, ttl: 3 }).err(), full);
+    it.txn(put("a", &large)).unwrap();
+    it.txn(Txn { failure: vec![put("c", "")], ..Txn::default() }).unwrap();
+    it.write(Write::KeepAlive { id }).unwrap();
+    it.txn(delete(key("a"))).unwrap();
+    it.txn(put("c", "")).unwrap();
+    let unlimited = Retention { age: None, bytes: None };
+    assert_eq!(it.store.compaction_target(unlimited, it.time), Some(Revision(5)));
+}
+
+#[test]
+fn a_transaction_with_too_many_elements_does_not_decode() {
+    let decodes = |lists: usize| {
+        let nested = Op::Txn(ops(vec![put("", ""); txn::OPERATIONS_MAX - 1]));
+        let write = Write::Txn(ops(vec![nested; lists]));
+        Command::decode(&Command { session: None, write, caller: Default::default() }.encode())
+            .is_some()
+    };
+    let lists = txn::ELEMENTS_MAX / txn::OPERATIONS_MAX;
+    assert_eq!([lists + 1, lists].map(decodes), [false, true]);
+}
+
+#[test]
+fn a_transaction_cannot_return_the_whole_store_many_times() {
+    let mut it = Fixture::default();
+    (0..2_000).for_each(|number| drop(it.txn(put(&number.to_string(), ""))));
+    let mut read = |times| it.txn(ops(vec![Op::Range(Range::new(all())); times])).err();
+    assert_eq!(read(2), None);
+    assert!(matches!(read(128), Some(Error::ResultOmitted { succeeded: true, .. })));
+}

@@ -15,9 +15,12 @@ use crate::store::key::Key;
 use crate::store::mvcc::{Budget, Position, ReadError, Version};
 use crate::store::range::{Item, KeyRange, Range, RangeResult};
 use crate::text;
+use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::cell::Cell;
 use std::cmp::Ordering;
+use std::fmt;
+use std::marker::PhantomData;
 use std::sync::Arc;
 
 /// The maximum length of a list of comparisons or operations. A nested transaction gets what the
@@ -30,15 +33,24 @@ pub const TXNS_MAX: usize = u128::BITS as usize;
 /// How many levels of transactions may be nested inside the outer one.
 pub const DEPTH_MAX: usize = 30;
 
+/// More comparisons and operations than any valid request has, including the nested ones.
+pub const ELEMENTS_MAX: usize = 3 * OPERATIONS_MAX * TXNS_MAX;
+
+/// The ranges of one transaction may return each key twice, and this many items more.
+const EXTRA_ITEMS_MAX: usize = 1 << 17;
+
 /// Executes `success` if all comparisons hold, and `failure` otherwise.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Txn {
     /// The conditions. An empty list holds.
+    #[serde(deserialize_with = "deserialize_list")]
     pub compare: Vec<Compare>,
     /// The operations to execute if the conditions hold.
+    #[serde(deserialize_with = "deserialize_list")]
     pub success: Vec<Op>,
     /// The operations to execute otherwise.
+    #[serde(deserialize_with = "deserialize_list")]
     pub failure: Vec<Op>,
 }
 
@@ -191,14 +203,53 @@ pub enum OpResult {
     Txn(#[serde(deserialize_with = "deserialize_nested")] TxnResult),
 }
 
+thread_local! {
+    /// How many transactions enclose the one that is being decoded.
+    static DEPTH: Cell<usize> = const { Cell::new(0) };
+    /// How many elements of the outermost list, including nested ones, have been decoded.
+    static ELEMENTS: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Limits the number of elements while decoding. An empty operation takes a few bytes in a message
+/// and over a hundred in memory.
+fn deserialize_list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<Vec<T>, D::Error> {
+    struct List<T>(PhantomData<T>);
+
+    impl<'de, T: Deserialize<'de>> Visitor<'de> for List<T> {
+        type Value = Vec<T>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            write!(f, "a sequence")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Vec<T>, A::Error> {
+            let mut list =
+                Vec::with_capacity(elements.size_hint().unwrap_or(0).min(OPERATIONS_MAX));
+            while let Some(element) = elements.next_element()? {
+                if ELEMENTS.replace(ELEMENTS.get() + 1) >= ELEMENTS_MAX {
+                    return Err(serde::de::Error::custom(
+                        "the transaction has too many operations",
+                    ));
+                }
+                list.push(element);
+            }
+            Ok(list)
+        }
+    }
+
+    if DEPTH.get() == 0 {
+        ELEMENTS.set(0);
+    }
+    deserializer.deserialize_seq(List(PhantomData))
+}
+
 /// Limits nesting while decoding. Postcard has no limit of its own, so a hostile message could
 /// otherwise overflow the stack.
 fn deserialize_nested<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<T, D::Error> {
-    thread_local! {
-        static DEPTH: Cell<usize> = const { Cell::new(0) };
-    }
     let depth = DEPTH.get();
     if depth >= DEPTH_MAX {
         return Err(serde::de::Error::custom("transactions are nested too deeply"));
@@ -232,6 +283,15 @@ impl Txn {
             Op::Range(_) => true,
             Op::Put(_) | Op::Delete(_) => false,
             Op::Txn(nested) => nested.is_read_only(),
+        })
+    }
+
+    /// Whether any branch has a put.
+    pub(super) fn can_put(&self) -> bool {
+        self.operations().any(|op| match op {
+            Op::Put(_) => true,
+            Op::Range(_) | Op::Delete(_) => false,
+            Op::Txn(nested) => nested.can_put(),
         })
     }
 
@@ -383,6 +443,10 @@ struct Replay {
     /// The transaction's next change.
     position: Position,
     changed: bool,
+    /// How many more items the ranges may return.
+    items_left: usize,
+    /// The error if they return more.
+    too_large: Error,
 }
 
 impl Store {
@@ -403,6 +467,11 @@ impl Store {
         for op in &plan.operations {
             if let Op::Range(Range { revision: Some(revision), .. }) = op {
                 self.mvcc.check_readable(*revision)?;
+            }
+        }
+        for op in &plan.operations {
+            if let Op::Put(Put { key, value: Some(value), .. }) = op {
+                self.check_space_for(key, value)?;
             }
         }
         Ok(plan)
@@ -491,6 +560,7 @@ impl Store {
     ///
     /// [`Error::OutcomeUnknown`] if the result needs history that has been freed since. That can
     /// happen only to a retry, or on a node that caught up by a snapshot.
+    /// [`Error::ResultOmitted`] if its ranges return far more items than the store has keys.
     pub fn txn_result(
         &self,
         txn: &Txn,
@@ -502,7 +572,9 @@ impl Store {
             return Err(Error::OutcomeUnknown.into());
         }
         let position = Position::start_of(if changed { revision } else { revision.next() });
-        self.replay(txn, &mut Replay { path, position, changed }, budget)
+        let items_left = 2 * self.mvcc.index().len() + EXTRA_ITEMS_MAX;
+        let too_large = Error::ResultOmitted { revision, succeeded: path & 1 == 1 };
+        self.replay(txn, &mut Replay { path, position, changed, items_left, too_large }, budget)
     }
 
     fn replay(
@@ -523,7 +595,10 @@ impl Store {
             results.push(match op {
                 Op::Range(range) => {
                     check_intact(range.revision.unwrap_or(before))?;
-                    OpResult::Range(self.mvcc.range(range, replay.position, budget)?)
+                    let result = self.mvcc.range(range, replay.position, budget)?;
+                    let left = replay.items_left.checked_sub(result.items.len());
+                    replay.items_left = left.ok_or_else(|| replay.too_large.clone())?;
+                    OpResult::Range(result)
                 }
                 Op::Put(put) => {
                     let mut previous = None;

@@ -29,6 +29,9 @@ const RESPONSE_OVERHEAD_BYTES: usize = 64;
 /// The most changes that one lagging watch examines before it is the next one's turn.
 const CATCH_UP_SLICE: usize = 1_024;
 
+/// The keys of all watches may have this many bytes for each watch that the node allows.
+const KEY_BYTES_PER_WATCH: usize = 256;
+
 /// Identifies a watch within its stream. The client chooses it.
 pub type WatchId = u64;
 
@@ -194,6 +197,8 @@ pub(crate) struct Watchers {
     streams: BTreeMap<Ticket, Stream>,
     index: RangeIndex<WatcherId>,
     count: usize,
+    /// The total length of the watches' keys.
+    key_bytes: usize,
     /// The next change for the synced watches.
     cursor: Position,
     /// The streams with lagging watches and room in their windows, in round-robin order.
@@ -360,6 +365,7 @@ impl Watchers {
                 let Some(stream) = self.streams.remove(&ticket) else { return };
                 self.count -= stream.watchers.len();
                 for (id, watcher) in stream.watchers {
+                    self.key_bytes -= watcher.watch.keys.size();
                     self.index.remove(&watcher.watch.keys, (ticket, id));
                 }
             }
@@ -379,7 +385,9 @@ impl Watchers {
             invalid("the key range is empty; use a non-empty key, or a start below the end")
         } else if self.streams.get(&ticket).is_some_and(|it| it.watchers.contains_key(&id)) {
             invalid("the watch ID is in use on this stream; choose another")
-        } else if self.count >= limits.watches_max {
+        } else if self.count >= limits.watches_max
+            || self.key_bytes / KEY_BYTES_PER_WATCH >= limits.watches_max
+        {
             Err(Error::Overloaded { retry_after_ms: 1_000 })
         } else {
             Ok(())
@@ -398,6 +406,7 @@ impl Watchers {
             self.cursor = store.mvcc.head();
         }
         self.count += 1;
+        self.key_bytes += watch.keys.size();
         self.index.insert(&watch.keys, (ticket, id));
         let next = watch.from_revision.map_or(store.mvcc.head(), Position::start_of);
         let watcher = Watcher {
@@ -425,6 +434,7 @@ impl Watchers {
         }
         self.index.remove(&watcher.watch.keys, (ticket, id));
         self.count -= 1;
+        self.key_bytes -= watcher.watch.keys.size();
     }
 
     /// Handles the replacement of the store by a leader's snapshot (etcd #8411). Every watch

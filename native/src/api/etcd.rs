@@ -9,6 +9,7 @@
 //! | `lock`, `election` | Two services that share a `queue` of keys |
 //! | `gateway` | JSON over HTTP, under `/v3` |
 //! | `backend` | The services' access to the node |
+//! | `framing` | Bounds on the memory of messages |
 //! | `convert`, `errors` | Translation of messages and of errors |
 
 mod auth;
@@ -17,6 +18,7 @@ mod cluster;
 mod convert;
 mod election;
 mod errors;
+mod framing;
 mod gateway;
 mod health;
 mod kv;
@@ -34,7 +36,9 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
 use axum::routing::post;
-use backend::{Backend, MESSAGE_BYTES_MAX, requires_leader};
+use backend::{Backend, requires_leader};
+use framing::{EncodedStream, MESSAGE_BYTES_MAX};
+use raft_core::error::Error;
 use raft_etcd_api::etcdserverpb::auth_server::AuthServer;
 use raft_etcd_api::etcdserverpb::cluster_server::ClusterServer;
 use raft_etcd_api::etcdserverpb::kv_server::KvServer;
@@ -76,6 +80,11 @@ pub fn router(api: Arc<Api>) -> Router {
     gateway::router(grpc.clone()).merge(grpc).merge(health::router(backend))
 }
 
+/// The response to a gRPC call that is rejected before it is routed.
+pub fn rejection(error: Error) -> Response {
+    errors::status(error).into_http()
+}
+
 /// Routes the calls of one gRPC service.
 fn service<S>(backend: Backend, mut server: S) -> Router
 where
@@ -90,6 +99,7 @@ where
         if requires_leader(request.headers()) && backend.leader().is_none() {
             return errors::no_leader().into_http();
         }
+        let (request, _charge) = framing::check_request(request);
         // A generated server is always ready.
         let Ok(response) = server.call(request).await;
         // A call that fails before its first response has its status in the headers.
@@ -98,7 +108,10 @@ where
                 errors::unimplemented().into_http()
             }
             Some(status) => errors::from_transport(status).into_http(),
-            None => response.map(Body::new),
+            None => {
+                let encoded = response.extensions().get().and_then(EncodedStream::take);
+                response.map(|body| encoded.unwrap_or_else(|| Body::new(body)))
+            }
         }
     };
     Router::new().route(&format!("/{}/{{method}}", S::NAME), post(call))

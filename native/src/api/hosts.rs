@@ -3,20 +3,64 @@
 //! A browser lets any page connect to any address, but names the page in `Origin`. The origin must
 //! therefore be a node of this cluster, or the requested host itself. A page can also point its own
 //! host name at this node (DNS rebinding), so `Host` must be one of this node's names or an IP
-//! address, which an attacker cannot rebind.
+//! address, which an attacker cannot rebind. The port does not matter, since containers and
+//! tunnels change it. The operator can allow further names, as hosts and as origins.
 
-use crate::net::address::{host_and_port, is_ip_address, is_loopback};
+use crate::net::address::{Address, host_and_port, is_ip_address, is_loopback};
 use hyper::header::{HOST, HeaderName, ORIGIN};
 use hyper::{HeaderMap, Method, Request, Version};
 use raft_core::error::Error;
 use std::collections::BTreeSet;
+use std::str::FromStr;
 use std::sync::{PoisonError, RwLock};
+
+/// A value of `--allow-host`: `NAME` or `*.DOMAIN`, optionally with a port.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HostPattern {
+    name: String,
+    port: Option<u16>,
+}
+
+impl FromStr for HostPattern {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let text = text.trim().to_ascii_lowercase();
+        let (name, port) = split_port(&text);
+        let domain = name.strip_prefix("*.").unwrap_or(name);
+        let is_valid = format!("{domain}:{}", port.unwrap_or(1)).parse::<Address>().is_ok();
+        let pattern = is_valid.then(|| Self { name: name.to_owned(), port });
+        pattern.ok_or("not a host name; write it like kv.example.com or *.example.com")
+    }
+}
+
+impl HostPattern {
+    /// Whether the pattern covers `authority`, which has one of `default_ports` if it names none.
+    fn matches(&self, authority: &str, default_ports: &[u16]) -> bool {
+        let (name, port) = split_port(authority);
+        let has_port = |own| port.map_or(default_ports.contains(&own), |port| port == own);
+        let has_name = match self.name.strip_prefix('*') {
+            Some(domain) => name.ends_with(domain),
+            None => name == self.name,
+        };
+        has_name && self.port.is_none_or(has_port)
+    }
+}
+
+/// Splits `host[:port]`, and removes the final dot of a fully qualified name.
+fn split_port(authority: &str) -> (&str, Option<u16>) {
+    let split =
+        authority.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    let (host, port) = split.map_or((authority, None), |(host, port)| (host, Some(port)));
+    (host.strip_suffix('.').unwrap_or(host), port)
+}
 
 /// The accepted values of the `Host` and `Origin` headers.
 #[derive(Debug)]
 pub struct AllowedHosts {
     own: String,
-    hosts: BTreeSet<String>,
+    /// The names from `--allow-host`.
+    names: RwLock<Vec<HostPattern>>,
     /// The origins of the cluster's nodes, such as `http://localhost:8001`.
     origins: RwLock<BTreeSet<String>>,
 }
@@ -24,10 +68,15 @@ pub struct AllowedHosts {
 impl AllowedHosts {
     /// Allows the node at `own` as a host, and it and the members at `addresses` as origins.
     pub fn new<A: AsRef<str>>(own: &str, addresses: impl IntoIterator<Item = A>) -> Self {
-        let hosts = aliases(own).into_iter().collect();
-        let allowed = Self { own: own.to_owned(), hosts, origins: RwLock::default() };
+        let allowed =
+            Self { own: own.to_owned(), names: RwLock::default(), origins: RwLock::default() };
         allowed.set_members(addresses);
         allowed
+    }
+
+    /// Replaces the further names that are allowed as hosts and as origins.
+    pub fn set_names(&self, names: Vec<HostPattern>) {
+        *self.names.write().unwrap_or_else(PoisonError::into_inner) = names;
     }
 
     /// Replaces the allowed origins after a membership change.
@@ -62,14 +111,14 @@ impl AllowedHosts {
         let authority = request.uri().authority().map(|name| name.as_str().to_ascii_lowercase());
         let host = authority.or(single(request.headers(), HOST)?);
         let is_node = |name: &str| {
-            host.as_deref() == Some(name) || self.is_cluster_origin(&format!("http://{name}"))
+            host.as_deref() == Some(name)
+                || self.is_named(name, &[443])
+                || self.is_cluster_origin(&format!("http://{name}"))
         };
         if origin.strip_prefix("https://").is_some_and(is_node) {
             return Ok(());
         }
-        Err(denied(&format!(
-            "origin {origin} is not allowed; use the page served by a node of this cluster"
-        )))
+        Err(foreign_origin(&origin))
     }
 
     /// Checks a request's headers. `Origin` may be absent, as it is for clients other than pages.
@@ -79,27 +128,31 @@ impl AllowedHosts {
     pub fn check(&self, headers: &HeaderMap) -> Result<(), Error> {
         let host =
             single(headers, HOST)?.ok_or_else(|| denied("the Host header is missing; send one"))?;
-        if !self.hosts.contains(&host)
-            && !is_ip_address(host_and_port(&host).0)
-            && !is_ip_address(&host)
-        {
-            let known: Vec<&str> = self.hosts.iter().map(String::as_str).collect();
+        let (name, own_name) = (split_port(&host).0, split_port(&self.own).0);
+        let is_own = name == own_name || name == "localhost" || is_ip_address(name);
+        if !is_own && !self.is_named(&host, &[80, 443]) {
             return Err(denied(&format!(
-                "host {host} is not a name of this node; use {}",
-                known.join(" or ")
+                "host {host} is not a name of this node; use {}, or start the node with \
+                 --allow-host {name}",
+                self.own
             )));
         }
-        match single(headers, ORIGIN)? {
-            None => Ok(()),
-            Some(origin)
-                if origin == format!("http://{host}") || self.is_cluster_origin(&origin) =>
-            {
-                Ok(())
-            }
-            Some(origin) => Err(denied(&format!(
-                "origin {origin} is not allowed; use the page served by a node of this cluster"
-            ))),
+        let Some(origin) = single(headers, ORIGIN)? else { return Ok(()) };
+        // A proxy may terminate TLS, so either scheme is possible.
+        let is_allowed = match origin.split_once("://") {
+            Some(("http", authority)) => authority == host || self.is_named(authority, &[80]),
+            Some(("https", authority)) => authority == host || self.is_named(authority, &[443]),
+            _ => false,
+        };
+        if is_allowed || self.is_cluster_origin(&origin) {
+            return Ok(());
         }
+        Err(foreign_origin(&origin))
+    }
+
+    fn is_named(&self, authority: &str, default_ports: &[u16]) -> bool {
+        let names = self.names.read().unwrap_or_else(PoisonError::into_inner);
+        names.iter().any(|pattern| pattern.matches(authority, default_ports))
     }
 
     fn is_cluster_origin(&self, origin: &str) -> bool {
@@ -128,6 +181,13 @@ fn single(headers: &HeaderMap, name: HeaderName) -> Result<Option<String>, Error
     text.transpose().map_err(|_| denied(&format!("invalid {name} header; send ASCII text")))
 }
 
+fn foreign_origin(origin: &str) -> Error {
+    denied(&format!(
+        "origin {origin} is not allowed; use the page served by a node of this cluster, or name \
+         the origin's host with --allow-host"
+    ))
+}
+
 fn denied(reason: &str) -> Error {
     Error::Denied { reason: reason.to_owned() }
 }
@@ -149,14 +209,16 @@ mod tests {
 
     #[test]
     fn own_name_and_loopback_aliases_are_allowed_hosts() {
-        for host in ["localhost:8001", "LOCALHOST:8001", "127.0.0.1:8001", "[::1]:8001"] {
+        for host in
+            ["localhost:8001", "LOCALHOST:9001", "localhost", "127.0.0.1:8001", "[::1]:8001"]
+        {
             assert!(allows("localhost:8001", host, None), "{host}");
         }
-        for host in ["localhost:8002", "localhost", "evil.example:8001", "db.example:8003", ""] {
+        for host in ["localhost.evil.example", "evil.example:8001", "db.example:8003", ""] {
             assert!(!allows("localhost:8001", host, None), "{host}");
         }
         assert!(allows("db.example:8003", "db.example:8003", None));
-        assert!(!allows("db.example:8003", "localhost:8003", None));
+        assert!(allows("db.example:8003", "localhost:9001", None), "a published port");
     }
 
     #[test]
@@ -175,7 +237,7 @@ mod tests {
             assert!(allows("localhost:8001", "localhost:8001", Some(origin)), "{origin}");
         }
         for origin in
-            ["http://evil.example", "https://localhost:8001", "http://localhost:9000", "null"]
+            ["http://evil.example", "https://localhost:9000", "http://localhost:9000", "null"]
         {
             assert!(!allows("localhost:8001", "localhost:8001", Some(origin)), "{origin}");
         }
@@ -205,6 +267,28 @@ mod tests {
         assert!(allowed.check(&headers).is_ok());
         headers.append(HOST, HeaderValue::from_static("localhost:8001"));
         assert!(allowed.check(&headers).is_err());
+    }
+
+    #[test]
+    fn further_names_are_allowed_as_hosts_and_as_origins() {
+        let allowed = AllowedHosts::new("db:8001", ["db:8001"]);
+        let names = ["KV.example", "*.svc.example", "proxy.example:443"];
+        allowed.set_names(names.map(|name| name.parse().unwrap()).into());
+        for (name, is_allowed) in [
+            ("kv.example", true),
+            ("kv.example.:9001", true),
+            ("kv-0.kv.svc.example:8001", true),
+            ("proxy.example", true),
+            ("proxy.example:444", false),
+            ("evilsvc.example", false),
+            ("kv.example.evil.example", false),
+        ] {
+            let origin = format!("https://{name}");
+            for headers in [vec![(HOST, name)], vec![(HOST, "db:8001"), (ORIGIN, &origin)]] {
+                let headers = headers.into_iter().map(|(key, value)| (key, value.parse().unwrap()));
+                assert_eq!(allowed.check(&headers.collect()).is_ok(), is_allowed, "{name}");
+            }
+        }
     }
 
     #[test]

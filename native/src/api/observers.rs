@@ -134,6 +134,7 @@ mod tests {
             keys: 0,
             store: Default::default(),
             disk: DiskHealth::Healthy,
+            resources: Default::default(),
             configuration: Configuration::default(),
             followers: Vec::new(),
             not_ready: Vec::new(),

@@ -4,22 +4,24 @@
 //! A connection that upgrades to WebSocket moves to the driver's thread, which saves peers and
 //! pipelining clients two thread switches per message.
 
+mod body;
 mod stream;
 
 use crate::api::admission::{self, Channel};
 use crate::api::http::response::{HttpResponse, rejection};
 use crate::api::websocket::{CLIENT_READ_BUFFER_BYTES, serve_client};
-use crate::api::{Api, http};
+use crate::api::{Api, etcd, http};
 use crate::client::CLIENT_PATH;
 use crate::error::StartupError;
-use crate::net::limits::ConnectionPermit;
+use crate::net::limits::{Capacity, Charge, ConnectionPermit, InUse};
 use crate::net::listener::Listener;
 use crate::net::tls::Stream;
-use crate::net::websocket::{self, HANDSHAKE_TIMEOUT, Socket, invalid};
+use crate::net::websocket::{self, HANDSHAKE_TIMEOUT, Meter, Socket, invalid};
 use crate::transport::{PEER_PATH, accept};
 use axum::Router;
 use axum::body::Body;
-use hyper::body::{Body as _, Incoming};
+use body::ChargedBody;
+use hyper::body::{Body as _, Incoming, SizeHint};
 use hyper::header::{self, HeaderValue};
 use hyper::service::service_fn;
 use hyper::{Method, Request, StatusCode, Version};
@@ -32,6 +34,7 @@ use std::future::pending;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::available_parallelism;
 use std::time::Duration;
 use stream::SharedStream;
@@ -39,9 +42,8 @@ use tokio::net::TcpStream;
 use tokio::runtime::{self, Runtime};
 use tokio::sync::{SetOnce, watch};
 use tokio::time::{sleep, timeout};
-use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
-use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
+use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tower_service::Service;
 use tracing::debug;
 
@@ -57,15 +59,20 @@ const HEAD_BYTES_MAX: usize = 32 << 10;
 /// Maximum number of headers in a request.
 const HEADERS_MAX: usize = 64;
 
-/// Maximum number of HTTP/2 streams per connection. Each watch of a client may take one, and
-/// further calls would wait for it forever, so this exceeds the node's limit on watches.
-const STREAMS_MAX: u32 = 250_000;
+/// The largest HTTP/2 flow-control window of a stream. It fits the largest request.
+const STREAM_WINDOW_BYTES_MAX: usize = 2 << 20;
 
-/// The HTTP/2 flow-control window of a stream. It fits the largest request.
-const STREAM_WINDOW_BYTES: u32 = 2 << 20;
+/// How many streams with full windows fill the window of their connection.
+const WINDOWS_PER_CONNECTION: u32 = 8;
 
-/// The HTTP/2 flow-control window of a connection.
-const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
+/// How many bytes of an HTTP/2 stream may wait to be written before the next chunk is produced.
+const SEND_BUFFER_BYTES: usize = 64 << 10;
+
+/// A connection is closed once this many of its requests in a row were one too many.
+const REFUSALS_MAX: usize = 1_024;
+
+/// The response to a request for which the node has no memory or connection left.
+const OVERLOADED: Error = Error::Overloaded { retry_after_ms: 1_000 };
 
 /// An HTTP/1.1 connection is closed after this time between requests. Proxies keep theirs for 60 s,
 /// and the node should not close first, because a request sent at that moment is lost.
@@ -103,11 +110,16 @@ impl Server {
         })?;
         let http = runtime.handle().clone();
         let server = Self { runtime: Some(runtime) };
-        let shared =
-            Arc::new(Shared { api: api.clone(), router: api.router(), driver, builder: builder() });
+        let shared = Arc::new(Shared {
+            api: api.clone(),
+            router: api.router(),
+            driver,
+            builder: builder(api.limits.capacity()),
+        });
         let _context = http.enter();
         listener.serve(&api.limits, move |stream, permit| {
-            serve_connection(shared.clone(), stream, permit)
+            let (shared, permit) = (shared.clone(), Arc::new(permit));
+            async move { permit.unless_evicted(serve_connection(shared, stream, permit.clone())).await }
         })?;
         Ok(server)
     }
@@ -129,7 +141,10 @@ fn new_runtime() -> io::Result<Runtime> {
     builder.worker_threads(threads).thread_name(THREAD_NAME).enable_all().build()
 }
 
-fn builder() -> auto::Builder<TokioExecutor> {
+fn builder(capacity: Capacity) -> auto::Builder<TokioExecutor> {
+    // A client would wait forever for a stream beyond this limit, so `Usage` refuses them sooner.
+    let streams_max = capacity.streams_max;
+    let window = (capacity.buffer_bytes_max / 256).min(STREAM_WINDOW_BYTES_MAX) as u32;
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
         .http1()
@@ -143,12 +158,13 @@ fn builder() -> auto::Builder<TokioExecutor> {
         .http2()
         .auto_date_header(false)
         .max_header_list_size(HEAD_BYTES_MAX as u32)
-        .max_concurrent_streams(STREAMS_MAX)
+        .max_concurrent_streams(u32::try_from(streams_max).unwrap_or(u32::MAX))
+        .max_send_buf_size(SEND_BUFFER_BYTES)
         // The defaults would close the connection of a client that cancels many calls at once.
-        .max_pending_accept_reset_streams(STREAMS_MAX as usize)
-        .max_local_error_reset_streams(STREAMS_MAX as usize)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
+        .max_pending_accept_reset_streams(streams_max)
+        .max_local_error_reset_streams(streams_max)
+        .initial_stream_window_size(window)
+        .initial_connection_window_size(window * WINDOWS_PER_CONNECTION);
     builder
 }
 
@@ -164,7 +180,9 @@ struct Shared {
 /// What the requests of one connection share.
 struct Connection {
     shared: Arc<Shared>,
-    permit: ConnectionPermit,
+    permit: Arc<ConnectionPermit>,
+    /// How many requests in a row were refused because too many were in flight.
+    refusals: AtomicUsize,
     channel: Channel,
     /// Set once the connection may carry a response that takes unlimited time, such as a watch.
     has_streams: SetOnce<()>,
@@ -190,15 +208,15 @@ async fn negotiate(api: &Api, tcp: TcpStream) -> io::Result<(Stream, bool)> {
 }
 
 /// Serves an accepted connection until it closes or is upgraded to WebSocket.
-async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: ConnectionPermit) {
+async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: Arc<ConnectionPermit>) {
     let limits = &shared.api.limits;
     let negotiated = timeout(HANDSHAKE_TIMEOUT, negotiate(&shared.api, stream)).await;
     let Ok(Ok((stream, is_http2))) = negotiated else { return };
     let channel = Channel::of(&stream);
     // gRPC clients send the HTTP/2 preface at once, but may make their first call much later.
-    let is_client = is_http2 && admission::check(&shared.api, &channel, CLIENT_PATH).is_ok();
-    if is_client && !permit.admit_as_client(limits) {
-        return;
+    let is_grpc_client = is_http2 && admission::check(&shared.api, &channel, CLIENT_PATH).is_ok();
+    if is_grpc_client {
+        permit.admit_as_client();
     }
     let Ok(stream) = SharedStream::new(stream) else { return };
     let client_closed = stream.closed();
@@ -206,6 +224,7 @@ async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: Connec
         shared: shared.clone(),
         permit,
         channel,
+        refusals: AtomicUsize::new(0),
         has_streams: SetOnce::new_with(is_http2.then_some(())),
         unanswered: watch::Sender::default(),
     });
@@ -215,7 +234,7 @@ async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: Connec
         pin!(shared.builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
     let never_admitted = async {
         sleep(HANDSHAKE_TIMEOUT.saturating_sub(permit.age())).await;
-        pending_unless(permit.is_pending()).await;
+        pending_unless(!(permit.is_client() || is_grpc_client && permit.admit_as_client())).await;
     };
     let too_old = async {
         sleep(CONNECTION_AGE_MAX + IDLE_TIMEOUT).await;
@@ -229,7 +248,7 @@ async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: Connec
     };
     tokio::select! {
         _ = serving.as_mut() => return,
-        () = never_admitted => return,
+        () = never_admitted => if !is_http2 && unanswered.is_closed() { return },
         () = abandoned => return,
         () = too_old => {}
         () = async { limits.shutting_down().await; sleep(SHUTDOWN_GRACE).await } => {}
@@ -266,13 +285,28 @@ impl Connection {
         if let Some(certificate) = self.channel.certificate() {
             request.extensions_mut().insert(certificate.clone());
         }
-        let mut response = match self.admit(&request).and_then(|()| self.upgrade(&mut request)) {
+        let usage = self.permit.usage().clone();
+        request.extensions_mut().insert(usage.clone());
+        let (admitted, size) = (self.admit(&request), request.body().size_hint());
+        if size.exact().is_none() && !is_grpc {
+            request = request.map(|body| body::charge_when_large(body, usage.clone()));
+        }
+        let reserved = async {
+            admitted?;
+            self.reserve(size, is_grpc, is_http2).await
+        };
+        let (in_use, _charge, admitted) = match reserved.await {
+            Ok((in_use, charge)) => (in_use, charge, Ok(())),
+            Err(error) => (usage.start(), Charge::default(), Err(error)),
+        };
+        let response = match admitted.and_then(|()| self.upgrade(&mut request)) {
             Ok(Some(switching)) => switching,
             Ok(None) => self.shared.router.clone().call(request).await?,
             // gRPC clients show only a gRPC status, not the body of an HTTP error.
             Err(error @ Error::Denied { .. }) if is_grpc => {
                 tonic::Status::unauthenticated(error.to_string()).into_http()
             }
+            Err(error) if is_grpc => etcd::rejection(error),
             Err(error) => {
                 if self.permit.is_client() {
                     http::discard_request(request).await;
@@ -283,6 +317,8 @@ impl Connection {
         if let Some(timer) = timer {
             timer.finish(&response);
         }
+        let in_use = Arc::new(in_use);
+        let mut response = response.map(|body| Body::new(ChargedBody { body, usage, in_use }));
         if is_grpc {
             return Ok(response);
         }
@@ -309,7 +345,7 @@ impl Connection {
 
     /// Checks the client's certificate, the request's host and origin, and the limit on clients.
     fn admit(&self, request: &Request<Body>) -> Result<(), Error> {
-        let Api { hosts, limits, .. } = &*self.shared.api;
+        let hosts = &self.shared.api.hosts;
         let path = request.uri().path();
         admission::check(&self.shared.api, &self.channel, path)?;
         // A prober may not know the node's host name, and a node at its client limit is healthy.
@@ -321,13 +357,43 @@ impl Connection {
             Channel::Tls(_) => hosts.check_tls_request(request),
         };
         let is_peer = path == PEER_PATH && allowed.is_ok();
-        let is_admitted = is_peer || self.permit.admit_as_client(limits);
+        let is_admitted = is_peer || self.permit.admit_as_client();
         // A call of etcd's API may wait for a lock before it responds at all.
         if request.method() == Method::POST && !self.has_streams.initialized() {
             let _ = self.has_streams.set(());
         }
         allowed?;
-        is_admitted.then_some(()).ok_or(Error::Overloaded { retry_after_ms: 1_000 })
+        // A connection that is not admitted is closed soon, so it serves only short requests.
+        let is_watch = path.starts_with("/v1/watch/")
+            || matches!(path, "/v3/watch" | "/v3beta/watch" | "/etcdserverpb.Watch/Watch");
+        if is_watch && !is_admitted { Err(OVERLOADED) } else { Ok(()) }
+    }
+
+    /// Reserves a stream, and the memory for a body of this size. gRPC charges for each message.
+    async fn reserve(
+        &self,
+        size: SizeHint,
+        is_grpc: bool,
+        is_http2: bool,
+    ) -> Result<(InUse, Charge), Error> {
+        let usage = self.permit.usage();
+        let Some(in_use) = usage.start_stream() else {
+            if self.refusals.fetch_add(1, Ordering::Relaxed) >= REFUSALS_MAX {
+                usage.evict();
+            }
+            return Err(OVERLOADED);
+        };
+        self.refusals.store(0, Ordering::Relaxed);
+        let bytes = size.exact().map_or(0, body::memory_bytes);
+        let charge = if is_grpc {
+            Some(Charge::default())
+        } else if is_http2 {
+            // The body of a waiting stream would collect in its flow-control window.
+            usage.try_charge(bytes)
+        } else {
+            timeout(HANDSHAKE_TIMEOUT, usage.charge(bytes)).await.ok()
+        };
+        Ok((in_use, charge.ok_or(OVERLOADED)?))
     }
 
     /// Upgrades the connection if the request is for a WebSocket endpoint.
@@ -341,15 +407,15 @@ impl Connection {
                 let connection = self.clone();
                 self.switch_protocols(request, config, move |socket| {
                     let node = connection.shared.api.node.clone();
-                    accept::serve_peer(node, socket, move || connection.permit.release())
+                    accept::serve_peer(node, socket, move || connection.permit.admit_as_peer())
                 })
             }
             CLIENT_PATH => {
                 let config = websocket::config(CLIENT_FRAME_BYTES_MAX, CLIENT_READ_BUFFER_BYTES);
                 let connection = self.clone();
                 self.switch_protocols(request, config, move |socket| async move {
-                    serve_client(connection.shared.api.clone(), socket).await;
-                    drop(connection);
+                    let api = &connection.shared.api;
+                    api.turns.run(serve_client(api, &connection.permit, socket)).await;
                 })
             }
             _ => return Ok(None),
@@ -367,18 +433,18 @@ impl Connection {
         let response = create_response_with_body(request, Body::empty)
             .map_err(|error| invalid(&format!("{error}; use the WebSocket protocol (RFC 6455)")))?;
         let upgraded = hyper::upgrade::on(request);
-        self.shared.driver.spawn(async move {
+        let (permit, usage) = (self.permit.clone(), self.permit.usage().clone());
+        let serving = async move {
             // The client may disconnect before the upgrade completes.
             let Ok(upgraded) = upgraded.await else { return };
             let Ok(parts) = auto::upgrade::downcast::<TokioIo<SharedStream>>(upgraded) else {
                 return;
             };
             let Ok(stream) = parts.io.into_inner().move_to_current_runtime() else { return };
-            let (stream, read) = (websocket::stream(stream), parts.read_buf.into());
-            let socket =
-                WebSocketStream::from_partially_read(stream, read, Role::Server, Some(config));
-            serve(socket.await).await;
-        });
+            let meter = Meter::new(usage, parts.read_buf.into());
+            serve(websocket::accept(websocket::stream(stream), meter, config).await).await;
+        };
+        self.shared.driver.spawn(async move { permit.unless_evicted(serving).await });
         Ok(response)
     }
 }

@@ -5,6 +5,9 @@
 //! until responses have been sent.
 
 mod size;
+mod turns;
+
+pub use turns::Turns;
 
 use crate::api::Api;
 use crate::api::methods::Batch;
@@ -12,8 +15,10 @@ use crate::api::monitoring::{self, Query};
 use crate::api::observers::{Subscription, next_report};
 use crate::inbox::{Inbound, Replies, WatchStream};
 use crate::metrics::requests::{Outcome, Series};
+use crate::net::limits::{ConnectionPermit, InUse, UNCHARGED_BYTES_MAX};
 use crate::net::websocket::{
-    self, ConnectionError, Encoding, PingLimiter, Socket, invalid, with_send_timeout,
+    self, ConnectionError, Encoding, HANDSHAKE_TIMEOUT, PingLimiter, Socket, invalid,
+    with_send_timeout,
 };
 use crate::transport::PEER_PATH;
 use futures_util::{FutureExt, SinkExt, StreamExt};
@@ -26,7 +31,8 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, MissedTickBehavior, interval_at};
+use tokio::task::yield_now;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep};
 use tokio_tungstenite::tungstenite::{self, Message};
 
 /// Maximum number of requests in flight per connection.
@@ -38,6 +44,15 @@ const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 
 /// Maximum number of requests sent to the driver at once, so that one client cannot monopolize it.
 const BATCH_MAX: usize = 256;
+
+/// A batch also ends at this many bytes, because it may have to wait for the driver.
+const BATCH_BYTES_MAX: usize = 64 << 10;
+
+/// How soon a quiet connection checks again whether it can free its large buffers.
+const SHRINK_DELAY: Duration = Duration::from_millis(100);
+
+/// The response to a request for which the node has no memory or connection left.
+const OVERLOADED: Error = Error::Overloaded { retry_after_ms: 1_000 };
 
 /// The initial capacity of a batch.
 const BATCH_CAPACITY: usize = 16;
@@ -71,9 +86,18 @@ const WATCHER_SEND_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 pub const CLIENT_READ_BUFFER_BYTES: usize = 8 << 10;
 
 /// Serves a client connection, from the handshake until it closes.
-pub async fn serve_client(api: Arc<Api>, mut socket: Socket) {
-    let (error, encoding) = match handshake(&api, &mut socket).await {
-        Ok(encoding) => (Connection::new(&api, encoding).run(&mut socket).await, encoding),
+pub async fn serve_client(api: &Arc<Api>, permit: &ConnectionPermit, mut socket: Socket) {
+    let (error, encoding) = match handshake(api, &mut socket).await {
+        Ok(encoding) => {
+            let mut connection = Connection::new(api, permit, encoding);
+            connection.renew_read_limit(&mut socket);
+            loop {
+                match connection.run(&mut socket).await {
+                    Ok(()) => socket = websocket::shrink(socket).await,
+                    Err(error) => break (error, encoding),
+                }
+            }
+        }
         Err(error) => (error, Encoding::Binary),
     };
     match error {
@@ -96,6 +120,11 @@ async fn handshake(api: &Api, socket: &mut Socket) -> Result<Encoding, Connectio
 /// A client connection after the handshake.
 struct Connection<'a> {
     api: &'a Arc<Api>,
+    permit: &'a ConnectionPermit,
+    /// Set while the client has requests in flight, watches or observes.
+    in_use: Option<InUse>,
+    keepalive: Interval,
+    unanswered_pings: u32,
     /// The encoding of the client's hello, used for all responses.
     encoding: Encoding,
     /// The requests in flight, by id.
@@ -129,10 +158,16 @@ enum Received {
 }
 
 impl<'a> Connection<'a> {
-    fn new(api: &'a Arc<Api>, encoding: Encoding) -> Self {
+    fn new(api: &'a Arc<Api>, permit: &'a ConnectionPermit, encoding: Encoding) -> Self {
+        let mut keepalive = interval_at(Instant::now() + PING_INTERVAL, PING_INTERVAL);
+        keepalive.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (replies, responses) = mpsc::channel(IN_FLIGHT_MAX);
         Self {
             api,
+            permit,
+            in_use: None,
+            keepalive,
+            unanswered_pings: 0,
             encoding,
             in_flight: HashMap::new(),
             read_at: std::time::Instant::now(),
@@ -145,14 +180,28 @@ impl<'a> Connection<'a> {
         }
     }
 
-    async fn run(mut self, socket: &mut Socket) -> ConnectionError {
+    /// Serves the client until the connection ends, or until the socket should be shrunk.
+    async fn run(&mut self, socket: &mut Socket) -> Result<(), ConnectionError> {
         let mut ready = Vec::new();
-        let mut unanswered_pings = 0;
-        let mut keepalive = interval_at(Instant::now() + PING_INTERVAL, PING_INTERVAL);
-        keepalive.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        self.renew_read_limit(socket);
         loop {
-            let may_read = self.may_read();
+            let is_quiet = self.in_flight.is_empty();
+            if is_quiet && self.watch.is_none() && self.subscription.is_none() {
+                self.in_use = None;
+            }
+            let meter = websocket::meter(socket).filter(|it| is_quiet && it.has_large_buffers());
+            let should_shrink = meter.is_some();
+            if meter.is_some_and(|meter| meter.is_between_messages()) {
+                return with_send_timeout(self.send_timeout(), socket.flush()).await;
+            }
+            // A connection that is not admitted holds a slot that others need.
+            let time_left = (!self.permit.is_client())
+                .then(|| HANDSHAKE_TIMEOUT.saturating_sub(self.permit.age()));
+            let is_late = time_left == Some(Duration::ZERO) && !self.permit.admit_as_client();
+            if is_late && is_quiet {
+                return Err(ConnectionError::Protocol(OVERLOADED));
+            }
+            let delay = should_shrink.then_some(SHRINK_DELAY).or(time_left.filter(|_| !is_late));
+            let may_read = self.may_read() && !is_late;
             let sent = tokio::select! {
                 biased;
                 _ = self.responses.recv_many(&mut ready, IN_FLIGHT_MAX) => {
@@ -160,38 +209,34 @@ impl<'a> Connection<'a> {
                 }
                 () = self.api.limits.shutting_down(), if self.in_flight.is_empty() => {
                     websocket::close_for_shutdown(socket).await;
-                    return ConnectionError::Closed("node is shutting down".to_owned());
+                    Err(ConnectionError::Closed("node is shutting down".to_owned()))
                 }
                 received = socket.next(), if may_read => {
-                    unanswered_pings = 0;
-                    if let Err(error) = self.read_requests(socket, received).await {
-                        return error;
-                    }
-                    continue;
+                    self.unanswered_pings = 0;
+                    self.read_requests(socket, received).await
                 }
                 watched = next_watched(&mut self.watch) => match watched {
                     Some(_) => self.send_ready(socket, &mut ready, watched).await,
-                    None => return ConnectionError::Closed("the watch stream ended".to_owned()),
+                    None => Err(ConnectionError::Closed("the watch stream ended".to_owned())),
                 },
                 report = next_report(&mut self.subscription) => {
                     let frame = Frame::StatusReport(Box::new(report));
                     let message = websocket::encode(&frame, self.encoding);
                     with_send_timeout(SEND_TIMEOUT, socket.send(message)).await
                 }
-                _ = keepalive.tick() => {
+                () = async { sleep(delay.unwrap_or_default()).await }, if delay.is_some() => Ok(()),
+                _ = self.keepalive.tick() => {
                     // A client that is waiting for responses has no reason to send anything.
-                    if self.in_flight.is_empty() && unanswered_pings >= UNANSWERED_PINGS_MAX {
-                        return ConnectionError::Closed("keepalive timed out".to_owned());
+                    if is_quiet && self.unanswered_pings >= UNANSWERED_PINGS_MAX {
+                        return Err(ConnectionError::Closed("keepalive timed out".to_owned()));
                     }
-                    unanswered_pings += u32::from(self.in_flight.is_empty());
+                    self.unanswered_pings += u32::from(is_quiet);
                     self.renew_read_limit(socket);
                     let ping = Message::Ping(Vec::new().into());
                     with_send_timeout(self.send_timeout(), socket.send(ping)).await
                 }
             };
-            if let Err(error) = sent {
-                return error;
-            }
+            sent?;
         }
     }
 
@@ -205,7 +250,9 @@ impl<'a> Connection<'a> {
         let mut requests = Vec::with_capacity(BATCH_CAPACITY);
         let mut query = None;
         self.read_at = std::time::Instant::now();
+        let mut bytes = 0;
         let result = loop {
+            bytes += message_bytes(&received);
             match self.read_request(socket, received) {
                 Ok(Received::Request(id, request)) => requests.push((id, request)),
                 Ok(Received::Watch(request)) => {
@@ -224,7 +271,7 @@ impl<'a> Connection<'a> {
                 Ok(Received::Nothing) => {}
                 Err(error) => break Err(error),
             }
-            if !self.has_capacity() || requests.len() == BATCH_MAX {
+            if !self.has_capacity() || requests.len() == BATCH_MAX || bytes > BATCH_BYTES_MAX {
                 break Ok(());
             }
             match socket.next().now_or_never() {
@@ -241,7 +288,11 @@ impl<'a> Connection<'a> {
         if let Some(query) = query
             && let Some(message) = monitoring::answer(self.api, query, self.encoding).await
         {
-            with_send_timeout(self.send_timeout(), socket.send(message)).await?;
+            let sending = async {
+                feed(socket, message).await?;
+                socket.flush().await
+            };
+            with_send_timeout(self.send_timeout(), sending).await?;
         }
         result
     }
@@ -251,9 +302,15 @@ impl<'a> Connection<'a> {
         socket: &mut Socket,
         received: Option<Result<Message, tungstenite::Error>>,
     ) -> Result<Received, ConnectionError> {
-        let bytes =
-            received.as_ref().and_then(|message| message.as_ref().ok()).map_or(0, Message::len);
-        match websocket::decode(received)? {
+        let bytes = message_bytes(&received);
+        let frame = websocket::decode(received)?;
+        if frame.is_some() && self.in_use.is_none() {
+            self.in_use = Some(self.permit.usage().start());
+        }
+        match frame {
+            Some((Frame::Watch(_) | Frame::Observe, _)) if !self.permit.admit_as_client() => {
+                Err(ConnectionError::Protocol(OVERLOADED))
+            }
             Some((Frame::Goodbye(error), _)) => Err(ConnectionError::Closed(error.to_string())),
             Some(_) if self.subscription.is_some() => Err(ConnectionError::Protocol(invalid(
                 "an observer cannot send frames; use another connection",
@@ -320,11 +377,15 @@ impl<'a> Connection<'a> {
             };
             measured.add(series, read_at, Outcome::of(&response));
             self.in_flight_bytes -= bytes;
-            if !size::fits(&response) {
-                response = Err(size::replace(response, is_write).await);
+            match size::within_frame(&response) {
+                None => response = Err(size::replace(response, is_write).await),
+                Some(bytes) if !is_write && !self.api.limits.has_room(bytes) => {
+                    response = Err(OVERLOADED);
+                }
+                Some(_) => {}
             }
             let frame = websocket::encode(&Frame::Response { id, response }, self.encoding);
-            with_send_timeout(limit, socket.feed(frame)).await?;
+            with_send_timeout(limit, feed(socket, frame)).await?;
         }
         drop(measured);
         let Some(watch) = &mut self.watch else {
@@ -335,7 +396,8 @@ impl<'a> Connection<'a> {
             loop {
                 while let Some(mut response) = watched.take() {
                     watched = size::split_off(&mut response);
-                    socket.feed(websocket::encode(&Frame::Watched(response), encoding)).await?;
+                    self.api.limits.wait_for_room(response.size()).await;
+                    feed(socket, websocket::encode(&Frame::Watched(response), encoding)).await?;
                 }
                 if queued == 0 {
                     return socket.flush().await;
@@ -373,6 +435,23 @@ impl<'a> Connection<'a> {
     fn has_capacity(&self) -> bool {
         self.in_flight.len() < IN_FLIGHT_MAX && self.in_flight_bytes < IN_FLIGHT_BYTES_MAX
     }
+}
+
+fn message_bytes(received: &Option<Result<Message, tungstenite::Error>>) -> usize {
+    received.as_ref().and_then(|message| message.as_ref().ok()).map_or(0, Message::len)
+}
+
+/// Queues a message. A large one is charged for and sent at once, and ends the connection's turn.
+async fn feed(socket: &mut Socket, message: Message) -> Result<(), tungstenite::Error> {
+    if message.len() <= UNCHARGED_BYTES_MAX {
+        return socket.feed(message).await;
+    }
+    if let Some(meter) = websocket::meter(socket) {
+        meter.renew(message.len());
+    }
+    socket.send(message).await?;
+    yield_now().await;
+    Ok(())
 }
 
 /// Waits for the next response on the watch stream. Never resolves without a stream, and returns

@@ -67,6 +67,7 @@ pub(super) fn exit_code(failure: &ClientError) -> u8 {
         Error::TooLarge { .. }
         | Error::ResultOmitted { .. }
         | Error::Overloaded { .. }
+        | Error::QuotaExceeded { .. }
         | Error::DiskFull => 8,
         Error::ClusterMismatch { .. }
         | Error::VersionMismatch { .. }

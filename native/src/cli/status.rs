@@ -219,6 +219,16 @@ impl ClusterStatus {
         Some(format!("Leader {} is still loading its snapshot; requests wait", leader.node))
     }
 
+    /// Explains that the store has reached its quota, if it has.
+    fn alarm(&self) -> Option<String> {
+        let store = self.most_recent()?.store;
+        let (used, quota) = (store.used_bytes, store.quota_bytes.filter(|_| store.is_full())?);
+        Some(format!(
+            "Quota exceeded: the store uses {used} of {quota} bytes; delete keys, or raise --quota \
+             on every node"
+        ))
+    }
+
     /// Whether a quorum responded, but the nodes with healthy disks do not form one.
     fn lacks_disk_quorum(&self) -> bool {
         let disk = |id| self.statuses().find(|status| status.node == id).map(|status| status.disk);
@@ -374,6 +384,7 @@ impl ClusterStatus {
                 writeln!(out, "  Commit index: {}", most_recent.commit_index)?;
                 writeln!(out, "  Last applied: {}", most_recent.applied_index)?;
             }
+            self.alarm().map_or(Ok(()), |alarm| writeln!(out, "  {alarm}"))?;
             self.outage().map_or(Ok(()), |outage| writeln!(out, "  {outage}"))
         })
     }
@@ -422,6 +433,12 @@ impl ClusterStatus {
 
     /// Explains on standard error why nodes are not ready, unless an outage explains it already.
     fn print_unready(&self) {
+        for status in self.statuses().filter(|status| status.disk == DiskHealth::Full) {
+            if let (node, Some(bytes)) = (status.node, status.resources.disk_free_bytes) {
+                let _ =
+                    writeln!(io::stderr(), "  Node {node} has {} MiB of free disk", bytes >> 20);
+            }
+        }
         for status in self.statuses().filter(|_| self.outage().is_none()) {
             for reason in &status.not_ready {
                 let _ = writeln!(io::stderr(), "  Node {} is not ready: {reason}", status.node);
@@ -449,7 +466,7 @@ impl ClusterStatus {
             "leader": self.leader().map(|status| status.node),
             "commit_index": self.most_recent().map(|status| status.commit_index),
             "applied_index": self.most_recent().map(|status| status.applied_index),
-            "problem": self.outage().or_else(|| self.degradation()),
+            "problem": self.outage().or_else(|| self.alarm()).or_else(|| self.degradation()),
         })
     }
 }

@@ -1,5 +1,6 @@
 //! The node's single TCP port, shared by clients and peers.
 
+use crate::descriptors;
 use crate::error::StartupError;
 use crate::net::limits::{ConnectionLimits, ConnectionPermit};
 use std::collections::BTreeSet;
@@ -13,8 +14,11 @@ use tokio::time::{sleep, timeout};
 /// The pause after a failed `accept`, for example when file descriptors run out.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
+/// How many connections are closed at a time when file descriptors run out.
+const SHED_COUNT: usize = 32;
+
 /// The listen backlog. All peers and many clients may reconnect at once.
-const BACKLOG: u32 = 1_024;
+const BACKLOG: u32 = 4_096;
 
 /// How long requests in flight may take to finish at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -115,20 +119,26 @@ async fn accept_loop<F: Future<Output = ()> + Send + 'static>(
     limits: Arc<ConnectionLimits>,
     handler: impl Fn(TcpStream, ConnectionPermit) -> F,
 ) {
-    while let Some(reservation) = limits.reserve().await {
+    loop {
         let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
+            biased;
             () = limits.shutting_down() => return,
+            () = descriptors::shortage() => None,
+            accepted = listener.accept() => Some(accepted),
         };
         match accepted {
-            Ok((stream, _)) => {
-                tokio::spawn(handler(stream, ConnectionPermit::new(reservation)));
+            Some(Ok((stream, source))) => {
+                let permit = limits.register(source.ip()).await;
+                tokio::spawn(handler(stream, permit));
+                continue;
             }
-            Err(error) => {
+            Some(Err(error)) if !descriptors::have_run_out(&error) => {
                 tracing::debug!(%error, "cannot accept a connection");
-                sleep(ACCEPT_RETRY_DELAY).await;
             }
+            Some(Err(_)) | None => limits.shed(SHED_COUNT),
         }
+        // The pause also lets storage take the descriptors that were freed.
+        sleep(ACCEPT_RETRY_DELAY).await;
     }
 }
 

@@ -1,7 +1,10 @@
 //! WebSocket framing shared by peer and client connections: encoding, read limits, timeouts and
 //! the closing handshake.
 
+mod meter;
 mod reader;
+
+pub use meter::Meter;
 
 use crate::net::tls;
 use futures_util::future::poll_immediate;
@@ -17,7 +20,7 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite;
 use tokio_tungstenite::tungstenite::error::{CapacityError, ProtocolError};
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
-use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Message, WebSocketConfig};
+use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Message, Role, WebSocketConfig};
 
 /// An established WebSocket connection.
 pub type Socket = WebSocketStream<Stream>;
@@ -95,6 +98,32 @@ impl PingLimiter {
 /// Wraps a connection for use in a [`Socket`], without a read limit.
 pub fn stream(connection: tls::Stream) -> Stream {
     Reader::new(connection)
+}
+
+/// Creates the socket of an accepted connection, whose messages `meter` charges for.
+pub async fn accept(mut stream: Stream, meter: Meter, config: WebSocketConfig) -> Socket {
+    stream.meter = Some(Box::new(meter));
+    WebSocketStream::from_raw_socket(stream, Role::Server, Some(config)).await
+}
+
+/// The meter of an [accepted](accept) connection.
+pub fn meter(socket: &mut Socket) -> Option<&mut Meter> {
+    socket.get_mut().meter.as_deref_mut()
+}
+
+/// Stops charging for the connection's messages.
+pub fn remove_meter(socket: &mut Socket) {
+    socket.get_mut().meter.take_if(|meter| !meter.holds_input());
+}
+
+/// Replaces the buffers of an [accepted](accept) socket with small ones. It must be flushed, and
+/// [between messages](Meter::is_between_messages).
+pub async fn shrink(mut socket: Socket) -> Socket {
+    let config = *socket.get_config();
+    if let Some(meter) = meter(&mut socket) {
+        meter.reset();
+    }
+    WebSocketStream::from_raw_socket(socket.into_inner(), Role::Server, Some(config)).await
 }
 
 /// Limits the connection to `bytes` more bytes, after which it reads as closed. While a limit is

@@ -14,6 +14,7 @@ use crate::error::StartupError;
 use crate::inbox::{INBOX_CAPACITY, Inbound, Inputs, Replies};
 use crate::node::loader::SnapshotLoader;
 use crate::node::monitor::{Monitor, RequestKind};
+use crate::node::resources::QuotaLog;
 use crate::node::transcript::Transcript;
 use crate::storage::identity::Identity;
 use crate::storage::recovery::{RecoveryError, unsupported_error};
@@ -27,6 +28,7 @@ use raft_core::id::{Index, Ticket};
 use raft_core::raft::event::Event;
 use raft_core::raft::membership::{Configuration, Member};
 use raft_core::replica::{Effects, Input, Job, Replica};
+use raft_core::request::Reply;
 use raft_core::store::auth::Caller;
 use raft_core::store::watch::{WatchRequest, WatchResponse};
 use raft_core::telemetry::Collector;
@@ -50,6 +52,7 @@ pub struct Driver {
     console: Console,
     transcript: Transcript,
     monitor: Monitor,
+    quota_log: QuotaLog,
     /// The disk state that the replica was last told about.
     reported: DiskState,
     /// Set if the node started with a snapshot, which is loaded in the background.
@@ -92,6 +95,7 @@ impl Driver {
             clock,
             writer,
             console,
+            quota_log: QuotaLog::default(),
             reported: DiskState::default(),
             loader: None,
             has_quarantined_files,
@@ -134,6 +138,9 @@ impl Driver {
             let effects = self.replica.effects();
             self.exit_if_outdated();
             self.execute(effects);
+            if self.replica.has_complete_state() {
+                self.quota_log.update(self.replica.store(), self.node.quota_bytes);
+            }
             let raft = self.replica.raft();
             self.writer.set_commit(raft.durable_commit());
             self.node.known_commit.store(raft.known_commit().0, Ordering::Relaxed);
@@ -189,7 +196,10 @@ impl Driver {
         inbound.take_ready(batch);
         for input in batch.drain(..) {
             match input {
-                Inbound::PeerConnected { node, address, cluster_version_max } => {
+                Inbound::PeerConnected { node, address, cluster_version_max, quota_bytes } => {
+                    if let Some(bytes) = quota_bytes {
+                        self.replica.set_quota(node, bytes);
+                    }
                     self.replica.set_supported_version(node, cluster_version_max);
                     self.links.peer_connected(node, &address);
                 }
@@ -262,7 +272,10 @@ impl Driver {
         if !reply.is_empty() {
             self.batcher.on_responses(now, reply.len());
         }
-        for (ticket, response) in reply {
+        for (ticket, mut response) in reply {
+            if let Ok(Reply::Status(status)) = &mut response {
+                status.resources = self.api.resources();
+            }
             // Sending fails if the client has disconnected.
             if let Some((id, replies, kind)) = self.in_flight.remove(&ticket) {
                 self.monitor.on_response(kind, &response);

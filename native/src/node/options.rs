@@ -6,6 +6,7 @@ mod tls;
 
 pub use tls::Security;
 
+use crate::api::hosts::HostPattern;
 use crate::console::LogFormat;
 use crate::error::StartupError;
 use crate::net::address::{Address, Addresses, parse_bind_address};
@@ -128,6 +129,22 @@ struct Args {
     #[arg(long, value_name = "DURATION|SIZE", value_delimiter = ',')]
     history_retention: Vec<Bound>,
 
+    /// The size of the keys and leases, such as 2GiB, at which writes that add to them are
+    /// rejected. History is compacted to fit too. The smallest value among the members applies
+    /// [default: about a quarter of the memory that the process may use]
+    #[arg(long, value_name = "SIZE", value_parser = retention::parse_size)]
+    quota: Option<u64>,
+
+    /// The number of client connections beyond which idle ones are closed, and new ones are served
+    /// only briefly [default: as many as the limits on open files and memory allow]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    max_connections: Option<u32>,
+
+    /// A further name under which clients and browsers reach this node, such as that of a service
+    /// or a proxy: NAME on any port, NAME:PORT or *.DOMAIN. May be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    allow_host: Vec<HostPattern>,
+
     /// With `json`, every line of output is a JSON object with a timestamp, on standard error
     #[arg(long, value_name = "FORMAT", value_enum, default_value = "text")]
     log_format: LogFormat,
@@ -243,6 +260,12 @@ pub struct NodeOptions {
     pub log_format: LogFormat,
     /// Requests that take at least this long are logged, unless it is 0.
     pub slow_request_ms: u64,
+    /// This node's quota in bytes, unless it follows the memory.
+    pub quota_bytes: Option<u64>,
+    /// The limit on client connections, unless it follows the limits on open files and memory.
+    pub connections_max: Option<usize>,
+    /// Further names of this node.
+    pub allowed_hosts: Vec<HostPattern>,
     /// The highest versions that the node supports.
     pub versions: SupportedVersions,
 }
@@ -336,6 +359,9 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         history_retention,
         log_format: args.log_format,
         slow_request_ms: args.slow_request,
+        quota_bytes: args.quota,
+        connections_max: args.max_connections.map(|count| count as usize),
+        allowed_hosts: args.allow_host,
         versions: SupportedVersions {
             protocol: args.test_protocol_version,
             cluster: args.test_cluster_version,
@@ -416,6 +442,10 @@ mod tests {
     #[test]
     fn bad_command_lines_give_a_one_line_usage_error() {
         for args in [
+            vec!["--quota", "0"],
+            vec!["--quota", "1h"],
+            vec!["--max-connections", "0"],
+            vec!["--allow-host", "https://kv.example"],
             vec!["--history-retention", "5"],
             vec!["--history-retention", "5M"],
             vec!["--history-retention", "1h,2h"],

@@ -11,6 +11,7 @@
 //!
 //! The lock is on the directory itself, so that a rejected start leaves no lock file behind.
 
+use crate::descriptors;
 use crate::error::StartupError;
 use crate::storage::identity::Identity;
 use crate::storage::name::{IDENTITY, Name, own_files};
@@ -112,7 +113,7 @@ impl DataDir {
     /// Records in the identity file that the first segment exists, so that recovery can tell a lost
     /// log from an empty one.
     pub fn record_log_created(&self) -> io::Result<()> {
-        let text = fs::read_to_string(self.path.join(IDENTITY))?;
+        let text = descriptors::retry(|| fs::read_to_string(self.path.join(IDENTITY)))?;
         let identity = Identity::decode(&text).map_err(|_| io::ErrorKind::InvalidData)?;
         self.write_identity(&Identity { segment: 1, ..identity }, &mut Vec::new())
     }
@@ -184,7 +185,8 @@ impl DataDir {
 pub(super) fn create_private(path: &Path) -> io::Result<File> {
     let mut options = File::options();
     options.write(true).create(true).truncate(true).mode(FILE_MODE);
-    options.custom_flags(OFlags::NOFOLLOW.bits() as i32).open(path)
+    options.custom_flags(OFlags::NOFOLLOW.bits() as i32);
+    descriptors::retry(|| options.open(path))
 }
 /// Whether `error` means that the disk is full or a quota is exceeded.
 pub fn is_full(error: &io::Error) -> bool {

@@ -3,6 +3,7 @@
 //! Writes and fsyncs succeed on an open file that has lost its name, but a restart would not find
 //! the data. The writer therefore checks the names before it reports a write as durable.
 
+use crate::descriptors;
 use crate::storage::datadir::DataDir;
 use crate::storage::name::{Name, own_files};
 use raft_core::id::EntryId;
@@ -56,7 +57,7 @@ impl LiveFiles {
 
     /// Tracks a file that the node has just created or replaced.
     pub(super) fn track(&mut self, name: Name, path: PathBuf) -> io::Result<()> {
-        let file = File::open(&path)?;
+        let file = descriptors::retry(|| File::open(&path))?;
         self.files.retain(|live| live.name != name);
         self.files.push(LiveFile { name, path, metadata: file.metadata()?, file });
         Ok(())

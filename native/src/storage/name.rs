@@ -1,5 +1,6 @@
 //! The exact names of the files that a node creates. It never touches a file with another name.
 
+use crate::descriptors;
 use raft_core::id::EntryId;
 use std::fs::{self, FileType};
 use std::io;
@@ -61,7 +62,7 @@ fn hex(text: &str) -> Option<u64> {
 /// links, and does not examine other entries.
 pub(super) fn entries(directory: &Path) -> io::Result<Vec<(Name, PathBuf, FileType)>> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(directory)? {
+    for entry in descriptors::retry(|| fs::read_dir(directory))? {
         let entry = entry?;
         if let Some(name) = Name::of(&entry.path()) {
             found.push((name, entry.path(), entry.file_type()?));

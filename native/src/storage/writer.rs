@@ -7,6 +7,7 @@
 
 use crate::background;
 use crate::console::exit_with;
+use crate::descriptors;
 use crate::error::StartupError;
 use crate::metrics::histogram::Histogram;
 use crate::storage::datadir::{DataDir, is_full};
@@ -346,7 +347,7 @@ impl Writer {
             let spare = self.preallocator.take()?;
             self.dir.check_in_place()?;
             fs::rename(&spare, &path).inspect_err(|_| self.preallocator.put_back(spare))?;
-            let file = File::options().write(true).open(&path)?;
+            let file = descriptors::retry(|| File::options().write(true).open(&path))?;
             file.write_all_at(header, 0)?;
             self.live_files.track(Name::Segment(number), path.clone())?;
             Ok(file)

@@ -35,6 +35,7 @@ pub async fn serve_peer(node: Arc<LocalNode>, mut socket: Socket, on_admitted: i
             match admit(&node, hello, certificate).await {
                 Ok((peer, registration)) => {
                     on_admitted();
+                    websocket::remove_meter(&mut socket);
                     receive_batches(&node, &mut socket, version, peer, registration).await
                 }
                 Err(error) => ConnectionError::Protocol(error),
@@ -109,6 +110,7 @@ async fn receive_batches(
             node: peer.node,
             address: peer.address.clone(),
             cluster_version_max: peer.cluster_version_max,
+            quota_bytes: peer.quota_bytes,
         })
         .await;
     let mut last_received = Instant::now();

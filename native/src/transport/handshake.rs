@@ -33,6 +33,7 @@ pub fn hello(
         address: address.to_owned(),
         bulk,
         cluster_version_max: versions.cluster,
+        quota_bytes: None,
     };
     Hello { version: versions.protocol, cluster: Some(cluster), peer: Some(peer) }
 }
@@ -40,7 +41,9 @@ pub fn hello(
 impl LocalNode {
     /// Builds this node's hello for its main or bulk connection to peer `to`.
     pub fn hello(&self, to: NodeId, bulk: bool) -> Hello {
-        hello(&self.identity, self.start, &self.address, to, bulk, self.versions)
+        let hello = hello(&self.identity, self.start, &self.address, to, bulk, self.versions);
+        let peer = hello.peer.map(|peer| PeerId { quota_bytes: self.quota_bytes, ..peer });
+        Hello { peer, ..hello }
     }
 
     /// Reads and validates the hello on an accepted connection, and lowers its version to the

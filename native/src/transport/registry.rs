@@ -182,6 +182,7 @@ mod tests {
             address: String::new(),
             bulk: false,
             cluster_version_max: 1,
+            quota_bytes: None,
         }
     }
 

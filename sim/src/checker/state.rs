@@ -85,6 +85,8 @@ impl Reference {
         sometimes.hit_if(!is_executed && !is_stale, Point::RetryDeduplicated);
         sometimes.hit_if(expected == Err(Error::SequencePassed), Point::SequencePassed);
         sometimes.hit_if(expected == Err(Error::SessionExpired), Point::SessionExpired);
+        sometimes
+            .hit_if(matches!(expected, Err(Error::QuotaExceeded { .. })), Point::QuotaExceeded);
         let property = if is_executed { Property::Model } else { Property::ExactlyOnce };
         let revision = self.model.state(index).revision;
         ensure(agrees(&result, &expected) && self.store.revision() == revision, property, || {

@@ -103,6 +103,16 @@ impl Sim {
         self.run(index, false)
     }
 
+    /// Tells a node the quota of every node, as their hellos would.
+    fn report_quotas(&mut self, index: usize) {
+        let Some(quota) = self.options.store().and_then(|store| store.quota_bytes) else { return };
+        let bytes = if self.is_recovering { u64::MAX } else { quota };
+        let ids = (1..=self.nodes.len() as u64).map(NodeId);
+        if let Some(replica) = &mut self.nodes[index].replica {
+            ids.for_each(|id| replica.set_quota(id, bytes));
+        }
+    }
+
     /// Queues an input for a node, which processes it at once or after a random batching delay.
     pub(super) fn deliver(&mut self, node: NodeId, input: Input) -> Check {
         let index = self.index_of(node);
@@ -129,6 +139,7 @@ impl Sim {
 
     /// Processes some or all of the node's queued inputs, then its timer if `wake` is set.
     pub(super) fn run(&mut self, index: usize, wake: bool) -> Check {
+        self.report_quotas(index);
         let node = &mut self.nodes[index];
         if node.is_paused() {
             return Ok(());

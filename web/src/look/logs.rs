@@ -150,6 +150,7 @@ pub(super) fn says(entry: &Entry) -> String {
                     Write::Grant { .. } => "grant".to_owned(),
                     Write::KeepAlive { .. } => "renew".to_owned(),
                     Write::Revoke { .. } => "revoke".to_owned(),
+                    Write::SetQuota { .. } => "quota".to_owned(),
                     Write::Tick => "tick".to_owned(),
                     Write::Configure(_) => "settings".to_owned(),
                     Write::Auth(_) => "auth".to_owned(),

@@ -49,6 +49,7 @@ pub(crate) fn sighting(node: u64, leader: u64, term: u64, last: u64) -> StatusRe
         applied_index: Index(last),
         snapshot_index: Index(0),
         disk: DiskHealth::Healthy,
+        resources: Default::default(),
         keys: 1,
         store: raft_core::request::StoreStatus::default(),
         configuration: members(),

@@ -152,9 +152,11 @@ impl Store {
             Write::Txn(txn) => user.txn(txn, &self.leases),
             Write::Grant { .. } => Ok(()),
             Write::KeepAlive { id } | Write::Revoke { id } => user.lease(WRITE, &self.leases, *id),
-            Write::Compact { .. } | Write::Tick | Write::Configure(_) | Write::Auth(_) => {
-                Err(AuthError::PermissionDenied)
-            }
+            Write::Compact { .. }
+            | Write::Tick
+            | Write::Configure(_)
+            | Write::SetQuota { .. }
+            | Write::Auth(_) => Err(AuthError::PermissionDenied),
         }
     }
 

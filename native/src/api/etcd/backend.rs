@@ -1,9 +1,10 @@
 //! What the services share: access to the store, response headers, and the lifetime of streams.
 
-use super::errors;
-use crate::api::Api;
+use super::{errors, framing};
+use crate::api::{Api, reply_size};
 use crate::client::{Client, ClientError};
 use crate::inbox::WatchStream;
+use crate::net::limits::Usage;
 use axum::http::HeaderMap;
 use futures_util::stream;
 use raft_core::error::{ConfChangeError, Error};
@@ -15,18 +16,23 @@ use raft_core::store::txn::{Txn, TxnResult};
 use raft_etcd_api::etcdserverpb::ResponseHeader;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use tokio::sync::mpsc;
+use std::time::Duration;
+use tokio::sync::mpsc::{self, error::SendTimeoutError};
+use tokio::time::{Instant, timeout, timeout_at};
 use tonic::codegen::BoxStream;
 use tonic::{Response, Status};
-
-/// The largest gRPC message that a client may send, as in etcd. Responses have no limit.
-pub(super) const MESSAGE_BYTES_MAX: usize = 2 << 20;
 
 /// The metadata with which a client asks a node without a leader to refuse its call.
 pub(super) const REQUIRE_LEADER: &str = "hasleader";
 
 /// How many responses of a stream may wait for a slow client.
 const STREAM_CAPACITY: usize = 8;
+
+/// A stream counts as stalled once its client has read nothing for this long.
+const STALL_DELAY: Duration = Duration::from_millis(100);
+
+/// What a stalled stream is charged, in bytes, for its queued responses and its unread requests.
+const STALLED_BYTES: usize = 1 << 20;
 
 /// The result of a gRPC method.
 pub(super) type Answer<T> = Result<Response<T>, Status>;
@@ -38,12 +44,19 @@ pub(super) struct Backend {
 }
 
 /// The sending end of a response stream.
-pub(super) struct Outbox<T>(mpsc::Sender<Result<T, Status>>);
+pub(super) struct Outbox<T>(mpsc::Sender<Result<T, Status>>, Option<Usage>);
 
 impl<T> Outbox<T> {
     /// Sends a response, waiting while the client is not reading. Fails if the client has gone.
     pub(super) async fn send(&self, response: T) -> Result<(), Status> {
-        self.0.send(Ok(response)).await.map_err(|_| Status::cancelled("the client has gone"))
+        let gone = || Status::cancelled("the client has gone");
+        match self.0.send_timeout(Ok(response), STALL_DELAY).await {
+            Err(SendTimeoutError::Timeout(response)) => {
+                let _charge = self.1.as_ref().map(|usage| usage.force_charge(STALLED_BYTES));
+                self.0.send(response).await.map_err(|_| gone())
+            }
+            sent => sent.map_err(|_| gone()),
+        }
     }
 }
 
@@ -78,12 +91,46 @@ impl Backend {
         self.header(Revision(self.api.node.revision.load(Ordering::Relaxed)))
     }
 
+    /// Reads the store. If there is no room for the response, drops it, waits and reads again.
     pub(super) async fn read(&self, read: Read, consistency: Consistency) -> Result<Reply, Status> {
-        self.api.handle.read(read, consistency).await.map_err(errors::status)
+        let Api { handle, limits, node, .. } = &*self.api;
+        let deadline = Instant::now() + node.inbox.timing().request_timeout;
+        loop {
+            let reply = handle.read(read.clone(), consistency).await.map_err(errors::status)?;
+            let (bytes, bytes_max) =
+                (reply_size::total(&reply), limits.capacity().buffer_bytes_max);
+            if bytes > bytes_max {
+                let error = Error::TooLarge { limit: bytes_max as u64, actual: bytes as u64 };
+                return Err(Status::resource_exhausted(error.to_string()));
+            }
+            if limits.has_room(bytes) {
+                return Ok(reply);
+            }
+            drop(reply);
+            if timeout_at(deadline, limits.wait_for_room(bytes)).await.is_err() {
+                return Err(errors::status(Error::Overloaded { retry_after_ms: 1_000 }));
+            }
+        }
     }
 
     pub(super) async fn write(&self, write: Write) -> Result<Reply, Status> {
-        self.api.handle.write(write).await.map_err(errors::status)
+        self.try_write(write).await.map_err(errors::status)
+    }
+
+    /// Executes a write, and waits until there is room for the response.
+    pub(super) async fn try_write(&self, write: Write) -> request::Response {
+        let Api { handle, limits, node, .. } = &*self.api;
+        let reply = handle.write(write).await?;
+        if let Reply::Txn(TxnResult { revision, succeeded, .. }) = reply {
+            let (bytes, patience) =
+                (reply_size::total(&reply), node.inbox.timing().request_timeout);
+            if bytes > limits.capacity().buffer_bytes_max
+                || timeout(patience, limits.wait_for_room(bytes)).await.is_err()
+            {
+                return Err(Error::ResultOmitted { revision, succeeded });
+            }
+        }
+        Ok(reply)
     }
 
     pub(super) async fn read_range(
@@ -170,12 +217,13 @@ impl Backend {
         produce: impl FnOnce(Self, R, Outbox<T>) -> F,
     ) -> Answer<BoxStream<T>>
     where
-        T: Send + 'static,
+        T: prost::Message + 'static,
         F: Future<Output = Result<(), Status>> + Send + 'static,
     {
         let requires_leader = requires_leader(request.metadata().as_ref());
-        let (sender, mut receiver) = mpsc::channel(STREAM_CAPACITY);
-        let producing = produce(self.clone(), request.into_inner(), Outbox(sender.clone()));
+        let (sender, receiver) = mpsc::channel(STREAM_CAPACITY);
+        let outbox = Outbox(sender.clone(), request.extensions().get().cloned());
+        let producing = produce(self.clone(), request.into_inner(), outbox);
         let backend = self.clone();
         tokio::spawn(async move {
             let result = tokio::select! {
@@ -187,6 +235,8 @@ impl Backend {
                 let _ = sender.send(Err(status)).await;
             }
         });
-        Ok(Response::new(Box::pin(stream::poll_fn(move |context| receiver.poll_recv(context)))))
+        let mut response = Response::<BoxStream<T>>::new(Box::pin(stream::empty()));
+        response.extensions_mut().insert(framing::encode_stream(receiver, self.api.limits.clone()));
+        Ok(response)
     }
 }

@@ -55,7 +55,9 @@ pub(super) fn status(error: Error) -> Status {
         | Error::SessionExpired
         | Error::SequencePassed => etcd(Code::Unavailable, "request timed out"),
         Error::Overloaded { .. } => etcd(Code::ResourceExhausted, "too many requests"),
-        Error::DiskFull => etcd(Code::ResourceExhausted, "mvcc: database space exceeded"),
+        Error::DiskFull | Error::QuotaExceeded { .. } => {
+            etcd(Code::ResourceExhausted, "mvcc: database space exceeded")
+        }
         Error::Denied { .. } => etcd(Code::PermissionDenied, "permission denied"),
         Error::ResultOmitted { .. } => Status::resource_exhausted(error.to_string()),
         Error::Auth { reason } => auth(reason),

@@ -3,8 +3,10 @@
 //! The gateway is a gRPC client of the services, inside the process. It converts messages by their
 //! descriptors, so it has no code for any single call, and cannot behave differently from gRPC.
 
-use super::backend::{MESSAGE_BYTES_MAX, REQUIRE_LEADER};
+use super::backend::REQUIRE_LEADER;
 use super::errors;
+use super::framing::MESSAGE_BYTES_MAX;
+use crate::net::limits::Usage;
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
@@ -30,6 +32,12 @@ use tonic::{Code, Status, Streaming};
 
 /// The largest request body. It fits the largest message in base64.
 const BODY_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
+
+/// The most objects and fields in a request body. Each takes far more memory than its text.
+const VALUES_MAX: usize = 1 << 17;
+
+/// A response is in memory about this many times while it is converted to JSON.
+const RESPONSE_COPIES: usize = 4;
 
 /// The timeout for reading a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -181,8 +189,10 @@ async fn call(
     }
     let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
     let path = path.parse().expect("the names of services and methods are valid in a path");
+    let capacity = head.extensions.get().map(|usage: &Usage| usage.limits().capacity());
+    let bytes_max = capacity.map_or(usize::MAX, |it| it.buffer_bytes_max / RESPONSE_COPIES);
     // A router is always ready.
-    let mut client = Grpc::new(services).max_decoding_message_size(usize::MAX);
+    let mut client = Grpc::new(services).max_decoding_message_size(bytes_max);
     let response = client.streaming(request, path, JsonCodec(method.output())).await?;
     let mut responses = response.into_inner();
     Ok((responses.message().await?, responses))
@@ -190,6 +200,9 @@ async fn call(
 
 /// Converts the JSON objects in `body` to protobuf. Only a streaming method reads more than one.
 fn parse(method: &MethodDescriptor, body: &[u8]) -> Result<Vec<Vec<u8>>, Status> {
+    if body.iter().filter(|byte| matches!(byte, b'{' | b',')).count() > VALUES_MAX {
+        return Err(Status::resource_exhausted("the request has too many fields; split it"));
+    }
     let options = DeserializeOptions::new().deny_unknown_fields(false);
     let mut json = serde_json::Deserializer::from_slice(body);
     let mut messages = Vec::new();

@@ -2,12 +2,11 @@
 
 use super::backend::{Answer, Backend};
 use super::gateway::json_response;
-use super::maintenance::ETCD_VERSION;
+use super::maintenance::{ETCD_VERSION, lacks_space};
 use axum::Router;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::routing::get;
-use raft_core::raft::disk::DiskHealth;
 use raft_core::request::Consistency;
 use raft_core::store::range::{KeyRange, Range};
 use raft_etcd_api::health::health_check_response::ServingStatus;
@@ -64,13 +63,13 @@ async fn health(State(backend): State<Backend>, uri: Uri) -> axum::response::Res
     json_response(status, body.to_string())
 }
 
-/// Checks that the node has disk space and can serve a read. An error is the reason in etcd's
+/// Checks that the node has space and can serve a read. An error is the reason in etcd's
 /// words.
 async fn check_health(backend: &Backend, query: &str) -> Result<(), String> {
     let has = |parameter| query.split('&').any(|it| it == parameter);
     let failed = |status: Status| format!("RANGE ERROR:{}", status.message());
     let status = backend.node_status().await.map_err(failed)?;
-    if status.disk == DiskHealth::Full && !has("exclude=NOSPACE") {
+    if lacks_space(&status) && !has("exclude=NOSPACE") {
         return Err("ALARM NOSPACE".to_owned());
     }
     if backend.api.node.diverged.initialized() {

@@ -89,7 +89,7 @@ impl Backend {
             }
             op => Write::Txn(op.into()),
         };
-        Ok(match self.api.handle.write(write).await? {
+        Ok(match self.try_write(write).await? {
             Reply::Written { revision, .. } if is_put => {
                 Some(OpResult::Put { revision, previous: None })
             }

@@ -15,6 +15,11 @@ use tonic::{Code, Request, Response, Status};
 /// progress requests from 3.5.13 on.
 pub(super) const ETCD_VERSION: &str = "3.5.30";
 
+/// Whether etcd's alarm `NOSPACE` applies: the store has reached its quota, or the disk is full.
+pub(super) fn lacks_space(status: &request::Status) -> bool {
+    status.store.is_full() || status.disk == DiskHealth::Full
+}
+
 #[tonic::async_trait]
 impl Maintenance for Backend {
     /// Every alarm ends with its cause, so there is nothing to disarm.
@@ -23,7 +28,7 @@ impl Maintenance for Backend {
         let mut alarms = Vec::new();
         match request.action() {
             AlarmAction::Get => {
-                if status.disk == DiskHealth::Full && request.alarm() != pb::AlarmType::Corrupt {
+                if lacks_space(&status) && request.alarm() != pb::AlarmType::Corrupt {
                     let alarm = pb::AlarmType::Nospace.into();
                     alarms.push(pb::AlarmMember { member_id: status.node.0, alarm });
                 }
@@ -46,7 +51,7 @@ impl Maintenance for Backend {
         if status.leader.is_none() {
             problems.push(errors::no_leader().message().to_owned());
         }
-        if status.disk == DiskHealth::Full {
+        if lacks_space(&status) {
             problems.push(format!("memberID:{} alarm:NOSPACE", status.node));
         }
         let suspects = status.state_check.suspects.iter();
@@ -57,7 +62,7 @@ impl Maintenance for Backend {
             header: self.header(status.store.revision),
             version: ETCD_VERSION.to_owned(),
             db_size: size,
-            db_size_in_use: size,
+            db_size_in_use: status.store.used_bytes.max(1).cast_signed(),
             leader: status.leader.map_or(0, |leader| leader.0),
             raft_index: status.commit_index.0,
             raft_term: status.term.0,

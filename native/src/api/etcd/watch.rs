@@ -4,7 +4,8 @@
 //! as the client reads. The store may split a revision over responses, which etcd's clients do not
 //! expect, so the pieces are joined here.
 
-use super::backend::{Answer, Backend, MESSAGE_BYTES_MAX, Outbox};
+use super::backend::{Answer, Backend, Outbox};
+use super::framing::MESSAGE_BYTES_MAX;
 use super::{convert, errors};
 use crate::inbox::WatchStream;
 use futures_util::FutureExt as _;

@@ -10,6 +10,7 @@ use crate::api::Api;
 use crate::api::http::query::Query;
 use crate::api::http::response::{HttpResponse, content};
 use crate::inbox::WatchStream;
+use crate::net::limits::ConnectionLimits;
 use crate::net::websocket::invalid;
 use axum::body::Body;
 use futures_util::{StreamExt, stream};
@@ -55,10 +56,10 @@ pub(super) async fn serve(api: &Api, key: Bytes, head: &Parts) -> Result<HttpRes
     let first = stream::iter([progress(start)]);
     let node = api.node.clone();
     let isolated = Box::pin(async move { node.isolated().await });
-    let state = (watch, Encoder::default(), isolated);
-    let rest = stream::unfold(state, |(mut watch, mut encoder, mut isolated)| async move {
-        let text = next_text(&mut watch, &mut encoder, &mut isolated).await?;
-        Some((text, (watch, encoder, isolated)))
+    let state = (watch, Encoder::default(), isolated, api.limits.clone());
+    let rest = stream::unfold(state, |(mut watch, mut encoder, mut isolated, limits)| async move {
+        let text = next_text(&mut watch, &mut encoder, &mut isolated, &limits).await?;
+        Some((text, (watch, encoder, isolated, limits)))
     });
     let limits = api.limits.clone();
     let events = first.chain(rest).take_until(async move { limits.shutting_down().await });
@@ -86,6 +87,7 @@ async fn next_text(
     watch: &mut WatchStream,
     encoder: &mut Encoder,
     isolated: &mut (impl Future<Output = ()> + Unpin),
+    limits: &ConnectionLimits,
 ) -> Option<String> {
     while !encoder.has_ended {
         let received = tokio::select! {
@@ -99,7 +101,10 @@ async fn next_text(
             }
         };
         let text = match received {
-            Ok(response) => encoder.encode(response?),
+            Ok(response) => {
+                limits.wait_for_room(response.as_ref()?.size()).await;
+                encoder.encode(response?)
+            }
             Err(_) => {
                 watch.send(WatchRequest::Progress { id: Some(ID) }).await;
                 continue;

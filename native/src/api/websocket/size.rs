@@ -1,11 +1,12 @@
 //! Keeps the node's frames within the size that clients accept.
 
+use crate::api::reply_size::{measure, total};
 use raft_core::config::Limits;
 use raft_core::error::Error;
 use raft_core::request::{Reply, Request, Response};
 use raft_core::store::command::{Read, Write};
 use raft_core::store::range::{Item, KeyRange};
-use raft_core::store::txn::{Delete, Op, OpResult, Txn, TxnResult};
+use raft_core::store::txn::{Delete, Op, Txn, TxnResult};
 use raft_core::store::watch::{KeyChange, WatchEvent, WatchResponse};
 use raft_core::wire::CLIENT_FRAME_BYTES_MAX;
 use std::sync::Arc;
@@ -13,9 +14,6 @@ use tokio::task::spawn_blocking;
 
 /// The limit on the keys and values in a frame. The rest of the frame is for its other fields.
 const CONTENT_BYTES_MAX: usize = CLIENT_FRAME_BYTES_MAX - (64 << 10);
-
-/// An upper bound on the encoded size of an operation's result, without its items.
-const RESULT_BYTES: usize = 40;
 
 /// The response size to reserve for a request. A small request can return many keys.
 pub(super) fn reserved_bytes(request: &Request, limits: &Limits) -> usize {
@@ -39,58 +37,31 @@ fn returns_many_keys(txn: &Txn) -> bool {
     })
 }
 
-/// Whether the response fits into a frame. The work is bounded however large the response is.
-pub(super) fn fits(response: &Response) -> bool {
+/// The approximate size of the response, or `None` if it does not fit into a frame. The work is
+/// bounded however large the response is.
+pub(super) fn within_frame(response: &Response) -> Option<usize> {
     let mut bytes = 0;
     let mut add = |more| {
         bytes += more;
         bytes <= CONTENT_BYTES_MAX
     };
-    response.as_ref().ok().is_none_or(|reply| measure(reply, &mut add))
+    let fits = response.as_ref().ok().is_none_or(|reply| measure(reply, &mut add));
+    fits.then_some(bytes)
 }
 
-/// The error that replaces a response that does not [fit](fits). Measuring and freeing a million
-/// items would delay the replica, so another thread does that.
+/// The error that replaces a response that does not [fit](within_frame). Measuring and freeing a
+/// million items would delay the replica, so another thread does that.
 pub(super) async fn replace(response: Response, is_write: bool) -> Error {
     let replacement = spawn_blocking(move || match response {
         Ok(Reply::Txn(TxnResult { revision, succeeded, .. })) if is_write => {
             Error::ResultOmitted { revision, succeeded }
         }
         Ok(reply) => {
-            let mut actual = 0;
-            measure(&reply, &mut |bytes| {
-                actual += bytes as u64;
-                true
-            });
-            Error::TooLarge { limit: CONTENT_BYTES_MAX as u64, actual }
+            Error::TooLarge { limit: CONTENT_BYTES_MAX as u64, actual: total(&reply) as u64 }
         }
         Err(error) => error,
     });
     replacement.await.unwrap_or(Error::OutcomeUnknown)
-}
-
-/// Passes the size of each part of the reply to `add`, for as long as that returns `true`.
-fn measure(reply: &Reply, add: &mut impl FnMut(usize) -> bool) -> bool {
-    match reply {
-        Reply::Range(range) => range.items.iter().map(Item::size).all(add),
-        Reply::Txn(txn) => measure_txn(txn, add),
-        Reply::Lease(lease) => lease.keys.iter().all(|key| add(key.len() + 4)),
-        Reply::Leases(leases) => add(leases.ids.len() * 10),
-        // The store bounds pages.
-        _ => true,
-    }
-}
-
-fn measure_txn(txn: &TxnResult, add: &mut impl FnMut(usize) -> bool) -> bool {
-    txn.results.iter().all(|result| {
-        let items = match result {
-            OpResult::Range(range) => &range.items[..],
-            OpResult::Put { previous, .. } => previous.as_slice(),
-            OpResult::Delete { previous, .. } => &previous[..],
-            OpResult::Txn(nested) => return measure_txn(nested, add),
-        };
-        add(RESULT_BYTES) && items.iter().all(|item| add(item.size()))
-    })
 }
 
 /// Splits off the changes that do not fit into one frame with those before them.

@@ -3,6 +3,7 @@
 //! Limiting messages is not enough: one message can consist of an endless stream of empty
 //! fragments (RFC 6455 §5.4), which the WebSocket library never surfaces.
 
+use super::Meter;
 use crate::net::tls::Stream;
 use std::io;
 use std::pin::{Pin, pin};
@@ -23,12 +24,14 @@ pub struct Reader {
     limit: Option<u64>,
     /// Bytes of the limit used since the last yield.
     turn_bytes: usize,
+    /// Set for an accepted connection, unless it is a peer's.
+    pub(super) meter: Option<Box<Meter>>,
 }
 
 impl Reader {
     /// Creates a reader without a limit.
     pub fn new(bytes: Stream) -> Self {
-        Self { bytes: bytes.take(u64::MAX), limit: None, turn_bytes: 0 }
+        Self { bytes: bytes.take(u64::MAX), limit: None, turn_bytes: 0, meter: None }
     }
 
     /// The connection.
@@ -62,7 +65,14 @@ impl AsyncRead for Reader {
             ready!(pin!(yield_now()).poll(context));
         }
         let before = buffer.filled().len();
-        ready!(Pin::new(&mut self.bytes).poll_read(context, buffer))?;
+        let Self { bytes, meter, .. } = &mut *self;
+        let mut read = |context: &mut Context, buffer: &mut ReadBuf| {
+            Pin::new(&mut *bytes).poll_read(context, buffer)
+        };
+        ready!(match meter {
+            Some(meter) => meter.poll_read(context, buffer, read),
+            None => read(context, buffer),
+        })?;
         if self.limit.is_some() {
             self.turn_bytes += buffer.filled().len() - before;
         }

@@ -44,6 +44,14 @@ impl FromStr for Bound {
     }
 }
 
+/// Parses a positive size such as `512MiB`. A number without a unit is in bytes.
+pub(super) fn parse_size(text: &str) -> Result<u64, &'static str> {
+    match text.parse().map(Bound::Bytes).or_else(|_| text.parse()) {
+        Ok(Bound::Bytes(bytes @ 1..)) => Ok(bytes),
+        _ => Err("not a size above zero; write it like 512MiB or 8GB"),
+    }
+}
+
 /// Combines the values. They replace both default bounds. Returns `None` if they conflict.
 pub(super) fn combine(bounds: &[Bound]) -> Option<Retention> {
     let (age, bytes) = match *bounds {

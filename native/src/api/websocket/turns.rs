@@ -1,0 +1,55 @@
+//! Shares the driver's thread between the WebSocket clients and everything else on it.
+//!
+//! The runtime runs each ready task once before it runs any task again. With thousands of busy
+//! clients, one such round would outlast an election timeout. Clients therefore get a slice of time
+//! together, and once it is used up they wait in line while the driver and the peers run.
+
+use futures_util::future::poll_immediate;
+use std::future::poll_fn;
+use std::mem::replace;
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::task::Poll;
+use std::time::Instant;
+use tokio::sync::Mutex;
+use tokio::task::yield_now;
+
+/// How long the clients may run before they yield, in microseconds. It is a fraction of a heartbeat
+/// interval.
+const SLICE_MICROSECONDS: u64 = 5_000;
+
+/// The clients' share of the thread.
+#[derive(Debug, Default)]
+pub struct Turns {
+    spent_microseconds: AtomicU64,
+    /// First come, first served.
+    line: Mutex<()>,
+}
+
+impl Turns {
+    /// Runs a client's future, which is polled only while the slice lasts.
+    pub async fn run<T>(&self, client: impl Future<Output = T>) -> T {
+        let mut client = pin!(client);
+        let is_used_up = || self.spent_microseconds.load(Relaxed) >= SLICE_MICROSECONDS;
+        loop {
+            if is_used_up() {
+                let _first = self.line.lock().await;
+                if is_used_up() {
+                    // This returns once the runtime has polled the sockets and the timers.
+                    yield_now().await;
+                    self.spent_microseconds.store(0, Relaxed);
+                }
+            }
+            let start = Instant::now();
+            let output = poll_immediate(client.as_mut()).await;
+            self.spent_microseconds.fetch_add(start.elapsed().as_micros() as u64, Relaxed);
+            if let Some(output) = output {
+                return output;
+            }
+            // The client has arranged for this task to be woken.
+            let mut is_woken = false;
+            poll_fn(|_| if replace(&mut is_woken, true) { Poll::Ready(()) } else { Poll::Pending })
+                .await;
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! A node whose memory or connections have run out stays up, says so, and can be operated.
+
+use crate::connections::connect_client;
+use crate::harness::{Cluster, is_committed, wait_until};
+use crate::http::http_request;
+use crate::load::block_on;
+use serde_json::Value;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::process::Command;
+use tokio::io::AsyncWriteExt as _;
+
+/// The limit on the data segment in KiB, and the default quota that follows from it in bytes.
+const MEMORY_KIB: u64 = 400 << 10;
+const QUOTA_BYTES: u64 = 84 << 20;
+
+/// Sends a request to node 1, and returns the status code and the body of the response.
+fn ask(cluster: &Cluster, request: &str, body: &[u8]) -> (u16, String) {
+    let head = format!("{request} HTTP/1.1\r\nHost: localhost");
+    let response = http_request(cluster.address(1), &head, body);
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
+    (head[9..12].parse().unwrap(), body.to_owned())
+}
+
+fn status(cluster: &Cluster) -> Value {
+    serde_json::from_str(&ask(cluster, "GET /v1/status", b"").1).unwrap()
+}
+
+fn wait_for_log(cluster: &Cluster, text: &str) {
+    cluster.diagnostics(1).wait_for(text, |line| line.contains(text));
+}
+
+fn start_with_flags<const N: usize>(flags: [&str; N]) -> Cluster {
+    let mut cluster = Cluster::with_size(1, 0);
+    cluster.add_flags(flags);
+    cluster.start_node(1);
+    cluster.leader();
+    cluster
+}
+
+fn start_with_little_memory(cluster: &mut Cluster) {
+    let (node, mut shell) = (cluster.command(1), Command::new("sh"));
+    shell.args(["-c", &format!("ulimit -d {MEMORY_KIB} && exec \"$0\" \"$@\"")]);
+    shell.arg(node.get_program()).args(node.get_args());
+    cluster.start_as(1, shell);
+    cluster.leader();
+    wait_until("the quota is set", || status(cluster)["store"]["quota_bytes"] == QUOTA_BYTES);
+}
+
+/// Sends a GET on a connection that stays open, and returns it with the status code.
+fn get_and_stay(cluster: &Cluster, path: &str) -> (TcpStream, u16) {
+    let mut stream = TcpStream::connect(cluster.address(1)).unwrap();
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+    let mut start = [0; 12];
+    stream.read_exact(&mut start).unwrap();
+    (stream, str::from_utf8(&start[9..]).unwrap().parse().unwrap())
+}
+
+#[test]
+fn smallest_quota_applies_on_every_api_and_a_delete_clears_its_alarm() {
+    let mut cluster = Cluster::prepare();
+    for (id, quota) in [(1, "1GiB"), (2, "100KB"), (3, "1GiB")] {
+        let mut command = cluster.command(id);
+        command.args(["--quota", quota]);
+        cluster.start_as(id, command);
+    }
+    cluster.leader();
+    wait_until("the quota is set", || status(&cluster)["store"]["quota_bytes"] == 100_000);
+    assert_eq!(ask(&cluster, "PUT /v1/kv/large", &[b'x'; 100_000]).0, 200);
+    wait_for_log(&cluster, "alarm NOSPACE raised");
+
+    assert_eq!(cluster.cli(["set", "name", "Alice"]).code, 8);
+    assert_eq!(ask(&cluster, "PUT /v1/kv/name", b"Alice").0, 507);
+    let (_, error) = ask(&cluster, "POST /v3/kv/put", br#"{"key": "YQ=="}"#);
+    assert!(error.contains("etcdserver: mvcc: database space exceeded"), "{error}");
+    let has_alarm = || ask(&cluster, "POST /v3/maintenance/alarm", b"{}").1.contains("NOSPACE");
+    assert!(has_alarm());
+    assert_eq!(ask(&cluster, "GET /v1/kv/large", b"").0, 200);
+
+    assert_eq!(ask(&cluster, "DELETE /v1/kv/large", b"").0, 200);
+    wait_for_log(&cluster, "alarm NOSPACE cleared");
+    assert!(!has_alarm() && is_committed(&cluster.cli(["set", "name", "Alice"])));
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn default_quota_keeps_a_node_within_its_memory_limit() {
+    let mut cluster = Cluster::with_size(1, 0);
+    start_with_little_memory(&mut cluster);
+    let value = vec![b'x'; 1 << 20];
+    let put = |number| ask(&cluster, &format!("PUT /v1/kv/{number}"), &value).0;
+    assert_eq!((0..100).position(|number| put(number) == 507), Some(84));
+    cluster.kill(1);
+    start_with_little_memory(&mut cluster);
+    assert!(is_committed(&cluster.cli(["delete", "0"])));
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn unfinished_large_frames_do_not_exhaust_the_memory() {
+    let mut cluster = Cluster::with_size(1, 0);
+    start_with_little_memory(&mut cluster);
+    let header = [&[0x82, 0xff][..], &(4_u64 << 20).to_be_bytes(), &[0; 4]].concat();
+    block_on(async {
+        let mut sockets = Vec::new();
+        for _ in 0..150 {
+            let mut socket = connect_client(cluster.address(1)).await;
+            socket.get_mut().write_all(&header).await.unwrap();
+            sockets.push(socket);
+        }
+        wait_for_log(&cluster, "bytes for large requests and responses are in use");
+        assert!(is_committed(&cluster.cli(["set", "name", "Alice"])));
+    });
+}
+
+#[test]
+fn idle_and_silent_connections_make_way() {
+    let cluster = start_with_flags(["--max-connections", "4"]);
+    let idle: Vec<_> = (0..8).map(|_| get_and_stay(&cluster, "/v1/kv/name")).collect();
+    assert!(idle.iter().all(|(_, status)| *status == 404));
+    let connect = |_| TcpStream::connect(cluster.address(1)).unwrap();
+    let _silent: Vec<_> = (0..300).map(connect).collect();
+    assert!(is_committed(&cluster.cli(["set", "name", "Alice"])));
+    wait_until("a watch gets a slot", || get_and_stay(&cluster, "/v1/watch/name").1 == 200);
+    wait_for_log(&cluster, "all 4 client connections are in use");
+}
+
+#[test]
+fn watches_in_every_slot_do_not_lock_out_the_operator() {
+    let cluster = start_with_flags(["--max-connections", "2"]);
+    let mut watches = Vec::new();
+    wait_until("two watches are open", || {
+        watches.extend(Some(get_and_stay(&cluster, "/v1/watch/name")).filter(|it| it.1 == 200));
+        watches.len() == 2
+    });
+    assert_eq!(get_and_stay(&cluster, "/v1/watch/name").1, 503);
+    assert_eq!(status(&cluster)["resources"]["connections"], 2);
+    assert_eq!(ask(&cluster, "GET /livez", b"").0, 200);
+    assert_eq!(cluster.leader(), 1);
+    assert!(is_committed(&cluster.cli(["set", "name", "Alice"])));
+}
+
+#[test]
+fn other_host_names_can_be_allowed() {
+    let cluster = start_with_flags(["--allow-host", "kv.example.test"]);
+    let get = |headers| {
+        http_request(cluster.address(1), &format!("GET /v1/status HTTP/1.1\r\n{headers}"), b"")
+    };
+    for headers in [
+        "Host: localhost:9001",
+        "Host: kv.example.test",
+        "Host: localhost\r\nOrigin: https://kv.example.test",
+    ] {
+        assert!(get(headers).starts_with("HTTP/1.1 200"), "{headers}");
+    }
+    let refusal = get("Host: other.example.test:8001");
+    assert!(refusal.contains("--allow-host other.example.test"), "{refusal}");
+}
