@@ -83,8 +83,8 @@ pub enum Frame {
     Watched(WatchResponse),
     /// Identifies the client for all its later frames. The response is [`Frame::LoggedIn`].
     LogIn(Credentials),
-    /// A token that is valid at every node, or why the log-in failed. A failure leaves the client
-    /// as it was before its first log-in.
+    /// A token that is valid at every node, or why the log-in failed. After a failure the client is
+    /// nobody, whatever its certificate or an earlier log-in proved.
     LoggedIn(Result<Secret, Error>),
     /// Asks the node for its recent events and load.
     GetHistory {

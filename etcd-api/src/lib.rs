@@ -9,6 +9,11 @@
 /// The encoded `FileDescriptorSet` of all packages, for conversion to and from JSON.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
+/// Permissions and the options of users.
+pub mod authpb {
+    tonic::include_proto!("authpb");
+}
+
 /// Keys and events.
 pub mod mvccpb {
     tonic::include_proto!("mvccpb");

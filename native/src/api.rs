@@ -3,10 +3,12 @@
 //! Every connection starts in the [`server`], which routes requests to [`http`] for keys, health
 //! checks and the web [`page`], or upgrades to the [`websocket`] protocol or the peer transport.
 //! It also routes the [`etcd`] API.
-//! [`admission`] checks certificates, [`hosts`] keeps out foreign web pages, and [`observers`]
+//! [`admission`] checks certificates, [`auth`] identifies users,
+//! [`hosts`] keeps out foreign web pages, and [`observers`]
 //! streams status reports. [`methods`] times the requests, and [`monitoring`] serves the metrics.
 
 pub mod admission;
+pub mod auth;
 pub mod etcd;
 pub mod handle;
 pub mod hosts;
@@ -21,6 +23,7 @@ pub mod websocket;
 
 use crate::net::limits::{Capacity, ConnectionLimits};
 use crate::transport::LocalNode;
+use auth::Authenticator;
 use axum::Router;
 use handle::Handle;
 use hosts::AllowedHosts;
@@ -38,6 +41,8 @@ pub struct Api {
     pub node: Arc<LocalNode>,
     /// Executes reads and writes for the stateless APIs.
     pub handle: Handle,
+    /// Finds out who a client is.
+    pub auth: Authenticator,
     /// The accepted values of the `Host` and `Origin` headers.
     pub hosts: AllowedHosts,
     /// Whether TLS clients without a certificate are served.
@@ -71,6 +76,7 @@ impl Api {
         let methods = Methods::new(&node.metrics.requests);
         let limits = Arc::new(ConnectionLimits::new(capacity));
         Self {
+            auth: Authenticator::new(node.clone()),
             methods,
             reporting: Semaphore::new(1),
             node,

@@ -2,6 +2,7 @@
 //! exit code identifies the kind of failure.
 
 pub mod args;
+mod auth;
 mod bench;
 mod bundle;
 mod certs;
@@ -94,7 +95,7 @@ async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
     let options = match cli.command {
         // These contact no node, and the files that the environment names may not exist yet.
         Command::Certs(_) | Command::Completions { .. } => ConnectOptions::default(),
-        _ => cli.connect.options()?,
+        _ => ConnectOptions { login: cli.connect.login()?, ..cli.connect.options()? },
     };
     let mut client = Client::new(cli.cluster.0.clone(), cli.timeout).with_options(options.clone());
     match cli.command {
@@ -149,6 +150,9 @@ async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
         }
         Command::Transfer { id } => member::transfer(id, &mut client, output).await,
         Command::Events { all } => events::run(&cli.cluster.0, &options, all, output).await,
+        Command::User(command) => auth::user(command, &mut client, output).await,
+        Command::Role(command) => auth::role(command, &mut client, output).await,
+        Command::Auth(command) => auth::auth(command, &mut client, output).await,
         Command::Certs(command) => certs::run(command, output),
         Command::Bench(load) => {
             bench::run(load, &cli.cluster.0, &options, cli.timeout, output).await

@@ -6,9 +6,11 @@
 //! and the recipes built on them: [`Scan`], [`Watcher`], [`Lease`], [`Lock`] and [`Observer`]. They
 //! need a tokio runtime. The repository's `examples` directory has complete programs.
 
+mod auth;
 mod keys;
 mod lease;
 mod lock;
+mod login;
 mod monitoring;
 mod options;
 mod watch;
@@ -17,6 +19,7 @@ pub use crate::storage::certificates::CertificatePaths;
 pub use keys::{Deleted, Scan, Written};
 pub use lease::Lease;
 pub use lock::{Lock, Observer};
+pub use login::Login;
 pub use monitoring::{diagnostics, node_history};
 pub use options::ConnectOptions;
 pub use watch::Watcher;
@@ -195,6 +198,19 @@ impl Client {
                     last_error = Some(error.clone());
                     ClientError::Api(error)
                 }
+                // A new connection logs in again.
+                Attempt::Response(Err(error)) if self.can_log_in_after(&error) => {
+                    self.connection = None;
+                    // The session may have cached the refusal.
+                    if let Request::Write { session, .. } = &mut request
+                        && uses_own_session
+                        && !in_doubt
+                    {
+                        *session = None;
+                    }
+                    last_error = Some(error.clone());
+                    ClientError::Api(error)
+                }
                 Attempt::Response(Err(error)) if is_transient(&error) => {
                     in_doubt |= is_write && error == Error::OutcomeUnknown;
                     last_error = Some(error.clone());
@@ -251,6 +267,12 @@ impl Client {
     pub fn fork(&self) -> Self {
         let (current, cluster, options) = (self.current, self.cluster, self.options.clone());
         Self { current, cluster, options, ..Self::new(self.addresses.clone(), self.timeout) }
+    }
+
+    /// Whether `error` says that the log-in is missing or over, and this client has credentials.
+    fn can_log_in_after(&self, error: &Error) -> bool {
+        self.options.login.is_some()
+            && matches!(error, Error::Auth { reason } if reason.needs_login())
     }
 
     /// How long to wait for a node's response before trying another node.
@@ -422,7 +444,10 @@ pub async fn welcome(
     timeout: Duration,
 ) -> Result<Welcome, ClientError> {
     let deadline = Instant::now() + timeout;
-    Ok(Connection::open(address, options, None, Encoding::Binary, deadline, timeout).await?.welcome)
+    let options = ConnectOptions { login: None, ..options.clone() };
+    Ok(Connection::open(address, &options, None, Encoding::Binary, deadline, timeout)
+        .await?
+        .welcome)
 }
 
 impl Connection {
@@ -450,7 +475,14 @@ impl Connection {
             let dial = Self::dial(address, *socket_addr, options, cluster, form);
             match timeout(dial_timeout, dial).await {
                 Ok(Ok((socket, Frame::Welcome(welcome)))) => {
-                    return Ok(Self { socket, welcome, last_id: 0 });
+                    let mut connection = Self { socket, welcome, last_id: 0 };
+                    if let Some(login) = &options.login {
+                        // Hashing a password takes a while, but a hung node must leave time for others.
+                        let patience = connect_timeout.max(remaining() / 2).min(remaining());
+                        let logged_in = timeout(patience, connection.log_in(address, login)).await;
+                        logged_in.map_err(|_| unreachable(address, "the log-in timed out"))??;
+                    }
+                    return Ok(connection);
                 }
                 Ok(Ok((_, Frame::Goodbye(error)))) => return Err(ClientError::Api(error)),
                 Ok(Ok(_)) => return Err(unreachable(address, "unexpected handshake response")),

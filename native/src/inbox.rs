@@ -6,6 +6,7 @@ use raft_core::error::Error;
 use raft_core::id::{NodeId, Ticket};
 use raft_core::replica::{Envelope, JobResult};
 use raft_core::request::{Request, Response};
+use raft_core::store::auth::Caller;
 use raft_core::store::watch::{WatchRequest, WatchResponse};
 use raft_core::wal::Snapshot;
 use std::sync::Arc;
@@ -40,6 +41,8 @@ pub enum Inbound {
     Peer(Vec<Envelope>),
     /// Requests from one client.
     Client {
+        /// Who sent them.
+        caller: Caller,
         /// Each request with the id that the client chose for it.
         requests: Vec<(u64, Request)>,
         /// Receives the responses.
@@ -53,7 +56,7 @@ pub enum Inbound {
         responses: mpsc::UnboundedSender<WatchResponse>,
     },
     /// A message on a watch stream.
-    Watch(Ticket, WatchRequest),
+    Watch(Ticket, Caller, WatchRequest),
     /// A job of the replica has finished.
     JobDone(JobResult),
     /// The result of loading the node's snapshot at startup.
@@ -143,22 +146,22 @@ impl Inbox {
         }
     }
 
-    /// Opens a watch stream.
-    pub async fn open_watch_stream(&self) -> WatchStream {
+    /// Opens a watch stream whose watches belong to `caller`.
+    pub async fn open_watch_stream(&self, caller: Caller) -> WatchStream {
         static NEXT_STREAM: AtomicU64 = AtomicU64::new(0);
         let stream = Ticket(NEXT_STREAM.fetch_add(1, Ordering::Relaxed));
         let (sender, responses) = mpsc::unbounded_channel();
         self.send(Inbound::OpenWatchStream { stream, responses: sender }).await;
-        WatchStream { inbox: self.clone(), stream, responses, consumed_bytes: 0 }
+        WatchStream { inbox: self.clone(), stream, caller, responses, consumed_bytes: 0 }
     }
 
     /// Sends one request and waits for its response.
     ///
     /// # Errors
     /// The replica's error, or [`Error::OutcomeUnknown`] if the driver stops before it responds.
-    pub async fn call(&self, request: Request) -> Response {
+    pub async fn call(&self, caller: Caller, request: Request) -> Response {
         let (replies, mut responses) = mpsc::channel(1);
-        self.send(Inbound::Client { requests: vec![(0, request)], replies }).await;
+        self.send(Inbound::Client { caller, requests: vec![(0, request)], replies }).await;
         responses.recv().await.map_or(Err(Error::OutcomeUnknown), |(_, response)| response)
     }
 }
@@ -171,6 +174,8 @@ impl Inbox {
 pub struct WatchStream {
     inbox: Inbox,
     stream: Ticket,
+    /// Who creates the next watches.
+    pub caller: Caller,
     responses: mpsc::UnboundedReceiver<WatchResponse>,
     /// The size of the responses that have been received but not yet acknowledged.
     consumed_bytes: usize,
@@ -179,7 +184,7 @@ pub struct WatchStream {
 impl WatchStream {
     /// Sends a `Create`, `Cancel` or `Progress` request.
     pub async fn send(&self, request: WatchRequest) {
-        self.inbox.send(Inbound::Watch(self.stream, request)).await;
+        self.inbox.send(Inbound::Watch(self.stream, self.caller.clone(), request)).await;
     }
 
     /// The number of responses that wait to be received.
@@ -202,7 +207,7 @@ impl WatchStream {
 
 impl Drop for WatchStream {
     fn drop(&mut self) {
-        let close = Inbound::Watch(self.stream, WatchRequest::Close);
+        let close = Inbound::Watch(self.stream, self.caller.clone(), WatchRequest::Close);
         if let Err(mpsc::error::TrySendError::Full(close)) = self.inbox.clients.try_send(close)
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
@@ -220,7 +225,7 @@ mod tests {
     #[test]
     fn peer_input_overtakes_a_full_queue_of_clients() {
         let (inbox, mut inputs) = Inbox::new(Timing::default(), Limits::default());
-        let client = || Inbound::Watch(Ticket(0), WatchRequest::Close);
+        let client = || Inbound::Watch(Ticket(0), Caller::Anonymous, WatchRequest::Close);
         while inbox.send(client()).now_or_never().is_some() {}
         assert!(inbox.send(Inbound::Peer(Vec::new())).now_or_never().is_some());
         let mut batch = Vec::new();

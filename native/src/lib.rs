@@ -34,6 +34,7 @@ pub mod inbox;
 pub mod metrics;
 pub mod net;
 pub mod node;
+pub mod password;
 pub mod storage;
 pub mod throttle;
 pub mod transport;

@@ -44,6 +44,7 @@ use raft_core::id::Incarnation;
 use raft_core::raft::membership::{Configuration, Member};
 use raft_core::replica::Replica;
 use raft_core::request::Request;
+use raft_core::store::auth::Caller;
 use raft_core::telemetry::bundle::NodeSettings;
 use raft_core::wal::{SEGMENT_BYTES, Wal};
 use resources::MemoryPlan;
@@ -335,7 +336,7 @@ fn join_or_interrupt(writer: JoinHandle<()>) -> bool {
 /// Transfers leadership before shutdown (thesis §3.10), which spares the cluster an election
 /// timeout.
 async fn transfer_leadership(node: &LocalNode) {
-    let transfer = node.inbox.call(Request::Transfer { to: None });
+    let transfer = node.inbox.call(Caller::Node, Request::Transfer { to: None });
     let _ = timeout(node.inbox.timing().election_timeout_max, transfer).await;
 }
 

@@ -26,6 +26,7 @@ use crate::metrics::Metrics;
 use crate::net::tls::NodeTls;
 use crate::storage::identity::Identity;
 use raft_core::id::{NodeId, StartId, Term};
+use raft_core::store::auth::Auth;
 use raft_core::store::command::CLUSTER_VERSION_MAX;
 use raft_core::telemetry::bundle::NodeSettings;
 use raft_core::wire::VERSION;
@@ -102,6 +103,8 @@ pub struct LocalNode {
     pub disk_free_bytes: watch::Sender<Option<u64>>,
     /// The cluster version as of the last applied entry. Peers must support it.
     pub cluster_version: AtomicU32,
+    /// The users and roles as of the last applied entry.
+    pub auth: watch::Sender<Auth>,
     /// The current term and leader.
     pub leadership: watch::Sender<Leadership>,
     /// Whether the node has data, but is not a member and has no leader. Its state then stays stale
@@ -137,6 +140,7 @@ impl LocalNode {
             quota_bytes: None,
             disk_free_bytes: watch::Sender::default(),
             cluster_version: AtomicU32::new(0),
+            auth: watch::Sender::default(),
             leadership: watch::Sender::default(),
             is_removed: watch::Sender::default(),
             data_loss: SetOnce::new(),

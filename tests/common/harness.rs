@@ -24,6 +24,8 @@ pub(crate) struct Cluster {
     /// Extra command-line flags for every node.
     flags: Vec<String>,
     has_tls: bool,
+    /// The `NAME:PASSWORD` with which `raft-cli` logs in.
+    user: Option<String>,
     _ports: Vec<ClaimedPort>,
     nodes: Vec<Option<Node>>,
 }
@@ -67,6 +69,7 @@ impl Cluster {
             initial_members,
             flags: Vec::new(),
             has_tls: false,
+            user: None,
             _ports: ports,
             nodes: (0..nodes).map(|_| None).collect(),
         }
@@ -245,9 +248,20 @@ impl Cluster {
         &self,
         arguments: impl IntoIterator<Item = A>,
     ) -> CommandOutput {
-        let mut command = cli_command();
-        command.envs(self.has_tls.then(|| ("RAFT_CERTS_DIR", self.certs_dir())));
-        CommandOutput::run(command.env("RAFT_CLUSTER", self.list()).args(arguments))
+        CommandOutput::run(cli_command().envs(self.environment()).args(arguments))
+    }
+
+    /// Makes [`Cluster::cli`] log in with `NAME:PASSWORD`.
+    pub(crate) fn log_in_as(&mut self, user: &str) {
+        self.user = Some(user.to_owned());
+    }
+
+    /// The variables with which `raft-cli` reaches this cluster.
+    pub(crate) fn environment(&self) -> Vec<(&'static str, std::ffi::OsString)> {
+        let mut variables = vec![("RAFT_CLUSTER", self.list().into())];
+        variables.extend(self.has_tls.then(|| ("RAFT_CERTS_DIR", self.certs_dir().into())));
+        variables.extend(self.user.as_ref().map(|user| ("RAFT_USER", user.into())));
+        variables
     }
 
     /// Returns the output of all running nodes, for failure messages.
@@ -311,7 +325,7 @@ pub(crate) fn join_command(id: u64, join: &str, listen: &str, data_dir: &Path) -
 /// Returns a `raft-cli` command with no flags.
 pub(crate) fn cli_command() -> Command {
     let mut command = Command::new(binary("raft-cli"));
-    for name in ["CLUSTER", "CERTS_DIR", "CA_FILE", "CERT_FILE", "KEY_FILE"] {
+    for name in ["CLUSTER", "CERTS_DIR", "CA_FILE", "CERT_FILE", "KEY_FILE", "USER", "PASSWORD"] {
         command.env_remove(format!("RAFT_{name}"));
     }
     command

@@ -31,8 +31,6 @@ def check(*argv):
 
 
 def differ(options):
-    from differ import AREAS  # Needs grpcio, which the tour does not.
-    areas = [f"--only={area}" for area in AREAS if area != "auth"]
     for role, offset in ("the leader", 0), ("a follower", 1):
         print(f"Comparing etcd with {role}, {options.seeds} seeds", flush=True)
         with cluster() as store:
@@ -40,7 +38,7 @@ def differ(options):
             reference.start(0)
             candidate = store.addresses[(store.leader() + offset) % 3]
             check(*PYTHON, HERE / "differ.py", "--reference", reference.addresses[0],
-                  "--candidate", candidate, f"--seeds=1..{options.seeds}", *areas)
+                  "--candidate", candidate, f"--seeds=1..{options.seeds}")
 
 
 def etcdctl(_):

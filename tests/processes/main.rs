@@ -1,5 +1,6 @@
 //! Integration tests with real `raft-kv` and `raft-cli` processes, sockets and files.
 
+mod auth;
 mod bench;
 mod bulk;
 mod cli;

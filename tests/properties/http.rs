@@ -9,7 +9,6 @@ use raft_core::id::{ClusterId, Incarnation, NodeId, StartId, Ticket};
 use raft_core::raft::disk::Durable;
 use raft_core::raft::membership::Member;
 use raft_core::replica::{Input, Replica};
-use raft_core::store::auth::Caller;
 use raft_core::time::Instant;
 use raft_core::wire::{Frame, Hello, VERSION};
 use raft_native::api::Api;
@@ -226,11 +225,11 @@ async fn drive(mut replica: Replica, inbound: &mut tokio::sync::mpsc::Receiver<I
             let Some(write) = effects.write else { break };
             replica.step(now, Input::Persisted(write.seq));
         }
-        if let Some(Inbound::Client { requests, replies }) = inbound.recv().await {
+        if let Some(Inbound::Client { caller, requests, replies }) = inbound.recv().await {
             for (number, (id, request)) in (0..).zip(requests) {
                 let ticket = Ticket(next << 32 | number);
                 pending.insert(ticket, (id, replies.clone()));
-                replica.step(now, Input::Client { ticket, caller: Caller::Anonymous, request });
+                replica.step(now, Input::Client { ticket, caller: caller.clone(), request });
             }
         }
     }

@@ -56,6 +56,12 @@ pub enum Caller {
         /// caller is refused once the user has another password.
         password_revision: Option<u64>,
     },
+    /// A client that was admitted only so that it can log in, and has not. It may do nothing, even
+    /// if authentication is turned off while its connection is open.
+    Untrusted {
+        /// Whether it has presented an invalid token.
+        has_token: bool,
+    },
 }
 
 impl Caller {
@@ -72,7 +78,9 @@ impl Caller {
 impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Anonymous | Self::Unverified => write!(f, "an anonymous client"),
+            Self::Anonymous | Self::Unverified | Self::Untrusted { .. } => {
+                write!(f, "an anonymous client")
+            }
             Self::Node => write!(f, "a node"),
             Self::User { name, .. } => write!(f, "user {name:?}"),
         }

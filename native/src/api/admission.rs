@@ -1,9 +1,11 @@
 //! Which connections a node with TLS serves.
 
+use crate::api::auth::Remote;
 use crate::api::{Api, page};
 use crate::net::tls::{RemoteCertificate, Stream};
 use crate::transport::PEER_PATH;
 use raft_core::error::Error;
+use std::net::IpAddr;
 
 /// What the handshake of a connection has established.
 #[derive(Clone, Debug)]
@@ -18,6 +20,17 @@ impl Channel {
     /// Describes an accepted connection.
     pub fn of(stream: &Stream) -> Self {
         if stream.is_encrypted() { Self::Tls(stream.remote_certificate()) } else { Self::Plaintext }
+    }
+
+    /// Describes the client at `ip` for authentication.
+    pub fn remote(&self, api: &Api, ip: IpAddr) -> Remote {
+        let certificate = self.certificate();
+        Remote {
+            ip,
+            certificate_name: certificate.and_then(RemoteCertificate::name).map(Into::into),
+            is_server: certificate.is_some_and(RemoteCertificate::has_server_usage),
+            must_log_in: matches!(self, Self::Tls(None)) && !api.allow_anonymous,
+        }
     }
 
     /// The client's verified certificate.
@@ -58,9 +71,10 @@ pub fn check(api: &Api, channel: &Channel, path: &str) -> Result<(), Error> {
     Err(Error::Denied { reason: reason.to_owned() })
 }
 
-/// Whether a TLS client that presents no certificate may make requests.
+/// Whether a TLS client that presents no certificate may make requests. While authentication is
+/// on, it can log in instead.
 fn serves_clients_without_certificate(api: &Api) -> bool {
-    api.allow_anonymous
+    api.allow_anonymous || api.node.auth.borrow().is_enabled()
 }
 
 /// Whether `path` is a health probe, the version or a file of the page. They reveal no data.

@@ -31,6 +31,7 @@ mod watch;
 pub use gateway::calls;
 
 use crate::api::Api;
+use crate::api::auth::Remote;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
@@ -39,6 +40,7 @@ use axum::routing::post;
 use backend::{Backend, requires_leader};
 use framing::{EncodedStream, MESSAGE_BYTES_MAX};
 use raft_core::error::Error;
+use raft_core::store::auth::Caller;
 use raft_etcd_api::etcdserverpb::auth_server::AuthServer;
 use raft_etcd_api::etcdserverpb::cluster_server::ClusterServer;
 use raft_etcd_api::etcdserverpb::kv_server::KvServer;
@@ -62,7 +64,7 @@ pub fn router(api: Arc<Api>) -> Router {
         ($($server:ident),*) => {
             Router::new()$(.merge(service(
                 backend.clone(),
-                $server::new(backend.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
+                |backend| $server::new(backend).max_decoding_message_size(MESSAGE_BYTES_MAX),
             )))*
         };
     }
@@ -77,7 +79,9 @@ pub fn router(api: Arc<Api>) -> Router {
         AuthServer,
         HealthServer
     );
-    gateway::router(grpc.clone()).merge(grpc).merge(health::router(backend))
+    gateway::router(grpc.clone())
+        .merge(grpc)
+        .merge(health::router(Backend { caller: Caller::Node, ..backend }))
 }
 
 /// The response to a gRPC call that is rejected before it is routed.
@@ -85,8 +89,8 @@ pub fn rejection(error: Error) -> Response {
     errors::status(error).into_http()
 }
 
-/// Routes the calls of one gRPC service.
-fn service<S>(backend: Backend, mut server: S) -> Router
+/// Routes the calls of one gRPC service. Each call gets a server that acts as its caller.
+fn service<S>(backend: Backend, server: fn(Backend) -> S) -> Router
 where
     S: Service<Request, Response = Response<tonic::body::Body>, Error = Infallible>,
     S: NamedService + Clone + Send + Sync + 'static,
@@ -99,6 +103,16 @@ where
         if requires_leader(request.headers()) && backend.leader().is_none() {
             return errors::no_leader().into_http();
         }
+        let remote = Remote::of(request.extensions());
+        let caller = if S::NAME == HealthServer::<Backend>::NAME {
+            Ok(remote.caller())
+        } else {
+            backend.api.auth.identify(request.headers(), remote).await
+        };
+        let mut server = match caller {
+            Ok(caller) => server(Backend { caller, ..backend }),
+            Err(error) => return rejection(error),
+        };
         let (request, _charge) = framing::check_request(request);
         // A generated server is always ready.
         let Ok(response) = server.call(request).await;

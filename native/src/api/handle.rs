@@ -10,6 +10,7 @@ use crate::transport::LocalNode;
 use raft_core::error::Error;
 use raft_core::id::{ClientId, Index, Sequence};
 use raft_core::request::{Consistency, Request, Response};
+use raft_core::store::auth::Caller;
 use raft_core::store::command::{Read, Session, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -41,8 +42,8 @@ impl Handle {
     ///
     /// # Errors
     /// The store's error, or the last retriable one if the timeout has passed.
-    pub async fn read(&self, read: Read, consistency: Consistency) -> Response {
-        self.retry(|_| Request::Read { read: read.clone(), consistency }).await
+    pub async fn read(&self, caller: &Caller, read: Read, consistency: Consistency) -> Response {
+        self.retry(caller, |_| Request::Read { read: read.clone(), consistency }).await
     }
 
     /// Executes a write exactly once.
@@ -50,7 +51,7 @@ impl Handle {
     /// # Errors
     /// The store's error. If the timeout has passed, [`Error::OutcomeUnknown`], or a retriable
     /// error if no attempt can have been executed.
-    pub async fn write(&self, write: Write) -> Response {
+    pub async fn write(&self, caller: &Caller, write: Write) -> Response {
         let mut session = self.take_session();
         let request = |may_be_executed: bool| {
             // Until an attempt may have been executed, the session can count as newly opened.
@@ -59,7 +60,7 @@ impl Handle {
             }
             Request::Write { session: Some(session), write: write.clone(), count_replicas: false }
         };
-        let response = self.retry(request).await;
+        let response = self.retry(caller, request).await;
         // A higher sequence number also fences any attempt that is still in flight.
         session.sequence = session.sequence.next();
         self.idle_sessions.lock().unwrap_or_else(PoisonError::into_inner).push(session);
@@ -67,11 +68,11 @@ impl Handle {
     }
 
     /// Opens a watch stream. Like a read, it waits for a node that is still loading or catching up.
-    pub async fn watch(&self) -> WatchStream {
+    pub async fn watch(&self, caller: &Caller) -> WatchStream {
         // A node accepts watches as soon as it serves local reads. If the wait times out, the
         // stream's first watch is rejected with the reason.
-        let _ = self.read(Read::Get { key: "\0".into() }, Consistency::Local).await;
-        self.node.inbox.open_watch_stream().await
+        let _ = self.read(&Caller::Node, Read::Get { key: "\0".into() }, Consistency::Local).await;
+        self.node.inbox.open_watch_stream(caller.clone()).await
     }
 
     fn take_session(&self) -> Session {
@@ -85,14 +86,14 @@ impl Handle {
 
     /// Sends the request until it has a definite result. `request` is told whether an earlier
     /// attempt may have been executed.
-    async fn retry(&self, mut request: impl FnMut(bool) -> Request) -> Response {
+    async fn retry(&self, caller: &Caller, mut request: impl FnMut(bool) -> Request) -> Response {
         let deadline = Instant::now() + self.timeout;
         let mut may_be_executed = false;
         loop {
             let leadership = *self.node.leadership.borrow();
             let request = request(may_be_executed);
             let is_write = matches!(request, Request::Write { .. });
-            let call = self.node.inbox.call(request);
+            let call = self.node.inbox.call(caller.clone(), request);
             // The replica limits how long a read waits for a quorum, and a large one must finish.
             let response = if is_write {
                 timeout_at(deadline, call).await.unwrap_or(Err(Error::OutcomeUnknown))
@@ -109,6 +110,13 @@ impl Handle {
                 Error::OutcomeUnknown => RETRY_DELAY,
                 Error::SessionExpired if !may_be_executed => RETRY_DELAY,
                 Error::SessionExpired | Error::DiskFull | Error::Diverged if may_be_executed => {
+                    return Err(Error::OutcomeUnknown);
+                }
+                // The driver refuses an unknown caller without asking the session's cache.
+                Error::Auth { .. }
+                    if may_be_executed
+                        && self.node.auth.borrow().require_login(caller).is_err() =>
+                {
                     return Err(Error::OutcomeUnknown);
                 }
                 error => return Err(error),

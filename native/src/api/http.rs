@@ -10,6 +10,7 @@ mod watch;
 
 pub use body::discard_request;
 
+use crate::api::auth::{self, Remote};
 use crate::api::{Api, monitoring, page};
 use axum::Router;
 use axum::body::Body;
@@ -17,12 +18,14 @@ use axum::extract::State;
 use axum::routing::{MethodRouter, any, get};
 use body::read_request;
 use hyper::header::{self, HeaderMap, HeaderValue};
+use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode, Uri};
 use query::unescape;
 use raft_core::bytes::Bytes;
-use raft_core::error::Error;
+use raft_core::error::{AuthError, Error};
 use raft_core::raft::readiness::NotReady;
 use raft_core::request::{self, Consistency, Reply};
+use raft_core::store::auth::Caller;
 use raft_core::store::command::Read;
 use response::{
     HttpResponse, content, error_response, json, not_allowed, or_rejection, unexpected,
@@ -45,6 +48,7 @@ pub fn router(api: Arc<Api>) -> Router {
         .route("/v1/kv/{*key}", any(serve_key))
         .route("/v1/watch/", read_only(get(serve_watch)))
         .route("/v1/watch/{*key}", read_only(get(serve_watch)))
+        .route("/v1/login", any(log_in))
         .route("/v1/status", read_only(get(status)))
         .route("/metrics", read_only(get(metrics)))
         .route("/livez", read_only(get(liveness)))
@@ -88,7 +92,8 @@ fn key_of(uri: &Uri) -> Result<Bytes, Error> {
 async fn serve_key(State(api): State<Arc<Api>>, request: Request<Body>) -> HttpResponse {
     let response = async {
         let (head, body) = read_request(request, api.node.inbox.limits().request_bytes_max).await?;
-        keys::serve(&api, key_of(&head.uri)?, &head, body).await
+        let caller = identify(&api, &head).await?;
+        keys::serve(&api, &caller, key_of(&head.uri)?, &head, body).await
     };
     or_rejection(response.await)
 }
@@ -96,21 +101,60 @@ async fn serve_key(State(api): State<Arc<Api>>, request: Request<Body>) -> HttpR
 async fn serve_watch(State(api): State<Arc<Api>>, request: Request<Body>) -> HttpResponse {
     let response = async {
         let (head, _) = read_request(request, api.node.inbox.limits().request_bytes_max).await?;
-        watch::serve(&api, key_of(&head.uri)?, &head).await
+        let caller = identify(&api, &head).await?;
+        watch::serve(&api, &caller, key_of(&head.uri)?, &head).await
     };
     or_rejection(response.await)
 }
 
-async fn status(State(api): State<Arc<Api>>) -> HttpResponse {
-    let reply = api.node.inbox.call(request::Request::Status).await;
-    or_rejection(reply.and_then(|reply| match reply {
-        Reply::Status(status) => Ok(json(StatusCode::OK, &status)),
-        reply => Err(unexpected(&reply)),
-    }))
+async fn identify(api: &Api, head: &Parts) -> Result<Caller, Error> {
+    api.auth.identify(&head.headers, Remote::of(&head.extensions)).await
 }
 
-async fn metrics(State(api): State<Arc<Api>>) -> HttpResponse {
-    content(monitoring::CONTENT_TYPE, monitoring::metrics(api).await)
+/// Like [`identify`], for the pages that a node serves even before it has the cluster's users.
+async fn identify_observer(api: &Api, head: &Parts) -> Result<Caller, Error> {
+    match identify(api, head).await {
+        Err(Error::Incomplete) => Ok(Remote::of(&head.extensions).unverified()),
+        result => result,
+    }
+}
+
+/// `/v1/login`: exchanges Basic credentials for a token.
+async fn log_in(State(api): State<Arc<Api>>, request: Request<Body>) -> HttpResponse {
+    let response = async {
+        let (head, _) = read_request(request, api.node.inbox.limits().request_bytes_max).await?;
+        if head.method != Method::POST {
+            return Ok(not_allowed("POST"));
+        }
+        let credentials = auth::credentials(&head.headers).ok_or(AuthError::LoginRequired)?;
+        let (_, token) = api.auth.log_in(&credentials, Remote::of(&head.extensions)).await?;
+        let mut response = json(StatusCode::OK, &serde_json::json!({ "token": token }));
+        response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        Ok::<_, Error>(response)
+    };
+    or_rejection(response.await)
+}
+
+async fn status(State(api): State<Arc<Api>>, head: Parts) -> HttpResponse {
+    let response = async {
+        let caller = identify_observer(&api, &head).await?;
+        match api.node.inbox.call(caller, request::Request::Status).await? {
+            Reply::Status(status) => Ok(json(StatusCode::OK, &status)),
+            reply => Err(unexpected(&reply)),
+        }
+    };
+    or_rejection(response.await)
+}
+
+/// `/metrics` needs a log-in or any client certificate, so a scraper need not be a user.
+async fn metrics(State(api): State<Arc<Api>>, head: Parts) -> HttpResponse {
+    let response = async {
+        if Remote::of(&head.extensions).certificate_name.is_none() {
+            api.auth.require_login(&identify_observer(&api, &head).await?)?;
+        }
+        Ok(content(monitoring::CONTENT_TYPE, monitoring::metrics(api.clone()).await))
+    };
+    or_rejection(response.await)
 }
 
 /// The Content-Security-Policy of the page. It may run its own code and connect to any host, since
@@ -150,7 +194,8 @@ fn accepts_gzip(headers: &HeaderMap) -> bool {
 
 /// `/livez`: whether the driver loop responds.
 async fn liveness(State(api): State<Arc<Api>>) -> HttpResponse {
-    match timeout(PROBE_TIMEOUT, api.node.inbox.call(request::Request::Status)).await {
+    match timeout(PROBE_TIMEOUT, api.node.inbox.call(Caller::Node, request::Request::Status)).await
+    {
         Ok(Ok(_)) => json(StatusCode::OK, &serde_json::json!({ "live": true })),
         _ => {
             let reason = "the node is not responding; check its standard error";
@@ -168,9 +213,9 @@ async fn readiness(State(api): State<Arc<Api>>) -> HttpResponse {
     let inbox = &api.node.inbox;
     let read = Read::List { prefix: Bytes::new(), after: None, limit: 1, keys_only: true };
     let request = request::Request::Read { read, consistency: Consistency::Linearizable };
-    let read = timeout(PROBE_TIMEOUT, inbox.call(request)).await;
+    let read = timeout(PROBE_TIMEOUT, inbox.call(Caller::Node, request)).await;
     let Ok(Ok(Reply::Status(status))) =
-        timeout(PROBE_TIMEOUT, inbox.call(request::Request::Status)).await
+        timeout(PROBE_TIMEOUT, inbox.call(Caller::Node, request::Request::Status)).await
     else {
         return not_ready("the node does not respond; see /livez", &[]);
     };

@@ -18,6 +18,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use raft_core::raft::event::RoleName;
 use raft_core::request::{Reply, Request, Status};
+use raft_core::store::auth::Caller;
 use raft_core::telemetry::bundle::Diagnostics;
 use raft_core::telemetry::history::{Alarm, Cursor};
 use raft_core::wire::Frame;
@@ -71,7 +72,7 @@ pub async fn answer(api: &Arc<Api>, query: Query, encoding: Encoding) -> Option<
 
 /// The node's status, or `None` if the driver does not respond in time.
 async fn status(api: &Api) -> Option<Box<Status>> {
-    match timeout(STATUS_TIMEOUT, api.node.inbox.call(Request::Status)).await {
+    match timeout(STATUS_TIMEOUT, api.node.inbox.call(Caller::Node, Request::Status)).await {
         Ok(Ok(Reply::Status(status))) => Some(status),
         _ => None,
     }

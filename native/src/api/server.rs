@@ -8,6 +8,7 @@ mod body;
 mod stream;
 
 use crate::api::admission::{self, Channel};
+use crate::api::auth::Remote;
 use crate::api::http::response::{HttpResponse, rejection};
 use crate::api::websocket::{CLIENT_READ_BUFFER_BYTES, serve_client};
 use crate::api::{Api, etcd, http};
@@ -184,6 +185,7 @@ struct Connection {
     /// How many requests in a row were refused because too many were in flight.
     refusals: AtomicUsize,
     channel: Channel,
+    remote: Remote,
     /// Set once the connection may carry a response that takes unlimited time, such as a watch.
     has_streams: SetOnce<()>,
     /// Each request holds a receiver until its response has begun.
@@ -210,6 +212,7 @@ async fn negotiate(api: &Api, tcp: TcpStream) -> io::Result<(Stream, bool)> {
 /// Serves an accepted connection until it closes or is upgraded to WebSocket.
 async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: Arc<ConnectionPermit>) {
     let limits = &shared.api.limits;
+    let Ok(address) = stream.peer_addr() else { return };
     let negotiated = timeout(HANDSHAKE_TIMEOUT, negotiate(&shared.api, stream)).await;
     let Ok(Ok((stream, is_http2))) = negotiated else { return };
     let channel = Channel::of(&stream);
@@ -223,6 +226,7 @@ async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: Arc<Co
     let connection = Arc::new(Connection {
         shared: shared.clone(),
         permit,
+        remote: channel.remote(&shared.api, address.ip()),
         channel,
         refusals: AtomicUsize::new(0),
         has_streams: SetOnce::new_with(is_http2.then_some(())),
@@ -282,9 +286,7 @@ impl Connection {
         let (is_http2, is_grpc) = (request.version() == Version::HTTP_2, http::is_grpc(&request));
         let timer = self.shared.api.methods.start(&request);
         let mut request = request.map(Body::new);
-        if let Some(certificate) = self.channel.certificate() {
-            request.extensions_mut().insert(certificate.clone());
-        }
+        request.extensions_mut().insert(self.remote.clone());
         let usage = self.permit.usage().clone();
         request.extensions_mut().insert(usage.clone());
         let (admitted, size) = (self.admit(&request), request.body().size_hint());
@@ -415,7 +417,9 @@ impl Connection {
                 let connection = self.clone();
                 self.switch_protocols(request, config, move |socket| async move {
                     let api = &connection.shared.api;
-                    api.turns.run(serve_client(api, &connection.permit, socket)).await;
+                    api.turns
+                        .run(serve_client(api, &connection.permit, &connection.remote, socket))
+                        .await;
                 })
             }
             _ => return Ok(None),

@@ -10,6 +10,7 @@ mod turns;
 pub use turns::Turns;
 
 use crate::api::Api;
+use crate::api::auth::Remote;
 use crate::api::methods::Batch;
 use crate::api::monitoring::{self, Query};
 use crate::api::observers::{Subscription, next_report};
@@ -25,8 +26,9 @@ use futures_util::{FutureExt, SinkExt, StreamExt};
 use hashbrown::HashMap;
 use raft_core::error::Error;
 use raft_core::request::{Request, Response};
+use raft_core::store::auth::Caller;
 use raft_core::store::watch::{WatchRequest, WatchResponse};
-use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Frame};
+use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Credentials, Frame};
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,10 +88,15 @@ const WATCHER_SEND_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 pub const CLIENT_READ_BUFFER_BYTES: usize = 8 << 10;
 
 /// Serves a client connection, from the handshake until it closes.
-pub async fn serve_client(api: &Arc<Api>, permit: &ConnectionPermit, mut socket: Socket) {
+pub async fn serve_client(
+    api: &Arc<Api>,
+    permit: &ConnectionPermit,
+    remote: &Remote,
+    mut socket: Socket,
+) {
     let (error, encoding) = match handshake(api, &mut socket).await {
         Ok(encoding) => {
-            let mut connection = Connection::new(api, permit, encoding);
+            let mut connection = Connection::new(api, permit, remote, encoding);
             connection.renew_read_limit(&mut socket);
             loop {
                 match connection.run(&mut socket).await {
@@ -121,6 +128,9 @@ async fn handshake(api: &Api, socket: &mut Socket) -> Result<Encoding, Connectio
 struct Connection<'a> {
     api: &'a Arc<Api>,
     permit: &'a ConnectionPermit,
+    remote: &'a Remote,
+    /// Who the client is, or `None` before its first frame.
+    caller: Option<Caller>,
     /// Set while the client has requests in flight, watches or observes.
     in_use: Option<InUse>,
     keepalive: Interval,
@@ -154,17 +164,25 @@ enum Received {
     Request(u64, Request),
     Watch(WatchRequest),
     Query(Query),
+    LogIn(Credentials),
     Nothing,
 }
 
 impl<'a> Connection<'a> {
-    fn new(api: &'a Arc<Api>, permit: &'a ConnectionPermit, encoding: Encoding) -> Self {
+    fn new(
+        api: &'a Arc<Api>,
+        permit: &'a ConnectionPermit,
+        remote: &'a Remote,
+        encoding: Encoding,
+    ) -> Self {
         let mut keepalive = interval_at(Instant::now() + PING_INTERVAL, PING_INTERVAL);
         keepalive.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (replies, responses) = mpsc::channel(IN_FLIGHT_MAX);
         Self {
             api,
             permit,
+            remote,
+            caller: None,
             in_use: None,
             keepalive,
             unanswered_pings: 0,
@@ -220,6 +238,7 @@ impl<'a> Connection<'a> {
                     None => Err(ConnectionError::Closed("the watch stream ended".to_owned())),
                 },
                 report = next_report(&mut self.subscription) => {
+                    self.require_login()?;
                     let frame = Frame::StatusReport(Box::new(report));
                     let message = websocket::encode(&frame, self.encoding);
                     with_send_timeout(SEND_TIMEOUT, socket.send(message)).await
@@ -248,16 +267,24 @@ impl<'a> Connection<'a> {
         mut received: Option<Result<Message, tungstenite::Error>>,
     ) -> Result<(), ConnectionError> {
         let mut requests = Vec::with_capacity(BATCH_CAPACITY);
-        let mut query = None;
+        let (mut query, mut login) = (None, None);
+        if self.caller.is_none() {
+            self.caller = Some(self.api.auth.identify_connection(self.remote).await);
+        }
         self.read_at = std::time::Instant::now();
         let mut bytes = 0;
         let result = loop {
             bytes += message_bytes(&received);
             match self.read_request(socket, received) {
+                // Nodes ask each other for the configuration, and are not users.
+                Ok(Received::Request(id, Request::Status)) if self.remote.is_server => {
+                    self.submit(Caller::Node, vec![(id, Request::Status)]).await;
+                }
                 Ok(Received::Request(id, request)) => requests.push((id, request)),
                 Ok(Received::Watch(request)) => {
                     if self.watch.is_none() {
-                        self.watch = Some(self.api.node.inbox.open_watch_stream().await);
+                        self.watch =
+                            Some(self.api.node.inbox.open_watch_stream(self.caller()).await);
                     }
                     if let Some(watch) = &self.watch {
                         watch.send(request).await;
@@ -266,6 +293,10 @@ impl<'a> Connection<'a> {
                 }
                 Ok(Received::Query(received)) => {
                     query = Some(received);
+                    break Ok(());
+                }
+                Ok(Received::LogIn(credentials)) => {
+                    login = Some(credentials);
                     break Ok(());
                 }
                 Ok(Received::Nothing) => {}
@@ -282,8 +313,10 @@ impl<'a> Connection<'a> {
         // Requests before an error are still valid. For a new observer, an empty batch wakes the
         // driver so that it publishes the first report.
         if !requests.is_empty() || self.subscription.is_some() {
-            let replies = self.replies.clone();
-            self.api.node.inbox.send(Inbound::Client { requests, replies }).await;
+            self.submit(self.caller(), requests).await;
+        }
+        if let Some(credentials) = login {
+            self.log_in(socket, credentials).await?;
         }
         if let Some(query) = query
             && let Some(message) = monitoring::answer(self.api, query, self.encoding).await
@@ -295,6 +328,38 @@ impl<'a> Connection<'a> {
             with_send_timeout(self.send_timeout(), sending).await?;
         }
         result
+    }
+
+    async fn submit(&self, caller: Caller, requests: Vec<(u64, Request)>) {
+        let replies = self.replies.clone();
+        self.api.node.inbox.send(Inbound::Client { caller, requests, replies }).await;
+    }
+
+    /// No further frame is read meanwhile, so a client need not wait for the response.
+    async fn log_in(
+        &mut self,
+        socket: &mut Socket,
+        credentials: Credentials,
+    ) -> Result<(), ConnectionError> {
+        let (caller, result) = match self.api.auth.log_in(&credentials, self.remote).await {
+            Ok((caller, token)) => (caller, Ok(token)),
+            Err(error) => (self.remote.unverified(), Err(error)),
+        };
+        if let Some(watch) = &mut self.watch {
+            watch.caller = caller.clone();
+        }
+        self.caller = Some(caller);
+        let message = websocket::encode(&Frame::LoggedIn(result), self.encoding);
+        with_send_timeout(self.send_timeout(), socket.send(message)).await
+    }
+
+    fn caller(&self) -> Caller {
+        self.caller.clone().unwrap_or_else(|| self.remote.caller())
+    }
+
+    /// Guards the frames that do not reach the replica.
+    fn require_login(&self) -> Result<(), ConnectionError> {
+        self.api.auth.require_login(&self.caller()).map_err(ConnectionError::Protocol)
     }
 
     fn read_request(
@@ -340,15 +405,22 @@ impl<'a> Connection<'a> {
                 websocket::refund(socket, bytes);
                 Ok(Received::Watch(request))
             }
+            Some((Frame::LogIn(credentials), _)) => {
+                self.pings.count()?;
+                Ok(Received::LogIn(credentials))
+            }
             Some((Frame::GetHistory { since }, _)) => {
+                self.require_login()?;
                 websocket::refund(socket, bytes);
                 Ok(Received::Query(Query::History(since)))
             }
             Some((Frame::GetDiagnostics, _)) => {
+                self.require_login()?;
                 websocket::refund(socket, bytes);
                 Ok(Received::Query(Query::Diagnostics))
             }
             Some((Frame::Observe, _)) => {
+                self.require_login()?;
                 self.subscription =
                     Some(self.api.observers.subscribe().map_err(ConnectionError::Protocol)?);
                 self.renew_read_limit(socket);

@@ -2,7 +2,7 @@
 
 use super::connect::ConnectArgs;
 use super::values::{lease_id, node_id, revision, seconds, ttl};
-use super::{bench, bundle, certs, doctor, events, lease, lock, member, txn, watch};
+use super::{auth, bench, bundle, certs, doctor, events, lease, lock, member, txn, watch};
 use crate::error::StartupError;
 use crate::net::address::Addresses;
 use clap::error::ErrorKind;
@@ -28,11 +28,11 @@ Exit codes:
   0  done
   1  anything else, such as a rejected membership change
   2  usage: unknown flag, bad value
-  3  key or lease not found
+  3  key, lease, user or role not found
   4  condition failed
   5  no leader, no quorum or no node reachable: nothing was done
   6  outcome unknown: the request may or may not take effect
-  7  denied
+  7  denied: no log-in, a wrong password or a missing permission
   8  over a limit, overloaded, or the disk is full
   9  wrong cluster, node identity or version
 
@@ -247,6 +247,15 @@ pub(super) enum Command {
     /// List or change the cluster's members
     #[command(subcommand, after_help = member::EXAMPLES)]
     Member(member::Command),
+    /// Manage users
+    #[command(subcommand, after_help = auth::USER_EXAMPLES)]
+    User(auth::UserCommand),
+    /// Manage roles and their permissions on keys
+    #[command(subcommand, after_help = auth::ROLE_EXAMPLES)]
+    Role(auth::RoleCommand),
+    /// Turn authentication on or off
+    #[command(subcommand, after_help = auth::AUTH_EXAMPLES)]
+    Auth(auth::AuthCommand),
     /// Transfer leadership to another node
     #[command(after_help = TRANSFER_EXAMPLES)]
     Transfer {

@@ -1,6 +1,8 @@
 //! The flags that say how `raft-cli` connects to nodes.
 
-use crate::client::{CertificatePaths, ConnectOptions};
+use super::auth::UserArg;
+use super::error::CliError;
+use crate::client::{CertificatePaths, ConnectOptions, Login};
 use crate::net::tls::TlsError;
 use clap::Args;
 use std::path::PathBuf;
@@ -28,9 +30,19 @@ pub(super) struct ConnectArgs {
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE")]
     #[arg(env = "RAFT_KEY_FILE", hide_env_values = true)]
     key_file: Option<PathBuf>,
+
+    /// Log in as this user; the password may also come from RAFT_PASSWORD or a prompt
+    #[arg(long, global = true, help_heading = HEADING, value_name = "NAME[:PASSWORD]")]
+    #[arg(env = "RAFT_USER", hide_env_values = true, value_parser = UserArg::parse)]
+    user: Option<UserArg>,
 }
 
 impl ConnectArgs {
+    /// The credentials of `--user`. May ask for the password.
+    pub(super) fn login(&self) -> Result<Option<Login>, CliError> {
+        self.user.as_ref().filter(|user| !user.is_empty()).map(UserArg::login).transpose()
+    }
+
     /// Reads the files that the flags name.
     pub(super) fn options(&self) -> Result<ConnectOptions, TlsError> {
         if self.cert_file.is_some() != self.key_file.is_some() {

@@ -5,6 +5,7 @@ use super::output::{Output, print};
 use crate::client::{ClientError, ConnectOptions, Connection};
 use crate::net::websocket::{self, ConnectionError, Encoding, next_frame};
 use futures_util::SinkExt;
+use raft_core::error::Error;
 use raft_core::id::NodeId;
 use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::event::{Event, RoleName};
@@ -98,6 +99,12 @@ pub(super) async fn run(
                 let lines = view.lines(&report, all);
                 print_lines(start, &format!("node {node}"), &lines)?;
                 view.node = Some(node);
+            }
+            // After a log-in has ended, the next connection logs in again.
+            Update::Disconnected(ClientError::Api(Error::Auth { reason }))
+                if options.login.is_none() || !reason.needs_login() =>
+            {
+                return Err(ClientError::Api(reason.into()).into());
             }
             Update::Disconnected(failure) if view.state.set(ConnectionState::Disconnected) => {
                 let (code, message) = match failure {

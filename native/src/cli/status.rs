@@ -76,6 +76,13 @@ impl ClusterStatus {
         let mut this = Self { nodes: Vec::new() };
         let mut cluster = None;
         this.query(addresses, options, timeout, &mut cluster).await?;
+        let mut errors = this.nodes.iter().filter_map(|node| node.result.as_ref().err());
+        if this.most_recent().is_none()
+            && let Some(denial) =
+                errors.find(|it| matches!(it, ClientError::Api(Error::Auth { .. })))
+        {
+            return Err(denial.clone());
+        }
         let members: Vec<Member> = this.most_recent().map_or_else(Vec::new, |most_recent| {
             most_recent.configuration.members.values().cloned().collect()
         });

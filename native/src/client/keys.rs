@@ -126,7 +126,11 @@ impl Client {
 
     /// Reads the store's current revision.
     pub async fn revision(&mut self) -> Result<Revision, ClientError> {
-        Ok(self.range(revision_probe()).await?.revision)
+        let (read, consistency) = (revision_probe(), Consistency::Linearizable);
+        match self.request(Request::Read { read, consistency }).await? {
+            Reply::Txn(result) => Ok(result.revision),
+            reply => Err(ClientError::unexpected(&reply)),
+        }
     }
 
     /// Sets a key, and detaches it from its lease.
@@ -214,7 +218,7 @@ impl Client {
     }
 }
 
-/// The cheapest read that returns the store's revision.
-pub(super) fn revision_probe() -> Range {
-    Range { count_only: true, ..Range::new(KeyRange::Key("\0".into())) }
+/// A read that returns the store's revision and needs no permission on any key.
+pub(super) fn revision_probe() -> Read {
+    Read::Txn(Txn::default())
 }

@@ -1,5 +1,6 @@
 //! The settings with which a client connects to nodes.
 
+use super::Login;
 use crate::net::tls::{Connector, TlsError};
 use crate::storage::certificates::CertificatePaths;
 
@@ -8,6 +9,8 @@ use crate::storage::certificates::CertificatePaths;
 pub struct ConnectOptions {
     /// If set, connections use TLS.
     pub tls: Option<Connector>,
+    /// If set, connections log in. Otherwise the client certificate names the user, if any.
+    pub login: Option<Login>,
 }
 
 impl ConnectOptions {
@@ -33,6 +36,6 @@ impl ConnectOptions {
 
 impl From<Option<Connector>> for ConnectOptions {
     fn from(tls: Option<Connector>) -> Self {
-        Self { tls }
+        Self { tls, login: None }
     }
 }

@@ -11,7 +11,6 @@ use futures_util::SinkExt;
 use raft_core::error::Error;
 use raft_core::id::Revision;
 use raft_core::request::{Consistency, Request};
-use raft_core::store::command::Read;
 use raft_core::store::watch::{KeyChange, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
 use raft_core::wire::Frame;
 use std::sync::Arc;
@@ -185,6 +184,7 @@ impl Task {
                     match self.cursor.accept(response) {
                         Ok(changes) if changes.is_empty() => {}
                         Ok(changes) => self.sender.send(Ok(changes)).await.ok()?,
+                        Err(error) if self.client.can_log_in_after(&error) => return None,
                         Err(error) => return Some(error).filter(|error| !error.is_retriable()),
                     }
                     // The probe's response may be queued behind a backlog or a slow consumer.
@@ -204,7 +204,7 @@ impl Task {
 
 /// A request for a progress report, and a read that succeeds only at a node that is up to date.
 fn probe() -> [Frame; 2] {
-    let (read, consistency) = (Read::Range(revision_probe()), Consistency::Linearizable);
+    let (read, consistency) = (revision_probe(), Consistency::Linearizable);
     [
         Frame::Watch(WatchRequest::Progress { id: Some(ID) }),
         Frame::Request { id: 0, request: Request::Read { read, consistency } },

@@ -24,7 +24,8 @@ use crate::transport::probe::{PROBE_TIMEOUT, probe_peers};
 use futures_util::future::join_all;
 use raft_core::error::{ConfChangeError, Error};
 use raft_core::id::{ClusterId, Incarnation, NodeId, Process, StartId};
-use raft_core::raft::membership::Configuration;
+use raft_core::raft::membership::{Configuration, Member};
+use raft_core::wire::Welcome;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -202,8 +203,8 @@ impl KnownCluster {
 
 /// The cluster ids of the nodes at `addresses` that respond within the probe timeout.
 async fn cluster_ids(addresses: &[String], connect: &ConnectOptions) -> Vec<ClusterId> {
-    let statuses = addresses.iter().map(|address| client::status(address, connect, PROBE_TIMEOUT));
-    join_all(statuses).await.into_iter().flatten().map(|(welcome, _)| welcome.cluster).collect()
+    let welcomes = addresses.iter().map(|address| client::welcome(address, connect, PROBE_TIMEOUT));
+    join_all(welcomes).await.into_iter().flatten().map(|welcome| welcome.cluster).collect()
 }
 
 /// Fetches the cluster id and configuration from the first address that responds.
@@ -222,6 +223,19 @@ async fn fetch_configuration(
             }
             Err(client::ClientError::Api(error @ Error::Denied { .. })) => {
                 denial = Some(format!("cannot join at {address}: {error}"));
+            }
+            // Without TLS, a node cannot prove that it is one. It learns the other members from
+            // the leader that admits it.
+            Err(client::ClientError::Api(Error::Auth { .. })) => {
+                match client::welcome(address, connect, JOIN_TIMEOUT).await {
+                    Ok(Welcome { cluster, node: id, incarnation, .. }) => {
+                        let member = Member { id, address: address.clone(), incarnation };
+                        let mut configuration = Configuration::default();
+                        configuration.members.insert(id, member);
+                        return Ok((cluster, configuration));
+                    }
+                    Err(error) => reason = error.to_string(),
+                }
             }
             Err(client::ClientError::Api(error)) => reason = error.to_string(),
         }

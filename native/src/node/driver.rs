@@ -3,6 +3,7 @@
 //! One task owns the replica, so it needs no lock. Each iteration steps all queued inputs and then
 //! takes the effects once. That batches log writes and messages, so throughput grows with load.
 
+mod audit;
 mod batching;
 
 use crate::api::Api;
@@ -16,20 +17,24 @@ use crate::node::loader::SnapshotLoader;
 use crate::node::monitor::{Monitor, RequestKind};
 use crate::node::resources::QuotaLog;
 use crate::node::transcript::Transcript;
+use crate::password::random_bytes;
 use crate::storage::identity::Identity;
 use crate::storage::recovery::{RecoveryError, unsupported_error};
 use crate::storage::writer::{DiskState, WriterHandle, exit_on_disk_error};
 use crate::transport::links::Links;
 use crate::transport::{Leadership, LocalNode};
+use audit::Audit;
 use batching::Batcher;
 use hashbrown::HashMap;
-use raft_core::error::ConfChangeError;
+use raft_core::error::{ConfChangeError, Error};
 use raft_core::id::{Index, Ticket};
 use raft_core::raft::event::Event;
 use raft_core::raft::membership::{Configuration, Member};
 use raft_core::replica::{Effects, Input, Job, Replica};
 use raft_core::request::Reply;
-use raft_core::store::auth::Caller;
+use raft_core::request::Request;
+use raft_core::store::auth::{AuthChange, Caller, Secret};
+use raft_core::store::command::Write;
 use raft_core::store::watch::{WatchRequest, WatchResponse};
 use raft_core::telemetry::Collector;
 use std::future::{poll_fn, ready};
@@ -64,6 +69,7 @@ pub struct Driver {
     next_ticket: u64,
     next_report: PendingReport,
     batcher: Batcher,
+    audit: Audit,
     /// The request id and reply channel of each request in flight. The replica bounds their number
     /// and responds to every one.
     in_flight: HashMap<Ticket, (u64, Replies, RequestKind)>,
@@ -102,6 +108,7 @@ impl Driver {
             next_ticket: first_ticket,
             next_report: PendingReport::default(),
             batcher: Batcher::default(),
+            audit: Audit::default(),
             in_flight: HashMap::new(),
             watch_streams: HashMap::new(),
         };
@@ -208,18 +215,17 @@ impl Driver {
                         self.replica.step(now, Input::Peer(envelope));
                     }
                 }
-                Inbound::Client { requests, replies } => {
-                    self.batcher.add(now, (requests, replies));
+                Inbound::Client { caller, requests, replies } => {
+                    self.batcher.add(now, (requests, replies, caller));
                 }
                 Inbound::OpenWatchStream { stream, responses } => {
                     self.watch_streams.insert(stream, responses);
                 }
-                Inbound::Watch(stream, request) => {
+                Inbound::Watch(stream, caller, request) => {
                     if request == WatchRequest::Close {
                         self.watch_streams.remove(&stream);
                     }
-                    self.replica
-                        .step(now, Input::Watch { stream, caller: Caller::Anonymous, request });
+                    self.replica.step(now, Input::Watch { stream, caller, request });
                 }
                 Inbound::JobDone(result) => self.replica.step(now, Input::JobDone(result)),
                 Inbound::SnapshotLoaded(Ok(snapshot)) => self.replica.load_snapshot(*snapshot),
@@ -238,15 +244,35 @@ impl Driver {
                 Inbound::SnapshotLoaded(Err(_)) => {}
             }
         }
-        for (requests, replies) in self.batcher.take(now) {
-            for (id, request) in requests {
+        for (requests, replies, caller) in self.batcher.take(now) {
+            for (id, mut request) in requests {
+                if let Err(error) = self.admit(&caller, &mut request) {
+                    self.batcher.on_responses(now, 1);
+                    let _ = replies.try_send((id, Err(error)));
+                    continue;
+                }
                 let ticket = Ticket(self.next_ticket);
                 self.next_ticket = self.next_ticket.wrapping_add(1);
                 self.in_flight.insert(ticket, (id, replies.clone(), RequestKind::of(&request)));
-                self.replica
-                    .step(now, Input::Client { ticket, caller: Caller::Anonymous, request });
+                self.audit.on_request(ticket, &caller, &request);
+                self.replica.step(now, Input::Client { ticket, caller: caller.clone(), request });
             }
         }
+    }
+
+    /// Refuses a write whose caller is not logged in, because the store would refuse it only after
+    /// it had taken space in the log and a session. Also chooses the key for tokens, so that no
+    /// client knows it.
+    fn admit(&self, caller: &Caller, request: &mut Request) -> Result<(), Error> {
+        let Request::Write { write, .. } = request else { return Ok(()) };
+        if let Write::Auth(AuthChange::Enable { token_key }) = write {
+            *token_key = Secret::new(random_bytes::<32>());
+        }
+        // A node that is replaying its log may not know the user yet.
+        if caller.name().is_some() && !self.replica.has_complete_state() {
+            return Ok(());
+        }
+        Ok(self.replica.store().auth().require_login(caller)?)
     }
 
     /// Executes the replica's effects. Never blocks.
@@ -273,6 +299,7 @@ impl Driver {
             self.batcher.on_responses(now, reply.len());
         }
         for (ticket, mut response) in reply {
+            self.audit.on_response(ticket, &response);
             if let Ok(Reply::Status(status)) = &mut response {
                 status.resources = self.api.resources();
             }
@@ -331,12 +358,15 @@ impl Driver {
         }
     }
 
-    /// Shares the revisions, cluster version, term and leader with the connections.
+    /// Shares the revisions, cluster version, users, term and leader with the connections.
     fn publish_state(&self) {
         let store = self.replica.store();
         self.node.revision.store(store.revision().0, Ordering::Relaxed);
         self.node.compact_revision.store(store.compact_revision().0, Ordering::Relaxed);
         self.node.cluster_version.store(self.replica.cluster_version(), Ordering::Relaxed);
+        if self.node.auth.borrow().generation() != store.auth().generation() {
+            self.node.auth.send_replace(store.auth().clone());
+        }
         let raft = self.replica.raft();
         let leadership = Leadership { term: raft.term(), leader: raft.leader() };
         if *self.node.leadership.borrow() != leadership {

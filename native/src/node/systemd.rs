@@ -9,6 +9,7 @@
 use crate::transport::LocalNode;
 use raft_core::raft::readiness::NotReady;
 use raft_core::request::{Reply, Request, Status};
+use raft_core::store::auth::Caller;
 use sd_notify::NotifyState;
 use std::convert::Infallible;
 use std::future::pending;
@@ -37,7 +38,7 @@ pub(super) async fn report(node: &LocalNode) -> Infallible {
     let mut reporter = Reporter { grace, waiting_since: Some(Instant::now()), text: String::new() };
     loop {
         // The driver's loop answers this request, so the watchdog fires if that loop is stuck.
-        let response = node.inbox.call(Request::Status).await;
+        let response = node.inbox.call(Caller::Node, Request::Status).await;
         let mut lines = Vec::from_iter(watchdog.map(|_| NotifyState::Watchdog.to_string()));
         if let Ok(Reply::Status(status)) = response {
             lines.extend(reporter.lines(Instant::now(), &status.not_ready, describe(&status)));

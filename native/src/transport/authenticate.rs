@@ -16,6 +16,7 @@ use futures_util::stream::FuturesUnordered;
 use raft_core::error::Error;
 use raft_core::id::NodeId;
 use raft_core::request::{Reply, Request};
+use raft_core::store::auth::Caller;
 use raft_core::wire::PeerId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -58,7 +59,7 @@ pub async fn check_peer(
 
 /// The members of this node's configuration or, while it has none, those known at startup.
 async fn known_members(node: &LocalNode) -> BTreeMap<NodeId, String> {
-    match node.inbox.call(Request::Status).await {
+    match node.inbox.call(Caller::Node, Request::Status).await {
         Ok(Reply::Status(status)) if !status.configuration.members.is_empty() => {
             let members = status.configuration.members.into_values();
             members.map(|member| (member.id, member.address)).collect()

@@ -8,6 +8,7 @@ use futures_util::SinkExt;
 use raft_core::error::Error;
 use raft_core::id::{Index, NodeId, StartId};
 use raft_core::request::{Reply, Request};
+use raft_core::store::auth::Caller;
 use raft_core::wire::{Frame, Hello, PeerId, Welcome, negotiate};
 use std::sync::atomic::Ordering;
 use tokio::time::timeout;
@@ -96,7 +97,7 @@ impl LocalNode {
         version: u8,
         encoding: Encoding,
     ) -> Result<(), ConnectionError> {
-        let status = match self.inbox.call(Request::Status).await {
+        let status = match self.inbox.call(Caller::Node, Request::Status).await {
             Ok(Reply::Status(status)) => status,
             Ok(_) => return Err(ConnectionError::Protocol(Error::OutcomeUnknown)),
             Err(error) => return Err(ConnectionError::Protocol(error)),

@@ -60,6 +60,8 @@ impl Auth {
     /// Returns `None` if `caller` may do everything.
     fn restrictions(&self, caller: &Caller) -> Result<Option<Restricted<'_>>, AuthError> {
         let user = match caller {
+            Caller::Untrusted { has_token: false } => return Err(AuthError::LoginRequired),
+            Caller::Untrusted { has_token: true } => return Err(AuthError::InvalidToken),
             _ if !self.is_enabled() => return Ok(None),
             Caller::Node => return Ok(None),
             Caller::Anonymous => return Err(AuthError::LoginRequired),

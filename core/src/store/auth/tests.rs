@@ -110,6 +110,14 @@ fn log_in_ends_with_the_password() {
 }
 
 #[test]
+fn untrusted_client_gains_nothing_when_authentication_is_turned_off() {
+    let mut store = store_with(&[]);
+    change(&mut store, AuthChange::Disable);
+    assert_eq!(store.auth().require_root(&Caller::Anonymous), Ok(()));
+    assert!(store.auth().require_login(&Caller::Untrusted { has_token: false }).is_err());
+}
+
+#[test]
 fn cached_response_reveals_nothing_to_a_forged_retry() {
     let permissions = [(Access::ReadWrite, between("a", "b")), (Access::Write, between("w", "x"))];
     let (mut store, ann) = (store_with(&permissions), user("ann"));

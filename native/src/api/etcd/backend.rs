@@ -2,7 +2,7 @@
 
 use super::{errors, framing};
 use crate::api::{Api, reply_size};
-use crate::client::{Client, ClientError};
+use crate::client::{Client, ClientError, ConnectOptions, Login};
 use crate::inbox::WatchStream;
 use crate::net::limits::Usage;
 use axum::http::HeaderMap;
@@ -10,6 +10,7 @@ use futures_util::stream;
 use raft_core::error::{ConfChangeError, Error};
 use raft_core::id::{NodeId, Revision};
 use raft_core::request::{self, Consistency, Reply, Request};
+use raft_core::store::auth::Caller;
 use raft_core::store::command::{Read, Write};
 use raft_core::store::range::{Range, RangeResult};
 use raft_core::store::txn::{Txn, TxnResult};
@@ -41,6 +42,8 @@ pub(super) type Answer<T> = Result<Response<T>, Status>;
 #[derive(Clone, Debug)]
 pub(super) struct Backend {
     pub(super) api: Arc<Api>,
+    /// On whose behalf all requests are made.
+    pub(super) caller: Caller,
 }
 
 /// The sending end of a response stream.
@@ -67,7 +70,7 @@ pub(super) fn requires_leader(metadata: &HeaderMap) -> bool {
 
 impl Backend {
     pub(super) fn new(api: Arc<Api>) -> Self {
-        Self { api }
+        Self { api, caller: Caller::Untrusted { has_token: false } }
     }
 
     pub(super) fn leader(&self) -> Option<NodeId> {
@@ -96,7 +99,10 @@ impl Backend {
         let Api { handle, limits, node, .. } = &*self.api;
         let deadline = Instant::now() + node.inbox.timing().request_timeout;
         loop {
-            let reply = handle.read(read.clone(), consistency).await.map_err(errors::status)?;
+            let reply = handle
+                .read(&self.caller, read.clone(), consistency)
+                .await
+                .map_err(errors::status)?;
             let (bytes, bytes_max) =
                 (reply_size::total(&reply), limits.capacity().buffer_bytes_max);
             if bytes > bytes_max {
@@ -120,7 +126,7 @@ impl Backend {
     /// Executes a write, and waits until there is room for the response.
     pub(super) async fn try_write(&self, write: Write) -> request::Response {
         let Api { handle, limits, node, .. } = &*self.api;
-        let reply = handle.write(write).await?;
+        let reply = handle.write(&self.caller, write).await?;
         if let Reply::Txn(TxnResult { revision, succeeded, .. }) = reply {
             let (bytes, patience) =
                 (reply_size::total(&reply), node.inbox.timing().request_timeout);
@@ -160,14 +166,20 @@ impl Backend {
     }
 
     pub(super) async fn open_watch_stream(&self) -> WatchStream {
-        self.api.handle.watch().await
+        self.api.handle.watch(&self.caller).await
+    }
+
+    /// Checks that the caller is an administrator, for a call that the replica does not check.
+    pub(super) async fn require_root(&self) -> Result<(), Status> {
+        self.api.auth.require_root(&self.caller).await.map_err(errors::status)
     }
 
     /// This node's status, which needs no quorum.
     pub(super) async fn node_status(&self) -> Result<request::Status, Status> {
-        match self.api.node.inbox.call(Request::Status).await {
+        match self.api.node.inbox.call(self.caller.clone(), Request::Status).await {
             Ok(Reply::Status(status)) => Ok(*status),
             Ok(_) => Err(errors::unexpected_reply()),
+            Err(error @ Error::Auth { .. }) => Err(errors::status(error)),
             Err(_) => Err(errors::stopped()),
         }
     }
@@ -175,21 +187,25 @@ impl Backend {
     /// Executes a membership change or leadership transfer at the leader, at most once.
     pub(super) async fn call_leader(&self, request: Request) -> request::Response {
         use ConfChangeError::{InProgress, TermNotCommitted, TransferInProgress};
+        self.api.auth.require_root(&self.caller).await?;
         let inbox = &self.api.node.inbox;
-        match inbox.call(request.clone()).await {
+        match inbox.call(self.caller.clone(), request.clone()).await {
             Err(error) if error.is_retriable() => {}
             Err(Error::Refused { reason: InProgress | TermNotCommitted | TransferInProgress }) => {}
             response => return response,
         }
         // The request was not executed. The client library finds the leader and waits for its turn.
-        let Reply::Status(status) = inbox.call(Request::Status).await? else {
+        let Reply::Status(status) = inbox.call(self.caller.clone(), Request::Status).await? else {
             return Err(Error::NoQuorum);
         };
         let mut members: Vec<_> = status.configuration.members.into_values().collect();
         members.sort_by_key(|member| Some(member.id) != status.leader);
         let addresses = members.into_iter().map(|member| member.address).collect();
         let client = Client::new(addresses, inbox.timing().request_timeout);
-        match client.with_options(self.api.node.connect_options()).request(request).await {
+        // Without a log-in, the leader would take this node's certificate for the caller's.
+        let login = Some(Login::with_token(self.api.auth.token_for(&self.caller)));
+        let options = ConnectOptions { login, ..self.api.node.connect_options() };
+        match client.with_options(options).request(request).await {
             Ok(reply) => Ok(reply),
             Err(ClientError::Api(error)) => Err(error),
             Err(_) => Err(Error::NoQuorum),

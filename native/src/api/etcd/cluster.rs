@@ -9,6 +9,7 @@ use raft_core::id::{Incarnation, NodeId, Revision};
 use raft_core::raft::membership::{Change, Configuration, Goal, Member};
 use raft_core::request::{self, Consistency, Reply};
 use raft_core::store::command::Read;
+use raft_core::store::txn::Txn;
 use raft_etcd_api::etcdserverpb::{self as pb, cluster_server::Cluster};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -23,6 +24,8 @@ impl Cluster for Backend {
         &self,
         request: Request<pb::MemberAddRequest>,
     ) -> Answer<pb::MemberAddResponse> {
+        // Before the node contacts an address of the caller's choice.
+        self.require_root().await?;
         let request = request.into_inner();
         let new = self.identify(address(self.scheme(), &request.peer_ur_ls)?).await?;
         let (id, goal) = (new.id.0, if request.is_learner { Goal::Stay } else { Goal::Vote });
@@ -43,6 +46,7 @@ impl Cluster for Backend {
         &self,
         request: Request<pb::MemberUpdateRequest>,
     ) -> Answer<pb::MemberUpdateResponse> {
+        self.require_root().await?;
         let request = request.into_inner();
         let address = address(self.scheme(), &request.peer_ur_ls)?;
         let configuration = self.configuration(true).await?;
@@ -89,7 +93,7 @@ impl Backend {
     /// is reachable. Operators need the list most when there is none, so that is not an error.
     async fn configuration(&self, catch_up: bool) -> Result<Configuration, Status> {
         if catch_up && self.leader().is_some() {
-            let any_read = Read::Get { key: "any".into() };
+            let any_read = Read::Txn(Txn::default());
             let _ = timeout(CONTACT_TIMEOUT, self.read(any_read, Consistency::Linearizable)).await;
         }
         Ok(self.node_status().await?.configuration)

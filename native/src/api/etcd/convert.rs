@@ -47,12 +47,15 @@ pub(super) fn key(key: &[u8]) -> Result<Bytes, Status> {
 }
 
 pub(super) fn keys(start: &[u8], range_end: &[u8]) -> Result<KeyRange, Status> {
-    let start = key(start)?;
-    Ok(match range_end {
+    Ok(key_range(key(start)?, range_end))
+}
+
+pub(super) fn key_range(start: Bytes, range_end: &[u8]) -> KeyRange {
+    match range_end {
         [] => KeyRange::Key(start),
         [0] => KeyRange::From(start),
         end => KeyRange::Between { start, end: copied(end) },
-    })
+    }
 }
 
 pub(super) fn range(request: &pb::RangeRequest) -> Result<Range, Status> {

@@ -6,6 +6,7 @@
 use super::backend::REQUIRE_LEADER;
 use super::errors;
 use super::framing::MESSAGE_BYTES_MAX;
+use crate::api::auth::{Remote, TOKEN_HEADER};
 use crate::net::limits::Usage;
 use axum::Router;
 use axum::body::{Body, to_bytes};
@@ -102,9 +103,23 @@ const ROUTES: [(&str, &[(&str, &str)]); 8] = [
     (
         "etcdserverpb.Auth",
         &[
+            ("auth/enable", "AuthEnable"),
             ("auth/disable", "AuthDisable"),
             ("auth/status", "AuthStatus"),
             ("auth/authenticate", "Authenticate"),
+            ("auth/user/add", "UserAdd"),
+            ("auth/user/get", "UserGet"),
+            ("auth/user/list", "UserList"),
+            ("auth/user/delete", "UserDelete"),
+            ("auth/user/changepw", "UserChangePassword"),
+            ("auth/user/grant", "UserGrantRole"),
+            ("auth/user/revoke", "UserRevokeRole"),
+            ("auth/role/add", "RoleAdd"),
+            ("auth/role/get", "RoleGet"),
+            ("auth/role/list", "RoleList"),
+            ("auth/role/delete", "RoleDelete"),
+            ("auth/role/grant", "RoleGrantPermission"),
+            ("auth/role/revoke", "RoleRevokePermission"),
         ],
     ),
 ];
@@ -122,7 +137,7 @@ pub(super) fn router(services: Router) -> Router {
 async fn serve(State(services): State<Router>, request: Request) -> Response {
     let path = request.uri().path().splitn(3, '/').nth(2).unwrap_or_default();
     let Some(method) = find_method(path) else {
-        let is_in_etcd = path.starts_with("auth/") || path.starts_with("maintenance/");
+        let is_in_etcd = path.starts_with("maintenance/");
         let status =
             if is_in_etcd { errors::unimplemented() } else { Status::not_found("Not Found") };
         return json_response(http_status(status.code()), error_json(&status));
@@ -187,6 +202,13 @@ async fn call(
     if head.headers.get("grpc-metadata-hasleader").is_some_and(|value| value == "true") {
         request.metadata_mut().insert(REQUIRE_LEADER, MetadataValue::from_static("true"));
     }
+    for name in [TOKEN_HEADER, "authorization"] {
+        let value = head.headers.get(name).map(HeaderValue::as_bytes);
+        if let Some(value) = value.and_then(|value| MetadataValue::try_from(value).ok()) {
+            request.metadata_mut().insert(name, value);
+        }
+    }
+    request.extensions_mut().insert(Remote::of(&head.extensions).clone());
     let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
     let path = path.parse().expect("the names of services and methods are valid in a path");
     let capacity = head.extensions.get().map(|usage: &Usage| usage.limits().capacity());

@@ -65,21 +65,23 @@ impl Lease for Backend {
     ) -> Answer<pb::LeaseTimeToLiveResponse> {
         let pb::LeaseTimeToLiveRequest { id, keys } = request.into_inner();
         let read = Read::Lease { id: convert::lease_id(id), keys };
-        Ok(Response::new(match self.api.handle.read(read, Consistency::Linearizable).await {
-            Ok(Reply::Lease(lease)) => pb::LeaseTimeToLiveResponse {
-                header: self.header(lease.revision),
-                id,
-                ttl: lease.remaining.cast_signed(),
-                granted_ttl: lease.ttl.cast_signed(),
-                keys: lease.keys.into_iter().map(convert::shared).collect(),
+        Ok(Response::new(
+            match self.api.handle.read(&self.caller, read, Consistency::Linearizable).await {
+                Ok(Reply::Lease(lease)) => pb::LeaseTimeToLiveResponse {
+                    header: self.header(lease.revision),
+                    id,
+                    ttl: lease.remaining.cast_signed(),
+                    granted_ttl: lease.ttl.cast_signed(),
+                    keys: lease.keys.into_iter().map(convert::shared).collect(),
+                },
+                Err(Error::LeaseNotFound) => {
+                    let header = self.current_header();
+                    pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() }
+                }
+                Ok(_) => return Err(errors::unexpected_reply()),
+                Err(error) => return Err(errors::status(error)),
             },
-            Err(Error::LeaseNotFound) => {
-                let header = self.current_header();
-                pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() }
-            }
-            Ok(_) => return Err(errors::unexpected_reply()),
-            Err(error) => return Err(errors::status(error)),
-        }))
+        ))
     }
 
     async fn lease_leases(
@@ -113,7 +115,7 @@ async fn renew(
 ) -> Result<pb::LeaseKeepAliveResponse, Status> {
     let id = request?.id;
     let renewal = Write::KeepAlive { id: convert::lease_id(id) };
-    let (header, ttl) = match backend.api.handle.write(renewal).await {
+    let (header, ttl) = match backend.api.handle.write(&backend.caller, renewal).await {
         Ok(Reply::Lease(lease)) => (backend.header(lease.revision), lease.ttl.cast_signed()),
         Err(Error::LeaseNotFound) => (backend.current_header(), 0),
         Ok(_) => return Err(errors::unexpected_reply()),

@@ -25,6 +25,10 @@ impl Maintenance for Backend {
     /// Every alarm ends with its cause, so there is nothing to disarm.
     async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Answer<pb::AlarmResponse> {
         let (request, status) = (request.into_inner(), self.node_status().await?);
+        // `etcdctl endpoint health` lists the alarms, so any user may.
+        if request.action() != AlarmAction::Get {
+            self.require_root().await?;
+        }
         let mut alarms = Vec::new();
         match request.action() {
             AlarmAction::Get => {
@@ -77,6 +81,7 @@ impl Maintenance for Backend {
         &self,
         _: Request<pb::DefragmentRequest>,
     ) -> Answer<pb::DefragmentResponse> {
+        self.require_root().await?;
         Ok(Response::new(pb::DefragmentResponse { header: self.current_header() }))
     }
 

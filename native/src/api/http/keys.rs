@@ -14,12 +14,30 @@ use raft_core::bytes::Bytes;
 use raft_core::config::Limits;
 use raft_core::error::Error;
 use raft_core::id::{LeaseId, Revision};
-use raft_core::request::{Consistency, Reply};
+use raft_core::request::{Consistency, Reply, Response};
+use raft_core::store::auth::Caller;
 use raft_core::store::command::{Condition, Read, Write};
 use raft_core::store::range::{Item, KeyRange, Range, RangeResult};
 use raft_core::store::txn::{Compare, Delete, Op, OpResult, Put, Relation, Target, Txn};
 use raft_core::text;
 use serde::Serialize;
+
+/// The store, as one caller may use it.
+#[derive(Clone, Copy)]
+struct Store<'a> {
+    handle: &'a Handle,
+    caller: &'a Caller,
+}
+
+impl Store<'_> {
+    async fn read(self, read: Read, consistency: Consistency) -> Response {
+        self.handle.read(self.caller, read, consistency).await
+    }
+
+    async fn write(self, write: Write) -> Response {
+        self.handle.write(self.caller, write).await
+    }
+}
 
 /// One page of a list.
 #[derive(Serialize)]
@@ -44,11 +62,12 @@ struct Written {
 /// Handles a request for `key`.
 pub(super) async fn serve(
     api: &Api,
+    caller: &Caller,
     key: Bytes,
     head: &Parts,
     body: Bytes,
 ) -> Result<HttpResponse, Error> {
-    let (handle, mut query) = (&api.handle, Query::parse(&head.uri)?);
+    let (store, mut query) = (Store { handle: &api.handle, caller }, Query::parse(&head.uri)?);
     let preconditions = Preconditions::parse(&head.headers)?;
     let is_read = matches!(head.method, Method::GET | Method::HEAD);
     let is_prefix = head.method != Method::PUT && query.flag("prefix")?;
@@ -63,14 +82,14 @@ pub(super) async fn serve(
         }
     }
     match head.method {
-        _ if is_read && is_prefix => list(api, key, query).await,
-        _ if is_read => get(handle, key, query, &preconditions).await,
-        Method::PUT => put(handle, key, body, query, &preconditions).await,
-        Method::DELETE if is_prefix => delete_prefix(handle, key, query).await,
+        _ if is_read && is_prefix => list(api, store, key, query).await,
+        _ if is_read => get(store, key, query, &preconditions).await,
+        Method::PUT => put(store, key, body, query, &preconditions).await,
+        Method::DELETE if is_prefix => delete_prefix(store, key, query).await,
         Method::DELETE => {
             let condition = query.condition()?;
             query.finish()?;
-            let written = write(handle, key, None, None, condition, &preconditions).await?;
+            let written = write(store, key, None, None, condition, &preconditions).await?;
             Ok(json(StatusCode::OK, &written))
         }
         _ => Ok(not_allowed("GET, HEAD, PUT, DELETE")),
@@ -78,18 +97,18 @@ pub(super) async fn serve(
 }
 
 async fn read_range(
-    handle: &Handle,
+    store: Store<'_>,
     range: Range,
     consistency: Consistency,
 ) -> Result<RangeResult, Error> {
-    match handle.read(Read::Range(range), consistency).await? {
+    match store.read(Read::Range(range), consistency).await? {
         Reply::Range(result) => Ok(result),
         reply => Err(unexpected(&reply)),
     }
 }
 
 async fn get(
-    handle: &Handle,
+    store: Store<'_>,
     key: Bytes,
     mut query: Query,
     preconditions: &Preconditions,
@@ -97,7 +116,7 @@ async fn get(
     let (consistency, revision) = (query.consistency()?, query.revision("revision")?);
     query.finish()?;
     let range = Range { revision, ..Range::new(KeyRange::Key(key)) };
-    let item = read_range(handle, range, consistency).await?.items.pop().ok_or(Error::NotFound)?;
+    let item = read_range(store, range, consistency).await?.items.pop().ok_or(Error::NotFound)?;
     let revision = Some(item.mod_revision);
     if preconditions.if_match.as_ref().is_some_and(|tags| !tags.matches(revision)) {
         return Err(Error::ConditionFailed { revision });
@@ -117,7 +136,12 @@ async fn get(
     Ok(response)
 }
 
-async fn list(api: &Api, prefix: Bytes, mut query: Query) -> Result<HttpResponse, Error> {
+async fn list(
+    api: &Api,
+    store: Store<'_>,
+    prefix: Bytes,
+    mut query: Query,
+) -> Result<HttpResponse, Error> {
     let Limits { list_keys_max, list_bytes_max, .. } = *api.node.inbox.limits();
     let (consistency, revision) = (query.consistency()?, query.revision("revision")?);
     let limit = query.positive("limit")?.unwrap_or(u64::MAX).min(list_keys_max as u64);
@@ -131,7 +155,7 @@ async fn list(api: &Api, prefix: Bytes, mut query: Query) -> Result<HttpResponse
     };
     let range = Range { revision, limit: Some(limit), keys_only, ..Range::new(keys) };
     let RangeResult { revision: current, mut items, more, .. } =
-        read_range(&api.handle, range, consistency).await?;
+        read_range(store, range, consistency).await?;
     let (found, mut bytes) = (items.len(), 0);
     items.retain(|item| {
         let has_room = bytes < list_bytes_max;
@@ -143,7 +167,7 @@ async fn list(api: &Api, prefix: Bytes, mut query: Query) -> Result<HttpResponse
 }
 
 async fn put(
-    handle: &Handle,
+    store: Store<'_>,
     key: Bytes,
     value: Bytes,
     mut query: Query,
@@ -156,15 +180,15 @@ async fn put(
     }
     let granted = match ttl {
         None => None,
-        Some(ttl) => match handle.write(Write::Grant { id: None, ttl }).await? {
+        Some(ttl) => match store.write(Write::Grant { id: None, ttl }).await? {
             Reply::Lease(lease) => Some(lease.id),
             reply => return Err(unexpected(&reply)),
         },
     };
-    let result = write(handle, key, Some(value), granted.or(lease), condition, preconditions).await;
+    let result = write(store, key, Some(value), granted.or(lease), condition, preconditions).await;
     if let (Err(Error::ConditionFailed { .. }), Some(id)) = (&result, granted) {
         // If this fails too, the unused lease expires by itself.
-        let _ = handle.write(Write::Revoke { id }).await;
+        let _ = store.write(Write::Revoke { id }).await;
     }
     let written = result?;
     let mut response = json(StatusCode::OK, &written);
@@ -173,13 +197,13 @@ async fn put(
 }
 
 async fn delete_prefix(
-    handle: &Handle,
+    store: Store<'_>,
     prefix: Bytes,
     query: Query,
 ) -> Result<HttpResponse, Error> {
     query.finish()?;
     let delete = Op::Delete(Delete { keys: KeyRange::Prefix(prefix), previous: false });
-    let reply = handle.write(Write::Txn(delete.into())).await?;
+    let reply = store.write(Write::Txn(delete.into())).await?;
     if let Reply::Txn(txn) = &reply
         && let [OpResult::Delete { revision, deleted, .. }] = &txn.results[..]
     {
@@ -191,7 +215,7 @@ async fn delete_prefix(
 
 /// Puts `value`, or deletes the key if there is none, provided that all conditions hold.
 async fn write(
-    handle: &Handle,
+    store: Store<'_>,
     key: Bytes,
     value: Option<Bytes>,
     lease: Option<LeaseId>,
@@ -205,7 +229,7 @@ async fn write(
         }
     } else {
         let keys = KeyRange::Key(key.clone());
-        let compare = comparisons(handle, &keys, condition, preconditions).await?;
+        let compare = comparisons(store, &keys, condition, preconditions).await?;
         let read = Op::Range(without_value(&keys));
         let change = match value {
             Some(value) => Op::Put(Put { lease, ..Put::new(key, value) }),
@@ -213,7 +237,7 @@ async fn write(
         };
         Write::Txn(Txn { compare, success: vec![read.clone(), change], failure: vec![read] })
     };
-    let reply = handle.write(write).await?;
+    let reply = store.write(write).await?;
     match &reply {
         &Reply::Written { revision, existed, .. } => Ok(Written { revision, existed, lease }),
         Reply::Txn(txn) => match txn.results.first() {
@@ -231,7 +255,7 @@ async fn write(
 
 /// Translates the conditions of a write into comparisons, all of which must hold.
 async fn comparisons(
-    handle: &Handle,
+    store: Store<'_>,
     key: &KeyRange,
     condition: Condition,
     Preconditions { if_match, if_none_match }: &Preconditions,
@@ -252,7 +276,7 @@ async fn comparisons(
         Some(Tags::Revisions(listed)) if listed.len() == 1 => all.extend(is_at(listed[0])),
         // Comparisons have no "or". Revisions never return, so only the current one can match.
         Some(tags) => {
-            let current = read_range(handle, without_value(key), Consistency::Linearizable).await?;
+            let current = read_range(store, without_value(key), Consistency::Linearizable).await?;
             match mod_revision(&current) {
                 Some(revision) if tags.matches(Some(revision)) => all.extend(is_at(revision)),
                 revision => return Err(Error::ConditionFailed { revision }),

@@ -19,6 +19,7 @@ use raft_core::bytes::Bytes;
 use raft_core::error::Error;
 use raft_core::id::Revision;
 use raft_core::request::Consistency;
+use raft_core::store::auth::Caller;
 use raft_core::store::command::Read;
 use raft_core::store::range::{KeyRange, Range};
 use raft_core::store::watch::{Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
@@ -34,16 +35,21 @@ const ID: WatchId = 0;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Starts a watch and responds with its events.
-pub(super) async fn serve(api: &Api, key: Bytes, head: &Parts) -> Result<HttpResponse, Error> {
+pub(super) async fn serve(
+    api: &Api,
+    caller: &Caller,
+    key: Bytes,
+    head: &Parts,
+) -> Result<HttpResponse, Error> {
     let mut query = Query::parse(&head.uri)?;
     let keys = if query.flag("prefix")? { KeyRange::Prefix(key) } else { KeyRange::Key(key) };
     let (requested, previous) = (query.revision("from_revision")?, query.flag("previous")?);
     query.finish()?;
     // A browser reconnects to the same URL, so the header overrides the parameter.
     let from_revision = last_event_id(head)?.map(Revision::next).or(requested);
-    check_retained(api, from_revision).await?;
+    check_retained(api, caller, &keys, from_revision).await?;
 
-    let mut watch = api.handle.watch().await;
+    let mut watch = api.handle.watch(caller).await;
     let settings = Watch { from_revision, previous, ..Watch::new(keys) };
     watch.send(WatchRequest::Create { id: ID, watch: settings }).await;
     let start = match watch.receive().await {
@@ -74,9 +80,16 @@ fn last_event_id(head: &Parts) -> Result<Option<Revision>, Error> {
 }
 
 /// Fails if `revision` is compacted. Only an error status stops a browser from reconnecting.
-async fn check_retained(api: &Api, revision: Option<Revision>) -> Result<(), Error> {
-    let range = Range { revision, count_only: true, ..Range::new(KeyRange::Key("-".into())) };
-    match api.handle.read(Read::Range(range), Consistency::Local).await {
+async fn check_retained(
+    api: &Api,
+    caller: &Caller,
+    keys: &KeyRange,
+    revision: Option<Revision>,
+) -> Result<(), Error> {
+    // The caller may be allowed to read only the keys that it watches.
+    let key = if keys.start().is_empty() { "\0".into() } else { keys.start().clone() };
+    let range = Range { revision, count_only: true, ..Range::new(KeyRange::Key(key)) };
+    match api.handle.read(caller, Read::Range(range), Consistency::Local).await {
         Ok(_) | Err(Error::FutureRevision { .. }) => Ok(()),
         Err(error) => Err(error),
     }
@@ -150,6 +163,11 @@ impl Encoder {
                 }
             }
             WatchEvent::Progress { .. } if self.open.is_none() => text = progress(revision),
+            WatchEvent::Denied { error, .. } => {
+                let data =
+                    serde_json::json!({ "code": error.code(), "message": error.to_string() });
+                text = self.end("denied", &data);
+            }
             WatchEvent::Compacted { compact_revision, .. } => {
                 let message = Error::Compacted { compact_revision }.to_string();
                 let data =

@@ -5,6 +5,7 @@
 
 use crate::inbox::Replies;
 use raft_core::request::{Consistency, Request};
+use raft_core::store::auth::Caller;
 use raft_core::time::Instant;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -20,8 +21,8 @@ const BATCH_SIZE: usize = 512;
 /// backpressure by rejecting requests when it is overloaded.
 const BACKLOG_MAX: usize = 4_096;
 
-/// Requests from one client, each with its id, and the channel for their responses.
-type ClientRequests = (Vec<(u64, Request)>, Replies);
+/// Requests from one client, each with its id, the channel for their responses, and the caller.
+type ClientRequests = (Vec<(u64, Request)>, Replies, Caller);
 
 /// Holds requests back until those in flight have completed and their clients have sent the next
 /// ones. A request that needs no quorum is delayed only if it is queued with one that does.
@@ -124,7 +125,11 @@ mod tests {
     fn writes(count: u64) -> ClientRequests {
         let write = Write::Delete { key: "k".into(), condition: Condition::default() };
         let request = Request::Write { session: None, write, count_replicas: false };
-        ((0..count).map(|id| (id, request.clone())).collect(), mpsc::channel(1).0)
+        (
+            (0..count).map(|id| (id, request.clone())).collect(),
+            mpsc::channel(1).0,
+            Caller::Anonymous,
+        )
     }
 
     /// A batcher with `count` requests in flight.
@@ -136,7 +141,7 @@ mod tests {
     }
 
     fn released(batcher: &mut Batcher, now: Instant) -> usize {
-        batcher.take(now).iter().map(|(requests, _)| requests.len()).sum()
+        batcher.take(now).iter().map(|(requests, ..)| requests.len()).sum()
     }
 
     #[test]
@@ -179,7 +184,7 @@ mod tests {
     #[test]
     fn local_request_is_delayed_only_behind_others() {
         let (mut batcher, now) = with_in_flight(1);
-        let status = || (vec![(0, Request::Status)], mpsc::channel(1).0);
+        let status = || (vec![(0, Request::Status)], mpsc::channel(1).0, Caller::Anonymous);
         batcher.add(now, status());
         assert_eq!(released(&mut batcher, now), 1);
         batcher.add(now, writes(1));

@@ -1,0 +1,203 @@
+//! Tokens: claims signed with HMAC-SHA256 under the cluster's replicated key.
+//!
+//! A token needs no state of its own, so it is valid at every node and across restarts. The replica
+//! refuses it once its user is deleted or has a new password.
+
+use base64::Engine as _;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use hashbrown::HashMap;
+use raft_core::id::ClusterId;
+use raft_core::store::auth::{Auth, Caller, Name, Secret};
+use ring::hmac;
+use std::sync::{Mutex, PoisonError};
+
+/// How long a token is valid at every node, in seconds.
+const LIFETIME_SECS: u64 = 60 * 60;
+
+/// A node accepts an older token for this many seconds after its last use there. etcd's tokens last
+/// while they are in use, and some of its clients never log in again.
+const IDLE_SECS: u64 = 5 * 60;
+
+/// The most tokens whose last use a node remembers.
+const EXTENDED_MAX: usize = 100_000;
+
+/// An upper bound on the length of a token that this module has made.
+const TOKEN_BYTES_MAX: usize = 512;
+
+type Tag = [u8; 32];
+
+/// What a token asserts.
+#[derive(Debug)]
+pub(super) struct Claims {
+    /// The [`Auth::generation`] at its issue. A node that is not there yet must catch up.
+    generation: u64,
+    /// In seconds since 1970.
+    expires_at: u64,
+    password_revision: Option<u64>,
+    user: Name,
+}
+
+impl Claims {
+    pub(super) fn new(
+        user: Name,
+        password_revision: Option<u64>,
+        generation: u64,
+        now: u64,
+    ) -> Self {
+        Self { generation, expires_at: now + LIFETIME_SECS, password_revision, user }
+    }
+
+    /// Password revisions start above 0, so 0 can stand for none.
+    fn encode(&self) -> Vec<u8> {
+        let numbers = [self.generation, self.expires_at, self.password_revision.unwrap_or(0)];
+        [numbers.map(u64::to_le_bytes).as_flattened(), self.user.as_bytes()].concat()
+    }
+
+    fn decode(mut bytes: &[u8]) -> Option<Self> {
+        let mut number = || {
+            let (first, rest) = bytes.split_first_chunk()?;
+            bytes = rest;
+            Some(u64::from_le_bytes(*first))
+        };
+        let (generation, expires_at, revision) = (number()?, number()?, number()?);
+        let (password_revision, user) = ((revision > 0).then_some(revision), str::from_utf8(bytes));
+        Some(Self { generation, expires_at, password_revision, user: user.ok()?.into() })
+    }
+}
+
+/// Signs and verifies the tokens of one cluster.
+#[derive(Debug)]
+pub(super) struct Tokens {
+    /// Signed too, because a cluster that was restored from a backup has the same key.
+    cluster: ClusterId,
+    extended: Mutex<Extended>,
+}
+
+/// The tokens that are in use near or beyond the end of their lifetime.
+#[derive(Default)]
+struct Extended {
+    valid_until: HashMap<Tag, u64>,
+    swept_at: u64,
+}
+
+impl std::fmt::Debug for Extended {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Extended").finish_non_exhaustive()
+    }
+}
+
+impl Tokens {
+    pub(super) fn new(cluster: ClusterId) -> Self {
+        Self { cluster, extended: Mutex::default() }
+    }
+
+    pub(super) fn sign(&self, key: &Secret, claims: &Claims) -> Secret {
+        let claims = claims.encode();
+        let tag = hmac::sign(&hmac_key(key), &self.message(&claims));
+        Secret::new(BASE64_URL_SAFE_NO_PAD.encode([&claims[..], tag.as_ref()].concat()))
+    }
+
+    /// Returns the caller that `token` proves at time `now`, and whether the token claims to be
+    /// newer than `users`.
+    pub(super) fn verify(&self, users: &Auth, token: &Secret, now: u64) -> (Caller, bool) {
+        let mut buffer = [0; TOKEN_BYTES_MAX];
+        let length = BASE64_URL_SAFE_NO_PAD.decode_slice(token.expose(), &mut buffer).unwrap_or(0);
+        let parts = buffer[..length].split_last_chunk();
+        let Some((signed, tag, claims)) =
+            parts.and_then(|(signed, tag)| Some((signed, tag, Claims::decode(signed)?)))
+        else {
+            return (Caller::Unverified, false);
+        };
+        let is_signed =
+            |key: &Secret| hmac::verify(&hmac_key(key), &self.message(signed), &tag[..]).is_ok();
+        let Claims { generation, expires_at, password_revision, user: name } = claims;
+        let is_valid =
+            users.token_key().is_some_and(is_signed) && self.record_use(tag, expires_at, now);
+        let caller =
+            if is_valid { Caller::User { name, password_revision } } else { Caller::Unverified };
+        (caller, generation > users.generation())
+    }
+
+    fn message(&self, claims: &[u8]) -> Vec<u8> {
+        [&self.cluster.0.to_le_bytes()[..], claims].concat()
+    }
+
+    /// Extends a genuine token by [`IDLE_SECS`]. Returns `false` if it has expired.
+    fn record_use(&self, tag: &Tag, expires_at: u64, now: u64) -> bool {
+        if now + IDLE_SECS <= expires_at {
+            return true;
+        }
+        let mut extended = self.extended.lock().unwrap_or_else(PoisonError::into_inner);
+        let Extended { valid_until, swept_at } = &mut *extended;
+        if now.abs_diff(*swept_at) >= IDLE_SECS {
+            valid_until.retain(|_, until| now < *until);
+            *swept_at = now;
+        }
+        let known = valid_until.get(tag).copied();
+        let is_valid = now < known.unwrap_or(expires_at);
+        if is_valid && (known.is_some() || valid_until.len() < EXTENDED_MAX) {
+            valid_until.insert(*tag, now + IDLE_SECS);
+        }
+        is_valid
+    }
+}
+
+fn hmac_key(key: &Secret) -> hmac::Key {
+    hmac::Key::new(hmac::HMAC_SHA256, key.expose())
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use raft_core::id::Index;
+    use raft_core::store::Store;
+    use raft_core::store::auth::{AuthChange, ROOT};
+    use raft_core::store::command::{Command, Write};
+    use raft_core::time::ClusterTime;
+
+    /// Enabled authentication with only the user root.
+    pub(in crate::api::auth) fn users(password_hash: Option<Secret>) -> Auth {
+        let mut store = Store::default();
+        for change in [
+            AuthChange::AddUser { user: ROOT.into(), password_hash },
+            AuthChange::GrantRole { user: ROOT.into(), role: ROOT.into() },
+            AuthChange::Enable { token_key: Secret::new("key") },
+        ] {
+            let command = Command::new(None, Write::Auth(change));
+            store.apply(Index(1), ClusterTime(0), &command).1.unwrap();
+        }
+        store.auth().clone()
+    }
+
+    fn sign(tokens: &Tokens, users: &Auth) -> Secret {
+        let claims = Claims::new(ROOT.into(), Some(2), users.generation(), 0);
+        tokens.sign(users.token_key().unwrap(), &claims)
+    }
+
+    #[test]
+    fn token_is_valid_only_unchanged_and_in_its_cluster() {
+        let (tokens, users) = (Tokens::new(ClusterId(1)), users(None));
+        let token = sign(&tokens, &users);
+        let root = Caller::User { name: ROOT.into(), password_revision: Some(2) };
+        assert_eq!(tokens.verify(&users, &token, 0), (root, false));
+        assert_eq!(tokens.verify(&Auth::default(), &token, 0), (Caller::Unverified, true));
+        assert_eq!(Tokens::new(ClusterId(2)).verify(&users, &token, 0).0, Caller::Unverified);
+        for at in 0..token.expose().len() {
+            let mut changed = token.expose().to_vec();
+            changed[at] = if changed[at] == b'A' { b'B' } else { b'A' };
+            for forged in [&changed[..], &token.expose()[..at]] {
+                assert_eq!(tokens.verify(&users, &Secret::new(forged), 0).0, Caller::Unverified);
+            }
+        }
+    }
+
+    #[test]
+    fn token_outlasts_its_lifetime_only_while_it_is_in_use() {
+        let (tokens, users) = (Tokens::new(ClusterId(1)), users(None));
+        let token = sign(&tokens, &users);
+        let is_valid = |tokens: &Tokens, now| tokens.verify(&users, &token, now).0.name().is_some();
+        assert!(!is_valid(&Tokens::new(ClusterId(1)), LIFETIME_SECS));
+        assert!((0..=2 * LIFETIME_SECS).step_by(200).all(|now| is_valid(&tokens, now)));
+        assert!(!is_valid(&tokens, 2 * LIFETIME_SECS + IDLE_SECS));
+    }
+}

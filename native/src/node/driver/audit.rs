@@ -1,0 +1,58 @@
+//! Logs administrative changes with who made them. The node that received the request logs it.
+
+use hashbrown::HashMap;
+use raft_core::error::Error;
+use raft_core::id::Ticket;
+use raft_core::raft::membership::Change;
+use raft_core::request::{Request, Response};
+use raft_core::store::auth::Caller;
+use raft_core::store::command::Write;
+use tracing::info;
+
+/// The administrative requests in flight, each with its caller and a description.
+#[derive(Debug, Default)]
+pub(super) struct Audit(HashMap<Ticket, (Caller, String)>);
+
+impl Audit {
+    pub(super) fn on_request(&mut self, ticket: Ticket, caller: &Caller, request: &Request) {
+        if let Some(action) = describe(request).filter(|_| *caller != Caller::Node) {
+            self.0.insert(ticket, (caller.clone(), action));
+        }
+    }
+
+    /// Logs a change that took effect or may have. Logging refusals too would let anyone flood the
+    /// log.
+    pub(super) fn on_response(&mut self, ticket: Ticket, response: &Response) {
+        if self.0.is_empty() {
+            return;
+        }
+        let Some((caller, action)) = self.0.remove(&ticket) else { return };
+        let outcome = match response {
+            Ok(_) => "done",
+            Err(Error::OutcomeUnknown) => "unknown",
+            Err(_) => return,
+        };
+        let user = caller.name().map_or("(anonymous)", |name| name);
+        info!(target: "audit", ?user, %outcome, "audit: {action}");
+    }
+}
+
+fn describe(request: &Request) -> Option<String> {
+    Some(match request {
+        Request::Write { write: Write::Auth(change), .. } => change.to_string(),
+        Request::Write { write: Write::Compact { revision }, .. } => {
+            format!("compact to revision {revision}")
+        }
+        Request::Change { change, dry_run: false } => match change {
+            Change::Add { member, .. } => format!("add node {} at {}", member.id, member.address),
+            Change::Promote(node) => format!("promote node {node}"),
+            Change::Remove(node) => format!("remove node {node}"),
+            Change::Replace { node, by } => {
+                format!("replace node {node} with node {} at {}", by.id, by.address)
+            }
+        },
+        Request::Transfer { to: Some(node) } => format!("transfer leadership to node {node}"),
+        Request::Transfer { to: None } => "transfer leadership".to_owned(),
+        _ => return None,
+    })
+}
