@@ -1,11 +1,12 @@
 """What the compatibility checks share: a three-node store of either kind, child processes, the tally.
 
 ETCD, RAFT_BIN, ETCDCTL   the programs (default: etcd, raft-kv, etcdctl on PATH)
+RAFT_CLI                  for --tls (default: raft-cli next to raft-kv)
 PORTS                     loopback ports to choose from (default 20000-29999, below the ephemeral ones)
 Needs Linux and Python 3.9.
 """
 import argparse, base64, collections, contextlib, http.client, json, os, random, re, shutil, signal
-import socket, subprocess, sys, tempfile, time, urllib.parse
+import socket, ssl, subprocess, sys, tempfile, time, urllib.parse
 from pathlib import Path
 
 
@@ -39,10 +40,12 @@ def until(what, probe, seconds=30):
         time.sleep(0.2)
 
 
-def fetch(url, method="GET", body=None, headers=None, timeout=10):
-    """One plain HTTP request: (status, body)."""
+def fetch(url, method="GET", body=None, headers=None, timeout=10, tls=None):
+    """One HTTP request, over TLS with the SSLContext tls: (status, body)."""
     parts = urllib.parse.urlsplit(url)
-    with contextlib.closing(http.client.HTTPConnection(parts.netloc, timeout=timeout)) as connection:
+    connection = (http.client.HTTPSConnection(parts.netloc, timeout=timeout, context=tls) if tls
+                  else http.client.HTTPConnection(parts.netloc, timeout=timeout))
+    with contextlib.closing(connection):
         connection.request(method, url.split(parts.netloc, 1)[1], body, headers or {})
         response = connection.getresponse()
         return response.status, response.read()
@@ -90,11 +93,27 @@ class Run:
 class Store:
     """Nodes numbered from 0. The checks read their keys through etcdctl."""
 
-    def __init__(self, run, kind, size=3):
+    def __init__(self, run, kind, size=3, tls=False):
         self.run, self.kind, self.nodes, self.calls = run, kind, {}, collections.Counter()
         self.addresses = [f"127.0.0.1:{run.port()}" for _ in range(size)]
-        self.urls = [f"http://{address}" for address in self.addresses]
+        self.tls, self.client_files = None, ()  # the files are the CA, the certificate and its key
+        if tls:
+            self.create_certificates()
+        self.urls = [f"{'https' if tls else 'http'}://{address}" for address in self.addresses]
         self.peers = [f"http://127.0.0.1:{run.port()}" for _ in range(size)]  # etcd only
+
+    def create_certificates(self):
+        beside = Path(program("RAFT_BIN", "raft-kv")).with_name("raft-cli")
+        self.certs = self.run.dir / "store-certs"
+        output(program("RAFT_CLI", str(beside)), "certs", "init", self.certs, "127.0.0.1")
+        self.client_files = [self.certs / name for name in ("ca.crt", "client.root.crt", "client.root.key")]
+        self.tls = ssl.create_default_context(cafile=self.client_files[0])
+        self.tls.verify_flags |= ssl.VERIFY_X509_STRICT
+        self.tls.load_cert_chain(*self.client_files[1:])
+
+    def tls_flags(self, *names):
+        """A client's flags for the CA, the certificate and the key; none without TLS."""
+        return [f"{name}={file}" for name, file in zip(names, self.client_files)]
 
     def start(self, *nodes):
         """Starts or restarts the nodes, and waits until each of them answers a linearizable read."""
@@ -106,6 +125,7 @@ class Store:
                         "--initial-cluster", ",".join(f"n{i}={url}" for i, url in enumerate(self.peers))]
             else:
                 argv = [program("RAFT_BIN", "raft-kv"), "--id", n + 1, "--cluster", ",".join(self.addresses)]
+                argv += ["--certs-dir", self.certs] if self.tls else []
             self.nodes[n] = self.run.spawn(f"store-{n}", *argv, "--data-dir", self.run.dir / f"store-{n}")
         for n in nodes:
             until(f"a read from store node {n}", lambda: self.post(n, "kv/range", {"key": "AA=="}))
@@ -118,14 +138,15 @@ class Store:
 
     def post(self, node, path, request):
         """One call through the JSON gateway."""
-        status, body = fetch(f"{self.urls[node]}/v3/{path}", "POST", json.dumps(request))
+        status, body = fetch(f"{self.urls[node]}/v3/{path}", "POST", json.dumps(request), tls=self.tls)
         assert status == 200, f"{path}: {status} {body[:300]}"
         return json.loads(body)
 
     def ctl(self, *args, node=None, stdin=""):
         endpoints = ",".join(self.urls[n] for n in (self.nodes if node is None else [node]))
         etcdctl = program("ETCDCTL", "etcdctl")
-        return json.loads(output(etcdctl, "--endpoints", endpoints, "-w", "json", *args, input=stdin))
+        tls = self.tls_flags("--cacert", "--cert", "--key")
+        return json.loads(output(etcdctl, "--endpoints", endpoints, *tls, "-w", "json", *args, input=stdin))
 
     def get(self, key, *flags):
         """{key: etcdctl's record of it, with the value as bytes}"""
@@ -153,13 +174,18 @@ class Stop(BaseException):
     """Time is up, or somebody ended the script: nothing that retries may catch this."""
 
 
-def main(suite, seconds):
+def main(suite, seconds, supports_tls=False):
     """Runs suite's check_* methods in their order. If the store or the first does not come up, all fail."""
     parser = argparse.ArgumentParser(description=sys.modules[suite.__module__].__doc__,
                                      formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--store", choices=["etcd", "raft-kv"], required=True)
     parser.add_argument("--keep", action="store_true", help="keep the temporary folder with logs and data")
+    parser.set_defaults(tls=False)
+    if supports_tls:
+        parser.add_argument("--tls", action="store_true", help="mutual TLS for clients and peers (raft-kv only)")
     args = parser.parse_args()
+    if args.tls and args.store != "raft-kv":
+        parser.error("--tls needs --store raft-kv")
     signals = signal.SIGALRM, signal.SIGTERM, signal.SIGINT, signal.SIGHUP
 
     def stop(number, _):
@@ -172,7 +198,7 @@ def main(suite, seconds):
     names = [name for name in vars(suite) if name.startswith("check_")]
     run, passed, began = Run(), 0, time.monotonic()
     try:
-        store = Store(run, args.store)
+        store = Store(run, args.store, tls=args.tls)
         store.start(0, 1, 2)
         checks = suite(run, store)
         for name in names:

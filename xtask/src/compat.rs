@@ -80,7 +80,7 @@ fn kubernetes() -> Result {
             tools::kubernetes("KUBE_CONTROLLER_MANAGER", "kube-controller-manager")?,
         ),
     ];
-    consumer("kubernetes.py", programs)
+    consumer("kubernetes.py", &["--tls"], programs)
 }
 
 fn patroni() -> Result {
@@ -95,7 +95,7 @@ fn patroni() -> Result {
         ("PATRONI", program("PATRONI", "patroni")?),
         ("PATRONICTL", program("PATRONICTL", "patronictl")?),
     ];
-    consumer("patroni.py", programs)
+    consumer("patroni.py", &[], programs)
 }
 
 fn examples() -> Result {
@@ -104,13 +104,15 @@ fn examples() -> Result {
 }
 
 /// Runs a script that starts its own cluster, and passes it `programs` as environment variables.
-fn consumer(name: &str, programs: [(&str, PathBuf); 4]) -> Result {
-    run::run(script(&tools::python()?, name)?.args(["--store", "raft-kv"]).envs(programs))
+fn consumer(name: &str, flags: &[&str], programs: [(&str, PathBuf); 4]) -> Result {
+    run::run(
+        script(&tools::python()?, name)?.args(["--store", "raft-kv"]).args(flags).envs(programs),
+    )
 }
 
-/// Builds the node, and returns the command that runs a script of tests/compat on it.
+/// Builds the programs, and returns the command that runs a script of tests/compat on them.
 fn script(python: &Path, name: &str) -> Result<Command> {
-    run::run(&mut cargo(["build", "--release", "--package", "raft-native", "--bin", "raft-kv"]))?;
+    run::run(&mut cargo(["build", "--release", "--package", "raft-native", "--bins"]))?;
     let mut command = Command::new(python);
     // -B keeps bytecode files out of the source tree.
     command.arg("-B").arg(Path::new("tests/compat").join(name));
