@@ -310,7 +310,7 @@ impl Connection {
             }
             Err(error) if is_grpc => etcd::rejection(error),
             Err(error) => {
-                if self.permit.is_client() {
+                if self.permit.is_client() || is_http2 {
                     http::discard_request(request).await;
                 }
                 rejection(&error)

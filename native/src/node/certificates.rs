@@ -75,8 +75,11 @@ impl Reloader {
 
     async fn reload(&mut self, is_requested: bool) -> Result<(), TlsError> {
         let paths = self.paths.clone();
+        // A directory that is swapped during a read yields a mix of both versions, so two reads
+        // must agree. Otherwise the next poll tries again.
+        let read = move || Some(paths.read_for_node()).filter(|it| *it == paths.read_for_node());
         // A slow file system must not hold up the handshakes on this thread.
-        let Ok(files) = spawn_blocking(move || paths.read_for_node()).await else { return Ok(()) };
+        let Ok(Some(files)) = spawn_blocking(read).await else { return Ok(()) };
         let files = files?;
         if is_requested || files != self.files {
             self.tls.replace(&files)?;

@@ -57,13 +57,21 @@ pub(super) fn certificate_problem(error: &Error) -> String {
             "is not valid for the host {} (its names: {}); use one of its names, or reissue it \
              with raft-cli certs node",
             expected.to_str(),
-            if presented.is_empty() { "none".to_owned() } else { presented.join(", ") },
+            list_names(presented),
         ),
         Error::InvalidCertificate(InvalidPurpose | InvalidPurposeContext { .. }) => {
             NOT_A_NODE.to_owned()
         }
         error => format!("is unusable ({error}); use an X.509 v3 certificate that is not a CA"),
     }
+}
+
+/// Lists a certificate's names, which rustls reports as `DnsName("db1")` or `IpAddress(10.0.0.1)`.
+fn list_names(names: &[String]) -> String {
+    let bare = names.iter().map(|name| {
+        name.split_once('(').map_or(name.as_str(), |(_, rest)| rest.trim_matches(['"', ')']))
+    });
+    if names.is_empty() { "none".to_owned() } else { bare.collect::<Vec<_>>().join(", ") }
 }
 
 /// Completes the sentence "The certificate ..." for one that lacks a node's key usages.
