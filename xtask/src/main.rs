@@ -6,6 +6,7 @@ mod checks;
 mod compat;
 mod demo;
 mod deny;
+mod dist;
 mod explore;
 mod fuzz;
 mod injected;
@@ -29,6 +30,7 @@ usage: cargo xtask COMMAND
   test           the quick checks; this is what CI runs
   verify         the long checks: a bounded run of most commands below
   web            build the page into web/dist
+  dist           build the release archive and its checksums into target/dist
 
   soak           simulate random seeds for a given time
   explore        model-check small clusters exhaustively, within bounds
@@ -58,6 +60,7 @@ const COMMANDS: &[Command] = &[
     Command { name: "test", help: checks::TEST_HELP, run: checks::test },
     Command { name: "verify", help: checks::VERIFY_HELP, run: checks::verify },
     Command { name: "web", help: web::HELP, run: web::run },
+    Command { name: "dist", help: dist::HELP, run: dist::run },
     Command { name: "chaos", help: chaos::HELP, run: chaos::run },
     Command { name: "compat", help: compat::HELP, run: compat::run },
     Command { name: "explore", help: explore::HELP, run: explore::run },
