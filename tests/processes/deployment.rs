@@ -1,6 +1,6 @@
 //! Nodes under a service manager or an orchestrator: settings, notifications, `raft-kv init`.
 
-use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, binary, is_committed, wait_until};
+use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, binary, wait_until};
 use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
@@ -97,7 +97,7 @@ fn init_bootstraps_once_and_does_not_outlast_the_data() {
             !identity.contains("segment 0") && !cluster.data_dir(id).join("bootstrap").exists()
         })
     });
-    assert!(is_committed(&cluster.cli(["--timeout", "60", "set", "key", "value"])));
+    assert_eq!(cluster.cli(["--timeout", "60", "set", "key", "value"]).code, 0);
     assert!(init(&cluster, 3).contains("already belongs to a cluster"));
     assert!(!cluster.data_dir(3).join("bootstrap").exists());
 

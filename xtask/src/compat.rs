@@ -18,6 +18,8 @@ first step that fails.
   kubernetes   kube-apiserver and kube-controller-manager
   patroni      two PostgreSQL servers under Patroni
   examples     the Python examples
+  deploy       the files in deploy/, with systemd-analyze, Compose and
+               kube-apiserver; needs root
 
 A program named by its variable or found on PATH is used first. Otherwise it is
 installed if possible, or the step says what to install.
@@ -26,6 +28,7 @@ installed if possible, or the step says what to install.
                             offers such a version
   KUBE_APISERVER,           installed into target/tools with micromamba
   KUBE_CONTROLLER_MANAGER
+  KUBECTL, COMPOSE          kubectl and docker-compose, likewise
   PATRONI, PATRONICTL       installed with pip
   PG_BIN                    PostgreSQL's programs; installed with apt, as root
   PYTHON                    3.11 or later, to create a virtual environment
@@ -49,12 +52,13 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         seeds = given.ok_or("--seeds needs a positive number; see --help")?;
         selected.drain(at..at + 2);
     }
-    let steps: [Step<&dyn Fn() -> Result>; 5] = [
+    let steps: [Step<&dyn Fn() -> Result>; 6] = [
         Step { name: "differ", run: &|| differ(seeds) },
         Step { name: "etcdctl", run: &etcdctl },
         Step { name: "kubernetes", run: &kubernetes },
         Step { name: "patroni", run: &patroni },
         Step { name: "examples", run: &examples },
+        Step { name: "deploy", run: &deploy },
     ];
     run_steps(&steps, &selected)
 }
@@ -103,8 +107,23 @@ fn examples() -> Result {
     run::run(script(&python, "on_cluster.py")?.arg("examples"))
 }
 
+fn deploy() -> Result {
+    tools::fault_injection()?;
+    let programs = [
+        ("OPENSSL", tools::openssl()?),
+        ("KUBE_APISERVER", tools::kubernetes("KUBE_APISERVER", "kube-apiserver")?),
+        (
+            "KUBE_CONTROLLER_MANAGER",
+            tools::kubernetes("KUBE_CONTROLLER_MANAGER", "kube-controller-manager")?,
+        ),
+        ("KUBECTL", tools::from_conda("KUBECTL", "kubectl", "kubernetes-client")?),
+        ("COMPOSE", tools::from_conda("COMPOSE", "docker-compose", "docker-compose")?),
+    ];
+    consumer("deploy.py", &[], programs)
+}
+
 /// Runs a script that starts its own cluster, and passes it `programs` as environment variables.
-fn consumer(name: &str, flags: &[&str], programs: [(&str, PathBuf); 4]) -> Result {
+fn consumer<const N: usize>(name: &str, flags: &[&str], programs: [(&str, PathBuf); N]) -> Result {
     run::run(
         script(&tools::python()?, name)?.args(["--store", "raft-kv"]).args(flags).envs(programs),
     )

@@ -208,25 +208,30 @@ fn unpack_package(package: &str, dir: &Path) -> Result {
 
 /// Finds a server program of Kubernetes, or installs them into target/tools with micromamba.
 pub(crate) fn kubernetes(variable: &str, name: &str) -> Result<PathBuf> {
-    let dir = run::target_dir()?.join("tools/kubernetes");
+    from_conda(variable, name, &format!("kubernetes-server={KUBERNETES_VERSION}"))
+}
+
+/// Finds a program, or installs it into target/tools from a `package` of conda-forge.
+pub(crate) fn from_conda(variable: &str, name: &str, package: &str) -> Result<PathBuf> {
+    let dir = run::target_dir()?.join("tools").join(package.replace('=', "-"));
     let dir = path::absolute(&dir).map_err(run::file_error(&dir))?;
     let installed = dir.join("bin").join(name);
     if let Some(found) = find(variable, name)? {
         return Ok(found);
     }
     if !installed.exists() && on_path(Path::new("micromamba")).is_some() {
-        println!("Installing Kubernetes {KUBERNETES_VERSION} into {}", dir.display());
+        println!("Installing {package} into {}", dir.display());
         run::run(
             Command::new("micromamba")
                 .args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"])
                 .arg(&dir)
-                .arg(format!("kubernetes-server={KUBERNETES_VERSION}")),
+                .arg(package),
         )?;
     }
     installed.exists().then_some(installed).ok_or_else(|| {
         format!(
-            "{name} is missing; install micromamba, or install Kubernetes {KUBERNETES_VERSION} \
-             and put {name} on PATH or name it in {variable}"
+            "{name} is missing; install micromamba, or install {package} and put {name} on PATH or \
+             name it in {variable}"
         )
     })
 }
