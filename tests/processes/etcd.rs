@@ -17,6 +17,8 @@ use raft_etcd_api::v3lockpb::lock_client::LockClient;
 use raft_etcd_api::v3lockpb::{LockRequest, UnlockRequest};
 use serde_json::{Value, json};
 use std::cell::Cell;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status, Streaming};
@@ -99,7 +101,7 @@ fn writes_in_flight_at_a_follower_survive_the_leader_and_take_effect_once() {
         };
         let (revisions, ()) = tokio::join!(writers, killer);
 
-        // A write that took effect twice would leave a revision that nobody was told.
+        // A write that took effect twice would leave a revision that no client was told.
         let mut revisions = revisions.concat();
         revisions.push(put(&channel, "last", Vec::new()).await.unwrap());
         revisions.sort_unstable();
@@ -179,6 +181,33 @@ fn a_waiter_that_goes_away_leaves_the_queue_of_a_lock() {
         assert_eq!(locked.key, "lock/3");
         assert_eq!(locked.header, unlocked.unwrap().into_inner().header);
     });
+}
+
+#[test]
+fn removed_node_refuses_etcd_clients_until_it_is_added_again() {
+    let cluster = Cluster::start();
+    let removed = follower(&cluster);
+    let address = cluster.address(removed);
+    let change = |arguments: [&str; 2]| {
+        let output = cluster.cli([&["--timeout", "60", "member"], &arguments[..]].concat());
+        assert_eq!(output.code, 0, "{output:?}");
+    };
+    let stale_read = || post(address, "kv/range", r#"{"key":"a2V5","serializable":true}"#).0;
+    block_on(async {
+        let channel = connect(&cluster, removed).await;
+        put(&channel, "key", Vec::new()).await.unwrap();
+        let mut responses = watch(&channel, false).await;
+        change(["remove", &removed.to_string()]);
+        assert!(next(&mut responses).await.is_err());
+        assert!(put(&channel, "key", Vec::new()).await.is_err());
+    });
+    assert_eq!(stale_read(), 503);
+    let mut http2 = TcpStream::connect(address).unwrap();
+    http2.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
+    assert!(!http2.read(&mut [0]).is_ok_and(|length| length > 0), "the node sent its settings");
+
+    change(["add", address]);
+    wait_until("the node serves again", || stale_read() == 200);
 }
 
 #[test]

@@ -203,8 +203,12 @@ async fn negotiate(api: &Api, tcp: TcpStream) -> io::Result<(Stream, bool)> {
     };
     // Nagle's algorithm would delay the handshake.
     tcp.set_nodelay(true)?;
-    let stream =
-        tls.accept(tcp).await.inspect_err(|error| debug!(%error, "TLS handshake failed"))?;
+    // A removed node refuses HTTP/2, but must stay reachable for probes and browsers.
+    let prefers_http1 = *api.node.is_removed.borrow();
+    let stream = tls
+        .accept(tcp, prefers_http1)
+        .await
+        .inspect_err(|error| debug!(%error, "TLS handshake failed"))?;
     let is_http2 = stream.negotiated_http2();
     Ok((stream, is_http2))
 }
@@ -215,6 +219,10 @@ async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: Arc<Co
     let Ok(address) = stream.peer_addr() else { return };
     let negotiated = timeout(HANDSHAKE_TIMEOUT, negotiate(&shared.api, stream)).await;
     let Ok(Ok((stream, is_http2))) = negotiated else { return };
+    // A gRPC client keeps using a node for as long as it can connect, whatever errors it gets.
+    if is_http2 && *shared.api.node.is_removed.borrow() {
+        return;
+    }
     let channel = Channel::of(&stream);
     // gRPC clients send the HTTP/2 preface at once, but may make their first call much later.
     let is_grpc_client = is_http2 && admission::check(&shared.api, &channel, CLIENT_PATH).is_ok();
@@ -255,6 +263,7 @@ async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: Arc<Co
         () = never_admitted => if !is_http2 && unanswered.is_closed() { return },
         () = abandoned => return,
         () = too_old => {}
+        () = shared.api.node.removed(), if is_http2 => {}
         () = async { limits.shutting_down().await; sleep(SHUTDOWN_GRACE).await } => {}
     }
     serving.as_mut().graceful_shutdown();

@@ -102,13 +102,20 @@ impl NodeTls {
     }
 
     /// Performs the handshake of an inbound connection. The caller must set a timeout. The client
-    /// is asked for a certificate, but need not present one.
+    /// is asked for a certificate, but need not present one. If it offers both HTTP versions,
+    /// `prefers_http1` decides.
     ///
     /// # Errors
     /// The handshake fails, for example because the client's certificate is not trusted.
-    pub async fn accept(&self, tcp: TcpStream) -> io::Result<Stream> {
+    pub async fn accept(&self, tcp: TcpStream, prefers_http1: bool) -> io::Result<Stream> {
         let removals = self.removals.subscribe();
-        let handshake = self.current().acceptor.accept(tcp).into_fallible();
+        let mut acceptor = self.current().acceptor.clone();
+        if prefers_http1 {
+            let mut config = ServerConfig::clone(acceptor.config());
+            config.alpn_protocols = vec![ALPN_HTTP1.to_vec(), ALPN_HTTP2.to_vec()];
+            acceptor = TlsAcceptor::from(Arc::new(config));
+        }
+        let handshake = acceptor.accept(tcp).into_fallible();
         match handshake.await {
             Ok(tls) => Ok(Stream::tls(tls.into(), Some(removals))),
             Err((error, mut tcp)) => {
