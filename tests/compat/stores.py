@@ -171,7 +171,7 @@ class Store:
 
 
 class Stop(BaseException):
-    """Time is up, or somebody ended the script: nothing that retries may catch this."""
+    """Time is up, or a signal ended the script. Retry loops must not catch this."""
 
 
 def main(suite, seconds, supports_tls=False):

@@ -4,7 +4,7 @@
 //! leader cannot expire a lease that its successor has renewed (etcd #15247).
 //!
 //! Leases run on the *lease clock*, which advances with the timestamps of applied commands and
-//! never faster than real time. It stands still during an election, so a failover extends each
+//! never faster than real time. It pauses during an election, so a failover extends each
 //! lease by the outage and no more. While leases exist, the leader writes at least every
 //! [`TICK_INTERVAL`]. A longer gap means that it could not accept renewals either (it was paused,
 //! or disks were full), so a gap counts as at most [`GAP_MAX`].

@@ -1,4 +1,4 @@
-//! Child processes, and the signals that `raft-cli` handles or passes on to them.
+//! Child processes, and the signals that `raft-cli` handles or forwards to them.
 
 use super::error::CliError;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};

@@ -114,8 +114,8 @@ impl Lease {
         self.ttl
     }
 
-    /// Whether the lease may have expired or is about to. Once true, it stays true. If somebody
-    /// revokes the lease, the next renewal discovers that.
+    /// Whether the lease may have expired or is about to. Once true, it stays true. If another
+    /// client revokes the lease, the next renewal discovers that.
     pub fn is_lost(&self) -> bool {
         // Reading the clock under the lock orders this check with a concurrent renewal.
         let deadline = self.deadline.borrow();

@@ -162,18 +162,18 @@ impl Task {
     /// Delivers changes from one node. Returns the error that ends the watch, or `None` to resume
     /// at another node.
     async fn follow(&mut self, mut connection: Connection) -> Option<Error> {
-        let patience = self.client.attempt_timeout();
+        let attempt_timeout = self.client.attempt_timeout();
         let watch = Watch { from_revision: Some(self.cursor.resume()), ..self.watch.clone() };
         let create = Frame::Watch(WatchRequest::Create { id: ID, watch });
-        send(&mut connection, [create], patience).await?;
+        send(&mut connection, [create], attempt_timeout).await?;
         let (mut is_probing, mut deadline) = (false, Instant::now());
         loop {
             if Instant::now() >= deadline {
                 if is_probing {
                     return None;
                 }
-                send(&mut connection, probe(), patience).await?;
-                (is_probing, deadline) = (true, Instant::now() + patience);
+                send(&mut connection, probe(), attempt_timeout).await?;
+                (is_probing, deadline) = (true, Instant::now() + attempt_timeout);
             }
             let Ok(frame) = timeout_at(deadline, next_frame(&mut connection.socket)).await else {
                 continue;
@@ -189,7 +189,7 @@ impl Task {
                     }
                     // The probe's response may be queued behind a backlog or a slow consumer.
                     if has_changes && is_probing {
-                        deadline = Instant::now() + patience;
+                        deadline = Instant::now() + attempt_timeout;
                     }
                 }
                 Frame::Response { response: Ok(_), .. } => {
@@ -215,7 +215,7 @@ fn probe() -> [Frame; 2] {
 async fn send<const N: usize>(
     connection: &mut Connection,
     frames: [Frame; N],
-    patience: Duration,
+    attempt_timeout: Duration,
 ) -> Option<()> {
     let sending = async {
         for frame in frames {
@@ -223,7 +223,7 @@ async fn send<const N: usize>(
         }
         connection.socket.flush().await
     };
-    timeout(patience, sending).await.ok()?.ok()
+    timeout(attempt_timeout, sending).await.ok()?.ok()
 }
 
 #[cfg(test)]

@@ -382,7 +382,7 @@ fn read_header(file: &Path) -> Option<SegmentHeader> {
     SegmentHeader::decode(&read_prefix(file, SEGMENT_HEADER_BYTES))
 }
 
-/// Reads up to `length` bytes from the start of a file. Errors are left to whoever reads all of it.
+/// Reads up to `length` bytes from the start of a file. Errors are left to the full read.
 fn read_prefix(file: &Path, length: u64) -> Vec<u8> {
     let mut bytes = Vec::new();
     let _ = File::open(file).and_then(|file| file.take(length).read_to_end(&mut bytes));

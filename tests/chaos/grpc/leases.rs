@@ -50,11 +50,11 @@ impl Leases {
         Self { nodes: nodes.fork(), is_stopped, holders }
     }
 
-    /// Abandons all leases, and waits up to `patience` for their keys to go.
-    pub(super) async fn finish(mut self, patience: Duration) -> Record {
+    /// Abandons all leases, and waits up to `wait_max` for their keys to go.
+    pub(super) async fn finish(mut self, wait_max: Duration) -> Record {
         self.is_stopped.set(true);
         let leases = self.holders.join_all().await.into_iter().flatten().collect();
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + wait_max;
         let mut left = Err("no node answered".to_owned());
         while Instant::now() < deadline && !left.as_ref().is_ok_and(Vec::is_empty) {
             self.nodes.pause(200).await;

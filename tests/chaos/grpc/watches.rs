@@ -104,10 +104,10 @@ impl Watches {
         Self { nodes: nodes.fork(), shared, writers, watchers }
     }
 
-    /// Stops the writers, and waits up to `patience` for the watchers to get a last write.
-    pub(super) async fn finish(mut self, patience: Duration) -> Record {
+    /// Stops the writers, and waits up to `wait_max` for the watchers to get a last write.
+    pub(super) async fn finish(mut self, wait_max: Duration) -> Record {
         self.writers.shutdown().await;
-        let (deadline, mut end) = (Instant::now() + patience, None);
+        let (deadline, mut end) = (Instant::now() + wait_max, None);
         while end.is_none() && Instant::now() < deadline {
             self.nodes.pause(100).await;
             if let Some(revision) = put(&mut self.nodes, &self.shared, &[0]).await

@@ -109,7 +109,7 @@ pub(crate) fn quietly<T>(work: impl FnOnce() -> T) -> T {
 
 impl fmt::Display for Batch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Counters { simulated_us, events, faults, incarnations_lost: lives_lost, halts, .. } =
+        let Counters { simulated_us, events, faults, incarnations_lost, halts, .. } =
             &self.counters;
         let Counters { elections, commits, .. } = &self.counters;
         let (seeds, violations) = (self.seeds, self.failed.len());
@@ -118,7 +118,7 @@ impl fmt::Display for Batch {
         write!(
             f,
             "{seeds} seeds, {hours:.1} simulated hours, {events} events, {faults} faults, \
-             {lives_lost} disks lost, {halts} halts, {elections} elections, {commits} commits, \
+             {incarnations_lost} disks lost, {halts} halts, {elections} elections, {commits} commits, \
              {violations} violations; {:.0} s, {:.0} seeds/s, {:.0} events/s",
             elapsed,
             seeds as f64 / elapsed,
