@@ -91,6 +91,7 @@ fn init_bootstraps_once_and_does_not_outlast_the_data() {
     wait_for_the_advice_to_init(&cluster, 2);
     init(&cluster, 2);
     cluster.leader();
+    assert!(!cluster.lines(2).all().contains(&"Cluster: []".to_owned()));
     wait_until("all nodes have a log and no marker", || {
         (1..=3).all(|id| {
             let identity = fs::read_to_string(cluster.data_dir(id).join("identity")).unwrap();

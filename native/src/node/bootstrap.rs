@@ -167,9 +167,13 @@ impl KnownCluster {
         if let Content::Intact(recovered) = &inspected.content {
             let cluster = recovered.identity.cluster;
             let configuration = recovered.configuration().filter(|last| !last.members.is_empty());
-            let members: Vec<(NodeId, String)> = match configuration {
-                Some(configuration) => members_of(configuration),
-                None => recovered
+            let members: Vec<(NodeId, String)> = match (configuration, &options.mode) {
+                (Some(configuration), _) => members_of(configuration),
+                // The identity of a node that waits to be admitted names no members.
+                (None, BootstrapMode::InitialMember(addresses)) => {
+                    (1..).map(NodeId).zip(addresses.iter().cloned()).collect()
+                }
+                (None, BootstrapMode::Join(_)) => recovered
                     .identity
                     .initial_members()
                     .map(|(id, address)| (id, address.to_owned()))
