@@ -118,8 +118,8 @@ impl fmt::Display for Batch {
         write!(
             f,
             "{seeds} seeds, {hours:.1} simulated hours, {events} events, {faults} faults, \
-             {incarnations_lost} disks lost, {halts} halts, {elections} elections, {commits} commits, \
-             {violations} violations; {:.0} s, {:.0} seeds/s, {:.0} events/s",
+             {incarnations_lost} disks lost, {halts} halts, {elections} elections, \
+             {commits} commits, {violations} violations; {:.0} s, {:.0} seeds/s, {:.0} events/s",
             elapsed,
             seeds as f64 / elapsed,
             *events as f64 / elapsed
