@@ -284,6 +284,8 @@ class Deploy:
         self.assert_data_is_intact()
 
     def check_pods_with_new_volumes_start_no_second_cluster(self):
+        self.pods[3].exec("raft-cli", "--timeout=60", "backup", "/var/lib/raft-kv/backup")
+        shutil.copy(self.run.dir / "data-raft-kv-3/backup", self.run.dir)
         self.pods[3].destroy()  # The only node with data is down, so it cannot warn the others.
         self.replace_pods(1, 2, lose_volumes=True)
         assert_no_cluster([self.pods[1], self.pods[2]])
@@ -291,6 +293,14 @@ class Deploy:
         self.start_pod(3)
         self.publish(3)
         assert_no_cluster(self.pods.values())
+
+    def check_backup_is_restored_into_the_waiting_pods(self):
+        (script,) = re.findall(r"-- sh -ec '(.*?)'", (DEPLOY / "README.md").read_text(), re.S)
+        for id in IDS:
+            shutil.copyfile(self.run.dir / "backup", self.run.dir / f"data-raft-kv-{id}/backup")
+            self.pods[id].exec("sh", "-ec", script)
+        self.replace_pods(*IDS)
+        self.assert_data_is_intact()
 
 
 if __name__ == "__main__":
