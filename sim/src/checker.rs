@@ -13,6 +13,7 @@
 //! The checks are incremental: their cost is proportional to what the step changed.
 //! `checker/exemption.rs` lists the cases in which a check is waived.
 
+mod access;
 mod bounds;
 mod chain;
 mod disk_model;
@@ -35,6 +36,7 @@ pub use evidence::Stamp;
 pub use view::View;
 pub use violation::{Check, CheckFailure, Property, Violation};
 
+use crate::checker::access::WatchAccess;
 use crate::checker::chain::{Chain, Chains, TrackedLog};
 use crate::checker::disk_model::DiskModel;
 pub(crate) use crate::checker::disk_model::Restart;
@@ -60,6 +62,7 @@ use raft_core::raft::message::{Body, Message};
 use raft_core::replica::{Effects, Envelope, PeerBody};
 use raft_core::request::Request;
 use raft_core::store::Store;
+use raft_core::store::auth::Caller;
 use raft_core::store::command::Write;
 use raft_core::store::watch::WatchRequest;
 use raft_core::time::Instant;
@@ -79,6 +82,7 @@ pub struct Checker {
     reference: Reference,
     responses: Responses,
     watches: Watches,
+    watch_access: WatchAccess,
     leases: Leases,
     /// The size of the largest store that any node has had, in bytes.
     store_bytes_max: usize,
@@ -138,6 +142,7 @@ impl Checker {
             reference: Reference::new(),
             responses: Responses::default(),
             watches: Watches::default(),
+            watch_access: WatchAccess::default(),
             leases: Leases::default(),
             store_bytes_max: 0,
             is_mid_step: false,
@@ -225,6 +230,7 @@ impl Checker {
         self.evidence.on_start(node);
         self.responses.on_start(node);
         self.watches.on_start(node);
+        self.watch_access.on_start(node);
         let tracked = self.nodes.entry(node).or_default();
         let restart = tracked.disk.restarted(node, found)?;
         let base = found.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default();
@@ -326,6 +332,7 @@ impl Checker {
             self.responses.check(view, reply, model, sometimes)?;
         }
         for response in &effects.watch {
+            self.watch_access.check(view, response, model, sometimes)?;
             self.watches.check(
                 view,
                 response,
@@ -349,17 +356,24 @@ impl Checker {
     }
 
     /// Records that a client's request arrived at a node.
-    pub fn on_request(&mut self, node: NodeId, ticket: Ticket, request: &Request) {
+    pub fn on_request(&mut self, node: NodeId, ticket: Ticket, caller: &Caller, request: &Request) {
         if let Request::Write { write: Write::Revoke { id }, .. } = request {
             self.leases.revoked_by_clients.insert(*id);
         }
         let node = (node, self.applied(node));
-        self.responses.on_request(node, ticket, request, &self.reference.model);
+        self.responses.on_request(node, ticket, caller, request, &self.reference.model);
     }
 
     /// Records that a message on a watch stream arrived at a node.
-    pub fn on_watch_request(&mut self, node: NodeId, stream: Ticket, request: &WatchRequest) {
+    pub fn on_watch_request(
+        &mut self,
+        node: NodeId,
+        stream: Ticket,
+        caller: &Caller,
+        request: &WatchRequest,
+    ) {
         let state = self.reference.model.state(self.applied(node));
+        self.watch_access.on_request((node, self.applied(node)), stream, caller, request);
         self.watches.on_request((node, state), stream, request);
     }
 

@@ -41,7 +41,6 @@ use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Term};
 use raft_core::raft::membership::{ConfChangeError, Configuration, Member};
 use raft_core::replica::Input;
 use raft_core::request::{Consistency, Request};
-use raft_core::store::auth::Caller;
 use raft_core::time::Instant;
 use raft_core::wal::Owner;
 use std::time::Duration;
@@ -423,8 +422,9 @@ impl Sim {
                 self.deliver(node, Input::Peer(envelope))
             }
             (Endpoint::Node(node), Packet::Request { ticket, request }) => {
-                self.checker.on_request(node, ticket, &request);
-                self.deliver(node, Input::Client { ticket, caller: Caller::Anonymous, request })
+                let caller = self.store_clients.take_caller(ticket);
+                self.checker.on_request(node, ticket, &caller, &request);
+                self.deliver(node, Input::Client { ticket, caller, request })
             }
             (Endpoint::Client(client), Packet::Response { response, .. })
                 if client == self.workload.operator() =>

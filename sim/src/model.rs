@@ -4,11 +4,13 @@
 //! garbage collection and results derived from history, the model has a full copy of the keys for
 //! every revision, and computes each response on the spot.
 
+mod access;
 mod keys;
 mod sessions;
 
 pub(crate) use keys::contains;
 
+use crate::model::access::Rules;
 use crate::model::keys::{Draft, Keys};
 use crate::model::sessions::Sessions;
 use raft_core::bytes::Bytes;
@@ -16,6 +18,7 @@ use raft_core::collections::chunked_vec::ChunkedVec;
 use raft_core::error::Error;
 use raft_core::id::{Index, LeaseId, Revision};
 use raft_core::request::{Reply, Response};
+use raft_core::store::auth::Caller;
 use raft_core::store::command::{Command, Condition, History, LeaseList, Read, Write};
 use raft_core::store::lease::LeaseInfo;
 use raft_core::store::range::Item;
@@ -57,6 +60,7 @@ pub(crate) struct State {
     pub(crate) compacted: Revision,
     quota: Option<u64>,
     pub(crate) leases: Arc<BTreeMap<LeaseId, Lease>>,
+    pub(crate) rules: Arc<Rules>,
     /// The entry's command, if it has one, and the correct response to it.
     pub(crate) command: Option<Arc<(Command, Response)>>,
 }
@@ -124,12 +128,19 @@ impl Model {
                 lease.left_us -= elapsed.cast_signed();
             }
         }
-        let known = command.session.and_then(|session| self.sessions.known_response(session));
+        let Command { session, write, caller } = command;
+        let verdict = state.rules.may_write(caller, write, self.keys(state.revision));
+        let known = session.and_then(|it| self.sessions.known_response(it, caller.name()));
         let is_executed = known.is_none();
-        let response =
-            known.unwrap_or_else(|| self.execute(index, &mut state, &command.write, unused_id));
-        if let Some(session) = command.session.filter(|_| is_executed) {
-            self.sessions.record(session, index, response.clone());
+        let response = match (known, verdict) {
+            // The result of a transaction shows keys, so a retry needs the permission too.
+            (Some(Ok(Reply::Txn(_))), Err(_)) => Err(Error::OutcomeUnknown),
+            (Some(known), _) => known,
+            (None, Err(reason)) => Err(reason.into()),
+            (None, Ok(())) => self.execute(index, &mut state, write, unused_id),
+        };
+        if let Some(session) = session.filter(|_| is_executed) {
+            self.sessions.record(session, caller.name(), index, response.clone());
         }
         state.command = Some(Arc::new((command.clone(), response.clone())));
         self.states.push(state);
@@ -181,7 +192,7 @@ impl Model {
             Write::Compact { revision } => state.compacted = state.readable(*revision)?,
             Write::SetQuota { bytes } => state.quota = Some(*bytes),
             Write::Configure(settings) => self.sessions.limit = settings.sessions_max as usize,
-            Write::Auth(_) => unreachable!("no client requests {write:?}"),
+            Write::Auth(change) => state.rules = Arc::new(state.rules.after(change)?),
         }
         Ok(Reply::Done { revision: state.revision })
     }
@@ -303,7 +314,14 @@ impl Model {
         Ok(TxnResult { revision: draft.revision(), succeeded, results })
     }
 
-    /// The correct response to `read` after entry `index`.
+    /// The correct response to the `read` of `caller` after entry `index`.
+    pub(crate) fn read_as(&self, caller: &Caller, index: Index, read: &Read) -> Response {
+        let state = self.state(index);
+        state.rules.may_read(caller, read, self.keys(state.revision))?;
+        self.read(index, read)
+    }
+
+    /// The correct response to a permitted `read` after entry `index`.
     ///
     /// # Panics
     /// For a list or a hash, which simulated clients do not request.
@@ -337,7 +355,8 @@ impl Model {
             Read::Leases => {
                 Reply::Leases(LeaseList { revision, ids: state.leases.keys().copied().collect() })
             }
-            Read::List { .. } | Read::Hash { .. } | Read::Scan { .. } | Read::Auth(_) => {
+            Read::Auth(query) => Reply::Auth(state.rules.describe(query)?),
+            Read::List { .. } | Read::Hash { .. } | Read::Scan { .. } => {
                 unreachable!("no client requests {read:?}")
             }
         })

@@ -244,6 +244,9 @@ pub struct StoreOptions {
     pub limits_differ: bool,
     /// The nodes' quota in bytes. It is lifted when the faults end, so that all writes complete.
     pub quota_bytes: Option<u64>,
+    /// Makes the first client an administrator, who turns authentication on and keeps changing the
+    /// permissions. The others then act as random users.
+    pub has_auth: bool,
 }
 
 impl Options {
@@ -329,7 +332,11 @@ impl Options {
             load_max: timing.election_timeout_max * random.pick(&[0, 0, 1, 5]),
             timing,
         };
-        options.with_targeted_faults().with_store_clients().with_timely_messages()
+        options
+            .with_targeted_faults()
+            .with_store_clients()
+            .with_auth_and_state_checks()
+            .with_timely_messages()
     }
 
     /// Limits one AppendEntries to what a slow link carries in half an election timeout.
@@ -378,9 +385,19 @@ impl Options {
             job_max: heartbeat_interval * random.pick(&[1, 5, 20]) / 10,
             limits_differ: random.chance(500_000),
             quota_bytes: random.pick(&[None, None, None, Some(1_500), Some(3_000)]),
+            has_auth: false,
         });
-        if random.chance(500_000) {
-            self.timing.state_check_interval = Some(heartbeat_interval * random.pick(&[2, 10, 50]));
+        self
+    }
+
+    /// For half of the seeds with store clients, adds an administrator and frequent state checks.
+    fn with_auth_and_state_checks(mut self) -> Self {
+        let random = &mut Random::new(self.seed, Purpose::AuthOptions);
+        let store = self.workload.as_mut().and_then(|workload| workload.store.as_mut());
+        if let Some(store) = store.filter(|_| random.chance(500_000)) {
+            (store.has_auth, store.clients) = (true, store.clients + 1);
+            let heartbeats = random.pick(&[2, 10, 50]);
+            self.timing.state_check_interval = Some(self.timing.heartbeat_interval * heartbeats);
         }
         self
     }

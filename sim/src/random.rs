@@ -23,6 +23,8 @@ pub(crate) enum Purpose {
     Targeted = 50,
     // With this value, those seeds get no store clients either.
     StoreOptions = 22,
+    // With this value, the seeds that the page's tests use get no authentication.
+    AuthOptions = 51,
 }
 
 #[derive(Clone, Debug)]

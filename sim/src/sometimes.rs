@@ -233,6 +233,18 @@ points! {
     WatchSplitRevision: "a revision was split over several watch responses",
     WatchProgress: "a watch reported its progress",
 
+    // Users, roles and permissions.
+    AuthDisabled: "authentication was turned off again",
+    UserWrote: "a user other than root changed keys while authentication was on",
+    WriteDenied: "a committed write was denied",
+    LeaseDenied: "the renewal or revocation of a lease was denied",
+    ReadDenied: "a read was denied",
+    TokenOutdated: "a write carried the token of an earlier password or a deleted user",
+    RetryDenied: "a transaction was retried after its caller had lost the permission",
+    WatchDenied: "a watch was rejected for lack of permission",
+    WatchRevoked: "a running watch ended because its creator lost the permission",
+    SnapshotWithAuth: "an installed snapshot had authentication on",
+
     // The network and paused nodes.
     HalfConnected: "a node was only partly connected during the stability phase",
     DeafNode: "a node could not hear its leader during the stability phase",

@@ -8,6 +8,7 @@
 //! These clients set, delete and get single keys. The submodules have the clients that use the rest
 //! of the store.
 
+pub(crate) mod access;
 pub(crate) mod requests;
 pub(crate) mod store_client;
 pub(crate) mod watch_client;

@@ -536,6 +536,7 @@ impl fmt::Display for Worded<'_, Property> {
             Property::Restore => "Restore",
             Property::Watch => "Watch",
             Property::Lease => "Lease",
+            Property::Access => "Access",
         })
     }
 }

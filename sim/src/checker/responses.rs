@@ -1,6 +1,7 @@
 //! The Model check: every response to a read or write is the model's, at a log position that is
 //! legal for that request.
 
+use crate::checker::access::{is_denial, property_of};
 use crate::checker::exemption::Exemption;
 use crate::checker::view::View;
 use crate::checker::violation::{Check, CheckFailure, Property, ensure};
@@ -9,6 +10,7 @@ use crate::sometimes::{Point, Sometimes};
 use raft_core::error::Error;
 use raft_core::id::{Index, NodeId, Ticket};
 use raft_core::request::{Consistency, Reply, Request, Response};
+use raft_core::store::auth::Caller;
 use std::collections::BTreeMap;
 
 /// The reads and writes that nodes have received and not yet answered.
@@ -18,6 +20,7 @@ pub(super) struct Responses(BTreeMap<Ticket, Pending>);
 #[derive(Clone, Debug)]
 struct Pending {
     node: NodeId,
+    caller: Caller,
     request: Request,
     /// The first log position that can explain the response.
     earliest: Index,
@@ -29,6 +32,7 @@ impl Responses {
         &mut self,
         (node, applied): (NodeId, Index),
         ticket: Ticket,
+        caller: &Caller,
         request: &Request,
         model: &Model,
     ) {
@@ -39,7 +43,10 @@ impl Responses {
             Request::Write { .. } => model.last().next(),
             Request::Status | Request::Change { .. } | Request::Transfer { .. } => return,
         };
-        self.0.insert(ticket, Pending { node, request: request.clone(), earliest });
+        self.0.insert(
+            ticket,
+            Pending { node, caller: caller.clone(), request: request.clone(), earliest },
+        );
     }
 
     /// Forgets the requests that a node lost in a crash.
@@ -54,7 +61,7 @@ impl Responses {
         model: &Model,
         sometimes: &mut Sometimes,
     ) -> Check {
-        let Some(Pending { node, request, earliest }) = self.0.remove(ticket) else {
+        let Some(Pending { node, caller, request, earliest }) = self.0.remove(ticket) else {
             return Ok(());
         };
         if matches!(response, Err(error) if error.is_retriable() || *error == Error::DiskFull) {
@@ -62,18 +69,24 @@ impl Responses {
         }
         let positions = |latest: Index| (earliest.0..=latest.0).map(Index);
         let wrong = |expected: Option<Response>| CheckFailure {
-            property: Property::Model,
+            property: property_of(
+                response.as_ref().err(),
+                expected.as_ref().and_then(|it| it.as_ref().err()),
+            ),
             facts: format!(
                 "node {node} gives a response that no state from entry {earliest} on explains: \
-                 node {node} answers {request:?} with {response:?}, expected {expected:?}"
+                 node {node} answers {request:?} of {caller} with {response:?}, expected \
+                 {expected:?}"
             ),
         };
         sometimes
             .hit_if(matches!(response, Err(Error::Compacted { .. })), Point::RevisionCompacted);
         match &request {
             Request::Read { read, consistency } => {
-                let at = positions(view.applied).rfind(|at| model.read(*at, read) == *response);
-                let at = at.ok_or_else(|| wrong(Some(model.read(view.applied, read))))?;
+                let expected = |at| model.read_as(&caller, at, read);
+                let at = positions(view.applied).rfind(|at| expected(*at) == *response);
+                let at = at.ok_or_else(|| wrong(Some(expected(view.applied))))?;
+                sometimes.hit_if(response.as_ref().is_err_and(is_denial), Point::ReadDenied);
                 sometimes.hit_if(at < view.applied, Point::ReadJobOvertaken);
                 let is_stale = model.state(at).revision < model.state(model.last()).revision;
                 sometimes
@@ -90,7 +103,8 @@ impl Responses {
                 let mut entries = positions(model.last()).filter_map(|at| {
                     let (command, expected) = model.state(at).command.as_deref()?;
                     let is_own = session.is_none() || command.session == *session;
-                    (is_own && command.write == *write).then_some((at, expected))
+                    (is_own && command.write == *write && command.caller == caller)
+                        .then_some((at, expected))
                 });
                 let first = entries.clone().next().map(|(_, expected)| expected);
                 let found = entries.find(|(_, expected)| **expected == response);

@@ -2,6 +2,7 @@
 //! reference store that is never restored from a snapshot and collects no garbage. Every node's
 //! store is compared with both.
 
+use crate::checker::access;
 use crate::checker::fingerprint::fingerprint;
 use crate::checker::violation::{Check, CheckFailure, Property, ensure};
 use crate::linearizability::certificate::Effect;
@@ -81,13 +82,17 @@ impl Reference {
         let (_, result) = self.store.apply(index, entry.time, command);
         let chosen_id = if let Ok(Applied::Lease { id, .. }) = result { id } else { LeaseId::NONE };
         let (expected, is_executed) = self.model.apply(entry.time, command, chosen_id);
+        access::record_coverage(&self.model, sometimes);
         let is_stale = matches!(expected, Err(Error::SessionExpired | Error::SequencePassed));
         sometimes.hit_if(!is_executed && !is_stale, Point::RetryDeduplicated);
         sometimes.hit_if(expected == Err(Error::SequencePassed), Point::SequencePassed);
         sometimes.hit_if(expected == Err(Error::SessionExpired), Point::SessionExpired);
         sometimes
             .hit_if(matches!(expected, Err(Error::QuotaExceeded { .. })), Point::QuotaExceeded);
-        let property = if is_executed { Property::Model } else { Property::ExactlyOnce };
+        let property = match access::property_of(result.as_ref().err(), expected.as_ref().err()) {
+            Property::Model if !is_executed => Property::ExactlyOnce,
+            property => property,
+        };
         let revision = self.model.state(index).revision;
         ensure(agrees(&result, &expected) && self.store.revision() == revision, property, || {
             let kind = if is_executed { "is a new write" } else { "retries a write" };
@@ -158,6 +163,7 @@ impl Reference {
                 )
             })?;
         }
+        access::check_restored(node, applied, store, &self.model)?;
         let is_same = store.len() == self.model.keys(state.revision).len()
             && store.next_tick().is_none() == state.leases.is_empty()
             && self.check_same_state(node, applied, store).is_ok();

@@ -68,11 +68,14 @@ pub enum Property {
     Watch,
     /// A lease ends when its time has run out or a client revokes it, and not before.
     Lease,
+    /// Whatever is done or shown is allowed by the permissions at that point of the log, and
+    /// nothing allowed is refused.
+    Access,
 }
 
 impl Property {
     /// All properties, starting with those of Figure 3.
-    pub const ALL: [Self; 29] = [
+    pub const ALL: [Self; 30] = [
         Self::ElectionSafety,
         Self::LeaderAppendOnly,
         Self::LogMatching,
@@ -102,6 +105,7 @@ impl Property {
         Self::Restore,
         Self::Watch,
         Self::Lease,
+        Self::Access,
     ];
 }
 
@@ -137,6 +141,7 @@ impl fmt::Display for Property {
             Self::Restore => "Restore",
             Self::Watch => "Watch",
             Self::Lease => "Lease",
+            Self::Access => "Access",
         })
     }
 }

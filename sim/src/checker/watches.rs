@@ -1,6 +1,7 @@
 //! The Watch check: a watch delivers exactly the model's changes for its range, once and in order,
 //! or ends because they are compacted. A progress report is never ahead of a change still to come.
 
+use crate::checker::access::is_denial;
 use crate::checker::view::View;
 use crate::checker::violation::{Check, CheckFailure, Property, ensure};
 use crate::model::{Model, State, contains};
@@ -124,11 +125,10 @@ impl Stream {
                 };
                 self.running.insert(*id, cursor);
             }
-            WatchEvent::Rejected { id, error } | WatchEvent::Denied { id, error } => {
-                require(
-                    self.requested.remove(id).is_some() && error.is_retriable(),
-                    "is rejected",
-                )?;
+            WatchEvent::Denied { id, .. } => _ = self.running.remove(id).ok_or(unknown)?,
+            WatchEvent::Rejected { id, error } => {
+                let is_explained = error.is_retriable() || is_denial(error);
+                require(self.requested.remove(id).is_some() && is_explained, "is rejected")?;
             }
             WatchEvent::Changes { id, changes, partial } => {
                 let cursor = self.running.get_mut(id).ok_or(unknown)?;

@@ -212,6 +212,8 @@ impl Sim {
                     let StoreStatus { watches, leases, .. } = replica.status().store;
                     self.coverage.sometimes.hit_if(watches > 0, Point::SnapshotUnderWatches);
                     self.coverage.sometimes.hit_if(leases > 0, Point::SnapshotWithLeases);
+                    let has_auth = replica.store().auth().is_enabled();
+                    self.coverage.sometimes.hit_if(has_auth, Point::SnapshotWithAuth);
                 }
                 _ => {}
             }

@@ -7,13 +7,15 @@ use crate::network::{Endpoint, Packet};
 use crate::options::{Options, StoreOptions};
 use crate::queue::{Event, Key};
 use crate::random::{Purpose, Random};
-use crate::workload::store_client::StoreClient;
+use crate::workload::access;
+use crate::workload::store_client::{Role, StoreClient};
 use crate::workload::watch_client::WatchClient;
 use raft_core::id::Ticket;
 use raft_core::replica::Input;
 use raft_core::request::Response;
 use raft_core::store::auth::Caller;
 use raft_core::time::ClusterTime;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The shortest think time, which keeps a client from spinning while all nodes are down.
@@ -26,19 +28,36 @@ pub(super) struct StoreClients {
     timeout: Duration,
     random: Random,
     clients: Vec<(StoreClient, Option<Key>)>,
+    /// The callers of the store clients' requests that have not arrived.
+    callers: BTreeMap<Ticket, Caller>,
     pub(super) watchers: Vec<WatchClient>,
 }
 
 impl StoreClients {
     pub(super) fn new(options: &Options) -> Self {
         let store = options.store().copied().unwrap_or_default();
+        let role = |client| match client {
+            _ if !store.has_auth => Role::Anonymous,
+            0 => Role::Administrator(0),
+            _ => Role::User,
+        };
         Self {
             options: store,
             timeout: options.timing.election_timeout_max,
             random: Random::new(options.seed, Purpose::StoreClients),
-            clients: vec![Default::default(); store.clients.into()],
+            clients: (0..store.clients)
+                .map(|client| (StoreClient::new(role(client)), None))
+                .collect(),
+            callers: BTreeMap::new(),
             watchers: vec![WatchClient::default(); store.watchers.into()],
         }
+    }
+
+    /// Returns the caller of a request that has arrived. The single-key clients and the operator
+    /// may do everything, because their checks expect no denials.
+    pub(super) fn take_caller(&mut self, ticket: Ticket) -> Caller {
+        let other = if self.options.has_auth { Caller::Node } else { Caller::Anonymous };
+        self.callers.remove(&ticket).unwrap_or(other)
     }
 
     fn think_time(&mut self) -> Duration {
@@ -68,7 +87,7 @@ impl Sim {
         let number = self.workload.operator() + 1 + client as u64;
         let ticket = self.workload.ticket(number);
         let StoreClients { clients, random, timeout, .. } = &mut self.store_clients;
-        let Some((node, request)) =
+        let Some((node, caller, request)) =
             clients[client].0.on_timer(self.now, ticket, &self.nodes, random)
         else {
             let delay = self.store_clients.think_time();
@@ -76,6 +95,7 @@ impl Sim {
             return Ok(());
         };
         let timeout = *timeout;
+        self.store_clients.callers.insert(ticket, caller);
         self.schedule_store_client(client, timeout);
         self.send(
             Endpoint::Client(number),
@@ -88,7 +108,8 @@ impl Sim {
     pub(super) fn answer_store_client(&mut self, number: u64, ticket: Ticket, response: &Response) {
         let client = (number - self.workload.operator() - 1) as usize;
         if self.store_clients.clients[client].0.on_response(self.now, ticket, response) {
-            let delay = self.store_clients.think_time();
+            let is_setting_up = self.store_clients.clients[client].0.is_setting_up();
+            let delay = if is_setting_up { THINK_MIN } else { self.store_clients.think_time() };
             self.schedule_store_client(client, delay);
         }
     }
@@ -107,10 +128,13 @@ impl Sim {
         let mode = (options.acknowledge_ppm, self.is_recovering);
         let batch = watchers[watcher].on_timer(ticket, &self.nodes, mode, random);
         let Some((node, stream, requests)) = batch else { return Ok(()) };
+        let replica = self.nodes.iter().find(|it| it.id == node).and_then(|it| it.replica());
+        let auth = replica.filter(|_| options.has_auth).map(|replica| replica.store().auth());
+        let caller = auth.map_or(Caller::Anonymous, |auth| access::caller(auth, random));
         for request in requests {
             if self.nodes[self.index_of(node)].is_up() {
-                self.checker.on_watch_request(node, stream, &request);
-                self.deliver(node, Input::Watch { stream, caller: Caller::Anonymous, request })?;
+                self.checker.on_watch_request(node, stream, &caller, &request);
+                self.deliver(node, Input::Watch { stream, caller: caller.clone(), request })?;
             }
         }
         Ok(())

@@ -3,14 +3,15 @@
 use raft_core::error::Error;
 use raft_core::id::Index;
 use raft_core::request::Response;
+use raft_core::store::auth::Name;
 use raft_core::store::command::Session;
 
 /// The sessions that the store must remember.
 #[derive(Clone, Debug)]
 pub(super) struct Sessions {
     pub(super) limit: usize,
-    /// Each session's latest write with its log index and response, oldest first.
-    latest: Vec<(Session, Index, Response)>,
+    /// Each session's latest write with its log index, response and user, oldest first.
+    latest: Vec<(Session, Index, Response, Option<Name>)>,
     /// The index of the latest write of any evicted session.
     forgotten: Index,
 }
@@ -27,10 +28,14 @@ impl Sessions {
     }
 
     /// The response to a write that must not be executed, or `None` for a new write.
-    pub(super) fn known_response(&self, session: Session) -> Option<Response> {
+    pub(super) fn known_response(&self, session: Session, user: Option<&Name>) -> Option<Response> {
         match self.latest.iter().find(|(known, ..)| known.client == session.client) {
-            Some((known, _, response)) if known.sequence == session.sequence => {
-                Some(response.clone())
+            Some((known, _, response, owner)) if known.sequence == session.sequence => {
+                Some(if owner.as_ref() == user {
+                    response.clone()
+                } else {
+                    Err(Error::SequencePassed)
+                })
             }
             Some((known, ..)) => {
                 (known.sequence > session.sequence).then_some(Err(Error::SequencePassed))
@@ -40,12 +45,18 @@ impl Sessions {
     }
 
     /// Records an executed write. A new session beyond the limit evicts the oldest sixteenth.
-    pub(super) fn record(&mut self, session: Session, index: Index, response: Response) {
+    pub(super) fn record(
+        &mut self,
+        session: Session,
+        user: Option<&Name>,
+        index: Index,
+        response: Response,
+    ) {
         let before = self.len();
         self.latest.retain(|(known, ..)| known.client != session.client);
-        self.latest.push((session, index, response));
+        self.latest.push((session, index, response, user.cloned()));
         if self.len() > before && self.len() > self.limit.max(1) {
-            for (_, index, _) in self.latest.drain(..self.latest.len().div_ceil(16)) {
+            for (_, index, ..) in self.latest.drain(..self.latest.len().div_ceil(16)) {
                 self.forgotten = index;
             }
         }

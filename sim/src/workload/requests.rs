@@ -160,6 +160,18 @@ impl Generator<'_> {
         }
     }
 
+    /// A transaction with one operation. A user with few permissions may execute few longer ones.
+    pub(super) fn short_write(&mut self) -> Write {
+        let op = if self.one_in(4) {
+            Op::Delete(Delete { keys: self.writable_keys(), previous: self.one_in(2) })
+        } else {
+            Op::Put(self.put())
+        };
+        let compare = self.one_in(4).then(|| self.compare()).into_iter().collect();
+        let txn = Txn { compare, success: vec![op], failure: Vec::new() };
+        if txn.validate().is_ok() { Write::Txn(txn) } else { self.write() }
+    }
+
     pub(super) fn watch(&mut self) -> Watch {
         let keys = self.keys();
         Watch {

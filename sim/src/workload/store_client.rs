@@ -3,11 +3,13 @@
 
 use crate::node::Node;
 use crate::random::Random;
+use crate::workload::access;
 use crate::workload::requests::Generator;
 use raft_core::error::Error;
 use raft_core::id::{ClientId, LeaseId, NodeId, Sequence, Ticket};
 use raft_core::request::{Consistency, Reply, Request, Response};
-use raft_core::store::command::{Session, Write};
+use raft_core::store::auth::{AuthChange, Caller};
+use raft_core::store::command::{Read, Session, Write};
 use raft_core::time::Instant;
 use std::time::Duration;
 
@@ -17,8 +19,23 @@ const ATTEMPTS_MAX: u32 = 4;
 /// How often a client renews its lease: a third of the shortest time to live.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(660);
 
+/// The part that a client plays in authentication.
+#[derive(Clone, Debug, Default)]
+pub(crate) enum Role {
+    /// The run has no authentication.
+    #[default]
+    Anonymous,
+    /// Sends each request as a random caller.
+    User,
+    /// Changes users and roles. Holds the number of completed steps of [`access::setup`].
+    Administrator(usize),
+}
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StoreClient {
+    role: Role,
+    /// The caller of the request in progress.
+    caller: Caller,
     session: Option<Session>,
     /// The request in progress, and the number of attempts sent.
     request: Option<(Request, u32)>,
@@ -31,15 +48,26 @@ pub(crate) struct StoreClient {
 }
 
 impl StoreClient {
+    pub(crate) fn new(role: Role) -> Self {
+        Self { role, ..Self::default() }
+    }
+
+    /// Whether the client is between two steps of [`access::setup`]. It then does not pause, so
+    /// that most of the run has authentication on.
+    pub(crate) fn is_setting_up(&self) -> bool {
+        self.request.is_none()
+            && matches!(self.role, Role::Administrator(step) if step < access::setup().len())
+    }
+
     /// Handles the client's timer: retries its request or starts the next one. Returns what to send
-    /// under `ticket`, and where, unless the chosen node is down.
+    /// under `ticket`, where and as whom, unless the chosen node is down.
     pub(crate) fn on_timer(
         &mut self,
         now: Instant,
         ticket: Ticket,
         nodes: &[Node],
         random: &mut Random,
-    ) -> Option<(NodeId, Request)> {
+    ) -> Option<(NodeId, Caller, Request)> {
         // Staying with a node makes local reads follow the client's own writes.
         let stays = self.ticket.take().is_none() && self.request.is_none() && random.below(4) > 0;
         let any = nodes[random.below(nodes.len() as u64) as usize].id;
@@ -50,6 +78,11 @@ impl StoreClient {
             let store = replica.store();
             let lease = self.lease.map(|(id, _)| id);
             let (revision, compacted) = (store.revision(), store.compact_revision());
+            self.caller = match self.role {
+                Role::Anonymous => Caller::Anonymous,
+                Role::Administrator(_) if random.below(8) > 0 => access::root(),
+                Role::User | Role::Administrator(_) => access::caller(store.auth(), random),
+            };
             let mut request =
                 self.next_request(now, Generator { random, revision, compacted, lease });
             if let Request::Write { session, .. } = &mut request
@@ -68,11 +101,16 @@ impl StoreClient {
         let (request, attempts) = self.request.as_mut()?;
         *attempts += 1;
         (self.ticket, self.node) = (Some(ticket), Some(node));
-        Some((node, request.clone()))
+        Some((node, self.caller.clone(), request.clone()))
     }
 
     fn next_request(&mut self, now: Instant, mut generator: Generator<'_>) -> Request {
         let write = |write| Request::Write { session: None, write, count_replicas: false };
+        if let Role::Administrator(step) = self.role {
+            let planned = access::setup().into_iter().nth(step);
+            return write(Write::Auth(planned.unwrap_or_else(|| access::change(generator.random))));
+        }
+        let is_user = matches!(self.role, Role::User);
         // Some leases are abandoned, and must expire.
         if let Some((id, _)) = self.lease.take_if(|(_, renew_at)| *renew_at <= now)
             && generator.random.below(5) > 0
@@ -83,9 +121,13 @@ impl StoreClient {
         let consistency = match generator.random.below(5) {
             0 => Consistency::Local,
             1 => Consistency::Linearizable,
+            2 if is_user => return write(generator.short_write()),
             _ => return write(generator.write()),
         };
-        Request::Read { read: generator.read(), consistency }
+        let is_query = is_user && generator.random.below(8) == 0;
+        let read =
+            if is_query { Read::Auth(access::query(generator.random)) } else { generator.read() };
+        Request::Read { read, consistency }
     }
 
     /// Handles a response. Returns `false` if the client no longer waits for it.
@@ -111,6 +153,12 @@ impl StoreClient {
                 self.lease = Some((lease.id, now + RENEWAL_INTERVAL));
             }
             (Some(Write::KeepAlive { .. }), Err(Error::LeaseNotFound)) => self.lease = None,
+            (Some(Write::Auth(change)), _) => {
+                if let Role::Administrator(step) = &mut self.role {
+                    let is_off = *change == AuthChange::Disable && response.is_ok();
+                    *step = if is_off { 0 } else { *step + 1 };
+                }
+            }
             _ => {}
         }
         self.request = None;

@@ -7,6 +7,7 @@ use raft_core::raft::message::{Entry, Payload};
 use raft_core::replica::Effects;
 use raft_core::request::{Consistency, Reply, Request};
 use raft_core::store::Store;
+use raft_core::store::auth::Caller;
 use raft_core::store::command::{Command, Condition, Read, Settings, Write};
 use raft_core::time::{ClusterTime, Instant};
 use raft_sim::checker::{Check, Property};
@@ -55,7 +56,7 @@ fn a_follower_must_apply_a_write_before_it_acknowledges_it_and_then_read_it() {
     let mut cluster = Fixture::new();
     for ticket in [1, 2] {
         let request = Request::Write { session: None, write: write.clone(), count_replicas: false };
-        cluster.checker.on_request(NodeId(2), Ticket(ticket), &request);
+        cluster.checker.on_request(NodeId(2), Ticket(ticket), &Caller::Anonymous, &request);
     }
     cluster.commit_payloads(1, 2, &[set("k", "v")]).unwrap();
     let respond = |ticket, response| Effects {
@@ -74,6 +75,6 @@ fn a_follower_must_apply_a_write_before_it_acknowledges_it_and_then_read_it() {
     cluster.step(node.clone(), &respond(2, Ok(written))).unwrap();
     let read =
         Request::Read { read: Read::Get { key: "k".into() }, consistency: Consistency::Local };
-    cluster.checker.on_request(NodeId(2), Ticket(3), &read);
+    cluster.checker.on_request(NodeId(2), Ticket(3), &Caller::Anonymous, &read);
     assert_eq!(violated(cluster.step(node, &respond(3, Err(Error::NotFound)))), Property::Model);
 }

@@ -86,6 +86,7 @@ const GROUPS: [(&str, &[Property]); 6] = [
             Property::Restore,
             Property::Watch,
             Property::Lease,
+            Property::Access,
         ],
     ),
     (
@@ -153,6 +154,7 @@ fn claims(property: Property) -> &'static str {
         Property::Restore => "A snapshot brings back the same store",
         Property::Watch => "A watch delivers every change once and in order",
         Property::Lease => "A lease ends when its time is up, and not before",
+        Property::Access => "Users can do what their permissions allow, and nothing else",
     }
 }
 

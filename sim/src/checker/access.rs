@@ -1,0 +1,146 @@
+//! The Access check: whatever is done or shown is allowed by the permissions at that point of the
+//! log, and nothing allowed is refused.
+//!
+//! The model's responses to reads and writes already include its verdict. This module adds the
+//! checks of watches and of restored stores.
+
+use crate::checker::view::View;
+use crate::checker::violation::{Check, Property, ensure};
+use crate::model::Model;
+use crate::sometimes::{Point, Sometimes};
+use raft_core::error::{AuthError, Error};
+use raft_core::id::{Index, NodeId, Ticket};
+use raft_core::store::Store;
+use raft_core::store::auth::{Caller, ROOT};
+use raft_core::store::command::Write;
+use raft_core::store::range::KeyRange;
+use raft_core::store::watch::{WatchEvent, WatchId, WatchRequest, WatchResponse};
+use std::collections::BTreeMap;
+
+/// Whether `error` rejects the caller, as opposed to a change of users or roles.
+pub(super) fn is_denial(error: &Error) -> bool {
+    use AuthError::{InvalidToken, LoginRequired, PermissionDenied};
+    matches!(error, Error::Auth { reason: InvalidToken | LoginRequired | PermissionDenied })
+}
+
+/// The property that a wrong response violates, given its error and that of the correct one.
+pub(super) fn property_of(found: Option<&Error>, expected: Option<&Error>) -> Property {
+    if found.into_iter().chain(expected).any(is_denial) {
+        Property::Access
+    } else {
+        Property::Model
+    }
+}
+
+/// Checks that a store that came from a snapshot lets each user read the same keys as the model.
+pub(super) fn check_restored(node: NodeId, applied: Index, store: &Store, model: &Model) -> Check {
+    let state = model.state(applied);
+    for name in state.rules.users() {
+        let caller = Caller::User { name: name.clone(), password_revision: None };
+        for key in model.keys(state.revision).keys() {
+            let keys = KeyRange::Key(key.clone());
+            let found = store.auth().require_read(&caller, &keys);
+            ensure(found == state.rules.may_see(&caller, &keys), Property::Access, || {
+                format!(
+                    "after a snapshot, node {node} has the wrong verdict {found:?} on {caller} \
+                     reading {key:?} at entry {applied}"
+                )
+            })?;
+        }
+    }
+    Ok(())
+}
+
+/// Records the coverage points that the model's last entry has reached.
+pub(super) fn record_coverage(model: &Model, sometimes: &mut Sometimes) {
+    let (before, after) = (model.state(model.last().prev()), model.state(model.last()));
+    let Some((command, response)) = after.command.as_deref().filter(|_| before.rules.is_enabled)
+    else {
+        return;
+    };
+    let is_denied = response.as_ref().is_err_and(is_denial);
+    let is_lease = matches!(command.write, Write::KeepAlive { .. } | Write::Revoke { .. });
+    let is_user = command.caller.name().is_some_and(|name| &**name != ROOT);
+    let is_outdated = is_user && *response == Err(AuthError::InvalidToken.into());
+    sometimes.hit_if(!after.rules.is_enabled, Point::AuthDisabled);
+    sometimes.hit_if(is_user && after.revision > before.revision, Point::UserWrote);
+    sometimes.hit_if(is_denied, Point::WriteDenied);
+    sometimes.hit_if(is_denied && is_lease, Point::LeaseDenied);
+    sometimes.hit_if(is_outdated, Point::TokenOutdated);
+    sometimes.hit_if(*response == Err(Error::OutcomeUnknown), Point::RetryDenied);
+}
+
+/// Who has requested the watches of all nodes.
+#[derive(Clone, Debug, Default)]
+pub(super) struct WatchAccess(BTreeMap<(Ticket, WatchId), Requested>);
+
+#[derive(Clone, Debug)]
+struct Requested {
+    node: NodeId,
+    caller: Caller,
+    keys: KeyRange,
+    /// The entry that the node had applied when the request arrived.
+    earliest: Index,
+}
+
+impl WatchAccess {
+    /// Records a request that arrives at a node that has `applied` this many entries.
+    pub(super) fn on_request(
+        &mut self,
+        (node, applied): (NodeId, Index),
+        stream: Ticket,
+        caller: &Caller,
+        request: &WatchRequest,
+    ) {
+        match request {
+            WatchRequest::Create { id, watch } => {
+                let (caller, keys) = (caller.clone(), watch.keys.clone());
+                self.0.insert((stream, *id), Requested { node, caller, keys, earliest: applied });
+            }
+            WatchRequest::Close => self.0.retain(|(ticket, _), _| *ticket != stream),
+            _ => {}
+        }
+    }
+
+    /// Forgets the watches that a node lost in a crash.
+    pub(super) fn on_start(&mut self, node: NodeId) {
+        self.0.retain(|_, requested| requested.node != node);
+    }
+
+    pub(super) fn check(
+        &self,
+        view: &View<'_>,
+        (stream, response): &(Ticket, WatchResponse),
+        model: &Model,
+        sometimes: &mut Sometimes,
+    ) -> Check {
+        // A request is judged when the node handles it, and a running watch by the current state.
+        let (id, is_running, verdict) = match &response.event {
+            WatchEvent::Created { id } => (id, false, Ok(())),
+            WatchEvent::Rejected { id, error } if is_denial(error) => {
+                sometimes.hit(Point::WatchDenied);
+                (id, false, Err(error.clone()))
+            }
+            WatchEvent::Changes { id, .. } => (id, true, Ok(())),
+            WatchEvent::Denied { id, error } => {
+                sometimes.hit(Point::WatchRevoked);
+                (id, true, Err(error.clone()))
+            }
+            _ => return Ok(()),
+        };
+        let Some(Requested { node, caller, keys, earliest }) = self.0.get(&(*stream, *id)) else {
+            return Ok(());
+        };
+        let first = if is_running { view.applied } else { *earliest };
+        let is_right = (first.0..=view.applied.0).any(|at| {
+            model.state(Index(at)).rules.may_see(caller, keys).map_err(Error::from) == verdict
+        });
+        ensure(is_right, Property::Access, || {
+            format!(
+                "node {node} sends {response:?} to {caller}, who watches {keys:?}, against the \
+                 permissions at entry {}",
+                view.applied
+            )
+        })
+    }
+}

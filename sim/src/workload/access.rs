@@ -1,0 +1,108 @@
+//! Random callers, and the requests of an administrator who keeps changing their permissions.
+
+use crate::random::Random;
+use raft_core::bytes::Bytes;
+use raft_core::store::auth::{
+    Access, Auth, AuthChange, AuthQuery, Caller, Name, Permission, ROOT, Secret,
+};
+use raft_core::store::range::KeyRange;
+
+/// Returns a caller. A token may be outdated, because `auth` is what some node has applied.
+pub(crate) fn caller(auth: &Auth, random: &mut Random) -> Caller {
+    let name: Name = match random.below(16) {
+        0 => {
+            let untrusted = Caller::Untrusted { has_token: random.chance(500_000) };
+            return random.pick(&[Caller::Anonymous, Caller::Unverified, untrusted]);
+        }
+        1..6 => ROOT.into(),
+        _ => user(random),
+    };
+    let token = auth.user(&name).map_or(0, |user| user.password_revision);
+    let choices = [None, None, None, Some(token), Some(token), Some(token), Some(1)];
+    Caller::User { name, password_revision: random.pick(&choices) }
+}
+
+/// The caller with an administrator's certificate.
+pub(super) fn root() -> Caller {
+    Caller::User { name: ROOT.into(), password_revision: None }
+}
+
+/// The changes that turn authentication on, with two users who each have some keys that they may
+/// only read or only write.
+pub(super) fn setup() -> Vec<AuthChange> {
+    let mut changes = Vec::new();
+    let (a, b) = (KeyRange::Prefix("a".into()), KeyRange::From("b".into()));
+    for (user, role, permissions) in [
+        (ROOT, ROOT, vec![]),
+        ("ann", "left", vec![(Access::ReadWrite, a.clone()), (Access::Write, b.clone())]),
+        ("bob", "right", vec![(Access::Read, a), (Access::ReadWrite, b)]),
+    ] {
+        changes.push(AuthChange::AddUser { user: user.into(), password_hash: None });
+        changes.extend((role != ROOT).then(|| AuthChange::AddRole { role: role.into() }));
+        changes.push(AuthChange::GrantRole { user: user.into(), role: role.into() });
+        changes.extend(permissions.into_iter().map(|(access, keys)| AuthChange::GrantPermission {
+            role: role.into(),
+            permission: Permission { access, keys },
+        }));
+    }
+    changes.push(AuthChange::Enable { token_key: Secret::new("key") });
+    changes
+}
+
+/// Returns a change. Grants outnumber revocations, so that users keep some permissions.
+pub(super) fn change(random: &mut Random) -> AuthChange {
+    let user = if random.below(16) == 0 { ROOT.into() } else { user(random) };
+    let (role, keys) = (role(random), keys(random));
+    match random.below(48) {
+        0 => AuthChange::Disable,
+        1 => AuthChange::Enable { token_key: Secret::new("another key") },
+        2 => AuthChange::DeleteUser { user },
+        3 => AuthChange::DeleteRole { role },
+        4..8 => AuthChange::AddUser { user, password_hash: Some(Secret::new("hash")) },
+        8..12 => AuthChange::AddRole { role },
+        12..14 => AuthChange::SetPassword { user, password_hash: Some(Secret::new("new hash")) },
+        14..20 => AuthChange::GrantRole { user, role },
+        20..24 => AuthChange::RevokeRole { user, role },
+        24..34 => AuthChange::RevokePermission { role, keys },
+        _ => {
+            let access = random.pick(&[Access::Read, Access::Write, Access::ReadWrite]);
+            AuthChange::GrantPermission { role, permission: Permission { access, keys } }
+        }
+    }
+}
+
+pub(super) fn query(random: &mut Random) -> AuthQuery {
+    match random.below(5) {
+        0 => random.pick(&[AuthQuery::Status, AuthQuery::Users, AuthQuery::Roles]),
+        1 | 2 => AuthQuery::User(user(random)),
+        _ => AuthQuery::Role(role(random)),
+    }
+}
+
+fn user(random: &mut Random) -> Name {
+    random.pick(&["ann", "bob"]).into()
+}
+
+fn role(random: &mut Random) -> Name {
+    if random.below(24) == 0 { ROOT.into() } else { random.pick(&["left", "right"]).into() }
+}
+
+/// There are few ranges, so that a revocation often finds its grant. Some overlap, some are
+/// adjacent, two are equal, and one is invalid.
+fn keys(random: &mut Random) -> KeyRange {
+    let between = |start: &'static str, end: &'static str| KeyRange::Between {
+        start: start.into(),
+        end: end.into(),
+    };
+    random.pick(&[
+        KeyRange::Prefix(Bytes::new()),
+        KeyRange::Prefix("a".into()),
+        KeyRange::From("b".into()),
+        KeyRange::Key("a".into()),
+        KeyRange::Key("c".into()),
+        between("a", "b"),
+        between("a/2", "b/1"),
+        between("b/1", "d"),
+        between("c", "b"),
+    ])
+}
