@@ -162,7 +162,7 @@ struct Args {
 
     /// For tests of upgrades: act as a build that speaks protocol versions up to this one
     #[arg(long, hide = true, default_value_t = VERSION)]
-    #[arg(value_parser = clap::value_parser!(u8).range(i64::from(VERSION_MIN)..=i64::from(VERSION)))]
+    #[arg(value_parser = clap::value_parser!(u8).range(VERSION_MIN as i64..=VERSION as i64))]
     test_protocol_version: u8,
 
     /// For tests of upgrades: act as a build that supports cluster versions up to this one

@@ -157,8 +157,8 @@ impl StoredSnapshot {
         }
     }
 
-    /// The snapshot's cluster version, if it is higher than `supported`. Only then is the whole file
-    /// read, so that corruption is not mistaken for a newer version.
+    /// The snapshot's cluster version, if it is higher than `supported`. Only then is the whole
+    /// file read, so that corruption is not mistaken for a newer version.
     pub(super) fn cluster_version_above(&self, dir: &DataDir, supported: u32) -> Option<u32> {
         let mut decoder = Decoder::default();
         decoder.push(&super::read_prefix(&self.path, READ_CHUNK_BYTES as u64)).ok()?;
