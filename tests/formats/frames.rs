@@ -4,7 +4,7 @@ use crate::heap::peak_of;
 use crate::samples::{configuration, frames, requests, responses};
 use crate::{flip_every_bit, golden, hex};
 use raft_core::raft::membership::Configuration;
-use raft_core::store::txn::DEPTH_MAX;
+use raft_core::store::txn::{DEPTH_MAX, ELEMENTS_MAX};
 use raft_core::wire::{DecodeError, Frame, VERSION, VERSION_MIN};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
@@ -164,7 +164,8 @@ fn many_tiny_elements_are_decoded_in_bounded_memory() {
         // A write without a session, of a transaction without comparisons.
         ("operations", vec![VERSION_MIN, 4, 7, 0, 0, 2, 0], &[3, 0, 0, 0][..]),
     ] {
-        let mut bytes = [head, count(MANY), small.repeat(MANY)].concat();
+        let many = if name == "operations" { ELEMENTS_MAX } else { MANY };
+        let mut bytes = [head, count(many), small.repeat(many)].concat();
         match name {
             "items" => bytes.push(0),
             "operations" => bytes.extend([0, 0]),

@@ -9,6 +9,7 @@ use raft_core::error::Error;
 use raft_core::id::{ClusterId, Incarnation, NodeId, StartId};
 use raft_core::replica::{Envelope, PeerBody};
 use raft_core::request::Request;
+use raft_core::store::command::CLUSTER_VERSION_MAX;
 use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Frame, Hello, PeerId, VERSION, VERSION_MIN};
 use raft_native::client::CLIENT_PATH;
 use raft_native::transport::PEER_PATH;
@@ -371,7 +372,7 @@ fn peer_id(node: u64, to: u64) -> PeerId {
         start: StartId::new(1, 0),
         address: "localhost:1".to_owned(),
         bulk: false,
-        cluster_version_max: 1,
+        cluster_version_max: CLUSTER_VERSION_MAX,
         quota_bytes: None,
     }
 }

@@ -120,7 +120,10 @@ impl Server {
         let _context = http.enter();
         listener.serve(&api.limits, move |stream, permit| {
             let (shared, permit) = (shared.clone(), Arc::new(permit));
-            async move { permit.unless_evicted(serve_connection(shared, stream, permit.clone())).await }
+            async move {
+                let serving = serve_connection(shared, stream, permit.clone());
+                permit.unless_evicted(serving).await;
+            }
         })?;
         Ok(server)
     }

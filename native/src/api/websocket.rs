@@ -50,6 +50,9 @@ const BATCH_MAX: usize = 256;
 /// A batch also ends at this many bytes, because it may have to wait for the driver.
 const BATCH_BYTES_MAX: usize = 64 << 10;
 
+/// After this many responses, a connection checks whether its turn is over.
+const PAUSE_CHECK_INTERVAL: usize = 16;
+
 /// How soon a quiet connection checks again whether it can free its large buffers.
 const SHRINK_DELAY: Duration = Duration::from_millis(100);
 
@@ -256,6 +259,7 @@ impl<'a> Connection<'a> {
                 }
             };
             sent?;
+            self.api.turns.pause_if_due().await;
         }
     }
 
@@ -442,7 +446,10 @@ impl<'a> Connection<'a> {
     ) -> Result<(), ConnectionError> {
         let limit = self.send_timeout();
         let mut measured = Batch::new(std::time::Instant::now());
-        for (id, mut response) in ready.drain(..) {
+        for (count, (id, mut response)) in (1_usize..).zip(ready.drain(..)) {
+            if count.is_multiple_of(PAUSE_CHECK_INTERVAL) {
+                self.api.turns.pause_if_due().await;
+            }
             let Some(InFlight { bytes, is_write, series, read_at }) = self.in_flight.remove(&id)
             else {
                 continue;
@@ -473,6 +480,9 @@ impl<'a> Connection<'a> {
                 }
                 if queued == 0 {
                     return socket.flush().await;
+                }
+                if queued.is_multiple_of(PAUSE_CHECK_INTERVAL) {
+                    self.api.turns.pause_if_due().await;
                 }
                 queued -= 1;
                 watched = watch.receive().await;

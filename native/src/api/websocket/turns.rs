@@ -8,6 +8,7 @@ use futures_util::future::poll_immediate;
 use std::future::poll_fn;
 use std::mem::replace;
 use std::pin::pin;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::Poll;
 use std::time::Instant;
@@ -18,15 +19,31 @@ use tokio::task::yield_now;
 /// interval.
 const SLICE_MICROSECONDS: u64 = 5_000;
 
+static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
+
+fn now_microseconds() -> u64 {
+    EPOCH.elapsed().as_micros() as u64
+}
+
 /// The clients' share of the thread.
 #[derive(Debug, Default)]
 pub struct Turns {
     spent_microseconds: AtomicU64,
     /// First come, first served.
     line: Mutex<()>,
+    /// When the current poll of a client began, in microseconds since [`EPOCH`].
+    started_microseconds: AtomicU64,
 }
 
 impl Turns {
+    /// Ends the running client's turn if it has taken a whole slice. Long loops must call this.
+    pub async fn pause_if_due(&self) {
+        let started = self.started_microseconds.load(Relaxed);
+        if now_microseconds().saturating_sub(started) >= SLICE_MICROSECONDS {
+            yield_now().await;
+        }
+    }
+
     /// Runs a client's future, which is polled only while the slice lasts.
     pub async fn run<T>(&self, client: impl Future<Output = T>) -> T {
         let mut client = pin!(client);
@@ -40,9 +57,10 @@ impl Turns {
                     self.spent_microseconds.store(0, Relaxed);
                 }
             }
-            let start = Instant::now();
+            let start = now_microseconds();
+            self.started_microseconds.store(start, Relaxed);
             let output = poll_immediate(client.as_mut()).await;
-            self.spent_microseconds.fetch_add(start.elapsed().as_micros() as u64, Relaxed);
+            self.spent_microseconds.fetch_add(now_microseconds() - start, Relaxed);
             if let Some(output) = output {
                 return output;
             }
@@ -50,6 +68,31 @@ impl Turns {
             let mut is_woken = false;
             poll_fn(|_| if replace(&mut is_woken, true) { Poll::Ready(()) } else { Poll::Pending })
                 .await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    #[tokio::test]
+    async fn other_tasks_run_after_one_slice_however_many_clients_are_ready() {
+        let (turns, finished) = (Arc::new(Turns::default()), Arc::new(AtomicU64::new(0)));
+        let clients = [(); 10].map(|()| {
+            let (turns, finished) = (turns.clone(), finished.clone());
+            let work = async move {
+                std::thread::sleep(Duration::from_micros(SLICE_MICROSECONDS));
+                finished.fetch_add(1, Relaxed);
+            };
+            tokio::spawn(async move { turns.run(work).await })
+        });
+        let other = tokio::spawn(async move { finished.load(Relaxed) });
+        assert_eq!(other.await.unwrap(), 1);
+        for client in clients {
+            client.await.unwrap();
         }
     }
 }

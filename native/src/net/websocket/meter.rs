@@ -4,6 +4,7 @@
 //! shrinks its buffer. The meter therefore follows the headers itself (RFC 6455 §5.2), and holds
 //! back those of a large message until the memory is charged.
 
+use super::HEADER_BYTES_MAX;
 use crate::net::limits::{Charge, UNCHARGED_BYTES_MAX, Usage};
 use raft_core::wire::CLIENT_FRAME_BYTES_MAX;
 use std::fmt;
@@ -116,10 +117,11 @@ impl Meter {
         loop {
             let skipped = self.remaining.min(bytes.len() as u64);
             self.remaining -= skipped;
-            let Some((byte, rest)) = bytes[skipped as usize..].split_first() else { return };
-            bytes = rest;
-            self.header.push(*byte);
-            let Some(length) = payload_length(&self.header) else { continue };
+            bytes = &bytes[skipped as usize..];
+            let known = self.header.len();
+            self.header.extend_from_slice(&bytes[..bytes.len().min(HEADER_BYTES_MAX)]);
+            let Some((header_bytes, length)) = parse_header(&self.header) else { return };
+            bytes = &bytes[header_bytes - known..];
             let (is_final, is_control) = (self.header[0] & 0x80 != 0, self.header[0] & 0x08 != 0);
             self.header.clear();
             self.remaining = length;
@@ -153,20 +155,42 @@ impl Meter {
     }
 }
 
-/// The payload length in `header`, or `None` if the header is incomplete.
-fn payload_length(header: &[u8]) -> Option<u64> {
-    let ([_, second], rest) = header.split_first_chunk()?;
-    let (length, rest) = match second & 0x7f {
-        126 => rest.split_first_chunk().map(|(it, rest)| (u16::from_be_bytes(*it).into(), rest))?,
-        127 => rest.split_first_chunk().map(|(it, rest)| (u64::from_be_bytes(*it), rest))?,
-        length => (length.into(), rest),
+/// The lengths of the header at the start of `bytes` and of its payload, if it is complete.
+fn parse_header(bytes: &[u8]) -> Option<(usize, u64)> {
+    let (end, length) = match *bytes {
+        [_, 126 | 254, ref rest @ ..] => (4, u16::from_be_bytes(*rest.first_chunk()?).into()),
+        [_, 127 | 255, ref rest @ ..] => (10, u64::from_be_bytes(*rest.first_chunk()?)),
+        [_, second, ..] => (2, u64::from(second & 0x7f)),
+        _ => return None,
     };
-    let mask_bytes = if second & 0x80 == 0 { 0 } else { 4 };
-    (rest.len() == mask_bytes).then_some(length)
+    let end = if bytes[1] & 0x80 == 0 { end } else { end + 4 };
+    (bytes.len() >= end).then_some((end, length))
 }
 
 impl fmt::Debug for Meter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Meter").field("capacity", &self.capacity).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::net::limits::{Capacity, ConnectionLimits};
+    use std::sync::Arc;
+
+    #[tokio::test]
+    async fn headers_are_followed_wherever_the_input_is_split() {
+        let limits = Arc::new(ConnectionLimits::new(Capacity::default()));
+        let permit = limits.register([10, 0, 0, 1].into()).await;
+        let first = [&[0x02, 0xfe, 0, 200, 0, 0, 0, 0][..], &[0xff; 200]].concat();
+        let (ping, last) =
+            ([0x89, 0x80, 0, 0, 0, 0], [0x80, 0xff, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0]);
+        let input = [&first[..], &ping, &last].concat();
+        for size in 1..=input.len() {
+            let mut meter = Meter::new(permit.usage().clone(), Vec::new());
+            input.chunks(size).for_each(|chunk| meter.scan(chunk));
+            assert_eq!((meter.capacity, meter.remaining), (200 + (1 << 16), 1 << 16), "{size}");
+        }
     }
 }
