@@ -301,6 +301,12 @@ impl fmt::Display for Error {
             Self::Auth { reason } => reason.fmt(f),
             Self::Denied { reason } => write!(f, "denied: {reason}"),
             Self::Invalid { reason } => write!(f, "invalid request: {reason}"),
+            Self::ClusterMismatch { have, want } if have.has_same_addresses(*want) => write!(
+                f,
+                "wrong cluster: the node belongs to cluster {have}, not {want}, because one of \
+                 them was restored from a backup; restart the client, or move away the data \
+                 directory of the node that does not belong"
+            ),
             Self::ClusterMismatch { have, want } => write!(
                 f,
                 "wrong cluster: the node belongs to cluster {have}, not {want}; check --cluster"

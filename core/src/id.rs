@@ -119,7 +119,8 @@ hex_id! {
     StartId
 }
 hex_id! {
-    /// Identifies a cluster. Derived from the initial members' addresses by [`ClusterId::of`].
+    /// Identifies a cluster. Derived from the initial members' addresses by [`ClusterId::of`], or
+    /// by [`ClusterId::restored`].
     ClusterId
 }
 hex_id! {
@@ -187,6 +188,17 @@ impl ClusterId {
         Self(joined.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
         }))
+    }
+
+    /// The ID of a cluster that was restored at `addresses` from the backup that `seed` identifies.
+    /// It differs from [`ClusterId::of`] in the lower 32 bits.
+    pub fn restored<S: AsRef<str>>(addresses: &[S], seed: u32) -> Self {
+        Self(Self::of(addresses).0 ^ u64::from(seed.max(1)))
+    }
+
+    /// Whether both clusters were bootstrapped or restored with the same list of addresses.
+    pub fn has_same_addresses(self, other: Self) -> bool {
+        self.0 >> 32 == other.0 >> 32
     }
 }
 

@@ -24,7 +24,7 @@ use crate::id::{EntryId, Incarnation, Index, NodeId, Ticket, WriteSeq};
 use crate::injected::{Bug, injected};
 use crate::raft::disk::{Durable, WriteBatch};
 use crate::raft::event::Event;
-use crate::raft::message::{Entry, Message};
+use crate::raft::message::{Entry, Message, SnapshotMeta};
 use crate::raft::progress::Progress;
 use crate::raft::snapshot::{Chunk, ChunkRequest};
 use crate::raft::{Output, Raft};
@@ -561,6 +561,13 @@ impl Replica {
     /// The store, with all entries up to [`Replica::applied_index`] applied.
     pub fn store(&self) -> &Store {
         &self.store
+    }
+
+    /// The applied state with the latest configuration, for a backup. Takes constant time.
+    pub fn clone_state(&self) -> Snapshot {
+        let (time, configuration) = (self.store.last_command_time(), self.raft.configuration());
+        let meta = SnapshotMeta { last: self.applied, time, configuration: configuration.clone() };
+        Snapshot { meta, store: self.store.clone() }
     }
 
     /// The Raft state.

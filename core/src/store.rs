@@ -12,6 +12,7 @@
 //! | [`auth`] | Users, roles and permissions |
 //! | [`session`] | Deduplication of retried writes |
 //! | `quota` | The bound on the store's memory |
+//! | [`restore`] | Prepares a store for a new cluster |
 //! | `mvcc` | The versions of keys, and compaction |
 //! | `state` | The logical state as a sequence of parts, for snapshots and equality |
 
@@ -23,6 +24,7 @@ mod mvcc;
 mod quota;
 pub mod range;
 mod read;
+pub mod restore;
 pub mod session;
 pub(crate) mod state;
 pub mod txn;

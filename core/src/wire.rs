@@ -8,9 +8,9 @@
 //! sends [`Frame::Request`]s, which may be pipelined, and receives [`Frame::Response`]s in any
 //! order. After [`Frame::Observe`], it also receives periodic [`Frame::StatusReport`]s.
 
-use crate::binary;
+use crate::bytes::Bytes;
 use crate::error::Error;
-use crate::id::{ClusterId, Incarnation, Index, NodeId, StartId, Term};
+use crate::id::{ClusterId, Incarnation, Index, NodeId, Revision, StartId, Term};
 use crate::replica::{Envelope, PeerBody};
 use crate::request::{Request, Response};
 use crate::store::auth::{Name, Secret};
@@ -18,6 +18,7 @@ use crate::store::watch::{WatchRequest, WatchResponse};
 use crate::telemetry::StatusReport;
 use crate::telemetry::bundle::Diagnostics;
 use crate::telemetry::history::{Cursor, NodeHistory};
+use crate::{binary, text};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -98,6 +99,18 @@ pub enum Frame {
     GetDiagnostics,
     /// The response to [`Frame::GetDiagnostics`].
     Diagnostics(Box<Diagnostics>),
+    /// Asks for a backup. The node responds with [`Frame::BackupChunk`]s, or with a goodbye.
+    Backup,
+    /// The next piece of a backup file.
+    BackupChunk {
+        /// The revision of the backup.
+        revision: Revision,
+        /// How many bytes follow. 0 in the last chunk.
+        remaining_bytes: u64,
+        /// The bytes.
+        #[serde(with = "text")]
+        data: Bytes,
+    },
 }
 
 /// What a client logs in with.

@@ -9,6 +9,7 @@
 
 pub mod admission;
 pub mod auth;
+pub mod backup;
 pub mod etcd;
 pub mod handle;
 pub mod hosts;
@@ -25,6 +26,7 @@ use crate::net::limits::{Capacity, ConnectionLimits};
 use crate::transport::LocalNode;
 use auth::Authenticator;
 use axum::Router;
+use backup::Backups;
 use handle::Handle;
 use hosts::AllowedHosts;
 use methods::Methods;
@@ -51,6 +53,8 @@ pub struct Api {
     pub limits: Arc<ConnectionLimits>,
     /// The clients that receive status reports.
     pub observers: Observers,
+    /// Limits the backups that this node sends at once.
+    pub backups: Backups,
     /// The request metrics of each method.
     pub methods: Methods,
     /// Held while a history or diagnostics are built, so that they occupy at most one thread.
@@ -86,6 +90,7 @@ impl Api {
             limits,
             observers: Observers::default(),
             turns: Turns::default(),
+            backups: Backups::default(),
         }
     }
 

@@ -3,6 +3,7 @@
 
 pub mod args;
 mod auth;
+mod backup;
 mod bench;
 mod bundle;
 mod certs;
@@ -11,6 +12,7 @@ mod connect;
 mod doctor;
 mod error;
 mod events;
+mod import;
 mod keys;
 mod lease;
 mod lock;
@@ -94,7 +96,9 @@ pub fn main() -> ExitCode {
 async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
     let options = match cli.command {
         // These contact no node, and the files that the environment names may not exist yet.
-        Command::Certs(_) | Command::Completions { .. } => ConnectOptions::default(),
+        Command::Certs(_) | Command::Completions { .. } | Command::ImportEtcd(_) => {
+            ConnectOptions::default()
+        }
         _ => ConnectOptions { login: cli.connect.login()?, ..cli.connect.options()? },
     };
     let mut client = Client::new(cli.cluster.0.clone(), cli.timeout).with_options(options.clone());
@@ -133,6 +137,10 @@ async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
         }
         Command::History { key } => keys::history(&mut client, bytes(key), output).await,
         Command::Compact { revision } => keys::compact(&mut client, revision, output).await,
+        Command::Backup { file } => backup::run(&file, &mut client, output).await,
+        Command::ImportEtcd(args) => {
+            import::run(args, cli.connect.login()?, cli.timeout, output).await
+        }
         Command::Txn => txn::run(&mut client, output).await,
         Command::Watch(args) => watch::run(args, &mut client, output).await,
         Command::Lease(command) => lease::run(command, &mut client, output).await,

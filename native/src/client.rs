@@ -7,6 +7,7 @@
 //! need a tokio runtime. The repository's `examples` directory has complete programs.
 
 mod auth;
+mod backup;
 mod keys;
 mod lease;
 mod lock;
@@ -16,6 +17,7 @@ mod options;
 mod watch;
 
 pub use crate::storage::certificates::CertificatePaths;
+pub use backup::{BackupChunk, Download};
 pub use keys::{Deleted, Scan, Written};
 pub use lease::Lease;
 pub use lock::{Lock, Observer};

@@ -11,7 +11,7 @@ use raft_core::store::watch::{WatchRequest, WatchResponse};
 use raft_core::wal::Snapshot;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 /// Capacity of each queue. Each item is at most one peer frame or one batch of client requests.
 ///
@@ -57,6 +57,8 @@ pub enum Inbound {
     },
     /// A message on a watch stream.
     Watch(Ticket, Caller, WatchRequest),
+    /// Asks for a clone of the applied state, for a backup.
+    CloneState(oneshot::Sender<Snapshot>),
     /// A job of the replica has finished.
     JobDone(JobResult),
     /// The result of loading the node's snapshot at startup.
@@ -139,9 +141,10 @@ impl Inbox {
 
     fn queue(&self, inbound: &Inbound) -> &mpsc::Sender<Inbound> {
         match inbound {
-            Inbound::Client { .. } | Inbound::OpenWatchStream { .. } | Inbound::Watch(..) => {
-                &self.clients
-            }
+            Inbound::Client { .. }
+            | Inbound::OpenWatchStream { .. }
+            | Inbound::Watch(..)
+            | Inbound::CloneState(_) => &self.clients,
             _ => &self.internal,
         }
     }

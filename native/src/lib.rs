@@ -9,6 +9,7 @@
 //! | [`transport`] | connections between nodes |
 //! | [`inbox`] | the driver's input queue |
 //! | [`storage`] | the data directory: recovery and the writer thread |
+//! | [`backup`], [`progress`] | the backup format; progress lines |
 //! | [`metrics`] | counters, histograms, and the history of events and load |
 //! | [`net`] | addresses, the listener, connection limits, TLS, WebSocket framing |
 //! | [`descriptors`], [`throttle`] | the limit on open files; a rate limit for diagnostics |
@@ -23,6 +24,7 @@ compile_error!("a real node must not be built with `--cfg injected_bugs`");
 
 pub mod api;
 pub mod background;
+pub mod backup;
 pub mod bench;
 pub mod cli;
 pub mod client;
@@ -35,6 +37,7 @@ pub mod metrics;
 pub mod net;
 pub mod node;
 pub mod password;
+pub mod progress;
 pub mod storage;
 pub mod throttle;
 pub mod transport;

@@ -12,8 +12,10 @@ mod init;
 pub mod loader;
 mod memory;
 mod monitor;
+pub mod offline;
 pub mod options;
 pub mod resources;
+mod restored;
 mod systemd;
 pub mod transcript;
 
@@ -35,7 +37,7 @@ use crate::storage::writer::{self, DiskState, WriterHandle};
 use crate::storage::{diverged, superseded};
 use crate::transport::LocalNode;
 use crate::transport::dial::REDIAL_DELAY_MAX;
-use bootstrap::{Bootstrapped, bootstrap, random};
+use bootstrap::{Bootstrapped, DataLoss, bootstrap, random};
 use driver::Driver;
 use loader::SnapshotLoader;
 use options::{NodeOptions, Parsed, Security};
@@ -67,7 +69,7 @@ enum Exit {
     /// A second signal arrived during shutdown, so the process exits without waiting.
     Forced,
     /// The data directory is stale or corrupt, so the node restarts as a new incarnation.
-    DataLoss(String),
+    DataLoss(DataLoss),
     /// `raft-kv init` has permitted a bootstrap, so the node restarts as an initial member.
     Init,
 }
@@ -82,6 +84,7 @@ pub fn main() -> ExitCode {
             Ok(())
         }
         Ok(Parsed::Run(options)) => run(&options),
+        Ok(Parsed::Offline(command)) => command.run(),
         Ok(Parsed::Init(data_dir)) => init::run(&data_dir),
         Ok(Parsed::Completions(script)) => {
             // The reader may have closed the pipe.
@@ -116,7 +119,7 @@ fn run(options: &NodeOptions) -> Result<(), StartupError> {
             tls.as_ref(),
             clock,
             &console,
-            data_loss.as_deref(),
+            data_loss.as_ref(),
             &mut writer_thread,
         ));
         // This drops the driver, which tells the writer to finish its queue and exit. It does not
@@ -126,7 +129,7 @@ fn run(options: &NodeOptions) -> Result<(), StartupError> {
             matches!(exit, Ok(Exit::Forced)) || writer_thread.is_some_and(join_or_interrupt);
         console.flush();
         match exit? {
-            Exit::DataLoss(reason) if !is_interrupted => data_loss = Some(reason),
+            Exit::DataLoss(loss) if !is_interrupted => data_loss = Some(loss),
             Exit::Init if !is_interrupted => data_loss = None,
             _ => return Ok(()),
         }
@@ -162,7 +165,7 @@ async fn run_incarnation(
     tls: Option<&Arc<NodeTls>>,
     clock: Clock,
     console: &Console,
-    data_loss: Option<&str>,
+    data_loss: Option<&DataLoss>,
     writer_thread: &mut Option<JoinHandle<()>>,
 ) -> Result<Exit, StartupError> {
     let mut signals = Signals::new().map_err(cannot_start)?;
@@ -229,7 +232,13 @@ async fn run_incarnation(
     let driver = tokio::spawn(driver.with_loader(loader).run(inbound, disk_state));
     tokio::select! {
         () = signals.received() => {}
-        reason = node.data_loss.wait() => return Ok(Exit::DataLoss(reason.clone())),
+        reason = node.data_loss.wait() => {
+            return Ok(Exit::DataLoss(DataLoss { reason: reason.clone(), restored: None }));
+        }
+        cluster = restored::dialed_by(&node, &options.mode) => {
+            let reason = restored::REASON.to_owned();
+            return Ok(Exit::DataLoss(DataLoss { reason, restored: Some(cluster) }));
+        }
         by = node.superseded_by.wait() => return Err(superseded::mark(&options.data_dir, *by)),
         () = init::requested(options, &node, is_marked) => return Ok(Exit::Init),
         never = systemd::report(&node) => match never {},

@@ -5,14 +5,17 @@
 //! has the durable file operations, `name` the file names, and [`identity`] the identity file.
 //! `live_files` detects files that are removed while the node runs. [`certificates`] has the files
 //! for TLS, which are outside the data directory. [`capacity`] reads the limits on memory
-//! and disk space.
+//! and disk space. [`backup`] reads and writes backup files, and [`export`] and [`restore`] convert
+//! between them and data directories.
 
+pub mod backup;
 pub mod bootstrap_marker;
 pub mod capacity;
 pub mod certificates;
 pub mod config_file;
 pub mod datadir;
 pub mod diverged;
+pub mod export;
 pub mod identity;
 mod live_files;
 mod name;
@@ -20,5 +23,6 @@ pub mod output_file;
 mod preallocate;
 pub mod process;
 pub mod recovery;
+pub mod restore;
 pub mod superseded;
 pub mod writer;

@@ -25,7 +25,7 @@ use crate::inbox::Inbox;
 use crate::metrics::Metrics;
 use crate::net::tls::NodeTls;
 use crate::storage::identity::Identity;
-use raft_core::id::{NodeId, StartId, Term};
+use raft_core::id::{ClusterId, NodeId, StartId, Term};
 use raft_core::store::auth::Auth;
 use raft_core::store::command::CLUSTER_VERSION_MAX;
 use raft_core::telemetry::bundle::NodeSettings;
@@ -116,6 +116,8 @@ pub struct LocalNode {
     /// Set if this node's cluster was bootstrapped at the addresses of an older one, to the member
     /// of that cluster that made contact. The node then exits.
     pub superseded_by: SetOnce<NodeId>,
+    /// The cluster of the last peer that was rejected for belonging to another one.
+    pub rejected_cluster: watch::Sender<ClusterId>,
     /// Set if this node has stopped serving, because its state differs from the majority's.
     pub diverged: SetOnce<()>,
 }
@@ -145,6 +147,7 @@ impl LocalNode {
             is_removed: watch::Sender::default(),
             data_loss: SetOnce::new(),
             superseded_by: SetOnce::new(),
+            rejected_cluster: watch::Sender::default(),
             diverged: SetOnce::new(),
         }
     }

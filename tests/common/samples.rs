@@ -52,6 +52,10 @@ pub(crate) fn frames() -> Vec<(String, Frame)> {
         frames.push((format!("response {name}"), Frame::Response { id: 7, response }));
     }
     frames.push(("observe".to_owned(), Frame::Observe));
+    frames.push(("backup".to_owned(), Frame::Backup));
+    let (revision, data) = (Revision(701), vec![0, 255].into());
+    let chunk = Frame::BackupChunk { revision, remaining_bytes: 300, data };
+    frames.push(("backup chunk".to_owned(), chunk));
     frames.push(("status report".to_owned(), Frame::StatusReport(Box::new(status_report()))));
     for (name, request) in watch_requests() {
         frames.push((format!("watch {name}"), Frame::Watch(request)));

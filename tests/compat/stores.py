@@ -93,7 +93,8 @@ class Run:
 class Store:
     """Nodes numbered from 0. The checks read their keys through etcdctl."""
 
-    def __init__(self, run, kind, size=3, tls=False):
+    def __init__(self, run, kind, size=3, tls=False, name="store"):
+        self.name = name
         self.run, self.kind, self.nodes, self.calls = run, kind, {}, collections.Counter()
         self.addresses = [f"127.0.0.1:{run.port()}" for _ in range(size)]
         self.tls, self.client_files = None, ()  # the files are the CA, the certificate and its key
@@ -115,6 +116,9 @@ class Store:
         """A client's flags for the CA, the certificate and the key; none without TLS."""
         return [f"{name}={file}" for name, file in zip(names, self.client_files)]
 
+    def data_dir(self, n):
+        return self.run.dir / f"{self.name}-{n}"
+
     def start(self, *nodes):
         """Starts or restarts the nodes, and waits until each of them answers a linearizable read."""
         for n in nodes:
@@ -126,7 +130,7 @@ class Store:
             else:
                 argv = [program("RAFT_BIN", "raft-kv"), "--id", n + 1, "--cluster", ",".join(self.addresses)]
                 argv += ["--certs-dir", self.certs] if self.tls else []
-            self.nodes[n] = self.run.spawn(f"store-{n}", *argv, "--data-dir", self.run.dir / f"store-{n}")
+            self.nodes[n] = self.run.spawn(f"{self.name}-{n}", *argv, "--data-dir", self.data_dir(n))
         for n in nodes:
             until(f"a read from store node {n}", lambda: self.post(n, "kv/range", {"key": "AA=="}))
 

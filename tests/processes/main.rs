@@ -1,6 +1,7 @@
 //! Integration tests with real `raft-kv` and `raft-cli` processes, sockets and files.
 
 mod auth;
+mod backup;
 mod bench;
 mod bulk;
 mod cli;

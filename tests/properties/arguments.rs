@@ -103,7 +103,7 @@ fn node(line: &[OsString]) {
                 );
             }
         }
-        Ok(args::Parsed::Init(_) | args::Parsed::Completions(_)) => {}
+        Ok(args::Parsed::Init(_) | args::Parsed::Offline(_) | args::Parsed::Completions(_)) => {}
         Ok(args::Parsed::Print(text)) => assert!(!text.to_string().is_empty(), "{line:?}"),
         Err(error) => assert_usage_error(&error, line),
     }

@@ -16,6 +16,7 @@ first step that fails.
                area against a leader and against a follower (default 5)
   etcdctl      etcdctl's commands, except those for auth and snapshots
   kubernetes   kube-apiserver and kube-controller-manager
+  migration    kube-apiserver moves from etcd to a restored cluster
   patroni      two PostgreSQL servers under Patroni
   examples     the Python examples
   deploy       the files in deploy/, with systemd-analyze, Compose and
@@ -52,10 +53,11 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         seeds = given.ok_or("--seeds needs a positive number; see --help")?;
         selected.drain(at..at + 2);
     }
-    let steps: [Step<&dyn Fn() -> Result>; 6] = [
+    let steps: [Step<&dyn Fn() -> Result>; 7] = [
         Step { name: "differ", run: &|| differ(seeds) },
         Step { name: "etcdctl", run: &etcdctl },
         Step { name: "kubernetes", run: &kubernetes },
+        Step { name: "migration", run: &migration },
         Step { name: "patroni", run: &patroni },
         Step { name: "examples", run: &examples },
         Step { name: "deploy", run: &deploy },
@@ -85,6 +87,16 @@ fn kubernetes() -> Result {
         ),
     ];
     consumer("kubernetes.py", &["--tls"], programs)
+}
+
+fn migration() -> Result {
+    let programs = [
+        ("ETCD", tools::etcd()?),
+        ("ETCDCTL", tools::etcdctl()?),
+        ("OPENSSL", tools::openssl()?),
+        ("KUBE_APISERVER", tools::kubernetes("KUBE_APISERVER", "kube-apiserver")?),
+    ];
+    run::run(script(&tools::python()?, "migration.py")?.args(["--store", "etcd"]).envs(programs))
 }
 
 fn patroni() -> Result {

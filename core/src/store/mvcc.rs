@@ -391,6 +391,11 @@ impl Mvcc {
         Ok(())
     }
 
+    /// Advances to the later `revision` without any change, and compacts there.
+    pub(crate) fn skip_to(&mut self, revision: Revision) {
+        (self.next, self.compacted) = (Position::after(revision), revision);
+    }
+
     /// Whether [`Mvcc::collect_garbage`] has work to do with this `pinned` revision.
     pub(crate) fn has_garbage(&self, pinned: Revision) -> bool {
         self.floor < self.compacted.min(pinned) || self.collected < Position::after(self.floor)

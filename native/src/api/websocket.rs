@@ -9,11 +9,11 @@ mod turns;
 
 pub use turns::Turns;
 
-use crate::api::Api;
 use crate::api::auth::Remote;
 use crate::api::methods::Batch;
 use crate::api::monitoring::{self, Query};
 use crate::api::observers::{Subscription, next_report};
+use crate::api::{Api, backup};
 use crate::inbox::{Inbound, Replies, WatchStream};
 use crate::metrics::requests::{Outcome, Series};
 use crate::net::limits::{ConnectionPermit, InUse, UNCHARGED_BYTES_MAX};
@@ -168,6 +168,7 @@ enum Received {
     Watch(WatchRequest),
     Query(Query),
     LogIn(Credentials),
+    Backup,
     Nothing,
 }
 
@@ -271,7 +272,7 @@ impl<'a> Connection<'a> {
         mut received: Option<Result<Message, tungstenite::Error>>,
     ) -> Result<(), ConnectionError> {
         let mut requests = Vec::with_capacity(BATCH_CAPACITY);
-        let (mut query, mut login) = (None, None);
+        let (mut query, mut login, mut wants_backup) = (None, None, false);
         if self.caller.is_none() {
             self.caller = Some(self.api.auth.identify_connection(self.remote).await);
         }
@@ -303,6 +304,10 @@ impl<'a> Connection<'a> {
                     login = Some(credentials);
                     break Ok(());
                 }
+                Ok(Received::Backup) => {
+                    wants_backup = true;
+                    break Ok(());
+                }
                 Ok(Received::Nothing) => {}
                 Err(error) => break Err(error),
             }
@@ -321,6 +326,9 @@ impl<'a> Connection<'a> {
         }
         if let Some(credentials) = login {
             self.log_in(socket, credentials).await?;
+        }
+        if wants_backup {
+            backup::send(self.api, &self.caller(), socket, self.encoding).await?;
         }
         if let Some(query) = query
             && let Some(message) = monitoring::answer(self.api, query, self.encoding).await
@@ -377,7 +385,9 @@ impl<'a> Connection<'a> {
             self.in_use = Some(self.permit.usage().start());
         }
         match frame {
-            Some((Frame::Watch(_) | Frame::Observe, _)) if !self.permit.admit_as_client() => {
+            Some((Frame::Watch(_) | Frame::Observe | Frame::Backup, _))
+                if !self.permit.admit_as_client() =>
+            {
                 Err(ConnectionError::Protocol(OVERLOADED))
             }
             Some((Frame::Goodbye(error), _)) => Err(ConnectionError::Closed(error.to_string())),
@@ -423,6 +433,7 @@ impl<'a> Connection<'a> {
                 websocket::refund(socket, bytes);
                 Ok(Received::Query(Query::Diagnostics))
             }
+            Some((Frame::Backup, _)) => Ok(Received::Backup),
             Some((Frame::Observe, _)) => {
                 self.require_login()?;
                 self.subscription =

@@ -2,7 +2,9 @@
 
 use super::connect::ConnectArgs;
 use super::values::{lease_id, node_id, revision, seconds, ttl};
-use super::{auth, bench, bundle, certs, doctor, events, lease, lock, member, txn, watch};
+use super::{
+    auth, backup, bench, bundle, certs, doctor, events, import, lease, lock, member, txn, watch,
+};
 use crate::error::StartupError;
 use crate::net::address::Addresses;
 use clap::error::ErrorKind;
@@ -228,6 +230,15 @@ pub(super) enum Command {
         #[arg(value_parser = revision)]
         revision: Option<Revision>,
     },
+    /// Save a consistent backup of the cluster to a file
+    #[command(after_help = backup::EXAMPLES)]
+    Backup {
+        /// The backup file to write
+        file: PathBuf,
+    },
+    /// Read the keys and leases of a running etcd into a backup file
+    #[command(after_help = import::EXAMPLES)]
+    ImportEtcd(import::ImportArgs),
     /// Show the status of every node
     #[command(after_help = STATUS_EXAMPLES)]
     Status {

@@ -27,6 +27,11 @@ impl Login {
         Self { password: None, token: Arc::new(Mutex::new(Some(token))) }
     }
 
+    /// The user and the password, unless this logs in with a token.
+    pub(crate) fn password(&self) -> Option<&(Name, Secret)> {
+        self.password.as_ref()
+    }
+
     fn token(&self) -> MutexGuard<'_, Option<Secret>> {
         self.token.lock().unwrap_or_else(PoisonError::into_inner)
     }

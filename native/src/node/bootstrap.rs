@@ -5,6 +5,7 @@
 //! | empty, with `--cluster` | an initial member of that cluster |
 //! | empty, with `--join` or `--no-bootstrap` | a new incarnation that waits to be added |
 //! | without a log, after `raft-kv init` | an initial member, even with `--no-bootstrap` |
+//! | without a log, among restored members | a new incarnation that waits to be admitted |
 //! | marked as [superseded] or [diverged] | the start is refused |
 //! | intact | the stored incarnation continues |
 //! | corrupt or stale | its files are quarantined, and a new incarnation waits to be admitted |
@@ -15,6 +16,7 @@
 use crate::client::{self, ConnectOptions};
 use crate::error::StartupError;
 use crate::node::options::{BootstrapMode, NodeOptions};
+use crate::node::restored;
 use crate::storage::identity::{Identity, Origin};
 use crate::storage::recovery::{self, Content, Inspected, Opened};
 use crate::storage::{diverged, superseded};
@@ -51,6 +53,15 @@ pub struct Bootstrapped {
     pub warning: Option<String>,
 }
 
+/// Why a running node gives up its data directory and restarts as a new incarnation.
+#[derive(Debug)]
+pub struct DataLoss {
+    /// A human-readable reason.
+    pub reason: String,
+    /// The restored cluster to join instead of the directory's own, if any.
+    pub restored: Option<ClusterId>,
+}
+
 /// What is known about the cluster before the node starts.
 struct KnownCluster {
     cluster: ClusterId,
@@ -70,7 +81,7 @@ struct KnownCluster {
 pub async fn bootstrap(
     options: &NodeOptions,
     connect: &ConnectOptions,
-    data_loss: Option<&str>,
+    data_loss: Option<&DataLoss>,
     is_marked: bool,
 ) -> Result<Bootstrapped, StartupError> {
     superseded::check(&options.data_dir)?;
@@ -79,7 +90,7 @@ pub async fn bootstrap(
     inspected.check_cluster_version(options.versions.cluster)?;
     inspected.check_commands()?;
     let expected_cluster = match &options.mode {
-        BootstrapMode::InitialMember(addresses) => Some(ClusterId::of(addresses)),
+        BootstrapMode::InitialMember(addresses) => Some(cluster_at(addresses, &inspected)),
         BootstrapMode::Join(_) => None,
     };
     inspected.check_owner(options.id, expected_cluster)?;
@@ -97,20 +108,28 @@ pub async fn bootstrap(
 
     let mut peers = known.members;
     peers.retain(|(id, address)| *id != options.id && *address != options.address);
+    let mut restored = data_loss.and_then(|loss| loss.restored);
     let mut data_loss = match &inspected.content {
         Content::Corrupt { reason, .. } => Some(reason.clone()),
-        Content::Intact(_) => data_loss.map(str::to_owned),
+        Content::Intact(_) => data_loss.map(|loss| loss.reason.clone()),
         Content::Empty => None,
     };
     let random_start = random()? as u32;
     let deadline = Instant::now() + SILENCE_TIMEOUT;
     let (identity, start) = loop {
-        let identity =
-            identity(options, known.cluster, &inspected, data_loss.as_deref(), is_marked)?;
+        let cluster = restored.unwrap_or(known.cluster);
+        let identity = identity(options, cluster, &inspected, data_loss.as_deref(), is_marked)?;
         let start = StartId::new(identity.starts, random_start);
         // The recipient is a placeholder, which the probe replaces for each peer.
         let hello = hello(&identity, start, &options.address, options.id, false, options.versions);
         let responses = probe_peers(&hello, &peers, connect).await;
+        if restored.is_none() && inspected.has_no_log() {
+            restored = restored::among_peers(cluster, &options.mode, &responses);
+            if restored.is_some() {
+                data_loss = inspected.cluster().map(|_| restored::REASON.to_owned());
+                continue;
+            }
+        }
         let is_welcome = responses.iter().any(Result::is_ok);
         let rejections: Vec<Error> = responses.into_iter().filter_map(Result::err).collect();
         let is_stale = |error: &Error| matches!(error, Error::OlderCopy { .. });
@@ -143,7 +162,15 @@ pub async fn bootstrap(
     };
     let path = options.data_dir.display().to_string();
     let (opened, warning) = match data_loss {
-        None => (inspected.open(identity)?, None),
+        None => {
+            let warning = restored.map(|cluster| {
+                format!(
+                    "data directory {path} is empty, and the other members were restored from a \
+                     backup; joining cluster {cluster} without a vote until the node has caught up"
+                )
+            });
+            (inspected.open(identity)?, warning)
+        }
         Some(reason) => {
             let warning = format!(
                 "data directory {path} is unusable: {reason}; its files are quarantined as \
@@ -189,7 +216,7 @@ impl KnownCluster {
         }
         match &options.mode {
             BootstrapMode::InitialMember(addresses) => Ok(Self {
-                cluster: ClusterId::of(addresses),
+                cluster: cluster_at(addresses, inspected),
                 members: (1..).map(NodeId).zip(addresses.iter().cloned()).collect(),
                 addresses: addresses.clone(),
             }),
@@ -203,6 +230,13 @@ impl KnownCluster {
             }
         }
     }
+}
+
+/// The cluster that `--cluster` names: the directory's, if that was bootstrapped or restored at
+/// `addresses`, and otherwise a new one.
+fn cluster_at(addresses: &[String], inspected: &Inspected) -> ClusterId {
+    let new = ClusterId::of(addresses);
+    inspected.cluster().filter(|own| own.has_same_addresses(new)).unwrap_or(new)
 }
 
 /// The cluster ids of the nodes at `addresses` that respond within the probe timeout.
@@ -288,8 +322,16 @@ fn identity(
     is_marked: bool,
 ) -> Result<Identity, StartupError> {
     let origin = match (&inspected.content, &options.mode, data_loss) {
+        // The node joins a restored cluster, which it must not bootstrap again.
+        (_, BootstrapMode::InitialMember(addresses), _)
+            if cluster != cluster_at(addresses, inspected) =>
+        {
+            Origin::Joined
+        }
         (Content::Intact(recovered), BootstrapMode::InitialMember(addresses), None)
-            if is_marked && recovered.identity.segment == 0 =>
+            if is_marked
+                && recovered.identity.segment == 0
+                && cluster == ClusterId::of(addresses) =>
         {
             let origin = Origin::Bootstrapped(addresses.clone());
             return Ok(Identity { origin, ..recovered.identity.clone().started() });

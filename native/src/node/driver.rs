@@ -227,6 +227,7 @@ impl Driver {
                     }
                     self.replica.step(now, Input::Watch { stream, caller, request });
                 }
+                Inbound::CloneState(reply) => drop(reply.send(self.replica.clone_state())),
                 Inbound::JobDone(result) => self.replica.step(now, Input::JobDone(result)),
                 Inbound::SnapshotLoaded(Ok(snapshot)) => self.replica.load_snapshot(*snapshot),
                 Inbound::SnapshotLoaded(Err(error)) if self.replica.raft().is_loading() => {

@@ -10,6 +10,7 @@ use crate::api::hosts::HostPattern;
 use crate::console::LogFormat;
 use crate::error::StartupError;
 use crate::net::address::{Address, Addresses, parse_bind_address};
+use crate::node::offline;
 use crate::transport::SupportedVersions;
 use clap::error::ErrorKind;
 use clap::{ArgGroup, CommandFactory, Parser, Subcommand};
@@ -184,6 +185,8 @@ enum Command {
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
     },
+    #[command(flatten)]
+    Offline(offline::Command),
     /// Print a shell completion script
     Completions {
         /// The shell
@@ -229,6 +232,8 @@ pub enum Parsed {
     Run(Box<NodeOptions>),
     /// Permit a bootstrap in this data directory.
     Init(PathBuf),
+    /// Export, restore or inspect.
+    Offline(offline::Command),
     /// Print this completion script.
     Completions(Vec<u8>),
     /// Print the help text or the version.
@@ -309,6 +314,7 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
     };
     match args.command {
         Some(Command::Init { data_dir }) => return Ok(Parsed::Init(data_dir)),
+        Some(Command::Offline(command)) => return Ok(Parsed::Offline(command)),
         Some(Command::Completions { shell }) => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Args::command(), "raft-kv", &mut script);

@@ -170,8 +170,8 @@ impl Transcript {
                 let lost: Vec<String> = lost.iter().map(ToString::to_string).collect();
                 error!(
                     "quorum lost: nodes {} lost their data, so no leader can be elected; restore \
-                     one of their data directories, or export this node's keys into a new cluster \
-                     (raft-cli --json --cluster HOST:PORT list --local)",
+                     one of their data directories, or stop this node and make a new cluster from \
+                     it with raft-kv export and raft-kv restore",
                     lost.join(" and ")
                 );
                 None

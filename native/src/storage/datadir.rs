@@ -24,7 +24,7 @@ use std::path::{Path, PathBuf};
 use tracing::warn;
 
 /// Files and directories are for their owner alone, because they hold all keys and values.
-const FILE_MODE: u32 = 0o600;
+pub(super) const FILE_MODE: u32 = 0o600;
 const DIRECTORY_MODE: u32 = 0o700;
 
 /// The permission bits of the group and of other users.

@@ -12,12 +12,14 @@ mod listing;
 mod state;
 
 pub use format::unsupported_error;
+pub(super) use state::READ_CHUNK_BYTES;
 pub use state::{RecoveredState, RecoveryError, StoredSnapshot};
 
 use crate::error::StartupError;
 use crate::storage::datadir::{DataDir, io_error, retry_if_full};
 use crate::storage::identity::{Identity, IdentityError, VERSION};
 use crate::storage::name::{IDENTITY, QUARANTINE_PREFIX};
+use crate::storage::restore;
 use listing::Listing;
 use raft_core::error::ConfChangeError;
 use raft_core::id::{ClusterId, NodeId};
@@ -92,6 +94,7 @@ pub fn inspect(path: &Path) -> Result<Inspected, StartupError> {
         (None, Listing::default())
     } else {
         let dir = DataDir::lock(path)?;
+        restore::check_finished(path)?;
         let listing = Listing::read(path).map_err(|error| io_error("read", path, &error))?;
         (Some(dir), listing)
     };
@@ -143,6 +146,24 @@ impl Inspected {
         };
         let reason = ConfChangeError::TooOld { node: recovered.identity.node, supported, required };
         Err(StartupError::identity(format!("{reason}, and keep its data directory")))
+    }
+
+    /// The cluster that the directory belongs to, unless it is empty.
+    pub fn cluster(&self) -> Option<ClusterId> {
+        match &self.content {
+            Content::Empty => None,
+            Content::Intact(recovered) => Some(recovered.identity.cluster),
+            Content::Corrupt { owner, .. } => Some(owner.0),
+        }
+    }
+
+    /// Whether the directory is known to hold neither log entries nor a snapshot.
+    pub fn has_no_log(&self) -> bool {
+        match &self.content {
+            Content::Empty => true,
+            Content::Intact(it) => it.durable.entries.is_empty() && it.durable.snapshot.is_none(),
+            Content::Corrupt { .. } => false,
+        }
     }
 
     /// Checks that the directory is empty or belongs to `node` and, if given, to `cluster`.

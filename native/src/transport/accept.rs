@@ -49,6 +49,9 @@ pub async fn serve_peer(node: Arc<LocalNode>, mut socket: Socket, on_admitted: i
 
     debug!(?error, "inbound peer connection ended");
     if let ConnectionError::Protocol(error) = error {
+        if let Error::ClusterMismatch { want, .. } = error {
+            node.rejected_cluster.send_replace(want);
+        }
         websocket::close_with_error(socket, Encoding::Binary, error).await;
     }
 }

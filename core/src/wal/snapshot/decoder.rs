@@ -48,7 +48,8 @@ impl Decoder {
     ///
     /// # Errors
     ///
-    /// If the header or a part is invalid. The decoder must then be discarded.
+    /// If the header or a part is invalid, or bytes follow the checksum. The decoder must then be
+    /// discarded.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
         self.rest.extend_from_slice(bytes);
         let mut consumed = 0;
@@ -75,7 +76,9 @@ impl Decoder {
         }
         self.crc = crc32(self.crc, &self.rest[..consumed]);
         self.rest.drain(..consumed);
-        Ok(())
+        // Input after the checksum would otherwise be buffered without limit.
+        let has_excess = self.next == Next::Checksum && self.rest.len() > size_of_val(&self.crc);
+        if has_excess { Err(SnapshotError::Corrupt) } else { Ok(()) }
     }
 
     /// Verifies the checksum and returns the snapshot.

@@ -97,6 +97,7 @@ const ROUTES: [(&str, &[(&str, &str)]); 8] = [
             ("maintenance/status", "Status"),
             ("maintenance/defragment", "Defragment"),
             ("maintenance/hashkv", "HashKV"),
+            ("maintenance/snapshot", "Snapshot"),
             ("maintenance/transfer-leadership", "MoveLeader"),
         ],
     ),

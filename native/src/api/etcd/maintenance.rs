@@ -2,6 +2,7 @@
 
 use super::backend::{Answer, Backend};
 use super::{convert, errors};
+use crate::api::backup::{BackupStream, STALL_TIMEOUT};
 use raft_core::error::{ConfChangeError, Error};
 use raft_core::id::NodeId;
 use raft_core::raft::disk::DiskHealth;
@@ -9,6 +10,8 @@ use raft_core::request::{self, Consistency, Reply};
 use raft_core::store::command::Read;
 use raft_etcd_api::etcdserverpb::alarm_request::AlarmAction;
 use raft_etcd_api::etcdserverpb::{self as pb, maintenance_server::Maintenance};
+use tokio::time::timeout;
+use tonic::codegen::BoxStream;
 use tonic::{Code, Request, Response, Status};
 
 /// The etcd release whose behaviour this API has. Clients enable features by it: Kubernetes uses
@@ -97,6 +100,27 @@ impl Maintenance for Backend {
             compact_revision: if compacted == 0 { -1 } else { compacted },
             hash_revision: hash.hashed_revision.0.cast_signed(),
         }))
+    }
+
+    type SnapshotStream = BoxStream<pb::SnapshotResponse>;
+
+    async fn snapshot(
+        &self,
+        request: Request<pb::SnapshotRequest>,
+    ) -> Answer<Self::SnapshotStream> {
+        let mut backup =
+            BackupStream::start(&self.api, &self.caller).await.map_err(errors::status)?;
+        self.respond_with_stream(request, |backend, _, outbox| async move {
+            let header = backend.header(backup.revision);
+            while let Some((blob, remaining_bytes)) = backup.next().await {
+                let response = pb::SnapshotResponse { header, remaining_bytes, blob: blob.into() };
+                let sent = timeout(STALL_TIMEOUT, outbox.send(response)).await;
+                sent.map_err(|_| {
+                    Status::aborted("the client stopped reading; take a new backup")
+                })??;
+            }
+            Ok(())
+        })
     }
 
     async fn move_leader(

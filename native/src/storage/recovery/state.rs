@@ -18,7 +18,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 /// The chunk size for reading a snapshot.
-const READ_CHUNK_BYTES: usize = 64 << 10;
+pub(in crate::storage) const READ_CHUNK_BYTES: usize = 64 << 10;
 
 /// The durable state of an intact data directory.
 #[derive(Debug)]

@@ -1,0 +1,177 @@
+//! Backups: the state of a cluster at one log entry, and how a new cluster starts from it.
+//!
+//! A running node, the data directory of a stopped one and an import from etcd all give the same
+//! [format](mod@format). This module touches no files and no sockets.
+
+pub mod format;
+
+use format::Checksum;
+use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Revision};
+use raft_core::raft::membership::{Configuration, Member};
+use raft_core::raft::message::SnapshotMeta;
+use raft_core::wal::Snapshot;
+use ring::digest::{SHA256, digest};
+use serde::Serialize;
+use std::fmt;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+/// What a restore adds to the revision by default. A cluster that accepts 100,000 writes per
+/// second needs 115 days to get that far.
+pub const REVISION_BUMP: u64 = 1_000_000_000_000;
+
+/// The content of a backup file.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Backup {
+    /// How the backup was made.
+    pub source: Source,
+    /// When it was made, in seconds since 1970.
+    pub created_at: i64,
+    /// The cluster that it was made from.
+    pub cluster: ClusterId,
+    /// The last entry that was known to be committed. Only an export includes later ones.
+    pub committed_index: Index,
+    /// The store's revision at that entry.
+    pub committed_revision: Revision,
+    /// The state.
+    pub snapshot: Snapshot,
+}
+
+/// How a backup was made. The numbers are part of the format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Source {
+    /// By a node that had a quorum.
+    Cluster = 0,
+    /// From the data directory of a stopped node.
+    DataDirectory = 1,
+    /// By an import from etcd.
+    Etcd = 2,
+}
+
+impl Backup {
+    /// A backup, made now, of a state that is entirely committed.
+    pub fn new(source: Source, cluster: ClusterId, snapshot: Snapshot) -> Self {
+        Self {
+            source,
+            created_at: OffsetDateTime::now_utc().unix_timestamp(),
+            cluster,
+            committed_index: snapshot.meta.last.index,
+            committed_revision: snapshot.store.revision(),
+            snapshot,
+        }
+    }
+
+    /// The ID and the first snapshot of a new cluster at `addresses`. `checksum` is that of the
+    /// backup's file, and `bump` is added to the revision.
+    ///
+    /// Both results depend only on the arguments, so nodes that are restored separately agree, and
+    /// any difference in the arguments gives another cluster. Returns `None` if `bump` is too
+    /// large.
+    pub fn restore(
+        self,
+        checksum: Checksum,
+        addresses: &[String],
+        bump: u64,
+    ) -> Option<(ClusterId, Snapshot)> {
+        let seed = digest(&SHA256, &[&checksum.0[..], &bump.to_le_bytes()].concat());
+        let seed = u32::from_le_bytes(*seed.as_ref().first_chunk()?);
+        let store = self.snapshot.store.restored(bump)?;
+        // The first leader records the incarnations, as in any new cluster. Fixed ones would let a
+        // directory that is restored again pass for the one that has voted since.
+        let member = |(id, address): (u64, &String)| Member {
+            id: NodeId(id),
+            address: address.clone(),
+            incarnation: Incarnation::UNKNOWN,
+        };
+        let members: Vec<Member> = (1..).zip(addresses).map(member).collect();
+        let meta = SnapshotMeta {
+            // The log continues at the same index, because sessions refer to it.
+            last: self.snapshot.meta.last,
+            time: store.last_command_time(),
+            configuration: Configuration::initial(&members),
+        };
+        Some((ClusterId::restored(addresses, seed), Snapshot { meta, store }))
+    }
+
+    /// Describes the backup.
+    pub fn summary(&self) -> Summary {
+        let Snapshot { meta, store } = &self.snapshot;
+        let created_at = OffsetDateTime::from_unix_timestamp(self.created_at).ok();
+        let uncommitted = (self.committed_index < meta.last.index).then(|| Uncommitted {
+            first_index: self.committed_index.next(),
+            last_index: meta.last.index,
+            committed_revision: self.committed_revision,
+            revision: store.revision(),
+        });
+        let address = |member: &Member| member.address.escape_debug().to_string();
+        Summary {
+            source: self.source,
+            created_at: created_at.and_then(|time| time.format(&Rfc3339).ok()),
+            cluster: self.cluster,
+            members: meta.configuration.members.values().map(address).collect(),
+            last_term: meta.last.term.0,
+            last_index: meta.last.index,
+            revision: store.revision(),
+            compact_revision: store.compact_revision(),
+            keys: store.len(),
+            leases: store.lease_count(),
+            store_bytes: store.bytes() as u64,
+            uncommitted,
+        }
+    }
+}
+
+/// What a backup holds, without keys or values.
+#[derive(Clone, Debug, Serialize)]
+pub struct Summary {
+    /// How the backup was made.
+    pub source: Source,
+    /// When it was made, as in RFC 3339.
+    pub created_at: Option<String>,
+    /// The cluster that it was made from.
+    pub cluster: ClusterId,
+    /// The addresses of that cluster's members. Empty for an import.
+    pub members: Vec<String>,
+    /// The term of the last included entry.
+    pub last_term: u64,
+    /// The index of the last included entry.
+    pub last_index: Index,
+    /// The store's revision.
+    pub revision: Revision,
+    /// The lowest readable revision, or 0 if the store has never been compacted.
+    pub compact_revision: Revision,
+    /// The number of keys.
+    pub keys: usize,
+    /// The number of leases.
+    pub leases: usize,
+    /// The approximate memory of the keys and their history, in bytes.
+    pub store_bytes: u64,
+    /// The included entries that were not known to be committed, if any.
+    pub uncommitted: Option<Uncommitted>,
+}
+
+/// The end of a stopped node's log, beyond the commit index that it had recorded.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Uncommitted {
+    /// The first of these entries.
+    pub first_index: Index,
+    /// The last of these entries.
+    pub last_index: Index,
+    /// The revision before them.
+    pub committed_revision: Revision,
+    /// The revision after them.
+    pub revision: Revision,
+}
+
+impl fmt::Display for Uncommitted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { first_index, last_index, committed_revision, revision } = self;
+        write!(f, "entries {first_index} to {last_index}")?;
+        if committed_revision < revision {
+            write!(f, " (revisions {} to {revision})", committed_revision.next())
+        } else {
+            write!(f, " (no key changed)")
+        }
+    }
+}

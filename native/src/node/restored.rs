@@ -1,0 +1,56 @@
+//! Lets an empty node join a cluster that was restored from a backup.
+//!
+//! The ID of such a cluster does not follow from `--cluster` alone, so a member that has lost its
+//! data, or was not restored, learns the ID from its peers. It then waits to be admitted like any
+//! other new incarnation, and neither votes nor bootstraps a cluster of its own.
+
+use crate::node::options::BootstrapMode;
+use crate::transport::LocalNode;
+use raft_core::error::Error;
+use raft_core::id::{ClusterId, Index};
+use raft_core::request::{Reply, Request};
+use raft_core::store::auth::Caller;
+use std::future::pending;
+
+/// Why the directory of an empty node is replaced.
+pub(super) const REASON: &str = "it has no log, and the other members were restored from a backup";
+
+/// Whether `cluster` was restored at the addresses of `--cluster`.
+fn is_restored(cluster: ClusterId, mode: &BootstrapMode) -> bool {
+    let BootstrapMode::InitialMember(addresses) = mode else { return false };
+    let unrestored = ClusterId::of(addresses);
+    cluster != unrestored && cluster.has_same_addresses(unrestored)
+}
+
+/// The restored cluster that an empty node of cluster `own` should join, given the responses to
+/// its startup probe. `None` if the peers belong to none, or to several.
+pub(super) fn among_peers(
+    own: ClusterId,
+    mode: &BootstrapMode,
+    responses: &[Result<(), Error>],
+) -> Option<ClusterId> {
+    let clusters = responses.iter().filter_map(|response| match response {
+        Ok(()) => Some(own),
+        Err(Error::ClusterMismatch { have, .. }) => Some(*have),
+        Err(_) => None,
+    });
+    let mut restored = clusters.filter(|cluster| is_restored(*cluster, mode));
+    let first = restored.next()?;
+    (first != own && restored.all(|other| other == first)).then_some(first)
+}
+
+/// Resolves when a member of a restored cluster dials this node while its log is empty. That
+/// happens if the node started first.
+pub(super) async fn dialed_by(node: &LocalNode, mode: &BootstrapMode) -> ClusterId {
+    let mut rejected = node.rejected_cluster.subscribe();
+    while !is_restored(node.identity.cluster, mode) && rejected.changed().await.is_ok() {
+        let cluster = *rejected.borrow_and_update();
+        if is_restored(cluster, mode) {
+            match node.inbox.call(Caller::Node, Request::Status).await {
+                Ok(Reply::Status(status)) if status.last_index == Index(0) => return cluster,
+                _ => break,
+            }
+        }
+    }
+    pending().await
+}

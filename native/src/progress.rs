@@ -1,0 +1,75 @@
+//! Shows the progress of a long command on standard error.
+
+use std::cell::Cell;
+use std::fmt;
+use std::io::{self, IsTerminal, Write};
+use std::time::{Duration, Instant};
+
+/// How often the line is redrawn on a terminal.
+const TERMINAL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How often a line is appended to a file or pipe. A short command therefore prints none.
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Returns the cursor to the start of the line, and erases the line.
+const ERASE_LINE: &str = "\r\x1b[K";
+
+/// A progress line. Dropping it erases the line.
+#[derive(Debug)]
+pub struct Progress {
+    is_enabled: bool,
+    is_terminal: bool,
+    shown_at: Cell<Instant>,
+}
+
+impl Progress {
+    /// Creates a progress line, which shows nothing unless `is_enabled`.
+    pub fn new(is_enabled: bool) -> Self {
+        let is_terminal = io::stderr().is_terminal();
+        Self { is_enabled, is_terminal, shown_at: Cell::new(Instant::now()) }
+    }
+
+    /// Reports that `step` has processed `done` of `total` bytes.
+    pub fn bytes(&self, step: &str, done: u64, total: u64) {
+        self.show(step, done, total, Size(total));
+    }
+
+    /// Reports that `step` has processed `done` of `total` items.
+    pub fn items(&self, step: &str, done: u64, total: u64) {
+        self.show(step, done, total, total);
+    }
+
+    fn show(&self, step: &str, done: u64, total: u64, whole: impl fmt::Display) {
+        let interval = if self.is_terminal { TERMINAL_INTERVAL } else { LOG_INTERVAL };
+        if !self.is_enabled || self.shown_at.get().elapsed() < interval {
+            return;
+        }
+        self.shown_at.set(Instant::now());
+        let percent = u128::from(done.min(total)) * 100 / u128::from(total.max(1));
+        let (start, end) = if self.is_terminal { (ERASE_LINE, "") } else { ("", "\n") };
+        let _ = write!(io::stderr(), "{start}{step}: {percent}% of {whole}{end}");
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        if self.is_enabled && self.is_terminal {
+            let _ = write!(io::stderr(), "{ERASE_LINE}");
+        }
+    }
+}
+
+/// A number of bytes, displayed in KiB, MiB or GiB.
+#[derive(Clone, Copy, Debug)]
+pub struct Size(pub u64);
+
+impl fmt::Display for Size {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (shift, unit) = match self.0.max(1).ilog2() {
+            30.. => (30, "GiB"),
+            20.. => (20, "MiB"),
+            _ => (10, "KiB"),
+        };
+        write!(f, "{:.1} {unit}", self.0 as f64 / f64::from(1 << shift))
+    }
+}

@@ -1,0 +1,166 @@
+//! Reads and writes backup files.
+
+use crate::backup::Backup;
+use crate::backup::format::{self, Checksum, Chunks, FormatError};
+use crate::error::StartupError;
+use crate::progress::Progress;
+use crate::storage::datadir::{FILE_MODE, is_full};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+/// A verified backup file.
+#[derive(Clone, Copy, Debug)]
+pub struct Verified {
+    /// Its length in bytes.
+    pub bytes: u64,
+    /// Its checksum.
+    pub checksum: Checksum,
+}
+
+/// A backup file that is being written under a temporary name. Dropping it deletes that file, and
+/// leaves an earlier backup at the final name as it was.
+#[derive(Debug)]
+pub struct PartialBackup {
+    file: File,
+    temporary: PathBuf,
+    path: PathBuf,
+}
+
+impl PartialBackup {
+    /// Starts a backup that will be stored at `path`. Only its owner can read it.
+    ///
+    /// # Errors
+    /// `path` is something other than a regular file, or its directory cannot be written.
+    pub fn create(path: &Path) -> Result<Self, StartupError> {
+        // The rename would replace a device or a link, such as /dev/stdout.
+        if path.symlink_metadata().is_ok_and(|it| !it.is_file()) || path.file_name().is_none() {
+            return Err(StartupError::other(format!(
+                "{} is not a regular file; give the name of the backup file to write",
+                path.display()
+            )));
+        }
+        let suffix = getrandom::u32()
+            .map_err(|error| write_error(path, &io::Error::other(error.to_string())))?;
+        let temporary = path.with_added_extension(format!("{suffix:08x}.partial"));
+        let mut options = File::options();
+        options.read(true).write(true).create_new(true).mode(FILE_MODE);
+        let file = options.open(&temporary).map_err(|error| write_error(path, &error))?;
+        Ok(Self { file, temporary, path: path.to_owned() })
+    }
+
+    /// Appends bytes.
+    ///
+    /// # Errors
+    /// The write fails.
+    pub fn append(&mut self, bytes: &[u8]) -> Result<(), StartupError> {
+        self.file.write_all(bytes).map_err(|error| write_error(&self.path, &error))
+    }
+
+    /// Writes all of `backup`, then does as [`PartialBackup::finish`].
+    ///
+    /// # Errors
+    /// As for `append` and `finish`.
+    pub fn save(mut self, backup: Backup, progress: &Progress) -> Result<Verified, StartupError> {
+        let mut chunks = Chunks::new(backup);
+        let total = chunks.total_bytes();
+        while let Some(chunk) = chunks.next() {
+            self.append(&chunk)?;
+            progress.bytes("Writing", total - chunks.remaining_bytes(), total);
+        }
+        self.finish(progress)
+    }
+
+    /// Fsyncs the file, reads it back to verify it, and durably gives it its final name.
+    ///
+    /// # Errors
+    /// The file is not a whole backup, or the disk fails.
+    pub fn finish(mut self, progress: &Progress) -> Result<Verified, StartupError> {
+        let failed = |error| write_error(&self.path, &error);
+        self.file.sync_all().map_err(failed)?;
+        let checksum = format::verify(&mut self.file, progress).map_err(|error| match error {
+            FormatError::Io(error) => failed(error),
+            _ => StartupError::other(format!(
+                "the new backup failed verification, so {} was not written; try again, and check \
+                 the disk if that fails too",
+                self.path.display()
+            )),
+        })?;
+        let bytes = self.file.metadata().map_err(failed)?.len();
+        fs::rename(&self.temporary, &self.path).map_err(failed)?;
+        File::open(parent(&self.path)).and_then(|dir| dir.sync_all()).map_err(failed)?;
+        Ok(Verified { bytes, checksum })
+    }
+}
+
+impl Drop for PartialBackup {
+    fn drop(&mut self) {
+        // Fails after the rename.
+        let _ = fs::remove_file(&self.temporary);
+    }
+}
+
+/// Verifies and decodes a backup file.
+///
+/// # Errors
+/// The file is unreadable, damaged, of another version, or not a backup.
+pub fn read(path: &Path, progress: &Progress) -> Result<(Backup, Verified), StartupError> {
+    let decode = || {
+        // Opening a FIFO would block, so check the type first.
+        let metadata = fs::metadata(path)?;
+        if !metadata.is_file() {
+            return Err(FormatError::NotABackup);
+        }
+        let (backup, checksum) = format::decode(&mut File::open(path)?, progress)?;
+        Ok((backup, Verified { bytes: metadata.len(), checksum }))
+    };
+    decode().map_err(|error| read_error(path, &error))
+}
+
+/// The directory that holds `path`.
+pub(super) fn parent(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+fn read_error(path: &Path, error: &FormatError) -> StartupError {
+    let path = path.display();
+    StartupError::other(match error {
+        FormatError::NotABackup => format!(
+            "{path} is not a raft-kv backup; give a file from raft-cli backup, raft-cli \
+             import-etcd or raft-kv export"
+        ),
+        FormatError::Bbolt => format!(
+            "{path} is a snapshot of etcd (a bbolt database), not a raft-kv backup; restore it \
+             with etcd's tools, start etcd, and run raft-cli import-etcd"
+        ),
+        FormatError::Length { actual, expected } => format!(
+            "backup {path} is {}: it has {actual} bytes instead of {expected}; copy it again, or \
+             use another backup",
+            if actual < expected { "truncated or damaged" } else { "damaged" }
+        ),
+        FormatError::Checksum => format!(
+            "backup {path} is damaged: its SHA-256 checksum does not match; copy it again, or use \
+             another backup"
+        ),
+        FormatError::Unsupported => {
+            return StartupError::identity(format!(
+                "backup {path} has a valid checksum, but a format or content that raft-kv {} does \
+                 not know; use the version that made it, or a newer one",
+                env!("CARGO_PKG_VERSION")
+            ));
+        }
+        FormatError::Io(error) => {
+            format!("cannot read {path} ({error}); check the path and its permissions")
+        }
+    })
+}
+
+fn write_error(path: &Path, error: &io::Error) -> StartupError {
+    let advice = if is_full(error) {
+        "free some space there, or choose another disk"
+    } else {
+        "check that its directory exists and is writable"
+    };
+    StartupError::other(format!("cannot write {} ({error}); {advice}", path.display()))
+}

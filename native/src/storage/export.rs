@@ -1,0 +1,156 @@
+//! Reads the state of a stopped node from its data directory, without changing anything there.
+
+use crate::backup::{Backup, Source};
+use crate::error::StartupError;
+use crate::progress::Progress;
+use crate::storage::backup::parent;
+use crate::storage::datadir::io_error;
+use crate::storage::diverged;
+use crate::storage::identity::VERSION;
+use crate::storage::recovery::{
+    self, Content, READ_CHUNK_BYTES, RecoveryError, StoredSnapshot, unsupported_error,
+};
+use raft_core::id::{EntryId, NodeId};
+use raft_core::raft::membership::Configuration;
+use raft_core::raft::message::{Payload, SnapshotMeta};
+use raft_core::store::Store;
+use raft_core::store::command::{CLUSTER_VERSION_MAX, Command};
+use raft_core::time::ClusterTime;
+use raft_core::wal::{Snapshot, Unsupported};
+use std::cell::Cell;
+use std::path::Path;
+
+/// Returns the node that owns the directory at `path`, and its state with the whole log applied.
+///
+/// The end of the log is included although it is not known to be committed: a node records the
+/// commit index late, so clients may have been told that those writes succeeded.
+///
+/// # Errors
+/// The directory is in use, unreadable, corrupt, diverged, of another version, or holds no state.
+pub fn read(path: &Path, progress: &Progress) -> Result<(NodeId, Backup), StartupError> {
+    diverged::check(path).map_err(|_| {
+        corrupt(path, "its state differs from the majority's, as its file `diverged` records")
+    })?;
+    let no_state = || {
+        StartupError::other(format!(
+            "{} holds no data of a node; give the data directory of a node that has run in the \
+             cluster",
+            path.display()
+        ))
+    };
+    // Holds the directory's lock until the end of the function.
+    let inspected = recovery::inspect(path)?;
+    inspected.check_cluster_version(CLUSTER_VERSION_MAX)?;
+    let recovered = match inspected.content {
+        Content::Intact(recovered) => *recovered,
+        Content::Empty => return Err(no_state()),
+        Content::Corrupt { reason, .. } => return Err(corrupt(path, &reason)),
+    };
+    let Snapshot { mut meta, mut store } = match recovered.snapshot {
+        Some(snapshot) => load(path, snapshot, progress)?,
+        None => {
+            let (last, time) = (EntryId::default(), ClusterTime::default());
+            let meta = SnapshotMeta { last, time, configuration: Configuration::default() };
+            Snapshot { meta, store: Store::default() }
+        }
+    };
+    let (commit, total) = (recovered.durable.commit, recovered.durable.entries.len() as u64);
+    let (mut committed_index, mut committed_revision) = (meta.last.index, store.revision());
+    for (done, entry) in (1..).zip(recovered.durable.entries) {
+        let index = meta.last.index.next();
+        (meta.last, meta.time) = (EntryId { term: entry.term, index }, entry.time);
+        match entry.payload {
+            Payload::Noop => {}
+            Payload::Configuration(configuration) => meta.configuration = *configuration,
+            Payload::Command(bytes) => {
+                let unknown = Unsupported { found: VERSION, supported: VERSION };
+                let command =
+                    Command::decode(&bytes).ok_or_else(|| unsupported_error(path, unknown))?;
+                // The result is for the client. A rejected write leaves the store consistent.
+                let _ = store.apply(index, entry.time, &command);
+            }
+        }
+        if index <= commit {
+            (committed_index, committed_revision) = (index, store.revision());
+        }
+        progress.items("Applying log entries", done, total);
+    }
+    if meta.last == EntryId::default() {
+        return Err(no_state());
+    }
+    let identity = recovered.identity;
+    let backup = Backup::new(Source::DataDirectory, identity.cluster, Snapshot { meta, store });
+    Ok((identity.node, Backup { committed_index, committed_revision, ..backup }))
+}
+
+/// Whether `file` would be an entry of `directory`.
+pub fn is_inside(file: &Path, directory: &Path) -> bool {
+    parent(file).canonicalize().is_ok_and(|it| directory.canonicalize().is_ok_and(|dir| dir == it))
+}
+
+fn load(
+    path: &Path,
+    snapshot: StoredSnapshot,
+    progress: &Progress,
+) -> Result<Snapshot, StartupError> {
+    let (done, total) = (Cell::new(0), snapshot.size_mib() << 20);
+    let loaded = snapshot.read(|| {
+        progress.bytes("Loading the snapshot", done.get(), total);
+        done.update(|done| done + READ_CHUNK_BYTES as u64);
+    });
+    loaded.map_err(|error| match error {
+        RecoveryError::Corrupt(reason) => corrupt(path, &reason),
+        RecoveryError::Unsupported(file, format) => unsupported_error(&file, format),
+        RecoveryError::Unreadable(file, error) => io_error("read", &file, &error),
+    })
+}
+
+fn corrupt(path: &Path, reason: &str) -> StartupError {
+    StartupError::other(format!(
+        "data directory {} is corrupt: {reason}; use the directory of another node, or a backup",
+        path.display()
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::datadir::DataDir;
+    use crate::storage::identity::{Identity, Origin};
+    use crate::storage::restore::write_log;
+    use raft_core::id::{ClusterId, Incarnation, Index, Term};
+    use raft_core::raft::message::Entry;
+    use raft_core::store::auth::Caller;
+    use raft_core::store::command::{Condition, Write};
+    use raft_core::wal;
+
+    #[test]
+    fn entries_beyond_the_commit_index_are_applied_and_reported() {
+        let set = |key: &str| {
+            let write = Write::Set { key: key.into(), value: "".into(), condition: Condition::Any };
+            Payload::Command(Command { session: None, write, caller: Caller::Anonymous }.encode())
+        };
+        let entry = |payload| Entry { term: Term(1), time: ClusterTime(0), payload };
+        let entries =
+            [Payload::Noop, set("a"), set("b"), Payload::Noop, set("c")].map(entry).into();
+        let write = wal::Write { first: Index(1), entries, commit: Index(2), ..Default::default() };
+        let identity = Identity {
+            cluster: ClusterId(1),
+            node: NodeId(2),
+            incarnation: Incarnation(3),
+            salt: 4,
+            starts: 1,
+            segment: 1,
+            origin: Origin::Joined,
+        };
+        let (temporary, progress) = (tempfile::tempdir().unwrap(), Progress::new(false));
+        let dir = DataDir::lock(temporary.path()).unwrap();
+        write_log(&dir, &identity, &write, &progress).unwrap();
+        dir.write_identity(&identity, &mut Vec::new()).unwrap();
+        drop(dir);
+
+        let summary = read(temporary.path(), &progress).unwrap().1.summary();
+        assert_eq!(summary.keys, 3);
+        assert_eq!(summary.uncommitted.unwrap().to_string(), "entries 3 to 5 (revisions 3 to 4)");
+    }
+}

@@ -1,0 +1,149 @@
+//! Creates a data directory that starts from a snapshot.
+//!
+//! A marker file exists from before the first write until after the last. A node refuses to start
+//! on a marked directory, so an interrupted restore is never taken for an empty or a whole one.
+
+use crate::error::StartupError;
+use crate::progress::Progress;
+use crate::storage::datadir::{DataDir, create_private, fill_with_zeros, io_error};
+use crate::storage::identity::Identity;
+use crate::storage::name::own_files;
+use raft_core::raft::HardState;
+use raft_core::wal::snapshot::Encoder;
+use raft_core::wal::{Op, Replayed, SEGMENT_BYTES, Snapshot, Wal, Write};
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+/// The name of the marker, an empty file in the data directory.
+const MARKER: &str = "restoring";
+
+/// The directory that exists at the root of an otherwise empty file system.
+const LOST_AND_FOUND: &str = "lost+found";
+
+/// How much of the snapshot is encoded at a time.
+const CHUNK_BYTES: usize = 256 << 10;
+
+/// Checks that no restore into `path` was interrupted.
+///
+/// # Errors
+/// The directory is marked.
+pub(super) fn check_finished(path: &Path) -> Result<(), StartupError> {
+    if path.join(MARKER).is_file() {
+        return Err(StartupError::other(format!(
+            "a restore into data directory {} did not finish; run raft-kv restore again",
+            path.display()
+        )));
+    }
+    Ok(())
+}
+
+/// Checks that `path` is missing, empty or left over from an interrupted restore.
+///
+/// # Errors
+/// It holds anything else, or cannot be read.
+pub fn check_target(path: &Path) -> Result<(), StartupError> {
+    let mut entries = match fs::read_dir(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        entries => entries.map_err(|error| io_error("read", path, &error))?,
+    };
+    let is_empty = entries.all(|entry| entry.is_ok_and(|it| it.file_name() == LOST_AND_FOUND));
+    if is_empty || path.join(MARKER).is_file() {
+        return Ok(());
+    }
+    Err(StartupError::other(format!(
+        "data directory {} is not empty; stop its node and move it away, or choose another \
+         --data-dir",
+        path.display()
+    )))
+}
+
+/// Durably creates the data directory of `identity` at `path`, with a log that ends at `snapshot`.
+///
+/// # Errors
+/// As for [`check_target`], or the directory is in use or cannot be written.
+pub fn create(
+    path: &Path,
+    identity: &Identity,
+    snapshot: Snapshot,
+    progress: &Progress,
+) -> Result<(), StartupError> {
+    let dir = if path.exists() { DataDir::lock(path)? } else { DataDir::create(path)? };
+    check_target(path)?;
+    // This is what a node writes when it installs a leader's snapshot.
+    let last = snapshot.meta.last;
+    let install = Write {
+        hard_state: Some(HardState { term: last.term, vote: None }),
+        snapshot: Some(Box::new(snapshot)),
+        replaces_log: true,
+        commit: last.index,
+        ..Write::default()
+    };
+    let write = || {
+        create_private(&path.join(MARKER))?.sync_all()?;
+        dir.sync()?;
+        own_files(path)?.try_for_each(|(_, file)| fs::remove_file(file))?;
+        write_log(&dir, identity, &install, progress)?;
+        dir.write_identity(identity, &mut Vec::new())?;
+        fs::remove_file(path.join(MARKER))?;
+        dir.sync()
+    };
+    write().map_err(|error| {
+        StartupError::other(format!(
+            "cannot write to data directory {} ({error}); check its permissions and free space, \
+             and run raft-kv restore again",
+            path.display()
+        ))
+    })
+}
+
+/// Creates a log that holds only `write`.
+pub(super) fn write_log(
+    dir: &DataDir,
+    identity: &Identity,
+    write: &Write,
+    progress: &Progress,
+) -> io::Result<()> {
+    let mut wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &Replayed::default());
+    let mut ops = wal.append(write);
+    // Without a sync marker, corruption of the only record would look like an empty log.
+    wal.on_synced();
+    ops.extend(wal.append_sync_marker(write.commit).into_iter().flatten());
+    for op in ops {
+        match op {
+            Op::StoreSnapshot(snapshot) => {
+                let path = dir.snapshot(snapshot.meta.last);
+                dir.store(&path, |file| write_snapshot(file, *snapshot, progress))?;
+            }
+            Op::OpenSegment { number, bytes, header } => {
+                let mut file = create_private(&dir.segment(number))?;
+                fill_with_zeros(&mut file, 0, bytes)?;
+                file.write_all_at(&header, 0)?;
+                file.sync_all()?;
+            }
+            Op::Write { number, offset, bytes } => {
+                let file = File::options().write(true).open(dir.segment(number))?;
+                file.write_all_at(&bytes, offset)?;
+                file.sync_all()?;
+            }
+            Op::Retire { .. } => {}
+        }
+    }
+    Ok(())
+}
+
+fn write_snapshot(file: &mut File, snapshot: Snapshot, progress: &Progress) -> io::Result<()> {
+    // The size in memory exceeds the encoded size, so the progress shown is a lower bound.
+    let total = snapshot.store.bytes() as u64;
+    let (mut encoder, mut offset) = (Encoder::new(snapshot, CHUNK_BYTES), 0);
+    loop {
+        let Some((chunk, is_last)) = encoder.chunk(offset) else { continue };
+        file.write_all(&chunk)?;
+        offset += chunk.len() as u64;
+        progress.bytes("Writing", offset, total);
+        if is_last {
+            return Ok(());
+        }
+    }
+}

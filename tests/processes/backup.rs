@@ -1,0 +1,333 @@
+//! Backups, exports and imports, and the clusters that are restored from them.
+
+use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, binary, cli_command, wait_until};
+use crate::load::{block_on, set};
+use raft_core::store::auth::Secret;
+use raft_etcd_api::etcdserverpb::SnapshotRequest;
+use raft_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
+use raft_native::backup::REVISION_BUMP;
+use raft_native::client::Client;
+use serde_json::Value;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use tonic::transport::Channel;
+
+fn text(path: &Path) -> &str {
+    path.to_str().unwrap()
+}
+
+fn offline(arguments: &[&str]) -> CommandOutput {
+    CommandOutput::run(Command::new(binary("raft-kv")).args(arguments))
+}
+
+#[track_caller]
+fn parse(output: &CommandOutput) -> Value {
+    assert_eq!(output.code, 0, "{output:?}");
+    serde_json::from_str(&output.stdout).unwrap()
+}
+
+#[track_caller]
+fn assert_fails(output: &CommandOutput, code: i32, reason: &str) {
+    assert_eq!((output.code, output.stderr.lines().count()), (code, 1), "{output:?}");
+    assert!(output.stderr.contains(reason) && output.stderr.contains("; "), "{output:?}");
+}
+
+/// Runs `raft-cli --json`, with a timeout that outlasts elections on a busy machine.
+fn cli(cluster: &Cluster, arguments: &[&str]) -> CommandOutput {
+    cluster.cli([&["--json", "--timeout", "50"], arguments].concat())
+}
+
+/// All keys with their values, revisions, versions and leases.
+fn items(cluster: &Cluster) -> String {
+    let list = cli(cluster, &["list"]);
+    assert_eq!(list.code, 0, "{list:?}");
+    list.stdout
+}
+
+/// Starts one node with keys of every kind. Returns it with the ID of a lease.
+fn filled() -> (Cluster, String) {
+    let cluster = Cluster::start_with_size(1, 0);
+    let lease = parse(&cli(&cluster, &["lease", "grant", "9000"]));
+    let lease = lease["id"].as_str().unwrap().to_owned();
+    for command in [
+        &["set", "twice", "1"][..],
+        &["set", "deleted", "1"],
+        &["set", "leased", "1", "--lease", &lease],
+        &["delete", "deleted"],
+        &["set", "twice", "2"],
+    ] {
+        parse(&cli(&cluster, command));
+    }
+    (cluster, lease)
+}
+
+fn back_up(cluster: &Cluster, name: &str) -> PathBuf {
+    let file = cluster.dir().join(name);
+    parse(&cli(cluster, &["backup", text(&file)]));
+    file
+}
+
+fn restore(cluster: &Cluster, id: u64, file: &Path) -> CommandOutput {
+    let (dir, id, list) = (cluster.data_dir(id), id.to_string(), cluster.list());
+    let node = ["--id", &id, "--cluster", &list, "--data-dir", text(&dir)];
+    offline(&[&["restore", text(file), "--json"], &node[..]].concat())
+}
+
+fn restored(nodes: u64, file: &Path) -> Cluster {
+    let mut cluster = Cluster::with_size(nodes as usize, 0);
+    for id in 1..=nodes {
+        parse(&restore(&cluster, id, file));
+        cluster.start_node(id);
+    }
+    cluster
+}
+
+/// Waits until node `id` has `expected` in its own store.
+fn wait_for_items(cluster: &Cluster, id: u64, expected: &str) {
+    let list = ["--json", "--cluster", cluster.address(id), "list", "--local"];
+    wait_until("the node has all keys", || cluster.cli(list).stdout == expected);
+}
+
+async fn maintenance(cluster: &Cluster) -> MaintenanceClient<Channel> {
+    let endpoint = Channel::from_shared(format!("http://{}", cluster.address(1))).unwrap();
+    MaintenanceClient::new(endpoint.connect().await.unwrap())
+}
+
+fn contents(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+    let mut paths: Vec<_> = fs::read_dir(dir).unwrap().map(|it| it.unwrap().path()).collect();
+    paths.sort();
+    paths.into_iter().map(|path| (path.clone(), fs::read(path).unwrap())).collect()
+}
+
+#[test]
+fn restored_cluster_has_the_keys_and_its_revisions_never_go_back() {
+    let (old, lease) = filled();
+    let (expected, file) = (items(&old), back_up(&old, "backup"));
+    assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    let summary = parse(&offline(&["inspect", text(&file), "--json"]));
+    assert_eq!([&summary["revision"], &summary["keys"], &summary["leases"]], [6, 2, 1]);
+    parse(&cli(&old, &["set", "later", "1"]));
+
+    let mut new = restored(3, &file);
+    (1..=3).for_each(|id| wait_for_items(&new, id, &expected));
+    assert_eq!(parse(&cli(&new, &["lease", "show", &lease]))["ttl"], 9000);
+    let watch = cli(&new, &["watch", "later", "--from-revision", "8"]);
+    assert!(watch.stderr.contains("compacted"), "{watch:?}");
+    let written = parse(&cli(&new, &["set", "twice", "3", "--if-revision", "6"]));
+    assert_eq!(written["revision"], 7 + REVISION_BUMP);
+
+    (1..=3).for_each(|id| new.kill(id));
+    (1..=3).for_each(|id| new.start_node(id));
+    assert_eq!(parse(&cli(&new, &["get", "twice"]))["value"], "3");
+}
+
+#[test]
+fn backup_under_load_includes_every_acknowledged_write() {
+    let cluster = Cluster::start_with_size(1, 0);
+    let (acknowledged, is_done) = (AtomicU64::new(0), AtomicBool::new(false));
+    let file = cluster.dir().join("backup");
+    let (before, saved) = std::thread::scope(|scope| {
+        let writer = scope.spawn(|| {
+            let mut client = Client::new(cluster.running_addresses(), WAIT_TIMEOUT);
+            block_on(async {
+                for count in (1..).take_while(|_| !is_done.load(Ordering::SeqCst)) {
+                    let value = "x".repeat(if count <= 20 { 50_000 } else { 10 });
+                    set(&mut client, &format!("key-{count}"), &value).await.unwrap();
+                    acknowledged.store(count, Ordering::SeqCst);
+                }
+            });
+        });
+        wait_until("the store fills several chunks", || {
+            acknowledged.load(Ordering::SeqCst) > 20 || writer.is_finished()
+        });
+        let before = acknowledged.load(Ordering::SeqCst);
+        let saved = cli(&cluster, &["backup", text(&file)]);
+        is_done.store(true, Ordering::SeqCst);
+        (before, saved)
+    });
+    let summary = parse(&offline(&["inspect", text(&file), "--json"]));
+    let keys = summary["keys"].as_u64().unwrap();
+    assert!(keys >= before, "{keys} < {before}");
+    // Each write adds one key and one revision.
+    assert_eq!([&summary["revision"], &parse(&saved)["revision"]], [keys + 1; 2]);
+}
+
+#[test]
+fn snapshot_call_of_the_etcd_api_streams_a_backup() {
+    let (cluster, _) = filled();
+    let mut bytes = Vec::new();
+    block_on(async {
+        let mut client = maintenance(&cluster).await;
+        let mut chunks = client.snapshot(SnapshotRequest {}).await.unwrap().into_inner();
+        let mut total = None;
+        while let Some(chunk) = chunks.message().await.unwrap() {
+            bytes.extend_from_slice(&chunk.blob);
+            let announced = bytes.len() as u64 + chunk.remaining_bytes;
+            assert_eq!(*total.get_or_insert(announced), announced);
+        }
+    });
+    let file = cluster.dir().join("snapshot");
+    fs::write(&file, bytes).unwrap();
+    assert_eq!(items(&restored(1, &file)), items(&cluster));
+}
+
+#[test]
+fn backup_needs_root_and_carries_users_and_roles() {
+    let (old, _) = filled();
+    block_on(async {
+        let mut client = Client::new(old.running_addresses(), WAIT_TIMEOUT);
+        for user in ["root", "ann"] {
+            client.add_user(user, Some(Secret::new("pw"))).await.unwrap();
+        }
+    });
+    for command in [
+        "role add reader",
+        "role grant reader read  --prefix",
+        "user grant-role ann reader",
+        "auth enable",
+    ] {
+        parse(&cli(&old, &command.split(' ').collect::<Vec<_>>()));
+    }
+    let file = old.dir().join("backup");
+    assert_eq!(cli(&old, &["backup", text(&file)]).code, 7);
+    assert_eq!(cli(&old, &["--user", "ann:pw", "backup", text(&file)]).code, 7);
+    block_on(async {
+        let status = maintenance(&old).await.snapshot(SnapshotRequest {}).await.unwrap_err();
+        assert_eq!(status.message(), "etcdserver: user name is empty");
+    });
+    assert!(!file.exists());
+    parse(&cli(&old, &["--user", "root:pw", "backup", text(&file)]));
+
+    let new = restored(1, &file);
+    assert_eq!(parse(&cli(&new, &["--user", "ann:pw", "get", "twice"]))["value"], "2");
+    assert_eq!(cli(&new, &["get", "twice"]).code, 7);
+    let import = ["import-etcd", "--endpoints", old.address(1), text(&file)];
+    assert_eq!(cli(&old, &import).code, 7);
+    assert_eq!(parse(&cli(&old, &[&import[..], &["--user", "root:pw"]].concat()))["keys"], 2);
+}
+
+#[test]
+fn survivor_without_a_quorum_is_exported_unchanged() {
+    let mut old = Cluster::start_with_size(2, 0);
+    parse(&cli(&old, &["set", "key", "value"]));
+    let (expected, file, dir) = (items(&old), old.dir().join("backup"), old.data_dir(1));
+    let export = ["export", "--data-dir", text(&dir), text(&file), "--json"];
+    assert_fails(&offline(&export), 1, "in use");
+    old.kill(2);
+    assert_fails(&old.cli(["--timeout", "1", "backup", text(&file)]), 5, "raft-kv export");
+    assert_eq!(fs::read_dir(old.dir()).unwrap().count(), 2, "no partial file is left");
+
+    old.kill(1);
+    let before = contents(&dir);
+    assert_eq!(parse(&offline(&export))["keys"], 1);
+    assert_eq!(parse(&offline(&["inspect", text(&dir), "--json"]))["keys"], 1);
+    let identity = dir.join("identity");
+    assert_fails(&offline(&["export", "--data-dir", text(&dir), text(&identity)]), 2, "inside");
+    assert!(contents(&dir) == before);
+    assert_eq!(items(&restored(1, &file)), expected);
+}
+
+#[test]
+fn nodes_of_the_old_cluster_or_of_another_backup_do_not_mix_in() {
+    let (source, _) = filled();
+    let other = back_up(&source, "other");
+    parse(&cli(&source, &["set", "later", "1"]));
+    let (expected, file) = (items(&source), back_up(&source, "backup"));
+
+    let mut cluster = Cluster::start();
+    parse(&cli(&cluster, &["set", "old", "1"]));
+    wait_for_items(&cluster, 3, &items(&cluster));
+    cluster.terminate(3);
+    (1..=2).for_each(|id| cluster.kill(id));
+    for id in 1..=2 {
+        assert_fails(&restore(&cluster, id, &file), 1, "not empty");
+        fs::remove_dir_all(cluster.data_dir(id)).unwrap();
+        parse(&restore(&cluster, id, &file));
+        cluster.start_node(id);
+    }
+    let assert_rejected = |cluster: &mut Cluster| {
+        cluster.start_node(3);
+        cluster.diagnostics(3).wait_for("the rejection", |line| line.contains("from a backup"));
+        (1..=2).for_each(|id| wait_for_items(cluster, id, &expected));
+        cluster.kill(3);
+        fs::remove_dir_all(cluster.data_dir(3)).unwrap();
+    };
+    assert_rejected(&mut cluster);
+    parse(&restore(&cluster, 3, &other));
+    assert_rejected(&mut cluster);
+
+    cluster.start_node(3);
+    wait_for_items(&cluster, 3, &expected);
+}
+
+#[test]
+fn empty_member_that_starts_first_joins_without_a_vote() {
+    let (source, _) = filled();
+    let (expected, file) = (items(&source), back_up(&source, "backup"));
+    let mut cluster = Cluster::prepare();
+    cluster.start_node(1);
+    cluster.lines(1).wait_for("the start", |line| line.contains("Waiting for leader"));
+    parse(&restore(&cluster, 2, &file));
+    cluster.start_node(2);
+    cluster.lines(1).wait_for("the restart", |line| line.contains("Waiting to be added"));
+    parse(&restore(&cluster, 3, &file));
+    cluster.start_node(3);
+    wait_for_items(&cluster, 1, &expected);
+}
+
+#[test]
+fn unusable_file_is_refused_and_nothing_is_written() {
+    let (source, _) = filled();
+    let (file, cluster) = (back_up(&source, "backup"), Cluster::with_size(1, 0));
+    let good = fs::read(&file).unwrap();
+    let mut flipped = good.clone();
+    flipped[100] ^= 1;
+    for (bytes, reason) in [
+        (&flipped[..], "checksum does not match"),
+        (&good[..good.len() - 1], "truncated"),
+        (&[], "not a raft-kv backup"),
+    ] {
+        fs::write(&file, bytes).unwrap();
+        assert_fails(&restore(&cluster, 1, &file), 1, reason);
+        assert_fails(&offline(&["inspect", text(&file)]), 1, reason);
+        assert!(!cluster.data_dir(1).exists());
+    }
+}
+
+#[test]
+fn interrupted_restore_does_not_start_and_can_be_repeated() {
+    let (source, _) = filled();
+    let (file, mut cluster) = (back_up(&source, "backup"), Cluster::with_size(1, 0));
+    parse(&restore(&cluster, 1, &file));
+    fs::write(cluster.data_dir(1).join("restoring"), "").unwrap();
+    assert_fails(&CommandOutput::run(&mut cluster.command(1)), 1, "did not finish");
+    parse(&restore(&cluster, 1, &file));
+    cluster.start_node(1);
+    assert_eq!(items(&cluster), items(&source));
+}
+
+#[test]
+fn import_keeps_revisions_versions_and_leases() {
+    let (etcd, lease) = filled();
+    let unused = parse(&cli(&etcd, &["lease", "grant", "7000"]));
+    let put = |key| serde_json::json!({ "put": { "key": format!("key-{key}"), "value": "" } });
+    let txn = serde_json::json!({ "success": (0..100).map(put).collect::<Vec<_>>() });
+    let mut client = Client::new(etcd.running_addresses(), WAIT_TIMEOUT);
+    block_on(client.txn(serde_json::from_value(txn).unwrap())).unwrap();
+
+    let (file, dead) = (etcd.dir().join("backup"), Cluster::with_size(1, 0));
+    let endpoints = format!("{},http://{}", dead.address(1), etcd.address(1));
+    let import = ["import-etcd", "--endpoints", &endpoints, text(&file)];
+    let imported = CommandOutput::run(cli_command().args(import));
+    assert!(imported.stdout.contains("102 keys and 2 leases at revision 7"), "{imported:?}");
+    assert!(imported.stderr.contains("Users and roles are not imported"), "{imported:?}");
+
+    let new = restored(1, &file);
+    assert_eq!(items(&new), items(&etcd));
+    for (id, ttl) in [(lease.as_str(), 9000), (unused["id"].as_str().unwrap(), 7000)] {
+        assert_eq!(parse(&cli(&new, &["lease", "show", id]))["ttl"], ttl);
+    }
+}
