@@ -180,7 +180,7 @@ async fn run_incarnation(
     let (inbox, inbound) = Inbox::new(options.timing.clone(), limits(options, plan));
     let identity = opened.identity.clone();
     let node = Arc::new(LocalNode {
-        metrics: Arc::new(Metrics::new(settings(options, listener))),
+        metrics: Arc::new(Metrics::new(settings(options, listener, quota_bytes))),
         quota_bytes: Some(quota_bytes),
         versions: options.versions,
         tls: tls.cloned(),
@@ -259,13 +259,16 @@ async fn run_incarnation(
 }
 
 /// The settings that the node reports to clients. They must not include secrets.
-fn settings(options: &NodeOptions, listener: &Listener) -> NodeSettings {
+fn settings(options: &NodeOptions, listener: &Listener, quota_bytes: u64) -> NodeSettings {
     let NodeOptions { timing, history_retention, .. } = options;
     NodeSettings {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         cluster_version_max: options.versions.cluster,
         bind: options.bind.clone(),
         is_loopback_only: listener.is_loopback_only(),
+        has_tls: matches!(options.security, Security::Tls { .. }),
+        allow_anonymous: matches!(options.security, Security::Tls { allow_anonymous: true, .. }),
+        quota_bytes,
         data_dir: options.data_dir.display().to_string(),
         no_bootstrap: options.no_bootstrap,
         election_timeout_ms: timing.election_timeout_min.as_millis() as u64,

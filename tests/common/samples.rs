@@ -27,6 +27,10 @@ use raft_core::store::txn::{
     Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnOutcome, TxnResult,
 };
 use raft_core::store::watch::{KeyChange, Watch, WatchEvent, WatchRequest, WatchResponse};
+use raft_core::telemetry::bundle::{CertificateStatus, Diagnostics, NodeSettings, PeerStatus};
+use raft_core::telemetry::history::{
+    Alarm, Cursor, HistoryEvent, Latency, NodeHistory, Record, Sample, UnixTime,
+};
 use raft_core::telemetry::{MessageKind, SentMessage, StatusReport};
 use raft_core::time::{ClusterTime, Instant};
 use raft_core::wire::{Frame, Hello, PeerId, VERSION, Welcome};
@@ -64,6 +68,11 @@ pub(crate) fn frames() -> Vec<(String, Frame)> {
         let response = WatchResponse { revision: Revision(701), event };
         frames.push((format!("watched {name}"), Frame::Watched(response)));
     }
+    let history = node_history();
+    frames.push(("get history".to_owned(), Frame::GetHistory { since: Some(history.cursor) }));
+    frames.push(("history".to_owned(), Frame::History(Box::new(history))));
+    frames.push(("get diagnostics".to_owned(), Frame::GetDiagnostics));
+    frames.push(("diagnostics".to_owned(), Frame::Diagnostics(Box::new(diagnostics()))));
     frames
 }
 
@@ -533,6 +542,72 @@ pub(crate) fn responses() -> Vec<(&'static str, Response)> {
 fn changed(index: Option<Index>) -> Changed {
     let (before, up) = (configuration(), vec![NodeId(1), NodeId(3)]);
     Changed { after: before.after_joint(), before, up, index }
+}
+
+fn node_history() -> NodeHistory {
+    let (at, now) = (UnixTime(1_700_000_000_000_000), UnixTime(1_700_000_000_250_000));
+    let (node, term) = (NodeId(2), Term(5));
+    let events = [
+        HistoryEvent::Started { version: "0.2.0".to_owned(), term },
+        HistoryEvent::Raft(Event::BecameLeader { term }),
+        HistoryEvent::LeaderLost { leader: node, term, silent_ms: 420 },
+        HistoryEvent::PeerLost { node },
+        HistoryEvent::PeerBack { node },
+        HistoryEvent::CommitsResumed { term, paused_ms: 430 },
+        HistoryEvent::Stalled { duration_ms: 900 },
+    ];
+    let alarms = Alarm::ALL.map(|alarm| HistoryEvent::Alarm { alarm, is_raised: true });
+    let record = |(event, id)| Record { id, at, last_at: now, count: 3, event };
+    let sample = Sample {
+        at,
+        duration_ms: 1_000,
+        writes: 20,
+        reads: 30,
+        commit: Some(Latency { count: 21, p50_us: 1_024, p99_us: 4_096 }),
+        fsync: None,
+        commit_index: Index(901),
+        keys: 7,
+        store_bytes: 900,
+        used_bytes: 800,
+        quota_bytes: Some(1 << 30),
+    };
+    NodeHistory {
+        now,
+        cursor: Cursor { started_at: at, sequence: 12 },
+        events: events.into_iter().chain(alarms).zip(1..).map(record).collect(),
+        seconds: vec![sample],
+        minutes: Vec::new(),
+    }
+}
+
+fn diagnostics() -> Diagnostics {
+    let (now, expires_at) = (UnixTime(1_700_000_000_000_000), UnixTime(1_800_000_000_000_000));
+    let settings = NodeSettings {
+        version: "0.2.0".to_owned(),
+        cluster_version_max: 1,
+        bind: "0.0.0.0:8001".to_owned(),
+        is_loopback_only: false,
+        has_tls: true,
+        allow_anonymous: false,
+        quota_bytes: 1 << 30,
+        data_dir: "data".to_owned(),
+        no_bootstrap: true,
+        election_timeout_ms: 300,
+        heartbeat_interval_ms: 50,
+        read_lease_drift_percent: None,
+        history_retention_ms: Some(60_000),
+        history_retention_bytes: None,
+        slow_request_ms: 500,
+    };
+    let name = "node".to_owned();
+    Diagnostics {
+        now,
+        settings,
+        peers: vec![PeerStatus { node: NodeId(2), is_up: true, round_trip_us: Some(250) }],
+        certificates: vec![CertificateStatus { name, expires_at, is_due_for_renewal: false }],
+        is_auth_enabled: true,
+        metrics: "raft_kv_ready 1\n".to_owned(),
+    }
 }
 
 fn status_report() -> StatusReport {

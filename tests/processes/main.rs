@@ -24,6 +24,7 @@ mod incarnations;
 mod limits;
 mod load;
 mod membership;
+mod monitoring;
 mod operator;
 mod readme;
 mod retries;

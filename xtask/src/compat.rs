@@ -21,6 +21,7 @@ first step that fails.
   examples     the Python examples
   deploy       the files in deploy/, with systemd-analyze, Compose and
                kube-apiserver; needs root
+  monitoring   Prometheus, with the dashboard and alerts of deploy/monitoring
 
 A program named by its variable or found on PATH is used first. Otherwise it is
 installed if possible, or the step says what to install.
@@ -30,6 +31,7 @@ installed if possible, or the step says what to install.
   KUBE_APISERVER,           installed into target/tools with micromamba
   KUBE_CONTROLLER_MANAGER
   KUBECTL, COMPOSE          kubectl and docker-compose, likewise
+  PROMETHEUS, PROMTOOL      unpacked into target/tools from apt
   PATRONI, PATRONICTL       installed with pip
   PG_BIN                    PostgreSQL's programs; installed with apt, as root
   PYTHON                    3.11 or later, to create a virtual environment
@@ -61,6 +63,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         Step { name: "patroni", run: &patroni },
         Step { name: "examples", run: &examples },
         Step { name: "deploy", run: &deploy },
+        Step { name: "monitoring", run: &monitoring },
     ];
     run_steps(&steps, &selected)
 }
@@ -132,6 +135,14 @@ fn deploy() -> Result {
         ("COMPOSE", tools::from_conda("COMPOSE", "docker-compose", "docker-compose")?),
     ];
     consumer("deploy.py", &[], programs)
+}
+
+fn monitoring() -> Result {
+    let programs = [
+        ("PROMETHEUS", tools::prometheus("PROMETHEUS", "prometheus")?),
+        ("PROMTOOL", tools::prometheus("PROMTOOL", "promtool")?),
+    ];
+    run::run(script(&tools::python()?, "monitoring.py")?.envs(programs))
 }
 
 /// Runs a script that starts its own cluster, and passes it `programs` as environment variables.

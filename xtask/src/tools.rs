@@ -206,6 +206,26 @@ fn unpack_package(package: &str, dir: &Path) -> Result {
     run::run(Command::new("dpkg").arg("--extract").arg(downloaded.path()).arg(dir))
 }
 
+/// Finds a program of Prometheus, or unpacks its Debian package into target/tools.
+pub(crate) fn prometheus(variable: &str, name: &str) -> Result<PathBuf> {
+    if let Some(found) = find(variable, name)? {
+        return Ok(found);
+    }
+    let advice = format!("install Prometheus, and put {name} on PATH or name it in {variable}");
+    // Before Debian 13, promtool has no package of its own.
+    for package in ["prometheus", name] {
+        let dir = run::target_dir()?.join("tools").join(package);
+        if !dir.join("usr").exists() {
+            unpack_package(package, &dir).map_err(|error| format!("{error}; {advice}"))?;
+        }
+        let unpacked = dir.join("usr/bin").join(name);
+        if unpacked.exists() {
+            return Ok(unpacked);
+        }
+    }
+    Err(format!("{name} is missing; {advice}"))
+}
+
 /// Finds a server program of Kubernetes, or installs them into target/tools with micromamba.
 pub(crate) fn kubernetes(variable: &str, name: &str) -> Result<PathBuf> {
     from_conda(variable, name, &format!("kubernetes-server={KUBERNETES_VERSION}"))

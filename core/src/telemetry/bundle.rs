@@ -60,6 +60,10 @@ pub struct Diagnostics {
     pub settings: NodeSettings,
     /// Its view of the other members.
     pub peers: Vec<PeerStatus>,
+    /// The certificates that it uses. Empty without TLS.
+    pub certificates: Vec<CertificateStatus>,
+    /// Whether clients must log in, as far as the node has applied the log.
+    pub is_auth_enabled: bool,
     /// Its metrics, as served at `/metrics`.
     pub metrics: String,
 }
@@ -75,6 +79,12 @@ pub struct NodeSettings {
     pub bind: String,
     /// Whether only its own machine can connect.
     pub is_loopback_only: bool,
+    /// Whether it uses TLS.
+    pub has_tls: bool,
+    /// `--allow-anonymous`.
+    pub allow_anonymous: bool,
+    /// The quota that it proposes: `--quota`, or what fits its memory.
+    pub quota_bytes: u64,
     /// `--data-dir`.
     pub data_dir: String,
     /// `--no-bootstrap`.
@@ -91,6 +101,17 @@ pub struct NodeSettings {
     pub history_retention_bytes: Option<u64>,
     /// `--slow-request`; 0 if slow requests are not logged.
     pub slow_request_ms: u64,
+}
+
+/// When one of a node's certificates expires.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CertificateStatus {
+    /// `node` for the node's own chain, or `ca` for the CAs that it trusts.
+    pub name: String,
+    /// When the first of those certificates expires.
+    pub expires_at: UnixTime,
+    /// Whether it should have been renewed by now.
+    pub is_due_for_renewal: bool,
 }
 
 /// Another member, as one node sees it.

@@ -5,6 +5,7 @@
 use crate::id::{Index, NodeId, Term};
 use crate::raft::disk::DiskHealth;
 use crate::raft::event::Event;
+use crate::raft::readiness::NotReady;
 use crate::request::Status;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -67,9 +68,10 @@ pub enum HistoryEvent {
         /// The term that it found on its disk.
         term: Term,
     },
-    /// An event of the core, other than a commit or one that an [`Alarm`] covers.
+    /// An event of the core, other than a commit or a full disk, which is an [`Alarm`].
     Raft(Event),
-    /// A follower's election timeout expired. This is the reason for the pre-vote that follows.
+    /// A follower has not heard from its leader for an election timeout. This is the reason for the
+    /// pre-vote that it requests or grants next.
     LeaderLost {
         /// The leader that it followed.
         leader: NodeId,
@@ -102,6 +104,12 @@ pub enum HistoryEvent {
         alarm: Alarm,
         /// Whether the condition holds now.
         is_raised: bool,
+    },
+    /// The node's event loop has not run for an election timeout, because the process was
+    /// suspended or short of CPU. It is recorded afterwards.
+    Stalled {
+        /// How late the loop ran.
+        duration_ms: u64,
     },
 }
 
@@ -142,8 +150,10 @@ pub struct Sample {
     pub commit_index: Index,
     /// The number of keys.
     pub keys: u64,
-    /// The size of the store.
+    /// The size of the store, with its history of keys.
     pub store_bytes: u64,
+    /// The part of `store_bytes` that counts against the quota.
+    pub used_bytes: u64,
     /// The store's quota, if it has one.
     pub quota_bytes: Option<u64>,
 }
@@ -178,7 +188,8 @@ impl Alarm {
         match self {
             Self::DiskFull => status.disk == DiskHealth::Full,
             Self::DiskHung => status.disk == DiskHealth::Hung,
-            Self::Quota | Self::Diverged => false,
+            Self::Quota => status.store.is_full(),
+            Self::Diverged => status.not_ready.contains(&NotReady::Diverged),
         }
     }
 }
@@ -196,6 +207,7 @@ impl fmt::Display for HistoryEvent {
             Self::CommitsResumed { term, paused_ms } => {
                 write!(f, "sees the first commit of term {term} after a pause of {paused_ms} ms")
             }
+            Self::Stalled { duration_ms } => write!(f, "has not run for {duration_ms} ms"),
             Self::Alarm { alarm, is_raised } => {
                 let verb = if *is_raised { "raises" } else { "clears" };
                 write!(f, "{verb} the {} alarm", alarm.code())

@@ -34,7 +34,7 @@ methods!(Http, "http": get, put, delete, watch, status);
 methods!(
     WebSocket, "websocket":
     set, delete, txn, compact, lease_grant, lease_keep_alive, lease_revoke, lease_read, get, range,
-    history, status, member_change, transfer, other
+    history, status, member_change, transfer, auth, other
 );
 
 /// The series of all methods.
@@ -71,6 +71,7 @@ impl Methods {
                 Write::Grant { .. } => &methods.lease_grant,
                 Write::KeepAlive { .. } => &methods.lease_keep_alive,
                 Write::Revoke { .. } => &methods.lease_revoke,
+                Write::Auth(_) => &methods.auth,
                 _ => &methods.other,
             },
             Request::Read { read, .. } => match read {
@@ -79,6 +80,7 @@ impl Methods {
                 Read::Txn(_) => &methods.txn,
                 Read::History { .. } => &methods.history,
                 Read::Lease { .. } | Read::Leases => &methods.lease_read,
+                Read::Auth(_) => &methods.auth,
                 _ => &methods.other,
             },
             Request::Status => &methods.status,

@@ -8,6 +8,7 @@ use crate::clock::{cpu_time, wall_time};
 use crate::metrics::Metrics;
 use crate::metrics::histogram::Histogram;
 use crate::metrics::requests::Outcome;
+use crate::net::tls::{Expiry, NodeTls, Validity};
 use crate::net::websocket::{self, Encoding};
 use crate::storage::process;
 use prometheus_client::collector::Collector;
@@ -19,8 +20,8 @@ use prometheus_client::registry::Registry;
 use raft_core::raft::event::RoleName;
 use raft_core::request::{Reply, Request, Status};
 use raft_core::store::auth::Caller;
-use raft_core::telemetry::bundle::Diagnostics;
-use raft_core::telemetry::history::{Alarm, Cursor};
+use raft_core::telemetry::bundle::{CertificateStatus, Diagnostics};
+use raft_core::telemetry::history::{Alarm, Cursor, UnixTime};
 use raft_core::wire::Frame;
 use rustix::process::{Resource, getrlimit};
 use std::fmt;
@@ -81,7 +82,22 @@ async fn status(api: &Api) -> Option<Box<Status>> {
 fn diagnostics(api: Arc<Api>, status: Option<Box<Status>>) -> Diagnostics {
     let Metrics { settings, peers, .. } = &*api.node.metrics;
     let (settings, peers) = (settings.clone(), peers.statuses());
-    Diagnostics { settings, peers, metrics: render(api, status), now: wall_time() }
+    let certificates = certificates(&api);
+    let is_auth_enabled = api.node.auth.borrow().is_enabled();
+    let metrics = render(api, status);
+    Diagnostics { now: wall_time(), settings, peers, certificates, is_auth_enabled, metrics }
+}
+
+fn certificates(api: &Api) -> Vec<CertificateStatus> {
+    let Some(Expiry { certificate, ca }) = api.node.tls.as_deref().map(NodeTls::expiry) else {
+        return Vec::new();
+    };
+    let status = |name: &str, validity: Validity| CertificateStatus {
+        name: name.to_owned(),
+        expires_at: UnixTime(u64::try_from(validity.not_after).unwrap_or(0) * 1_000_000),
+        is_due_for_renewal: validity.is_due_for_renewal(),
+    };
+    vec![status("node", certificate), status("ca", ca)]
 }
 
 fn render(api: Arc<Api>, status: Option<Box<Status>>) -> String {
@@ -121,12 +137,17 @@ fn node(out: &mut Output<'_>, api: &Api) -> fmt::Result {
     let ids =
         vec![("node_id", identity.node.to_string()), ("cluster_id", identity.cluster.to_string())];
     out.gauges("raft_kv_node_info", "The IDs of the node and its cluster.", [(ids, 1)])?;
+    let expiries = certificates(api).into_iter();
+    let expiries = expiries.map(|it| (vec![("certificate", it.name)], it.expires_at.0 / 1_000_000));
+    let help = "When a certificate of the node or a CA expires, since 1970.";
+    out.gauges("raft_kv_certificate_expiry_timestamp_seconds", help, expiries)?;
     let timeout = settings.election_timeout_ms as f64 / 1e3;
     out.gauge("raft_kv_election_timeout_seconds", "The minimum election timeout.", timeout)
 }
 
 fn consensus(out: &mut Output<'_>, status: &Status) -> fmt::Result {
-    let Status { configuration, store, .. } = status;
+    let Status { configuration, store, state_check, .. } = status;
+    let (verified, suspects) = (state_check.verified_index.0, state_check.suspects.len() as u64);
     let is_voter = configuration.is_voter(status.node);
     for (name, help, value) in [
         ("raft_kv_has_leader", "Whether the node knows a leader.", status.leader.is_some().into()),
@@ -137,6 +158,8 @@ fn consensus(out: &mut Output<'_>, status: &Status) -> fmt::Result {
         ("raft_kv_last_index", "The index of the last log entry.", status.last_index.0),
         ("raft_kv_commit_index", "The index of the last committed entry.", status.commit_index.0),
         ("raft_kv_applied_index", "The index of the last applied entry.", status.applied_index.0),
+        ("raft_kv_verified_index", "The last entry at which a quorum had this state.", verified),
+        ("raft_kv_divergence_suspects", "The number of members whose state differs.", suspects),
         ("raft_kv_cluster_version", "The cluster version.", store.cluster_version.into()),
     ] {
         out.gauge(name, help, value)?;
@@ -163,6 +186,7 @@ fn store(out: &mut Output<'_>, status: &Status) -> fmt::Result {
     for (name, help, value) in [
         ("raft_kv_keys", "The number of keys.", status.keys),
         ("raft_kv_store_bytes", "The size of the store, with its history.", store.bytes),
+        ("raft_kv_store_used_bytes", "The size that counts against the quota.", store.used_bytes),
         ("raft_kv_revision", "The current revision.", store.revision.0),
         ("raft_kv_compact_revision", "The oldest readable revision.", store.compact_revision.0),
         ("raft_kv_leases", "The number of leases.", store.leases),
@@ -170,7 +194,8 @@ fn store(out: &mut Output<'_>, status: &Status) -> fmt::Result {
     ] {
         out.gauge(name, help, value)?;
     }
-    Ok(())
+    let quota = store.quota_bytes.map(|bytes| (Vec::new(), bytes as f64));
+    out.gauges("raft_kv_store_quota_bytes", "The cluster's quota.", quota)
 }
 
 fn activity(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
@@ -215,13 +240,24 @@ fn requests(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
     out.counters("raft_kv_slow_requests_total", "Requests slower than --slow-request.", slow)
 }
 
-/// The process's resources, under the names that Prometheus's client libraries use.
+/// The process's resources. `process_*` are the names that Prometheus's client libraries use.
 fn resources(out: &mut Output<'_>, api: &Api) -> fmt::Result {
+    let used = api.resources();
+    for (name, help, value) in [
+        ("raft_kv_client_connections", "Open client connections.", used.connections),
+        ("raft_kv_client_connections_max", "The limit on clients.", used.connections_max),
+        ("raft_kv_pending_connections", "Connections not yet admitted.", used.pending_connections),
+        ("raft_kv_buffer_bytes", "Memory of large messages in transit.", used.buffer_bytes),
+        ("raft_kv_buffer_max_bytes", "The limit on that memory.", used.buffer_bytes_max),
+    ] {
+        out.gauge(name, help, value as f64)?;
+    }
     let cpu = [(Vec::new(), cpu_time().as_secs_f64())];
     out.counters("process_cpu_seconds_total", "User and system CPU time.", cpu)?;
     let started = api.node.metrics.history.started_at().0 as f64 / 1e6;
     out.gauge("process_start_time_seconds", "The time of the start, since 1970.", started)?;
     for (name, help, value) in [
+        ("raft_kv_disk_free_bytes", "Free space for the data directory.", used.disk_free_bytes),
         ("process_resident_memory_bytes", "Resident memory.", process::resident_bytes()),
         ("process_open_fds", "Open file descriptors.", process::open_files()),
         ("process_max_fds", "The limit on file descriptors.", getrlimit(Resource::Nofile).current),

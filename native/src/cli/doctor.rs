@@ -32,7 +32,8 @@ pub(super) async fn run(
     if let Some(denial) = denial {
         return Err(denial.into());
     }
-    let findings = checks::run(&checks::Cluster { most_recent, nodes, outage: cluster.outage() });
+    let (outage, divergence) = (cluster.outage(), cluster.divergence());
+    let findings = checks::run(&checks::Cluster { most_recent, nodes, outage, divergence });
     let has_failed = findings.iter().any(|(_, finding)| finding.level == Level::Fail);
     if output.json {
         let checks = findings.iter().map(|(check, Finding { level, found, advice })| {

@@ -3,7 +3,7 @@
 use super::error::exit_code;
 use crate::client::ClientError;
 use raft_core::id::{NodeId, Revision};
-use raft_core::request::ReplicaCount;
+use raft_core::request::{ReplicaCount, StoreStatus};
 use raft_core::store::range::Item;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -190,6 +190,12 @@ pub(super) fn size(bytes: u64) -> String {
     let unit = ["B", "KiB", "MiB", "GiB", "TiB"][power as usize];
     let decimals = usize::from(power > 0);
     format!("{:.decimals$} {unit}", bytes as f64 / (1_u64 << (10 * power)) as f64)
+}
+
+/// Formats how much of its quota a store uses, such as `12 % of 2.0 GiB`, if it has one.
+pub(super) fn quota_use(store: &StoreStatus) -> Option<String> {
+    let quota = store.quota_bytes?;
+    Some(format!("{} % of {}", store.used_bytes.saturating_mul(100) / quota.max(1), size(quota)))
 }
 
 /// Escapes bytes unambiguously, so that the result contains no tabs or line breaks.

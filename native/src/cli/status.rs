@@ -1,7 +1,7 @@
 //! `raft-cli status`. Every node is queried directly, so the command works without a quorum.
 
 use super::error::CliError;
-use super::output::{Output, list_nodes, print, size};
+use super::output::{Output, list_nodes, print, quota_use, size};
 use crate::client::{self, ClientError, ConnectOptions};
 use futures_util::future::join_all;
 use raft_core::error::Error;
@@ -268,7 +268,7 @@ impl ClusterStatus {
     }
 
     /// Names the nodes whose state differs, and the remedy.
-    fn divergence(&self) -> Option<String> {
+    pub(super) fn divergence(&self) -> Option<String> {
         let checks = self.statuses().map(|status| &status.state_check);
         let check = checks
             .filter(|check| !check.suspects.is_empty())
@@ -409,7 +409,8 @@ impl ClusterStatus {
 
     /// Prints the table of `--verbose`.
     fn print_table(&self) -> io::Result<()> {
-        let header = ["NODE", "ADDRESS", "VERSION", "TERM", "LAG", "CONTACT", "KEYS", "SIZE"];
+        let header =
+            ["NODE", "ADDRESS", "VERSION", "TERM", "LAG", "CONTACT", "KEYS", "SIZE", "QUOTA"];
         let mut rows = vec![header.map(str::to_owned)];
         for node in &self.nodes {
             let status = node.result.as_ref().ok();
@@ -424,6 +425,7 @@ impl ClusterStatus {
                 contact.map(|ms| format!("{ms} ms ago")),
                 status.map(|status| status.keys.to_string()),
                 status.map(|status| size(status.store.bytes)),
+                status.and_then(|status| quota_use(&status.store)),
             ];
             rows.push(cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned())));
         }

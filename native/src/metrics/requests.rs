@@ -34,7 +34,8 @@ impl Outcome {
     pub fn of<T>(result: &Result<T, Error>) -> Self {
         match result {
             Ok(_) => Self::Ok,
-            Err(Error::OutcomeUnknown | Error::DiskFull) => Self::Failed,
+            Err(Error::OutcomeUnknown | Error::Diverged) => Self::Failed,
+            Err(Error::DiskFull | Error::QuotaExceeded { .. }) => Self::Failed,
             Err(error) if error.is_retriable() => Self::Failed,
             Err(_) => Self::Rejected,
         }

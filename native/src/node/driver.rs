@@ -90,9 +90,9 @@ impl Driver {
     ) -> Self {
         let node = api.node.clone();
         let configuration = replica.raft().configuration().clone();
-        let silence = node.inbox.timing().election_timeout_min;
+        let timeout = node.inbox.timing().election_timeout_min;
         let mut driver = Self {
-            monitor: Monitor::new(node.metrics.clone(), replica.raft(), silence, clock.now()),
+            monitor: Monitor::new(node.metrics.clone(), replica.raft(), timeout, clock.now()),
             links: Links::new(&node),
             transcript: Transcript::new(&node.identity, &configuration),
             node,

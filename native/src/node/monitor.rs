@@ -3,7 +3,7 @@
 use crate::clock::wall_time;
 use crate::metrics::Metrics;
 use crate::metrics::histogram::Counts;
-use crate::metrics::requests::Outcome;
+use raft_core::error::Error;
 use raft_core::id::{Index, NodeId, Term};
 use raft_core::raft::Raft;
 use raft_core::raft::event::{Event, RoleName};
@@ -43,8 +43,8 @@ impl RequestKind {
 #[derive(Debug)]
 pub(super) struct Monitor {
     metrics: Arc<Metrics>,
-    /// A follower counts as lost after this long without a response.
-    silence: Duration,
+    /// The minimum election timeout. Shorter silences and stalls are not recorded.
+    election_timeout: Duration,
     next_poll: Instant,
     /// The number of requests served, by [`RequestKind`].
     served: [u64; 3],
@@ -59,6 +59,8 @@ pub(super) struct Monitor {
     leader_term: Option<Term>,
     /// The leader that this node follows, and its term.
     following: Option<(NodeId, Term)>,
+    /// The start of the last silence of a leader that has been recorded.
+    lost_since: Option<Instant>,
     /// The latest term that was seen to commit, and when its leader was last seen at work.
     progress: Option<(Term, Instant)>,
 }
@@ -77,11 +79,16 @@ struct Interval {
 
 impl Monitor {
     /// Creates the monitor of a node that starts now, and records the start.
-    pub(super) fn new(metrics: Arc<Metrics>, raft: &Raft, silence: Duration, now: Instant) -> Self {
+    pub(super) fn new(
+        metrics: Arc<Metrics>,
+        raft: &Raft,
+        election_timeout: Duration,
+        now: Instant,
+    ) -> Self {
         let (wall, version) = (wall_time(), metrics.settings.version.clone());
         metrics.history.add_event(wall, HistoryEvent::Started { version, term: raft.term() });
         Self {
-            silence,
+            election_timeout,
             next_poll: now,
             served: [0; 3],
             second: Interval::start(SECOND_US, wall, now, [0; 3], &metrics),
@@ -91,6 +98,7 @@ impl Monitor {
             last_index: raft.log().last_index(),
             leader_term: None,
             following: None,
+            lost_since: None,
             progress: None,
             metrics,
         }
@@ -103,7 +111,9 @@ impl Monitor {
 
     /// Counts a response to a client.
     pub(super) fn on_response(&mut self, kind: RequestKind, response: &Response) {
-        self.served[kind as usize] += u64::from(Outcome::of(response) != Outcome::Failed);
+        let was_executed =
+            matches!(response, Ok(_) | Err(Error::NotFound | Error::ConditionFailed { .. }));
+        self.served[kind as usize] += u64::from(was_executed);
     }
 
     /// Records the events of one batch of effects, and the state after them.
@@ -139,9 +149,12 @@ impl Monitor {
             }
             // Recorded as an alarm.
             Event::DiskFull { .. } => return,
-            Event::PreVoteStarted { .. } => {
-                if let Some((leader, term)) = self.following.take() {
-                    let silent_ms = (now - raft.leader_heard_at()).as_millis() as u64;
+            Event::PreVoteStarted { .. } | Event::VoteGranted { pre_vote: true, .. } => {
+                let heard_at = raft.leader_heard_at();
+                if let Some((leader, term)) = self.following
+                    && self.lost_since.replace(heard_at) != Some(heard_at)
+                {
+                    let silent_ms = (now - heard_at).as_millis() as u64;
                     self.record(HistoryEvent::LeaderLost { leader, term, silent_ms });
                 }
             }
@@ -192,10 +205,14 @@ impl Monitor {
 
     /// Records the changes of peers and alarms, and the samples whose intervals have ended.
     pub(super) fn poll(&mut self, now: Instant, status: &Status) {
+        let late = now - self.next_poll;
+        if late >= self.election_timeout {
+            self.record(HistoryEvent::Stalled { duration_ms: late.as_millis() as u64 });
+        }
         let wall = wall_time();
         self.next_poll = now + Duration::from_micros(POLL_INTERVAL_US - wall.0 % POLL_INTERVAL_US);
         let Metrics { peers, history, .. } = &*self.metrics;
-        for change in peers.poll(status, self.silence, std::time::Instant::now()) {
+        for change in peers.poll(status, self.election_timeout, std::time::Instant::now()) {
             history.add_event(wall, change);
         }
         for (alarm, was_raised) in Alarm::ALL.into_iter().zip(&mut self.alarms) {
@@ -254,7 +271,8 @@ impl Interval {
             commit_index: status.commit_index,
             keys: status.keys,
             store_bytes: status.store.bytes,
-            quota_bytes: None,
+            used_bytes: status.store.used_bytes,
+            quota_bytes: status.store.quota_bytes,
         })
     }
 }

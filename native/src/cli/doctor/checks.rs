@@ -1,11 +1,12 @@
 //! The checks of `raft-cli doctor`. Each is a function of what the nodes have reported.
 
-use crate::cli::output::list_nodes;
-use raft_core::id::NodeId;
+use crate::cli::output::{list_nodes, quota_use, size};
+use raft_core::id::{Index, NodeId};
 use raft_core::raft::disk::DiskHealth;
 use raft_core::request::Status;
 use raft_core::telemetry::bundle::{Diagnostics, NodeReport};
 use raft_core::telemetry::history::{Latency, NodeHistory};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 /// The number of recent samples with fsyncs by which a disk is judged.
@@ -14,6 +15,8 @@ const DISK_SAMPLES: usize = 60;
 /// Clocks that differ by more than this make logs and histories hard to compare.
 const CLOCK_SKEW_MAX_US: u64 = 1_000_000;
 
+const DAY_US: u64 = 86_400_000_000;
+
 /// What the nodes have reported.
 pub(super) struct Cluster<'a> {
     /// The status of the leader, or else of the most up-to-date node.
@@ -21,6 +24,8 @@ pub(super) struct Cluster<'a> {
     pub(super) nodes: Vec<NodeReport>,
     /// Why the cluster cannot serve requests, if that is so.
     pub(super) outage: Option<String>,
+    /// Which nodes have another state than the others, if any have.
+    pub(super) divergence: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,6 +53,11 @@ pub(super) fn run(cluster: &Cluster<'_>) -> Vec<(&'static str, Finding)> {
         ("network", network(cluster)),
         ("timeouts", timeouts(cluster)),
         ("versions", versions(cluster)),
+        ("quota", quota(cluster)),
+        ("connections", connections(cluster)),
+        ("certificates", certificates(cluster)),
+        ("ports", ports(cluster)),
+        ("divergence", divergence(cluster)),
         ("clocks", clocks(cluster)),
     ]
 }
@@ -55,8 +65,7 @@ pub(super) fn run(cluster: &Cluster<'_>) -> Vec<(&'static str, Finding)> {
 /// How many more voters the cluster can lose.
 fn quorum(cluster: &Cluster<'_>) -> Finding {
     if let Some(outage) = &cluster.outage {
-        let (found, advice) = outage.split_once("; ").unwrap_or((outage, "see raft-cli status"));
-        return Level::Fail.because(found.to_owned(), advice);
+        return failure(outage);
     }
     let configuration = &cluster.most_recent.configuration;
     let is_working = |id: &&NodeId| {
@@ -108,6 +117,13 @@ fn disk(cluster: &Cluster<'_>) -> Finding {
             Some(DiskHealth::Full) => fail("full", "free some space"),
             Some(DiskHealth::Hung) => fail("hung", "check the device"),
             Some(DiskHealth::Healthy) | None => {}
+        }
+        // A new snapshot is written before the old one is deleted.
+        if let Some(Status { resources, store, .. }) = status
+            && let Some(free) = resources.disk_free_bytes.filter(|free| *free < store.bytes)
+        {
+            let found = format!("node {node} has {} free, less than a snapshot needs", size(free));
+            problems.push(Level::Warn.because(found, "free some space"));
         }
         let Some((diagnostics, (p50, p99))) =
             diagnostics.as_ref().zip(history.as_ref().and_then(recent_fsyncs))
@@ -216,6 +232,100 @@ fn versions(cluster: &Cluster<'_>) -> Finding {
     ok(format!("{found}, at cluster version {}", cluster.most_recent.store.cluster_version))
 }
 
+/// The store's size against its quota.
+fn quota(cluster: &Cluster<'_>) -> Finding {
+    let store = &cluster.most_recent.store;
+    let Some((quota, used)) = store.quota_bytes.zip(quota_use(store)) else {
+        return ok("no leader has set a quota yet".to_owned());
+    };
+    let found = format!("the store uses {used}");
+    let advice = "delete keys, or raise --quota on every node";
+    if store.is_full() {
+        Level::Fail.because(format!("{found}, and rejects writes that add to it"), advice)
+    } else if is_nearly_used(store.used_bytes, quota) {
+        Level::Warn.because(found, advice)
+    } else {
+        ok(found)
+    }
+}
+
+/// Each node's client connections against its limit.
+fn connections(cluster: &Cluster<'_>) -> Finding {
+    let problems = cluster.statuses().filter_map(|Status { node, resources, .. }| {
+        let (used, limit) = (resources.connections, resources.connections_max);
+        let found = format!("node {node} has {used} of {limit} client connections");
+        let advice = "find the client that leaks them, or raise --max-connections";
+        is_nearly_used(used, limit).then(|| Level::Warn.because(found, advice))
+    });
+    worst(problems, "no node is near its limit on client connections".to_owned())
+}
+
+/// Whether more than 80 % of a limit is used.
+fn is_nearly_used(used: u64, limit: u64) -> bool {
+    used > limit - limit / 5
+}
+
+/// When the nodes' certificates and CAs expire, by each node's own clock.
+fn certificates(cluster: &Cluster<'_>) -> Finding {
+    let (mut problems, mut first) = (Vec::new(), None);
+    for (node, Diagnostics { now, certificates, .. }) in cluster.diagnostics() {
+        for certificate in certificates {
+            let (what, advice) = if certificate.name == "ca" {
+                ("CA", "add a new CA to ca.crt, and then reissue all certificates")
+            } else {
+                (
+                    "certificate",
+                    "issue a new one with raft-cli certs node, and copy it over the old",
+                )
+            };
+            let Some(left) = certificate.expires_at.0.checked_sub(now.0) else {
+                let found = format!("node {node}'s {what} has expired");
+                problems.push(Level::Fail.because(found, advice));
+                continue;
+            };
+            let found = format!("node {node}'s {what} expires in {} days", left / DAY_US);
+            if certificate.is_due_for_renewal {
+                problems.push(Level::Warn.because(found.clone(), advice));
+            }
+            first = first.max(Some((Reverse(left), found)));
+        }
+    }
+    let summary = first.map(|(_, found)| format!("{found}, and no other sooner"));
+    worst(problems, summary.unwrap_or_else(|| "no node uses TLS".to_owned()))
+}
+
+/// Whether a node that other machines can reach accepts plaintext or unidentified clients.
+fn ports(cluster: &Cluster<'_>) -> Finding {
+    let exposed = || cluster.diagnostics().filter(|(_, it)| !it.settings.is_loopback_only);
+    let problems = exposed().filter_map(|(node, Diagnostics { settings, is_auth_enabled, .. })| {
+        let (problem, advice) = if !settings.has_tls {
+            ("without TLS", "run raft-cli certs init, and replace --insecure with --certs-dir")
+        } else if settings.allow_anonymous && !is_auth_enabled {
+            ("and serves anyone", "run raft-cli auth enable, or remove --allow-anonymous")
+        } else {
+            return None;
+        };
+        let found = format!("node {node} listens on {} {problem}", settings.bind);
+        Some(Level::Fail.because(found, advice))
+    });
+    let summary = match exposed().next() {
+        Some(_) => "every port beyond loopback requires TLS and identifies its clients",
+        None => "no node listens beyond loopback",
+    };
+    worst(problems, summary.to_owned())
+}
+
+/// The results of the nodes' state checks.
+fn divergence(cluster: &Cluster<'_>) -> Finding {
+    if let Some(divergence) = &cluster.divergence {
+        return failure(divergence);
+    }
+    match cluster.most_recent.state_check.verified_index {
+        Index(0) => ok("no states have been compared since the nodes started".to_owned()),
+        index => ok(format!("a quorum had the same state at entry {index}, and no node differs")),
+    }
+}
+
 /// The difference between the nodes' wall clocks, less the error of the measurement.
 fn clocks(cluster: &Cluster<'_>) -> Finding {
     let offsets = || cluster.nodes.iter().filter_map(|report| Some((report.clock?, report.node)));
@@ -256,6 +366,12 @@ fn worst(problems: impl IntoIterator<Item = Finding>, summary: String) -> Findin
     problems.into_iter().reduce(merge).unwrap_or_else(|| ok(summary))
 }
 
+/// A failure, from a sentence of the form `what happened; what to do`.
+fn failure(sentence: &str) -> Finding {
+    let (found, advice) = sentence.split_once("; ").unwrap_or((sentence, "see raft-cli status"));
+    Level::Fail.because(found.to_owned(), advice)
+}
+
 fn ok(found: String) -> Finding {
     Finding { level: Level::Ok, found, advice: None }
 }
@@ -288,3 +404,6 @@ impl Cluster<'_> {
         self.nodes.iter().filter_map(|report| Some((report.node, report.diagnostics.as_ref()?)))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,318 @@
+# For `promtool test rules`. Each case has a series that fires its alert, and a series or an earlier
+# time that must not.
+rule_files:
+  - alerts.yml
+tests:
+  - interval: 1m
+    input_series:
+      - series: raft_kv_has_leader{job="raft-kv", instance="db1"}
+        values: 1 1 0x18
+      - series: raft_kv_has_leader{job="raft-kv", instance="db2"}
+        values: 0x20
+    alert_rule_test:
+      - {alertname: RaftKvNoLeader, eval_time: 2m, exp_alerts: []}
+      - alertname: RaftKvNoLeader
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raft-kv}
+            exp_annotations:
+              summary: raft-kv has no leader and serves no writes
+              description: Run raft-cli doctor, and bring a majority of the voters back.
+
+  - interval: 1m
+    input_series:
+      - series: raft_kv_ready{job="raft-kv", instance="db1"}
+        values: 1x20
+      - series: raft_kv_is_voter{job="raft-kv", instance="db1"}
+        values: 1x20
+      - series: raft_kv_voters{job="raft-kv", instance="db1"}
+        values: 3x20
+      - series: raft_kv_ready{job="raft-kv", instance="db2"}
+        values: 1x20
+      - series: raft_kv_is_voter{job="raft-kv", instance="db2"}
+        values: 1x20
+      - series: raft_kv_voters{job="raft-kv", instance="db2"}
+        values: 3x20
+      - series: raft_kv_ready{job="raft-kv", instance="db3"}
+        values: 1 1 0x18
+      - series: raft_kv_is_voter{job="raft-kv", instance="db3"}
+        values: 1x20
+      - series: raft_kv_voters{job="raft-kv", instance="db3"}
+        values: 3x20
+    alert_rule_test:
+      - {alertname: RaftKvCannotLoseAnotherNode, eval_time: 6m, exp_alerts: []}
+      - alertname: RaftKvCannotLoseAnotherNode
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raft-kv}
+            exp_annotations:
+              summary: raft-kv has no voter to spare
+              description: Restart or replace the missing voters before any other maintenance.
+
+  - interval: 1m
+    input_series:
+      - series: up{job="raft-kv", instance="db1"}
+        values: 0x20
+      - series: up{job="raft-kv", instance="db2"}
+        values: 1x20
+    alert_rule_test:
+      - alertname: RaftKvNodeDown
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raft-kv, instance: db1}
+            exp_annotations:
+              summary: db1 does not respond
+              description: Check its process, its log and the network.
+
+  - interval: 1m
+    input_series:
+      - series: raft_kv_ready{job="raft-kv", instance="db1"}
+        values: 0x20
+      - series: raft_kv_ready{job="raft-kv", instance="db2"}
+        values: 1x8 0 0 0
+    alert_rule_test:
+      - alertname: RaftKvNodeNotReady
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raft-kv, instance: db1}
+            exp_annotations:
+              summary: db1 is not ready
+              description: raft-cli status gives the reason.
+
+  - interval: 1m
+    input_series:
+      - series: raft_kv_peer_up{job="raft-kv", instance="db1", peer="2"}
+        values: 0x20
+      - series: raft_kv_peer_up{job="raft-kv", instance="db1", peer="3"}
+        values: 1x20
+    alert_rule_test:
+      - alertname: RaftKvPeerUnreachable
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raft-kv, instance: db1, peer: "2"}
+            exp_annotations:
+              summary: db1 is not in contact with node 2
+              description: If that node is up, check the firewall and the certificates.
+
+  - interval: 1m
+    input_series:
+      - series: raft_kv_leader_changes_total{job="raft-kv", instance="db1"}
+        values: 0+1x20
+    alert_rule_test:
+      - {alertname: RaftKvFrequentLeaderChanges, eval_time: 1m, exp_alerts: []}
+      - alertname: RaftKvFrequentLeaderChanges
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raft-kv}
+            exp_annotations:
+              summary: raft-kv keeps changing its leader
+              description: Run raft-cli doctor. raft-cli bundle has the reason for each election.
+
+  - interval: 1m
+    input_series:
+      - series: raft_kv_follower_lag_entries{job="raft-kv", instance="db1", peer="2"}
+        values: 90000x20
+      - series: raft_kv_follower_lag_entries{job="raft-kv", instance="db1", peer="3"}
+        values: 500x20
+    alert_rule_test:
+      - alertname: RaftKvFollowerLagging
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raft-kv, instance: db1, peer: "2"}
+            exp_annotations:
+              summary: Node 2 lags behind the leader db1
+              description: Check the disk of the follower and its network.
+
+  - interval: 1m
+    input_series:
+      - series: raft_kv_alarm{job="raft-kv", instance="db1", alarm="diverged"}
+        values: 1x20
+      - series: raft_kv_alarm{job="raft-kv", instance="db2", alarm="diverged"}
+        values: 0x20
+    alert_rule_test:
+      - alertname: RaftKvDiverged
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raft-kv, instance: db1, alarm: diverged}
+            exp_annotations:
+              summary: db1 has stopped, because its state differs from that of the majority
+              description: >-
+                Keep its data directory and a raft-cli bundle for a bug report, and start it empty
+                with --no-bootstrap.
+
+  - interval: 1m
+    input_series:
+      - series: raft_kv_divergence_suspects{job="raft-kv", instance="db1"}
+        values: 0 0 2x18
+      - series: raft_kv_divergence_suspects{job="raft-kv", instance="db2"}
+        values: 0x20
+    alert_rule_test:
+      - {alertname: RaftKvStatesDiffer, eval_time: 6m, exp_alerts: []}
+      - alertname: RaftKvStatesDiffer
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raft-kv}
+            exp_annotations:
+              summary: The nodes of raft-kv disagree about the state of the store
+              description: raft-cli doctor names the nodes, and says what to do.
+
+  - interval: 1m
+    input_series:
+      - series: raft_kv_alarm{job="raft-kv", instance="db1", alarm="disk_full"}
+        values: 1x20
+      - series: raft_kv_alarm{job="raft-kv", instance="db2", alarm="disk_full"}
+        values: 0x20
+    alert_rule_test:
+      - alertname: RaftKvDiskFailing
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raft-kv, instance: db1, alarm: disk_full}
+            exp_annotations:
+              summary: db1 reports disk_full
+              description: Free some space, or check the device.
+
+  - interval: 1m
+    input_series:
+      - series: raft_kv_alarm{job="raft-kv", instance="db1", alarm="quota"}
+        values: 0 0 1x18
+    alert_rule_test:
+      - {alertname: RaftKvQuotaExceeded, eval_time: 1m, exp_alerts: []}
+      - alertname: RaftKvQuotaExceeded
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: raft-kv}
+            exp_annotations:
+              summary: raft-kv has reached its quota and rejects writes that add data
+              description: >-
+                Delete keys, or raise --quota on every node. The alarm then clears by itself.
+
+  - interval: 1m
+    input_series:
+      - series: raft_kv_store_used_bytes{job="raft-kv", instance="db1"}
+        values: 70 70 90x18
+      - series: raft_kv_store_quota_bytes{job="raft-kv", instance="db1"}
+        values: 100x20
+    alert_rule_test:
+      - {alertname: RaftKvQuotaNearlyUsed, eval_time: 6m, exp_alerts: []}
+      - alertname: RaftKvQuotaNearlyUsed
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raft-kv}
+            exp_annotations:
+              summary: raft-kv has used more than 80 % of its quota
+              description: Delete keys, or raise --quota on every node.
+
+  - interval: 1m
+    input_series:
+      - series: raft_kv_fsync_duration_seconds_bucket{job="raft-kv", instance="db1", le="0.131072"}
+        values: 0+0x20
+      - series: raft_kv_fsync_duration_seconds_bucket{job="raft-kv", instance="db1", le="1.048576"}
+        values: 0+60x20
+      - series: raft_kv_fsync_duration_seconds_bucket{job="raft-kv", instance="db1", le="+Inf"}
+        values: 0+60x20
+      - series: raft_kv_fsync_duration_seconds_bucket{job="raft-kv", instance="db2", le="0.131072"}
+        values: 0+60x20
+      - series: raft_kv_fsync_duration_seconds_bucket{job="raft-kv", instance="db2", le="1.048576"}
+        values: 0+60x20
+      - series: raft_kv_fsync_duration_seconds_bucket{job="raft-kv", instance="db2", le="+Inf"}
+        values: 0+60x20
+    alert_rule_test:
+      - alertname: RaftKvSlowFsync
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raft-kv, instance: db1}
+            exp_annotations:
+              summary: The disk of db1 is slow
+              description: Give the data directory a faster disk, or one of its own.
+
+  - interval: 1m
+    input_series:
+      - series: raft_kv_commit_duration_seconds_bucket{job="raft-kv", instance="db1", le="0.131072"}
+        values: 0+0x20
+      - series: raft_kv_commit_duration_seconds_bucket{job="raft-kv", instance="db1", le="1.048576"}
+        values: 0+60x20
+      - series: raft_kv_commit_duration_seconds_bucket{job="raft-kv", instance="db1", le="+Inf"}
+        values: 0+60x20
+      - series: raft_kv_commit_duration_seconds_bucket{job="raft-kv", instance="db2", le="0.131072"}
+        values: 0+60x20
+      - series: raft_kv_commit_duration_seconds_bucket{job="raft-kv", instance="db2", le="1.048576"}
+        values: 0+60x20
+      - series: raft_kv_commit_duration_seconds_bucket{job="raft-kv", instance="db2", le="+Inf"}
+        values: 0+60x20
+    alert_rule_test:
+      - alertname: RaftKvSlowCommits
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raft-kv, instance: db1}
+            exp_annotations:
+              summary: The leader db1 commits slowly
+              description: raft-cli doctor shows whether the disks or the network are the cause.
+
+  - interval: 1m
+    input_series:
+      - series: raft_kv_requests_total{job="raft-kv", instance="db1", outcome="ok"}
+        values: 0+60x20
+      - series: raft_kv_requests_total{job="raft-kv", instance="db1", outcome="failed"}
+        values: 0+10x20
+      - series: raft_kv_requests_total{job="raft-kv", instance="db2", outcome="rejected"}
+        values: 0+60x20
+      - series: raft_kv_requests_total{job="raft-kv", instance="db2", outcome="failed"}
+        values: 0+1x20
+    alert_rule_test:
+      - alertname: RaftKvRequestsFailing
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raft-kv, instance: db1}
+            exp_annotations:
+              summary: db1 fails more than 5 % of its requests
+              description: Look for overload, lost leaders and alarms on the dashboard.
+
+  - interval: 1m
+    input_series:
+      - series: raft_kv_client_connections{job="raft-kv", instance="db1"}
+        values: 90x20
+      - series: raft_kv_client_connections{job="raft-kv", instance="db2"}
+        values: 10x20
+      - series: raft_kv_client_connections_max{job="raft-kv", instance="db1"}
+        values: 100x20
+      - series: raft_kv_client_connections_max{job="raft-kv", instance="db2"}
+        values: 100x20
+    alert_rule_test:
+      - alertname: RaftKvConnectionsNearLimit
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raft-kv, instance: db1}
+            exp_annotations:
+              summary: db1 has used more than 80 % of its connections
+              description: Find the client that leaks connections, or raise --max-connections.
+
+  - interval: 1m
+    input_series:
+      - series: raft_kv_certificate_expiry_timestamp_seconds{job="raft-kv", instance="db1", certificate="node"}
+        values: 2000000x20
+      - series: raft_kv_certificate_expiry_timestamp_seconds{job="raft-kv", instance="db1", certificate="ca"}
+        values: 9000000x20
+    alert_rule_test:
+      - alertname: RaftKvCertificateExpiresSoon
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raft-kv, instance: db1, certificate: node}
+            exp_annotations:
+              summary: The node certificate of db1 expires within 30 days
+              description: Replace the files. The node reloads them without a restart.
+
+  - interval: 1m
+    input_series:
+      - series: raft_kv_build_info{job="raft-kv", instance="db1", version="0.2.0"}
+        values: 1x90
+      - series: raft_kv_build_info{job="raft-kv", instance="db2", version="0.2.1"}
+        values: 1x90
+    alert_rule_test:
+      - {alertname: RaftKvMixedVersions, eval_time: 30m, exp_alerts: []}
+      - alertname: RaftKvMixedVersions
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: raft-kv}
+            exp_annotations:
+              summary: raft-kv runs several versions of raft-kv
+              description: Finish the upgrade, one node at a time.

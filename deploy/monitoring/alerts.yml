@@ -1,0 +1,174 @@
+# Alert rules for raft-kv. They assume one Prometheus job per cluster, with a name that starts with
+# "raft-kv". After a change, run `promtool test rules alerts.test.yml`.
+groups:
+  - name: raft-kv
+    rules:
+      - alert: RaftKvNoLeader
+        expr: |
+          max by (job) (raft_kv_has_leader) == 0
+          or max by (job) (up{job=~"raft-kv.*"}) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} has no leader and serves no writes"
+          description: Run raft-cli doctor, and bring a majority of the voters back.
+
+      - alert: RaftKvCannotLoseAnotherNode
+        expr: |
+          sum by (job) (raft_kv_ready * raft_kv_is_voter)
+            <= floor(max by (job) (raft_kv_voters > 2) / 2) + 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} has no voter to spare"
+          description: Restart or replace the missing voters before any other maintenance.
+
+      - alert: RaftKvNodeDown
+        expr: up{job=~"raft-kv.*"} == 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} does not respond"
+          description: Check its process, its log and the network.
+
+      - alert: RaftKvNodeNotReady
+        expr: raft_kv_ready == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is not ready"
+          description: raft-cli status gives the reason.
+
+      - alert: RaftKvPeerUnreachable
+        expr: raft_kv_peer_up == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is not in contact with node {{ $labels.peer }}"
+          description: If that node is up, check the firewall and the certificates.
+
+      - alert: RaftKvFrequentLeaderChanges
+        expr: max by (job) (increase(raft_kv_leader_changes_total[15m])) > 5
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} keeps changing its leader"
+          description: Run raft-cli doctor. raft-cli bundle has the reason for each election.
+
+      - alert: RaftKvFollowerLagging
+        expr: raft_kv_follower_lag_entries > 50000
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.peer }} lags behind the leader {{ $labels.instance }}
+          description: Check the disk of the follower and its network.
+
+      - alert: RaftKvDiverged
+        expr: raft_kv_alarm{alarm="diverged"} == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            {{ $labels.instance }} has stopped, because its state differs from that of the majority
+          description: >-
+            Keep its data directory and a raft-cli bundle for a bug report, and start it empty with
+            --no-bootstrap.
+
+      - alert: RaftKvStatesDiffer
+        expr: max by (job) (raft_kv_divergence_suspects) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: The nodes of {{ $labels.job }} disagree about the state of the store
+          description: raft-cli doctor names the nodes, and says what to do.
+
+      - alert: RaftKvDiskFailing
+        expr: raft_kv_alarm{alarm=~"disk_full|disk_hung"} == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.alarm }}"
+          description: Free some space, or check the device.
+
+      - alert: RaftKvQuotaExceeded
+        expr: max by (job) (raft_kv_alarm{alarm="quota"}) == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.job }} has reached its quota and rejects writes that add data"
+          description: >-
+            Delete keys, or raise --quota on every node. The alarm then clears by itself.
+
+      - alert: RaftKvQuotaNearlyUsed
+        expr: max by (job) (raft_kv_store_used_bytes / raft_kv_store_quota_bytes) > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} has used more than 80 % of its quota"
+          description: Delete keys, or raise --quota on every node.
+
+      - alert: RaftKvSlowFsync
+        expr: histogram_quantile(0.99, rate(raft_kv_fsync_duration_seconds_bucket[5m])) > 0.25
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The disk of {{ $labels.instance }} is slow
+          description: Give the data directory a faster disk, or one of its own.
+
+      - alert: RaftKvSlowCommits
+        expr: histogram_quantile(0.99, rate(raft_kv_commit_duration_seconds_bucket[5m])) > 0.5
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The leader {{ $labels.instance }} commits slowly
+          description: raft-cli doctor shows whether the disks or the network are the cause.
+
+      - alert: RaftKvRequestsFailing
+        expr: |
+          sum by (job, instance) (rate(raft_kv_requests_total{outcome="failed"}[5m]))
+            / sum by (job, instance) (rate(raft_kv_requests_total[5m])) > 0.05
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} fails more than 5 % of its requests"
+          description: Look for overload, lost leaders and alarms on the dashboard.
+
+      - alert: RaftKvConnectionsNearLimit
+        expr: raft_kv_client_connections / raft_kv_client_connections_max > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has used more than 80 % of its connections"
+          description: Find the client that leaks connections, or raise --max-connections.
+
+      - alert: RaftKvCertificateExpiresSoon
+        expr: raft_kv_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 30
+            days
+          description: Replace the files. The node reloads them without a restart.
+
+      - alert: RaftKvMixedVersions
+        expr: count by (job) (count by (job, version) (raft_kv_build_info)) > 1
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.job }} runs several versions of raft-kv"
+          description: Finish the upgrade, one node at a time.
