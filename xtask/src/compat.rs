@@ -55,7 +55,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         seeds = given.ok_or("--seeds needs a positive number; see --help")?;
         selected.drain(at..at + 2);
     }
-    let steps: [Step<&dyn Fn() -> Result>; 7] = [
+    let steps: [Step<&dyn Fn() -> Result>; 8] = [
         Step { name: "differ", run: &|| differ(seeds) },
         Step { name: "etcdctl", run: &etcdctl },
         Step { name: "kubernetes", run: &kubernetes },
