@@ -28,6 +28,7 @@ mod monitoring;
 mod operator;
 mod readme;
 mod retries;
+mod runbook;
 mod startup;
 mod tls;
 mod versions;
