@@ -19,9 +19,9 @@ Runs what CI runs and stops at the first step that fails.
   wasm       the page's own tests, with wasm-pack in headless Chromium
 
 Installs the wasm target with rustup, and wasm-bindgen and wasm-pack into
-target/tools. As root on Debian it also installs Chromium, strace and iproute2;
-elsewhere it names what is missing. A test that needs privileges it does not
-have prints SKIPPED.
+target/tools. As root on Debian it also installs Chromium, curl, strace and
+iproute2; elsewhere it names what is missing. A test that needs privileges it
+does not have prints SKIPPED.
 
   cargo xtask test
   cargo xtask test format lints

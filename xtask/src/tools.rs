@@ -108,13 +108,14 @@ pub(crate) fn axe() -> Result {
     }
 }
 
-/// The programs that inject network partitions, small disks and failing fsyncs into real nodes.
+/// The programs that inject network partitions, small disks and failing fsyncs into real nodes, and
+/// curl for the commands of the runbook.
 pub(crate) fn fault_injection() -> Result {
     let runs = |name: &&str| output(Command::new(name).arg("-V")).is_some();
-    if ["ip", "mkfs.ext4", "strace"].iter().all(runs) {
+    if ["curl", "ip", "mkfs.ext4", "strace"].iter().all(runs) {
         Ok(())
     } else {
-        apt_install(&["iproute2", "e2fsprogs", "strace"])
+        apt_install(&["curl", "iproute2", "e2fsprogs", "strace"])
     }
 }
 

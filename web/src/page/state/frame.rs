@@ -38,7 +38,7 @@ impl State {
         Ok(())
     }
 
-    /// Tells the page round this one how it is, if that has changed. docs/operations.md has what is told.
+    /// Tells the page round this one how it is, if that has changed. docs/reference.md has what is told.
     pub(super) fn tell_parent(&mut self, scene: &Scene) -> Result<()> {
         if !self.embed.is_embedded {
             return Ok(());
