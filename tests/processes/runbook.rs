@@ -18,10 +18,11 @@ const NOT_REHEARSED: &str = "# Not rehearsed: ";
 const NODES: usize = 5;
 
 /// Stops at the first failure, and takes the nodes along even if the test itself has been killed.
-/// Requests get more time than their default, because the machine may be overloaded.
+/// Requests and heartbeats get more time than by default, because the machine may be overloaded.
 const PRELUDE: &str = r#"
 set -euo pipefail
 trap 'kill -KILL 0' EXIT PIPE
+export RAFT_KV_ELECTION_TIMEOUT=1000
 raft-cli() { command raft-cli --timeout 50 "$@"; }
 "#;
 
@@ -49,12 +50,12 @@ fn the_commands_of_the_runbook_work_in_order() {
         bash.lines.wait_for(&what, |printed| printed == end_marker(*line));
     }
 
-    // The key is read by two kinds of user, and after each procedure that could lose it.
+    // The key is written once, and then read after each procedure that could lose it.
     let output = bash.lines.all();
-    let values = output.iter().filter(|line| line.ends_with("blue")).count();
-    assert_eq!(values, RUNBOOK.matches("get app/color").count(), "{output:#?}");
+    let values = output.iter().filter(|line| *line == "blue").count();
+    assert_eq!(values, RUNBOOK.matches("app/color").count() - 1, "{output:#?}");
     // The runbook ignores the exit code of `doctor`, which depends on the speed of the machine.
-    assert!(output.iter().any(|line| line.contains(" certificates ")), "{output:#?}");
+    assert!(output.iter().any(|line| line.contains(" quorum ")), "{output:#?}");
 }
 
 #[test]
