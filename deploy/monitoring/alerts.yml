@@ -1,5 +1,6 @@
 # Alert rules for raft-kv. They assume one Prometheus job per cluster, with a name that starts with
 # "raft-kv". After a change, run `promtool test rules alerts.test.yml`.
+# docs/operations.md says what to do about each alert, under "When an alert fires".
 groups:
   - name: raft-kv
     rules:
