@@ -16,7 +16,7 @@ mod state_check;
 mod version;
 
 pub use jobs::{Job, JobResult};
-pub use state_check::StateCheckMessage;
+pub use state_check::{StateCheckId, StateCheckMessage};
 
 use crate::collections::chunked_vec::ChunkedVec;
 use crate::config::Config;

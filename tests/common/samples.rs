@@ -12,7 +12,7 @@ use raft_core::raft::message::{
     AppendResult, Body, Entry, Message, Payload, SnapshotMeta, VoteRejection,
 };
 use raft_core::raft::readiness::NotReady;
-use raft_core::replica::{Envelope, PeerBody, StateCheckMessage};
+use raft_core::replica::{Envelope, PeerBody, StateCheckId, StateCheckMessage};
 use raft_core::request::{
     Changed, Consistency, FollowerStatus, ReplicaCount, Reply, Request, Resources, Response,
     StateCheckResult, StateCheckStatus, Status, StoreStatus,
@@ -189,10 +189,11 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
     let forwarded = PeerBody::Forwarded { ticket: Ticket(12), response: Err(Error::NoQuorum) };
     bodies.push(("forwarded".to_owned(), forwarded));
     bodies.push(("subscribe".to_owned(), PeerBody::Subscribe));
+    let check = StateCheckId { index: Index(901), time: ClusterTime(7) };
     for (name, message) in [
         ("request", StateCheckMessage::Request),
-        ("start", StateCheckMessage::Start { index: Index(901) }),
-        ("hash", StateCheckMessage::Hash { index: Index(901), hash: 0x1234_5678 }),
+        ("start", StateCheckMessage::Start(check)),
+        ("hash", StateCheckMessage::Hash { check, hash: 0x1234_5678 }),
     ] {
         bodies.push((format!("state check {name}"), PeerBody::StateCheck(message)));
     }

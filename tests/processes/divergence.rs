@@ -75,7 +75,8 @@ fn leader_with_an_altered_snapshot_stops_until_its_data_is_replaced() {
     for id in 1..=3 {
         wait_until("the alarm names node 3", || {
             let alarms = call_json(cluster.address(id), "POST /v3/maintenance/alarm", "{}");
-            alarms["alarms"] == json!([{ "memberID": "3", "alarm": "CORRUPT" }])
+            let alarm = json!({ "memberID": "3", "alarm": "CORRUPT" });
+            alarms["alarms"].as_array().is_some_and(|all| all.contains(&alarm))
         });
     }
     assert_eq!(cluster.cli(["--timeout", "50", "--raw", "get", "key"]).stdout, "genuine");

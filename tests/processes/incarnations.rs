@@ -9,6 +9,7 @@ use crate::membership::start_joining;
 use crate::startup::assert_startup_error;
 use futures_util::{SinkExt, StreamExt};
 use raft_core::id::{ClusterId, Incarnation, NodeId, StartId};
+use raft_core::store::command::CLUSTER_VERSION_MAX;
 use raft_core::wire::{Frame, Hello, PeerId, VERSION};
 use raft_native::storage::identity::Identity;
 use raft_native::transport::PEER_PATH;
@@ -407,7 +408,7 @@ async fn connect_as_node_2(
         start: StartId::new(1, 0),
         address: "localhost:1".to_owned(),
         bulk: false,
-        cluster_version_max: 1,
+        cluster_version_max: CLUSTER_VERSION_MAX,
         quota_bytes: None,
     };
     let hello = Hello { version: VERSION, cluster: Some(cluster), peer: Some(peer) };

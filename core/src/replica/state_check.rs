@@ -19,7 +19,7 @@ use crate::raft::readiness::NotReady;
 use crate::replica::jobs::Job;
 use crate::replica::{PeerBody, Replica};
 use crate::request::{StateCheckResult, StateCheckStatus};
-use crate::time::Instant;
+use crate::time::{ClusterTime, Instant};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,21 +37,28 @@ const PERIODIC_SPACING: u32 = 100;
 /// The same for checks that a member has requested: 5 % of a core.
 const REQUESTED_SPACING: u32 = 20;
 
+/// Identifies a state check. Only hashes of the same check are compared, because a store can go bad
+/// between two checks of the same entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StateCheckId {
+    /// The entry after which the state is hashed.
+    pub index: Index,
+    /// The cluster clock when the leader started the check.
+    pub time: ClusterTime,
+}
+
 /// A message of a state check. Variant order is part of the wire format: only append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StateCheckMessage {
     /// A follower whose state is unverified asks the leader for a check.
     Request,
     /// The leader starts a check.
-    Start {
-        /// The entry after which to hash the state.
-        index: Index,
-    },
+    Start(StateCheckId),
     /// A member reports its hash.
     Hash {
-        /// The last entry applied to the hashed state.
-        index: Index,
-        /// The CRC-32 of that state.
+        /// The check.
+        check: StateCheckId,
+        /// The CRC-32 of the member's state.
         hash: u32,
     },
 }
@@ -60,7 +67,7 @@ pub enum StateCheckMessage {
 #[derive(Clone, Copy, Debug)]
 struct Report {
     incarnation: Incarnation,
-    index: Index,
+    check: StateCheckId,
     hash: u32,
     /// Whether the member differed from this node when the two were last compared.
     differs: bool,
@@ -69,10 +76,10 @@ struct Report {
 /// A node's part in the state checks.
 #[derive(Clone, Debug, Default)]
 pub(super) struct StateChecks {
-    /// The entry after which to hash the state.
-    target: Option<Index>,
-    /// The entry whose state a job is hashing.
-    hashing: Option<Index>,
+    /// The check whose entry this node has yet to apply.
+    target: Option<StateCheckId>,
+    /// The check for which a job is hashing.
+    hashing: Option<StateCheckId>,
     /// By member, including this node.
     reports: BTreeMap<NodeId, Report>,
     result: StateCheckResult,
@@ -120,10 +127,13 @@ impl Replica {
             if is_wanted {
                 self.send(leader, PeerBody::StateCheck(StateCheckMessage::Request));
             }
-        } else if is_due && self.cluster_version() >= CLUSTER_VERSION {
-            let index = self.raft.commit_index();
-            self.send_to_members(StateCheckMessage::Start { index });
-            self.start_state_check(index);
+        } else if is_due
+            && self.cluster_version() >= CLUSTER_VERSION
+            && let Some(time) = self.raft.cluster_time(self.now)
+        {
+            let check = StateCheckId { index: self.raft.commit_index(), time };
+            self.send_to_members(StateCheckMessage::Start(check));
+            self.start_state_check(check);
         }
     }
 
@@ -139,14 +149,14 @@ impl Replica {
         }
         match message {
             StateCheckMessage::Request => self.state_checks.is_requested = true,
-            StateCheckMessage::Start { index } => self.start_state_check(index),
-            StateCheckMessage::Hash { index, hash } => self.compare(from, incarnation, index, hash),
+            StateCheckMessage::Start(check) => self.start_state_check(check),
+            StateCheckMessage::Hash { check, hash } => self.compare(from, incarnation, check, hash),
         }
     }
 
-    fn start_state_check(&mut self, index: Index) {
+    fn start_state_check(&mut self, check: StateCheckId) {
         let checks = &mut self.state_checks;
-        (checks.target, checks.started_at) = (Some(index), Some(self.now));
+        (checks.target, checks.started_at) = (Some(check), Some(self.now));
         checks.is_requested = false;
         self.hash_if_at_target();
     }
@@ -155,23 +165,24 @@ impl Replica {
     /// if it has passed that entry, or is still hashing for an earlier check.
     pub(super) fn hash_if_at_target(&mut self) {
         let (checks, applied) = (&mut self.state_checks, self.applied.index);
-        let reached = checks.target.take_if(|target| *target <= applied && !self.raft.is_loading());
-        if reached == Some(applied) && checks.hashing.is_none() {
+        let reached = checks.target.take_if(|it| it.index <= applied && !self.raft.is_loading());
+        if reached.is_some_and(|it| it.index == applied) && checks.hashing.is_none() {
             checks.hashing = reached;
             self.effects.jobs.push(Job::hash(self.store.clone()));
         }
     }
 
     pub(super) fn on_hashed(&mut self, hash: u32) {
-        let Some(index) = self.state_checks.hashing.take() else { return };
-        self.send_to_members(StateCheckMessage::Hash { index, hash });
+        let Some(check) = self.state_checks.hashing.take() else { return };
+        self.send_to_members(StateCheckMessage::Hash { check, hash });
         if !self.is_diverged() {
-            self.compare(self.config.id, self.config.incarnation, index, hash);
+            self.compare(self.config.id, self.config.incarnation, check, hash);
         }
     }
 
-    /// Records a member's hash, and compares this node's with all others of the same entry.
-    fn compare(&mut self, node: NodeId, incarnation: Incarnation, index: Index, hash: u32) {
+    /// Records a member's hash, and compares this node's with all others of the same check.
+    fn compare(&mut self, node: NodeId, incarnation: Incarnation, check: StateCheckId, hash: u32) {
+        let index = check.index;
         let (id, configuration) = (self.config.id, self.raft.configuration());
         let reports = &mut self.state_checks.reports;
         reports.retain(|node, it| configuration.incarnation_of(*node) == it.incarnation);
@@ -179,15 +190,15 @@ impl Replica {
             return;
         }
         let differs = reports.get(&node).is_some_and(|report| report.differs);
-        reports.insert(node, Report { incarnation, index, hash, differs });
-        let Some(own) = reports.get(&id).copied().filter(|own| own.index == index) else { return };
-        for (node, report) in reports.iter_mut().filter(|(_, report)| report.index == index) {
+        reports.insert(node, Report { incarnation, check, hash, differs });
+        let Some(own) = reports.get(&id).copied().filter(|own| own.check == check) else { return };
+        for (node, report) in reports.iter_mut().filter(|(_, report)| report.check == check) {
             let differed = std::mem::replace(&mut report.differs, report.hash != own.hash);
             if report.differs && !differed {
                 self.effects.events.push(Event::StateDiffers { node: *node, index });
             }
         }
-        let hash_of = |node| reports.get(&node).filter(|it| it.index == index).map(|it| it.hash);
+        let hash_of = |node| reports.get(&node).filter(|it| it.check == check).map(|it| it.hash);
         let hashes = || reports.keys().filter_map(|node| hash_of(*node));
         let agreed =
             hashes().find(|hash| configuration.has_quorum(|node| hash_of(node) == Some(*hash)));

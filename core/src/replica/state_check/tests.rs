@@ -6,7 +6,6 @@ use crate::replica::{Effects, Envelope, Input};
 use crate::request::{Consistency, Request, Response};
 use crate::store::auth::Caller;
 use crate::store::command::{CLUSTER_VERSION_MAX, Command, Condition, Read, Write};
-use crate::time::ClusterTime;
 use StateCheckResult::{Diverged, NoMajority, Verified};
 
 const STEP: Duration = Duration::from_millis(10);
@@ -179,9 +178,9 @@ fn replaced_store_is_checked_before_the_interval_ends() {
 #[test]
 fn hashes_of_other_incarnations_do_not_count() {
     let mut cluster = Cluster::new(3);
-    let index = cluster.nodes[0].state_checks.verified_index;
+    let check = cluster.nodes[0].state_checks.reports[&NodeId(1)].check;
     for from in [NodeId(2), NodeId(3)] {
-        let body = PeerBody::StateCheck(StateCheckMessage::Hash { index, hash: 0 });
+        let body = PeerBody::StateCheck(StateCheckMessage::Hash { check, hash: 0 });
         let envelope = Envelope { from, incarnation: Incarnation(9), to: NodeId(1), body };
         cluster.inputs.push((0, Input::Peer(envelope)));
     }
