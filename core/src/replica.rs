@@ -156,7 +156,7 @@ pub enum Dropped {
     /// Entries removed by log compaction.
     Entries(ChunkedVec<Entry>),
     /// The state of a released snapshot, or a state replaced by the leader's snapshot.
-    Store(Store),
+    Store(Box<Store>),
 }
 
 /// One node of the cluster: Raft and the state machine that it replicates.
@@ -246,7 +246,7 @@ impl Replica {
             self.snapshot_bytes = snapshot.store.bytes();
             self.store = snapshot.store;
         } else {
-            self.effects.dropped.push(Dropped::Store(snapshot.store));
+            self.effects.dropped.push(Dropped::Store(Box::new(snapshot.store)));
         }
     }
 
@@ -354,7 +354,7 @@ impl Replica {
             }
             PeerBody::Subscribe => self.raft.announce_commits_to(from, self.now + SUBSCRIPTION),
             PeerBody::StateCheck(message) => {
-                self.on_state_check_message(from, incarnation, message)
+                self.on_state_check_message(from, incarnation, message);
             }
         }
     }
@@ -456,7 +456,7 @@ impl Replica {
                 (self.applied, self.applying) = (snapshot.meta.last, None);
                 if !injected(Bug::KeepsOldState) {
                     let old = std::mem::replace(&mut self.store, snapshot.store.clone());
-                    self.effects.dropped.push(Dropped::Store(old));
+                    self.effects.dropped.push(Dropped::Store(Box::new(old)));
                     self.watchers.on_store_replaced(&self.store, &self.config.limits);
                 }
                 self.state_checks.on_store_replaced(self.config.id);
@@ -471,7 +471,7 @@ impl Replica {
         self.snapshot_bytes = snapshot.store.bytes();
         let newest = Encoder::new(snapshot, self.config.limits.snapshot_chunk_bytes);
         if let Some(old) = self.snapshot.replace(newest) {
-            self.effects.dropped.push(Dropped::Store(old.into_store()));
+            self.effects.dropped.push(Dropped::Store(Box::new(old.into_store())));
         }
         self.applied_bytes = 0;
     }
@@ -483,7 +483,7 @@ impl Replica {
             && !self.raft.is_sending_snapshot()
             && let Some(encoder) = self.snapshot.take()
         {
-            self.effects.dropped.push(Dropped::Store(encoder.into_store()));
+            self.effects.dropped.push(Dropped::Store(Box::new(encoder.into_store())));
         }
     }
 

@@ -479,9 +479,10 @@ impl Connection {
                 Ok(Ok((socket, Frame::Welcome(welcome)))) => {
                     let mut connection = Self { socket, welcome, last_id: 0 };
                     if let Some(login) = &options.login {
-                        // Hashing a password takes a while, but a hung node must leave time for others.
-                        let patience = connect_timeout.max(remaining() / 2).min(remaining());
-                        let logged_in = timeout(patience, connection.log_in(address, login)).await;
+                        // Password hashing is slow, but a hung node must leave time for the others.
+                        let login_timeout = connect_timeout.max(remaining() / 2).min(remaining());
+                        let logged_in =
+                            timeout(login_timeout, connection.log_in(address, login)).await;
                         logged_in.map_err(|_| unreachable(address, "the log-in timed out"))??;
                     }
                     return Ok(connection);

@@ -44,7 +44,7 @@ impl Clock {
     }
 }
 
-/// The wall clock. It can jump, so it is only for times that people read.
+/// The wall clock. It can jump, so Raft, leases and timeouts must not use it.
 pub fn wall_time() -> UnixTime {
     UnixTime(clock_gettime(ClockId::Realtime).try_into().map_or(0, micros))
 }

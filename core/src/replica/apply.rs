@@ -96,7 +96,7 @@ impl Replica {
                     std::mem::swap(&mut self.store, &mut store);
                     self.on_applied(id, command, result);
                 }
-                self.effects.dropped.push(Dropped::Store(store));
+                self.effects.dropped.push(Dropped::Store(Box::new(store)));
             }
             Done::Hashed(hash) => self.on_hashed(hash),
             Done::Answered { ticket, response } => {

@@ -10,8 +10,8 @@ use crate::request::Status;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// A reading of one machine's wall clock, in microseconds since 1970 (UTC). It is only ever
-/// displayed: wall clocks can jump, and they differ between machines.
+/// A reading of one machine's wall clock, in microseconds since 1970 (UTC). The core never acts on
+/// it: wall clocks can jump, and they differ between machines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct UnixTime(pub u64);

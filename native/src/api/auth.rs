@@ -21,7 +21,6 @@ use raft_core::store::command::Read;
 use raft_core::wire::Credentials;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
-use std::time::SystemTime;
 use token::{Claims, Tokens};
 
 /// The header in which etcd's gRPC clients send their token. Others use `Authorization`.
@@ -259,5 +258,5 @@ pub fn credentials(headers: &HeaderMap) -> Option<Credentials> {
 
 /// The wall-clock time in seconds, which the nodes share closely enough to expire tokens.
 fn now() -> u64 {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+    crate::clock::wall_time().0 / 1_000_000
 }

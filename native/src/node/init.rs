@@ -60,5 +60,5 @@ pub(super) async fn requested(options: &NodeOptions, node: &LocalNode, was_marke
             warn!(%error, "cannot remove the file `bootstrap` from the data directory; delete it");
         }
     }
-    pending().await
+    pending::<()>().await;
 }
