@@ -9,6 +9,8 @@ use format::Checksum;
 use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Revision};
 use raft_core::raft::membership::{Configuration, Member};
 use raft_core::raft::message::SnapshotMeta;
+use raft_core::store::auth::{AuthChange, Caller};
+use raft_core::store::command::{Command, Write};
 use raft_core::wal::Snapshot;
 use ring::digest::{SHA256, digest};
 use serde::Serialize;
@@ -62,6 +64,15 @@ impl Backup {
         }
     }
 
+    /// Turns authentication off, and keeps the users and roles.
+    pub fn disable_auth(&mut self) {
+        let Snapshot { meta, store } = &mut self.snapshot;
+        let write = Write::Auth(AuthChange::Disable);
+        let command = Command { session: None, write, caller: Caller::Node };
+        let (_, result) = store.apply(meta.last.index, store.last_command_time(), &command);
+        result.expect("a node may always turn authentication off");
+    }
+
     /// The ID and the first snapshot of a new cluster at `addresses`. `checksum` is that of the
     /// backup's file, and `bump` is added to the revision.
     ///
@@ -74,7 +85,9 @@ impl Backup {
         addresses: &[String],
         bump: u64,
     ) -> Option<(ClusterId, Snapshot)> {
-        let seed = digest(&SHA256, &[&checksum.0[..], &bump.to_le_bytes()].concat());
+        // Nodes that start from different states must not form one cluster.
+        let has_auth = [u8::from(self.snapshot.store.auth().is_enabled())];
+        let seed = digest(&SHA256, &[&checksum.0[..], &bump.to_le_bytes(), &has_auth].concat());
         let seed = u32::from_le_bytes(*seed.as_ref().first_chunk()?);
         let store = self.snapshot.store.restored(bump)?;
         // The first leader records the incarnations, as in any new cluster. Fixed ones would let a

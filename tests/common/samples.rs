@@ -1,6 +1,6 @@
 //! Sample values of every wire type, with at least one for each enum variant.
 
-use raft_core::error::Error;
+use raft_core::error::{AuthError, Error};
 use raft_core::id::{
     ClientId, ClusterId, EntryId, Incarnation, Index, LeaseId, NodeId, Revision, Round, Sequence,
     StartId, StreamId, Term, Ticket,
@@ -17,7 +17,7 @@ use raft_core::request::{
     Changed, Consistency, FollowerStatus, ReplicaCount, Reply, Request, Resources, Response,
     StateCheckResult, StateCheckStatus, Status, StoreStatus,
 };
-use raft_core::store::auth::Caller;
+use raft_core::store::auth::{Access, AuthChange, AuthInfo, AuthQuery, Caller, Permission, Secret};
 use raft_core::store::command::{
     Command, Condition, History, LeaseList, Outcome, Read, Session, Settings, StoreHash, Write,
 };
@@ -33,7 +33,7 @@ use raft_core::telemetry::history::{
 };
 use raft_core::telemetry::{MessageKind, SentMessage, StatusReport};
 use raft_core::time::{ClusterTime, Instant};
-use raft_core::wire::{Frame, Hello, PeerId, VERSION, Welcome};
+use raft_core::wire::{Credentials, Frame, Hello, PeerId, VERSION, Welcome};
 
 const LEASE: LeaseId = LeaseId(0x1ea5e);
 
@@ -73,7 +73,61 @@ pub(crate) fn frames() -> Vec<(String, Frame)> {
     frames.push(("history".to_owned(), Frame::History(Box::new(history))));
     frames.push(("get diagnostics".to_owned(), Frame::GetDiagnostics));
     frames.push(("diagnostics".to_owned(), Frame::Diagnostics(Box::new(diagnostics()))));
+    frames.extend(auth_frames());
     frames
+}
+
+fn auth_frames() -> Vec<(String, Frame)> {
+    let (user, role, secret) = (|| "ann".into(), || "reader".into(), || Secret::new("secret"));
+    let keys = KeyRange::Prefix("n".into());
+    let permission = Permission { access: Access::ReadWrite, keys: keys.clone() };
+    let changes = [
+        AuthChange::Enable { token_key: secret() },
+        AuthChange::Disable,
+        AuthChange::AddUser { user: user(), password_hash: Some(secret()) },
+        AuthChange::DeleteUser { user: user() },
+        AuthChange::SetPassword { user: user(), password_hash: None },
+        AuthChange::GrantRole { user: user(), role: role() },
+        AuthChange::RevokeRole { user: user(), role: role() },
+        AuthChange::AddRole { role: role() },
+        AuthChange::DeleteRole { role: role() },
+        AuthChange::GrantPermission { role: role(), permission: permission.clone() },
+        AuthChange::RevokePermission { role: role(), keys },
+    ];
+    let changes = changes.map(|change| {
+        let write = Write::Auth(change);
+        Frame::Request {
+            id: 7,
+            request: Request::Write { session: None, write, count_replicas: false },
+        }
+    });
+    let queries = [
+        AuthQuery::Status,
+        AuthQuery::Users,
+        AuthQuery::User(user()),
+        AuthQuery::Roles,
+        AuthQuery::Role(role()),
+    ];
+    let queries = queries.map(|query| {
+        let (read, consistency) = (Read::Auth(query), Consistency::Linearizable);
+        Frame::Request { id: 7, request: Request::Read { read, consistency } }
+    });
+    let answers = [
+        AuthInfo::Status { enabled: true, revision: 9 },
+        AuthInfo::Names(vec![user()]),
+        AuthInfo::Permissions(vec![permission]),
+    ];
+    let answers = answers.map(|info| Frame::Response { id: 7, response: Ok(Reply::Auth(info)) });
+    let event = WatchEvent::Denied { id: 3, error: AuthError::InvalidToken.into() };
+    let others = [
+        Frame::LogIn(Credentials::Password { user: user(), password: secret() }),
+        Frame::LogIn(Credentials::Token(secret())),
+        Frame::LoggedIn(Ok(secret())),
+        Frame::LoggedIn(Err(AuthError::LoginFailed.into())),
+        Frame::Watched(WatchResponse { revision: Revision(701), event }),
+    ];
+    let frames = changes.into_iter().chain(queries).chain(answers).chain(others);
+    (1..).zip(frames).map(|(number, frame)| (format!("auth {number}"), frame)).collect()
 }
 
 fn hello(peer: Option<PeerId>) -> Frame {
@@ -137,6 +191,7 @@ pub(crate) fn errors() -> Vec<Error> {
         Error::DuplicateKey,
         Error::TooManyOperations,
         Error::ResultOmitted { revision: Revision(9), succeeded: true },
+        Error::Auth { reason: AuthError::PermissionDenied },
         Error::Diverged,
         Error::QuotaExceeded { quota: 8192 },
     ];

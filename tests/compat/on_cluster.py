@@ -43,7 +43,7 @@ def differ(options):
 
 def etcdctl(_):
     with cluster() as store:
-        check("bash", HERE / "etcdctl_tour.sh", ",".join(store.addresses))
+        check("bash", HERE / "etcdctl_tour.sh", ",".join(store.addresses), "--all")
 
 
 def examples(_):

@@ -1,7 +1,7 @@
 //! Users, roles and permissions on every API.
 
 use crate::connections::{Socket, connect_client, next_frame};
-use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, cli_command, wait_until};
+use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, binary, cli_command, wait_until};
 use crate::http::http_request;
 use crate::load::{block_on, get_request, set_request};
 use futures_util::{SinkExt as _, stream};
@@ -18,7 +18,7 @@ use raft_etcd_api::etcdserverpb::watch_request::RequestUnion;
 use raft_etcd_api::{etcdserverpb as pb, v3electionpb, v3lockpb};
 use raft_native::client::{Client, ClientError, ConnectOptions, Login};
 use std::io::Write as _;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::Message;
 use tonic::transport::Channel;
@@ -266,7 +266,7 @@ async fn try_websocket(address: &str, intruder: &Intruder) {
     };
     assert_eq!(watched.event, WatchEvent::Rejected { id: 1, error: error.clone() });
 
-    let mut frames = vec![];
+    let mut frames = vec![Frame::Backup];
     if !intruder.is_user() {
         frames.extend([Frame::Observe, Frame::GetDiagnostics, Frame::GetHistory { since: None }]);
     }
@@ -284,6 +284,7 @@ fn try_cli(cluster: &Cluster) {
         "lock top -- true",
         "compact",
         "transfer",
+        "backup stolen.backup",
         "user list",
         "auth disable",
     ];
@@ -370,4 +371,24 @@ fn certificate_names_the_user_and_a_password_replaces_it() {
     assert_eq!(bare_cli(&cluster, &as_ann).code, 7);
     let as_node = "--ca-file certs/ca.crt --cert-file certs/node.crt --key-file certs/node.key";
     assert_eq!(bare_cli(&cluster, &format!("{as_node} get ann/x")).code, 7);
+}
+
+#[test]
+fn restore_keeps_users_and_can_turn_authentication_off() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    enable(&mut cluster);
+    let file = cluster.dir().join("backup");
+    ok(&cluster, &format!("backup {}", file.display()));
+    for (flags, anonymous_code) in [(&[][..], 7), (&["--disable-auth"], 0)] {
+        cluster.kill(1);
+        std::fs::remove_dir_all(cluster.data_dir(1)).unwrap();
+        let mut restore = Command::new(binary("raft-kv"));
+        restore.arg("restore").arg(&file).args(["--id", "1", "--cluster", &cluster.list()]);
+        let restored =
+            CommandOutput::run(restore.arg("--data-dir").arg(cluster.data_dir(1)).args(flags));
+        assert_eq!(restored.code, 0, "{restored:?}");
+        cluster.start_node(1);
+        assert_eq!(ok(&cluster, "user list"), "ann\nroot\n");
+        assert_eq!(bare_cli(&cluster, "user list").code, anonymous_code);
+    }
 }

@@ -273,7 +273,9 @@ impl Driver {
         if caller.name().is_some() && !self.replica.has_complete_state() {
             return Ok(());
         }
-        Ok(self.replica.store().auth().require_login(caller)?)
+        let Err(reason) = self.replica.store().auth().require_login(caller) else { return Ok(()) };
+        // As in the replica and in etcd, a malformed request is reported first.
+        request.validate(self.node.inbox.limits()).and(Err(reason.into()))
     }
 
     /// Executes the replica's effects. Never blocks.

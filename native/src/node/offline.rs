@@ -86,6 +86,10 @@ pub struct Restore {
     /// after the backup
     #[arg(long, value_name = "N", default_value_t = REVISION_BUMP)]
     bump_revision: u64,
+    /// Turn authentication off in the new cluster, to replace a lost root password; the same on
+    /// every node. Users and roles are kept
+    #[arg(long)]
+    disable_auth: bool,
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -201,7 +205,10 @@ impl Restore {
         }
         let data_dir = data_dir.unwrap_or_else(|| format!("raft-data/node-{id}").into());
         restore::check_target(&data_dir)?;
-        let (backup, verified) = backup::read(&file, progress)?;
+        let (mut backup, verified) = backup::read(&file, progress)?;
+        if self.disable_auth {
+            backup.disable_auth();
+        }
         let Summary { revision: backup_revision, keys, leases, .. } = backup.summary();
         let restored = backup.restore(verified.checksum, &addresses, bump_revision);
         let (cluster, snapshot) = restored.ok_or_else(|| {
