@@ -342,6 +342,7 @@ fn token_works_at_a_restarted_and_a_new_member_and_status_needs_no_quorum() {
     cluster.start_node(4);
     ok(&cluster, &format!("member add {}", cluster.address(4)));
     for id in [3, 4] {
+        cluster.lines(id).wait_for("the node listens", |line| line.starts_with("[FOLLOWER]"));
         wait_until("the member serves the key", || {
             let (status, _) = http(cluster.address(id), "GET /v1/kv/ann/x", Some(&token), "");
             assert!(status == 200 || status == 503, "status {status}");
@@ -350,7 +351,7 @@ fn token_works_at_a_restarted_and_a_new_member_and_status_needs_no_quorum() {
     }
     (2..=4).for_each(|id| cluster.kill(id));
     wait_until("the status is shown", || cli(&cluster, "status").code == 0);
-    assert_eq!(bare_cli(&cluster, "status").code, 7);
+    wait_until("the status is refused", || bare_cli(&cluster, "status").code == 7);
 }
 
 #[test]

@@ -153,7 +153,10 @@ impl Cluster {
     pub(crate) fn request(&mut self, id: NodeId, request: Request) -> Result<(), String> {
         let ticket = Ticket(self.requests.len() as u64 + 1);
         self.requests.insert(ticket, show::request(&request));
-        self.step(id, Input::Client { ticket, caller: Caller::Anonymous, request })
+        // A transfer is sent as at shutdown, when it must work even while the snapshot is loading.
+        let is_transfer = matches!(request, Request::Transfer { .. });
+        let caller = if is_transfer { Caller::Node } else { Caller::Anonymous };
+        self.step(id, Input::Client { ticket, caller, request })
     }
 
     /// Acknowledges everything that a node has sent on a watch stream.

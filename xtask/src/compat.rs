@@ -14,7 +14,7 @@ first step that fails.
 
   differ       random requests get the same answers as from etcd; N seeds per
                area against a leader and against a follower (default 5)
-  etcdctl      etcdctl's commands, except those for auth and snapshots
+  etcdctl      etcdctl's commands
   kubernetes   kube-apiserver and kube-controller-manager
   migration    kube-apiserver moves from etcd to a restored cluster
   patroni      two PostgreSQL servers under Patroni

@@ -112,8 +112,8 @@ impl Restricted<'_> {
     }
 
     /// Whether the user's median permission lies between `low` and `high`. etcd refuses a reversed
-    /// range that spans the root of its tree of permissions, which is about the median. Such a range
-    /// has no keys, so this decides only between an error and an empty result.
+    /// range that spans the root of its tree of permissions, which is about the median. Such a
+    /// range has no keys, so this decides only between an error and an empty result.
     fn spans_median(&self, right: Access, low: &Bytes, high: &Bytes) -> bool {
         let granted = || self.roles().flat_map(Role::permissions).filter(|it| it.allows(right));
         granted().nth(granted().count().saturating_sub(1) / 2).is_some_and(|median| {
