@@ -247,14 +247,6 @@ fn txn_needs(txn: &Txn, keys: &Keys) -> Vec<Need> {
 /// Whether every possible key in `wanted` is in one of the `granted` ranges. An empty range counts
 /// as its start. The first key that is not would be that start, or directly follow a granted range.
 fn covers(granted: &[&KeyRange], wanted: &KeyRange) -> bool {
-    // As in etcd, a reversed range must not span the median permission.
-    if let KeyRange::Between { start: high, end: low } = wanted
-        && let Some(median) = granted.get(granted.len().saturating_sub(1) / 2)
-        && low <= median.start()
-        && median.end().is_some_and(|end| end <= *high)
-    {
-        return false;
-    }
     let following = granted.iter().filter_map(|range| match range {
         KeyRange::Key(key) => Some(Bytes::from([&key[..], &[0]].concat())),
         KeyRange::Between { end, .. } => Some(end.clone()),

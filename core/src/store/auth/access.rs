@@ -1,11 +1,10 @@
 //! Which permissions each request needs.
 
-use crate::bytes::Bytes;
 use crate::error::AuthError;
 use crate::id::LeaseId;
 use crate::store::Store;
-use crate::store::auth::role::{End, FIRST_KEY, Role};
-use crate::store::auth::{Access, Auth, AuthQuery, Caller, ROOT, User};
+use crate::store::auth::role::{End, FIRST_KEY, Intervals, Role};
+use crate::store::auth::{Auth, AuthQuery, Caller, ROOT, User};
 use crate::store::command::{Condition, Read, Write};
 use crate::store::lease::Leases;
 use crate::store::range::{KeyRange, Range};
@@ -13,8 +12,11 @@ use crate::store::txn::{Op, Txn};
 
 type Verdict = Result<(), AuthError>;
 
-const READ: Access = Access::Read;
-const WRITE: Access = Access::Write;
+/// Selects the keys on which a role has one kind of access.
+type Right = fn(&Role) -> &Intervals;
+
+const READ: Right = |role| &role.readable;
+const WRITE: Right = |role| &role.writable;
 
 fn permit_if(is_permitted: bool) -> Verdict {
     if is_permitted { Ok(()) } else { Err(AuthError::PermissionDenied) }
@@ -77,30 +79,20 @@ impl Auth {
 }
 
 impl Restricted<'_> {
-    fn roles(&self) -> impl Iterator<Item = &Role> {
-        self.user.roles.iter().filter_map(|name| self.auth.roles.get(name)).map(|role| &**role)
-    }
-
     /// How far one of the user's roles extends `right` from `key` on.
-    fn reach(&self, right: Access, key: &[u8]) -> Result<&End, AuthError> {
-        let ends = self.roles().filter_map(|role| role.keys_with(right).end_from(key));
-        ends.max().ok_or(AuthError::PermissionDenied)
+    fn reach(&self, right: Right, key: &[u8]) -> Result<&End, AuthError> {
+        let roles = self.user.roles.iter().filter_map(|name| self.auth.roles.get(name));
+        roles.filter_map(|role| right(role).end_from(key)).max().ok_or(AuthError::PermissionDenied)
     }
 
-    fn key(&self, right: Access, key: &[u8]) -> Verdict {
+    fn key(&self, right: Right, key: &[u8]) -> Verdict {
         self.reach(right, key).map(drop)
     }
 
     /// Several permissions may cover the range together. An empty range counts as its start.
-    fn range(&self, right: Access, keys: &KeyRange) -> Verdict {
+    fn range(&self, right: Right, keys: &KeyRange) -> Verdict {
         if let KeyRange::Key(key) = keys {
             return self.key(right, key);
-        }
-        if let KeyRange::Between { start, end } = keys
-            && start > end
-            && self.spans_median(right, end, start)
-        {
-            return Err(AuthError::PermissionDenied);
         }
         let (mut next, wanted) = (FIRST_KEY.max(&keys.start()[..]), End::of(keys));
         loop {
@@ -111,19 +103,9 @@ impl Restricted<'_> {
         }
     }
 
-    /// Whether the user's median permission lies between `low` and `high`. etcd refuses a reversed
-    /// range that spans the root of its tree of permissions, which is about the median. Such a
-    /// range has no keys, so this decides only between an error and an empty result.
-    fn spans_median(&self, right: Access, low: &Bytes, high: &Bytes) -> bool {
-        let granted = || self.roles().flat_map(Role::permissions).filter(|it| it.allows(right));
-        granted().nth(granted().count().saturating_sub(1) / 2).is_some_and(|median| {
-            median.keys.start() >= low && median.keys.end().is_some_and(|end| end <= *high)
-        })
-    }
-
     /// Checks all keys of a lease. It skips those within one permission, so the work does not grow
     /// with their number.
-    fn lease(&self, right: Access, leases: &Leases, id: LeaseId) -> Verdict {
+    fn lease(&self, right: Right, leases: &Leases, id: LeaseId) -> Verdict {
         let mut next = FIRST_KEY;
         while let Some(key) = leases.first_key_from(id, next) {
             let End::Before(end) = self.reach(right, key.as_bytes())? else { break };

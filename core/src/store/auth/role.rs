@@ -29,12 +29,6 @@ pub struct Permission {
     pub keys: KeyRange,
 }
 
-impl Permission {
-    pub(super) fn allows(&self, wanted: Access) -> bool {
-        self.access == wanted || self.access == Access::ReadWrite
-    }
-}
-
 impl fmt::Display for Permission {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let access = match self.access {
@@ -125,18 +119,18 @@ impl Intervals {
 pub(super) struct Role {
     /// Ordered by their start, and then by when they were first granted.
     permissions: Vec<Permission>,
-    readable: Intervals,
-    writable: Intervals,
+    pub(super) readable: Intervals,
+    pub(super) writable: Intervals,
 }
 
 impl From<Vec<Permission>> for Role {
     fn from(mut permissions: Vec<Permission>) -> Self {
         permissions.sort_by(|a, b| a.keys.start().cmp(b.keys.start()));
-        let union = |wanted| {
-            let included = permissions.iter().filter(|it| it.allows(wanted));
+        let all_but = |excluded| {
+            let included = permissions.iter().filter(|it| it.access != excluded);
             Intervals::union(included.map(|it| &it.keys))
         };
-        Self { readable: union(Access::Read), writable: union(Access::Write), permissions }
+        Self { readable: all_but(Access::Write), writable: all_but(Access::Read), permissions }
     }
 }
 
@@ -149,11 +143,6 @@ impl From<Role> for Vec<Permission> {
 impl Role {
     pub(super) fn permissions(&self) -> &[Permission] {
         &self.permissions
-    }
-
-    /// The keys that the role may read, or else those that it may write.
-    pub(super) fn keys_with(&self, access: Access) -> &Intervals {
-        if access == Access::Read { &self.readable } else { &self.writable }
     }
 
     /// This role with `permission` added, in place of any other for the same range.
