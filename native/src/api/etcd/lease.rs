@@ -100,6 +100,7 @@ impl Backend {
     /// Grants a lease for `ttl` seconds. The store chooses the ID if `id` is 0.
     pub(super) async fn grant(&self, id: i64, ttl: u64) -> Result<LeaseInfo, Status> {
         if ttl > TTL_MAX {
+            self.api.auth.require_login(&self.caller).map_err(errors::status)?;
             return Err(errors::etcd(Code::OutOfRange, "too large lease TTL"));
         }
         match self.write(Write::Grant { id: convert::optional_lease(id), ttl }).await? {
