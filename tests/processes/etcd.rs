@@ -282,7 +282,7 @@ fn the_gateway_speaks_the_json_of_etcd_and_shares_keys_with_the_other_apis() {
     let text = "etcdserver: requested lease not found";
     let not_found = json!({ "code": 5, "error": text, "message": text });
     assert_eq!(call("lease/revoke", r#"{"ID":5}"#), (404, not_found));
-    assert_eq!(call("auth/user/list", "{}").0, 501);
+    assert_eq!(call("maintenance/downgrade", "{}").0, 501);
 
     // Each message of a stream is one chunk and one line. An unknown lease has no `TTL`.
     let (status, chunks) = post(address, "lease/keepalive", r#"{"ID":5} {"ID":"6"}"#);
