@@ -63,6 +63,15 @@ fn enable(cluster: &mut Cluster) {
     cluster.log_in_as(&format!("root:{PASSWORD}"));
 }
 
+#[test]
+fn authentication_stays_off_while_root_could_not_log_in() {
+    let cluster = Cluster::start_with_size(1, 0);
+    ok(&cluster, "user add root --no-password");
+    let refused = cluster.cli(["auth", "enable"]);
+    assert!(refused.stderr.contains("run raft-cli user passwd root first"), "{refused:?}");
+    ok(&cluster, "set key value");
+}
+
 /// Returns the status and the body of the response.
 fn http(address: &str, line: &str, authorization: Option<&str>, body: &str) -> (u16, String) {
     let header = authorization.map(|value| format!("\r\nAuthorization: {value}"));

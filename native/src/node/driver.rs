@@ -33,7 +33,7 @@ use raft_core::raft::membership::{Configuration, Member};
 use raft_core::replica::{Effects, Input, Job, Replica};
 use raft_core::request::Reply;
 use raft_core::request::Request;
-use raft_core::store::auth::{AuthChange, Caller, Secret};
+use raft_core::store::auth::{AuthChange, Caller, ROOT, Secret};
 use raft_core::store::command::Write;
 use raft_core::store::watch::{WatchRequest, WatchResponse};
 use raft_core::telemetry::Collector;
@@ -263,10 +263,17 @@ impl Driver {
 
     /// Refuses a write whose caller is not logged in, because the store would refuse it only after
     /// it had taken space in the log and a session. Also chooses the key for tokens, so that no
-    /// client knows it.
+    /// client knows it, and keeps authentication off while root would have no way to log in.
     fn admit(&self, caller: &Caller, request: &mut Request) -> Result<(), Error> {
         let Request::Write { write, .. } = request else { return Ok(()) };
         if let Write::Auth(AuthChange::Enable { token_key }) = write {
+            let auth = self.replica.store().auth();
+            let lacks_password = auth.user(ROOT).is_some_and(|root| root.password_hash.is_none());
+            if lacks_password && self.node.tls.is_none() && !auth.is_enabled() {
+                let reason = "root could not log in, because it has no password and the node has \
+                              no TLS; run raft-cli user passwd root first";
+                return Err(Error::Invalid { reason: reason.to_owned() });
+            }
             *token_key = Secret::new(random_bytes::<32>());
         }
         // A node that is replaying its log may not know the user yet.

@@ -238,9 +238,8 @@ impl Restore {
             format!("  raft-kv --id {id} --cluster {list} --data-dir {dir} --no-bootstrap"),
         ];
         lines.push(format!(
-            "If this cluster serves clients and must then be restored from the same file or an \
-             older one, add --bump-revision {}.",
-            bump_revision.saturating_mul(2).max(REVISION_BUMP)
+            "If you restore this file or an older one later, give a --bump-revision above the \
+             highest revision that clients have seen by then (now {revision})."
         ));
         let json = json!({
             "node": id,
