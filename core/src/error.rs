@@ -108,7 +108,8 @@ pub enum Error {
     LeaseExists,
     /// The transaction could put a key twice, or put and delete it. It was not executed.
     DuplicateKey,
-    /// The transaction has too many operations or nested transactions. It was not executed.
+    /// The transaction has too many operations, nested transactions or overlapping ranges. It was
+    /// not executed.
     TooManyOperations,
     /// The transaction was executed, but its result is too large for a response.
     ResultOmitted {
@@ -290,7 +291,7 @@ impl fmt::Display for Error {
             Self::TooManyOperations => write!(
                 f,
                 "too many operations: a transaction may have 128, including those of enclosing \
-                 transactions; split it"
+                 transactions, and 16 range comparisons or deletes over the same key; split it"
             ),
             Self::ResultOmitted { revision, succeeded } => write!(
                 f,

@@ -246,3 +246,18 @@ fn a_transaction_cannot_return_the_whole_store_many_times() {
     assert_eq!(read(2), None);
     assert!(matches!(read(128), Some(Error::ResultOmitted { succeeded: true, .. })));
 }
+
+#[test]
+fn transaction_cannot_scan_the_same_keys_without_bound() {
+    let delete = |keys| Op::Delete(Delete { keys, previous: false });
+    let compare = |keys| Compare { keys, relation: Relation::Equal, target: Target::Version(1) };
+    let prefix = |number: usize| KeyRange::Prefix(format!("{number:03}").into_bytes().into());
+    // Adjacent ranges do not overlap.
+    let disjoint: Vec<Op> = (0..100).map(|number| delete(prefix(number))).collect();
+    let with_compares = |count| {
+        let nested = Txn { compare: vec![compare(all()); count], ..Txn::default() };
+        Txn { success: disjoint.clone(), failure: vec![Op::Txn(nested)], ..Txn::default() }
+    };
+    assert_eq!(with_compares(txn::OVERLAP_MAX - 1).validate(), Ok(()));
+    assert_eq!(with_compares(txn::OVERLAP_MAX).validate(), Err(Error::TooManyOperations));
+}

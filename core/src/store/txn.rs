@@ -33,6 +33,11 @@ pub const TXNS_MAX: usize = u128::BITS as usize;
 /// How many levels of transactions may be nested inside the outer one.
 pub const DEPTH_MAX: usize = 30;
 
+/// How many of a request's range comparisons and range deletes may cover the same key. Every node
+/// scans these ranges before it applies the next entry, so this bounds how long one write can hold
+/// up all others.
+pub const OVERLAP_MAX: usize = 16;
+
 /// More comparisons and operations than any valid request has, including the nested ones.
 pub const ELEMENTS_MAX: usize = 3 * OPERATIONS_MAX * TXNS_MAX;
 
@@ -317,11 +322,29 @@ impl Txn {
     /// [`Error::DuplicateKey`] if an execution could put a key twice, or put and delete it.
     pub fn validate(&self) -> Result<(), Error> {
         self.check_shape(OPERATIONS_MAX, 0, &mut 0)?;
+        let mut scans = Vec::new();
+        self.collect_scans(&mut scans);
+        if scans.len() > OVERLAP_MAX && overlap(&scans) > OVERLAP_MAX {
+            return Err(Error::TooManyOperations);
+        }
         if self.success.len() > 1 || self.failure.len() > 1 || self.has_nested() {
             collect_writes(&self.success, &mut Writes::default())?;
             collect_writes(&self.failure, &mut Writes::default())?;
         }
         Ok(())
+    }
+
+    /// Adds the ranges of all comparisons and deletes that can cover more than one key.
+    fn collect_scans<'a>(&'a self, scans: &mut Vec<&'a KeyRange>) {
+        let is_scan = |keys: &KeyRange| !matches!(keys, KeyRange::Key(_)) && !keys.is_empty();
+        scans.extend(self.compare.iter().map(|compare| &compare.keys).filter(|keys| is_scan(keys)));
+        for op in self.operations() {
+            match op {
+                Op::Delete(delete) if is_scan(&delete.keys) => scans.push(&delete.keys),
+                Op::Txn(nested) => nested.collect_scans(scans),
+                Op::Range(_) | Op::Put(_) | Op::Delete(_) => {}
+            }
+        }
     }
 
     fn has_nested(&self) -> bool {
@@ -341,6 +364,16 @@ impl Txn {
             Op::Txn(nested) => nested.check_shape(limit - longest, depth + 1, txns),
         })
     }
+}
+
+/// The largest number of `ranges` that cover one key. None of them may be empty.
+fn overlap(ranges: &[&KeyRange]) -> usize {
+    let mut starts: Vec<&Bytes> = ranges.iter().map(|keys| keys.start()).collect();
+    let mut ends: Vec<Bytes> = ranges.iter().filter_map(|keys| keys.end()).collect();
+    starts.sort_unstable();
+    ends.sort_unstable();
+    let ended_before = |start: &Bytes| ends.partition_point(|end| end <= start);
+    (1..).zip(starts).map(|(started, start)| started - ended_before(start)).max().unwrap_or(0)
 }
 
 /// Rejects the empty key.
