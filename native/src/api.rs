@@ -14,6 +14,7 @@ pub mod etcd;
 pub mod handle;
 pub mod hosts;
 pub mod http;
+mod large_replies;
 pub mod methods;
 pub mod monitoring;
 pub mod observers;
@@ -59,6 +60,8 @@ pub struct Api {
     pub methods: Methods,
     /// Held while a history or diagnostics are built, so that they occupy at most one thread.
     reporting: Semaphore,
+    /// The one permit to build a large reply.
+    large_reply: Arc<Semaphore>,
     /// The WebSocket clients' share of the driver's thread.
     pub turns: Turns,
 }
@@ -83,6 +86,7 @@ impl Api {
             auth: Authenticator::new(node.clone()),
             methods,
             reporting: Semaphore::new(1),
+            large_reply: Arc::new(Semaphore::new(1)),
             node,
             handle,
             hosts,

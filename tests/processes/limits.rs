@@ -4,11 +4,15 @@ use crate::connections::connect_client;
 use crate::harness::{Cluster, is_committed, wait_until};
 use crate::http::http_request;
 use crate::load::block_on;
+use futures_util::future::join_all;
+use raft_etcd_api::etcdserverpb::kv_client::KvClient;
+use raft_etcd_api::etcdserverpb::{self as pb, request_op};
 use serde_json::Value;
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Command;
 use tokio::io::AsyncWriteExt as _;
+use tonic::transport::Channel;
 
 /// The limit on the data segment in KiB, and the default quota that follows from it in bytes.
 const MEMORY_KIB: u64 = 400 << 10;
@@ -114,9 +118,59 @@ fn unfinished_large_frames_do_not_exhaust_the_memory() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn large_replies_are_complete_and_do_not_exhaust_the_memory() {
+    const KEYS: usize = 50_000;
+    const RANGES: usize = 4;
+    let mut cluster = Cluster::with_size(1, 0);
+    start_with_little_memory(&mut cluster);
+    let txn = |requests: Vec<_>| {
+        let success = requests.into_iter().map(|it| pb::RequestOp { request: Some(it) }).collect();
+        pb::TxnRequest { success, ..Default::default() }
+    };
+    block_on(async {
+        let endpoint = Channel::from_shared(format!("http://{}", cluster.address(1))).unwrap();
+        let channel = endpoint.connect().await.unwrap();
+        let client = || KvClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
+        let put = |number: usize| {
+            let key = format!("a{number}").into();
+            request_op::Request::RequestPut(pb::PutRequest { key, ..Default::default() })
+        };
+        for first in (0..KEYS).step_by(2_500) {
+            let puts = |at| request_op::Request::RequestTxn(txn((at..at + 50).map(put).collect()));
+            client()
+                .txn(txn((first..first + 2_500).step_by(50).map(puts).collect()))
+                .await
+                .unwrap();
+        }
+        let all = pb::RangeRequest { key: "a".into(), range_end: "b".into(), ..Default::default() };
+        let read = || async {
+            let ranges = vec![request_op::Request::RequestRange(all.clone()); RANGES];
+            let responses = client().txn(txn(ranges)).await.unwrap().into_inner().responses;
+            let count = |it: pb::ResponseOp| match it.response {
+                Some(pb::response_op::Response::ResponseRange(range)) => range.kvs.len(),
+                _ => 0,
+            };
+            responses.into_iter().map(count).sum::<usize>()
+        };
+        assert_eq!(join_all((0..10).map(|_| read())).await, [RANGES * KEYS; 10]);
+    });
+
+    let range = r#"{"request_range": {"key": "YQ==", "range_end": "Yg==", "limit": 5000}}"#;
+    let request = format!(r#"{{"success": [{range}, {range}]}}"#);
+    let (_, body) = ask(&cluster, "POST /v3/kv/txn", request.as_bytes());
+    let response: Value = serde_json::from_str(&body).unwrap();
+    let range = &response["responses"][1]["response_range"];
+    assert_eq!(response["succeeded"], true);
+    assert_eq!(range["count"], KEYS.to_string());
+    assert_eq!(range["kvs"].as_array().unwrap().len(), 5_000);
+    assert_eq!(range["kvs"][0]["key"], "YTA=");
+}
+
+#[test]
 fn idle_and_silent_connections_make_way() {
     let cluster = start_with_flags(["--max-connections", "4"]);
-    let idle: Vec<_> = (0..8).map(|_| get_and_stay(&cluster, "/v1/kv/name")).collect();
+    let idle: Vec<_> = (0..10).map(|_| get_and_stay(&cluster, "/v1/kv/name")).collect();
     assert!(idle.iter().all(|(_, status)| *status == 404));
     let connect = |_| TcpStream::connect(cluster.address(1)).unwrap();
     let _silent: Vec<_> = (0..300).map(connect).collect();

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `kv`, `watch`, `lease`, `cluster`, `maintenance`, `auth`, `health` | One service each |
 //! | `lock`, `election` | Two services that share a `queue` of keys |
-//! | `gateway` | JSON over HTTP, under `/v3` |
+//! | `gateway`, `json` | JSON over HTTP, under `/v3` |
 //! | `backend` | The services' access to the node |
 //! | `framing` | Bounds on the memory of messages |
 //! | `convert`, `errors` | Translation of messages and of errors |
@@ -21,6 +21,7 @@ mod errors;
 mod framing;
 mod gateway;
 mod health;
+mod json;
 mod kv;
 mod lease;
 mod lock;
@@ -32,6 +33,8 @@ pub use gateway::calls;
 
 use crate::api::Api;
 use crate::api::auth::Remote;
+use crate::api::large_replies::Turn;
+use crate::net::limits::Usage;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
@@ -113,9 +116,10 @@ where
             Ok(caller) => server(Backend { caller, ..backend }),
             Err(error) => return rejection(error),
         };
+        let is_gateway = request.extensions().get::<Usage>().is_none();
         let (request, _charge) = framing::check_request(request);
         // A generated server is always ready.
-        let Ok(response) = server.call(request).await;
+        let Ok(mut response) = server.call(request).await;
         // A call that fails before its first response has its status in the headers.
         match Status::from_header_map(response.headers()) {
             Some(status) if status.code() == Code::Unimplemented && status.message().is_empty() => {
@@ -123,6 +127,13 @@ where
             }
             Some(status) => errors::from_transport(status).into_http(),
             None => {
+                if let Some(turn) = response.extensions_mut().remove::<Turn>() {
+                    // The gateway needs the turn until it has converted the response.
+                    if is_gateway {
+                        response.extensions_mut().insert(turn.clone());
+                    }
+                    return framing::encode_large(response, turn).await;
+                }
                 let encoded = response.extensions().get().and_then(EncodedStream::take);
                 response.map(|body| encoded.unwrap_or_else(|| Body::new(body)))
             }

@@ -7,6 +7,19 @@ use raft_core::store::txn::{OpResult, TxnResult};
 /// An upper bound on the encoded size of an operation's result, without its items.
 const RESULT_BYTES: usize = 40;
 
+/// The least memory that a part of a reply takes before it is encoded, in bytes.
+const PART_BYTES_MIN: usize = 128;
+
+/// Like [`total`], but allows for small items, which take more memory than their encoding.
+pub(super) fn memory(reply: &Reply) -> usize {
+    let mut total = 0;
+    measure(reply, &mut |bytes| {
+        total += bytes.max(PART_BYTES_MIN);
+        true
+    });
+    total
+}
+
 /// The approximate size of the reply's keys, values and lists in bytes.
 pub(super) fn total(reply: &Reply) -> usize {
     let mut total = 0;

@@ -4,6 +4,7 @@
 //! The limits on requests in flight apply backpressure: at a limit, the connection is not read
 //! until responses have been sent.
 
+mod large;
 mod size;
 mod turns;
 
@@ -24,6 +25,7 @@ use crate::net::websocket::{
 use crate::transport::PEER_PATH;
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use hashbrown::HashMap;
+use hashbrown::hash_map::Entry;
 use raft_core::error::Error;
 use raft_core::request::{Request, Response};
 use raft_core::store::auth::Caller;
@@ -160,6 +162,8 @@ struct InFlight<'a> {
     is_write: bool,
     series: &'a Series,
     read_at: std::time::Instant,
+    /// Set if the reply may be large.
+    reservation: Option<large::Reservation>,
 }
 
 /// What a client has sent.
@@ -210,7 +214,10 @@ impl<'a> Connection<'a> {
             if is_quiet && self.watch.is_none() && self.subscription.is_none() {
                 self.in_use = None;
             }
-            let meter = websocket::meter(socket).filter(|it| is_quiet && it.has_large_buffers());
+            // A connection that kept its buffers while it waits for large replies would be evicted.
+            let only_waits = || self.in_flight.values().all(|it| it.reservation.is_some());
+            let meter =
+                websocket::meter(socket).filter(|it| it.has_large_buffers() && only_waits());
             let should_shrink = meter.is_some();
             if meter.is_some_and(|meter| meter.is_between_messages()) {
                 return with_send_timeout(self.send_timeout(), socket.flush()).await;
@@ -399,16 +406,23 @@ impl<'a> Connection<'a> {
                 let bytes = bytes + size::reserved_bytes(&request, self.api.node.inbox.limits());
                 let is_write = matches!(request, Request::Write { .. });
                 let (series, read_at) = (self.api.methods.websocket(&request), self.read_at);
-                if self
-                    .in_flight
-                    .insert(id, InFlight { bytes, is_write, series, read_at })
-                    .is_some()
-                {
+                let Entry::Vacant(entry) = self.in_flight.entry(id) else {
                     let reason = format!("request id {id} is already in flight; use unique ids");
                     return Err(ConnectionError::Protocol(Error::Invalid { reason }));
-                }
+                };
+                let (received, reservation) = if large::may_be_large(&request) {
+                    let (api, usage) = (self.api.clone(), self.permit.usage().clone());
+                    let caller = self.caller.clone().unwrap_or_else(|| self.remote.caller());
+                    let replies = self.replies.clone();
+                    let reservation =
+                        large::start(api, usage, caller, (id, request), replies, self.encoding);
+                    (Received::Nothing, Some(reservation))
+                } else {
+                    (Received::Request(id, request), None)
+                };
+                entry.insert(InFlight { bytes, is_write, series, read_at, reservation });
                 self.in_flight_bytes += bytes;
-                Ok(Received::Request(id, request))
+                Ok(received)
             }
             Some((Frame::Watch(WatchRequest::Acknowledge { .. } | WatchRequest::Close), _)) => {
                 Err(ConnectionError::Protocol(invalid(
@@ -461,12 +475,20 @@ impl<'a> Connection<'a> {
             if count.is_multiple_of(PAUSE_CHECK_INTERVAL) {
                 self.api.turns.pause_if_due().await;
             }
-            let Some(InFlight { bytes, is_write, series, read_at }) = self.in_flight.remove(&id)
+            let Some(InFlight { bytes, is_write, series, read_at, reservation }) =
+                self.in_flight.remove(&id)
             else {
                 continue;
             };
             measured.add(series, read_at, Outcome::of(&response));
             self.in_flight_bytes -= bytes;
+            if let Some((Some(message), charge)) = reservation.and_then(|mut it| it.try_recv().ok())
+            {
+                // Sending charges for the message again.
+                drop(charge);
+                with_send_timeout(limit, feed(socket, message)).await?;
+                continue;
+            }
             match size::within_frame(&response) {
                 None => response = Err(size::replace(response, is_write).await),
                 Some(bytes) if !is_write && !self.api.limits.has_room(bytes) => {

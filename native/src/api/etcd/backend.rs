@@ -1,7 +1,8 @@
 //! What the services share: access to the store, response headers, and the lifetime of streams.
 
 use super::{errors, framing};
-use crate::api::{Api, reply_size};
+use crate::api::Api;
+use crate::api::large_replies::{self, Admitted, Turn};
 use crate::client::{Client, ClientError, ConnectOptions, Login};
 use crate::inbox::WatchStream;
 use crate::net::limits::Usage;
@@ -19,7 +20,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::mpsc::{self, error::SendTimeoutError};
-use tokio::time::{Instant, timeout, timeout_at};
 use tonic::codegen::BoxStream;
 use tonic::{Response, Status};
 
@@ -63,6 +63,15 @@ impl<T> Outbox<T> {
     }
 }
 
+/// Responds with `message`. The `turn` of a large reply lasts until the message is encoded.
+pub(super) fn respond<T>(message: T, turn: Option<Turn>) -> Response<T> {
+    let mut response = Response::new(message);
+    if let Some(turn) = turn {
+        response.extensions_mut().insert(turn);
+    }
+    response
+}
+
 /// Whether a call has the metadata [`REQUIRE_LEADER`].
 pub(super) fn requires_leader(metadata: &HeaderMap) -> bool {
     metadata.get(REQUIRE_LEADER).is_some_and(|value| value == "true")
@@ -94,49 +103,39 @@ impl Backend {
         self.header(Revision(self.api.node.revision.load(Ordering::Relaxed)))
     }
 
-    /// Reads the store. If there is no room for the response, drops it, waits and reads again.
+    /// Executes a read whose reply is small.
     pub(super) async fn read(&self, read: Read, consistency: Consistency) -> Result<Reply, Status> {
-        let Api { handle, limits, node, .. } = &*self.api;
-        let deadline = Instant::now() + node.inbox.timing().request_timeout;
-        loop {
-            let reply = handle
-                .read(&self.caller, read.clone(), consistency)
-                .await
-                .map_err(errors::status)?;
-            let (bytes, bytes_max) =
-                (reply_size::total(&reply), limits.capacity().buffer_bytes_max);
-            if bytes > bytes_max {
-                let error = Error::TooLarge { limit: bytes_max as u64, actual: bytes as u64 };
-                return Err(Status::resource_exhausted(error.to_string()));
-            }
-            if limits.has_room(bytes) {
-                return Ok(reply);
-            }
-            drop(reply);
-            if timeout_at(deadline, limits.wait_for_room(bytes)).await.is_err() {
-                return Err(errors::status(Error::Overloaded { retry_after_ms: 1_000 }));
-            }
-        }
+        Ok(self.try_read(read, consistency).await.map_err(|error| self.read_status(error))?.0)
     }
 
+    /// Executes a read whose reply may be [large](large_replies).
+    pub(super) async fn try_read(
+        &self,
+        read: Read,
+        consistency: Consistency,
+    ) -> Result<Admitted, Error> {
+        let call = |read| self.api.handle.read(&self.caller, read, consistency);
+        large_replies::read(&self.api, read, call).await
+    }
+
+    /// Translates the error of a read. etcd's error for a large request does not fit a large reply.
+    pub(super) fn read_status(&self, error: Error) -> Status {
+        let bytes_max = self.api.limits.capacity().buffer_bytes_max as u64;
+        if matches!(error, Error::TooLarge { limit, .. } if limit == bytes_max) {
+            return Status::resource_exhausted(error.to_string());
+        }
+        errors::status(error)
+    }
+
+    /// Executes a write whose reply is small.
     pub(super) async fn write(&self, write: Write) -> Result<Reply, Status> {
-        self.try_write(write).await.map_err(errors::status)
+        Ok(self.try_write(write).await.map_err(errors::status)?.0)
     }
 
-    /// Executes a write, and waits until there is room for the response.
-    pub(super) async fn try_write(&self, write: Write) -> request::Response {
-        let Api { handle, limits, node, .. } = &*self.api;
-        let reply = handle.write(&self.caller, write).await?;
-        if let Reply::Txn(TxnResult { revision, succeeded, .. }) = reply {
-            let (bytes, patience) =
-                (reply_size::total(&reply), node.inbox.timing().request_timeout);
-            if bytes > limits.capacity().buffer_bytes_max
-                || timeout(patience, limits.wait_for_room(bytes)).await.is_err()
-            {
-                return Err(Error::ResultOmitted { revision, succeeded });
-            }
-        }
-        Ok(reply)
+    /// Executes a write whose reply may be [large](large_replies).
+    pub(super) async fn try_write(&self, write: Write) -> Result<Admitted, Error> {
+        let call = |write| self.api.handle.write(&self.caller, write);
+        large_replies::write(&self.api, write, call).await
     }
 
     pub(super) async fn read_range(
@@ -156,13 +155,22 @@ impl Backend {
         txn: Txn,
         consistency: Consistency,
     ) -> Result<TxnResult, Status> {
-        let reply = if txn.is_read_only() {
-            self.read(Read::Txn(txn), consistency).await?
+        Ok(self.execute_large(txn, consistency).await?.0)
+    }
+
+    /// Like [`Backend::execute`], for a result that may be [large](large_replies).
+    pub(super) async fn execute_large(
+        &self,
+        txn: Txn,
+        consistency: Consistency,
+    ) -> Result<(TxnResult, Option<Turn>), Status> {
+        let (reply, turn) = if txn.is_read_only() {
+            self.try_read(Read::Txn(txn), consistency).await.map_err(|it| self.read_status(it))?
         } else {
-            self.write(Write::Txn(txn)).await?
+            self.try_write(Write::Txn(txn)).await.map_err(errors::status)?
         };
         let Reply::Txn(result) = reply else { return Err(errors::unexpected_reply()) };
-        Ok(result)
+        Ok((result, turn))
     }
 
     pub(super) async fn open_watch_stream(&self) -> WatchStream {

@@ -23,8 +23,11 @@ pub(super) fn copied(bytes: &[u8]) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }
 
-/// Puts the store's bytes into a response without copying them.
+/// Puts the store's bytes into a response. Short ones are copied, which takes less memory.
 pub(super) fn shared(bytes: Bytes) -> prost::bytes::Bytes {
+    if bytes.len() <= size_of::<Bytes>() {
+        return prost::bytes::Bytes::copy_from_slice(&bytes);
+    }
     prost::bytes::Bytes::from_owner(bytes)
 }
 

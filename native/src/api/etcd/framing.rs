@@ -5,12 +5,14 @@
 //! through [`check_request`] first, and response streams are encoded by [`encode_stream`].
 
 use super::errors;
+use crate::api::large_replies::Turn;
 use crate::net::limits::{Charge, ConnectionLimits, Usage};
 use axum::body::{Body, BodyDataStream, Bytes};
 use axum::extract::Request;
 use axum::http::HeaderMap;
-use futures_util::{StreamExt as _, stream};
-use http_body_util::StreamBody;
+use axum::response::Response;
+use futures_util::{FutureExt as _, StreamExt as _, stream};
+use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use raft_core::error::Error;
@@ -18,6 +20,7 @@ use raft_core::store::txn::ELEMENTS_MAX;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
 use tonic::Status;
 
 /// The largest gRPC message that a client may send, as in etcd.
@@ -134,6 +137,21 @@ fn fields(mut message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
             skip_field(kind, number, &mut message, DecodeContext::default()).ok()?;
         }
     })
+}
+
+/// Encodes a large unary response off the HTTP threads, and without waiting for the client.
+pub(super) async fn encode_large(response: Response<tonic::body::Body>, turn: Turn) -> Response {
+    let (head, body) = response.into_parts();
+    let encoding = spawn_blocking(move || {
+        let _turn = turn;
+        // The body has its only message already, so it is never pending.
+        body.collect().now_or_never()
+    });
+    match encoding.await {
+        Ok(Some(Ok(encoded))) => Response::from_parts(head, Body::new(encoded)),
+        Ok(Some(Err(status))) => status.into_http(),
+        Ok(None) | Err(_) => errors::unexpected_reply().into_http(),
+    }
 }
 
 /// A response extension with the body to send instead of tonic's.

@@ -6,21 +6,21 @@
 use super::backend::REQUIRE_LEADER;
 use super::errors;
 use super::framing::MESSAGE_BYTES_MAX;
+use super::json::convert;
 use crate::api::auth::{Remote, TOKEN_HEADER};
 use crate::net::limits::Usage;
 use axum::Router;
-use axum::body::{Body, to_bytes};
+use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use axum::routing::post;
-use futures_util::{StreamExt as _, stream};
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use prost::Message as _;
-use prost_reflect::{
-    DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor, MethodDescriptor,
-    SerializeOptions,
-};
+use prost::bytes::Buf as _;
+use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, MethodDescriptor};
 use serde_json::json;
 use std::convert::Infallible;
 use std::sync::LazyLock;
@@ -29,7 +29,7 @@ use tokio::time::timeout;
 use tonic::client::Grpc;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::metadata::MetadataValue;
-use tonic::{Code, Status, Streaming};
+use tonic::{Code, Status};
 
 /// The largest request body. It fits the largest message in base64.
 const BODY_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
@@ -184,7 +184,7 @@ async fn call(
     services: Router,
     method: &MethodDescriptor,
     request: Request,
-) -> Result<(Option<String>, Streaming<String>), Status> {
+) -> Result<(Option<String>, BoxStream<'static, Result<String, Status>>), Status> {
     let (head, body) = request.into_parts();
     let body = match timeout(BODY_TIMEOUT, to_bytes(body, BODY_BYTES_MAX)).await {
         Ok(Ok(body)) => body,
@@ -212,13 +212,16 @@ async fn call(
     request.extensions_mut().insert(Remote::of(&head.extensions).clone());
     let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
     let path = path.parse().expect("the names of services and methods are valid in a path");
-    let capacity = head.extensions.get().map(|usage: &Usage| usage.limits().capacity());
+    let usage = head.extensions.get::<Usage>().cloned();
+    let capacity = usage.as_ref().map(|usage| usage.limits().capacity());
     let bytes_max = capacity.map_or(usize::MAX, |it| it.buffer_bytes_max / RESPONSE_COPIES);
     // A router is always ready.
     let mut client = Grpc::new(services).max_decoding_message_size(bytes_max);
-    let response = client.streaming(request, path, JsonCodec(method.output())).await?;
-    let mut responses = response.into_inner();
-    Ok((responses.message().await?, responses))
+    let mut response = client.streaming(request, path, BytesCodec).await?;
+    let (mut turn, output) = (response.extensions_mut().remove(), method.output());
+    let to_json = move |message| convert(output.clone(), message, usage.clone(), turn.take());
+    let mut responses = response.into_inner().and_then(to_json).boxed();
+    Ok((responses.try_next().await?, responses))
 }
 
 /// Converts the JSON objects in `body` to protobuf. Only a streaming method reads more than one.
@@ -241,13 +244,13 @@ fn parse(method: &MethodDescriptor, body: &[u8]) -> Result<Vec<Vec<u8>>, Status>
     Ok(messages)
 }
 
-/// Sends encoded messages as they are, and converts responses of the given type to JSON.
+/// Passes encoded messages on as they are.
 #[derive(Clone)]
-struct JsonCodec(MessageDescriptor);
+struct BytesCodec;
 
-impl Codec for JsonCodec {
+impl Codec for BytesCodec {
     type Encode = Vec<u8>;
-    type Decode = String;
+    type Decode = Bytes;
     type Encoder = Self;
     type Decoder = Self;
 
@@ -260,7 +263,7 @@ impl Codec for JsonCodec {
     }
 }
 
-impl Encoder for JsonCodec {
+impl Encoder for BytesCodec {
     type Item = Vec<u8>;
     type Error = Status;
 
@@ -270,21 +273,13 @@ impl Encoder for JsonCodec {
     }
 }
 
-impl Decoder for JsonCodec {
-    type Item = String;
+impl Decoder for BytesCodec {
+    type Item = Bytes;
     type Error = Status;
 
-    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<String>, Status> {
-        let message = DynamicMessage::decode(self.0.clone(), buffer).map_err(internal)?;
-        let options = SerializeOptions::new().use_proto_field_name(true);
-        let mut json = serde_json::Serializer::new(Vec::new());
-        message.serialize_with_options(&mut json, &options).map_err(internal)?;
-        String::from_utf8(json.into_inner()).map(Some).map_err(internal)
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
     }
-}
-
-fn internal(error: impl ToString) -> Status {
-    Status::internal(error.to_string())
 }
 
 /// Builds of etcd differ in where they put the text of an error, so it is in both places.
@@ -295,7 +290,10 @@ fn error_json(status: &Status) -> String {
 
 fn stream_line(response: Result<String, Status>) -> String {
     match response {
-        Ok(json) => format!("{{\"result\":{json}}}\n"),
+        Ok(mut json) => {
+            json.insert_str(0, "{\"result\":");
+            json + "}\n"
+        }
         Err(status) => {
             let (code, http) = (i32::from(status.code()), http_status(status.code()));
             // etcd 3.6 has `code`, and 3.5 has the three fields after it.

@@ -1,7 +1,8 @@
 //! The KV service.
 
-use super::backend::{Answer, Backend};
+use super::backend::{Answer, Backend, respond};
 use super::{convert, errors};
+use crate::api::large_replies::Turn;
 use raft_core::error::Error;
 use raft_core::request::{Consistency, Reply};
 use raft_core::store::command::{Condition, Read, Write};
@@ -17,8 +18,11 @@ impl Kv for Backend {
     async fn range(&self, request: Request<pb::RangeRequest>) -> Answer<pb::RangeResponse> {
         let request = request.into_inner();
         let range = convert::range(&request)?;
-        let result = self.read_range(range, consistency(request.serializable)).await?;
-        Ok(Response::new(convert::range_response(self.header(result.revision), result)))
+        let read = self.try_read(Read::Range(range), consistency(request.serializable)).await;
+        let (Reply::Range(result), turn) = read.map_err(|error| self.read_status(error))? else {
+            return Err(errors::unexpected_reply());
+        };
+        Ok(respond(convert::range_response(self.header(result.revision), result), turn))
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Answer<pb::PutResponse> {
@@ -32,7 +36,8 @@ impl Kv for Backend {
             }
             (result, _) => result,
         };
-        let Some(OpResult::Put { revision, previous }) = result.map_err(errors::status)? else {
+        let (Some(OpResult::Put { revision, previous }), _) = result.map_err(errors::status)?
+        else {
             return Err(errors::unexpected_reply());
         };
         let prev_kv = previous.map(convert::key_value);
@@ -44,19 +49,20 @@ impl Kv for Backend {
         request: Request<pb::DeleteRangeRequest>,
     ) -> Answer<pb::DeleteRangeResponse> {
         let delete = convert::delete(&request.into_inner())?;
-        let result = self.write_one(Op::Delete(delete)).await.map_err(errors::status)?;
+        let (result, turn) = self.write_one(Op::Delete(delete)).await.map_err(errors::status)?;
         let Some(OpResult::Delete { revision, deleted, previous }) = result else {
             return Err(errors::unexpected_reply());
         };
-        Ok(Response::new(convert::delete_response(self.header(revision), deleted, previous)))
+        Ok(respond(convert::delete_response(self.header(revision), deleted, previous), turn))
     }
 
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Answer<pb::TxnResponse> {
         let request = request.into_inner();
         let is_compacted = self.api.node.compact_revision.load(Ordering::Relaxed) > 0;
         let txn = convert::txn(&request, is_compacted)?;
-        let result = self.execute(txn, consistency(is_serializable(&request))).await?;
-        Ok(Response::new(convert::txn_response(self.header(result.revision), result)))
+        let (result, turn) =
+            self.execute_large(txn, consistency(is_serializable(&request))).await?;
+        Ok(respond(convert::txn_response(self.header(result.revision), result), turn))
     }
 
     async fn compact(
@@ -74,7 +80,7 @@ impl Kv for Backend {
 impl Backend {
     /// Executes one put or delete, in the store's compact form if it has one. Returns `None` for
     /// an unexpected reply.
-    async fn write_one(&self, op: Op) -> Result<Option<OpResult>, Error> {
+    async fn write_one(&self, op: Op) -> Result<(Option<OpResult>, Option<Turn>), Error> {
         let (is_put, condition) = (matches!(op, Op::Put(_)), Condition::Any);
         let write = match op {
             Op::Put(Put {
@@ -89,7 +95,8 @@ impl Backend {
             }
             op => Write::Txn(op.into()),
         };
-        Ok(match self.try_write(write).await? {
+        let (reply, turn) = self.try_write(write).await?;
+        let result = match reply {
             Reply::Written { revision, .. } if is_put => {
                 Some(OpResult::Put { revision, previous: None })
             }
@@ -98,7 +105,8 @@ impl Backend {
             }
             Reply::Txn(mut result) => result.results.pop(),
             _ => None,
-        })
+        };
+        Ok((result, turn))
     }
 }
 

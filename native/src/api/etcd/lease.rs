@@ -1,6 +1,6 @@
 //! The Lease service.
 
-use super::backend::{Answer, Backend};
+use super::backend::{Answer, Backend, respond};
 use super::{convert, errors};
 use futures_util::StreamExt as _;
 use raft_core::error::Error;
@@ -65,34 +65,38 @@ impl Lease for Backend {
     ) -> Answer<pb::LeaseTimeToLiveResponse> {
         let pb::LeaseTimeToLiveRequest { id, keys } = request.into_inner();
         let read = Read::Lease { id: convert::lease_id(id), keys };
-        Ok(Response::new(
-            match self.api.handle.read(&self.caller, read, Consistency::Linearizable).await {
-                Ok(Reply::Lease(lease)) => pb::LeaseTimeToLiveResponse {
+        match self.try_read(read, Consistency::Linearizable).await {
+            Ok((Reply::Lease(lease), turn)) => {
+                let response = pb::LeaseTimeToLiveResponse {
                     header: self.header(lease.revision),
                     id,
                     ttl: lease.remaining.cast_signed(),
                     granted_ttl: lease.ttl.cast_signed(),
                     keys: lease.keys.into_iter().map(convert::shared).collect(),
-                },
-                Err(Error::LeaseNotFound) => {
-                    let header = self.current_header();
-                    pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() }
-                }
-                Ok(_) => return Err(errors::unexpected_reply()),
-                Err(error) => return Err(errors::status(error)),
-            },
-        ))
+                };
+                Ok(respond(response, turn))
+            }
+            Err(Error::LeaseNotFound) => Ok(Response::new(pb::LeaseTimeToLiveResponse {
+                header: self.current_header(),
+                id,
+                ttl: -1,
+                ..Default::default()
+            })),
+            Ok(_) => Err(errors::unexpected_reply()),
+            Err(error) => Err(self.read_status(error)),
+        }
     }
 
     async fn lease_leases(
         &self,
         _: Request<pb::LeaseLeasesRequest>,
     ) -> Answer<pb::LeaseLeasesResponse> {
-        let Reply::Leases(list) = self.read(Read::Leases, Consistency::Linearizable).await? else {
+        let read = self.try_read(Read::Leases, Consistency::Linearizable).await;
+        let (Reply::Leases(list), turn) = read.map_err(|error| self.read_status(error))? else {
             return Err(errors::unexpected_reply());
         };
         let leases = list.ids.iter().map(|id| pb::LeaseStatus { id: id.0.cast_signed() }).collect();
-        Ok(Response::new(pb::LeaseLeasesResponse { header: self.header(list.revision), leases }))
+        Ok(respond(pb::LeaseLeasesResponse { header: self.header(list.revision), leases }, turn))
     }
 }
 
