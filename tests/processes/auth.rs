@@ -309,6 +309,49 @@ fn try_cli(cluster: &Cluster) {
 }
 
 #[test]
+fn large_request_without_a_log_in_is_refused_before_it_is_decoded() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    enable(&mut cluster);
+    let address = cluster.address(1);
+    // Decoding this would give another error on every API.
+    let garbage = "?".repeat(100_000);
+    for line in ["POST /v3/watch", "POST /v3/kv/txn", "PUT /v1/kv/ann/x"] {
+        let (status, body) = http(address, line, Some("expired"), &garbage);
+        assert_eq!(status, 401, "{line}: {body}");
+    }
+    assert_eq!(http(address, "PUT /v1/kv/ann/x", Some(ANN_BASIC), &garbage).0, 200);
+    block_on(async {
+        let mut socket = connect_client(address).await;
+        socket.send(Message::text(garbage.clone())).await.unwrap();
+        let goodbye = Frame::Goodbye(AuthError::LoginRequired.into());
+        assert_eq!(next_frame(&mut socket).await.expect("the node responds"), goodbye);
+
+        let login = pb::AuthenticateRequest { name: "ann".into(), password: garbage };
+        let channel = Channel::from_shared(format!("http://{address}")).unwrap().connect().await;
+        let refusal = pb::auth_client::AuthClient::new(channel.unwrap())
+            .authenticate(login)
+            .await
+            .unwrap_err();
+        assert_eq!(refusal.message(), "etcdserver: user name is empty");
+    });
+}
+
+#[test]
+fn silent_stream_without_a_log_in_is_ended() {
+    let mut cluster = Cluster::start_with_size(1, 0);
+    enable(&mut cluster);
+    block_on(async {
+        let url = format!("http://{}", cluster.address(1));
+        let channel = Channel::from_shared(url).unwrap().connect().await.unwrap();
+        let mut client = pb::watch_client::WatchClient::new(channel);
+        let silence = stream::pending::<pb::WatchRequest>();
+        let mut responses = client.watch(silence).await.unwrap().into_inner();
+        let end = timeout(WAIT_TIMEOUT, responses.message()).await.unwrap().unwrap_err();
+        assert_eq!(end.message(), "etcdserver: user name is empty");
+    });
+}
+
+#[test]
 fn watch_ends_with_its_permission_and_a_client_logs_in_again() {
     let mut cluster = Cluster::start_with_size(1, 0);
     let watch = |key: &str| Watch::new(KeyRange::Key(key.into()));

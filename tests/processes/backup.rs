@@ -226,6 +226,7 @@ fn survivor_without_a_quorum_is_exported_unchanged() {
     assert_eq!(parse(&offline(&["inspect", text(&dir), "--json"]))["keys"], 1);
     let identity = dir.join("identity");
     assert_fails(&offline(&["export", "--data-dir", text(&dir), text(&identity)]), 2, "inside");
+    assert_fails(&offline(&export), 2, "already exists");
     assert!(contents(&dir) == before);
     assert_eq!(items(&restored(1, &file)), expected);
 }

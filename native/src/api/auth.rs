@@ -26,6 +26,10 @@ use token::{Claims, Tokens};
 /// The header in which etcd's gRPC clients send their token. Others use `Authorization`.
 pub const TOKEN_HEADER: &str = "token";
 
+/// The most bytes that a caller without a log-in may send in one call or WebSocket message. A
+/// log-in fits. More is answered with the error that asks for a log-in, and is not decoded.
+pub const ANONYMOUS_BYTES_MAX: usize = 8 << 10;
+
 /// A read that costs nothing but its consistency.
 const PROBE: Read = Read::Auth(AuthQuery::Status);
 
@@ -41,6 +45,10 @@ pub struct Remote {
     /// Whether the client has no certificate, at a node that serves only clients with one or with a
     /// log-in.
     pub must_log_in: bool,
+    /// The result of [`Authenticator::identify`] for this request, if the server has it already.
+    pub identity: Option<Result<Caller, Error>>,
+    /// The error that asks for a log-in, if this request is limited to [`ANONYMOUS_BYTES_MAX`].
+    pub login_error: Option<Error>,
 }
 
 impl Remote {
@@ -51,6 +59,8 @@ impl Remote {
             certificate_name: None,
             is_server: false,
             must_log_in: false,
+            identity: None,
+            login_error: None,
         };
         extensions.get().unwrap_or(&UNKNOWN)
     }
@@ -97,6 +107,9 @@ impl Authenticator {
     /// As [`Authenticator::log_in`], if the request has Basic credentials (RFC 7617). That
     /// of a linearizable read, if its token is newer than this node's state.
     pub async fn identify(&self, headers: &HeaderMap, remote: &Remote) -> Result<Caller, Error> {
+        if let Some(identity) = &remote.identity {
+            return identity.clone();
+        }
         let (user, password) = match credentials(headers) {
             None => return Ok(self.identify_connection(remote).await),
             Some(Credentials::Token(token)) => {

@@ -107,8 +107,9 @@ where
             return errors::no_leader().into_http();
         }
         let remote = Remote::of(request.extensions());
+        // The health service needs no log-in, and reads no keys.
         let caller = if S::NAME == HealthServer::<Backend>::NAME {
-            Ok(remote.caller())
+            Ok(Caller::Node)
         } else {
             backend.api.auth.identify(request.headers(), remote).await
         };

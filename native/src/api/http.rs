@@ -8,7 +8,7 @@ pub mod query;
 pub mod response;
 mod watch;
 
-pub use body::discard_request;
+pub use body::{discard_request, read_request};
 
 use crate::api::auth::{self, Remote};
 use crate::api::{Api, monitoring, page};
@@ -16,7 +16,6 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
 use axum::routing::{MethodRouter, any, get};
-use body::read_request;
 use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode, Uri};

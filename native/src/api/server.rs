@@ -22,10 +22,11 @@ use crate::transport::{PEER_PATH, accept};
 use axum::Router;
 use axum::body::Body;
 use body::ChargedBody;
+use futures_util::FutureExt as _;
 use hyper::body::{Body as _, Incoming, SizeHint};
 use hyper::header::{self, HeaderValue};
 use hyper::service::service_fn;
-use hyper::{Method, Request, StatusCode, Version};
+use hyper::{HeaderMap, Method, Request, StatusCode, Version};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use raft_core::error::Error;
@@ -288,6 +289,13 @@ async fn pending_unless(condition: bool) {
     }
 }
 
+/// Whether a request can take long or have a large body, so that its limits depend on its caller.
+/// The others include the health probes, which must not wait for a check of credentials.
+fn needs_caller(path: &str, is_grpc: bool) -> bool {
+    is_grpc && path != "/grpc.health.v1.Health/Check"
+        || ["/v1/kv/", "/v1/watch/", "/v3/", "/v3beta/"].iter().any(|it| path.starts_with(it))
+}
+
 impl Connection {
     /// Handles one request, and adds the common headers.
     async fn handle(
@@ -298,15 +306,23 @@ impl Connection {
         let (is_http2, is_grpc) = (request.version() == Version::HTTP_2, http::is_grpc(&request));
         let timer = self.shared.api.methods.start(&request);
         let mut request = request.map(Body::new);
-        request.extensions_mut().insert(self.remote.clone());
         let usage = self.permit.usage().clone();
         request.extensions_mut().insert(usage.clone());
         let (admitted, size) = (self.admit(&request), request.body().size_hint());
-        if size.exact().is_none() && !is_grpc {
+        let needs_caller = admitted.is_ok() && needs_caller(request.uri().path(), is_grpc);
+        let remote = self.identify(needs_caller.then(|| request.headers())).await;
+        let is_anonymous = remote.login_error.is_some();
+        request.extensions_mut().insert(remote);
+        if size.exact().is_none() && !is_grpc && !is_anonymous {
             request = request.map(|body| body::charge_when_large(body, usage.clone()));
         }
         let reserved = async {
             admitted?;
+            if is_anonymous {
+                // The routes read too little of such a request to charge for it.
+                return Ok((usage.start_anonymous(), Charge::default()));
+            }
+            usage.set_logged_in();
             self.reserve(size, is_grpc, is_http2).await
         };
         let (in_use, _charge, admitted) = match reserved.await {
@@ -355,6 +371,27 @@ impl Connection {
         headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
         headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
         Ok(response)
+    }
+
+    /// Describes the sender of a request with these `headers`. Without them, only the connection's
+    /// certificate counts.
+    async fn identify(&self, headers: Option<&HeaderMap>) -> Remote {
+        let (auth, mut remote) = (&self.shared.api.auth, self.remote.clone());
+        if let Some(headers) = headers {
+            let mut identifying = pin!(auth.identify(headers, &self.remote));
+            // Credentials that this node knows to be valid need no waiting.
+            remote.identity = identifying.as_mut().now_or_never();
+            if remote.identity.is_none() {
+                let _in_use = self.permit.usage().start_anonymous();
+                remote.identity = Some(identifying.await);
+            }
+        }
+        remote.login_error = match &remote.identity {
+            Some(Ok(caller)) => auth.require_login(caller).err(),
+            Some(Err(error)) => Some(error.clone()),
+            None => auth.require_login(&remote.caller()).err(),
+        };
+        remote
     }
 
     /// Checks the client's certificate, the request's host and origin, and the limit on clients.

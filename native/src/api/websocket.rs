@@ -10,7 +10,7 @@ mod turns;
 
 pub use turns::Turns;
 
-use crate::api::auth::Remote;
+use crate::api::auth::{ANONYMOUS_BYTES_MAX, Remote};
 use crate::api::methods::Batch;
 use crate::api::monitoring::{self, Query};
 use crate::api::observers::{Subscription, next_report};
@@ -281,7 +281,7 @@ impl<'a> Connection<'a> {
         let mut requests = Vec::with_capacity(BATCH_CAPACITY);
         let (mut query, mut login, mut wants_backup) = (None, None, false);
         if self.caller.is_none() {
-            self.caller = Some(self.api.auth.identify_connection(self.remote).await);
+            self.set_caller(self.api.auth.identify_connection(self.remote).await);
         }
         self.read_at = std::time::Instant::now();
         let mut bytes = 0;
@@ -367,9 +367,16 @@ impl<'a> Connection<'a> {
         if let Some(watch) = &mut self.watch {
             watch.caller = caller.clone();
         }
-        self.caller = Some(caller);
+        self.set_caller(caller);
         let message = websocket::encode(&Frame::LoggedIn(result), self.encoding);
         with_send_timeout(self.send_timeout(), socket.send(message)).await
+    }
+
+    fn set_caller(&mut self, caller: Caller) {
+        if self.api.auth.require_login(&caller).is_ok() {
+            self.permit.usage().set_logged_in();
+        }
+        self.caller = Some(caller);
     }
 
     fn caller(&self) -> Caller {
@@ -387,6 +394,10 @@ impl<'a> Connection<'a> {
         received: Option<Result<Message, tungstenite::Error>>,
     ) -> Result<Received, ConnectionError> {
         let bytes = message_bytes(&received);
+        // Decoding runs on the driver's thread, so a large message needs a log-in first.
+        if bytes > ANONYMOUS_BYTES_MAX && !self.permit.usage().has_logged_in() {
+            self.require_login()?;
+        }
         let frame = websocket::decode(received)?;
         if frame.is_some() && self.in_use.is_none() {
             self.in_use = Some(self.permit.usage().start());

@@ -8,9 +8,16 @@ use super::output::{Output, print};
 use super::status::ClusterStatus;
 use crate::client::ConnectOptions;
 use checks::{Finding, Level};
+use raft_core::id::NodeId;
+use raft_core::request::Status;
+use raft_core::telemetry::bundle::NodeReport;
 use serde_json::json;
 use std::io::Write as _;
 use std::time::Duration;
+use tokio::time::sleep;
+
+/// How long a node may take to apply the entries that it knows to be committed.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -33,7 +40,15 @@ pub(super) async fn run(
         return Err(denial.into());
     }
     let (outage, divergence) = (cluster.outage(), cluster.divergence());
-    let findings = checks::run(&checks::Cluster { most_recent, nodes, outage, divergence });
+    let mut stalled = Vec::new();
+    let statuses = || nodes.iter().filter_map(|report| report.status.as_ref());
+    if statuses().any(|status| status.applied_index < status.commit_index) {
+        sleep(APPLY_TIMEOUT).await;
+        let later = ClusterStatus::fetch(addresses, options, timeout).await?;
+        stalled.extend(later.reports().filter_map(|report| find_stalled(&report, statuses())));
+    }
+    let findings =
+        checks::run(&checks::Cluster { most_recent, nodes, stalled, outage, divergence });
     let has_failed = findings.iter().any(|(_, finding)| finding.level == Level::Fail);
     if output.json {
         let checks = findings.iter().map(|(check, Finding { level, found, advice })| {
@@ -50,4 +65,13 @@ pub(super) async fn run(
         })?;
     }
     if has_failed { Err(CliError::Exit(1)) } else { Ok(()) }
+}
+
+/// The node of `report`, if it has still not applied what it had committed `earlier`.
+fn find_stalled<'a>(
+    report: &NodeReport,
+    mut earlier: impl Iterator<Item = &'a Status>,
+) -> Option<NodeId> {
+    let applied = report.status.as_ref()?.applied_index;
+    earlier.any(|it| it.node == report.node && applied < it.commit_index).then_some(report.node)
 }

@@ -3,18 +3,20 @@
 //!
 //! Every connection holds a [`ConnectionPermit`]. It starts as *pending*, because clients and peers
 //! share one port. Its first request then admits it as a client or a peer. If all client slots are
-//! taken, it takes the slot of an idle client, or of the address that has the most. Otherwise it
-//! stays pending, and is served for a few seconds only.
+//! taken, it takes the slot of a client that has not logged in, of an idle one, or of the address
+//! that has the most. Otherwise it stays pending, and is served for a few seconds only.
 //!
 //! The node never stops accepting. Some slots are reserved for pending connections, and once those
 //! are taken too, a new connection replaces a pending one.
 
+mod anonymous;
 mod buffers;
 
 pub use buffers::{Charge, UNCHARGED_BYTES_MAX};
 
 use crate::descriptors;
 use crate::throttle::Throttle;
+use anonymous::AnonymousCalls;
 use buffers::Buffers;
 use hashbrown::HashMap;
 use raft_core::request::Resources;
@@ -40,7 +42,8 @@ const STREAMS_GUARANTEED: usize = 4;
 pub struct Capacity {
     /// Maximum number of client connections. The limit on open files may lower it.
     pub clients_max: usize,
-    /// Maximum number of HTTP requests and gRPC calls in flight.
+    /// Maximum number of HTTP requests and gRPC calls in flight. Callers that have not logged in
+    /// share half as many again.
     pub streams_max: usize,
     /// Maximum bytes of large requests being received and large responses being sent.
     pub buffer_bytes_max: usize,
@@ -73,6 +76,7 @@ struct Table {
     next_id: u64,
     pending: Pool,
     clients: Pool,
+    anonymous: AnonymousCalls,
 }
 
 #[derive(Debug, Default)]
@@ -89,6 +93,8 @@ struct Activity {
     accepted_at: Instant,
     is_client: AtomicBool,
     is_peer: AtomicBool,
+    has_anonymous_calls: AtomicBool,
+    has_logged_in: AtomicBool,
     /// The number of [`InUse`] guards.
     uses: AtomicUsize,
     /// The connection's age in milliseconds when it was last used.
@@ -139,11 +145,13 @@ impl Pool {
         self.evict(|pool, it| Some((pool.count(it.source), it.uses.load(Relaxed) == 0)))
     }
 
-    /// Evicts the client that has been idle longest. Failing that, evicts one of the address that
-    /// has the most, if that leaves it with no fewer than `source`.
+    /// Evicts the oldest client that has had time to log in and has not, or else the one that has
+    /// been idle longest. Failing that, evicts one of the address that has the most,
+    /// if that leaves it with no fewer than `source`.
     fn make_room_for(&mut self, source: IpAddr) -> bool {
         let (now, share) = (Instant::now(), self.count(source) + 1);
-        self.evict(|_, it| Some(it.idle_time(now)).filter(|idle| *idle >= IDLE_MIN))
+        self.evict(|_, it| (it.is_anonymous() && now - it.accepted_at >= IDLE_MIN).then_some(()))
+            || self.evict(|_, it| Some(it.idle_time(now)).filter(|idle| *idle >= IDLE_MIN))
             || (self.count_by_source.values().any(|count| *count > share) && self.evict_any())
     }
 }
@@ -207,6 +215,8 @@ impl ConnectionLimits {
             accepted_at: Instant::now(),
             is_client: AtomicBool::new(false),
             is_peer: AtomicBool::new(false),
+            has_anonymous_calls: AtomicBool::new(false),
+            has_logged_in: AtomicBool::new(false),
             uses: AtomicUsize::new(0),
             used_at_ms: AtomicU64::new(0),
             evicted: SetOnce::new(),
@@ -340,7 +350,7 @@ impl Usage {
     /// Keeps the connection from counting as idle until the guard is dropped.
     pub fn start(&self) -> InUse {
         self.activity.uses.fetch_add(1, Relaxed);
-        InUse { usage: self.clone(), is_stream: false }
+        InUse { usage: self.clone(), is_stream: false, anonymous_id: None }
     }
 
     /// Like [`Usage::start`], for an HTTP request or gRPC call. Returns `None` if the connection
@@ -386,6 +396,8 @@ impl Usage {
 pub struct InUse {
     usage: Usage,
     is_stream: bool,
+    /// Set for a call in the pool of [`anonymous`] calls.
+    anonymous_id: Option<u64>,
 }
 
 impl Drop for InUse {
@@ -395,6 +407,9 @@ impl Drop for InUse {
         activity.uses.fetch_sub(1, Relaxed);
         if self.is_stream {
             limits.streams.fetch_sub(1, Relaxed);
+        }
+        if let Some(id) = self.anonymous_id {
+            self.usage.end_anonymous(id);
         }
     }
 }

@@ -45,7 +45,7 @@ pub enum Command {
         /// The node's data directory
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
-        /// The backup file to write
+        /// The backup file to write, which must not exist
         file: PathBuf,
         /// Print the result as JSON
         #[arg(long)]
@@ -128,6 +128,13 @@ fn export(data_dir: &Path, file: &Path, progress: &Progress) -> Result<Report, S
     if export::is_inside(file, data_dir) {
         return Err(StartupError::usage(format!(
             "{} is inside the data directory; write the backup elsewhere",
+            file.display()
+        )));
+    }
+    // The file may be the only backup of a cluster that is lost.
+    if file.symlink_metadata().is_ok() {
+        return Err(StartupError::usage(format!(
+            "{} already exists; choose another name, or move that file away",
             file.display()
         )));
     }

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::mpsc::{self, error::SendTimeoutError};
+use tokio::time::sleep;
 use tonic::codegen::BoxStream;
 use tonic::{Response, Status};
 
@@ -34,6 +35,10 @@ const STALL_DELAY: Duration = Duration::from_millis(100);
 
 /// What a stalled stream is charged, in bytes, for its queued responses and its unread requests.
 const STALLED_BYTES: usize = 1 << 20;
+
+/// How long a stream without a log-in stays open. It is not refused at once, because etcd's clients
+/// expect the refusal of each watch within the stream, and log in again when they see it.
+const ANONYMOUS_STREAM_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result of a gRPC method.
 pub(super) type Answer<T> = Result<Response<T>, Status>;
@@ -230,6 +235,15 @@ impl Backend {
         }
     }
 
+    /// Fails after [`ANONYMOUS_STREAM_TIMEOUT`] if the caller has no log-in during that time.
+    async fn check_login(&self) -> Result<(), Error> {
+        if self.api.auth.require_login(&self.caller).is_err() {
+            sleep(ANONYMOUS_STREAM_TIMEOUT).await;
+            self.api.auth.require_login(&self.caller)?;
+        }
+        Ok(())
+    }
+
     /// Answers `request` with the responses of `produce`, which runs until it returns, the client
     /// goes away, or the call is [interrupted](Self::interrupted).
     ///
@@ -253,6 +267,7 @@ impl Backend {
             let result = tokio::select! {
                 result = producing => result.map_err(errors::from_transport),
                 status = backend.interrupted(requires_leader) => Err(status),
+                Err(error) = backend.check_login() => Err(errors::status(error)),
                 () = sender.closed() => Ok(()),
             };
             if let Err(status) = result {

@@ -5,6 +5,7 @@
 //! through [`check_request`] first, and response streams are encoded by [`encode_stream`].
 
 use super::errors;
+use crate::api::auth::{ANONYMOUS_BYTES_MAX, Remote};
 use crate::api::large_replies::Turn;
 use crate::net::limits::{Charge, ConnectionLimits, Usage};
 use axum::body::{Body, BodyDataStream, Bytes};
@@ -45,10 +46,20 @@ pub(super) type SharedCharge = Arc<Mutex<Charge>>;
 pub(super) fn check_request(request: Request) -> (Request, SharedCharge) {
     let (usage, is_txn) =
         (request.extensions().get().cloned(), request.uri().path().ends_with("/Txn"));
+    let login_error = Remote::of(request.extensions()).login_error.clone();
     let charge = SharedCharge::default();
     let request = request.map(|body| {
         let (body, charge) = (body.into_data_stream(), charge.clone());
-        let reader = Reader { body, unread: Bytes::new(), usage, charge, largest: 0, is_txn };
+        let reader = Reader {
+            body,
+            unread: Bytes::new(),
+            usage,
+            charge,
+            largest: 0,
+            total: 0,
+            login_error,
+            is_txn,
+        };
         Body::from_stream(stream::try_unfold(reader, |mut reader| async move {
             Ok::<_, Status>(reader.next_message().await?.map(|message| (message, reader)))
         }))
@@ -63,6 +74,10 @@ struct Reader {
     usage: Option<Usage>,
     charge: SharedCharge,
     largest: usize,
+    /// The bytes of all messages so far.
+    total: usize,
+    /// Set if the caller has not logged in.
+    login_error: Option<Error>,
     is_txn: bool,
 }
 
@@ -74,6 +89,11 @@ impl Reader {
             Some([_, length @ ..]) => u32::from_be_bytes(*length) as usize,
             None => 0,
         };
+        self.total = self.total.saturating_add(length).saturating_add(PREFIX_BYTES);
+        if let Some(error) = self.login_error.as_ref().filter(|_| self.total > ANONYMOUS_BYTES_MAX)
+        {
+            return Err(errors::status(error.clone()));
+        }
         let length = if length > MESSAGE_BYTES_MAX { 0 } else { length };
         if let Some(usage) = self.usage.as_ref().filter(|_| length > self.largest) {
             let overloaded = || errors::status(Error::Overloaded { retry_after_ms: 1_000 });

@@ -8,6 +8,7 @@ use super::errors;
 use super::framing::MESSAGE_BYTES_MAX;
 use super::json::convert;
 use crate::api::auth::{Remote, TOKEN_HEADER};
+use crate::api::http::read_request;
 use crate::net::limits::Usage;
 use axum::Router;
 use axum::body::{Body, Bytes, to_bytes};
@@ -39,6 +40,9 @@ const VALUES_MAX: usize = 1 << 17;
 
 /// A response is in memory about this many times while it is converted to JSON.
 const RESPONSE_COPIES: usize = 4;
+
+/// The most messages in the body of a streaming call. They are all converted without yielding.
+const MESSAGES_MAX: usize = 1_024;
 
 /// The timeout for reading a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -183,8 +187,13 @@ fn find_method(path: &str) -> Option<MethodDescriptor> {
 async fn call(
     services: Router,
     method: &MethodDescriptor,
-    request: Request,
+    mut request: Request,
 ) -> Result<(Option<String>, BoxStream<'static, Result<String, Status>>), Status> {
+    if Remote::of(request.extensions()).login_error.is_some() {
+        // This applies the much lower limit of a caller that has not logged in.
+        let (head, body) = read_request(request, BODY_BYTES_MAX).await.map_err(errors::status)?;
+        request = Request::from_parts(head, body.to_vec().into());
+    }
     let (head, body) = request.into_parts();
     let body = match timeout(BODY_TIMEOUT, to_bytes(body, BODY_BYTES_MAX)).await {
         Ok(Ok(body)) => body,
@@ -234,6 +243,9 @@ fn parse(method: &MethodDescriptor, body: &[u8]) -> Result<Vec<Vec<u8>>, Status>
     let mut messages = Vec::new();
     // `end` succeeds if only whitespace is left.
     while json.end().is_err() && (messages.is_empty() || method.is_client_streaming()) {
+        if messages.len() == MESSAGES_MAX {
+            return Err(Status::resource_exhausted("the request has too many messages; split it"));
+        }
         let message = DynamicMessage::deserialize_with_options(method.input(), &mut json, &options);
         let message = message.map_err(|error| Status::invalid_argument(error.to_string()))?;
         messages.push(message.encode_to_vec());
@@ -370,5 +382,6 @@ mod tests {
         assert_eq!(parse_range(" "), Some(RangeRequest::default()));
         assert_eq!(parse_range("{"), None);
         assert_eq!(parse(&find_method("watch").unwrap(), b"{}\n{} {}\n").unwrap().len(), 3);
+        assert!(parse(&find_method("watch").unwrap(), &b"{}".repeat(MESSAGES_MAX + 1)).is_err());
     }
 }

@@ -1,5 +1,6 @@
 //! Reads request bodies, within limits on their size and time.
 
+use crate::api::auth::{ANONYMOUS_BYTES_MAX, Remote};
 use crate::net::websocket::invalid;
 use axum::body::Body;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
@@ -24,12 +25,13 @@ const DISCARD_CHUNK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Reads a whole request with a body of at most `limit` bytes.
 ///
 /// # Errors
-/// The body is too large, malformed or late.
-pub(super) async fn read_request(
-    request: Request<Body>,
-    limit: usize,
-) -> Result<(Parts, Bytes), Error> {
-    let too_large = |actual: u64| Error::TooLarge { limit: limit as u64, actual };
+/// The body is too large, malformed or late, or its sender has not logged in and it exceeds
+/// [`ANONYMOUS_BYTES_MAX`].
+pub async fn read_request(request: Request<Body>, limit: usize) -> Result<(Parts, Bytes), Error> {
+    let login_error = Remote::of(request.extensions()).login_error.clone();
+    let limit = if login_error.is_some() { limit.min(ANONYMOUS_BYTES_MAX) } else { limit };
+    let too_large =
+        |actual: u64| login_error.unwrap_or(Error::TooLarge { limit: limit as u64, actual });
     let declared = request.body().size_hint().lower();
     if declared > limit as u64 {
         discard_request(request).await;

@@ -22,6 +22,8 @@ pub(super) struct Cluster<'a> {
     /// The status of the leader, or else of the most up-to-date node.
     pub(super) most_recent: &'a Status,
     pub(super) nodes: Vec<NodeReport>,
+    /// The nodes that did not apply their committed entries in time, and so cannot serve reads.
+    pub(super) stalled: Vec<NodeId>,
     /// Why the cluster cannot serve requests, if that is so.
     pub(super) outage: Option<String>,
     /// Which nodes have another state than the others, if any have.
@@ -69,7 +71,8 @@ fn quorum(cluster: &Cluster<'_>) -> Finding {
     }
     let configuration = &cluster.most_recent.configuration;
     let is_working = |id: &&NodeId| {
-        cluster.statuses().any(|status| status.node == **id && status.not_ready.is_empty())
+        !cluster.stalled.contains(id)
+            && cluster.statuses().any(|status| status.node == **id && status.not_ready.is_empty())
     };
     // During a replacement, the old and the new voters each need a majority.
     let groups = [&configuration.voters, &configuration.outgoing];
@@ -99,7 +102,16 @@ fn nodes(cluster: &Cluster<'_>) -> Finding {
                     Level::Warn.because(found, "check its process, its log and the network"),
                 );
             }
-            let reason = status.as_ref()?.not_ready.first()?.to_string();
+            let Status { not_ready, applied_index, commit_index, .. } = status.as_ref()?;
+            if not_ready.is_empty() && cluster.stalled.contains(node) {
+                let found = format!(
+                    "node {node} is not ready: it has committed entry {commit_index}, but is slow \
+                     or stuck in applying the entries after {applied_index}"
+                );
+                let advice = "check its CPU load and its log, and look for very large transactions";
+                return Some(Level::Fail.because(found, advice));
+            }
+            let reason = not_ready.first()?.to_string();
             let (found, advice) = reason.split_once("; ").unwrap_or((&reason, "see its log"));
             Some(Level::Warn.because(format!("node {node} is not ready: {found}"), advice))
         });

@@ -3,7 +3,8 @@
 //! Whoever holds such a buffer holds a [`Charge`]. While the budget is used up, further large
 //! messages wait or are refused, and small ones are not affected. Every charge has a deadline by
 //! which a working client is done with it. The deadline matters only when another connection needs
-//! the memory: the overdue one is then evicted.
+//! the memory: the overdue one is then evicted. Connections that have not logged in get only the
+//! first half of the budget, and evict nobody.
 
 use super::{Activity, ConnectionLimits, Usage};
 use crate::throttle::Throttle;
@@ -113,7 +114,8 @@ impl Usage {
         }
     }
 
-    /// Charges for a buffer that exists already, even if that exceeds the budget.
+    /// Charges for a buffer that exists already, even if that exceeds the budget. A connection
+    /// that has not logged in is not charged beyond its share.
     pub fn force_charge(&self, bytes: usize) -> Charge {
         self.charge_if(bytes, |_| true).unwrap_or_default()
     }
@@ -124,7 +126,9 @@ impl Usage {
         }
         let (buffers, now) = (&self.limits.buffers, Instant::now());
         let mut charges = buffers.charges();
-        if !accepts(buffers.make_room(&mut charges, bytes, now)) {
+        let is_refused =
+            self.activity.is_anonymous() && charges.bytes + bytes > buffers.bytes_max / 2;
+        if is_refused || !accepts(buffers.make_room(&mut charges, bytes, now)) {
             return None;
         }
         let transfer = Duration::from_micros((bytes / BYTES_PER_MICROSECOND_MIN) as u64);

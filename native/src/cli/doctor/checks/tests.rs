@@ -1,4 +1,5 @@
 use super::*;
+use crate::cli::doctor::find_stalled;
 use raft_core::id::{Incarnation, Term};
 use raft_core::raft::event::RoleName;
 use raft_core::raft::membership::{Configuration, Member};
@@ -61,7 +62,10 @@ fn problems(size: u64, change: impl FnOnce(&mut NodeReport)) -> String {
     let mut nodes: Vec<NodeReport> = (1..=size).map(|id| healthy(id, size)).collect();
     change(&mut nodes[0]);
     let most_recent = &nodes.iter().find_map(|node| node.status.clone()).unwrap();
-    let mut findings = run(&Cluster { most_recent, nodes, outage: None, divergence: None });
+    let statuses = nodes.iter().filter_map(|node| node.status.as_ref());
+    let stalled = nodes.iter().filter_map(|it| find_stalled(it, statuses.clone())).collect();
+    let mut findings =
+        run(&Cluster { most_recent, nodes, stalled, outage: None, divergence: None });
     findings.retain(|(_, finding)| finding.level != Level::Ok);
     let names = findings.iter().map(|(check, it)| format!("{} {check}", it.level.name()));
     names.collect::<Vec<_>>().join(", ")
@@ -83,6 +87,7 @@ fn each_problem_is_found_by_its_own_check() {
     let status = |change: fn(&mut Status)| problems(3, |it| change(it.status.as_mut().unwrap()));
     assert_eq!(status(|it| it.store.used_bytes = 81), "warn quota");
     assert_eq!(status(|it| it.store.used_bytes = 100), "fail quota");
+    assert_eq!(status(|it| it.applied_index = Index(8)), "fail quorum, fail nodes");
     assert_eq!(status(|it| it.disk = DiskHealth::Hung), "fail disk");
     assert_eq!(status(|it| it.resources.connections = 1), "warn connections");
     assert_eq!(problems(3, |it| it.history = Some(fsyncs(2, 200))), "warn disk");
