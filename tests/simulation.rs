@@ -33,6 +33,14 @@ fn assert_passed(replay: &Replay, outcome: &Outcome) {
     }
 }
 
+/// Node 4 forwards a write and is elected before it has applied it. It then relays the previous
+/// leader's replica count, which describes an earlier configuration.
+#[test]
+fn new_leader_may_relay_the_replica_count_of_its_predecessor() {
+    let replay = Replay::from_seed(9_639);
+    assert_passed(&replay, &play_checked(&replay));
+}
+
 #[test]
 fn swarm_seeds_pass() {
     let next = AtomicU64::new(0);

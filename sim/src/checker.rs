@@ -60,7 +60,7 @@ use raft_core::raft::event::Event;
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::message::{Body, Message};
 use raft_core::replica::{Effects, Envelope, PeerBody};
-use raft_core::request::Request;
+use raft_core::request::{Reply, Request};
 use raft_core::store::Store;
 use raft_core::store::auth::Caller;
 use raft_core::store::command::Write;
@@ -90,6 +90,8 @@ pub struct Checker {
     pub(crate) is_mid_step: bool,
     nodes: BTreeMap<NodeId, Box<TrackedNode>>,
     reads: BTreeMap<Ticket, PendingRead>,
+    /// The highest entry for which each node has received a replica count from a leader.
+    relayed_counts: BTreeMap<NodeId, Index>,
     evidence: Evidence,
     /// Whether a read that no quorum confirmed is a violation even if its result is correct.
     requires_confirmation: bool,
@@ -148,6 +150,7 @@ impl Checker {
             is_mid_step: false,
             nodes: BTreeMap::new(),
             reads: BTreeMap::new(),
+            relayed_counts: BTreeMap::new(),
             evidence: Evidence::default(),
             requires_confirmation: false,
             limits,
@@ -219,6 +222,12 @@ impl Checker {
     /// Records that a message has reached its recipient.
     pub fn on_deliver(&mut self, envelope: &Envelope, stamp: Stamp) {
         self.evidence.on_deliver(envelope, stamp);
+        if let PeerBody::Forwarded { response: Ok(reply), .. } = &envelope.body
+            && let Reply::Written { index, replicas: Some(_), .. } = reply
+        {
+            let highest = self.relayed_counts.entry(envelope.to).or_default();
+            *highest = (*highest).max(*index);
+        }
     }
 
     /// Checks the state that a node recovered at startup, and reports how many of its unsynced
@@ -288,7 +297,8 @@ impl Checker {
                         index,
                     )
             };
-            promises::check_replica_count(view, response, has)?;
+            let relayed = self.relayed_counts.get(&view.node).copied().unwrap_or_default();
+            promises::check_replica_count(view, response, relayed, has)?;
             if let Some(PendingRead { arrived, committed }) = self.reads.remove(ticket) {
                 let is_confirmed = self.evidence.is_confirmed(view.node, arrived)
                     || Exemption::UnconfirmedReadInPlayground

@@ -96,10 +96,12 @@ pub(super) fn check_read(
 }
 
 /// The replica count that a leader reports for a write must not exceed the number of voters whose
-/// disks hold it, or acknowledged it before they were lost.
+/// disks hold it, or acknowledged it before they were lost. Counts up to the entry `relayed` may
+/// come from an earlier leader, to which this node forwarded the write.
 pub(super) fn check_replica_count(
     view: &View<'_>,
     response: &Response,
+    relayed: Index,
     has: impl Fn(NodeId, Index) -> bool,
 ) -> Check {
     let Ok(Reply::Written { index, replicas: Some(reported), .. }) = response else {
@@ -108,7 +110,7 @@ pub(super) fn check_replica_count(
     let voters = || view.configuration.all_voters();
     let (actual, total) = (voters().filter(|voter| has(*voter, *index)).count(), voters().count());
     let holds = reported.durable as usize <= actual && reported.voters as usize == total;
-    let is_relayed = Exemption::RelayedResponse.applies_if(view.followers.is_none());
+    let is_relayed = Exemption::RelayedResponse.applies_if(*index <= relayed);
     ensure(holds || is_relayed, Property::DurablePromises, || {
         format!(
             "leader {} reports entry {index} on {} of {} voters, actually {actual} of {total}",
