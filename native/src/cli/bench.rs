@@ -33,10 +33,10 @@ pub(super) struct Bench {
     #[arg(value_enum, value_name = "WORKLOAD", default_value_t = Operation::Put)]
     operation: Operation,
     /// Number of concurrent clients
-    #[arg(long, value_name = "N", default_value_t = 64, value_parser = one_to(4_096))]
+    #[arg(long, value_name = "N", default_value_t = 64, value_parser = one_to(16_384))]
     clients: u64,
     /// Number of connections that the clients share [default: one per 16 clients]
-    #[arg(long, value_name = "N", value_parser = one_to(4_096))]
+    #[arg(long, value_name = "N", value_parser = one_to(16_384))]
     connections: Option<u64>,
     /// Number of distinct keys
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = one_to(1_000_000_000))]
