@@ -21,8 +21,9 @@ fn failover_is_shown_with_reasons_and_without_keys_or_values() {
     let leads = |line: &str| line.contains("leads term ") && line.ends_with(" (§5.2)");
     events.lines.wait_for("the next leader", leads);
     cluster.start_node(leader);
-    let is_back = format!("node {leader}  follower of node ");
-    events.lines.wait_for("the restarted node", |line| line.contains(&is_back));
+    // The observer may reconnect before or after the node has heard from the new leader.
+    let is_back = ["follower of node", "follows leader"].map(|it| format!("node {leader}  {it} "));
+    events.lines.wait_for("the restarted node", |line| is_back.iter().any(|it| line.contains(it)));
     let lines = events.lines.all().join("\n");
     assert!(!lines.contains("secret"), "{lines}");
 }
