@@ -210,3 +210,26 @@ fn other_host_names_can_be_allowed() {
     let refusal = get("Host: other.example.test:8001");
     assert!(refusal.contains("--allow-host other.example.test"), "{refusal}");
 }
+
+/// The default of `--max-connections` assumes 32 KiB, and leaves three quarters of the memory to
+/// the rest.
+#[test]
+fn idle_websocket_connections_take_little_memory() {
+    const CONNECTIONS: u64 = 400;
+    let cluster = Cluster::start_with_size(1, 0);
+    let resident_kib = || -> u64 {
+        let pid = cluster.node(1).pid().as_raw_nonzero();
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
+        line.trim().trim_end_matches(" kB").parse().unwrap()
+    };
+    let before = resident_kib();
+    let each = block_on(async {
+        let mut sockets = Vec::new();
+        for _ in 0..CONNECTIONS {
+            sockets.push(connect_client(cluster.address(1)).await);
+        }
+        resident_kib().saturating_sub(before) / CONNECTIONS
+    });
+    assert!(each < 96, "{each} KiB for each connection");
+}

@@ -122,7 +122,7 @@ impl Server {
         listener.serve(&api.limits, move |stream, permit| {
             let (shared, permit) = (shared.clone(), Arc::new(permit));
             async move {
-                let serving = serve_connection(shared, stream, permit.clone());
+                let serving = Box::pin(serve_connection(shared, stream, permit.clone()));
                 permit.unless_evicted(serving).await;
             }
         })?;
@@ -466,9 +466,8 @@ impl Connection {
                 let connection = self.clone();
                 self.switch_protocols(request, config, move |socket| async move {
                     let api = &connection.shared.api;
-                    api.turns
-                        .run(serve_client(api, &connection.permit, &connection.remote, socket))
-                        .await;
+                    let client = serve_client(api, &connection.permit, &connection.remote, socket);
+                    api.turns.run(Box::pin(client)).await;
                 })
             }
             _ => return Ok(None),
@@ -497,6 +496,7 @@ impl Connection {
             let meter = Meter::new(usage, parts.read_buf.into());
             serve(websocket::accept(websocket::stream(stream), meter, config).await).await;
         };
+        let serving = Box::pin(serving);
         self.shared.driver.spawn(async move { permit.unless_evicted(serving).await });
         Ok(response)
     }

@@ -317,7 +317,10 @@ impl ConnectionPermit {
     }
 
     /// Runs `serve` until it ends or the connection is evicted.
-    pub async fn unless_evicted(&self, serve: impl Future<Output = ()>) {
+    ///
+    /// `serve` is boxed because an `async fn` holds a future argument twice. Nested wrappers once
+    /// made an idle WebSocket connection take 140 KiB.
+    pub async fn unless_evicted(&self, serve: impl Future<Output = ()> + Unpin) {
         tokio::select! {
             biased;
             _ = self.usage.activity.evicted.wait() => {}

@@ -7,7 +7,7 @@
 use futures_util::future::poll_immediate;
 use std::future::poll_fn;
 use std::mem::replace;
-use std::pin::pin;
+use std::pin::Pin;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::Poll;
@@ -45,8 +45,7 @@ impl Turns {
     }
 
     /// Runs a client's future, which is polled only while the slice lasts.
-    pub async fn run<T>(&self, client: impl Future<Output = T>) -> T {
-        let mut client = pin!(client);
+    pub async fn run<T>(&self, mut client: Pin<Box<impl Future<Output = T>>>) -> T {
         let is_used_up = || self.spent_microseconds.load(Relaxed) >= SLICE_MICROSECONDS;
         loop {
             if is_used_up() {
@@ -87,7 +86,7 @@ mod tests {
                 std::thread::sleep(Duration::from_micros(SLICE_MICROSECONDS));
                 finished.fetch_add(1, Relaxed);
             };
-            tokio::spawn(async move { turns.run(work).await })
+            tokio::spawn(async move { turns.run(Box::pin(work)).await })
         });
         let other = tokio::spawn(async move { finished.load(Relaxed) });
         assert_eq!(other.await.unwrap(), 1);
