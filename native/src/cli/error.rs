@@ -13,7 +13,7 @@ pub(super) enum CliError {
     Request(ClientError),
     /// Writing to standard output failed.
     Output(io::Error),
-    /// Exit with this code and no message, to pass on how a child process ended.
+    /// Exit with this code and no message, to report how a child process ended.
     Exit(u8),
     /// Any other error. `code` is the stable code for `--json`.
     Other { code: &'static str, message: String, exit_code: u8 },

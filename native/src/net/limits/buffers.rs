@@ -1,6 +1,6 @@
 //! The node-wide budget for large requests being received and large responses being sent.
 //!
-//! Whoever holds such a buffer holds a [`Charge`]. While the budget is used up, further large
+//! Each such buffer is covered by a [`Charge`]. While the budget is used up, further large
 //! messages wait or are refused, and small ones are not affected. Every charge has a deadline by
 //! which a working client is done with it. The deadline matters only when another connection needs
 //! the memory: the overdue one is then evicted. Connections that have not logged in get only the

@@ -87,7 +87,7 @@ impl KeyPairPem {
     pub(super) fn certified_key(&self) -> Result<Arc<CertifiedKey>, TlsError> {
         let chain = self.certificate.certificates()?.into_iter().map(|(der, _)| der).collect();
         let (certificate, key) = (&self.certificate.source, &self.key.source);
-        // The parser's error may quote the key, so it is not passed on.
+        // The parser's error may quote the key, so it is discarded.
         let der = PrivateKeyDer::from_pem_slice(&self.key.bytes).map_err(|_| {
             TlsError(format!("{key} has no private key; give an unencrypted key in PEM format"))
         })?;
