@@ -43,7 +43,7 @@ const FIND_CRAMPED_CONTROLS: &str = "const controls = (bar) => \
         || (one.matches('output, .clock') && one.scrollWidth > one.clientWidth + 1) \
         || all.some(([other, its]) => other !== one && meet(box, its))); \
     return [...document.querySelectorAll('.top, .transport')].flatMap(cramped) \
-        .map(([one]) => `  ${one.id || one.dataset.act || one.className}\\n`).join('')";
+        .map(([one]) => `  ${one.id || one.dataset.action || one.className}\\n`).join('')";
 
 /// From this viewport width on, the stage, logs and timeline are visible without scrolling.
 const FULL_LAYOUT_WIDTH: u32 = 1080;
@@ -56,9 +56,10 @@ fn controls_are_not_clipped_at_any_width(page: &Page) {
     for link in ["/#v1.lesson=first-election", FAILING_RUN] {
         page.open(link);
         page.set_full_speed();
-        page.browser
-            .script("document.querySelector('[data-act=end]').dataset.act = 'go:3000'; return ''");
-        page.activate("[data-act='go:3000']");
+        page.browser.script(
+            "document.querySelector('[data-action=end]').dataset.action = 'go:3000'; return ''",
+        );
+        page.activate("[data-action='go:3000']");
         for width in (320..=1520).step_by(40) {
             page.browser.set_viewport((width, 800));
             let (cramped, overflow) =
@@ -157,7 +158,7 @@ fn failed_check_does_not_shift_the_layout(page: &Page) {
         || (320..440).step_by(10).chain([1500]).map(header_height).collect::<Vec<_>>();
     page.open("/#v1.seed=2");
     let before = header_heights();
-    page.activate("[data-act='show-mistake:half']");
+    page.activate("[data-action='show-mistake:half']");
     page.set_full_speed();
     page.browser.wait_for(".broken #play[data-runs=false]", TIMEOUT);
     assert_eq!(header_heights(), before);
@@ -178,12 +179,12 @@ fn stage_and_playback_controls_are_visible_together(page: &Page) {
 fn rejected_change_is_visible_during_a_lesson_on_a_phone(page: &Page) {
     page.browser.set_viewport(NARROW);
     page.open("/#v1.lesson=joint.step=2");
-    page.activate("[data-act=add-node]");
+    page.activate("[data-action=add-node]");
     for _ in 0..200 {
         if page.count(".refused") > 0 {
             break;
         }
-        page.activate("[data-act=step]");
+        page.activate("[data-action=step]");
     }
     page.browser.script("document.querySelector('#dock').scrollIntoView(); return ''");
     assert!(page.browser.text("#sentence").starts_with("The leader has refused"));

@@ -217,7 +217,7 @@ fn measure_seeks(page: &Page) -> Vec<Row> {
                      go.remove(); done(JSON.stringify([script, frame])); return; \
                  }} \
                  place = place * 48271 % 2147483647; \
-                 go.dataset.act = `go:${{place % {LONG_STEPS}}}`; \
+                 go.dataset.action = `go:${{place % {LONG_STEPS}}}`; \
                  const began = performance.now(); \
                  go.click(); \
                  const ours = performance.now() - began; \
@@ -254,10 +254,10 @@ fn measure_seed_search(page: &Page) -> Row {
     page.activate("#play");
     browser.script("document.querySelector('#wanted').value = 'check-fails'; return ''");
     let rounds = (0..ROUNDS).map(|_| {
-        page.activate("[data-act=hunt]");
+        page.activate("[data-action=hunt]");
         sleep(SEARCH_SAMPLE_TIME);
         let status = browser.text("#hunt-says");
-        page.activate("[data-act=end-hunt]");
+        page.activate("[data-action=end-hunt]");
         let events = status.split(" seeds and ").nth(1).and_then(|rest| rest.split(' ').next());
         let events = events.map(|events| events.replace(',', "")).unwrap_or_default();
         events.parse::<f64>().unwrap_or_else(|_| panic!("no rate in: {status}"))

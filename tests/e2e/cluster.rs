@@ -32,7 +32,7 @@ fn live_view_shows_a_killed_leader_and_its_successor(page: &Page) {
     browser.wait_for(".node.leader", WAIT_TIMEOUT);
     let successor = browser.attribute(".node.leader", "data-node");
     assert_ne!(successor, leader.to_string());
-    browser.click("[data-act='panel:story']");
+    browser.click("[data-action='panel:story']");
     browser.wait_for_text("#story", "stands for election in term ", WAIT_TIMEOUT);
     browser.wait_for_text("#story", "is not heard from: it crashed", WAIT_TIMEOUT);
     browser.wait_for_text("#attached", "quorum: 2 of 3 heard from", WAIT_TIMEOUT);
@@ -76,10 +76,10 @@ fn live_view_shows_a_killed_leader_and_its_successor(page: &Page) {
     browser.wait_for_text("#attached", "quorum: 3 of 3 heard from", WAIT_TIMEOUT);
 
     // Fork the cluster into a simulation with the same leader, crash that leader, and go back.
-    browser.click("#dock [data-act=fork]");
+    browser.click("#dock [data-action=fork]");
     browser.wait_for(&format!(".node.leader[data-node='{successor}']"), WAIT_TIMEOUT);
     assert!(browser.text("#sentence").contains("Keys and values are not copied"));
-    browser.click("#dock [data-act=crash-leader]");
+    browser.click("#dock [data-action=crash-leader]");
     browser.wait_for(&format!(".node.down[data-node='{successor}']"), WAIT_TIMEOUT);
     browser.script("history.back(); return ''");
     browser.wait_for("#attached .on-air", WAIT_TIMEOUT);

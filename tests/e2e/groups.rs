@@ -10,7 +10,7 @@ pub(crate) const FULL: &[Scenario] = scenarios![loss_and_delay_apply_to_all_link
 fn partition_is_created_by_lasso_touch_and_keyboard(page: &Page) {
     let browser = &page.browser;
     page.open_with_leader("/#v1.seed=2.nodes=5");
-    browser.click("[data-act=play]");
+    browser.click("[data-action=play]");
     // Draw a lasso around the two nodes on the right. It starts and ends on empty space, and
     // crosses links.
     let (above, below) = (browser.point_of(&body(2), 0.5), browser.point_of(&body(3), 0.5));
@@ -26,7 +26,7 @@ fn partition_is_created_by_lasso_touch_and_keyboard(page: &Page) {
     browser.drag(&corners, "mouse");
     browser.wait_for(".node.selected[data-node='2']", TIMEOUT);
     assert_eq!((selected(page), page.count(".lasso")), ("2 3".to_owned(), 0));
-    browser.click("#dock [data-act='do:split-2-3']");
+    browser.click("#dock [data-action='do:split-2-3']");
     browser.wait_for_text(".side-names", "no majority: 2 of 5", TIMEOUT);
     assert!(page.fragment().contains("-split-2-3"));
     // A shared link includes the selection.
@@ -35,13 +35,13 @@ fn partition_is_created_by_lasso_touch_and_keyboard(page: &Page) {
 
     // By touch: start from the suggested group, deselect its nodes, and select two others.
     browser.keys("\u{e00c}h");
-    browser.press_at(browser.point_of("#dock [data-act^='group:']", 0.5), "touch");
+    browser.press_at(browser.point_of("#dock [data-action^='group:']", 0.5), "touch");
     for node in selected(page).split(' ').chain(["1", "5"]) {
         let node = node.parse().expect("a node");
         browser.press_at(browser.point_of(&body(node), 0.5), "touch");
     }
     assert_eq!(selected(page), "1 5");
-    browser.press_at(browser.point_of("#dock [data-act='do:split-1-5']", 0.5), "touch");
+    browser.press_at(browser.point_of("#dock [data-action='do:split-1-5']", 0.5), "touch");
     browser.wait_for_text(".side-names", "no majority: 2 of 5", TIMEOUT);
 
     // While a group is selected, dragging a finger draws a lasso instead of scrolling.
@@ -61,7 +61,7 @@ fn partition_is_created_by_lasso_touch_and_keyboard(page: &Page) {
 fn loss_and_delay_apply_to_all_links(page: &Page) {
     let browser = &page.browser;
     page.open_with_leader("/#v1.seed=2.nodes=5");
-    browser.click("#dock [data-act^='do:lose-']");
+    browser.click("#dock [data-action^='do:lose-']");
     browser.keys("oy");
     browser.wait_for_text("#stage .everywhere", "all links +180 ms ✕ 30 %", TIMEOUT);
     browser.keys("h");

@@ -38,7 +38,7 @@ fn crashed_leader_is_replaced(page: &Page) {
 
     // Use real clicks: select the node on the stage, then press its crash button.
     browser.press_at(browser.point_of(&format!(".node[data-node='{first}'] .body"), 0.5), "mouse");
-    browser.click("#dock button[data-act^='do:crash-']");
+    browser.click("#dock button[data-action^='do:crash-']");
     browser.wait_for(&format!(".node.down[data-node='{first}']"), TIMEOUT);
     let second = page.leader();
     assert_ne!(first, second);
@@ -51,13 +51,13 @@ fn crashed_leader_is_replaced(page: &Page) {
 fn write_commits_and_can_be_read(page: &Page) {
     let browser = &page.browser;
     page.open_with_leader("/#v1.seed=2.nodes=3");
-    browser.click(".panels [data-act='panel:client']");
+    browser.click(".panels [data-action='panel:client']");
     browser.type_into("#value", "blue");
     browser.click("#write button[type=submit]");
     browser.wait_for("#requests li:first-child.done", TIMEOUT);
     browser.wait_for("#logs tr:first-child .entry.committed ~ .entry.committed", TIMEOUT);
     assert!(browser.text("#logs").contains("x=blue"));
-    browser.click("#write [data-act=read]");
+    browser.click("#write [data-action=read]");
     browser.wait_for("#requests li:nth-child(2)", TIMEOUT);
     browser.wait_for("#requests li:first-child.done", TIMEOUT);
     assert!(browser.text("#requests li:first-child").contains("blue"));
@@ -66,15 +66,15 @@ fn write_commits_and_can_be_read(page: &Page) {
 fn acting_in_the_past_creates_a_branch(page: &Page) {
     let browser = &page.browser;
     let first = page.open_with_leader("/#v1.seed=2.nodes=5");
-    browser.click("[data-act=crash-leader]");
+    browser.click("[data-action=crash-leader]");
     browser.wait_for(".node.down", TIMEOUT);
     page.leader();
-    browser.click("[data-act=play]");
+    browser.click("[data-action=play]");
     let fingerprint = page.fingerprint();
 
-    (0..4).for_each(|_| browser.click("[data-act=last-turn]"));
-    browser.click("[data-act=split]");
-    browser.wait_for("#branches [data-act='branch:1'][aria-pressed=true]", TIMEOUT);
+    (0..4).for_each(|_| browser.click("[data-action=last-turn]"));
+    browser.click("[data-action=split]");
+    browser.wait_for("#branches [data-action='branch:1'][aria-pressed=true]", TIMEOUT);
     assert!(page.fragment().contains("-split-"));
 
     // Branches are stored in the URL, so the browser's Back button restores them.
@@ -87,10 +87,10 @@ fn acting_in_the_past_creates_a_branch(page: &Page) {
     assert_eq!(page.count("#branches .tab"), 0);
     browser.wait_for_text("#sentence", "leads to your branches", TIMEOUT);
     browser.script("history.back(); return ''");
-    browser.wait_for("#branches [data-act='branch:1'][aria-pressed=true]", TIMEOUT);
+    browser.wait_for("#branches [data-action='branch:1'][aria-pressed=true]", TIMEOUT);
 
-    browser.click("#branches [data-act='branch:0']");
-    browser.click("[data-act=end]");
+    browser.click("#branches [data-action='branch:0']");
+    browser.click("[data-action=end]");
     assert_eq!(page.fingerprint(), fingerprint, "the original branch is unchanged");
     let fragment = page.fragment();
     let (current_branch, _) =
@@ -117,7 +117,7 @@ fn message_is_dropped_by_a_click(page: &Page) {
     let (_, description) =
         tooltip.split_once(": ").expect("the message under the pointer has a tooltip");
     assert!(browser.text("#inspector").contains(description), "{tooltip}");
-    browser.press_at(browser.point_of("#dock [data-act^='do:drop-']", 0.5), "mouse");
+    browser.press_at(browser.point_of("#dock [data-action^='do:drop-']", 0.5), "mouse");
     assert_eq!(browser.attribute("#frame", "title"), "");
     browser.wait_for(".message.lost", TIMEOUT);
     assert!(page.fragment().contains("-drop-"));
@@ -129,21 +129,21 @@ fn link_is_cut_by_mouse_touch_keyboard_and_menu(page: &Page) {
     // A link is drawn along the diagonal of its bounding box. No node covers these points.
     for (pair, fraction, pointer) in [("3-5", 0.3, "mouse"), ("1-2", 0.5, "touch")] {
         let (a, b) = pair.split_once('-').expect("two nodes");
-        let link = format!(".link[data-act='link:{pair}']");
+        let link = format!(".link[data-action='link:{pair}']");
         browser.press_at(browser.point_of(&format!("{link} .reach"), fraction), pointer);
         browser.wait_for(&format!("{link}.selected"), TIMEOUT);
-        let cut = format!("#dock [data-act='do:cut-{a}-{b}~cut-{b}-{a}']");
+        let cut = format!("#dock [data-action='do:cut-{a}-{b}~cut-{b}-{a}']");
         browser.press_at(browser.point_of(&cut, 0.5), pointer);
         browser.wait_for(&format!("{link}.cut"), TIMEOUT);
     }
     // With the keyboard: select the next link and cut it.
     browser.keys("cx");
-    browser.wait_for(".link.cut[data-act='link:1-3']", TIMEOUT);
+    browser.wait_for(".link.cut[data-action='link:1-3']", TIMEOUT);
     // From a node's inspector: select one of its links and cut it.
     browser.press_at(browser.point_of(".node[data-node='4'] .body", 0.5), "mouse");
-    browser.click("#inspector [data-act='link:4-5']");
-    browser.click("#dock [data-act='do:cut-4-5~cut-5-4']");
-    browser.wait_for(".link.cut[data-act='link:4-5']", TIMEOUT);
+    browser.click("#inspector [data-action='link:4-5']");
+    browser.click("#dock [data-action='do:cut-4-5~cut-5-4']");
+    browser.wait_for(".link.cut[data-action='link:4-5']", TIMEOUT);
     assert_eq!(page.count(".link.cut"), 4);
     browser.keys(&format!("{}h", key::ESCAPE));
     assert_eq!(page.count(".link.cut"), 0);
@@ -243,7 +243,7 @@ fn run_too_long_for_a_link_is_not_shared(page: &Page) {
     page.open(&format!("/#v1.seed=2.nodes=3.do={commands}.at=20030-0000000000000000"));
     browser.keys("s");
     browser.wait_for_text("#sentence", "a link to this moment now", TIMEOUT);
-    browser.click("[data-act=split]");
+    browser.click("[data-action=split]");
     browser.keys("s");
     browser.wait_for_text("#sentence", "than a link can hold", TIMEOUT);
 }
@@ -284,7 +284,7 @@ fn patched_stage_equals_a_fresh_render(page: &Page) {
     for (from, to) in [(1, 12), (1, 30), (1, 45), (150, 28), (150, 70)] {
         open(from);
         let (act, times) = if from < to { ("step", to - from) } else { ("back", from - to) };
-        (0..times).for_each(|_| page.activate(&format!("[data-act={act}]")));
+        (0..times).for_each(|_| page.activate(&format!("[data-action={act}]")));
         let patched = stage();
         open(to);
         let fresh = stage();
@@ -298,7 +298,7 @@ fn patched_stage_equals_a_fresh_render(page: &Page) {
 fn back_button_restores_the_previous_position(page: &Page) {
     let browser = &page.browser;
     page.open_with_leader("/#v1.seed=2.nodes=5");
-    browser.click("[data-act=play]");
+    browser.click("[data-action=play]");
     let fingerprint = page.fingerprint();
     browser.keys("n");
     assert_ne!(page.fingerprint(), fingerprint);
@@ -319,7 +319,7 @@ fn phone_shows_the_menu_of_a_tapped_node(page: &Page) {
         page.open(link);
         browser.press_at(browser.point_of(".node[data-node='2'] .body", 0.5), "touch");
         browser.wait_for(".node.selected", TIMEOUT);
-        browser.press_at(browser.point_of("#dock [data-act='do:crash-2']", 0.5), "touch");
+        browser.press_at(browser.point_of("#dock [data-action='do:crash-2']", 0.5), "touch");
         browser.wait_for(".node.down", TIMEOUT);
     }
 }
@@ -328,7 +328,7 @@ fn phone_shows_the_beginning_of_the_next_step(page: &Page) {
     page.browser.set_viewport((360, 740));
     page.open("/#v1.lesson=quorums");
     page.browser.script("document.querySelector('.lesson-feet').scrollIntoView(); return ''");
-    page.activate("[data-act='lesson-next']");
+    page.activate("[data-action='lesson-next']");
     let (stage, heading) = (page.bottom("#frame"), page.bottom("#lesson h3"));
     assert!(stage < heading && heading < 600.0, "stage to {stage}, heading to {heading}");
 }
@@ -411,7 +411,7 @@ fn no_frames_are_requested_while_paused_or_hidden(page: &Page) {
     assert_eq!(frames_in_half_a_second(), 0, "hidden");
     hide(false);
     assert!(frames_in_half_a_second() > 2, "visible again");
-    browser.click("[data-act=play]");
+    browser.click("[data-action=play]");
     frames_in_half_a_second();
     assert_eq!(frames_in_half_a_second(), 0, "paused");
 }

@@ -25,7 +25,7 @@ const CHECK_FOCUS: &str = "\
     const it = document.activeElement; \
     if (!it || it === document.body) return 'no element has the focus'; \
     const shown = it.closest('label.button') ?? it, name = (it.id && '#' + it.id) || \
-        it.dataset.act || it.outerHTML.slice(0, 90); \
+        it.dataset.action || it.outerHTML.slice(0, 90); \
     const corners = it.matches('.node') && getComputedStyle(it.querySelector('.corners')); \
     const rim = corners ? corners.stroke : getComputedStyle(shown).outlineStyle; \
     if (rim === 'none' || corners.display === 'none') return `${name}: no focus indicator`; \
@@ -47,7 +47,7 @@ fn tab_reaches_every_control_with_visible_focus(page: &Page) {
         browser.set_viewport(viewport);
         open_at_event(page, path, 159);
         browser.keys("4");
-        page.activate(&format!(".panels [data-act='panel:{panel}']"));
+        page.activate(&format!(".panels [data-action='panel:{panel}']"));
         // All focusable elements, in document order.
         browser.script(
             "const all = 'a[href], button, input, select, summary, [tabindex=\"0\"]'; \
@@ -80,7 +80,7 @@ fn tab_reaches_every_control_with_visible_focus(page: &Page) {
 fn dom_order_follows_the_layout_and_keeps_the_focus(page: &Page) {
     let browser = &page.browser;
     page.open("/#v1.seed=2.nodes=3");
-    browser.script("document.querySelector('.panels [data-act$=logs]').click(); return ''");
+    browser.script("document.querySelector('.panels [data-action$=logs]').click(); return ''");
     for (viewport, focus, order) in [
         ((800, 1000), "#scrub", ".scene + .timeline + .logs + .panels ~ .transport:last-child"),
         (NARROW, "#checks summary", ".top:has(#checks + .setup) + main .panels + .logs"),
@@ -103,7 +103,7 @@ fn keyboard_runs_pauses_steps_and_scrubs(page: &Page) {
     let events = || -> u64 { browser.attribute("body", "data-events").parse().expect("a number") };
     let played = events();
     browser.keys(&HOME.to_string());
-    press(page, "[data-act=next-turn]");
+    press(page, "[data-action=next-turn]");
     let (notable, fingerprint) = (events(), page.fingerprint());
     assert!(notable > 0);
     browser.keys(&format!("{RIGHT}{RIGHT}{LEFT}"));
@@ -137,28 +137,28 @@ fn keyboard_selects_and_acts_on_nodes_links_messages_and_entries(page: &Page) {
     };
     press(".node[data-node='3']");
     browser.wait_for(".node.selected[data-node='3']", TIMEOUT);
-    press("#dock [data-act='do:crash-3']");
+    press("#dock [data-action='do:crash-3']");
     browser.wait_for(".node.down[data-node='3']", TIMEOUT);
-    press("#table [data-act='open:5']");
-    browser.wait_for("#dock [data-act='do:crash-5']:focus", TIMEOUT);
+    press("#table [data-action='open:5']");
+    browser.wait_for("#dock [data-action='do:crash-5']:focus", TIMEOUT);
 
     // Links are not tab stops on the stage. The inspector has buttons for a node's links instead.
-    press("#inspector [data-act='link:1-5']");
-    press("#dock [data-act='do:cut-1-5~cut-5-1']");
-    browser.wait_for(".link.cut[data-act='link:1-5']", TIMEOUT);
-    press(".index[data-act='entry:2']");
+    press("#inspector [data-action='link:1-5']");
+    press("#dock [data-action='do:cut-1-5~cut-5-1']");
+    browser.wait_for(".link.cut[data-action='link:1-5']", TIMEOUT);
+    press(".index[data-action='entry:2']");
     assert!(browser.text("#inspector h3").starts_with("Entry 2"));
     browser.keys("m");
     browser.wait_for(".message.selected", TIMEOUT);
-    press("#dock [data-act^='do:drop-']");
+    press("#dock [data-action^='do:drop-']");
     browser.wait_for(".message.lost", TIMEOUT);
     browser.keys(&ESCAPE.to_string());
     assert_eq!(page.count(".selected"), 0, "Escape clears the selection");
     assert_eq!(focus_problem(page), "");
     // A button keeps the focus when it becomes disabled.
-    press("#dock [data-act=repair]");
+    press("#dock [data-action=repair]");
     assert_eq!(
-        (page.count(".node.down"), page.count("[data-act=repair][aria-disabled]:focus")),
+        (page.count(".node.down"), page.count("[data-action=repair][aria-disabled]:focus")),
         (0, 1)
     );
     // When the menu changes, the focus must not stay on a button that now has another command.
@@ -169,7 +169,7 @@ fn keyboard_selects_and_acts_on_nodes_links_messages_and_entries(page: &Page) {
 fn keyboard_submits_a_write(page: &Page) {
     let browser = &page.browser;
     page.open_with_leader("/#v1.seed=2.nodes=3");
-    press(page, ".panels [data-act='panel:client']");
+    press(page, ".panels [data-action='panel:client']");
     tab_to(page, "#value");
     browser.keys(&format!("blue{ENTER}"));
     browser.wait_for("#requests li:first-child.done", TIMEOUT);
@@ -182,19 +182,19 @@ fn keyboard_completes_a_lesson_step(page: &Page) {
     let browser = &page.browser;
     page.open("/#v1.seed=2.nodes=3");
     let press = |selector: &str| press(page, selector);
-    press(".top [data-act=lessons]");
-    press("[data-act='lesson:minority-leader']");
+    press(".top [data-action=lessons]");
+    press("[data-action='lesson:minority-leader']");
     page.set_full_speed();
-    press("#lesson [data-act=lesson-help]");
+    press("#lesson [data-action=lesson-help]");
     browser.wait_for("#lesson .task.done", TIMEOUT);
     assert_eq!(focus_problem(page), "", "after the focused button was removed");
-    press("#lesson [data-act=lesson-next]");
-    browser.wait_for("#lesson [data-act='answer:1']", TIMEOUT);
+    press("#lesson [data-action=lesson-next]");
+    browser.wait_for("#lesson [data-action='answer:1']", TIMEOUT);
     assert_eq!(focus_problem(page), "");
-    press("#lesson [data-act='answer:1']");
+    press("#lesson [data-action='answer:1']");
     browser.wait_for("#lesson .answer.right:focus", TIMEOUT);
-    press("#lesson [data-act=lesson-leave]");
-    browser.wait_for("[data-act=lessons]:focus", TIMEOUT);
+    press("#lesson [data-action=lesson-leave]");
+    browser.wait_for("[data-action=lessons]:focus", TIMEOUT);
     assert_eq!(page.count("#lesson *"), 0);
 }
 
@@ -202,7 +202,7 @@ fn keyboard_shares_a_run_and_searches_for_a_seed(page: &Page) {
     let browser = &page.browser;
     page.open("/#v1.seed=2.nodes=5");
     press(page, "#share > summary");
-    press(page, "#share [data-act=share]");
+    press(page, "#share [data-action=share]");
     browser.wait_for_text("#sentence", "The address is a link", TIMEOUT);
     assert!(page.fragment().contains(&page.fingerprint()));
     browser.keys(&ESCAPE.to_string());

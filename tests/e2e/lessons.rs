@@ -37,21 +37,21 @@ fn new_lesson_text_scrolls_into_view_in_a_short_window(page: &Page) {
     assert!(!is_in_view(".lesson-feet"), "this test needs a step that is taller than its card");
     page.activate("#lesson .answer");
     assert!(is_in_view(".because") && is_in_view(".task"));
-    page.activate("[data-act=lesson-help]");
+    page.activate("[data-action=lesson-help]");
     page.set_full_speed();
     assert!(is_in_view(".task.done") && is_in_view(".ready"));
-    page.activate("[data-act=lesson-next]");
+    page.activate("[data-action=lesson-next]");
     assert!(is_in_view("h3"), "the next step is scrolled to its heading");
 }
 
 fn back_button_restores_branches_that_a_lesson_discarded(page: &Page) {
     page.open("/#v1.lesson=leader-crash");
     for act in ["next-turn", "next-turn", "last-turn", "split"] {
-        page.activate(&format!("[data-act={act}]"));
+        page.activate(&format!("[data-action={act}]"));
     }
     for act in ["lesson-help", "lesson-next"] {
         assert_eq!(page.count("#branches .tab"), 2);
-        page.activate(&format!("[data-act={act}]"));
+        page.activate(&format!("[data-action={act}]"));
         assert_eq!(page.count("#branches .tab"), 0);
         assert!(page.browser.text("#sentence").contains("leads to your branches"), "{act}");
         page.browser.script("history.back(); return ''");
@@ -63,7 +63,7 @@ fn back_button_restores_branches_that_a_lesson_discarded(page: &Page) {
 fn lesson_on_a_phone_shows_why_a_check_failed(page: &Page) {
     page.browser.set_viewport((390, 844));
     page.open("/#v1.lesson=one-step");
-    page.activate("[data-act=lesson-help]");
+    page.activate("[data-action=lesson-help]");
     page.set_full_speed();
     page.browser.wait_for(".broken", TIMEOUT);
     let is_visible = "return String(document.querySelector('#sentence').checkVisibility())";
@@ -78,14 +78,14 @@ fn lesson_on_a_phone_opens_with_the_logs(page: &Page) {
 
 fn lesson_can_be_completed(page: &Page) {
     page.open("/#v1.seed=2");
-    page.browser.click("[data-act=lessons]");
+    page.browser.click("[data-action=lessons]");
     complete(page, "one-write");
     leave(page);
 }
 
 fn every_lesson_can_be_completed(page: &Page) {
     page.open("/#v1.seed=2");
-    page.browser.click("[data-act=lessons]");
+    page.browser.click("[data-action=lessons]");
     let names = page.lessons();
     assert!(names.len() >= 20, "too few lessons: {names:?}");
     let mut problems = String::new();
@@ -97,7 +97,7 @@ fn every_lesson_can_be_completed(page: &Page) {
             problems += &format!("{name}, at its end:\n{report}");
         }
         leave(page);
-        page.browser.click("[data-act=lessons]");
+        page.browser.click("[data-action=lessons]");
     }
     assert!(problems.is_empty(), "\n{problems}");
 }
@@ -105,21 +105,21 @@ fn every_lesson_can_be_completed(page: &Page) {
 /// Starts a lesson from the open list, completes each step with the help button, and pauses.
 fn complete(page: &Page, name: &str) {
     let browser = &page.browser;
-    browser.click(&format!("[data-act='lesson:{name}']"));
+    browser.click(&format!("[data-action='lesson:{name}']"));
     for step in 1.. {
         assert_eq!(page.fragment(), format!("#v1.lesson={name}.step={step}"));
-        if page.count("#lesson [data-act=lesson-help]") > 0 {
-            browser.click("#lesson [data-act=lesson-help]");
+        if page.count("#lesson [data-action=lesson-help]") > 0 {
+            browser.click("#lesson [data-action=lesson-help]");
             // The help button sets a slow speed, so the speed must be raised afterwards.
             page.set_full_speed();
         }
         if page.count("#lesson .task") > 0 {
             browser.wait_for("#lesson .task.done", TIMEOUT);
         }
-        if page.count("#lesson [data-act=lesson-next]") == 0 {
+        if page.count("#lesson [data-action=lesson-next]") == 0 {
             break;
         }
-        browser.click("#lesson [data-act=lesson-next]");
+        browser.click("#lesson [data-action=lesson-next]");
     }
     if page.count("#play[data-runs=true]") > 0 {
         browser.click("#play");
@@ -127,6 +127,6 @@ fn complete(page: &Page, name: &str) {
 }
 
 fn leave(page: &Page) {
-    page.browser.click("#lesson [data-act=lesson-leave]");
+    page.browser.click("#lesson [data-action=lesson-leave]");
     assert!(!page.fragment().contains("lesson="), "leaving removes the lesson from the URL");
 }

@@ -38,7 +38,7 @@ impl Page {
     pub(crate) fn open(&self, path: &str) {
         self.browser.open("about:blank");
         self.browser.open(&self.site.url(path));
-        self.browser.wait_for("#legend li", TIMEOUT);
+        self.browser.wait_for("html[data-tab]", TIMEOUT);
     }
 
     /// Opens the page, steps forward until a leader is elected, and resumes at 2x speed. Returns
@@ -50,7 +50,7 @@ impl Page {
             if self.count(".node.leader") > 0 {
                 break;
             }
-            self.activate("[data-act=next-turn]");
+            self.activate("[data-action=next-turn]");
         }
         self.speed_up(9);
         if self.browser.attribute("#play", "data-runs") == "false" {
@@ -67,7 +67,7 @@ impl Page {
 
     /// Raises the simulation speed by this many notches of the slider.
     pub(crate) fn speed_up(&self, notches: u32) {
-        (0..notches).for_each(|_| self.browser.click("[data-act=faster]"));
+        (0..notches).for_each(|_| self.browser.click("[data-action=faster]"));
     }
 
     /// Sets the simulation speed to its maximum.
@@ -81,8 +81,8 @@ impl Page {
     /// The names of all lessons. The list of lessons must be open.
     pub(crate) fn lessons(&self) -> Vec<String> {
         let names = self.browser.script(
-            "return [...document.querySelectorAll('#lesson [data-act^=\"lesson:\"]')] \
-             .map((lesson) => lesson.dataset.act.slice(7)).join(' ')",
+            "return [...document.querySelectorAll('#lesson [data-action^=\"lesson:\"]')] \
+             .map((lesson) => lesson.dataset.action.slice(7)).join(' ')",
         );
         names.split(' ').map(str::to_owned).collect()
     }

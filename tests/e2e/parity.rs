@@ -39,7 +39,7 @@ fn compare_seeds(page: &Page, seeds: Range<u64>) {
         let fingerprints = page.browser.script(&format!(
             "const field = document.querySelector('#seed'), go = document.createElement('button');
              document.querySelector('main').append(go);
-             go.dataset.act = 'go:{STEPS}';
+             go.dataset.action = 'go:{STEPS}';
              return Array.from({{ length: {BATCH} }}, (_, index) => {{
                field.value = {first} + index;
                field.dispatchEvent(new Event('change', {{ bubbles: true }}));

@@ -34,7 +34,7 @@ fn pictures_of_every_state(page: &Page) {
     page.browser.hide_scrollbars(true);
     visit_every_state(page, &mut |name| take_screenshots(page, name));
     page.open("/#v1.seed=2");
-    page.activate("[data-act=lessons]");
+    page.activate("[data-action=lessons]");
     for lesson in page.lessons() {
         page.open(&format!("/#v1.lesson={lesson}.step=1"));
         complete_task(page);

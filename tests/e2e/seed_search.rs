@@ -33,7 +33,7 @@ fn seed_search_opens_its_result_without_blocking_the_page(page: &Page) {
         browser.keys("f");
         browser.wait_for("#hunt[open]", TIMEOUT);
         browser.script(&format!("document.querySelector('#wanted').value = '{wanted}'; return ''"));
-        browser.click("[data-act=hunt]");
+        browser.click("[data-action=hunt]");
     };
 
     // Without an injected bug no check ever fails, so this search runs until it is stopped.
@@ -46,8 +46,8 @@ fn seed_search_opens_its_result_without_blocking_the_page(page: &Page) {
     let frames: u32 = browser.script("return String(drawn)").parse().unwrap();
     eprintln!("{}; {frames} frames meanwhile", browser.text("#hunt-says"));
     assert!(frames >= FRAMES_MIN, "{frames} frames");
-    browser.click("[data-act=end-hunt]");
-    browser.wait_for("[data-act=hunt]", TIMEOUT);
+    browser.click("[data-action=end-hunt]");
+    browser.wait_for("[data-action=hunt]", TIMEOUT);
 
     browser.keys("f");
     search_for("two-leaders");

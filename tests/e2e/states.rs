@@ -44,11 +44,11 @@ fn sandbox_states(page: &Page, visit: &mut dyn FnMut(&str)) {
         page.activate(&format!("#{menu} > summary"));
     }
     for panel in ["logs", "timeline", "client", "story"] {
-        page.activate(&format!(".panels [data-act='panel:{panel}']"));
+        page.activate(&format!(".panels [data-action='panel:{panel}']"));
         visit(panel);
     }
-    (0..4).for_each(|_| page.activate("[data-act=last-turn]"));
-    page.activate("[data-act=split]");
+    (0..4).for_each(|_| page.activate("[data-action=last-turn]"));
+    page.activate("[data-action=split]");
     visit("branches");
     open_at_event(page, "/#v1.seed=9.nodes=9", 120);
     visit("nine-nodes");
@@ -62,7 +62,7 @@ fn selection_states(page: &Page, visit: &mut dyn FnMut(&str)) {
         assert_eq!(page.count(&format!(".stage .{kind}.selected")), 1, "{kind}");
         visit(&format!("inside-{kind}"));
     }
-    page.activate(".index[data-act='entry:2']");
+    page.activate(".index[data-action='entry:2']");
     browser.wait_for_text("#inspector h3", "Entry 2", TIMEOUT);
     visit("inside-entry");
 }
@@ -70,7 +70,7 @@ fn selection_states(page: &Page, visit: &mut dyn FnMut(&str)) {
 fn lesson_states(page: &Page, visit: &mut dyn FnMut(&str)) {
     let browser = &page.browser;
     page.open("/#v1.seed=2");
-    page.activate("[data-act=lessons]");
+    page.activate("[data-action=lessons]");
     visit("lessons");
     page.open("/#v1.lesson=figure-8.step=2");
     visit("lesson-question");
@@ -82,7 +82,7 @@ fn lesson_states(page: &Page, visit: &mut dyn FnMut(&str)) {
 fn failure_states(page: &Page, visit: &mut dyn FnMut(&str)) {
     let browser = &page.browser;
     page.open("/#v1.seed=2");
-    page.activate("[data-act='show-mistake:half']");
+    page.activate("[data-action='show-mistake:half']");
     page.set_full_speed();
     browser.wait_for(".broken #play[data-runs=false]", TIMEOUT);
     visit("check-failed");
@@ -139,8 +139,8 @@ pub(crate) fn open_at_event(page: &Page, path: &str, events: usize) {
 /// Completes the current lesson step's task with the help button, if the step has a task.
 pub(crate) fn complete_task(page: &Page) {
     page.set_full_speed();
-    if page.count("#lesson [data-act=lesson-help]") > 0 {
-        page.activate("#lesson [data-act=lesson-help]");
+    if page.count("#lesson [data-action=lesson-help]") > 0 {
+        page.activate("#lesson [data-action=lesson-help]");
         page.browser.wait_for("#lesson .task.done", TIMEOUT);
     }
 }

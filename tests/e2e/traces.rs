@@ -19,7 +19,7 @@ fn dropped_trace_file_can_be_played_and_scrubbed(page: &Page) {
     let fingerprint = page.fingerprint();
     let drop = |text: &str| drop_file(page, text);
     // The trace of a simulated run ends with a link, so the page replays the run and its commands.
-    browser.click("[data-act=start]");
+    browser.click("[data-action=start]");
     drop("saved");
     let end = format!("[data-trace-hash='{fingerprint}']");
     browser.wait_for(&end, TIMEOUT);
@@ -39,20 +39,20 @@ fn dropped_trace_file_can_be_played_and_scrubbed(page: &Page) {
     assert!(help.contains("samples of their messages") && !help.contains("a ring"), "{help}");
 
     // At the end, the crashed node is silent. Step back until it is the leader, and play forward.
-    browser.click("[data-act=end]");
+    browser.click("[data-action=end]");
     browser.wait_for(".node.silent", TIMEOUT);
     let crashed = browser.attribute(".node.silent", "data-node");
     let end = browser.text("#clock");
     while page.count(".node.leader") == 0 || page.count(".node.silent") != 0 {
         assert_ne!(browser.text("#clock"), "0.000", "reached the start without finding a leader");
-        browser.click("[data-act=back]");
+        browser.click("[data-action=back]");
     }
     assert_eq!(browser.attribute(".node.leader", "data-node"), crashed);
     let here = browser.text("#clock");
-    browser.click("[data-act=play]");
+    browser.click("[data-action=play]");
     browser.wait_for(".node.silent", TIMEOUT);
     assert_ne!(browser.text("#clock"), here);
-    assert_eq!(page.count("#dock [data-act^='do:']"), 0);
+    assert_eq!(page.count("#dock [data-action^='do:']"), 0);
     browser.press_at(browser.point_of("#scrub", 0.2), "mouse");
     assert_eq!(browser.attribute("#play", "data-runs"), "false");
     assert_ne!(browser.text("#clock"), end);
@@ -66,14 +66,14 @@ fn dropped_trace_file_can_be_played_and_scrubbed(page: &Page) {
     }
 
     // Playing from the end restarts the recording.
-    browser.click("[data-act=end]");
-    browser.click("[data-act=play]");
+    browser.click("[data-action=end]");
+    browser.click("[data-action=play]");
     browser.wait_for("#play[data-runs=true]", TIMEOUT);
-    browser.click("[data-act=play]");
+    browser.click("[data-action=play]");
     assert_ne!(browser.text("#clock"), end);
 
     // The Back button leads from a fork to the recording, and from there to the original run.
-    browser.click("#dock [data-act=fork]");
+    browser.click("#dock [data-action=fork]");
     browser.wait_for("body:not(.recording) .node", TIMEOUT);
     browser.script("history.back(); return ''");
     browser.wait_for(".recording .node", TIMEOUT);
@@ -93,7 +93,7 @@ fn injected_bug_does_not_affect_a_recording(page: &Page) {
     browser.wait_for(".wrong-code", TIMEOUT);
     drop_file(page, "saved.slice(0, saved.lastIndexOf('{'))");
     browser.wait_for(".recording .node", TIMEOUT);
-    browser.click("[data-act=end]");
+    browser.click("[data-action=end]");
     browser.wait_for_text("#sentence", "Quorum lost", TIMEOUT);
 }
 
@@ -178,7 +178,7 @@ fn save(page: &Page, what: &str) {
     let browser = &page.browser;
     browser.keys("e");
     browser.wait_for("#share[open]", TIMEOUT);
-    browser.click(&format!("[data-act='save:{what}']"));
+    browser.click(&format!("[data-action='save:{what}']"));
     let end = Instant::now() + TIMEOUT;
     while browser.script("return typeof saved") == "undefined" {
         assert!(Instant::now() < end, "{}", browser.text("#sentence"));

@@ -7,19 +7,21 @@ use raft_core::raft::message::VoteRejection;
 use raft_core::replica::Replica;
 use raft_sim::trace::Line;
 use raft_sim::{Node, Sim};
-use raft_web::hunt::{self, Found, Hunt, News, SEEDS_MAX, Spent, Task, Wanted, smaller};
-use raft_web::link::Link;
-use raft_web::play::Play;
-use raft_web::run::Run;
-use raft_web::session::{Cluster, Session};
+use raft_web::sandbox::link::Link;
+use raft_web::simulation::play::Play;
+use raft_web::simulation::run::Run;
+use raft_web::simulation::search::{
+    self, Found, News, SEEDS_MAX, Search, Spent, Task, Wanted, smaller,
+};
+use raft_web::simulation::session::{Cluster, Session};
 use std::collections::BTreeSet;
 
 /// Seeds within which each must be found in five nodes.
 const WITHIN_SEEDS: u64 = 200;
 
-fn hunt(name: &str, seed: u64) -> Hunt {
-    let wanted = hunt::named(name).unwrap_or_else(|| panic!("{name} can be looked for"));
-    Hunt::new(Task { wanted, nodes: 5, seed, what_if: None })
+fn hunt(name: &str, seed: u64) -> Search {
+    let wanted = search::named(name).unwrap_or_else(|| panic!("{name} can be looked for"));
+    Search::new(Task { wanted, nodes: 5, seed, bug: None })
 }
 
 fn find(wanted: &Wanted) -> Found {
@@ -177,7 +179,7 @@ fn shows(name: &str, scene: &Scene) -> bool {
 
 #[test]
 fn everything_is_found_soon_and_the_moment_shows_it_before_and_after_it_is_made_small() {
-    for wanted in hunt::ALL.iter().filter(|wanted| wanted.name != "check-fails") {
+    for wanted in search::ALL.iter().filter(|wanted| wanted.name != "check-fails") {
         let found = find(wanted);
         assert!(
             shows(wanted.name, &Scene::of(&found)),
@@ -210,14 +212,14 @@ fn run_made_small_is_never_longer_than_the_one_that_was_found() {
     for seed in (1..=8).map(|number| number * 10_000 + 1) {
         let mut hunt = hunt("split-vote", seed);
         let found = (0..WITHIN_SEEDS).find_map(|_| hunt.play_next()).expect("a split vote");
-        let small = smaller(found.clone(), hunt::named("split-vote").unwrap(), |_| {});
+        let small = smaller(found.clone(), search::named("split-vote").unwrap(), |_| {});
         assert!(small.at <= found.at, "from {} to {}", found.size(), small.size());
     }
 }
 
 #[test]
 fn what_is_found_is_a_link_that_plays_the_same_on_the_page() {
-    for wanted in hunt::ALL.iter().filter(|wanted| wanted.name != "check-fails") {
+    for wanted in search::ALL.iter().filter(|wanted| wanted.name != "check-fails") {
         let found = find(wanted);
         let link = Link::read(&found.link().print()).expect("a good link");
         assert_eq!(link, found.link());
@@ -229,7 +231,7 @@ fn what_is_found_is_a_link_that_plays_the_same_on_the_page() {
 
 #[test]
 fn of_a_run_made_small_no_command_can_be_spared() {
-    let wanted = hunt::named("overwritten").unwrap();
+    let wanted = search::named("overwritten").unwrap();
     let small = smaller(find(wanted), wanted, |_| {});
     let mut commands = small.session.commands.clone();
     assert!(!commands.is_empty());
@@ -256,8 +258,8 @@ fn no_check_fails_in_code_that_makes_no_mistake() {
 #[test]
 fn tasks_and_news_survive_the_way_to_a_worker() {
     let spent = Spent { runs: 1_234, events: 5_678_901 };
-    for wanted in hunt::ALL {
-        let task = Task { wanted, nodes: 7, seed: 9, what_if: raft_web::whatif::ALL.first() };
+    for wanted in search::ALL {
+        let task = Task { wanted, nodes: 7, seed: 9, bug: raft_web::simulation::bugs::ALL.first() };
         assert_eq!(Task::read(&task.print()), Some(task));
     }
     for damaged in ["", "two-leaders", "moon v1", "two-leaders v2", "two-leaders v1.run=swarm"] {

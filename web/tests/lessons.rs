@@ -10,15 +10,15 @@ mod shown;
 
 use raft_core::time::Instant;
 use raft_sim::Command;
-use raft_web::branches::Branches;
-use raft_web::lesson::course::{Course, Help};
-use raft_web::lesson::milestone::{Milestone, Since};
-use raft_web::lesson::{self, Lesson};
-use raft_web::look::{self, View};
-use raft_web::scene::inside::Picked;
-use raft_web::scene::timeline::Window;
-use raft_web::session::read_commands;
-use raft_web::whatif;
+use raft_web::learn::lesson::course::{Course, Help};
+use raft_web::learn::lesson::milestone::{Milestone, Since};
+use raft_web::learn::lesson::{self, Lesson};
+use raft_web::simulation::branches::Branches;
+use raft_web::simulation::bugs;
+use raft_web::simulation::session::read_commands;
+use raft_web::view::build::{self, ViewOptions};
+use raft_web::view::scene::inspector::Selection;
+use raft_web::view::scene::timeline::Window;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -52,7 +52,7 @@ fn every_lesson_comes_to_its_last_milestone() {
     let _turn = turn();
     let lessons = lesson::groups().iter().flat_map(|(_, lessons)| lessons);
     // Only a build with mistakes can take those that are about mistakes.
-    lessons.filter(|lesson| whatif::CAN || !lesson.is_mistaken()).for_each(play_to_end);
+    lessons.filter(|lesson| bugs::CAN || !lesson.is_mistaken()).for_each(play_to_end);
 }
 
 #[test]
@@ -60,13 +60,13 @@ fn no_task_keeps_a_visitor_waiting_for_minutes() {
     let _turn = turn();
     let lessons = lesson::groups().iter().flat_map(|(_, lessons)| lessons);
     let mut long = Vec::new();
-    for lesson in lessons.filter(|lesson| whatif::CAN || !lesson.is_mistaken()) {
+    for lesson in lessons.filter(|lesson| bugs::CAN || !lesson.is_mistaken()) {
         for place in 0..lesson.steps.len() {
             let (mut course, mut branches) = Course::at(lesson, place);
             let began = branches.run().sim().now();
             course.finish(&mut branches);
             let pace = course.step().task.as_ref().and_then(|task| task.pace);
-            let speed = pace.map_or(look::usual_speed(branches.run()), f64::from);
+            let speed = pace.map_or(build::usual_speed(branches.run()), f64::from);
             let seconds = (branches.run().sim().now() - began).as_secs_f64() / speed;
             long.extend((seconds > 90.0).then_some((lesson.name, place + 1, seconds)));
         }
@@ -249,7 +249,7 @@ fn change_that_a_new_leader_refused_can_be_asked_for_again() {
 fn no_task_is_done_when_its_step_begins() {
     let _turn = turn();
     let lessons = lesson::groups().iter().flat_map(|(_, lessons)| lessons);
-    for lesson in lessons.filter(|lesson| whatif::CAN || !lesson.is_mistaken()) {
+    for lesson in lessons.filter(|lesson| bugs::CAN || !lesson.is_mistaken()) {
         for place in 0..lesson.steps.len() {
             let (mut course, branches) = Course::at(lesson, place);
             assert!(!course.notice(branches.run()), "{} {place}", lesson.name);
@@ -335,7 +335,7 @@ fn help_begins_the_step_anew_if_the_visitor_was_in_its_way() {
     for name in ["stale-read", "divergence"] {
         let (course, mut branches) = Course::at(lesson::named(name).unwrap(), 0);
         assert!(course.anew(&branches).is_none(), "{name}: nothing is in the way");
-        while !look::has_leader(branches.run()) {
+        while !build::has_leader(branches.run()) {
             assert!(branches.run_mut().step());
         }
         branches.act(Command::IsolateLeader);
@@ -385,7 +385,7 @@ fn what_was_only_watched_after_a_task_comes_once_more() {
     let (mut course, mut branches) = Course::at(lesson::named("first-election").unwrap(), 0);
     course.finish(&mut branches);
     let done_at = branches.run().steps();
-    while !look::has_leader(branches.run()) {
+    while !build::has_leader(branches.run()) {
         assert!(branches.run_mut().step());
     }
     let mut again = course.next(&branches).expect("the run as it was when the task was done");
@@ -414,14 +414,16 @@ fn button_that_is_to_be_pressed_next_is_there() {
     let _turn = turn();
     let window = Window { from: Instant(0), length: Duration::from_secs(9) };
     for lesson in lesson::groups().iter().flat_map(|(_, lessons)| lessons) {
-        for place in (0..lesson.steps.len()).filter(|_| whatif::CAN || !lesson.is_mistaken()) {
+        for place in (0..lesson.steps.len()).filter(|_| bugs::CAN || !lesson.is_mistaken()) {
             let (course, branches) = Course::at(lesson, place);
-            let see = |picked| look::scene(branches.run(), &View { picked, ..View::of(window) });
+            let see = |picked| {
+                build::scene(branches.run(), &ViewOptions { picked, ..ViewOptions::of(window) })
+            };
             let scene = see(None);
             let Some(act) = course.hint(&scene, branches.run()) else { continue };
-            let nodes = scene.nodes.iter().map(|node| Picked::Node(node.id));
-            let links = scene.links.iter().map(|link| Picked::Link(link.pair.0, link.pair.1));
-            let messages = scene.messages.iter().map(|message| Picked::Message(message.id));
+            let nodes = scene.nodes.iter().map(|node| Selection::Node(node.id));
+            let links = scene.links.iter().map(|link| Selection::Link(link.pair.0, link.pair.1));
+            let messages = scene.messages.iter().map(|message| Selection::Message(message.id));
             let all = nodes.chain(links).chain(messages);
             let menus = all.map(|picked| see(Some(picked)).menu).chain([scene.tries]);
             let mut items = menus.flat_map(|menu| menu.items);

@@ -3,12 +3,12 @@
 #[path = "links/draw.rs"]
 mod draw;
 
-use draw::Draw;
 use raft_core::id::NodeId;
 use raft_sim::replay::Replay;
 use raft_sim::{Command, Options, Property};
-use raft_web::link::Link;
-use raft_web::run::Run;
+use raft_web::sandbox::link::Link;
+use raft_web::simulation::run::Run;
+use render::Draw;
 use std::time::Duration;
 
 /// Links between them that use every verb, to be made wrong in all ways.

@@ -18,21 +18,21 @@ use raft_core::raft::membership::{Goal, Member};
 use raft_core::replica::Replica;
 use raft_core::telemetry::{EVENTS_MAX, MessageKind, SentMessage, StatusReport};
 use raft_core::time::Instant;
-use raft_web::draw::{panels, stage, timeline};
-use raft_web::link::Link;
-use raft_web::live::{Live, SILENCE_MAX};
-use raft_web::look::View;
-use raft_web::run::Run;
-use raft_web::scene::inside::Picked;
-use raft_web::scene::logs::Cell;
-use raft_web::scene::timeline::Window;
-use raft_web::scene::{Role, Scene, Turn};
+use raft_web::cluster::live::{Live, SILENCE_MAX};
+use raft_web::render::{panels, stage, timeline};
+use raft_web::sandbox::link::Link;
+use raft_web::simulation::run::Run;
+use raft_web::view::build::ViewOptions;
+use raft_web::view::scene::inspector::Selection;
+use raft_web::view::scene::logs::Cell;
+use raft_web::view::scene::timeline::Window;
+use raft_web::view::scene::{EventKind, Role, Scene};
 use sightings::{founded, healthy, members, ms, sighting, waits};
 use std::time::Duration;
 
-fn view(picked: Option<Picked>) -> View {
+fn view(picked: Option<Selection>) -> ViewOptions {
     let window = Window { from: Instant(0), length: Duration::from_secs(20) };
-    View { picked, ..View::of(window) }
+    ViewOptions { picked, ..ViewOptions::of(window) }
 }
 
 fn roles(scene: &Scene) -> Vec<(u64, Role, u64)> {
@@ -66,7 +66,7 @@ fn a_member_is_shown_before_it_is_heard_from_and_is_to_be_dialled() {
     let mut live = Live::default();
     live.take_in(ms(1), sighting(1, 1, 1, 2)).unwrap();
     assert_eq!(live.scene(&view(None)).nodes.len(), 3);
-    assert_eq!(live.scene(&view(None)).nodes[2].role, Role::Silent);
+    assert_eq!(live.scene(&view(None)).nodes[2].role, Role::Unreachable);
     assert_eq!(live.members()[2], (NodeId(3), "localhost:8003".to_owned()));
 }
 
@@ -83,7 +83,7 @@ fn who_comes_back_to_a_cluster_is_told_of_no_failure() {
     let words = "Node 2 leads term 4. Its followers keep up.";
     assert_eq!(live.sentence(), words);
     let story = live.scene(&view(None)).story;
-    assert!(story.iter().all(|says| says.turn != Turn::Fault), "{story:?}");
+    assert!(story.iter().all(|says| says.turn != EventKind::Fault), "{story:?}");
 }
 
 /// A browser that reaches one node alone, as through a forwarded port.
@@ -122,13 +122,13 @@ fn a_node_that_falls_silent_is_shown_so_within_a_second() {
     // Node 2 stands still: its connection stays, and it says nothing.
     healthy(&mut live, 1_000, 1_950, &[1, 3], 2, 4);
     let scene = live.scene(&view(None));
-    assert_eq!(scene.nodes[1].role, Role::Silent);
+    assert_eq!(scene.nodes[1].role, Role::Unreachable);
     assert_eq!(live.quorum().heard, 2);
     let says = &scene.story[0];
-    assert_eq!((says.node, says.turn), (Some(NodeId(2)), Turn::Fault), "{says:?}");
+    assert_eq!((says.node, says.turn), (Some(NodeId(2)), EventKind::Fault), "{says:?}");
     // And its end is on the timeline, where it can be gone to.
     let timeline = live.timeline(&view(None));
-    assert_eq!(timeline.lanes[1].spells.last().map(|spell| spell.role), Some(Role::Silent));
+    assert_eq!(timeline.lanes[1].spells.last().map(|spell| spell.role), Some(Role::Unreachable));
     assert!(timeline.flags.iter().any(|flag| flag.node == Some(NodeId(2))));
     // Not one moment earlier than silence counts.
     let mut live = Live::default();
@@ -142,7 +142,7 @@ fn a_connection_that_ends_shows_at_once_and_so_does_its_return() {
     let mut live = Live::default();
     healthy(&mut live, 0, 1_000, &[1, 2, 3], 2, 4);
     live.lose(ms(1_001), NodeId(2));
-    assert_eq!(live.scene(&view(None)).nodes[1].role, Role::Silent);
+    assert_eq!(live.scene(&view(None)).nodes[1].role, Role::Unreachable);
     live.take_in(ms(1_500), sighting(2, 3, 5, 8)).unwrap();
     assert_eq!(live.scene(&view(None)).nodes[1].role, Role::Follower);
     let says = &live.scene(&view(None)).story[0].says;
@@ -173,8 +173,8 @@ fn an_election_is_told_in_its_order_with_reasons() {
     ];
     live.take_in(ms(1_410), follows).unwrap();
     let story = live.scene(&view(None)).story;
-    let turns: Vec<Turn> = story.iter().rev().skip(3).map(|told| told.turn).collect();
-    use Turn::{Campaign, Committed, Detail, Elected, Fault};
+    let turns: Vec<EventKind> = story.iter().rev().skip(3).map(|told| told.turn).collect();
+    use EventKind::{Campaign, Committed, Detail, Elected, Fault};
     assert_eq!(turns, [Fault, Campaign, Campaign, Elected, Committed, Detail, Detail]);
     let because = story.iter().find(|told| told.why.contains("§5.1"));
     assert_eq!(because.map(|told| told.node), Some(Some(NodeId(1))), "{story:#?}");
@@ -206,8 +206,8 @@ fn what_was_missed_is_said() {
     let mut live = Live::default();
     live.take_in(ms(1), sighting(1, 1, 1, 2)).unwrap();
     live.take_in(ms(60), StatusReport { missed: 12, omitted: 3, ..sighting(1, 1, 1, 2) }).unwrap();
-    let gaps: Vec<Turn> = live.scene(&view(None)).story.iter().map(|told| told.turn).collect();
-    assert_eq!(gaps, [Turn::Gap, Turn::Started]);
+    let gaps: Vec<EventKind> = live.scene(&view(None)).story.iter().map(|told| told.turn).collect();
+    assert_eq!(gaps, [EventKind::Gap, EventKind::Started]);
     assert_eq!(live.state().last().map(String::as_str), Some("1 gap in what was seen"));
     live.stay(ms(30));
     assert!(live.state().iter().all(|words| !words.contains("gap")), "not before it");
@@ -237,7 +237,7 @@ fn looking_back_shows_what_was_and_goes_on_keeping_what_is() {
     live.go_on(true);
     assert_eq!(live.here(), ms(1_001));
     live.follow();
-    assert_eq!(live.scene(&view(None)).nodes[1].role, Role::Silent);
+    assert_eq!(live.scene(&view(None)).nodes[1].role, Role::Unreachable);
 }
 
 #[test]
@@ -303,13 +303,13 @@ fn history_is_bounded_however_long_and_busy() {
 fn inside_of_a_node_is_what_it_shows_and_why() {
     let mut live = Live::default();
     healthy(&mut live, 0, 1_000, &[1, 2, 3], 2, 4);
-    let node = live.inside(&view(Some(Picked::Node(NodeId(2))))).expect("it was seen");
+    let node = live.inside(&view(Some(Selection::Node(NodeId(2))))).expect("it was seen");
     let fact = |name: &str| node.facts.iter().find(|fact| fact.name == name).unwrap().value.clone();
     assert_eq!(fact("role"), "leader in term 4");
     assert_eq!(fact("follower"), "1: has all; answers");
     assert_eq!(fact("address"), "localhost:8002");
     assert!(!node.why.is_empty());
-    let entry = live.inside(&view(Some(Picked::Entry(Index(7))))).expect("it was seen");
+    let entry = live.inside(&view(Some(Selection::Entry(Index(7))))).expect("it was seen");
     assert!(entry.facts[0].value.contains("of term 4, on disk, applied"), "{entry:?}");
     assert!(live.inside(&view(None)).is_none());
 }
@@ -412,7 +412,7 @@ fn fork_of_a_cluster_without_a_leader_has_none_and_keeps_the_term() {
 fn nothing_in_the_live_view_commands_a_cluster() {
     let mut live = Live::default();
     healthy(&mut live, 0, 1_000, &[1, 2, 3], 2, 4);
-    let scene = live.scene(&view(Some(Picked::Node(NodeId(2)))));
+    let scene = live.scene(&view(Some(Selection::Node(NodeId(2)))));
     let items = scene.menu.items.iter().chain(&scene.tries.items);
     let acts: Vec<&str> = items.clone().map(|item| &*item.act).collect();
     assert_eq!(acts, ["play", "fork"]);

@@ -11,19 +11,20 @@ mod random;
 
 use raft_core::id::NodeId;
 use raft_core::time::Instant;
-use raft_web::controls::Action;
-use raft_web::draw::stage;
-use raft_web::look::{self, View};
-use raft_web::run::Run;
-use raft_web::scene::group::Group;
-use raft_web::scene::inside::Picked;
-use raft_web::scene::menu::Item;
-use raft_web::scene::timeline::Window;
-use raft_web::scene::{Machine, Node, Role, Scene, Standing, Trouble};
-use raft_web::session::{Cluster, Session, print_commands, read_commands};
+use raft_web::render::stage;
+use raft_web::sandbox::controls::Action;
+use raft_web::simulation::run::Run;
+use raft_web::simulation::session::{Cluster, Session, print_commands, read_commands};
+use raft_web::view::build::{self, ViewOptions};
+use raft_web::view::scene::group::Group;
+use raft_web::view::scene::inspector::Selection;
+use raft_web::view::scene::menu::Item;
+use raft_web::view::scene::timeline::Window;
+use raft_web::view::scene::{Degradation, Machine, Membership, Node, Role, Scene};
 use std::time::Duration;
 
-const VIEW: View = View::of(Window { from: Instant(0), length: Duration::from_secs(9) });
+const VIEW: ViewOptions =
+    ViewOptions::of(Window { from: Instant(0), length: Duration::from_secs(9) });
 
 /// A cluster that has a leader, and a few heartbeats behind it.
 fn led(nodes: u64) -> Run {
@@ -32,8 +33,8 @@ fn led(nodes: u64) -> Run {
     run
 }
 
-fn see(run: &Run, picked: impl Into<Option<Picked>>) -> Scene {
-    look::scene(run, &View { picked: picked.into(), ..VIEW })
+fn see(run: &Run, picked: impl Into<Option<Selection>>) -> Scene {
+    build::scene(run, &ViewOptions { picked: picked.into(), ..VIEW })
 }
 
 #[track_caller]
@@ -57,7 +58,7 @@ fn item(scene: &Scene, words: &str) -> Item {
 }
 
 /// Presses a button, as the page does: by the name that it has there.
-fn press(run: &mut Run, picked: impl Into<Option<Picked>>, words: &str) {
+fn press(run: &mut Run, picked: impl Into<Option<Selection>>, words: &str) {
     let scene = see(run, picked);
     let item = item(&scene, words);
     assert!(item.enabled, "{words} makes no sense now");
@@ -100,15 +101,15 @@ fn switches_of_a_node_show_on_the_stage_and_are_taken_back_by_the_same_button() 
     for (words, machine) in ill {
         let mut run = led(3);
         let id = follower(&run);
-        press(&mut run, Picked::Node(id), words);
-        let scene = see(&run, Picked::Node(id));
+        press(&mut run, Selection::Node(id), words);
+        let scene = see(&run, Selection::Node(id));
         assert_eq!((node(&scene, id).machine, item(&scene, words).on), (machine, true), "{words}");
         assert!(scene.is_damaged() && machine.words().count() == 1);
         let mut repaired = run.fork();
-        press(&mut run, Picked::Node(id), words);
+        press(&mut run, Selection::Node(id), words);
         press(&mut repaired, None, "Repair all");
         for run in [run, repaired] {
-            let scene = see(&run, Picked::Node(id));
+            let scene = see(&run, Selection::Node(id));
             let (machine, on) = (node(&scene, id).machine, item(&scene, words).on);
             assert_eq!((machine, on), (well, false), "{words}");
             assert!(!scene.is_damaged());
@@ -121,9 +122,12 @@ fn clock_is_slow_then_fast_then_right() {
     let mut run = led(3);
     let id = follower(&run);
     for (words, ppm) in [("Clock", 100_000), ("Slow clock", 4_000_000), ("Fast clock", 1_000_000)] {
-        press(&mut run, Picked::Node(id), words);
+        press(&mut run, Selection::Node(id), words);
         assert_eq!(node(&see(&run, None), id).machine.clock_ppm, ppm);
-        let inside = look::inside::inside(&run, &View { picked: Some(Picked::Node(id)), ..VIEW });
+        let inside = build::inspector::inside(
+            &run,
+            &ViewOptions { picked: Some(Selection::Node(id)), ..VIEW },
+        );
         let clock = inside.expect("a node").facts.into_iter().find(|fact| fact.name == "clock");
         let says = format!("runs at {} % of the true speed", ppm / 10_000);
         assert_eq!(clock.map(|fact| fact.value), (ppm != 1_000_000).then_some(says));
@@ -134,7 +138,7 @@ fn clock_is_slow_then_fast_then_right() {
 fn node_is_crashed_restarted_cut_off_and_rejoined_by_the_menu_and_by_its_keys() {
     let mut run = led(5);
     let id = follower(&run);
-    let picked = Picked::Node(id);
+    let picked = Selection::Node(id);
     for (key, words) in [("k", "Crash"), ("K", "Restart"), ("x", "Cut off"), ("x", "Cut off")] {
         let scene = see(&run, picked);
         let by_key = Action::of_key(key, &scene).expect(words);
@@ -159,17 +163,17 @@ fn node_is_crashed_restarted_cut_off_and_rejoined_by_the_menu_and_by_its_keys() 
 fn timer_fires_leadership_is_handed_over_and_a_snapshot_is_taken() {
     let mut run = led(3);
     let id = follower(&run);
-    press(&mut run, Picked::Node(id), "Fire timer");
+    press(&mut run, Selection::Node(id), "Fire timer");
     assert_eq!(node(&see(&run, None), id).role, Role::PreCandidate);
     let mut run = led(3);
     let id = follower(&run);
-    press(&mut run, Picked::Node(id), "Make leader");
+    press(&mut run, Selection::Node(id), "Make leader");
     until(&mut run, |scene| scene.leader().is_some_and(|leader| leader.id == id));
     until(&mut run, |scene| node(scene, id).applied.0 > 0);
-    press(&mut run, Picked::Node(id), "Snapshot");
+    press(&mut run, Selection::Node(id), "Snapshot");
     assert_eq!(run.sim().counters().snapshots_taken, 1);
     assert!(
-        !item(&see(&run, Picked::Node(id)), "Fire timer").enabled,
+        !item(&see(&run, Selection::Node(id)), "Fire timer").enabled,
         "a leader has no such timer"
     );
 }
@@ -179,7 +183,7 @@ fn node_without_a_ring_has_no_timer_to_fire() {
     let link = "v1.seed=42.nodes=5.do=4000000-crash-4~4000000-wipe-2~4500000-restart-2";
     let mut run = Run::new(Session::from_link(link).unwrap());
     run.seek_time(Instant(7_900_000));
-    let fire = item(&see(&run, Picked::Node(NodeId(2))), "Fire timer");
+    let fire = item(&see(&run, Selection::Node(NodeId(2))), "Fire timer");
     assert!(!fire.enabled && fire.means.contains("no ring"), "{fire:?}");
 }
 
@@ -189,19 +193,23 @@ fn nodes_are_added_promoted_and_removed_and_nine_are_the_most() {
     press(&mut run, None, "Add node 4");
     let added = NodeId(4);
     until(&mut run, |scene| {
-        scene.node(added).is_some_and(|node| node.standing == Standing::Learner)
+        scene.node(added).is_some_and(|node| node.standing == Membership::Learner)
     });
-    until(&mut run, |scene| scene.node(added).is_some_and(|node| node.standing == Standing::Voter));
-    // One change at a time: the next is refused until this is committed, and the story says why.
-    press(&mut run, Picked::Node(added), "Remove");
-    until(&mut run, |scene| scene.story.iter().any(|told| told.why.contains("in progress")));
-    press(&mut run, Picked::Node(added), "Remove");
     until(&mut run, |scene| {
-        scene.node(added).is_some_and(|node| node.standing == Standing::Outside)
+        scene.node(added).is_some_and(|node| node.standing == Membership::Voter)
+    });
+    // One change at a time: the next is refused until this is committed, and the story says why.
+    press(&mut run, Selection::Node(added), "Remove");
+    until(&mut run, |scene| scene.story.iter().any(|told| told.why.contains("in progress")));
+    press(&mut run, Selection::Node(added), "Remove");
+    until(&mut run, |scene| {
+        scene.node(added).is_some_and(|node| node.standing == Membership::Outside)
     });
     until(&mut run, |scene| scene.leader().is_some_and(|leader| leader.commit == leader.last));
-    press(&mut run, Picked::Node(added), "Add");
-    until(&mut run, |scene| scene.node(added).is_some_and(|node| node.standing == Standing::Voter));
+    press(&mut run, Selection::Node(added), "Add");
+    until(&mut run, |scene| {
+        scene.node(added).is_some_and(|node| node.standing == Membership::Voter)
+    });
     for id in 5..=9 {
         until(&mut run, |scene| scene.leader().is_some_and(|leader| leader.commit == leader.last));
         press(&mut run, None, &format!("Add node {id}"));
@@ -217,41 +225,42 @@ fn started_node_stays_a_learner_or_takes_the_place_of_another() {
     press(&mut run, None, "Start node 4");
     until(&mut run, |scene| scene.node(started).is_some_and(|node| node.role.is_up()));
     let mut learns = run.fork();
-    press(&mut learns, Picked::Node(started), "Add as learner");
-    until(&mut learns, |scene| node(scene, started).standing == Standing::Learner);
+    press(&mut learns, Selection::Node(started), "Add as learner");
+    until(&mut learns, |scene| node(scene, started).standing == Membership::Learner);
     learns.advance(learns.sim().now() + Duration::from_secs(10), u64::MAX, None);
-    assert_eq!(node(&see(&learns, None), started).standing, Standing::Learner);
-    press(&mut run, Picked::Node(old), "Replace by 4");
+    assert_eq!(node(&see(&learns, None), started).standing, Membership::Learner);
+    press(&mut run, Selection::Node(old), "Replace by 4");
     let both = until(&mut run, |scene| scene.joint.is_some()).joint;
     let ids = |ids: [u64; 3]| ids.map(NodeId).to_vec();
     let new = ids([1, 2, 3]).into_iter().filter(|id| *id != old).chain([started]).collect();
     assert_eq!(both, Some([ids([1, 2, 3]), new]));
     until(&mut run, |scene| scene.joint.is_none() && scene.voters().count() == 3);
-    assert_eq!(node(&see(&run, None), old).standing, Standing::Outside);
+    assert_eq!(node(&see(&run, None), old).standing, Membership::Outside);
 }
 
 #[test]
 fn wiped_node_comes_back_as_a_learner_and_gets_its_vote_again() {
     let mut run = led(5);
     let id = follower(&run);
-    press(&mut run, Picked::Node(id), "Wipe disk");
+    press(&mut run, Selection::Node(id), "Wipe disk");
     assert_eq!(node(&see(&run, None), id).role, Role::Down);
-    press(&mut run, Picked::Node(id), "Restart");
-    until(&mut run, |scene| node(scene, id).standing == Standing::Learner);
-    until(&mut run, |scene| node(scene, id).standing == Standing::Voter);
+    press(&mut run, Selection::Node(id), "Restart");
+    until(&mut run, |scene| node(scene, id).standing == Membership::Learner);
+    until(&mut run, |scene| node(scene, id).standing == Membership::Voter);
 }
 
 #[test]
 fn link_is_cut_slow_and_lossy_in_each_direction_by_itself() {
     let (a, b) = (NodeId(1), NodeId(3));
-    let picked = Picked::Link(a, b);
+    let picked = Selection::Link(a, b);
     let state = |scene: &Scene| {
         let link = scene.links.iter().find(|link| link.pair == (a, b)).expect("a link");
         assert!(link.selected);
         (link.cut_there, link.cut_back, link.there, link.back)
     };
-    let well = Trouble::default();
-    let (slow, lossy) = (Trouble { later_ms: 720, ..well }, Trouble { loss_percent: 50, ..well });
+    let well = Degradation::default();
+    let (slow, lossy) =
+        (Degradation { later_ms: 720, ..well }, Degradation { loss_percent: 50, ..well });
     for (words, ill) in [
         ("Cut", (true, true, well, well)),
         ("Cut 1→3", (true, false, well, well)),
@@ -276,36 +285,36 @@ fn nodes_are_picked_together_by_keys_and_are_cut_off_and_crashed_together() {
     let mut run = led(5);
     // The group begins as the fewer side; each number adds a node or takes it away.
     let mut picked = Action::of_key("g", &see(&run, None)).expect("a group");
-    let Action::Pick(Picked::Group(first)) = picked else { panic!("{picked:?}") };
+    let Action::Pick(Selection::Group(first)) = picked else { panic!("{picked:?}") };
     assert_eq!(first.nodes().count(), 2);
     for key in ["1", "2", "3", "4", "5"].into_iter().filter(|key| first.to_string().contains(key)) {
         let Action::Pick(group) = picked else { panic!("{picked:?}") };
         picked = Action::of_key(key, &see(&run, group)).expect(key);
     }
-    assert_eq!(picked, Action::Pick(Picked::Group(Group::default())));
+    assert_eq!(picked, Action::Pick(Selection::Group(Group::default())));
     let (one, other) = (Group::of([1, 3].map(NodeId)), Group::of([2, 5].map(NodeId)));
-    let on = |run: &Run, group| item(&see(run, Picked::Group(group)), "Cut off").on;
-    assert!(!item(&see(&run, Picked::Group(Group::default())), "Cut off").enabled);
+    let on = |run: &Run, group| item(&see(run, Selection::Group(group)), "Cut off").on;
+    assert!(!item(&see(&run, Selection::Group(Group::default())), "Cut off").enabled);
     // Two groups and who is left: three sides.
-    press(&mut run, Picked::Group(one), "Cut off");
+    press(&mut run, Selection::Group(one), "Cut off");
     assert!(on(&run, one) && on(&run, Group::of([2, 4, 5].map(NodeId))) && !on(&run, other));
-    press(&mut run, Picked::Group(other), "Cut off");
+    press(&mut run, Selection::Group(other), "Cut off");
     let sides: Vec<usize> = see(&run, None).sides.iter().map(|side| side.nodes.len()).collect();
     assert_eq!(sides, [1, 2, 2]);
-    assert_eq!(Action::of_key("x", &see(&run, Picked::Group(other))), {
-        let scene = see(&run, Picked::Group(other));
+    assert_eq!(Action::of_key("x", &see(&run, Selection::Group(other))), {
+        let scene = see(&run, Selection::Group(other));
         Action::of_element(&item(&scene, "Cut off").act, &scene)
     });
     // The same button heals what is between these and all others, and nothing else.
-    press(&mut run, Picked::Group(other), "Cut off");
+    press(&mut run, Selection::Group(other), "Cut off");
     let cut = cut_from(&see(&run, None), NodeId(4));
     assert!(cut == [NodeId(1), NodeId(3)] && !on(&run, other));
     press(&mut run, None, "Repair all");
     assert!(!see(&run, None).is_damaged());
-    press(&mut run, Picked::Group(one), "Crash");
+    press(&mut run, Selection::Group(one), "Crash");
     let down = |run: &Run| see(run, None).nodes.iter().filter(|n| n.role == Role::Down).count();
     assert_eq!(down(&run), 2);
-    press(&mut run, Picked::Group(one), "Restart");
+    press(&mut run, Selection::Group(one), "Restart");
     assert_eq!(down(&run), 0);
 }
 
@@ -314,8 +323,9 @@ fn group_is_seen_on_the_stage_and_says_what_it_could_decide() {
     let run = led(5);
     let leader = see(&run, None).leader().expect("led").id;
     let inside = |group| {
-        let picked = Some(Picked::Group(group));
-        let inside = look::inside::inside(&run, &View { picked, ..VIEW }).expect("picked");
+        let picked = Some(Selection::Group(group));
+        let inside =
+            build::inspector::inside(&run, &ViewOptions { picked, ..VIEW }).expect("picked");
         inside.facts.into_iter().map(|fact| fact.value).collect::<Vec<String>>().join("; ")
     };
     let all = (1..=5).map(NodeId);
@@ -324,7 +334,7 @@ fn group_is_seen_on_the_stage_and_says_what_it_could_decide() {
     let three = two.turned(leader);
     assert!(inside(three).starts_with("3 of 5: a majority"), "{}", inside(three));
     let selected = |group| {
-        let scene = see(&run, Picked::Group(group));
+        let scene = see(&run, Selection::Group(group));
         Group::of(scene.nodes.iter().filter(|node| node.selected).map(|node| node.id))
     };
     assert_eq!(selected(three), three);
@@ -357,7 +367,7 @@ fn all_links_lose_and_delay_more_with_each_press_and_then_nothing() {
             if press == 1 {
                 let mut repaired = run.fork();
                 self::press(&mut repaired, None, "Repair all");
-                assert_eq!(see(&repaired, None).everywhere, Trouble::default());
+                assert_eq!(see(&repaired, None).everywhere, Degradation::default());
             }
         }
     }
@@ -372,7 +382,7 @@ fn message_is_dropped_held_released_delayed_doubled_and_delivered() {
         .find(|message| message.can_double)
         .expect("between nodes")
         .id;
-    let picked = Picked::Message(id);
+    let picked = Selection::Message(id);
     let message =
         |run: &Run| see(run, picked).messages.iter().find(|message| message.id == id).cloned();
     let at = message(&run).expect("under way").at;
@@ -390,7 +400,7 @@ fn message_is_dropped_held_released_delayed_doubled_and_delivered() {
     let fresh =
         |scene: &Scene| scene.messages.iter().find(|message| !known.contains(&message.id)).cloned();
     let fresh = fresh(&until(&mut at_once, |scene| fresh(scene).is_some())).expect("just sent");
-    press(&mut at_once, Picked::Message(fresh.id), "Drop");
+    press(&mut at_once, Selection::Message(fresh.id), "Drop");
     assert!(
         see(&at_once, None).messages.iter().any(|message| message.id == fresh.id && message.lost)
     );
@@ -430,11 +440,11 @@ fn keys_go_through_messages_and_links_and_the_key_of_one_works_on_it() {
         panic!("there is another")
     };
     assert_ne!(first, second);
-    let Picked::Message(id) = second else { panic!("{second:?}") };
+    let Selection::Message(id) = second else { panic!("{second:?}") };
     let dropped = Action::of_key("d", &see(&run, second));
     assert_eq!(dropped, read_commands(&format!("drop-{id}")).map(Action::Do));
     let Some(Action::Pick(link)) = Action::of_key("c", &scene) else { panic!("there are links") };
-    assert_eq!(link, Picked::Link(NodeId(1), NodeId(2)));
+    assert_eq!(link, Selection::Link(NodeId(1), NodeId(2)));
     assert_eq!(
         Action::of_key("x", &see(&run, link)),
         read_commands("cut-1-2~cut-2-1").map(Action::Do)
@@ -446,9 +456,11 @@ fn what_a_menu_does_is_in_the_link() {
     let mut run = led(5);
     until(&mut run, |scene| !scene.messages.is_empty());
     let message = see(&run, None).messages[0].id;
-    for picked in
-        [Picked::Node(NodeId(1)), Picked::Link(NodeId(1), NodeId(2)), Picked::Message(message)]
-    {
+    for picked in [
+        Selection::Node(NodeId(1)),
+        Selection::Link(NodeId(1), NodeId(2)),
+        Selection::Message(message),
+    ] {
         let scene = see(&run, picked);
         assert!(scene.menu.items.len() >= 5, "{picked:?}");
         // And the first leads back to what can be done with the cluster.

@@ -4,27 +4,28 @@
 use raft_core::id::{Index, NodeId};
 use raft_core::time::Instant;
 use raft_sim::Command;
-use raft_web::controls::Action;
-use raft_web::draw::{panels, shapes, stage};
-use raft_web::look::{self, View};
-use raft_web::mark::{Mark, points};
-use raft_web::narration;
-use raft_web::run::Run;
-use raft_web::scene::inside::Picked;
-use raft_web::scene::logs::Cell;
-use raft_web::scene::timeline::Window;
-use raft_web::scene::{BallotState, Crowd, Role, Scene};
-use raft_web::session::{Cluster, Session};
+use raft_web::render::vnode::{VNode, points};
+use raft_web::render::{panels, shapes, stage};
+use raft_web::sandbox::controls::Action;
+use raft_web::simulation::run::Run;
+use raft_web::simulation::session::{Cluster, Session};
+use raft_web::view::build::{self, ViewOptions};
+use raft_web::view::narration;
+use raft_web::view::scene::inspector::Selection;
+use raft_web::view::scene::logs::Cell;
+use raft_web::view::scene::timeline::Window;
+use raft_web::view::scene::{BallotState, Crowd, Role, Scene};
 use std::time::Duration;
 
-const VIEW: View = View::of(Window { from: Instant(0), length: Duration::from_secs(9) });
+const VIEW: ViewOptions =
+    ViewOptions::of(Window { from: Instant(0), length: Duration::from_secs(9) });
 
 fn playground(seed: u64, nodes: u64) -> Run {
     Run::new(Session::new(seed, Cluster::Playground(nodes)))
 }
 
 fn see(run: &Run) -> Scene {
-    look::scene(run, &VIEW)
+    build::scene(run, &VIEW)
 }
 
 /// Goes on until there is something to see; fails if it does not come within a minute of the run.
@@ -55,7 +56,7 @@ fn is_settled(scene: &Scene) -> bool {
 #[test]
 fn words_beside_the_lowest_nodes_are_inside_the_picture() {
     for (nodes, aspect) in (1..=9).flat_map(|nodes| [(nodes, 0.5), (nodes, 0.9)]) {
-        let scene = look::scene(&playground(1, nodes), &View { aspect, ..VIEW });
+        let scene = build::scene(&playground(1, nodes), &ViewOptions { aspect, ..VIEW });
         let picture = stage::svg_string(&scene);
         for (node, drawn) in scene.nodes.iter().zip(picture.split("data-node=").skip(1)) {
             let (_, note) = drawn.split_once("class=\"note\"").expect("words beside the node");
@@ -71,7 +72,7 @@ fn crowd_has_each_message_once_at_its_place_and_in_its_shape() {
     let (mut run, mut in_crowds) = (Run::new(Session::new(8, Cluster::Swarm)), 0);
     for _ in 0..2_000 {
         run.step();
-        let scene = Scene { crowd: Some(Crowd::Standing), ..look::scene(&run, &VIEW) };
+        let scene = Scene { crowd: Some(Crowd::Still), ..build::scene(&run, &VIEW) };
         let picture = stage::svg_string(&scene);
         let mut drawn = Vec::new();
         for alike in picture.split("<marker ").skip(1) {
@@ -84,7 +85,7 @@ fn crowd_has_each_message_once_at_its_place_and_in_its_shape() {
         let mut plain = Vec::new();
         for message in scene.messages.iter().filter(|message| !message.lost) {
             let shape = shapes::message(message.kind, message.answer, message.term);
-            plain.push((points(&[message.at]), shape.iter().map(Mark::print).collect::<String>()));
+            plain.push((points(&[message.at]), shape.iter().map(VNode::print).collect::<String>()));
         }
         drawn.sort();
         plain.sort();
@@ -156,7 +157,8 @@ fn node_that_is_cut_off_no_more_reaches_those_that_start_later_too() {
     let mut run = playground(3, 5);
     let leader = until(&mut run, is_settled).leader().unwrap().id;
     for is_cut in [true, false] {
-        let scene = look::scene(&run, &View { picked: Some(Picked::Node(leader)), ..VIEW });
+        let scene =
+            build::scene(&run, &ViewOptions { picked: Some(Selection::Node(leader)), ..VIEW });
         let cut_off = scene.menu.items.iter().find(|item| item.words == "Cut off").unwrap();
         cut_off.commands.iter().for_each(|command| run.act(command.clone()));
         assert_eq!(run.sim().is_cut(leader, NodeId(6)), is_cut);
@@ -305,7 +307,7 @@ fn old_leader_without_a_majority_can_overlap_with_a_new_one() {
 #[test]
 fn table_says_of_followers_alone_when_they_would_stand_for_election() {
     let scene = until(&mut playground(5, 5), is_settled);
-    let printed: String = panels::table(&scene).iter().map(Mark::print).collect();
+    let printed: String = panels::table(&scene).iter().map(VNode::print).collect();
     assert_eq!(printed.matches(" ms").count(), 4, "{printed}");
 }
 
@@ -314,19 +316,20 @@ fn every_button_drawn_does_something() {
     let mut run = playground(5, 5);
     until(&mut run, is_settled);
     press(&mut run, "split");
-    let scene = look::scene(&run, &View { picked: Some(Picked::Node(NodeId(2))), ..VIEW });
+    let scene =
+        build::scene(&run, &ViewOptions { picked: Some(Selection::Node(NodeId(2))), ..VIEW });
     let drawn = [
         stage::draw(&scene, None),
         panels::dock(&scene),
         panels::table(&scene),
         panels::logs(&scene),
     ];
-    let printed: String = drawn.iter().flatten().map(Mark::print).collect();
+    let printed: String = drawn.iter().flatten().map(VNode::print).collect();
     let acts: Vec<&str> =
-        printed.split("data-act=\"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
+        printed.split("data-action=\"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
     assert!(acts.len() > 30, "{acts:?}");
     for act in acts {
-        let is_off = printed.contains(&format!("data-act=\"{act}\" aria-disabled"));
+        let is_off = printed.contains(&format!("data-action=\"{act}\" aria-disabled"));
         assert!(is_off || Action::of_element(act, &scene).is_some(), "{act}");
     }
 }
@@ -443,12 +446,12 @@ fn an_old_entry_that_is_picked_is_in_view_with_those_before_it_and_with_all_who_
     (0..20).for_each(|_| press(&mut run, "do:set-x-1"));
     let newest = until(&mut run, |scene| is_settled(scene) && scene.logs.indexes[0] > Index(12));
     press(&mut run, "do:crash-3");
-    let view = |index| View { picked: Some(Picked::Entry(Index(index))), ..VIEW };
-    let logs = look::scene(&run, &view(8)).logs;
+    let view = |index| ViewOptions { picked: Some(Selection::Entry(Index(index))), ..VIEW };
+    let logs = build::scene(&run, &view(8)).logs;
     assert_eq!((logs.indexes[0], logs.picked), (Index(3), Some(Index(8))));
-    assert_eq!(look::scene(&run, &view(u64::MAX)).logs.indexes, newest.logs.indexes);
+    assert_eq!(build::scene(&run, &view(u64::MAX)).logs.indexes, newest.logs.indexes);
 
-    let inside = look::inside::inside(&run, &view(8)).expect("an entry");
+    let inside = build::inspector::inside(&run, &view(8)).expect("an entry");
     let facts: Vec<_> = inside.facts.iter().map(|fact| (fact.name, &*fact.value)).collect();
     assert_eq!(
         facts,

@@ -8,11 +8,11 @@ use common::Numbers;
 use raft_core::id::NodeId;
 use raft_core::time::Instant;
 use raft_sim::Command;
-use raft_web::branches::{BRANCHES_MAX, Branch, Branches};
-use raft_web::link::Link;
-use raft_web::run::Run;
-use raft_web::scene::{PauseWhen, Turn};
-use raft_web::session::{Cluster, Session};
+use raft_web::sandbox::link::Link;
+use raft_web::simulation::branches::{BRANCHES_MAX, Branch, Branches};
+use raft_web::simulation::run::Run;
+use raft_web::simulation::session::{Cluster, Session};
+use raft_web::view::scene::{EventKind, PauseWhen};
 
 impl Numbers {
     fn command(&mut self, nodes: u64) -> Command {
@@ -83,7 +83,7 @@ fn rewind_equals_replay() {
         }
         // However one went there, it was recorded once and in order.
         run.seek(hashes.len() as u64 - 1);
-        let told = |run: &Run| run.record().happenings().to_vec();
+        let told = |run: &Run| run.record().events().to_vec();
         assert_eq!(told(&run), told(&straight), "seed {seed}");
         let (from, until) = (Instant(0), run.record().end());
         let arrows = |run: &Run| run.record().arrows(from, until).copied().collect::<Vec<_>>();
@@ -308,11 +308,11 @@ fn where_nothing_of_interest_comes_one_stays_with_the_future_one_had() {
     let mut run = Run::new(Session::from_link("v1.seed=42.nodes=5").unwrap());
     run.advance(Instant(10_000_000), u64::MAX, None);
     let (before, end) = (moment(&run), run.record().end());
-    run.seek_next_turn();
+    run.seek_next_key_event();
     assert_eq!((moment(&run), run.has_future()), (before, false));
     run.seek_time(Instant(9_000_000));
     let before = moment(&run);
-    run.seek_next_turn();
+    run.seek_next_key_event();
     assert_eq!((moment(&run), run.has_future(), run.record().end()), (before, true, end));
 }
 
@@ -323,15 +323,15 @@ fn next_and_last_turns_stop_at_the_same_steps() {
     let mut run = Run::new(Session::from_link(link).unwrap());
     let mut there = Vec::new();
     for _ in 0..10 {
-        run.seek_next_turn();
+        run.seek_next_key_event();
         there.push(run.steps());
     }
     assert!(there.is_sorted() && there[0] > 0);
-    assert!(run.record().turns_at(there[5]).any(Turn::is_of_interest));
+    assert!(run.record().turns_at(there[5]).any(EventKind::is_of_interest));
     let mut back = Vec::new();
     while run.steps() > 0 {
         back.push(run.steps());
-        run.seek_last_turn();
+        run.seek_previous_key_event();
     }
     there.dedup();
     back.reverse();
@@ -387,7 +387,7 @@ fn time_stops_once_at_a_split_vote_whoever_loses_patience_first() {
         while run.advance(Instant(20_000_000), u64::MAX, Some(PauseWhen::NoWinner)) {
             stops += 1;
         }
-        let won = run.record().happenings().iter().find(|told| told.turn == Turn::Elected);
+        let won = run.record().events().iter().find(|told| told.turn == EventKind::Elected);
         assert_eq!(stops, won.expect("somebody leads at last").term.0 - 1, "seed {seed}");
         splits += stops;
     }

@@ -6,14 +6,14 @@ use raft_core::time::Instant;
 use raft_sim::options::{FaultOptions, WorkloadOptions};
 use raft_sim::replay::Replay;
 use raft_sim::{Command, Options};
-use raft_web::branches::Branches;
-use raft_web::controls::Action;
-use raft_web::draw::{panels, timeline as picture};
-use raft_web::layout::Point;
-use raft_web::look::{self, View};
-use raft_web::scene::timeline::{Timeline, Window};
-use raft_web::scene::{Role, Turn};
-use raft_web::session::{Cluster, Session};
+use raft_web::render::{panels, timeline as picture};
+use raft_web::sandbox::controls::Action;
+use raft_web::simulation::branches::Branches;
+use raft_web::simulation::session::{Cluster, Session};
+use raft_web::view::build::{self, ViewOptions};
+use raft_web::view::layout::Point;
+use raft_web::view::scene::timeline::{Timeline, Window};
+use raft_web::view::scene::{EventKind, Role};
 use std::time::Duration;
 
 const FRAME: picture::Frame = picture::Frame { down: false, along: 1_240.0, across: 180.0 };
@@ -33,7 +33,7 @@ fn played(link: &str, until_ms: u64) -> Branches {
 fn see(branches: &Branches, from_ms: u64, length_ms: u64) -> Timeline {
     let window =
         Window { from: Instant(from_ms * 1_000), length: Duration::from_millis(length_ms) };
-    look::timeline::timeline(branches, &View::of(window))
+    build::timeline::timeline(branches, &ViewOptions::of(window))
 }
 
 #[test]
@@ -98,7 +98,8 @@ fn message_that_is_held_reaches_no_lane() {
     let is_drawn =
         |branches: &Branches| see(branches, 0, 9_000).arrows.iter().any(|arrow| arrow.id == id);
     assert!(is_drawn(&branches));
-    let hold = raft_web::session::read_commands(&format!("hold-{id}")).expect("a command");
+    let hold =
+        raft_web::simulation::session::read_commands(&format!("hold-{id}")).expect("a command");
     hold.into_iter().for_each(|command| branches.run_mut().act(command));
     assert!(!is_drawn(&branches));
 }
@@ -137,7 +138,7 @@ fn writes_are_bands_and_faults_are_flags_that_lead_to_their_moment() {
     assert_eq!(timeline.bands.len(), 1);
     assert_eq!((&*timeline.bands[0].asks, timeline.bands[0].from), ("x = 1", Instant(5_000_000)));
     let faults: Vec<_> =
-        timeline.flags.iter().filter(|flag| flag.turn == Turn::Fault).cloned().collect();
+        timeline.flags.iter().filter(|flag| flag.turn == EventKind::Fault).cloned().collect();
     assert_eq!(faults.len(), 4, "{faults:?}");
     for flag in faults {
         branches.run_mut().seek(flag.step);
@@ -162,7 +163,7 @@ fn picture_stays_small_however_long_the_window() {
     let end_ms = branches.run().record().end().0 / 1_000;
     for length_ms in [1_000, 10_000, 100_000, end_ms] {
         let timeline = see(&branches, 0, length_ms);
-        assert!(timeline.arrows.len() <= look::timeline::ARROWS_MAX);
+        assert!(timeline.arrows.len() <= build::timeline::ARROWS_MAX);
         let picture = picture::svg_string(&timeline, &FRAME);
         assert!(picture.matches('<').count() < 4_000, "{length_ms} ms");
     }
@@ -245,9 +246,9 @@ fn branches_are_shown_with_their_fork_and_their_difference() {
     assert!(difference.nodes.contains(&NodeId(3)));
     assert!(timeline.lanes.iter().all(|lane| !lane.beside.is_empty()));
     let printed: String =
-        panels::branches(&timeline).iter().map(raft_web::mark::Mark::print).collect();
+        panels::branches(&timeline).iter().map(raft_web::render::vnode::VNode::print).collect();
     assert!(printed.contains("Parted from A at 5.500 s"), "{printed}");
-    let scene = look::scene(branches.run(), &View::of(timeline.window));
+    let scene = build::scene(branches.run(), &ViewOptions::of(timeline.window));
     let leader = scene.leader().expect("led");
     let state =
         format!("node {} leads term {}, {} committed", leader.id, leader.term, leader.commit);
@@ -259,7 +260,7 @@ fn branches_are_shown_with_their_fork_and_their_difference() {
     branches.run_mut().seek_time(Instant(6_000_000));
     let printed = |branches: &Branches| -> String {
         let marks = panels::branches(&see(branches, 0, 14_000));
-        marks.iter().map(raft_web::mark::Mark::print).collect()
+        marks.iter().map(raft_web::render::vnode::VNode::print).collect()
     };
     assert!(printed(&branches).contains("Parted from A"));
     branches.run_mut().seek_time(Instant(5_000_000));

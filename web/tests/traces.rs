@@ -5,26 +5,27 @@
 #[path = "links/draw.rs"]
 mod draw;
 
-use draw::Draw;
 use raft_core::id::NodeId;
 use raft_core::raft::event::{Event, RoleName};
 use raft_core::telemetry::StatusReport;
 use raft_core::time::Instant;
 use raft_sim::replay::Replay;
 use raft_sim::trace::{read_frame, read_report, read_run};
-use raft_web::draw::timeline;
-use raft_web::live::Live;
-use raft_web::look::View;
-use raft_web::play::Play;
-use raft_web::scene::timeline::Window;
-use raft_web::session::{Cluster, Session};
-use raft_web::trace::{self, BYTES_MAX, Moments};
+use raft_web::cluster::live::Live;
+use raft_web::cluster::trace::{self, BYTES_MAX, Moments};
+use raft_web::render::timeline;
+use raft_web::simulation::play::Play;
+use raft_web::simulation::session::{Cluster, Session};
+use raft_web::view::build::ViewOptions;
+use raft_web::view::scene::timeline::Window;
+use draw::Draw;
 use std::time::Duration;
 
 /// As many damaged traces as take a few seconds.
 const TRACES: u64 = 3_000;
 
-const VIEW: View = View::of(Window { from: Instant(0), length: Duration::from_secs(9) });
+const VIEW: ViewOptions =
+    ViewOptions::of(Window { from: Instant(0), length: Duration::from_secs(9) });
 
 fn session(link: &str) -> Session {
     Session::from_link(link).expect("a good link")
@@ -167,9 +168,9 @@ fn clocks_that_run_out_of_numbers_stand_still() {
     let mut live = Live::of_recording(moments);
     live.stay(Instant::MAX);
     let window = Window { from: end, length: Duration::from_secs(9) };
-    assert_eq!(live.scene(&View::of(window)).now, end);
+    assert_eq!(live.scene(&ViewOptions::of(window)).now, end);
     let frame = timeline::Frame { down: false, along: 1_000.0, across: 180.0 };
-    assert!(!timeline::draw(&live.timeline(&View::of(window)), &frame, None).is_empty());
+    assert!(!timeline::draw(&live.timeline(&ViewOptions::of(window)), &frame, None).is_empty());
 }
 
 #[test]

@@ -3,14 +3,14 @@
 //! injected-bugs --slice`.
 #![cfg(not(target_arch = "wasm32"))]
 
-use raft_web::hunt::{self, Hunt, Task};
-use raft_web::link::Link;
-use raft_web::look::checks::{self, State};
-use raft_web::run::Run;
-use raft_web::scene::Turn;
-use raft_web::session::Session;
-use raft_web::whatif::{self, WhatIf};
-use raft_web::wording::Worded;
+use raft_web::sandbox::link::Link;
+use raft_web::simulation::bugs::{self, InjectedBug};
+use raft_web::simulation::run::Run;
+use raft_web::simulation::search::{self, Search, Task};
+use raft_web::simulation::session::Session;
+use raft_web::simulation::text::Worded;
+use raft_web::view::build::checks::{self, State};
+use raft_web::view::scene::EventKind;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The longest scenario, in steps.
@@ -26,10 +26,10 @@ fn turn() -> MutexGuard<'static, ()> {
     TURN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn played(what_if: &'static WhatIf, is_made: bool) -> Run {
-    let session = Session::from_link(&format!("v1.{}", what_if.shows)).expect("a good session");
-    assert!(session.what_if.is_none(), "{}: the scenario is one of the right code", what_if.name);
-    let mut run = Run::new(Session { what_if: is_made.then_some(what_if), ..session });
+fn played(bug: &'static InjectedBug, is_made: bool) -> Run {
+    let session = Session::from_link(&format!("v1.{}", bug.shows)).expect("a good session");
+    assert!(session.bug.is_none(), "{}: the scenario is one of the right code", bug.name);
+    let mut run = Run::new(Session { bug: is_made.then_some(bug), ..session });
     while run.steps() < STEPS_MAX && run.step() {}
     run
 }
@@ -37,9 +37,9 @@ fn played(what_if: &'static WhatIf, is_made: bool) -> Run {
 #[test]
 fn right_code_passes_every_scenario() {
     let _turn = turn();
-    for what_if in whatif::ALL {
-        let run = played(what_if, false);
-        assert_eq!(run.sim().violation(), None, "{}", what_if.name);
+    for bug in bugs::ALL {
+        let run = played(bug, false);
+        assert_eq!(run.sim().violation(), None, "{}", bug.name);
         assert_eq!(checks::checks(&run).broken, None);
     }
 }
@@ -48,21 +48,21 @@ fn right_code_passes_every_scenario() {
 #[cfg_attr(not(injected_bugs), ignore = "needs injected bugs: cargo xtask verify injected-bugs")]
 fn every_mistake_is_caught_in_its_scenario() {
     let _turn = turn();
-    for what_if in whatif::ALL {
-        let mut run = played(what_if, true);
+    for bug in bugs::ALL {
+        let mut run = played(bug, true);
         let violation = run.sim().violation().cloned();
-        let violation = violation.unwrap_or_else(|| panic!("{} is not caught", what_if.name));
-        println!("{}: {violation}", what_if.name);
+        let violation = violation.unwrap_or_else(|| panic!("{} is not caught", bug.name));
+        println!("{}: {violation}", bug.name);
         let checks = checks::checks(&run);
         let broken = checks.broken.expect("the check that failed");
-        assert!(!broken.is_ahead && !broken.about.is_empty(), "{}: {broken:?}", what_if.name);
+        assert!(!broken.is_ahead && !broken.about.is_empty(), "{}: {broken:?}", bug.name);
         let bad = checks.groups.iter().flat_map(|group| &group.lines);
         let bad: Vec<&str> =
             bad.filter(|line| line.state == State::Broken).map(|line| &*line.name).collect();
-        assert_eq!(bad, [Worded(&violation.property).to_string()], "{}", what_if.name);
+        assert_eq!(bad, [Worded(&violation.property).to_string()], "{}", bug.name);
         let compared = |at| run.record().state_at(at).ends_with(&format!("{} fails", broken.name));
-        assert!(compared(broken.at) && !compared(Default::default()), "{}", what_if.name);
-        let told = run.record().happenings().iter().filter(|it| it.turn == Turn::CheckFailed);
+        assert!(compared(broken.at) && !compared(Default::default()), "{}", bug.name);
+        let told = run.record().events().iter().filter(|it| it.turn == EventKind::CheckFailed);
         let told: Vec<&str> = told.map(|it| &*it.why).collect();
         assert!(matches!(told[..], [why] if why.len() < 250), "not once and briefly: {told:?}");
         // Going back leaves the mark, and the way there again.
@@ -80,18 +80,18 @@ fn every_mistake_is_caught_in_its_scenario() {
 #[cfg_attr(not(injected_bugs), ignore = "needs injected bugs: cargo xtask verify injected-bugs")]
 fn search_finds_a_link_to_a_failed_check_that_the_right_code_passes() {
     let _turn = turn();
-    let wanted = hunt::named("check-fails").expect("it can be looked for");
-    for what_if in whatif::ALL {
-        let mut hunt = Hunt::new(Task { wanted, nodes: 5, seed: 1, what_if: Some(what_if) });
+    let wanted = search::named("check-fails").expect("it can be looked for");
+    for bug in bugs::ALL {
+        let mut hunt = Search::new(Task { wanted, nodes: 5, seed: 1, bug: Some(bug) });
         let found = (0..WITHIN_SEEDS).find_map(|_| hunt.play_next());
-        let found = found.unwrap_or_else(|| panic!("{} is not found", what_if.name));
+        let found = found.unwrap_or_else(|| panic!("{} is not found", bug.name));
         let link = Link::read(&found.link().print()).expect("a good link");
         let mut run = Run::new(link.session.clone());
-        assert_eq!(Link::go(&found.seen, &mut run), None, "{}", what_if.name);
-        assert!(run.sim().violation().is_some(), "{}", what_if.name);
-        let mut right = Run::new(Session { what_if: None, ..link.session });
+        assert_eq!(Link::go(&found.seen, &mut run), None, "{}", bug.name);
+        assert!(run.sim().violation().is_some(), "{}", bug.name);
+        let mut right = Run::new(Session { bug: None, ..link.session });
         right.seek(2 * found.seen.steps);
-        assert_eq!(right.sim().violation(), None, "{}", what_if.name);
+        assert_eq!(right.sim().violation(), None, "{}", bug.name);
     }
 }
 
@@ -99,16 +99,17 @@ fn search_finds_a_link_to_a_failed_check_that_the_right_code_passes() {
 #[cfg(injected_bugs)]
 fn sentence_counts_as_the_mistaken_code_does() {
     use raft_core::time::Instant;
-    use raft_web::scene::timeline::Window;
-    use raft_web::{look, narration};
+    use raft_web::view::build;
+    use raft_web::view::narration;
+    use raft_web::view::scene::timeline::Window;
 
     let _turn = turn();
     let session = Session::from_link("v1.seed=42.nodes=4.do=0-crash-3~0-crash-4").expect("a link");
     let window = Window { from: Instant(0), length: std::time::Duration::from_secs(9) };
-    for (what_if, words) in [(None, "Only 2 of 4"), (whatif::named("half"), "leads term 1")] {
-        let mut run = Run::new(Session { what_if, ..session.clone() });
+    for (bug, words) in [(None, "Only 2 of 4"), (bugs::named("half"), "leads term 1")] {
+        let mut run = Run::new(Session { bug, ..session.clone() });
         run.seek_time(Instant(20_000_000));
-        let said = narration::sentence(&look::scene(&run, &look::View::of(window)));
+        let said = narration::sentence(&build::scene(&run, &build::ViewOptions::of(window)));
         assert!(said.contains(words), "{said}");
     }
 }

@@ -11,18 +11,19 @@ mod messages;
 use raft_core::id::{Index, NodeId};
 use raft_core::time::Instant;
 use raft_sim::{Flight, Packet};
-use raft_web::draw::{panels, stage};
-use raft_web::hunt;
-use raft_web::look::{self, View};
-use raft_web::narration;
-use raft_web::run::Run;
-use raft_web::scene::inside::{Fact, Picked};
-use raft_web::scene::timeline::Window;
-use raft_web::scene::{Node, PauseWhen};
-use raft_web::session::{self, Session};
+use raft_web::render::{panels, stage};
+use raft_web::simulation::run::Run;
+use raft_web::simulation::search;
+use raft_web::simulation::session::{self, Session};
+use raft_web::view::build::{self, ViewOptions};
+use raft_web::view::narration;
+use raft_web::view::scene::inspector::{Fact, Selection};
+use raft_web::view::scene::timeline::Window;
+use raft_web::view::scene::{Node, PauseWhen};
 use std::time::Duration;
 
-const VIEW: View = View::of(Window { from: Instant(0), length: Duration::from_secs(9) });
+const VIEW: ViewOptions =
+    ViewOptions::of(Window { from: Instant(0), length: Duration::from_secs(9) });
 
 /// The run of a link at a moment.
 fn at(link: &str, at_us: u64) -> Run {
@@ -44,7 +45,7 @@ fn after(deeds: &[(&str, u64)]) -> Run {
 }
 
 fn sentence(run: &Run) -> String {
-    narration::sentence(&look::scene(run, &VIEW))
+    narration::sentence(&build::scene(run, &VIEW))
 }
 
 #[track_caller]
@@ -53,14 +54,14 @@ fn assert_begins(run: &Run, words: &str) {
     assert!(said.starts_with(words), "{said}");
 }
 
-fn fact(run: &Run, picked: Picked, name: &str) -> Fact {
-    let inside = look::inside::inside(run, &View { picked: Some(picked), ..VIEW });
+fn fact(run: &Run, picked: Selection, name: &str) -> Fact {
+    let inside = build::inspector::inside(run, &ViewOptions { picked: Some(picked), ..VIEW });
     let fact = inside.expect("it is there").facts.into_iter().find(|fact| fact.name == name);
     fact.unwrap_or_else(|| panic!("nothing is said of “{name}”"))
 }
 
-fn node(id: u64) -> Picked {
-    Picked::Node(NodeId(id))
+fn node(id: u64) -> Selection {
+    Selection::Node(NodeId(id))
 }
 
 #[test]
@@ -89,7 +90,7 @@ fn snapshot_shortens_a_short_log_and_is_named_on_its_way() {
     let mut run = after(&[("crash-2", 0), (&writes, 9), ("snapshot-4", 2), ("restart-2", 0)]);
     comes_to(&mut run, "sends its snapshot");
     run.seek_time(run.sim().now() + Duration::from_secs(3));
-    let logs = panels::logs(&look::scene(&run, &VIEW));
+    let logs = panels::logs(&build::scene(&run, &VIEW));
     assert_eq!(logs[1].print().matches("≤8").count(), 1);
     assert_eq!(logs[1].print().matches("cell folded commit").count(), 1, "its bar stands after it");
 }
@@ -98,13 +99,13 @@ fn snapshot_shortens_a_short_log_and_is_named_on_its_way() {
 fn frozen_nodes_make_no_majority_of_a_side() {
     let run = after(&[("pause-1~cut-1-4~cut-1-5~cut-2-4~cut-2-5~cut-3-4~cut-3-5", 20)]);
     assert_begins(&run, "No side has a majority");
-    assert!(!stage::svg_string(&look::scene(&run, &VIEW)).contains("a majority: "));
+    assert!(!stage::svg_string(&build::scene(&run, &VIEW)).contains("a majority: "));
 }
 
 #[test]
 fn nobody_is_said_to_be_next_while_a_heartbeat_is_under_way() {
     let mut run = after(&[]);
-    while !look::scene(&run, &VIEW).messages.iter().any(|message| message.answer.is_none()) {
+    while !build::scene(&run, &VIEW).messages.iter().any(|message| message.answer.is_none()) {
         run.seek(run.steps() + 1);
     }
     run.act(raft_sim::Command::Crash(NodeId(4)));
@@ -149,10 +150,10 @@ fn hand_over_stalled_disk_and_slow_clock_are_reckoned_with() {
 #[test]
 fn wiped_and_frozen_nodes_are_no_votes_to_count_on() {
     let run = after(&[("wipe-1~wipe-2~crash-4~restart-1~restart-2", 30)]);
-    assert!(!look::has_leader(&run));
+    assert!(!build::has_leader(&run));
     assert!(fact(&run, node(5), "without a leader").value.starts_with("could not win: 2 of 5"));
     assert_begins(&run, "Only 2 of 5 nodes can vote");
-    assert_eq!(stage::svg_string(&look::scene(&run, &VIEW)).matches(">lost its vote<").count(), 2);
+    assert_eq!(stage::svg_string(&build::scene(&run, &VIEW)).matches(">lost its vote<").count(), 2);
     let run = after(&[("pause-1~pause-2~pause-3", 0)]);
     assert!(fact(&run, node(5), "without a leader").value.starts_with("could not win: 2 of 5"));
 }
@@ -177,13 +178,14 @@ fn since_leads_to_the_moment_at_which_it_became_so() {
 
 #[test]
 fn what_is_so_since_a_moment_was_so_then_in_any_trouble() {
-    let wanted = hunt::named("check-fails").expect("its runs have all kinds of trouble");
+    let wanted = search::named("check-fails").expect("its runs have all kinds of trouble");
     let mut compared = 0;
     for seed in 0..8 {
-        let mut run = Run::new(hunt::in_trouble(seed, 5, wanted));
+        let mut run = Run::new(search::in_trouble(seed, 5, wanted));
         for (seconds, id) in (5..60).step_by(4).zip((1..=5).cycle()) {
             run.seek_time(Instant(seconds * 1_000_000));
-            let inside = look::inside::inside(&run, &View { picked: Some(node(id)), ..VIEW });
+            let inside =
+                build::inspector::inside(&run, &ViewOptions { picked: Some(node(id)), ..VIEW });
             // A role comes with words on the machine, which change by themselves.
             let facts = inside.expect("a node").facts.into_iter().filter(|it| it.name != "role");
             for (now, (step, _)) in facts.filter_map(|fact| fact.since.map(|since| (fact, since))) {
@@ -201,7 +203,7 @@ fn what_is_so_since_a_moment_was_so_then_in_any_trouble() {
 fn members_stay_what_they_were_when_the_last_who_knows_them_is_down() {
     let removals = ["remove-1", "remove-2", "remove-3", "remove-5"].map(|remove| (remove, 4));
     let run = after(&[&removals[..], &[("crash-4", 1)]].concat());
-    let voters: Vec<NodeId> = look::scene(&run, &VIEW).voters().map(|node| node.id).collect();
+    let voters: Vec<NodeId> = build::scene(&run, &VIEW).voters().map(|node| node.id).collect();
     assert_eq!(voters, [NodeId(4)]);
     assert_begins(&run, "No voter is up.");
 }
@@ -209,7 +211,7 @@ fn members_stay_what_they_were_when_the_last_who_knows_them_is_down() {
 #[test]
 fn members_do_not_change_by_what_only_a_crashed_leader_knows() {
     let run = after(&[("cut-4-1~cut-4-2~cut-4-3~cut-4-5~remove-1", 1), ("crash-4", 0)]);
-    assert_eq!(look::scene(&run, &VIEW).voters().count(), 5);
+    assert_eq!(build::scene(&run, &VIEW).voters().count(), 5);
 }
 
 #[test]
@@ -218,7 +220,7 @@ fn message_is_not_promised_to_a_node_that_it_cannot_reach() {
         let run = after(&[(deed, 0)]);
         let to_leader = raft_sim::Endpoint::Node(NodeId(4));
         let flight = run.sim().flights().find(|flight| flight.to == to_leader).expect("an answer");
-        fact(&run, Picked::Message(flight.id), "arrives").value
+        fact(&run, Selection::Message(flight.id), "arrives").value
     };
     assert!(arrives("crash-1").ends_with(" ms"));
     assert_eq!(arrives("split-4"), "never, unless its link is healed first");
@@ -249,7 +251,7 @@ fn sentence_says_what_keeps_nodes_from_going_on() {
 #[test]
 fn trouble_that_ends_is_not_told_as_one_of_nothing() {
     let run = after(&[("lossy-1-2-0~slow-1-2-0~slow-0", 0)]);
-    let yours = run.record().happenings().iter().filter(|told| told.by == "you");
+    let yours = run.record().events().iter().filter(|told| told.by == "you");
     let says: Vec<&str> = yours.map(|told| &*told.says).collect();
     let ends = ["lose no more of 1->2", "delay 1->2 no more", "delay all messages no more"];
     assert!(says.ends_with(&ends), "{says:?}");
@@ -259,7 +261,7 @@ fn trouble_that_ends_is_not_told_as_one_of_nothing() {
 fn disk_of_a_node_that_has_crashed_still_has_the_entry() {
     let waits = ("slowdisk-2-9000000~slowdisk-3-9000000~slowdisk-5-9000000~set-x-2", 2);
     for run in [after(&[waits]), after(&[waits, ("crash-1", 0)])] {
-        let answer = &look::scene(&run, &VIEW).requests[0].answer;
+        let answer = &build::scene(&run, &VIEW).requests[0].answer;
         assert!(answer.starts_with("entry 3 is on 2 of 5 disks"), "{answer}");
         assert!(sentence(&run).contains("It is on 2 of 5 disks"), "{}", sentence(&run));
     }
@@ -276,7 +278,7 @@ fn good_disk_that_is_cut_off_takes_no_writes() {
 #[test]
 fn client_that_asks_again_says_what_it_was_answered() {
     let mut run = after(&[("full-1~full-2~full-4~set-x-2", 5)]);
-    let answer = |run: &Run| look::scene(run, &VIEW).requests[0].answer.clone();
+    let answer = |run: &Run| build::scene(run, &VIEW).requests[0].answer.clone();
     let mut answers = (0..500).map(|_| {
         run.step();
         answer(&run)
@@ -287,7 +289,7 @@ fn client_that_asks_again_says_what_it_was_answered() {
 #[test]
 fn log_shows_how_far_a_snapshot_reaches_whose_entries_are_kept() {
     let marked = |run: &Run| {
-        let rows = panels::logs(&look::scene(run, &VIEW))[1].print();
+        let rows = panels::logs(&build::scene(run, &VIEW))[1].print();
         rows.matches("applied snapshot").count()
     };
     assert_eq!((marked(&after(&[])), marked(&after(&[("snapshot-4", 2)]))), (0, 1));
@@ -296,7 +298,7 @@ fn log_shows_how_far_a_snapshot_reaches_whose_entries_are_kept() {
 #[test]
 fn change_that_never_gets_to_the_leader_is_told() {
     let is_told = |deeds| {
-        let story = look::scene(&after(&[(deeds, 1)]), &VIEW).story;
+        let story = build::scene(&after(&[(deeds, 1)]), &VIEW).story;
         story.iter().any(|told| told.says.starts_with("never gets"))
     };
     assert!(is_told("restart-6~add-6~crash-4") && !is_told("restart-6~add-6"));
@@ -316,7 +318,7 @@ fn message_that_is_held_outlives_a_cut_and_is_let_go_by_a_repair() {
     let id = far(&run).expect("one is far");
     let commands = session::read_commands(&format!("hold-{id}~split-4")).expect("commands");
     commands.into_iter().for_each(|command| run.act(command));
-    let scene = look::scene(&run, &VIEW);
+    let scene = build::scene(&run, &VIEW);
     assert!(scene.messages.iter().any(|message| message.id == id && !message.lost));
     let repair = &scene.tries.by_act("repair").expect("it is always there").commands;
     assert_eq!(session::print_commands(repair), format!("healall~release-{id}"));
@@ -325,7 +327,7 @@ fn message_that_is_held_outlives_a_cut_and_is_let_go_by_a_repair() {
 #[test]
 fn split_in_two_leaves_the_leader_without_a_majority_of_those_who_vote() {
     let run = after(&[("restart-6~restart-7~restart-8~restart-9~remove-5", 5)]);
-    let split = look::scene(&run, &VIEW).tries.by_act("split").expect("it is there").clone();
+    let split = build::scene(&run, &VIEW).tries.by_act("split").expect("it is there").clone();
     assert_eq!(session::print_commands(&split.commands), "split-4");
 }
 
@@ -349,7 +351,7 @@ fn pause_at_a_vote_that_nobody_won_says_so() {
 fn message_that_is_held_as_it_leaves_covers_no_node() {
     let link = "v1.seed=42.nodes=3.do=4503613-set-x-1~4670052-hold-23";
     let run = at(link, 10_000_000);
-    let scene = look::scene(&run, &VIEW);
+    let scene = build::scene(&run, &VIEW);
     let held = scene.messages.iter().find(|message| message.held).expect("it is held").at;
     let far = |node: &Node| node.at.distance(held);
     assert!(scene.nodes.iter().all(|node| far(node) > 1.5 * scene.layout.radius));
@@ -361,7 +363,7 @@ fn messages_that_stand_still_on_one_line_are_apart() {
     let mut shared = 0;
     for _ in 0..60 {
         run.step();
-        let messages = look::scene(&run, &View { still: true, ..VIEW }).messages;
+        let messages = build::scene(&run, &ViewOptions { still: true, ..VIEW }).messages;
         for (one, next) in messages.iter().flat_map(|one| messages.iter().map(move |m| (one, m))) {
             if one.heading == next.heading && (1..11).contains(&next.id.wrapping_sub(one.id)) {
                 assert_ne!(one.at, next.at);
@@ -374,7 +376,7 @@ fn messages_that_stand_still_on_one_line_are_apart() {
 
 #[test]
 fn what_the_stage_shows_of_a_node_is_in_its_name_and_in_the_table() {
-    let scene = look::scene(&after(&[("split-1-2~pause-1", 0)]), &VIEW);
+    let scene = build::scene(&after(&[("split-1-2~pause-1", 0)]), &VIEW);
     let words = "frozen, cut off from 3, 4, 5";
     assert!(stage::svg_string(&scene).contains(&format!("Node 1, follower, term 1, {words}<")));
     assert!(format!("{:?}", panels::table(&scene)).contains(words));
@@ -382,7 +384,7 @@ fn what_the_stage_shows_of_a_node_is_in_its_name_and_in_the_table() {
 
 #[test]
 fn cut_in_one_direction_is_told_with_its_direction() {
-    let stage = stage::svg_string(&look::scene(&after(&[("cut-2-1", 0)]), &VIEW));
+    let stage = stage::svg_string(&build::scene(&after(&[("cut-2-1", 0)]), &VIEW));
     assert!(stage.contains("Node 1, follower, term 1, does not hear 2<"), "{stage}");
     assert!(stage.contains(", does not reach 1<") && !stage.contains("cut off from"), "{stage}");
 }
@@ -390,7 +392,7 @@ fn cut_in_one_direction_is_told_with_its_direction() {
 #[test]
 fn long_request_is_shortened_on_the_stage() {
     let run = after(&[(&format!("set-{}-1", "k".repeat(60)), 0)]);
-    let picture = stage::svg_string(&look::scene(&run, &VIEW));
+    let picture = stage::svg_string(&build::scene(&run, &VIEW));
     assert!(picture.contains("kkk…") && !picture.contains(&"k".repeat(30)));
 }
 
@@ -398,14 +400,14 @@ fn long_request_is_shortened_on_the_stage() {
 fn log_shows_for_a_second_where_entries_were_discarded() {
     let mut run = after(&[("split-4~ask-4~set-x-2", 5), ("healall", 0)]);
     let marked = |run: &Run| {
-        let rows = panels::logs(&look::scene(run, &VIEW))[1].print();
+        let rows = panels::logs(&build::scene(run, &VIEW))[1].print();
         rows.contains("was discarded")
     };
     let end = run.sim().now() + Duration::from_secs(5);
     while !marked(&run) {
         assert!(run.step() && run.sim().now() < end, "node 4 has an entry that no other has");
     }
-    let scene = look::scene(&run, &VIEW);
+    let scene = build::scene(&run, &VIEW);
     assert!(scene.discarded(NodeId(4)).contains(&Index(3)));
     assert!(!scene.discarded(NodeId(4)).contains(&Index(2)));
     assert!(!scene.discarded(NodeId(1)).contains(&Index(3)));
@@ -415,20 +417,20 @@ fn log_shows_for_a_second_where_entries_were_discarded() {
 
 #[test]
 fn node_that_will_not_stand_has_no_ring() {
-    let scene = look::scene(&after(&[("restart-6~remove-1", 5)]), &VIEW);
+    let scene = build::scene(&after(&[("restart-6~remove-1", 5)]), &VIEW);
     let without = scene.nodes.iter().filter(|node| node.timer.is_none()).map(|node| node.id.0);
     assert_eq!(without.collect::<Vec<u64>>(), [1, 6]);
 }
 
 #[test]
 fn pre_votes_are_not_called_votes() {
-    let stage = stage::svg_string(&look::scene(&after(&[("split-1", 5)]), &VIEW));
+    let stage = stage::svg_string(&build::scene(&after(&[("split-1", 5)]), &VIEW));
     assert!(stage.contains(">1 of 3 pre-votes<"), "{stage}");
 }
 
 #[test]
 fn ring_that_is_not_there_is_not_spoken_of() {
-    let mut scene = look::scene(&after(&[("cut-4-1", 0)]), &VIEW);
+    let mut scene = build::scene(&after(&[("cut-4-1", 0)]), &VIEW);
     assert!(narration::sentence(&scene).contains("When its ring runs out"));
     // As one that has not heard that it has a vote.
     scene.nodes[0].timer = None;
@@ -439,8 +441,8 @@ fn ring_that_is_not_there_is_not_spoken_of() {
 fn leader_shows_its_lease_running_out_by_its_own_clock() {
     let lease = |deeds: &str, at_ms: u64| {
         let run = at(&format!("v1.seed=42.nodes=5.lease=10.do={deeds}"), at_ms * 1_000);
-        let leader = look::scene(&run, &VIEW).leader().expect("one leads").id;
-        fact(&run, Picked::Node(leader), "lease").value
+        let leader = build::scene(&run, &VIEW).leader().expect("one leads").id;
+        fact(&run, Selection::Node(leader), "lease").value
     };
     let left_ms = |words: String| words.split_once(" ms left").and_then(|it| it.0.parse().ok());
     let cut = "9000000-isolateleader";
@@ -453,11 +455,11 @@ fn leader_shows_its_lease_running_out_by_its_own_clock() {
 #[test]
 fn write_with_a_condition_does_not_look_like_one_that_took_effect() {
     let run = after(&[("create-x-2", 3), ("swap-x-1-3", 3)]);
-    let held = |index| fact(&run, Picked::Entry(Index(index)), "on disk").value;
+    let held = |index| fact(&run, Selection::Entry(Index(index)), "on disk").value;
     assert_eq!(held(2), "x=1 of term 1: node 1, 2, 3, 4, 5");
     assert_eq!(held(3), "?x=2 of term 1, to take effect only if absent: node 1, 2, 3, 4, 5");
     assert_eq!(held(4), "?x=3 of term 1, to take effect only if it is 1: node 1, 2, 3, 4, 5");
-    let took_effect = |index| fact(&run, Picked::Entry(Index(index)), "took effect").value;
+    let took_effect = |index| fact(&run, Selection::Entry(Index(index)), "took effect").value;
     assert_eq!([2, 3, 4].map(took_effect), ["yes", "no: it changed no key", "yes"]);
 }
 
@@ -465,11 +467,11 @@ fn write_with_a_condition_does_not_look_like_one_that_took_effect() {
 fn nothing_is_said_of_the_effect_of_a_write_until_it_is_applied() {
     let mut run = after(&[("set-x-2", 0)]);
     let took_effect = |run: &Run, index| {
-        let view = View { picked: Some(Picked::Entry(Index(index))), ..VIEW };
-        let facts = look::inside::inside(run, &view).expect("it is there").facts;
+        let view = ViewOptions { picked: Some(Selection::Entry(Index(index))), ..VIEW };
+        let facts = build::inspector::inside(run, &view).expect("it is there").facts;
         facts.into_iter().find(|fact| fact.name == "took effect").map(|fact| fact.value)
     };
-    while look::scene(&run, &VIEW).leader().expect("a leader").applied < Index(3) {
+    while build::scene(&run, &VIEW).leader().expect("a leader").applied < Index(3) {
         assert_eq!(took_effect(&run, 3), None);
         run.step();
     }
@@ -481,10 +483,13 @@ fn nothing_is_said_of_the_effect_of_a_write_until_it_is_applied() {
 fn write_that_is_sent_again_is_told_from_one_that_says_the_same() {
     let link = "v1.seed=42.nodes=5.do=4000000-set-x-2~6000000-set-x-2~6420000-crash-4";
     let run = at(link, 17_000_000);
-    let held = |index| fact(&run, Picked::Entry(Index(index)), "on disk").value;
+    let held = |index| fact(&run, Selection::Entry(Index(index)), "on disk").value;
     assert!(held(3).starts_with("x=2 of term 1: "), "{}", held(3));
     assert_eq!(held(5), "x=2 of term 2, which repeats the write in entry 3: node 1, 2, 3, 5");
-    assert_eq!(fact(&run, Picked::Entry(Index(5)), "took effect").value, "no: it changed no key");
+    assert_eq!(
+        fact(&run, Selection::Entry(Index(5)), "took effect").value,
+        "no: it changed no key"
+    );
 }
 
 #[test]

@@ -76,7 +76,7 @@ pub(crate) fn build() -> Result {
     for name in file_names(&bindings)? {
         files.insert(name.clone(), read(&bindings.join(name))?);
     }
-    for name in ["boot.js", "hunt.js"] {
+    for name in ["boot.js", "search.js", "theme.js"] {
         files.insert(name.to_owned(), read(&Path::new("web").join(name))?);
     }
     let (html, css) = bundle_style_sheets()?;

@@ -8,7 +8,7 @@ fn after(name: &str, place: usize, deeds: &[(u64, &str)]) -> (Course, Branches) 
     let (mut course, mut branches) = Course::at(lesson::named(name).unwrap(), place);
     for (seconds, does) in deeds {
         stays_open(&mut course, &mut branches, *seconds, does);
-        let scene = look::scene(branches.run(), &View::of(WINDOW));
+        let scene = build::scene(branches.run(), &ViewOptions::of(WINDOW));
         let leader = scene.leader().map(|leader| leader.id);
         let others = scene.nodes.iter().filter(|node| node.role.is_up() && Some(node.id) != leader);
         let other = others.max_by_key(|node| node.last).expect("a follower").id.to_string();
@@ -38,7 +38,7 @@ fn task_whose_point_is_missed_is_not_done_and_says_why() {
         ("disruptive", 2, &[(8, "isolateleader")], "was cut off"),
     ] {
         // The last opens a mistake.
-        if name != "disruptive" || whatif::CAN {
+        if name != "disruptive" || bugs::CAN {
             let (course, branches) = after(name, place, deeds);
             let said = course.astray(branches.run());
             assert!(said.is_some_and(|said| said.contains(says)), "{name} {place}: {said:?}");
@@ -84,7 +84,7 @@ fn chunk_can_be_lost_and_comes_again_whenever_the_link_is_healed() {
 fn help_does_every_task_however_fast_time_runs() {
     let _turn = turn();
     let lessons = lesson::groups().iter().flat_map(|(_, lessons)| lessons);
-    for lesson in lessons.filter(|lesson| whatif::CAN || !lesson.is_mistaken()) {
+    for lesson in lessons.filter(|lesson| bugs::CAN || !lesson.is_mistaken()) {
         for frame in [4, 70, 60_000].map(Duration::from_millis) {
             for place in 0..lesson.steps.len() {
                 let (mut course, mut branches) = Course::at(lesson, place);
@@ -103,7 +103,7 @@ fn help_does_every_task_however_fast_time_runs() {
 #[test]
 fn mark_next_goes_back_whoever_is_made_leader_and_whenever() {
     let _turn = turn();
-    let seen = |branches: &Branches| look::scene(branches.run(), &View::of(WINDOW));
+    let seen = |branches: &Branches| build::scene(branches.run(), &ViewOptions::of(WINDOW));
     for (follower, seconds) in (0..3).flat_map(|follower| [(follower, 0), (follower, 9)]) {
         let (mut course, mut branches) = Course::at(lesson::named("divergence").unwrap(), 2);
         stays_open(&mut course, &mut branches, seconds, "");

@@ -1,12 +1,12 @@
 //! What a step says is there to be seen at the moment at which it says so.
 
 use super::turn;
-use raft_web::branches::Branches;
-use raft_web::lesson::milestone::{Milestone, Since};
-use raft_web::lesson::{self, course::Course};
-use raft_web::look::{self, View, timeline::first_window};
-use raft_web::narration;
-use raft_web::run::Run;
+use raft_web::learn::lesson::milestone::{Milestone, Since};
+use raft_web::learn::lesson::{self, course::Course};
+use raft_web::simulation::branches::Branches;
+use raft_web::simulation::run::Run;
+use raft_web::view::build::{self, ViewOptions, timeline::first_window};
+use raft_web::view::narration;
 
 /// The run at the end of a step, and how it was when the step began.
 fn after(name: &str, place: usize) -> (Branches, Since) {
@@ -56,7 +56,7 @@ fn of_two_that_nobody_has_refused_the_one_that_asked_last_is_named() {
     let _turn = turn();
     let (branches, _) = after("who-may-win", 1);
     let run = branches.run();
-    let said = narration::sentence(&look::scene(run, &View::of(first_window(run))));
+    let said = narration::sentence(&build::scene(run, &ViewOptions::of(first_window(run))));
     assert!(said.starts_with("The ring of node 1 ran out"), "{said}");
 }
 
@@ -70,7 +70,7 @@ fn longest_logs_lose_the_second_choice_of_winners() {
     let sim = branches.run().sim();
     let fate = |node: &raft_sim::Node| {
         let last = node.replica()?.raft().log().last();
-        Some((last.index.0, last.term.0, look::chance::chance(sim, node.id())?.wins))
+        Some((last.index.0, last.term.0, build::chance::chance(sim, node.id())?.wins))
     };
     let fates: Vec<_> = sim.nodes().filter_map(fate).collect();
     assert_eq!(fates, [(2, 2, true), (2, 2, true), (3, 1, false), (3, 1, false)]);
@@ -82,7 +82,7 @@ fn longest_logs_lose_the_second_choice_of_winners() {
 fn stale_read_is_asked_for_after_the_write_was_answered() {
     let _turn = turn();
     let (branches, _) = after("stale-read", 2);
-    let told = branches.run().record().happenings();
+    let told = branches.run().record().events();
     let last = |words| told.iter().rposition(|it| it.says.starts_with(words)).expect(words);
     assert!(last("set x=2") < last("answer: written") && last("answer: written") < last("get x"));
 }

@@ -1,16 +1,18 @@
 //! While a cluster changes its nodes show different moments of it. Nothing false is made of that.
 
+use crate::forked;
+use crate::raft;
 use crate::sightings::{founded, healthy, ms, sighting, waits};
-use crate::{forked, raft, view};
+use crate::view;
 use raft_core::id::{EntryId, Incarnation, Index, NodeId, Term};
 use raft_core::raft::event::{Event, RoleName};
 use raft_core::telemetry::StatusReport;
-use raft_web::draw::{panels, stage};
-use raft_web::live::Live;
-use raft_web::narration;
-use raft_web::scene::inside::Picked;
-use raft_web::scene::logs::Cell;
-use raft_web::scene::{Role, Turn};
+use raft_web::cluster::live::Live;
+use raft_web::render::{panels, stage};
+use raft_web::view::narration;
+use raft_web::view::scene::inspector::Selection;
+use raft_web::view::scene::logs::Cell;
+use raft_web::view::scene::{EventKind, Role};
 
 #[test]
 fn follower_of_which_a_new_leader_knows_nothing_lacks_only_what_it_lacks() {
@@ -21,7 +23,7 @@ fn follower_of_which_a_new_leader_knows_nothing_lacks_only_what_it_lacks() {
     live.take_in(ms(2), sighting(3, 2, 5, 32_179)).unwrap();
     live.take_in(ms(3), leader).unwrap();
     assert_eq!(live.sentence(), "Node 2 leads term 5. Node 1 lacks 1 committed entry.");
-    let inside = live.inside(&view(Some(Picked::Node(NodeId(2))))).expect("it was seen");
+    let inside = live.inside(&view(Some(Selection::Node(NodeId(2))))).expect("it was seen");
     let first = inside.facts.iter().find(|fact| fact.name == "follower").expect("it leads");
     assert!(first.value.starts_with("1: not known what it has"), "{first:?}");
 }
@@ -117,7 +119,7 @@ fn moment_that_is_looked_back_at_knows_nothing_of_later_ones() {
         live.take_in(ms(at), leader).unwrap();
     }
     live.stay(ms(3_000));
-    let inside = live.inside(&view(Some(Picked::Node(NodeId(2))))).expect("it was seen");
+    let inside = live.inside(&view(Some(Selection::Node(NodeId(2))))).expect("it was seen");
     let first = inside.facts.iter().find(|fact| fact.name == "follower").expect("it leads");
     assert_eq!(first.value, "1: has all; heard 3000 ms ago");
 }
@@ -240,7 +242,7 @@ fn page_that_slept_knows_nothing_of_that_time_and_blames_nobody() {
     (1..=3).for_each(|id| live.lose(ms(60_010), NodeId(id)));
     healthy(&mut live, 60_300, 63_000, &[1, 2, 3], 2, 4);
     let story = live.scene(&view(None)).story;
-    assert!(story.iter().all(|told| told.turn != Turn::Fault), "{story:?}");
+    assert!(story.iter().all(|told| told.turn != EventKind::Fault), "{story:?}");
     live.stay(ms(30_000));
     assert_eq!(live.sentence(), "Nobody was watching then.");
     for at in (60_000..63_000).step_by(5) {
@@ -268,7 +270,7 @@ fn nodes_that_go_just_after_the_page_came_back_are_missed() {
     live.lose(ms(9_400), NodeId(3));
     healthy(&mut live, 9_400, 10_400, &[1, 2], 2, 4);
     let newest = &live.scene(&view(None)).story[0];
-    assert_eq!((newest.node, newest.turn), (Some(NodeId(3)), Turn::Fault));
+    assert_eq!((newest.node, newest.turn), (Some(NodeId(3)), EventKind::Fault));
     // And all of them, while it is away again.
     live.leave();
     waits(&mut live, 13_000);
@@ -291,7 +293,7 @@ fn nodes_that_were_wiped_are_no_quorum() {
 
     let (mut run, says) = forked(&live);
     run.seek_time(run.sim().now() + std::time::Duration::from_secs(30));
-    assert!(!raft_web::look::has_leader(&run));
+    assert!(!raft_web::view::build::has_leader(&run));
     assert!(says.contains("node 3 is down") && says.contains("lost its data"), "{says}");
 }
 
@@ -300,7 +302,7 @@ fn what_a_silent_node_has_is_said_as_of_then() {
     let mut live = Live::default();
     healthy(&mut live, 0, 1_000, &[1, 2, 3], 2, 4);
     healthy(&mut live, 1_000, 4_000, &[1, 2], 2, 4);
-    let facts = live.inside(&view(Some(Picked::Entry(Index(8))))).expect("an index").facts;
+    let facts = live.inside(&view(Some(Selection::Entry(Index(8))))).expect("an index").facts;
     assert_eq!(facts[1].value, "2 has no such entry");
     assert_eq!(facts[2].value, "3, as it was last seen, has no such entry");
 }

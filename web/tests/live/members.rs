@@ -1,14 +1,16 @@
 //! Nodes come and go while a cluster is watched.
 
+use crate::forked;
+use crate::roles;
 use crate::sightings::{founded, healthy, ms, sighting, waits};
-use crate::{forked, roles, view};
+use crate::view;
 use raft_core::id::{Incarnation, Index, NodeId, Term};
 use raft_core::raft::membership::Goal;
 use raft_core::telemetry::StatusReport;
-use raft_web::live::Live;
-use raft_web::scene::Role;
-use raft_web::scene::inside::Picked;
-use raft_web::scene::logs::Cell;
+use raft_web::cluster::live::Live;
+use raft_web::view::scene::Role;
+use raft_web::view::scene::inspector::Selection;
+use raft_web::view::scene::logs::Cell;
 
 /// A node that knows these voters.
 fn among(voters: &[u64], mut seen: StatusReport) -> StatusReport {
@@ -49,7 +51,7 @@ fn page_of_a_node_that_was_removed_says_so_and_blames_no_member() {
 fn inside_of_a_node_says_that_it_is_no_member() {
     let mut live = page_of_a_replaced_node();
     live.take_in(ms(5_000), sighting(1, 2, 4, 7)).unwrap();
-    let inside = live.inside(&view(Some(Picked::Node(NodeId(1))))).expect("it was seen");
+    let inside = live.inside(&view(Some(Selection::Node(NodeId(1))))).expect("it was seen");
     assert_eq!(inside.facts[0].value, "follower in term 4, not a member");
 }
 

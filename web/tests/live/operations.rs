@@ -1,14 +1,17 @@
 //! What an operator does to a cluster, and what befalls it: load, bad disks and links, a backup
 //! that is restored.
 
+use crate::forked;
+use crate::raft;
 use crate::sightings::{founded, healthy, ms, sighting};
-use crate::{forked, raft, view};
+use crate::view;
 use raft_core::id::{Incarnation, Index, NodeId};
 use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::event::{Event, RoleName};
 use raft_core::telemetry::{MessageKind, SentMessage, StatusReport};
-use raft_web::live::{Live, Quorum};
-use raft_web::{draw, look};
+use raft_web::cluster::live::{Live, Quorum};
+use raft_web::render;
+use raft_web::view::build;
 use std::time::Duration;
 
 /// For two seconds these nodes are heard from. Node 2 leads term 4, and each is as `but` makes it.
@@ -25,7 +28,7 @@ fn heard(live: &mut Live, nodes: &[u64], but: impl Fn(&mut StatusReport)) {
 
 /// What stands in red above the stage.
 fn alarm(live: &Live) -> Option<String> {
-    let is_red = draw::live::strip(live).iter().any(|chip| chip.print().contains("outage"));
+    let is_red = render::live::strip(live).iter().any(|chip| chip.print().contains("outage"));
     is_red.then(|| live.state().remove(0))
 }
 
@@ -157,7 +160,7 @@ fn follower_that_is_far_behind_begins_a_fork_as_a_follower_and_behind() {
             late.for_each(|it| it.match_index = Index(20));
         });
         let (run, says) = forked(&live);
-        let nodes = look::scene(&run, &view(None)).nodes;
+        let nodes = build::scene(&run, &view(None)).nodes;
         assert_eq!(raft(&run, 1).map(|raft| raft.role_name()), Some(RoleName::Follower));
         let lacks = nodes[1].last.0 - nodes[0].last.0;
         assert!(

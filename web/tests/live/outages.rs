@@ -2,10 +2,10 @@
 //! do.
 
 use raft_core::time::Instant;
-use raft_web::live::{Live, TICK};
-use raft_web::run::Run;
-use raft_web::session::Session;
-use raft_web::trace;
+use raft_web::cluster::live::{Live, TICK};
+use raft_web::cluster::trace;
+use raft_web::simulation::run::Run;
+use raft_web::simulation::session::Session;
 
 /// What can be the matter with node N, in the letters of a link. To restart one that runs does
 /// nothing.

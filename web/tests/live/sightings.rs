@@ -7,7 +7,7 @@ use raft_core::raft::membership::{Configuration, Member};
 use raft_core::request::{FollowerStatus, Status};
 use raft_core::telemetry::StatusReport;
 use raft_core::time::Instant;
-use raft_web::live::{Live, TICK};
+use raft_web::cluster::live::{Live, TICK};
 
 pub(crate) const NODES: u64 = 3;
 

@@ -31,10 +31,10 @@ fn request_is_followed_from_the_asking_to_the_answer() {
 fn client_asks_the_node_first_that_was_picked_for_it() {
     let mut run = led(3);
     let id = follower(&run);
-    press(&mut run, Picked::Node(id), "Ask it first");
+    press(&mut run, Selection::Node(id), "Ask it first");
     press_write(&mut run);
     assert_eq!(see(&run, None).requests[0].answer, format!("waits for node {id}"));
-    press(&mut run, Picked::Node(id), "Ask it first");
+    press(&mut run, Selection::Node(id), "Ask it first");
     assert_eq!(see(&run, None).asks_first, None);
 }
 
@@ -44,8 +44,9 @@ fn inside_of_a_node_has_its_store_and_the_newest_write_of_each_client() {
     press_write(&mut run);
     let scene =
         until(&mut run, |scene| scene.requests.iter().any(|request| request.done.is_some()));
-    let picked = Some(Picked::Node(scene.leader().expect("led").id));
-    let inside = look::inside::inside(&run, &View { picked, ..VIEW }).expect("it is there");
+    let picked = Some(Selection::Node(scene.leader().expect("led").id));
+    let inside =
+        build::inspector::inside(&run, &ViewOptions { picked, ..VIEW }).expect("it is there");
     let fact = |name| inside.facts.iter().find(|fact| fact.name == name).expect(name).value.clone();
     assert_eq!(fact("store"), "x = 1");
     assert_eq!(fact("session"), "client 1: write 1 was decided by entry 2");
@@ -60,7 +61,7 @@ fn frozen_leader_does_not_keep_the_client_waiting_for_long() {
         while run.sim().history().iter().all(|write| write.result.is_none()) {
             assert!(run.step() && run.steps() < 20_000, "{link}");
         }
-        let mut told = run.record().happenings().iter();
+        let mut told = run.record().events().iter();
         let elected = told.rfind(|told| told.says.starts_with("leads")).expect("a leader").at;
         waits.push(((run.sim().now() - elected).as_secs(), seed));
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 use raft_sim::Command;
-use raft_web::layout::Layout;
+use raft_web::view::layout::Layout;
 
 /// The middle and the words of each pill in a layer of the stage.
 fn pills(scene: &Scene, layer: &str) -> Vec<((f64, f64), String)> {
@@ -30,12 +30,12 @@ fn trouble(run: &mut Run, from: NodeId, to: NodeId, ms: u64) {
 /// The narrow stage, and the lowest and the highest of wide ones.
 fn stages(run: &Run) -> [Scene; 3] {
     [(true, 1.0), (false, 0.0), (false, 1.0)]
-        .map(|(narrow, aspect)| look::scene(run, &View { narrow, aspect, ..VIEW }))
+        .map(|(narrow, aspect)| build::scene(run, &ViewOptions { narrow, aspect, ..VIEW }))
 }
 
 #[test]
 fn label_names_the_direction_unless_both_are_alike() {
-    let (mut run, picked) = (led(3), Picked::Link(NodeId(1), NodeId(3)));
+    let (mut run, picked) = (led(3), Selection::Link(NodeId(1), NodeId(3)));
     for (button, labels) in [
         ("Slow 3→1", &["3→1 +720 ms"][..]),
         ("Slow 1→3", &["1–3 +720 ms"]),
@@ -114,7 +114,7 @@ fn names_of_sides_are_on_the_stage() {
 #[test]
 fn node_shows_two_troubles_and_counts_the_rest() {
     let mut run = led(3);
-    let picked = Picked::Node(follower(&run));
+    let picked = Selection::Node(follower(&run));
     for (button, shown) in [
         ("Slow disk", &["slow disk"][..]),
         ("Full disk", &["slow disk", "full disk"]),

@@ -3,9 +3,9 @@
 use super::common::Numbers;
 use super::*;
 use raft_sim::Command;
-use raft_web::look::inside::inside;
-use raft_web::narration;
-use raft_web::scene::{Kind, Turn};
+use raft_web::view::build::inspector::inside;
+use raft_web::view::narration;
+use raft_web::view::scene::{EventKind, MessageKind};
 use std::collections::BTreeSet;
 
 const SESSIONS: u64 = 60;
@@ -51,12 +51,16 @@ fn anything(run: &Run, numbers: &mut Numbers) -> Vec<Command> {
     let picked = match numbers.below(10) {
         0 => return vec![Command::Read { key }],
         1 => return vec![Command::Write { key, value: run.steps().to_string().into() }],
-        2 => numbers.one_of(&scene.links).map(|link| Picked::Link(link.pair.0, link.pair.1)),
-        3 => numbers.one_of(&scene.messages).map(|message| Picked::Message(message.id)),
-        4..7 => numbers.one_of(&scene.nodes).map(|node| Picked::Node(node.id)),
+        2 => numbers.one_of(&scene.links).map(|link| Selection::Link(link.pair.0, link.pair.1)),
+        3 => numbers.one_of(&scene.messages).map(|message| Selection::Message(message.id)),
+        4..7 => numbers.one_of(&scene.nodes).map(|node| Selection::Node(node.id)),
         _ => None,
     };
-    assert_eq!(inside(run, &View { picked, ..VIEW }).is_some(), picked.is_some(), "{picked:?}");
+    assert_eq!(
+        inside(run, &ViewOptions { picked, ..VIEW }).is_some(),
+        picked.is_some(),
+        "{picked:?}"
+    );
     let mut items = picked.map_or(scene.tries, |_| see(run, picked).menu).items;
     items.retain(|item| item.enabled);
     numbers.one_of(&items).map(|item| item.commands.clone()).unwrap_or_default()
@@ -69,16 +73,17 @@ fn verb(command: &Command) -> String {
 
 /// Whether something happens in the half minute after all has arrived that is under way, if nobody
 /// presses anything.
-fn comes(run: &Run, is_it: fn(Turn) -> bool) -> bool {
+fn comes(run: &Run, is_it: fn(EventKind) -> bool) -> bool {
     let (mut run, settled) = (run.fork(), run.sim().now() + Duration::from_secs(3));
     run.advance(settled + Duration::from_secs(30), u64::MAX, None);
-    run.record().happenings().iter().any(|told| told.at > settled && is_it(told.turn))
+    run.record().events().iter().any(|told| told.at > settled && is_it(told.turn))
 }
 
 #[test]
 fn what_the_sentence_rules_out_does_not_happen() {
-    let elects: fn(Turn) -> bool = |turn| matches!(turn, Turn::Elected | Turn::SecondLeader);
-    let commits: fn(Turn) -> bool = |turn| turn == Turn::Committed;
+    let elects: fn(EventKind) -> bool =
+        |turn| matches!(turn, EventKind::Elected | EventKind::SecondLeader);
+    let commits: fn(EventKind) -> bool = |turn| turn == EventKind::Committed;
     let claims = [
         ("nobody is elected", elects),
         ("nobody can be elected", elects),
@@ -97,7 +102,8 @@ fn what_the_sentence_rules_out_does_not_happen() {
             let scene = see(&run, None);
             let sentence = narration::sentence(&scene);
             // What is on its way to a leader at rest may ask it to hand over.
-            let is_asked = scene.messages.iter().any(|message| message.kind == Kind::Forward);
+            let is_asked =
+                scene.messages.iter().any(|message| message.kind == MessageKind::Forward);
             if is_asked && sentence.contains("nobody else stands") {
                 continue;
             }

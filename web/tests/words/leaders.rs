@@ -5,17 +5,17 @@ use super::*;
 /// Who leads after so many more seconds, in which nobody does anything, and in which term.
 fn leader_after(run: &mut Run, seconds: u64) -> Option<(u64, u64)> {
     run.seek_time(run.sim().now() + Duration::from_secs(seconds));
-    look::scene(run, &VIEW).leader().map(|leader| (leader.id.0, leader.term.0))
+    build::scene(run, &VIEW).leader().map(|leader| (leader.id.0, leader.term.0))
 }
 
 #[test]
 fn round_that_a_read_waits_for_is_told_until_it_is_answered() {
     let mut run = after(&[("get-x", 0)]);
     comes_to(&mut run, "Leader 4 has a read to answer");
-    assert_eq!(look::scene(&run, &VIEW).requests[0].done, None);
+    assert_eq!(build::scene(&run, &VIEW).requests[0].done, None);
     comes_to(&mut run, "nobody else stands");
     run.seek_time(run.sim().now() + Duration::from_millis(500));
-    assert_eq!(look::scene(&run, &VIEW).requests[0].done, Some(true));
+    assert_eq!(build::scene(&run, &VIEW).requests[0].done, Some(true));
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn wiped_node_is_said_to_be_filled_only_if_the_rest_has_a_majority() {
     let mut enough = after(&[("pause-1~wipe-2~restart-2", 1)]);
     assert_begins(&enough, "Node 2 has lost its disk, and with it its vote. Leader 4 will fill it");
     assert_eq!(leader_after(&mut enough, 30), Some((4, 1)));
-    assert!(look::scene(&enough, &VIEW).nodes[1].takes_part());
+    assert!(build::scene(&enough, &VIEW).nodes[1].takes_part());
 
     let mut too_few = after(&[("pause-1~pause-3~wipe-2~restart-2", 1)]);
     assert_begins(&too_few, "Only 2 of 5 voters can vote. Leader 4 can commit");
@@ -97,7 +97,7 @@ fn learner_that_is_to_vote_is_told_until_it_does() {
     let mut run = after(&[("restart-6~add-6", 0)]);
     comes_to(&mut run, "Learner 6 gets its vote once");
     comes_to(&mut run, "nobody else stands");
-    assert_eq!(look::scene(&run, &VIEW).voters().count(), 6);
+    assert_eq!(build::scene(&run, &VIEW).voters().count(), 6);
 }
 
 #[test]
@@ -119,5 +119,5 @@ fn entry_on_enough_disks_is_not_committed_before_the_leader_hears_of_it() {
     let mut run = after(&[("set-y-2", 0)]);
     comes_to(&mut run, "It is on 2 of 5 disks; 3 make it committed.");
     comes_to(&mut run, "It is on 3 of 5 disks, but the leader has to hear of it.");
-    assert_eq!(fact(&run, Picked::Entry(Index(3)), "committed").value, "not yet");
+    assert_eq!(fact(&run, Selection::Entry(Index(3)), "committed").value, "not yet");
 }

@@ -7,7 +7,7 @@ pub(crate) fn messages_say(mut run: Run, sentences: &[&str]) {
     for sentence in sentences {
         let is_said = |_| {
             run.step();
-            let says = |flight: &Flight| fact(&run, Picked::Message(flight.id), "says").value;
+            let says = |flight: &Flight| fact(&run, Selection::Message(flight.id), "says").value;
             run.sim().flights().any(|flight| says(flight) == *sentence)
         };
         assert!((0..200).any(is_said), "no message says “{sentence}”");
@@ -70,7 +70,7 @@ fn answer_that_is_dropped_is_not_told_as_heard() {
     let drop = format!("drop-{}", id.expect("it is answered"));
     session::read_commands(&drop).expect("a command").into_iter().for_each(|it| run.act(it));
     run.seek_time(run.sim().now() + Duration::from_secs(1));
-    let story = look::scene(&run, &VIEW).story;
+    let story = build::scene(&run, &VIEW).story;
     let told = story.iter().find(|told| told.by == "client").expect("of the answer");
     assert_eq!(told.says, "answer lost on its way: written as entry 3");
 }

@@ -1,0 +1,116 @@
+//! Reads the user's files, and saves text and pictures as downloads.
+
+use super::dom::{self, Result};
+use super::{handle, notice};
+use wasm_bindgen::JsCast;
+use web_sys::js_sys::{Array, encode_uri_component};
+use web_sys::{
+    Blob, CanvasRenderingContext2d, CssStyleDeclaration, Element, File, FileReader,
+    HtmlCanvasElement, HtmlElement, HtmlImageElement, Url, XmlSerializer,
+};
+
+/// The largest file that is read or written, in bytes. Parsing it takes a second or two.
+pub const BYTES_MAX: usize = 16 << 20;
+
+/// PNG pixels per SVG unit.
+const PNG_SCALE: u32 = 2;
+
+/// The margin of a saved picture, in SVG units, because labels may overflow the view box.
+const MARGIN: u32 = 20;
+
+/// The CSS properties that a saved picture needs in order to look as it does on the page.
+const PICTURE_STYLES: &str = "display visibility opacity fill fill-opacity stroke stroke-opacity \
+    stroke-width stroke-dasharray stroke-dashoffset stroke-linecap stroke-linejoin paint-order \
+    marker-mid marker-end font-family font-size font-weight text-anchor dominant-baseline";
+
+/// Reads a file as UTF-8 and passes it to `on_text`, or tells the user why that failed.
+pub fn read_text(file: &File, on_text: Box<dyn FnOnce(String)>) -> Result {
+    if file.size() > BYTES_MAX as f64 {
+        return notice::show(&format!("The file is larger than {} MiB.", BYTES_MAX >> 20));
+    }
+    let reader = FileReader::new()?;
+    let finished = reader.clone();
+    reader.set_onloadend(Some(&handle::once(Box::new(move || {
+        match finished.result().ok().and_then(|text| text.as_string()) {
+            Some(text) => on_text(text),
+            None => dom::report(notice::show("The browser cannot read this file.")),
+        }
+    }))));
+    reader.read_as_text(file)
+}
+
+/// Downloads `text` as a file.
+pub fn save_text(name: &str, text: &str) -> Result {
+    let blob = Blob::new_with_str_sequence(&Array::of1(&text.into()))?;
+    let url = Url::create_object_url_with_blob(&blob)?;
+    download(name, &url)?;
+    Url::revoke_object_url(&url)
+}
+
+/// Downloads an `<svg>` element of the page as a standalone SVG file.
+pub fn save_svg(name: &str, svg: &Element) -> Result {
+    save_text(name, &standalone_svg(svg)?)
+}
+
+/// Downloads an `<svg>` element of the page as a PNG file.
+pub fn save_png(name: &'static str, svg: &Element) -> Result {
+    let image = HtmlImageElement::new()?;
+    let loaded = image.clone();
+    image.set_onload(Some(&handle::once(Box::new(move || {
+        dom::report(png_url(&loaded).and_then(|url| download(name, &url)));
+    }))));
+    let encoded = String::from(encode_uri_component(&standalone_svg(svg)?));
+    image.set_src(&format!("data:image/svg+xml,{encoded}"));
+    Ok(())
+}
+
+fn png_url(image: &HtmlImageElement) -> Result<String> {
+    let canvas: HtmlCanvasElement = dom::document().create_element("canvas")?.unchecked_into();
+    canvas.set_width(image.width() * PNG_SCALE);
+    canvas.set_height(image.height() * PNG_SCALE);
+    let context: CanvasRenderingContext2d =
+        canvas.get_context("2d")?.ok_or("the canvas has no 2D context")?.unchecked_into();
+    context.scale(PNG_SCALE.into(), PNG_SCALE.into())?;
+    context.draw_image_with_html_image_element(image, 0.0, 0.0)?;
+    canvas.to_data_url_with_type("image/png")
+}
+
+fn standalone_svg(svg: &Element) -> Result<String> {
+    let view_box = svg.get_attribute("viewBox").unwrap_or_default();
+    let with_margins = |side: &str| Some(side.split('.').next()?.parse::<u32>().ok()? + 2 * MARGIN);
+    let sides: Vec<u32> = view_box.split(' ').filter_map(with_margins).collect();
+    let &[_, _, width, height] = &*sides else { return Err("the picture has no view box".into()) };
+    let copy: Element = svg.clone_node_with_deep(true)?.unchecked_into();
+    inline_styles(svg, &copy)?;
+    let card = svg.closest(".card")?.unwrap_or_else(dom::html);
+    let background = computed_style(&card)?.get_property_value("background-color")?;
+    copy.unchecked_ref::<HtmlElement>().style().set_property("background", &background)?;
+    copy.set_attribute("viewBox", &format!("-{MARGIN} -{MARGIN} {width} {height}"))?;
+    copy.set_attribute("width", &width.to_string())?;
+    copy.set_attribute("height", &height.to_string())?;
+    XmlSerializer::new()?.serialize_to_string(&copy)
+}
+
+/// Copies the computed styles of a tree to the presentation attributes of its copy.
+fn inline_styles(original: &Element, copy: &Element) -> Result {
+    let style = computed_style(original)?;
+    for name in PICTURE_STYLES.split(' ') {
+        copy.set_attribute(name, &style.get_property_value(name)?)?;
+    }
+    let children = |parent: &Element| {
+        std::iter::successors(parent.first_element_child(), Element::next_element_sibling)
+    };
+    children(original).zip(children(copy)).try_for_each(|(from, to)| inline_styles(&from, &to))
+}
+
+fn computed_style(element: &Element) -> Result<CssStyleDeclaration> {
+    Ok(dom::window().get_computed_style(element)?.ok_or("the element has no computed style")?)
+}
+
+fn download(name: &str, url: &str) -> Result {
+    let link: HtmlElement = dom::document().create_element("a")?.unchecked_into();
+    link.set_attribute("href", url)?;
+    link.set_attribute("download", name)?;
+    link.click();
+    Ok(())
+}

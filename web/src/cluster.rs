@@ -1,0 +1,5 @@
+//! The Cluster tab.
+
+pub mod live;
+pub mod tab;
+pub mod trace;

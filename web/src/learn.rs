@@ -1,0 +1,4 @@
+//! The Learn tab.
+
+pub mod lesson;
+pub mod tab;

@@ -1,0 +1,5 @@
+//! The Sandbox tab.
+
+pub mod controls;
+pub mod link;
+pub mod tab;
