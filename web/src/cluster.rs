@@ -1,5 +1,3 @@
 //! The Cluster tab.
 
-pub mod live;
 pub mod tab;
-pub mod trace;

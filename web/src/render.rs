@@ -6,7 +6,6 @@ pub mod checks;
 pub mod inspector;
 mod labels;
 pub mod lesson;
-pub mod live;
 pub mod messages;
 pub mod panels;
 pub mod shapes;

@@ -1,29 +1,12 @@
 //! What is said counts those who can take part, and no others.
 
 use super::*;
-use raft_web::cluster::live::Live;
-use raft_web::cluster::trace;
 use raft_web::view::scene::EventKind;
 use raft_web::view::scene::group::Group;
 
 /// Three nodes, of which node 1 leads from the fifth second on, with these commands, at a moment.
 fn three(commands: &str, at_ms: u64) -> Run {
     at(&format!("v1.seed=42.nodes=3.do={commands}"), at_ms * 1_000)
-}
-
-/// All that the page says of a run when it is shown as a recording, moment after moment.
-fn recorded(run: &Run) -> Vec<String> {
-    take_in(run, &mut Live::default())
-}
-
-fn take_in(run: &Run, live: &mut Live) -> Vec<String> {
-    let (text, _) = trace::print(run.session(), run.steps());
-    let moments = trace::read(&text).expect("a good trace").into_iter();
-    let says = moments.map(|(at, sighting)| {
-        live.take_in(at, sighting.expect("a run writes no others")).expect("it is of the cluster");
-        live.sentence()
-    });
-    says.collect()
 }
 
 #[test]
@@ -52,10 +35,6 @@ fn leader_that_removes_itself_is_the_one_that_commits_it() {
     let commits: Vec<_> = commits.map(|told| (told.node, told.reaches)).collect();
     let by = |node, index| (Some(NodeId(node)), Some(Index(index)));
     assert_eq!(commits, [by(1, 1), by(1, 2), by(2, 3)]);
-
-    let mut live = Live::default();
-    take_in(&run, &mut live);
-    assert!(live.scene(&VIEW).story.iter().any(|told| (told.node, told.reaches) == by(1, 2)));
 }
 
 #[test]
@@ -213,30 +192,6 @@ fn node_without_a_vote_joins_no_sides() {
         "No side has a majority",
     );
     assert_eq!(build::scene(&three("6000000-remove-1", 15_000), &VIEW).sides, []);
-}
-
-#[test]
-fn recording_does_not_blame_the_network_for_a_wiped_node() {
-    let said = recorded(&three("6000000-set-x-1~8000000-wipe-2~8100000-restart-2", 20_000));
-    assert_eq!(said.iter().find(|said| said.contains("network")), None);
-    for words in ["Node 2 lacks 2 committed entries", "Node 2 answers without its data"] {
-        assert!(said.iter().any(|said| said.contains(words)), "{words}");
-    }
-    assert!(said.last().is_some_and(|said| said.ends_with("keep up.")));
-}
-
-#[test]
-fn recording_blames_the_network_for_a_cut_link() {
-    let said = recorded(&three("6000000-cut-2-1", 12_000));
-    assert!(said.last().is_some_and(|said| said.starts_with("Node 2 answers here, but")));
-}
-
-#[test]
-fn recording_does_not_count_what_a_follower_has_only_in_memory() {
-    let mut said = recorded(&three("6000000-slowdisk-2-60000000~6500000-set-x-1", 19_000));
-    said.dedup();
-    let last = ["Node 2 lacks 1 committed entry.", "Hung disk: node 2."];
-    assert!(said.ends_with(&last.map(|it| format!("Node 1 leads term 1. {it}"))), "{said:#?}");
 }
 
 #[test]
