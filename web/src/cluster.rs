@@ -1,3 +1,4 @@
 //! The Cluster tab.
 
+pub mod connection;
 pub mod tab;
