@@ -62,6 +62,20 @@ fn packages_depend_on_each_other_in_one_direction() {
 }
 
 #[test]
+fn layers_of_the_page_import_only_lower_layers() {
+    let layers = ["simulation", "view", "render", "browser", "learn sandbox cluster", "app"];
+    for (level, layer) in layers.iter().enumerate() {
+        for module in layer.split(' ') {
+            let named = code_lines(&format!("web/src/{module}"), |line| {
+                let mut others = layers[level..].iter().flat_map(|layer| layer.split(' '));
+                others.any(|other| other != module && line.contains(&format!("crate::{other}")))
+            });
+            assert_none(&named, "move the shared code to a lower layer; see web/src/lib.rs");
+        }
+    }
+}
+
+#[test]
 fn only_the_storage_module_touches_files() {
     let touching =
         code_lines("native/src", |line| line.contains("std::fs") || line.contains("tokio::fs"));
@@ -107,8 +121,7 @@ fn every_golden_script_begins_with_its_claim() {
 #[test]
 fn lines_fit_100_columns() {
     // rustfmt does not wrap comments or string literals.
-    let mut long = find(&["rs"], |line| line.chars().count() > 100);
-    long.retain(|line| !line.starts_with("web/"));
+    let long = find(&["rs"], |line| line.chars().count() > 100);
     assert_none(&long, "wrap the comment, or split the string with a backslash");
 }
 

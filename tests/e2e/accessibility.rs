@@ -1,9 +1,9 @@
 //! Accessibility: axe-core's WCAG checks, and the layout at many viewport sizes.
 
+use crate::axe;
 use crate::page::{self, Page, TIMEOUT};
 use crate::states::{DARK, NARROW, WIDE, open_at_event, visit_every_state};
 use crate::{Scenario, scenarios};
-use std::fs;
 
 pub(crate) const FULL: &[Scenario] = scenarios![
     no_state_violates_wcag_or_scrolls_horizontally,
@@ -17,20 +17,6 @@ pub(crate) const FULL: &[Scenario] = scenarios![
     stage_and_playback_controls_are_visible_together,
     rejected_change_is_visible_during_a_lesson_on_a_phone
 ];
-
-/// axe-core's tags for WCAG 2.2, levels A and AA.
-const STANDARD: &str = "['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa']";
-
-/// A script that runs axe-core and returns each violated rule with its elements, one per line. If
-/// the simulation is running, different rules may see different states of the page.
-const RUN_AXE: &str = "const done = arguments[0]; \
-    const element = (node) => `    ${node.target.join(' ')}: \
-        ${node.failureSummary.replace(/\\s+/g, ' ')}\\n`; \
-    const rule = (broken) => `  ${broken.id}: \
-        ${broken.help}\\n${broken.nodes.map(element).join('')}`; \
-    axe.run({ runOnly: STANDARD, resultTypes: ['violations'] }) \
-        .then(({ violations }) => done(violations.map(rule).join('')), (error) => \
-            done(String(error)))";
 
 /// A script that lists the toolbar controls that are clipped, overflow their bar or overlap.
 const FIND_CRAMPED_CONTROLS: &str = "const controls = (bar) => \
@@ -211,7 +197,8 @@ fn no_state_violates_wcag_or_scrolls_horizontally(page: &Page) {
         for (theme, features, viewport) in [("light", &[] as &[_], WIDE), ("dark", DARK, NARROW)] {
             browser.emulate_media(features);
             browser.set_viewport(viewport);
-            let (report, overflow) = (violations(page), page.horizontal_overflow());
+            let (report, overflow) =
+                (axe::violations(browser, &page::target_dir()), page.horizontal_overflow());
             if !report.is_empty() || overflow != "0" {
                 problems +=
                     &format!("{name}, {theme}, {viewport:?}: overflows by {overflow} px\n{report}");
@@ -221,17 +208,4 @@ fn no_state_violates_wcag_or_scrolls_horizontally(page: &Page) {
         browser.set_viewport(WIDE);
     });
     assert!(problems.is_empty(), "\n{problems}");
-}
-
-/// Runs axe-core on the current page. Returns the violations, or an empty string if there are none.
-pub(crate) fn violations(page: &Page) -> String {
-    let browser = &page.browser;
-    if browser.script("return typeof axe") == "undefined" {
-        let file = page::target_dir().join("tools/axe.min.js");
-        let axe = fs::read_to_string(&file).unwrap_or_else(|error| {
-            panic!("{}: {error}; `cargo xtask verify` downloads axe-core", file.display())
-        });
-        browser.script(&format!("{axe}; return ''"));
-    }
-    browser.script_async(&RUN_AXE.replace("STANDARD", STANDARD))
 }

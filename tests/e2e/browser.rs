@@ -82,10 +82,10 @@ impl Browser {
     pub(crate) fn wait_for(&self, selector: &str, timeout: Duration) {
         let deadline = Instant::now() + timeout;
         while self.find(selector).is_none() {
-            let sentence = self.text("#sentence");
             assert!(
                 Instant::now() < deadline,
-                "no {selector} after {timeout:?}; the page shows: {sentence}"
+                "no {selector} after {timeout:?}; the page shows: {:.400}",
+                self.text("main")
             );
         }
     }
@@ -105,7 +105,7 @@ impl Browser {
     /// Clicks an element with the mouse. Waits until it is enabled, because the panels are updated
     /// a few frames after the stage.
     pub(crate) fn click(&self, selector: &str) {
-        self.wait_for(&format!("{selector}:not([aria-disabled])"), ENABLED_TIMEOUT);
+        self.wait_for(&format!("{selector}:not([aria-disabled=true])"), ENABLED_TIMEOUT);
         let element = self.find(selector).unwrap_or_else(|| panic!("no {selector} to click"));
         self.post(&format!("/element/{element}/click"), json!({}));
     }

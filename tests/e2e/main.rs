@@ -7,13 +7,14 @@
 //!   screens, every lesson, and so on.
 //!
 //! Both need `web/dist` (`cargo xtask web`), node binaries that embed that page
-//! (`cargo build -p raft-native`), Chromium and `chromedriver`. The full tier also needs axe-core.
+//! (`cargo build -p raft-native`), Chromium, `chromedriver` and axe-core.
 //!
 //! Browsers are reused, because starting one takes longer than most scenarios. Each scenario gets a
 //! fresh page, and fails if it leaves any message on the browser's console. A failed scenario saves
 //! a screenshot in `target/e2e`.
 
 mod accessibility;
+mod axe;
 mod browser;
 mod budget;
 mod cluster;

@@ -1,5 +1,6 @@
 //! The page under test, with helpers for common visitor actions.
 
+use crate::axe;
 use crate::browser::Browser;
 use crate::site::Site;
 use std::env;
@@ -26,6 +27,7 @@ impl Page {
 
     /// Leaves the page, and undoes the previous scenario's changes to the browser.
     pub(crate) fn reset(&self) {
+        self.browser.script("try { localStorage.clear() } catch {} return ''");
         self.browser.open("about:blank");
         self.browser.set_viewport((1280, 900));
         self.browser.emulate_media(&[]);
@@ -114,6 +116,14 @@ impl Page {
             "return String(document.querySelector({selector:?}).getBoundingClientRect().bottom)"
         );
         self.browser.script(&script).parse().expect("a number")
+    }
+
+    /// Asserts that axe finds no violation of WCAG 2.2 AA, and that the page does not scroll
+    /// horizontally.
+    pub(crate) fn assert_accessible(&self, label: &str) {
+        let violations = axe::violations(&self.browser, &target_dir());
+        assert!(violations.is_empty(), "{label}:\n{violations}");
+        assert_eq!(self.horizontal_overflow(), "0", "{label}: the page scrolls horizontally");
     }
 
     /// How far the page can be scrolled horizontally, in pixels.

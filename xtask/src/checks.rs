@@ -18,10 +18,10 @@ Runs what CI runs and stops at the first step that fails.
   journeys   the main end-to-end journeys in headless Chromium
   wasm       the page's own tests, with wasm-pack in headless Chromium
 
-Installs the wasm target with rustup, and wasm-bindgen and wasm-pack into
-target/tools. As root on Debian it also installs Chromium, curl, strace and
-iproute2; elsewhere it names what is missing. A test that needs privileges it
-does not have prints SKIPPED.
+Installs the wasm target with rustup, and wasm-bindgen, wasm-pack and axe-core
+into target/tools. As root on Debian it also installs Chromium, npm, curl,
+strace and iproute2; elsewhere it names what is missing. A test that needs
+privileges it does not have prints SKIPPED.
 
   cargo xtask test
   cargo xtask test format lints
@@ -90,6 +90,7 @@ fn install_tools() -> Result {
     tools::wasm_target()?;
     tools::fault_injection()?;
     tools::browser()?;
+    tools::axe()?;
     tools::wasm_bindgen()?;
     tools::wasm_pack()
 }
@@ -109,7 +110,6 @@ fn cargo_test() -> Command {
 }
 
 fn remaining_end_to_end() -> Result {
-    tools::axe()?;
     web::build()?;
     web::end_to_end(&["--ignored", "full::"])
 }

@@ -148,6 +148,7 @@ pub(crate) fn check_size() -> Result {
 /// Runs tests/e2e with these test harness arguments. The page must be built already.
 pub(crate) fn end_to_end(arguments: &[&str]) -> Result {
     tools::browser()?;
+    tools::axe()?;
     // Selecting a test of raft-native makes cargo build the node binaries, with the current page.
     run::run(&mut cargo(["test", "--workspace", "--no-run", "--test", "binaries"]))?;
     run::run(cargo(["test", "--workspace", "--test", "e2e", "--"]).args(arguments))

@@ -1,53 +1,52 @@
-//! A picture as a value: elements, attributes, text. Nothing here knows a browser, so a picture can
-//! be made, tested and printed anywhere; `dom` turns it into elements that live on.
+//! A virtual DOM: HTML and SVG elements as plain values, which can be built and printed without a
+//! browser. `browser::patch` applies them to the page. Text is always escaped.
 
 use crate::view::layout::Point;
 use std::borrow::Cow;
 
-/// One element of a picture, with what is inside it. As small as a pointer: a picture is made by
-/// handing its elements on and on.
+/// An element and its descendants. It is boxed because the builder methods move it many times.
 #[derive(Clone, Debug)]
 pub struct VNode(pub(crate) Box<Element>);
 
-/// What an element is.
+/// The contents of a [`VNode`].
 #[derive(Clone, Debug)]
 pub(crate) struct Element {
-    /// Its name in SVG or HTML.
+    /// The HTML or SVG tag name.
     pub(crate) tag: &'static str,
-    /// Names the element among its siblings, so that it stays the same element, and keeps the
-    /// focus, when others come and go. Siblings have either all a key or none.
+    /// Identifies the element among its siblings, so that it keeps its DOM node and the focus when
+    /// others are added or removed. Either all siblings have a key, or none.
     pub(crate) key: Option<u64>,
-    /// Where its origin is, if it has one of its own: nothing changes as often.
+    /// An SVG translation. It is separate from the attributes because it changes in most frames.
     pub(crate) at: Option<Point>,
-    /// The attributes, each name once.
+    /// The attributes. Names are unique.
     pub(crate) attributes: Vec<(&'static str, Value)>,
-    /// The text inside; an element has text or children, not both.
+    /// The text content. An element has either text or children.
     pub(crate) text: String,
-    /// The elements inside.
+    /// The child elements.
     pub(crate) children: Vec<VNode>,
-    /// Whether all but its origin is as it was in the last picture.
+    /// Whether the element is the same as in the previous frame, except for its translation.
     pub(crate) stays: bool,
 }
 
-/// What an attribute says.
+/// An attribute's value.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Value {
-    Words(Cow<'static, str>),
-    /// In tenths. Most are as in the last picture, and never become text.
+    Text(Cow<'static, str>),
+    /// A number in tenths. It is formatted only if it has changed.
     Length(i64),
 }
 
 impl Value {
     pub(crate) fn text(&self) -> Cow<'_, str> {
         match self {
-            Self::Words(words) => Cow::Borrowed(words),
+            Self::Text(text) => Cow::Borrowed(text),
             Self::Length(tenths) => Cow::Owned(length(*tenths as f64 / 10.0)),
         }
     }
 }
 
 impl VNode {
-    /// An element with nothing in it.
+    /// An empty element.
     pub fn new(tag: &'static str) -> Self {
         let (attributes, children) = (Vec::new(), Vec::new());
         let text = String::new();
@@ -55,55 +54,51 @@ impl VNode {
         Self(Box::new(Element { tag, key, at, attributes, text, children, stays: false }))
     }
 
-    /// An element that was in the last picture, and of which nothing has changed but, at most, its
-    /// origin.
+    /// A placeholder for an element of the previous frame. Only its translation may change.
     pub fn unchanged(tag: &'static str, key: u64) -> Self {
-        let mut mark = Self::new(tag).key(key);
-        mark.0.stays = true;
-        mark
+        let mut node = Self::new(tag).key(key);
+        node.0.stays = true;
+        node
     }
 
-    /// The same, with a `class`, which is all most elements have.
+    /// An empty element with a `class`.
     pub fn of(tag: &'static str, class: impl Into<Cow<'static, str>>) -> Self {
         Self::new(tag).set("class", class)
     }
 
-    /// A shape with these corners. Unlike a path's, they change without the browser working out its
-    /// style again.
+    /// A polygon. Unlike a path, it can change shape without a style recalculation.
     pub fn polygon(class: impl Into<Cow<'static, str>>, corners: &[Point]) -> Self {
         Self::of("polygon", class).set("points", points(corners))
     }
 
-    /// A button that does what [`Action::of_element`](crate::sandbox::controls::Action::of_element) reads in
-    /// `act`.
-    pub fn button(act: impl Into<Cow<'static, str>>) -> Self {
-        Self::new("button").set("type", "button").set("data-action", act)
+    /// A button that sends `action` to the visible tab.
+    pub fn button(action: impl Into<Cow<'static, str>>) -> Self {
+        Self::new("button").set("type", "button").set("data-action", action)
     }
 
-    /// The element under a key.
+    /// Sets the key that identifies the element among its siblings.
     pub fn key(mut self, key: u64) -> Self {
         self.0.key = Some(key);
         self
     }
 
-    /// The element with one more attribute.
+    /// Adds an attribute.
     pub fn set(mut self, name: &'static str, value: impl Into<Cow<'static, str>>) -> Self {
-        self.0.attributes.push((name, Value::Words(value.into())));
+        self.0.attributes.push((name, Value::Text(value.into())));
         self
     }
 
-    /// The element with this class, if it has none yet.
+    /// Adds the `class` attribute, which must not be set yet.
     pub fn class(self, class: &'static str) -> Self {
         self.set("class", class)
     }
 
-    /// The element with an attribute that says whether something is so.
-    pub fn flag(self, name: &'static str, is_so: bool) -> Self {
-        self.set(name, if is_so { "true" } else { "false" })
+    /// Adds an attribute with the value `true` or `false`.
+    pub fn flag(self, name: &'static str, value: bool) -> Self {
+        self.set(name, if value { "true" } else { "false" })
     }
 
-    /// The element with an attribute for each length, in units of the picture; a space stands
-    /// between their names.
+    /// Adds one numeric attribute for each of the space-separated `names`.
     pub fn lengths(mut self, names: &'static str, lengths: &[f64]) -> Self {
         self.0.attributes.reserve(lengths.len());
         for (name, value) in names.split_ascii_whitespace().zip(lengths) {
@@ -112,25 +107,25 @@ impl VNode {
         self
     }
 
-    /// The element with its origin at this place.
-    pub fn at(mut self, place: Point) -> Self {
-        self.0.at = Some(place);
+    /// Translates an SVG element.
+    pub fn at(mut self, position: Point) -> Self {
+        self.0.at = Some(position);
         self
     }
 
-    /// The element with this text in it.
+    /// Sets the text content.
     pub fn text(mut self, text: impl Into<String>) -> Self {
         self.0.text = text.into();
         self
     }
 
-    /// The element with one more child.
+    /// Appends a child.
     pub fn child(mut self, child: Self) -> Self {
         self.0.children.push(child);
         self
     }
 
-    /// The element with more children.
+    /// Appends several children.
     pub fn children(mut self, children: impl IntoIterator<Item = Self>) -> Self {
         for child in children {
             self.0.children.push(child);
@@ -138,14 +133,14 @@ impl VNode {
         self
     }
 
-    /// The element as SVG or HTML text.
+    /// Returns the element as markup.
     pub fn print(&self) -> String {
         let mut out = String::new();
         self.print_to(&mut out);
         out
     }
 
-    /// Writes the element to the end of a text.
+    /// Appends the element's markup to `out`.
     pub(crate) fn print_to(&self, out: &mut String) {
         let Element { tag, at, attributes, text, children, .. } = &*self.0;
         out.push('<');
@@ -169,20 +164,20 @@ impl VNode {
     }
 }
 
-/// A length with one decimal, enough for a screen.
+/// Formats a coordinate with at most one decimal.
 pub fn length(value: f64) -> String {
     decimal(value, 1)
 }
 
-/// A number with so many decimals, and no more than it needs. Unlike `format!`, this omits
-/// trailing zeros and never writes `-0`.
+/// Formats a number with at most `places` decimals. Unlike `format!`, this omits trailing zeros and
+/// never writes `-0`.
 pub fn decimal(value: f64, places: u32) -> String {
     let mut out = String::new();
     push_decimal(value, places, &mut out);
     out
 }
 
-/// The corners of a line or a polygon, as its attribute `points` has them.
+/// Formats the `points` attribute of a polyline or polygon.
 pub fn points(corners: &[Point]) -> String {
     let mut out = String::with_capacity(12 * corners.len());
     for corner in corners {
@@ -200,35 +195,36 @@ fn push_decimal(value: f64, places: u32, out: &mut String) {
     if rounded < 0 {
         out.push('-');
     }
-    // From the last digit to the first.
+    // Digits are produced from least to most significant.
     let (mut digits, mut count) = ([0; 20], 0);
-    let (mut rest, mut place) = (rounded.unsigned_abs(), 0);
-    while rest > 0 || place <= places {
-        if place == places && count > 0 {
+    let (mut rest, mut position) = (rounded.unsigned_abs(), 0);
+    while rest > 0 || position <= places {
+        if position == places && count > 0 {
             digits[count] = b'.';
             count += 1;
         }
-        // Zeros at the end of decimals say nothing.
-        if rest % 10 != 0 || place >= places || count > 0 {
+        // Skip trailing zeros of the fraction.
+        if rest % 10 != 0 || position >= places || count > 0 {
             digits[count] = b'0' + (rest % 10) as u8;
             count += 1;
         }
-        (rest, place) = (rest / 10, place + 1);
+        (rest, position) = (rest / 10, position + 1);
     }
     digits[..count].iter().rev().for_each(|digit| out.push(char::from(*digit)));
 }
 
 fn escape(mut text: &str, out: &mut String) {
-    while let Some(place) = text.bytes().position(|byte| matches!(byte, b'<' | b'>' | b'&' | b'"'))
+    while let Some(position) =
+        text.bytes().position(|byte| matches!(byte, b'<' | b'>' | b'&' | b'"'))
     {
-        out.push_str(&text[..place]);
-        out.push_str(match text.as_bytes()[place] {
+        out.push_str(&text[..position]);
+        out.push_str(match text.as_bytes()[position] {
             b'<' => "&lt;",
             b'>' => "&gt;",
             b'&' => "&amp;",
             _ => "&quot;",
         });
-        text = &text[place + 1..];
+        text = &text[position + 1..];
     }
     out.push_str(text);
 }
@@ -248,8 +244,8 @@ mod tests {
     }
 
     #[test]
-    fn text_and_attributes_cannot_break_out_of_the_picture() {
-        let mark = VNode::of("text", "a\"b").text("<script>&");
-        assert_eq!(mark.print(), "<text class=\"a&quot;b\">&lt;script&gt;&amp;</text>");
+    fn text_and_attributes_are_escaped() {
+        let node = VNode::of("text", "a\"b").text("<script>&");
+        assert_eq!(node.print(), "<text class=\"a&quot;b\">&lt;script&gt;&amp;</text>");
     }
 }
