@@ -1,4 +1,6 @@
 //! The Cluster tab.
 
 pub mod connection;
+pub mod keys;
+pub mod login;
 pub mod tab;

@@ -9,18 +9,18 @@ use web_sys::js_sys::{Error, Function, Reflect, Uint8Array};
 use web_sys::{BinaryType, Event, MessageEvent, RequestInit, RequestMode, WebSocket};
 
 /// What happened to a [`Socket`].
-pub enum SocketEvent {
+pub(super) enum SocketEvent {
     Opened,
     Message(Vec<u8>),
     Closed,
 }
 
 /// A WebSocket to a node's client endpoint. Dropping it closes it, without a further event.
-pub struct Socket(WebSocket);
+pub(super) struct Socket(WebSocket);
 
 impl Socket {
     /// Starts to connect. Fails if the browser refuses the address.
-    pub fn open(
+    pub(super) fn open(
         is_secure: bool,
         address: &str,
         on_event: Box<dyn Fn(SocketEvent)>,
@@ -40,7 +40,7 @@ impl Socket {
     }
 
     /// Queues a frame. The socket must have opened.
-    pub fn send(&self, frame: &Frame) {
+    pub(super) fn send(&self, frame: &Frame) {
         dom::report(self.0.send_with_u8_array(&frame.encode()));
     }
 
@@ -74,7 +74,7 @@ extern "C" {
 ///
 /// Browsers delay a WebSocket for longer after each failure, Firefox for up to a minute (RFC 6455
 /// §7.2.3). They do not delay other requests, so a reconnection waits for this probe to succeed.
-pub fn probe(is_secure: bool, address: &str, timeout_ms: i32, on_result: Box<dyn FnOnce(bool)>) {
+pub(super) fn probe(is_secure: bool, address: &str, timeout_ms: i32, on_result: Box<dyn FnOnce(bool)>) {
     let url = format!("{}://{address}/livez", if is_secure { "https" } else { "http" });
     let options = RequestInit::new();
     options.set_mode(RequestMode::NoCors);

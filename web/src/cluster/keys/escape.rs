@@ -1,0 +1,159 @@
+//! Shows untrusted bytes as text in which nothing is invisible or reorders its surroundings.
+
+/// How much of a key or value a label shows.
+const LABEL_BYTES_MAX: usize = 200;
+
+/// Whether `c` is a control, bidirectional, zero-width or unusual space character.
+fn is_hidden(c: char) -> bool {
+    c.is_control()
+        || (c.is_whitespace() && c != ' ')
+        || matches!(u32::from(c), 0xad | 0x34f | 0x61c | 0x115f | 0x1160 | 0x180e | 0x3164 | 0xfeff)
+        || matches!(u32::from(c), 0x200b..=0x200f | 0x202a..=0x202e | 0x2060..=0x206f | 0xffa0)
+        || matches!(u32::from(c), 0xfff9..=0xfffb | 0xe0000..=0xe0fff)
+}
+
+fn needs_escape_in_text(c: char) -> bool {
+    is_hidden(c) && !matches!(c, '\n' | '\t')
+}
+
+fn escape(bytes: &[u8], needs_escape: fn(char) -> bool) -> String {
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        for c in chunk.valid().chars() {
+            match c {
+                _ if !needs_escape(c) => text.push(c),
+                '\\' => text.push_str("\\\\"),
+                _ if c.is_ascii() => text += &format!("\\x{:02x}", c as u8),
+                _ => text += &format!("\\u{{{:x}}}", u32::from(c)),
+            }
+        }
+        for byte in chunk.invalid() {
+            text += &format!("\\x{byte:02x}");
+        }
+    }
+    text
+}
+
+/// A whole key on one line. [`parse_key`] reverses this.
+pub(super) fn key(bytes: &[u8]) -> String {
+    escape(bytes, |c| is_hidden(c) || c == '\\')
+}
+
+/// As [`key`], but shortened in the middle if it is long.
+pub(super) fn label(bytes: &[u8]) -> String {
+    if bytes.len() <= LABEL_BYTES_MAX {
+        return key(bytes);
+    }
+    let head = char_start(bytes, LABEL_BYTES_MAX / 2);
+    let tail = char_start(bytes, bytes.len() - LABEL_BYTES_MAX / 2);
+    format!("{}…{}", key(&bytes[..head]), key(&bytes[tail..]))
+}
+
+/// A value, with its line breaks, tabs and backslashes left as they are.
+pub(super) fn text(bytes: &[u8]) -> String {
+    escape(bytes, needs_escape_in_text)
+}
+
+/// The start of a value.
+pub(super) fn preview(bytes: &[u8]) -> String {
+    let end = char_start(bytes, LABEL_BYTES_MAX);
+    text(&bytes[..end]) + if end < bytes.len() { "…" } else { "" }
+}
+
+/// The value as a string, if a text area would show all of it and return it unchanged.
+pub(super) fn editable_text(bytes: &[u8]) -> Option<&str> {
+    str::from_utf8(bytes).ok().filter(|text| !text.chars().any(needs_escape_in_text))
+}
+
+/// The start of the UTF-8 character at `index`, or the length if `index` is beyond it.
+pub(super) fn char_start(bytes: &[u8], index: usize) -> usize {
+    let index = index.min(bytes.len());
+    let is_start = |index: &usize| bytes.get(*index).is_none_or(|byte| byte & 0xc0 != 0x80);
+    (index.saturating_sub(3)..=index).rfind(is_start).unwrap_or(index)
+}
+
+/// Parses a typed key with the escapes `\\`, `\xNN` and `\u{N}`.
+pub(super) fn parse_key(text: &str) -> Result<Vec<u8>, &'static str> {
+    let (mut bytes, mut rest) = (Vec::new(), text);
+    while let Some((literal, escaped)) = rest.split_once('\\') {
+        bytes.extend_from_slice(literal.as_bytes());
+        rest = parse_escape(escaped, &mut bytes)
+            .ok_or(r"Invalid escape in the key. Write a backslash as \\ and a byte as \xff.")?;
+    }
+    bytes.extend_from_slice(rest.as_bytes());
+    Ok(bytes)
+}
+
+/// Decodes the escape that follows a backslash, and returns the remaining text.
+fn parse_escape<'a>(text: &'a str, bytes: &mut Vec<u8>) -> Option<&'a str> {
+    if let Some(text) = text.strip_prefix('x') {
+        let (digits, rest) = text.split_at_checked(2)?;
+        bytes.push(*parse_hex(digits)?.first()?);
+        Some(rest)
+    } else if let Some(text) = text.strip_prefix("u{") {
+        let (digits, rest) = text.split_once('}')?;
+        let c = char::from_u32(u32::from_str_radix(digits, 16).ok()?)?;
+        bytes.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
+        Some(rest)
+    } else {
+        bytes.push(b'\\');
+        text.strip_prefix('\\')
+    }
+}
+
+/// Pairs of hex digits, 16 to a line.
+pub(super) fn hex(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(3 * bytes.len());
+    for (index, byte) in bytes.iter().enumerate() {
+        for digit in [byte >> 4, byte & 15] {
+            text.push(char::from(b"0123456789abcdef"[usize::from(digit)]));
+        }
+        text.push(if index % 16 == 15 { '\n' } else { ' ' });
+    }
+    text.pop();
+    text
+}
+
+/// Parses pairs of hex digits, ignoring white space.
+pub(super) fn parse_hex(text: &str) -> Option<Vec<u8>> {
+    let mut digits = text.chars().filter(|c| !c.is_whitespace());
+    let mut bytes = Vec::new();
+    while let Some(high) = digits.next() {
+        bytes.push((high.to_digit(16)? << 4 | digits.next()?.to_digit(16)?) as u8);
+    }
+    Some(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn control_and_bidirectional_characters_are_escaped() {
+        assert_eq!(key("é\u{202e}\n\\\u{200b}".as_bytes()), r"é\u{202e}\x0a\\\u{200b}");
+        assert_eq!(text(b"a\r\n\\\xff"), "a\\x0d\n\\\\xff");
+    }
+
+    #[test]
+    fn keys_and_hex_round_trip() {
+        for pair in 0..=u16::MAX {
+            let bytes = [&pair.to_be_bytes()[..], b"x41"].concat();
+            assert_eq!(parse_key(&key(&bytes)).as_ref(), Ok(&bytes));
+            assert_eq!(parse_hex(&hex(&bytes)), Some(bytes));
+        }
+    }
+
+    #[test]
+    fn malformed_input_is_rejected() {
+        for text in ["\\", r"\n", r"\x4", r"\x4é", r"\x  ", r"\u{d800}", r"\u{41"] {
+            assert!(parse_key(text).is_err(), "{text}");
+        }
+        assert_eq!((parse_hex("abc"), parse_hex("0g")), (None, None));
+    }
+
+    #[test]
+    fn long_label_keeps_both_ends_and_whole_characters() {
+        let shown = label(format!("ab{}yz", "€".repeat(1_000)).as_bytes());
+        assert_eq!(shown, format!("ab{}…{}yz", "€".repeat(32), "€".repeat(33)));
+    }
+}

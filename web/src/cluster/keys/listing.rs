@@ -1,0 +1,186 @@
+//! One level of the prefix tree, a page at a time.
+//!
+//! A scan that meets a folder continues after the folder's last possible key (a skip scan). A page
+//! therefore takes at most one short scan per row, however many keys the folders hold.
+
+use super::client::{Client, PERMISSION_DENIED, unexpected_reply};
+use super::feed::Feed;
+use super::locks;
+use super::query::Query;
+use raft_core::bytes::Bytes;
+use raft_core::error::Error;
+use raft_core::request::Reply;
+use raft_core::store::auth::{Access, AuthInfo, AuthQuery, Name};
+use raft_core::store::command::Read;
+use raft_core::store::range::{Item, KeyRange};
+
+const PAGE_ROWS: usize = 50;
+
+/// How many pages back the user can go. Before those comes the first page.
+const CURSORS_MAX: usize = 1_000;
+
+pub(super) enum Row {
+    /// The common prefix of some keys, up to and including a `/`.
+    Folder(Bytes),
+    /// A key without its value.
+    Key(Item),
+}
+
+#[derive(Default)]
+pub(super) struct Page {
+    pub rows: Vec<Row>,
+    /// The first key of the next page, if any.
+    pub next: Option<Bytes>,
+    /// Whether the user may read only a part of the prefix.
+    pub is_restricted: bool,
+    /// The holder's key, if the rows include contenders for a lock.
+    pub holder: Option<Bytes>,
+}
+
+/// The keys and folders that start with a prefix.
+pub(super) struct Listing {
+    pub prefix: Bytes,
+    pub page: Query<Page>,
+    /// Counts from 1.
+    pub page_number: u64,
+    pub feed: Feed,
+    /// The first keys of the pages up to the current one, apart from the first page.
+    cursors: Vec<Bytes>,
+}
+
+impl Listing {
+    pub(super) fn new(client: &Client, prefix: Bytes) -> Self {
+        let feed = Feed::new(client, KeyRange::Prefix(prefix.clone()));
+        Self { prefix, page: Query::default(), page_number: 1, feed, cursors: Vec::new() }
+    }
+
+    pub(super) fn next_page(&mut self) {
+        let next = self.page.value().and_then(|page| page.next.as_ref());
+        // The old page is shown until the new one has loaded, so a click can repeat.
+        let Some(next) = next.filter(|_| !self.page.is_restarted()) else { return };
+        if self.cursors.len() == CURSORS_MAX {
+            self.cursors.remove(0);
+        }
+        self.cursors.push(next.clone());
+        self.page_number += 1;
+        self.page.restart();
+    }
+
+    pub(super) fn previous_page(&mut self) {
+        self.cursors.pop();
+        self.page_number = if self.cursors.is_empty() { 1 } else { self.page_number - 1 };
+        self.page.restart();
+    }
+
+    pub(super) fn poll(&mut self, client: &Client, user: Option<&Name>) {
+        self.page.poll(|| {
+            // No key is empty, so the lowest one is a single zero byte.
+            let start = self.cursors.last().unwrap_or(&self.prefix).clone().max("\0".into());
+            Box::pin(load(client.clone(), user.cloned(), self.prefix.clone(), start))
+        });
+    }
+}
+
+/// The length of `key` up to and including its last `/`.
+pub(super) fn folder_length(key: &[u8]) -> usize {
+    key.iter().rposition(|byte| *byte == b'/').map_or(0, |index| index + 1)
+}
+
+async fn load(
+    client: Client,
+    user: Option<Name>,
+    prefix: Bytes,
+    start: Bytes,
+) -> Result<Page, Error> {
+    let whole = [KeyRange::Prefix(prefix.clone())];
+    let mut page = match (scan(&client, &prefix, start.clone(), &whole).await, user) {
+        (Err(error), Some(user)) if error == PERMISSION_DENIED => {
+            let mut ranges = readable_ranges(&client, user).await?;
+            ranges.retain(|range| range.contains(&prefix) || range.start().starts_with(&prefix));
+            if ranges.is_empty() {
+                return Err(error);
+            }
+            Page { is_restricted: true, ..scan(&client, &prefix, start, &ranges).await? }
+        }
+        (result, _) => result?,
+    };
+    let queue = page.rows.iter().find_map(|row| match row {
+        Row::Key(item) => locks::queue_prefix(&item.key, item.lease?),
+        Row::Folder(_) => None,
+    });
+    if let Some(queue) = queue
+        && let Ok(queue) = locks::read_queue(&client, queue).await
+    {
+        page.holder = queue.items.first().map(|item| item.key.clone());
+    }
+    Ok(page)
+}
+
+/// Reads a page from `cursor` on. `ranges` are ordered by their start, and may overlap.
+async fn scan(
+    client: &Client,
+    prefix: &Bytes,
+    mut cursor: Bytes,
+    ranges: &[KeyRange],
+) -> Result<Page, Error> {
+    let mut page = Page::default();
+    let prefix_end = KeyRange::Prefix(prefix.clone()).end();
+    for range in ranges {
+        cursor = cursor.max(range.start().clone());
+        let end = range.end().into_iter().chain(prefix_end.clone()).min();
+        while end.as_ref().is_none_or(|end| cursor < *end) {
+            let keys = match end.clone() {
+                Some(end) => KeyRange::Between { start: cursor.clone(), end },
+                None => KeyRange::From(cursor.clone()),
+            };
+            let limit = (PAGE_ROWS + 1 - page.rows.len()) as u32;
+            let read = Read::Scan { keys, revision: None, limit, keys_only: true };
+            let result = client.read_range(read).await?;
+            for item in result.items {
+                if item.key < cursor {
+                    continue;
+                }
+                if page.rows.len() == PAGE_ROWS {
+                    return Ok(Page { next: Some(item.key), ..page });
+                }
+                let (row, covered) = row_of(item, prefix).ok_or_else(unexpected_reply)?;
+                page.rows.push(row);
+                cursor = covered.end().ok_or_else(unexpected_reply)?;
+            }
+            if !result.more {
+                break;
+            }
+        }
+    }
+    Ok(page)
+}
+
+/// The row that shows `item`, and all keys that this row covers.
+fn row_of(item: Item, prefix: &[u8]) -> Option<(Row, KeyRange)> {
+    let key = item.key.clone();
+    Some(match key.strip_prefix(prefix)?.iter().position(|byte| *byte == b'/') {
+        Some(slash) => {
+            let folder = key.slice(0..prefix.len() + slash + 1);
+            (Row::Folder(folder.clone()), KeyRange::Prefix(folder))
+        }
+        None => (Row::Key(item), KeyRange::Key(key)),
+    })
+}
+
+/// The ranges that the user's roles may read, ordered by their start.
+async fn readable_ranges(client: &Client, user: Name) -> Result<Vec<KeyRange>, Error> {
+    let reply = client.read(Read::Auth(AuthQuery::User(user))).await?;
+    let Reply::Auth(AuthInfo::Names(roles)) = reply else { return Err(unexpected_reply()) };
+    let mut ranges: Vec<KeyRange> = Vec::new();
+    for role in roles {
+        let reply = client.read(Read::Auth(AuthQuery::Role(role))).await?;
+        let Reply::Auth(AuthInfo::Permissions(permissions)) = reply else {
+            return Err(unexpected_reply());
+        };
+        for permission in permissions.into_iter().filter(|it| it.access != Access::Write) {
+            let index = ranges.partition_point(|range| range.start() < permission.keys.start());
+            ranges.insert(index, permission.keys);
+        }
+    }
+    Ok(ranges)
+}

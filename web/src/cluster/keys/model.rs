@@ -1,0 +1,196 @@
+//! The key browser's state. Its inputs are actions, frames and ticks, and its output is frames.
+
+use super::client::Client;
+use super::detail::Detail;
+use super::editor::{Editor, Operation};
+use super::feed::Feed;
+use super::heartbeat::Heartbeat;
+use super::leases::{self, LeaseFilter, LeasePage};
+use super::listing::{Listing, folder_length};
+use super::query::Query;
+use super::value::Format;
+use raft_core::bytes::Bytes;
+use raft_core::id::Revision;
+use raft_core::store::auth::Name;
+use raft_core::store::range::Item;
+use raft_core::wire::Frame;
+
+/// What a button does.
+#[derive(Clone)]
+pub(super) enum Action {
+    ShowKeys,
+    ShowLeases(LeaseFilter),
+    /// Lists the keys with this prefix.
+    Browse(Bytes),
+    NextPage,
+    PreviousPage,
+    TogglePause,
+    Select(Bytes),
+    /// Shows an earlier version of the selected key, or the current one.
+    Pin(Option<Item>),
+    SetFormat(Format),
+    ShowPart(usize),
+    /// Shows the versions below this revision, or the newest.
+    ShowHistory(Option<Revision>),
+    Create,
+    /// Opens the editor on the version that was on the screen.
+    Modify(Operation, Item),
+    Rebase,
+    CloseEditor,
+}
+
+pub(super) struct Model {
+    pub client: Client,
+    pub heartbeat: Heartbeat,
+    pub listing: Listing,
+    pub detail: Option<Detail>,
+    /// Set while leases are shown in place of keys.
+    pub leases: Option<(LeaseFilter, Query<LeasePage>)>,
+    pub editor: Option<Editor>,
+    /// A message for the controller to take and show.
+    pub notice: Option<String>,
+    user: Option<Name>,
+}
+
+impl Model {
+    pub(super) fn new() -> Self {
+        let client = Client::default();
+        Self {
+            listing: Listing::new(&client, Bytes::new()),
+            client,
+            heartbeat: Heartbeat::default(),
+            detail: None,
+            leases: None,
+            editor: None,
+            notice: None,
+            user: None,
+        }
+    }
+
+    /// `user` has logged in with a password.
+    pub(super) fn on_opened(&mut self, user: Option<Name>) {
+        self.user = user;
+        self.reload();
+        self.client.on_opened();
+        self.heartbeat.on_opened(&self.client);
+        self.for_each_feed(Feed::start);
+    }
+
+    pub(super) fn on_closed(&mut self) {
+        self.client.on_closed();
+        self.for_each_feed(Feed::interrupt);
+    }
+
+    pub(super) fn on_frame(&mut self, frame: Frame) {
+        match frame {
+            Frame::Response { id, response } => self.client.on_response(id, response),
+            Frame::Watched(response) => {
+                if self.listing.feed.on_event(&response.event) {
+                    self.listing.page.invalidate();
+                }
+                if let Some(detail) = &mut self.detail
+                    && detail.feed.on_event(&response.event)
+                {
+                    detail.versions.invalidate();
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Advances the clock. Returns whether to try another node.
+    pub(super) fn tick(&mut self) -> bool {
+        self.for_each_feed(Feed::tick);
+        self.listing.page.tick();
+        if let Some(detail) = &mut self.detail {
+            detail.versions.tick();
+        }
+        if let Some((_, page)) = &mut self.leases {
+            // Leases cannot be watched.
+            page.invalidate();
+            page.tick();
+        }
+        self.client.is_open() && self.heartbeat.tick(&self.client)
+    }
+
+    pub(super) fn perform(&mut self, action: Action) {
+        match (action, &mut self.detail) {
+            (Action::ShowKeys, _) => self.leases = None,
+            (Action::ShowLeases(filter), _) => self.leases = Some((filter, Query::default())),
+            (Action::Browse(prefix), _) => {
+                (self.listing, self.leases) = (Listing::new(&self.client, prefix), None);
+            }
+            (Action::NextPage, _) => self.listing.next_page(),
+            (Action::PreviousPage, _) => self.listing.previous_page(),
+            (Action::TogglePause, _) => self.listing.feed.is_paused ^= true,
+            (Action::Select(key), _) => self.select(key),
+            (Action::Create, _) => {
+                let prefix = &self.listing.prefix;
+                let folder = prefix.slice(0..folder_length(prefix));
+                self.editor = Some(Editor::new(Operation::Create, folder, None));
+            }
+            (Action::Modify(operation, item), _) => {
+                self.editor = Some(Editor::new(operation, item.key.clone(), Some(&item)));
+            }
+            (Action::Rebase, _) => self.editor.iter_mut().for_each(Editor::rebase),
+            (Action::CloseEditor, _) => self.close_editor(),
+            (Action::Pin(version), Some(detail)) => detail.pin(version),
+            (Action::SetFormat(format), Some(detail)) => detail.set_format(format),
+            (Action::ShowPart(part), Some(detail)) => detail.set_part(part),
+            (Action::ShowHistory(before), Some(detail)) => detail.set_history_page(before),
+            (_, None) => {}
+        }
+    }
+
+    /// Advances all requests, and returns the frames to send. Must follow every input.
+    pub(super) fn poll(&mut self) -> Vec<Frame> {
+        self.heartbeat.poll();
+        self.poll_editor();
+        self.listing.poll(&self.client, self.user.as_ref());
+        if let Some(detail) = &mut self.detail {
+            detail.poll(&self.client);
+        }
+        if let Some((filter, page)) = &mut self.leases {
+            page.poll(|| Box::pin(leases::load(self.client.clone(), *filter)));
+        }
+        self.client.take_frames()
+    }
+
+    fn poll_editor(&mut self) {
+        let Some(revision) = self.editor.as_mut().and_then(Editor::poll) else { return };
+        let Some(Editor { operation, key, .. }) = self.editor.take() else { return };
+        let verb = if operation == Operation::Delete { "Deleted" } else { "Saved" };
+        self.notice = Some(format!("{verb} at revision {revision}."));
+        if operation == Operation::Create {
+            self.select(key);
+        }
+        self.reload();
+    }
+
+    fn close_editor(&mut self) {
+        if self.editor.take().is_some_and(|editor| editor.is_writing()) {
+            self.notice = Some("The write was already sent, and may still take effect.".into());
+        }
+    }
+
+    fn select(&mut self, key: Bytes) {
+        (self.detail, self.leases) = (Some(Detail::new(&self.client, key)), None);
+    }
+
+    fn reload(&mut self) {
+        self.listing.page.restart();
+        if let Some(detail) = &mut self.detail {
+            detail.versions.restart();
+        }
+        if let Some((_, page)) = &mut self.leases {
+            page.restart();
+        }
+    }
+
+    fn for_each_feed(&mut self, update: fn(&mut Feed)) {
+        update(&mut self.listing.feed);
+        if let Some(detail) = &mut self.detail {
+            update(&mut detail.feed);
+        }
+    }
+}

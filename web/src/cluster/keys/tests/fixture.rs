@@ -1,0 +1,186 @@
+//! Runs the model and its view against a real store.
+
+use crate::cluster::keys::editor::Draft;
+use crate::cluster::keys::model::{Action, Model};
+use crate::cluster::keys::query::TICKS_PER_SECOND;
+use crate::cluster::keys::view;
+use crate::render::vnode::VNode;
+use raft_core::bytes::Bytes;
+use raft_core::config::Limits;
+use raft_core::error::Error;
+use raft_core::id::{Index, LeaseId};
+use raft_core::request::{Consistency, Reply, Request, Response};
+use raft_core::store::auth::Caller;
+use raft_core::store::command::{Command, Outcome, Read, Write};
+use raft_core::store::range::KeyRange;
+use raft_core::store::txn::{Op, Put, TxnResult};
+use raft_core::store::watch::{KeyChange, WatchEvent, WatchId, WatchRequest, WatchResponse};
+use raft_core::store::{Budget, Store};
+use raft_core::time::ClusterTime;
+use raft_core::wire::Frame;
+use std::sync::Arc;
+
+pub(super) struct Fixture {
+    pub model: Model,
+    pub store: Store,
+    pub caller: Caller,
+    pub has_quorum: bool,
+    pub watches: Vec<(WatchId, KeyRange)>,
+    /// The store's work for all reads. A scan costs 2 for each key that it visits.
+    pub work: usize,
+}
+
+impl Fixture {
+    /// A connected key browser. Each key has the value `old`.
+    pub(super) fn new(keys: &[impl AsRef<[u8]>]) -> Self {
+        let mut fixture = Self {
+            model: Model::new(),
+            store: Store::default(),
+            caller: Caller::Anonymous,
+            has_quorum: true,
+            watches: Vec::new(),
+            work: 0,
+        };
+        keys.iter().for_each(|key| fixture.put(key, "old"));
+        fixture.reconnect();
+        fixture
+    }
+
+    pub(super) fn reconnect(&mut self) {
+        self.watches.clear();
+        self.model.on_closed();
+        self.model.on_opened(self.caller.name().cloned());
+        self.settle();
+    }
+
+    /// Applies another client's write, without notifying any watch.
+    pub(super) fn apply(&mut self, write: Write) {
+        self.apply_as(Caller::Node, write).unwrap();
+    }
+
+    fn apply_as(&mut self, caller: Caller, write: Write) -> Result<Outcome, Error> {
+        self.store.apply(Index(1), ClusterTime(0), &Command { session: None, write, caller }).1
+    }
+
+    /// Applies another client's put, and notifies the watches.
+    pub(super) fn put(&mut self, key: impl AsRef<[u8]>, value: &str) {
+        let key = Bytes::copy_from_slice(key.as_ref());
+        self.apply(Write::Txn(Op::Put(Put::new(key.clone(), value.into())).into()));
+        let change = Arc::new(KeyChange { item: self.store.get(&key).unwrap(), previous: None });
+        for (id, _) in self.watches.clone().into_iter().filter(|(_, keys)| keys.contains(&key)) {
+            self.notify(WatchEvent::Changes { id, changes: vec![change.clone()], partial: false });
+        }
+        self.settle();
+    }
+
+    pub(super) fn put_leased(&mut self, key: &str, value: &str, lease: u64) {
+        let lease = Some(LeaseId(lease));
+        self.apply(Write::Grant { id: lease, ttl: 60 });
+        self.apply(Write::Txn(Op::Put(Put { lease, ..Put::new(key.into(), value.into()) }).into()));
+    }
+
+    pub(super) fn value(&self, key: &str) -> Option<Bytes> {
+        self.store.get(key.as_bytes())?.value
+    }
+
+    fn notify(&mut self, event: WatchEvent) {
+        let revision = self.store.revision();
+        self.model.on_frame(Frame::Watched(WatchResponse { revision, event }));
+    }
+
+    pub(super) fn execute(&mut self, request: Request) -> Response {
+        request.validate(&Limits::default())?;
+        match request {
+            Request::Read { consistency: Consistency::Linearizable, .. } if !self.has_quorum => {
+                Err(Error::NoQuorum)
+            }
+            Request::Read { read, .. } => {
+                if let Read::Scan { keys, .. } = &read {
+                    self.store.auth().require_read(&self.caller, keys)?;
+                }
+                Budget::unlimited(|budget| {
+                    let found = self.store.read(&read, &Limits::default(), budget);
+                    self.work += usize::MAX - budget.0;
+                    found.map(Reply::from)
+                })
+            }
+            Request::Write { write, .. } => {
+                let outcome = self.apply_as(self.caller.clone(), write)?;
+                let Outcome::Txn(outcome) = outcome else { panic!("unexpected {outcome:?}") };
+                let (revision, succeeded) = (outcome.revision, outcome.path == 1);
+                Ok(Reply::Txn(TxnResult { revision, succeeded, results: Vec::new() }))
+            }
+            _ => panic!("unexpected {request:?}"),
+        }
+    }
+
+    fn serve(&mut self, frame: Frame) {
+        match frame {
+            Frame::Request { id, request } => {
+                let response = self.execute(request);
+                self.model.on_frame(Frame::Response { id, response });
+            }
+            Frame::Watch(WatchRequest::Create { id, watch }) => {
+                if let Err(reason) = self.store.auth().require_read(&self.caller, &watch.keys) {
+                    return self.notify(WatchEvent::Rejected { id, error: reason.into() });
+                }
+                self.watches.push((id, watch.keys));
+                self.notify(WatchEvent::Created { id });
+            }
+            Frame::Watch(WatchRequest::Cancel { id }) => self.watches.retain(|it| it.0 != id),
+            _ => panic!("unexpected {frame:?}"),
+        }
+    }
+
+    /// Serves the model until it has nothing more to send.
+    fn settle(&mut self) {
+        while let Some(frames) = Some(self.model.poll()).filter(|frames| !frames.is_empty()) {
+            frames.into_iter().for_each(|frame| self.serve(frame));
+        }
+    }
+
+    /// Lets time pass. Returns whether the model has given up on the node.
+    pub(super) fn advance(&mut self, seconds: u32) -> bool {
+        (0..seconds * TICKS_PER_SECOND).any(|_| {
+            let should_fail_over = self.model.tick();
+            self.settle();
+            should_fail_over
+        })
+    }
+
+    pub(super) fn perform(&mut self, action: Action) {
+        self.model.perform(action);
+        self.settle();
+    }
+
+    pub(super) fn html(&self) -> String {
+        view::render(&self.model).regions.iter().flatten().map(VNode::print).collect()
+    }
+
+    #[track_caller]
+    pub(super) fn assert_shows(&self, text: &str) {
+        assert!(self.html().contains(text), "{text:?} is not in {}", self.html());
+    }
+
+    /// Clicks the first enabled button with this label.
+    #[track_caller]
+    pub(super) fn click(&mut self, label: &str) {
+        let (html, content) = (self.html(), format!(">{label}<"));
+        let mut buttons = html.split("data-action=\"keys:").skip(1);
+        let button = buttons.find(|rest| rest.split("/button>").next().unwrap().contains(&content));
+        let Some(button) = button else { panic!("no button {label:?} in {html}") };
+        let index: usize = button.split('"').next().unwrap().parse().unwrap();
+        self.perform(view::render(&self.model).actions.swap_remove(index));
+    }
+
+    /// Submits the editor's form, without serving the write yet.
+    pub(super) fn start_submit(&mut self, key: &str, value: &str) {
+        let draft = Draft { key: key.to_owned(), value: value.to_owned(), is_hex: false };
+        self.model.editor.as_mut().unwrap().submit(&self.model.client, &draft);
+    }
+
+    pub(super) fn submit(&mut self, key: &str, value: &str) {
+        self.start_submit(key, value);
+        self.settle();
+    }
+}
