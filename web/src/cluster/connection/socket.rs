@@ -74,7 +74,12 @@ extern "C" {
 ///
 /// Browsers delay a WebSocket for longer after each failure, Firefox for up to a minute (RFC 6455
 /// §7.2.3). They do not delay other requests, so a reconnection waits for this probe to succeed.
-pub(super) fn probe(is_secure: bool, address: &str, timeout_ms: i32, on_result: Box<dyn FnOnce(bool)>) {
+pub(super) fn probe(
+    is_secure: bool,
+    address: &str,
+    timeout_ms: i32,
+    on_result: Box<dyn FnOnce(bool)>,
+) {
     let url = format!("{}://{address}/livez", if is_secure { "https" } else { "http" });
     let options = RequestInit::new();
     options.set_mode(RequestMode::NoCors);

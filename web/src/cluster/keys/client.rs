@@ -2,11 +2,11 @@
 //!
 //! There is no executor: the model polls its few futures after every input.
 
+use raft_core::bytes::Bytes;
 use raft_core::error::{AuthError, Error};
 use raft_core::request::{Consistency, Reply, Request, Response};
 use raft_core::store::command::Read;
 use raft_core::store::range::{Item, RangeResult};
-use raft_core::bytes::Bytes;
 use raft_core::store::watch::WatchRequest;
 use raft_core::wire::Frame;
 use std::cell::RefCell;

@@ -50,7 +50,8 @@ impl KeyBrowser {
                 model: Model::new(),
                 pool: None,
                 connection: None,
-                is_ticking: false, is_dialog_shown: false,
+                is_ticking: false,
+                is_dialog_shown: false,
             })
         })
     }
@@ -196,7 +197,8 @@ impl KeyBrowser {
         // A modal dialog would block the log-in form. The draft returns after the log-in.
         let needs_login = !self.model.client.is_open()
             && self.pool.as_ref().is_some_and(|pool| pool.login_state() != LoginState::Accepted);
-        let editor = self.model.editor.as_mut().filter(|_| self.connection.is_some() && !needs_login);
+        let editor =
+            self.model.editor.as_mut().filter(|_| self.connection.is_some() && !needs_login);
         let was_shown = std::mem::replace(&mut self.is_dialog_shown, editor.is_some());
         let Some(editor) = editor else {
             self.dialog.close();

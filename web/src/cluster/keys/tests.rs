@@ -130,7 +130,10 @@ fn create_never_overwrites() {
     browser.start_submit("large", &"x".repeat(5 << 20));
     browser.assert_shows("Too large");
     browser.submit(r"k\x00", "new");
-    assert_eq!([browser.value("k"), browser.value("k\0")], ["old", "new"].map(|it| Some(it.into())));
+    assert_eq!(
+        [browser.value("k"), browser.value("k\0")],
+        ["old", "new"].map(|it| Some(it.into()))
+    );
 }
 
 #[test]

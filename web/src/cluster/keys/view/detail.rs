@@ -71,7 +71,8 @@ fn value(value: &Formatted, buttons: &mut Buttons) -> VNode {
     let content = VNode::of("pre", class).set("tabindex", "0").child(text("code", "", &value.text));
     let previous = value.part.checked_sub(1).map(Action::ShowPart);
     let next = (value.part + 1 < value.parts).then_some(Action::ShowPart(value.part + 1));
-    let pager = buttons.pager(previous, &format!("Part {} of {}", value.part + 1, value.parts), next);
+    let pager =
+        buttons.pager(previous, &format!("Part {} of {}", value.part + 1, value.parts), next);
     VNode::of("div", "stack").child(heading).child(content).children(pager)
 }
 

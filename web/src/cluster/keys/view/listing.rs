@@ -30,7 +30,12 @@ pub(super) fn render(listing: &Listing, selected: Option<&Bytes>, buttons: &mut 
         }
         Row::Key(item @ Item { key, .. }) => {
             let action = Action::Select(key.clone());
-            buttons.entry("key-row", [&name(key), remark(item, page)], selected == Some(key), action)
+            buttons.entry(
+                "key-row",
+                [&name(key), remark(item, page)],
+                selected == Some(key),
+                action,
+            )
         }
     });
     let rows = VNode::of("ul", "scroll").children(rows);

@@ -62,7 +62,8 @@ impl Buttons {
         next: Option<Action>,
     ) -> Option<VNode> {
         previous.as_ref().or(next.as_ref())?;
-        let pager = VNode::of("div", "row spread").child(self.add_if("small", "Previous", previous));
+        let pager =
+            VNode::of("div", "row spread").child(self.add_if("small", "Previous", previous));
         Some(pager.child(note(position)).child(self.add_if("small", "Next", next)))
     }
 }
