@@ -38,9 +38,9 @@ mod tests {
     use super::*;
     use crate::render::vnode::VNode;
     use crate::simulation::branches::Branches;
+    use crate::simulation::selection::Selection;
     use crate::simulation::session::{Cluster, Session};
     use crate::view::build::{self, ViewOptions};
-    use crate::view::scene::inspector::Selection;
     use crate::view::scene::timeline::Window;
     use crate::view::scene::{Crowd, Scene};
     use raft_core::time::Instant;

@@ -1,5 +1,4 @@
 //! The Sandbox tab.
 
 pub mod controls;
-pub mod link;
 pub mod tab;

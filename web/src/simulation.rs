@@ -1,11 +1,29 @@
 //! A simulation session: its definition, playback, recorded history and branches.
+//!
+//! Each of the main types builds on the one before it:
+//!
+//! - [`Session`](session::Session) defines a run: a seed, a cluster and timed commands.
+//! - [`Play`](play::Play) executes a session forwards, one *step* (event or command) at a time.
+//! - [`Run`](run::Run) adds checkpoints for seeking, and a [`Record`](record::Record) of the past.
+//! - [`Branches`](branches::Branches) keeps the runs that result from acting in the past.
+//! - [`Link`](link::Link) encodes all of this in a URL fragment.
+//!
+//! The simulator is deterministic. A *fingerprint* is the hash of its trace up to some step.
 
 pub mod branches;
 pub mod bugs;
 pub mod describe;
+pub mod event;
+pub mod injection;
+pub mod link;
+pub mod message;
 pub mod play;
+pub mod playback;
 pub mod record;
+pub mod role;
 pub mod run;
 pub mod search;
+pub mod selection;
 pub mod session;
 pub mod text;
+pub mod trace;

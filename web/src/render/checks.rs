@@ -3,8 +3,8 @@
 use crate::render::panels;
 use crate::render::vnode::VNode;
 use crate::simulation::bugs::{self, InjectedBug};
+use crate::simulation::selection::Selection;
 use crate::view::build::checks::{Broken, Checks, Group, Line, State};
-use crate::view::scene::inspector::Selection;
 
 /// All checks, and above them the one that failed.
 pub fn draw(checks: &Checks) -> Vec<VNode> {

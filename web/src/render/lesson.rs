@@ -4,7 +4,6 @@ use crate::learn::lesson::course::Course;
 use crate::learn::lesson::guesses::Guesses;
 use crate::learn::lesson::{self, Lesson, Question, Task};
 use crate::render::vnode::VNode;
-use crate::simulation::bugs;
 use crate::view::build::chance::Chance;
 use crate::view::narration::unbroken;
 use raft_core::id::NodeId;
@@ -199,7 +198,9 @@ pub fn list() -> Vec<VNode> {
         VNode::new("li").child(choose)
     };
     let groups = (1..).zip(lesson::groups()).map(|(key, (group, lessons))| {
-        let lessons = lessons.iter().filter(|lesson| bugs::CAN || !lesson.is_mistaken());
+        let lessons = lessons
+            .iter()
+            .filter(|lesson| crate::simulation::injection::AVAILABLE || !lesson.is_mistaken());
         VNode::of("div", "lesson-group")
             // It is there to be gone through, not to be read out at once.
             .set("aria-live", "off")

@@ -3,7 +3,7 @@
 
 use crate::render::vnode::VNode;
 use crate::render::{shapes, term_class};
-use crate::simulation::search::{self, Wanted};
+use crate::simulation::search::{self, Target};
 use crate::view::scene::logs::{Cell, Row};
 use crate::view::scene::menu::Item;
 use crate::view::scene::timeline::{Tab, Timeline, Versus};
@@ -13,8 +13,9 @@ use raft_core::time::Instant;
 
 /// What one can look for, as the choices of a list.
 pub fn wanted() -> Vec<VNode> {
-    let choice = |wanted: &Wanted| VNode::new("option").set("value", wanted.name).text(wanted.says);
-    search::ALL.iter().map(choice).collect()
+    let choice =
+        |wanted: &Target| VNode::new("option").set("value", wanted.name).text(wanted.description);
+    search::TARGETS.iter().map(choice).collect()
 }
 
 /// An index where there is room for five digits: of a longer one the end, which is what changes.
@@ -153,14 +154,14 @@ pub fn story(scene: &Scene) -> Vec<VNode> {
 
 /// One thing that happened, with its moment to go to.
 pub fn happening(happening: &RunEvent) -> VNode {
-    let class = if happening.turn.is_turning_point() { "turning-point" } else { "" };
+    let class = if happening.kind.is_major() { "turning-point" } else { "" };
     let badge = match happening.node {
         Some(node) => VNode::of("span", format!("badge {}", term_class(happening.term)))
             .text(node.to_string()),
-        None => VNode::of("span", "badge you").text(happening.by),
+        None => VNode::of("span", "badge you").text(happening.actor),
     };
-    let says = VNode::new("p").child(VNode::new("span").text(&*happening.says));
-    let says = match &*happening.why {
+    let says = VNode::new("p").child(VNode::new("span").text(&*happening.text));
+    let says = match &*happening.reason {
         "" => says,
         why => says.child(VNode::new("em").text(format!(": {why}"))),
     };

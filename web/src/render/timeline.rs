@@ -7,7 +7,7 @@ pub use frame::Frame;
 
 use crate::render::vnode::{VNode, length};
 use crate::render::{is_striped, term_class};
-use crate::simulation::record::{Arrow, BAND_ROWS, RequestSpan, RoleSpan};
+use crate::simulation::record::{Arrow, REQUEST_ROWS, RequestSpan, RoleSpan};
 use crate::view::layout::Point;
 use crate::view::scene::timeline::{Flag, Lane, Timeline, Versus};
 use crate::view::scene::{EventKind, Role};
@@ -160,7 +160,7 @@ fn stretches(
 
 /// The classes of something that stands for a spell.
 fn class(what: &str, spell: &RoleSpan) -> String {
-    let frozen = if spell.frozen { " frozen" } else { "" };
+    let frozen = if spell.paused { " frozen" } else { "" };
     format!("{what} {} {}{frozen}", spell.role.name(), term_class(spell.term))
 }
 
@@ -198,7 +198,7 @@ fn term(
     let has_room = spell.role == Role::Leader || (spell.term.0 > 0 && height >= 10.0);
     let word = match along.1 - along.0 {
         long if long <= 26.0 || !has_room || !spell.role.is_up() => return None,
-        long if long > 46.0 && spell.frozen => "frozen".to_owned(),
+        long if long > 46.0 && spell.paused => "frozen".to_owned(),
         long if long > 70.0 && spell.role == Role::Leader => format!("leads {}", spell.term),
         _ => spell.term.to_string(),
     };
@@ -273,17 +273,17 @@ fn arrow(timeline: &Timeline, frame: &Frame, arrow: &Arrow, stays: bool) -> Opti
             format!(" M{a} L{b} M{c} L{d}")
         }
         (false, true) => String::new(),
-        (false, false) if arrow.answer == Some(false) => " m-3 0a3 3 0 1 0 0-.01".to_owned(),
+        (false, false) if arrow.reply == Some(false) => " m-3 0a3 3 0 1 0 0-.01".to_owned(),
         (false, false) => {
             let (left, right) = (back.along(side, 2.8), back.along(side, -2.8));
             format!(" M{left} L{b} L{right}")
         }
     };
-    let kind = arrow.kind.word();
+    let kind = arrow.kind.name();
     let mut class = format!("arrow {kind} {}", term_class(arrow.term));
     for (is, word) in [
-        (arrow.answer == Some(true), " yes"),
-        (arrow.answer == Some(false), " no"),
+        (arrow.reply == Some(true), " yes"),
+        (arrow.reply == Some(false), " no"),
         (arrow.lost, " lost"),
         (!arrived, " ahead"),
     ] {
@@ -294,7 +294,7 @@ fn arrow(timeline: &Timeline, frame: &Frame, arrow: &Arrow, stays: bool) -> Opti
 
 /// Clients' operations, from asking to the answer, in as many rows as there is room for.
 fn bands(timeline: &Timeline, frame: &Frame) -> Vec<VNode> {
-    let mut ends = [Instant(0); BAND_ROWS];
+    let mut ends = [Instant(0); REQUEST_ROWS];
     let mut marks = Vec::new();
     for band in &timeline.bands {
         let until = band.until.map_or(timeline.end, |(_, at)| at);
@@ -314,15 +314,15 @@ fn bands(timeline: &Timeline, frame: &Frame) -> Vec<VNode> {
 fn band(timeline: &Timeline, frame: &Frame, band: &RequestSpan, until: Instant, top: f64) -> VNode {
     let from = frame.along(timeline, band.from).max(GUTTER);
     let to = frame.along(timeline, until.min(timeline.window.until())).max(from + 2.0);
-    let (state, word) = match band.done {
+    let (state, word) = match band.executed {
         None if band.until.is_some() => ("waiting", "outcome unknown"),
         None => ("waiting", "waits"),
         Some(true) => ("done", "done"),
         Some(false) => ("failed", "refused"),
     };
     VNode::of("g", format!("band {state}"))
-        .key(band.place as u64)
-        .child(VNode::new("title").text(format!("{}: {word}", band.asks)))
+        .key(band.operation as u64)
+        .child(VNode::new("title").text(format!("{}: {word}", band.text)))
         .child(frame.rect("body".to_owned(), (from, to), (top + 1.0, top + BANDS / 2.0 - 1.0)))
 }
 

@@ -3,10 +3,10 @@
 
 use crate::learn::lesson;
 use crate::simulation::bugs::{self, InjectedBug};
-use crate::simulation::session::read_commands;
+use crate::simulation::selection::Group;
+use crate::simulation::selection::Selection;
+use crate::simulation::session::parse_commands;
 use crate::view::scene::Scene;
-use crate::view::scene::group::Group;
-use crate::view::scene::inspector::Selection;
 use raft_core::id::{Index, NodeId};
 use raft_sim::Command;
 
@@ -209,10 +209,10 @@ impl Action {
             "read" => Self::Read,
             // While several nodes are picked, each is added or taken away.
             "select" => Self::Pick(match scene.group {
-                Some(group) => Selection::Group(group.turned(node()?)),
+                Some(group) => Selection::Group(group.toggled(node()?)),
                 None => Selection::Node(node()?),
             }),
-            "group" => Self::Pick(Selection::Group(Group::read(object)?)),
+            "group" => Self::Pick(Selection::Group(Group::parse(object)?)),
             "open" => Self::Open(Selection::Node(node()?)),
             "entry" => Self::Pick(Selection::Entry(Index(object.parse().ok()?))),
             "message" => Self::Pick(Selection::Message(object.parse().ok()?)),
@@ -222,7 +222,7 @@ impl Action {
                 let link = scene.links.iter().find(|link| link.pair == pair)?;
                 Self::Pick(Selection::Link(link.pair.0, link.pair.1))
             }
-            "do" => Self::Do(read_commands(object)?),
+            "do" => Self::Do(parse_commands(object)?),
             _ => Self::Do(scene.tries.by_act(verb)?.commands.clone()),
         })
     }
@@ -291,81 +291,4 @@ fn next(scene: &Scene, all: &[Selection]) -> Option<Action> {
     };
     let next = all.iter().position(is_picked).map_or(0, |place| place + 1);
     all.get(next).or_else(|| all.first()).copied().map(Action::Pick)
-}
-
-/// A speed on the slider: ten times the decimal logarithm of simulated seconds per second.
-pub type Notch = i32;
-
-/// From a thousandth of the speed of life to a hundred times as fast, and then as fast as it goes.
-pub const NOTCHES: std::ops::RangeInclusive<Notch> = -30..=21;
-
-/// Faster than any browser computes.
-const AS_FAST_AS_IT_GOES: f64 = 1e6;
-
-/// How fast a notch is.
-pub fn speed(notch: Notch) -> f64 {
-    if notch >= *NOTCHES.end() {
-        return AS_FAST_AS_IT_GOES;
-    }
-    // Tenths of a power of ten, written out: the page then needs no logarithms.
-    const TENTHS: [f64; 10] = [1.0, 1.25, 1.6, 2.0, 2.5, 10.0 / 3.0, 4.0, 5.0, 6.25, 8.0];
-    let tenths = TENTHS[notch.rem_euclid(10) as usize];
-    (0..notch.div_euclid(10).abs())
-        .fold(tenths, |speed, _| if notch < 0 { speed / 10.0 } else { speed * 10.0 })
-}
-
-/// A speed in words: `1/20 ×`, `4 ×`.
-pub fn speed_words(notch: Notch) -> String {
-    let speed = speed(notch);
-    match speed < 1.0 {
-        _ if notch >= *NOTCHES.end() => "full speed".to_owned(),
-        true => format!("1/{} ×", one_digit(1.0 / speed)),
-        false => format!("{} ×", one_digit(speed)),
-    }
-}
-
-fn one_digit(value: f64) -> String {
-    if value < 9.95 {
-        crate::render::vnode::length(value)
-    } else {
-        crate::render::vnode::length(value.round())
-    }
-}
-
-/// The notch nearest to a speed.
-pub fn notch_near(wanted: f64) -> Notch {
-    let far = |notch: &Notch| {
-        let ratio = speed(*notch) / wanted;
-        if ratio > 1.0 { ratio } else { 1.0 / ratio }
-    };
-    NOTCHES.min_by(|a, b| far(a).total_cmp(&far(b))).unwrap_or_default()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_notch_is_faster_than_the_one_before() {
-        for notch in NOTCHES.skip(1) {
-            assert!(speed(notch) > speed(notch - 1), "{notch}");
-        }
-        assert!((speed(*NOTCHES.start()) - 0.001).abs() < 1e-9);
-        assert!((speed(NOTCHES.end() - 1) - 100.0).abs() < 1e-9);
-    }
-
-    #[test]
-    fn speeds_read_as_fractions_and_multiples() {
-        for (notch, words) in [
-            (-30, "1/1000 ×"),
-            (-13, "1/20 ×"),
-            (-3, "1/2 ×"),
-            (0, "1 ×"),
-            (20, "100 ×"),
-            (21, "full speed"),
-        ] {
-            assert_eq!(speed_words(notch), words);
-        }
-        assert_eq!(notch_near(0.05), -13);
-    }
 }

@@ -1,204 +1,251 @@
-//! What might have been: acting in the past begins another branch, and keeps the one that was.
+//! Alternative histories. A command issued in the past starts a new branch and keeps the old one.
 
 mod codec;
 
+pub use codec::Fork;
+
 use crate::simulation::run::Run;
-use crate::simulation::session::Session;
+use crate::simulation::session::{STEPS_MAX, Session};
+use codec::{SavedBranch, SavedBranches};
 use raft_core::id::NodeId;
 use raft_core::time::Instant;
 use raft_sim::Command;
 
-/// The most branches kept. Each has a record and checkpoints of its own from its fork on.
+/// The number of branches kept. After its fork, each has its own record and checkpoints.
 pub const BRANCHES_MAX: usize = 8;
 
-/// All that was played of one beginning. There is always at least one branch.
+/// Runs with a common start, one of which is current.
+///
+/// A branch's *index* is its position in [`Branches::all`], and changes when an older branch is
+/// evicted. Its *number* never changes.
 #[derive(Clone, Debug)]
 pub struct Branches {
+    /// Ordered by number, and never empty.
     branches: Vec<Branch>,
     current: usize,
-    /// The number of the branch that the visitor came from, if not by acting in its past.
-    left: Option<usize>,
+    /// The number of the branch that the user switched from. A fork clears it.
+    previous: Option<usize>,
 }
 
-/// One course of things.
+/// One history. It is complete without its parent.
 #[derive(Clone, Debug)]
 pub struct Branch {
-    /// How many were begun before it; see [`name`].
+    /// The number of branches created before this one. See [`name`].
     pub number: usize,
-    /// Where it parted from another; `None` for the first.
+    /// The point at which it left its parent, or `None` for the first branch.
     pub fork: Option<Fork>,
+    /// The number of commands that it has in common with its parent.
+    inherited: usize,
     run: Run,
-}
-
-/// Where a branch parted from another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fork {
-    /// The number of the branch it parted from.
-    pub from: usize,
-    /// After so many events and commands.
-    pub step: u64,
-    /// When.
-    pub at: Instant,
-    /// How many commands they have in common.
-    given: usize,
 }
 
 /// How two branches differ.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Difference {
-    /// When they parted.
+    /// When they diverged.
     pub at: Instant,
-    /// The fingerprint of everything that was played of each.
-    pub hashes: (u64, u64),
-    /// The nodes whose roles and terms were not the same after that, up to where the shorter one
-    /// ends.
+    /// The fingerprint at the end of each record.
+    pub fingerprints: (u64, u64),
+    /// The nodes whose roles or terms differ since then.
     pub nodes: Vec<NodeId>,
 }
 
 impl Branch {
-    /// What was played of it.
+    /// The branch's run.
     pub fn run(&self) -> &Run {
         &self.run
+    }
+
+    /// Whether the branch starts early enough for a link to include it.
+    pub fn fits_in_link(&self) -> bool {
+        self.fork.is_none_or(|fork| fork.step <= STEPS_MAX)
     }
 }
 
 impl Branches {
-    /// The beginning of a session.
+    /// Starts a session, with one branch.
     pub fn new(session: Session) -> Self {
-        let first = Branch { number: 0, fork: None, run: Run::new(session) };
-        Self { branches: vec![first], current: 0, left: None }
+        let first = Branch { number: 0, fork: None, inherited: 0, run: Run::new(session) };
+        Self { branches: vec![first], current: 0, previous: None }
     }
 
-    /// The branches, in the order of their beginnings.
+    /// The branches, oldest first.
     pub fn all(&self) -> &[Branch] {
         &self.branches
     }
 
-    /// The place of the branch before the visitor.
+    /// The index of the current branch.
     pub fn current(&self) -> usize {
         self.current
     }
 
-    /// The branch before the visitor.
+    /// The run of the current branch.
     pub fn run(&self) -> &Run {
         &self.branches[self.current].run
     }
 
-    /// The same, to be played.
+    /// The run of the current branch, for playing and seeking.
     pub fn run_mut(&mut self) -> &mut Run {
         &mut self.branches[self.current].run
     }
 
-    /// Does something now. If the branch has been played further, or has commands in store, this
-    /// begins another one. Returns the name of the branch that was forgotten for it, if one was.
-    pub fn act(&mut self, command: Command) -> Option<String> {
-        self.run_mut().settle();
-        // Nothing can be done to a run that a failed check has stopped; before that moment it can.
+    /// Issues a command now, on a new branch if the current one has a future. Does nothing at a
+    /// failed check. Returns the name of the branch that was evicted for the new one, if any.
+    pub fn issue(&mut self, command: Command) -> Option<String> {
+        self.run_mut().finish_instant();
         if self.run().sim().violation().is_some() {
             return None;
         }
-        let forgotten = if self.run().has_future() { self.fork() } else { None };
-        self.run_mut().act(command);
-        forgotten
+        let evicted = if self.run().has_future() { self.fork() } else { None };
+        self.run_mut().issue(command);
+        evicted
     }
 
-    /// Goes to another branch, to the same moment in it or as near as it was played.
-    pub fn switch(&mut self, place: usize) {
-        if place < self.branches.len() {
-            let at = self.run().sim().now();
-            if place != self.current {
-                self.left = Some(self.branches[self.current].number);
-            }
-            self.current = place;
-            let run = self.run_mut();
-            let end = run.record().end();
-            run.seek_time(at.min(end));
+    /// Switches to the branch at `index`, if there is one. Keeps the current time, unless that
+    /// branch ends earlier.
+    pub fn switch(&mut self, index: usize) {
+        let Some(target) = self.branches.get(index) else { return };
+        let at = self.run().sim().now().min(target.run.record().end());
+        if index != self.current {
+            self.previous = Some(self.branches[self.current].number);
         }
+        self.current = index;
+        self.run_mut().seek_time(at);
     }
 
-    /// How two branches differ up to the moment in view; `None` if they are the same or there is no
-    /// such branch.
+    /// The index of the branch to compare the current one with: the branch that the user switched
+    /// from, or else its parent, or else its newest child.
+    pub fn comparison(&self) -> Option<usize> {
+        let current = &self.branches[self.current];
+        let preferred = self.previous.or(current.fork.map(|fork| fork.from));
+        let is_child = |other: &Branch| other.fork.is_some_and(|fork| fork.from == current.number);
+        let preferred = preferred.and_then(|number| self.index_of(number));
+        preferred.or_else(|| self.branches.iter().rposition(is_child))
+    }
+
+    /// Compares the branches at two indexes, up to the current time or the end of the shorter one.
+    /// Returns `None` unless they are distinct and their common ancestor still exists.
     pub fn difference(&self, a: usize, b: usize) -> Option<Difference> {
-        let (one, other) = (self.branches.get(a)?, self.branches.get(b).filter(|_| a != b)?);
-        let (one, other) = (one.run.record(), other.run.record());
-        let at = self.parted_at(a, b)?;
-        let until = one.end().min(other.end()).min(self.run().sim().now()).max(at);
-        let nodes = one.lanes().iter().zip(other.lanes());
-        let differs = nodes.filter(|(one, other)| one.spells(at, until) != other.spells(at, until));
+        let (a, b) = (self.branches.get(a)?, self.branches.get(b)?);
+        let at = self.diverged_at(a, b)?;
+        let (a, b) = (a.run.record(), b.run.record());
+        let until = a.end().min(b.end()).min(self.run().sim().now()).max(at);
+        let lanes = a.lanes().iter().zip(b.lanes());
+        let differing = lanes.filter(|(a, b)| a.spans(at, until) != b.spans(at, until));
         Some(Difference {
             at,
-            hashes: (one.hash(), other.hash()),
-            nodes: differs.map(|(lane, _)| lane.node).collect(),
+            fingerprints: (a.fingerprint(), b.fingerprint()),
+            nodes: differing.map(|(lane, _)| lane.node).collect(),
         })
     }
 
-    /// The place of the branch of this number, unless it is forgotten.
-    fn place_of(&self, number: usize) -> Option<usize> {
+    /// The earliest fork on the path between two branches through their common ancestor.
+    fn diverged_at(&self, a: &Branch, b: &Branch) -> Option<Instant> {
+        let (mut a, mut b, mut earliest) = (a, b, None);
+        while a.number != b.number {
+            // A parent is always older than its children.
+            let newer = if a.number > b.number { &mut a } else { &mut b };
+            earliest = Some(newer.fork?.at.min(earliest.unwrap_or(Instant::MAX)));
+            *newer = self.parent(newer)?;
+        }
+        earliest
+    }
+
+    fn index_of(&self, number: usize) -> Option<usize> {
         self.branches.iter().position(|branch| branch.number == number)
     }
 
-    /// The number of the next branch: none is given twice.
-    fn next_number(&self) -> usize {
-        self.branches.last().map_or(0, |last| last.number + 1)
+    fn parent(&self, branch: &Branch) -> Option<&Branch> {
+        Some(&self.branches[self.index_of(branch.fork?.from)?])
     }
 
-    /// When two branches parted: their records are the same up to there.
-    fn parted_at(&self, a: usize, b: usize) -> Option<Instant> {
-        // From the later one back to the earlier, or to where both came from.
-        let forks = |place: usize| {
-            let mut forks = Vec::new();
-            let mut next = self.branches.get(place);
-            while let Some(branch) = next {
-                forks.push((branch.number, branch.fork.map_or(Instant::MAX, |fork| fork.at)));
-                next = branch.fork.and_then(|fork| self.branches.get(self.place_of(fork.from)?));
-            }
-            forks
-        };
-        let (a, b) = (forks(a), forks(b));
-        let common = a.iter().find(|(number, _)| b.iter().any(|(other, _)| other == number))?;
-        let before = |forks: &[(usize, Instant)]| {
-            let earlier = forks.iter().take_while(|(number, _)| *number != common.0);
-            earlier.map(|(_, at)| *at).last().unwrap_or(Instant::MAX)
-        };
-        Some(before(&a).min(before(&b)))
-    }
-
+    /// Starts a branch at the current position. If there are too many, evicts the oldest one
+    /// other than the parent, and returns its name.
     fn fork(&mut self) -> Option<String> {
         let Branch { number: from, ref run, .. } = self.branches[self.current];
-        let fork = Fork { from, step: run.steps(), at: run.sim().now(), given: run.given().len() };
-        let branch = Branch { number: self.next_number(), fork: Some(fork), run: run.fork() };
+        let branch = Branch {
+            number: self.branches.last().map_or(0, |last| last.number + 1),
+            fork: Some(Fork { from, step: run.steps(), at: run.sim().now() }),
+            inherited: run.issued().len(),
+            run: run.fork(),
+        };
         let is_full = self.branches.len() == BRANCHES_MAX;
-        let forgotten = is_full.then(|| self.forget_one());
+        let evicted = is_full.then(|| self.branches.remove(usize::from(self.current == 0)));
+        (self.current, self.previous) = (self.branches.len(), None);
         self.branches.push(branch);
-        (self.current, self.left) = (self.branches.len() - 1, None);
-        forgotten
+        evicted.map(|branch| name(branch.number))
     }
 
-    /// Forgets the oldest branch that is not before the visitor. Every branch is whole without the
-    /// others.
-    fn forget_one(&mut self) -> String {
-        let oldest = usize::from(self.current == 0);
-        let forgotten = self.branches.remove(oldest);
-        self.current -= usize::from(oldest < self.current);
-        name(forgotten.number)
+    /// Encodes the branches that [fit in a link](Branch::fits_in_link), each up to [`STEPS_MAX`].
+    /// Returns `None` if the current branch does not fit, or is the only one that does.
+    pub fn to_link(&self) -> Option<String> {
+        let fitting = self.branches.iter().filter(|branch| branch.fits_in_link());
+        let branches: Vec<SavedBranch> = fitting.map(|branch| self.save(branch)).collect();
+        let number = self.branches[self.current].number;
+        let current = branches.iter().position(|branch| branch.number == number)?;
+        let saved = SavedBranches { current, previous: self.previous, branches };
+        (saved.branches.len() > 1).then(|| saved.to_string())
+    }
+
+    fn save(&self, branch: &Branch) -> SavedBranch {
+        let (steps, end, fingerprint) = branch.run.furthest_within(STEPS_MAX);
+        let has_parent = self.parent(branch).is_some_and(Branch::fits_in_link);
+        let omitted = if has_parent { branch.inherited } else { 0 };
+        let session = branch.run.session();
+        SavedBranch {
+            number: branch.number,
+            steps,
+            end,
+            fingerprint: fingerprint as u32,
+            fork: branch.fork,
+            setup: session.setup,
+            commands: session.commands[omitted..].to_vec(),
+        }
+    }
+
+    /// Replays the output of [`Branches::to_link`], and rewinds the current branch, whose session
+    /// must be `session`. Returns `None` if the text is invalid or a branch plays differently.
+    pub fn from_link(session: &Session, text: &str) -> Option<Self> {
+        let SavedBranches { current, previous, branches } =
+            SavedBranches::parse(text, BRANCHES_MAX)?;
+        let mut restored = Self { branches: Vec::new(), current, previous };
+        for saved in &branches {
+            let branch = restored.replay(session, saved)?;
+            restored.branches.push(branch);
+        }
+        restored.run_mut().seek(0);
+        (restored.run().session() == session).then_some(restored)
+    }
+
+    fn replay(&mut self, session: &Session, saved: &SavedBranch) -> Option<Branch> {
+        let mut run = if let Some(fork) = saved.fork
+            && let Some(index) = self.index_of(fork.from)
+        {
+            // A branch starts with the command that created it.
+            saved.commands.first().filter(|(at, _)| *at == fork.at)?;
+            let parent = &mut self.branches[index].run;
+            // Rewind first, because the parent may be at that step with a later clock.
+            parent.seek(0);
+            parent.seek(fork.step);
+            parent.fork()
+        } else {
+            Run::new(Session { commands: Vec::new(), ..session.clone() })
+        };
+        let inherited = run.issued().len();
+        run.set_setup(saved.setup);
+        run.schedule(&saved.commands)?;
+        run.seek(saved.steps);
+        run.advance(saved.end, 0, None);
+        let is_identical = run.sim().trace_hash() as u32 == saved.fingerprint;
+        is_identical.then_some(Branch { number: saved.number, fork: saved.fork, inherited, run })
     }
 }
 
-/// What the branch of a number is called: A for the first, then B and so on.
+/// The name of the branch with this number: A to Z, then A1 to Z1, and so on.
 pub fn name(number: usize) -> String {
     let letter = char::from(b'A' + (number % 26) as u8);
     match number / 26 {
         0 => letter.to_string(),
-        lap => format!("{letter}{lap}"),
+        round => format!("{letter}{round}"),
     }
-}
-
-/// The place of the branch to compare this one with: the one that was looked at before it, so that
-/// any two can be compared; else the one it parted from, or the last one that parted from it.
-pub fn beside(branches: &Branches) -> Option<usize> {
-    let current = &branches.branches[branches.current];
-    let before = branches.left.or(current.fork.map(|fork| fork.from));
-    let is_child = |branch: &Branch| branch.fork.is_some_and(|fork| fork.from == current.number);
-    let before = before.and_then(|number| branches.place_of(number));
-    before.or_else(|| branches.branches.iter().rposition(is_child))
 }

@@ -1,7 +1,6 @@
 //! What if the code were wrong: classic mistakes that a visitor can switch on, one at a time. They
 //! are the core's seeded mistakes, which only a build that no node can be part of can make.
 
-use crate::simulation::session::Session;
 use raft_core::injected::Bug;
 
 /// A mistake to switch on.
@@ -122,30 +121,7 @@ pub const ALL: &[InjectedBug] = &[
     },
 ];
 
-impl InjectedBug {
-    /// The session in which it shows.
-    ///
-    /// # Errors
-    /// A sentence, if there is no such session. A test holds that there is.
-    pub fn session(&'static self) -> Result<Session, String> {
-        let shows = Session::from_link(&format!("v1.{}", self.shows))?;
-        Ok(Session { bug: Some(self), ..shows })
-    }
-}
-
-/// Whether this build can make mistakes.
-pub const CAN: bool = cfg!(injected_bugs);
-
 /// The mistake of this name.
 pub fn named(name: &str) -> Option<&'static InjectedBug> {
     ALL.iter().find(|bug| bug.name == name)
-}
-
-/// Makes this mistake from now on, or none. Without `--cfg injected_bugs` the code has none to
-/// make.
-pub fn make(bug: Option<&InjectedBug>) {
-    #[cfg(injected_bugs)]
-    raft_core::injected::inject(bug.map(|bug| bug.bug));
-    #[cfg(not(injected_bugs))]
-    let _ = bug;
 }

@@ -1,38 +1,44 @@
-//! A session as it goes on, one event or command after the other, and nothing besides: no way back,
-//! and no record of what was.
+//! Executes a session forwards, without history or checkpoints.
 
-use crate::simulation::bugs;
+use crate::simulation::injection;
 use crate::simulation::session::Session;
 use raft_core::time::Instant;
 use raft_sim::Sim;
 
-/// The cluster of a session at one moment.
+/// The state of a session after some steps. Every method must be given the same session.
 #[derive(Clone, Debug)]
 pub struct Play {
-    /// The cluster.
+    /// The simulated cluster.
     pub sim: Sim,
-    /// How many of the session's commands have been given.
-    pub given: usize,
-    /// Events and commands so far.
+    /// The number of the session's commands issued so far.
+    pub issued: usize,
+    /// The number of events and commands so far.
     pub steps: u64,
 }
 
-/// What happens next.
+/// The kind of the next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// An event.
+    /// A simulator event.
     Event,
-    /// A command, after all events of its moment.
+    /// A command of the session, at this time. Events with the same time come first.
     Command(Instant),
 }
 
 impl Play {
-    /// The beginning of a session.
-    pub fn begin(session: &Session) -> Self {
-        Self { sim: session.begin(), given: 0, steps: 0 }
+    /// Starts a session.
+    pub fn new(session: &Session) -> Self {
+        Self { sim: session.start(), issued: 0, steps: 0 }
     }
 
-    /// When something happens next; `None` if nothing ever will.
+    /// Plays a session for `steps` steps, or to its end if that comes first.
+    pub fn after(session: &Session, steps: u64) -> Self {
+        let mut play = Self::new(session);
+        while play.steps < steps && play.step(session) {}
+        play
+    }
+
+    /// The time of the next step, or `None` if the run is over.
     pub fn next_at(&self, session: &Session) -> Option<Instant> {
         match self.next(session)? {
             Next::Event => self.sim.next_event_at(),
@@ -40,34 +46,30 @@ impl Play {
         }
     }
 
-    /// What happens next; `None` if nothing ever will.
+    /// The kind of the next step, or `None` if the run is over.
     pub fn next(&self, session: &Session) -> Option<Next> {
         if self.sim.violation().is_some() {
             return None;
         }
         let event_at = self.sim.next_event_at();
-        match session.commands.get(self.given) {
+        match session.commands.get(self.issued) {
             Some((at, _)) if event_at.is_none_or(|event| *at < event) => Some(Next::Command(*at)),
             _ => event_at.map(|_| Next::Event),
         }
     }
 
-    /// Lets the next thing happen. Returns false if nothing will.
+    /// Takes one step. Returns false if the run is over.
     pub fn step(&mut self, session: &Session) -> bool {
-        // The mistake in the code is one for all that is played, and another session may be played
-        // as well.
-        bugs::make(session.bug);
-        match self.next(session) {
-            Some(Next::Event) => {
-                self.sim.step();
-            }
-            Some(Next::Command(at)) => {
+        let Some(next) = self.next(session) else { return false };
+        // Another session may have changed the active bug since the last step.
+        injection::with(session.injected(), || match next {
+            Next::Event => _ = self.sim.step(),
+            Next::Command(at) => {
                 self.sim.run_until(at);
-                self.sim.command(session.commands[self.given].1.clone());
-                self.given += 1;
+                self.sim.command(session.commands[self.issued].1.clone());
+                self.issued += 1;
             }
-            None => return false,
-        }
+        });
         self.steps += 1;
         true
     }

@@ -1,345 +1,260 @@
-//! A session as it is played: the cluster at one moment, what came before it, and what is still to
-//! come.
+//! A session that can be played, rewound and extended.
 //!
-//! Going to another moment is the nearest checkpoint before it, and playing on from there. What
-//! happened is recorded the first time only, and stays when one goes back.
+//! A seek restores the nearest earlier checkpoint and replays from there. Each step is recorded
+//! only the first time it is played.
 
+mod checkpoints;
+
+use crate::simulation::describe::{self, SETUP, SIMULATOR, USER};
+use crate::simulation::event::PauseWhen;
 use crate::simulation::play::{Next, Play};
 use crate::simulation::record::{Arrow, Record};
 use crate::simulation::session::Session;
-use crate::view::scene::PauseWhen;
-use raft_core::id::{Incarnation, NodeId};
+use checkpoints::{Checkpoints, State};
+use raft_core::id::NodeId;
 use raft_core::raft::disk::Durable;
 use raft_core::time::Instant;
 use raft_sim::{Command, Sim};
-use std::collections::BTreeMap;
-use std::rc::Rc;
 
-/// The most checkpoints kept. One of nine nodes with 64 clients and a thousand entries each is some
-/// 250 KiB: logs, disks and histories are shared.
-const CHECKPOINTS_MAX: usize = 112;
+/// How many steps to look ahead for a key event. An idle cluster never has another.
+const LOOKAHEAD_STEPS: u64 = 2_000;
 
-/// Steps between two checkpoints in a short run. Whenever there are too many checkpoints, every
-/// second one goes and the distance doubles.
-const CHECKPOINT_STEPS_MIN: u64 = 225;
-
-/// Steps between two checkpoints in a run of 100,000 steps, which take a browser some 5
-/// milliseconds to play. In a longer one it stays so at the end, where one goes back most, and
-/// those further back stand further apart.
-const CHECKPOINT_STEPS_MAX: u64 = 4 * CHECKPOINT_STEPS_MIN;
-
-/// The most steps that looking for something interesting takes: a quiet cluster has none for ever.
-const LOOK_STEPS_MAX: u64 = 2_000;
-
-/// A session and how far it has been played.
+/// A session, a current position in it, and the record of everything played so far.
 #[derive(Clone, Debug)]
 pub struct Run {
     session: Session,
-    here: Moment,
-    /// Earlier and later moments of the same run, in order; the first is the beginning.
-    checkpoints: Vec<Rc<Moment>>,
-    checkpoint_steps: u64,
+    current: State,
+    checkpoints: Checkpoints,
     record: Record,
 }
 
-/// The cluster at one moment.
-#[derive(Clone, Debug)]
-struct Moment {
-    play: Play,
-    /// What the nodes that are down have on their disks.
-    disks: BTreeMap<NodeId, (Incarnation, Rc<Durable>)>,
-}
-
 impl Run {
-    /// The beginning of a session.
+    /// Starts a session.
     pub fn new(session: Session) -> Self {
-        let mut play = Play::begin(&session);
+        let mut play = Play::new(&session);
         play.sim.keep_trace(true);
         let record = Record::new(&play.sim);
-        let here = Moment { play, disks: BTreeMap::new() };
-        Self {
-            session,
-            checkpoints: vec![Rc::new(here.clone())],
-            checkpoint_steps: CHECKPOINT_STEPS_MIN,
-            here,
-            record,
-        }
+        let current = State::new(play);
+        Self { session, checkpoints: Checkpoints::new(current.clone()), current, record }
     }
 
-    /// The session.
+    /// The session, including commands after the current position.
     pub fn session(&self) -> &Session {
         &self.session
     }
 
-    /// What was done to it up to this moment.
-    pub fn given(&self) -> &[(Instant, Command)] {
-        &self.session.commands[..self.here.play.given]
+    /// The commands issued up to the current position.
+    pub fn issued(&self) -> &[(Instant, Command)] {
+        &self.session.commands[..self.current.play.issued]
     }
 
-    /// The cluster at this moment.
+    /// The cluster at the current position.
     pub fn sim(&self) -> &Sim {
-        &self.here.play.sim
+        &self.current.play.sim
     }
 
-    /// What a node that is down has on its disk.
+    /// The disk contents of a node that is down.
     pub fn on_disk(&self, node: NodeId) -> Option<&Durable> {
-        self.here.disks.get(&node).map(|(_, durable)| &**durable)
+        self.current.on_disk(node)
     }
 
-    /// What happened, up to the latest moment ever played.
+    /// The history up to the furthest step ever played.
     pub fn record(&self) -> &Record {
         &self.record
     }
 
-    /// How many events and commands there have been.
+    /// The current position, as a number of events and commands.
     pub fn steps(&self) -> u64 {
-        self.here.play.steps
+        self.current.play.steps
     }
 
-    /// The furthest moment that was played and is known without playing, of those within so many
-    /// steps: its steps, its time and its fingerprint.
-    pub fn furthest_within(&self, steps_max: u64) -> (u64, Instant, u64) {
-        if self.record.steps() <= steps_max {
-            return (self.record.steps(), self.record.end(), self.record.hash());
-        }
-        let within = self.checkpoints.partition_point(|moment| moment.play.steps <= steps_max);
-        let Play { steps, sim, .. } = &self.checkpoints[within - 1].play;
-        (*steps, sim.now(), sim.trace_hash())
-    }
-
-    /// How many moments are kept to go back to.
-    pub fn checkpoints(&self) -> usize {
-        self.checkpoints.len()
-    }
-
-    /// Whether this run has been played beyond this moment, or has commands in store.
+    /// Whether there are recorded steps or scheduled commands after the current position.
     pub fn has_future(&self) -> bool {
-        self.here.play.steps < self.record.steps()
-            || self.here.play.given < self.session.commands.len()
+        self.steps() < self.record.steps() || self.issued().len() < self.session.commands.len()
     }
 
-    /// When something happens next; `None` if nothing ever will.
+    /// The time of the next step, or `None` if the run is over.
     pub fn next_at(&self) -> Option<Instant> {
-        self.here.play.next_at(&self.session)
+        self.current.play.next_at(&self.session)
     }
 
-    /// Goes on to a moment, or until `steps_max` things have happened, so that no call takes long,
-    /// or until what one waits for. Returns whether that has come.
+    /// Plays until the time `until`, taking at most `steps_max` steps. Returns true if playback
+    /// should pause, because `pause` was met or the run is over.
     pub fn advance(&mut self, until: Instant, steps_max: u64, pause: Option<PauseWhen>) -> bool {
-        let last = self.here.play.steps.saturating_add(steps_max);
+        let last_step = self.steps().saturating_add(steps_max);
         while self.next_at().is_some_and(|at| at <= until) {
-            if self.here.play.steps == last {
+            if self.steps() == last_step {
                 return false;
             }
-            let faults = self.sim().counters().faults;
+            let faults_before = self.sim().counters().faults;
             self.step();
-            let is_met = |pause: PauseWhen| {
-                // Writes and repairs are done to the cluster, too, and break nothing.
-                (pause != PauseWhen::Fault || self.sim().counters().faults > faults)
-                    && self.record.turns_at(self.here.play.steps).any(pause.is_met())
-            };
-            if pause.is_some_and(is_met) {
+            if pause.is_some_and(|pause| self.last_step_meets(pause, faults_before)) {
                 return true;
             }
         }
-        // Time stands still where nothing will ever happen: at a check that failed, and at the end
-        // of a test run.
+        // The clock stops at a failed check and at the end of a test run.
         if self.next_at().is_none() {
             return true;
         }
-        self.here.play.sim.run_until(until);
-        if self.here.play.steps == self.record.steps() {
-            self.record.lasts_until(until);
+        self.current.play.sim.run_until(until);
+        if self.steps() == self.record.steps() {
+            self.record.extend_to(until);
         }
         false
     }
 
-    /// Lets the next thing happen: an event or, after all events of its moment, a command. Returns
-    /// false if nothing will.
+    fn last_step_meets(&self, pause: PauseWhen, faults_before: u64) -> bool {
+        // Writes and repairs have the same event kind as faults.
+        (pause != PauseWhen::Fault || self.sim().counters().faults > faults_before)
+            && self.record.kinds_at(self.steps()).any(|kind| pause.matches(kind))
+    }
+
+    /// Takes one step. Returns false if the run is over.
     pub fn step(&mut self) -> bool {
-        let Some(next) = self.here.play.next(&self.session) else { return false };
-        let is_new = self.here.play.steps == self.record.steps();
-        let sim = &mut self.here.play.sim;
-        sim.keep_trace(is_new);
-        let flight = sim.next_flight().filter(|_| is_new && next == Next::Event);
-        let arrow = flight.and_then(|flight| Arrow::of(sim, flight));
-        self.here.play.step(&self.session);
-        self.here.read_disks();
+        let play = &mut self.current.play;
+        let Some(next) = play.next(&self.session) else { return false };
+        let is_new = play.steps == self.record.steps();
+        play.sim.keep_trace(is_new);
         if is_new {
-            self.record.take_in(self.here.play.steps, &mut self.here.play.sim, arrow);
+            let (issuer, arrow) = match next {
+                Next::Event => (
+                    SIMULATOR,
+                    play.sim.next_flight().and_then(|flight| Arrow::of(&play.sim, flight)),
+                ),
+                Next::Command(_) if play.issued < self.session.setup => (SETUP, None),
+                Next::Command(_) => (USER, None),
+            };
+            play.step(&self.session);
+            self.record.push_step(&mut play.sim, issuer, arrow);
+        } else {
+            play.step(&self.session);
         }
-        self.keep_checkpoint();
+        self.current.refresh_disks();
+        self.checkpoints.save_if_due(&self.current);
         true
     }
 
-    /// Goes one step on, or back. A link that is cut or healed both ways is one, as it is one
-    /// sentence.
-    pub fn take_step(&mut self, on: bool) {
-        loop {
-            let steps = self.steps();
-            self.seek(if on { steps + 1 } else { steps.saturating_sub(1) });
-            if self.steps() == steps || !self.is_halfway() {
-                return;
-            }
+    /// Goes forward one step. Cutting or healing both directions of a link counts as one step, as
+    /// in the events list.
+    pub fn step_forward(&mut self) {
+        while self.step() && self.is_between_directions() {}
+    }
+
+    /// Reverses [`Run::step_forward`].
+    pub fn step_back(&mut self) {
+        self.seek(self.steps().saturating_sub(1));
+        while self.is_between_directions() {
+            self.seek(self.steps() - 1);
         }
     }
 
-    /// Whether one direction of a link has just been cut or healed, and the other is about to be.
-    fn is_halfway(&self) -> bool {
-        let (given, to_come) = self.session.commands.split_at(self.here.play.given);
-        let (Some((was_at, last)), Some((at, next))) = (given.last(), to_come.first()) else {
-            return false;
-        };
-        match (last, next) {
-            (Command::Cut { from, to }, Command::Cut { from: back_from, to: back_to })
-            | (Command::Heal { from, to }, Command::Heal { from: back_from, to: back_to }) => {
-                (was_at, from, to) == (at, back_to, back_from)
+    /// Whether one direction of a link has just been cut or healed, and the other is next.
+    fn is_between_directions(&self) -> bool {
+        match self.session.commands.split_at(self.current.play.issued) {
+            ([.., (last_at, last)], [(next_at, next), ..]) => {
+                last_at == next_at && describe::both_directions(last, next).is_some()
             }
             _ => false,
         }
     }
 
-    /// Goes to the moment after so many events and commands.
+    /// Goes to the position after `steps` steps, or to the end of the run if that comes first.
     pub fn seek(&mut self, steps: u64) {
         if steps == 0 {
-            // Time may have passed in which nothing happened.
-            self.here = (*self.checkpoints[0]).clone();
+            // The clock may have advanced without a step.
+            self.current = self.checkpoints.start().clone();
         }
-        self.start_from(|moment| moment.play.steps <= steps);
-        while self.here.play.steps < steps && self.step() {}
+        self.restore_nearest(|play| play.steps <= steps);
+        while self.steps() < steps && self.step() {}
     }
 
-    /// Goes to a moment by the clock.
+    /// Goes to a simulated time.
     pub fn seek_time(&mut self, at: Instant) {
-        self.start_from(|moment| moment.play.sim.now() <= at);
+        self.restore_nearest(|play| play.sim.now() <= at);
         self.advance(at, u64::MAX, None);
     }
 
-    /// Goes to the next thing of interest, playing on if it has not happened yet. Where none comes,
-    /// it stays.
+    /// Goes to the next key event, playing ahead if necessary. Does nothing if none comes soon.
     pub fn seek_next_key_event(&mut self) {
-        let (before, steps) = (self.clone(), self.here.play.steps);
-        let last = steps + LOOK_STEPS_MAX;
-        while self.record.turn_after(steps).is_none() && self.here.play.steps < last && self.step()
-        {
-        }
-        match self.record.turn_after(steps) {
-            Some(step) => self.seek(step),
-            None => *self = before,
+        let (original, start) = (self.clone(), self.steps());
+        loop {
+            if let Some(step) = self.record.key_event_after(start) {
+                return self.seek(step);
+            }
+            if self.steps() == start + LOOKAHEAD_STEPS || !self.step() {
+                *self = original;
+                return;
+            }
         }
     }
 
-    /// Goes back to the thing of interest before this moment, or to the beginning.
+    /// Goes to the previous key event, or to the start if there is none.
     pub fn seek_previous_key_event(&mut self) {
-        self.seek(self.record.turn_before(self.here.play.steps).unwrap_or_default());
+        self.seek(self.record.key_event_before(self.steps()).unwrap_or_default());
     }
 
-    /// Does something now. The run must have no future: see [`Run::fork`].
-    pub fn act(&mut self, command: Command) {
-        self.settle();
-        debug_assert!(!self.has_future(), "what was to come belongs to another branch");
-        self.session.commands.push((self.here.play.sim.now(), command));
+    /// Restores the last checkpoint for which `is_before` holds, unless the current state is
+    /// closer to the target.
+    fn restore_nearest(&mut self, is_before: impl Fn(&Play) -> bool) {
+        let nearest = self.checkpoints.last_where(&is_before);
+        if !is_before(&self.current.play) || self.steps() < nearest.play.steps {
+            self.current = nearest.clone();
+        }
+    }
+
+    /// Issues a command of the user now. The run must have no future: see [`Run::fork`].
+    pub fn issue(&mut self, command: Command) {
+        self.finish_instant();
+        debug_assert!(!self.has_future(), "a run with a future must be forked first");
+        // A fork may have cut the setup short.
+        self.session.setup = self.session.setup.min(self.session.commands.len());
+        self.session.commands.push((self.sim().now(), command));
         self.step();
-        // What it leads to at once is seen at once: a message delivered now, a timer that fires.
-        self.settle();
+        // Show immediate effects, such as a fired timer, even while playback is paused.
+        self.finish_instant();
     }
 
-    /// Puts commands in store, which are in order. The run must have no future. `None` if it is too
-    /// late for them.
-    pub fn plan(&mut self, commands: &[(Instant, Command)]) -> Option<()> {
+    /// Appends commands, which must be in time order, to a run without a future. Returns `None`
+    /// and does nothing if the first one is in the past.
+    pub fn schedule(&mut self, commands: &[(Instant, Command)]) -> Option<()> {
         let is_in_time = commands.first().is_none_or(|(at, _)| *at >= self.sim().now());
         is_in_time.then(|| self.session.commands.extend_from_slice(commands))
     }
 
-    /// Lets the events of this moment happen that have not: when a session is played again they
-    /// come before a command of the same moment.
-    pub fn settle(&mut self) {
-        let now = self.here.play.sim.now();
-        while self.here.play.sim.next_event_at().is_some_and(|at| at <= now) {
-            self.step();
-        }
+    /// Marks all commands that the session has so far as [setup](Session::setup).
+    pub fn mark_setup(&mut self) {
+        self.set_setup(self.session.commands.len());
+        self.record.mark_setup();
     }
 
-    /// The same run up to this moment, and nothing after it.
+    /// Sets [`Session::setup`] without changing the events that are already recorded.
+    pub(super) fn set_setup(&mut self, count: usize) {
+        self.session.setup = count;
+    }
+
+    /// Plays the events that remain at the current time. A replay puts them before any command
+    /// with that time, so they must also come first when the command is issued.
+    pub fn finish_instant(&mut self) {
+        let now = self.sim().now();
+        while self.sim().next_event_at().is_some_and(|at| at <= now) && self.step() {}
+    }
+
+    /// Returns a copy of the run without anything after the current position.
     pub fn fork(&self) -> Self {
         let mut fork = self.clone();
-        fork.session.commands.truncate(self.here.play.given);
-        fork.checkpoints.retain(|moment| moment.play.steps <= self.here.play.steps);
-        fork.record.forget_after(self.here.play.steps, &self.here.play.sim);
+        fork.session.commands.truncate(self.issued().len());
+        fork.checkpoints.truncate(self.steps());
+        fork.record.truncate(self.steps(), self.sim());
         fork
     }
 
-    /// Stands at the last kept moment of which `is_before` holds, unless this one is as near.
-    fn start_from(&mut self, is_before: impl Fn(&Moment) -> bool) {
-        let after = self.checkpoints.partition_point(|moment| is_before(moment));
-        let nearest = &self.checkpoints[after.saturating_sub(1)];
-        if !is_before(&self.here) || self.here.play.steps < nearest.play.steps {
-            self.here = (**nearest).clone();
+    /// The step, time and fingerprint of the end of the record, or, if that is beyond `steps_max`,
+    /// of the last checkpoint within the limit.
+    pub(super) fn furthest_within(&self, steps_max: u64) -> (u64, Instant, u64) {
+        if self.record.steps() <= steps_max {
+            return (self.record.steps(), self.record.end(), self.record.fingerprint());
         }
-    }
-
-    fn keep_checkpoint(&mut self) {
-        let last = self.checkpoints.last().map_or(0, |moment| moment.play.steps);
-        if self.here.play.steps < last + self.checkpoint_steps {
-            return;
-        }
-        self.checkpoints.push(Rc::new(self.here.clone()));
-        if self.checkpoints.len() <= CHECKPOINTS_MAX {
-            return;
-        }
-        if self.checkpoint_steps < CHECKPOINT_STEPS_MAX {
-            self.checkpoint_steps *= 2;
-            let mut place = 0;
-            self.checkpoints.retain(|_| {
-                place += 1;
-                place % 2 == 1
-            });
-            return;
-        }
-        let steps = |place: usize| self.checkpoints[place].play.steps;
-        let now = self.here.play.steps;
-        // How wide the gap would be that it leaves, for how far back it is.
-        let gap = |place: &usize| {
-            (steps(place + 1) - steps(place - 1)) * 1_000_000 / (now - steps(*place) + 100_000)
-        };
-        let least = (1..self.checkpoints.len() - 1).min_by_key(gap);
-        least.map(|place| self.checkpoints.remove(place));
-    }
-}
-
-impl Moment {
-    /// Reads the disk of every node that has just gone down.
-    fn read_disks(&mut self) {
-        for node in self.play.sim.nodes() {
-            let known = self.disks.get(&node.id());
-            if node.is_up() {
-                if known.is_some() {
-                    self.disks.remove(&node.id());
-                }
-            } else if known.is_none_or(|(life, _)| *life != node.incarnation())
-                && let Some(durable) = node.on_disk()
-            {
-                self.disks.insert(node.id(), (node.incarnation(), Rc::new(durable)));
-            }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::simulation::session::Cluster;
-
-    #[test]
-    fn a_step_back_is_short_after_a_long_run_too() {
-        let mut run = Run::new(Session::new(1, Cluster::Playground(1)));
-        run.advance(Instant(u64::MAX), 600_000, None);
-        assert_eq!(run.steps(), 600_000);
-        let steps: Vec<u64> = run.checkpoints.iter().map(|moment| moment.play.steps).collect();
-        assert!(steps.len() <= CHECKPOINTS_MAX);
-        let gaps: Vec<u64> = steps.windows(2).map(|pair| pair[1] - pair[0]).collect();
-        let (last, widest) = (gaps[gaps.len() - 1], *gaps.iter().max().unwrap());
-        assert!(last <= 4 * CHECKPOINT_STEPS_MAX, "{last} steps before the end: {gaps:?}");
-        assert!(widest <= 600_000 / 8, "{gaps:?}");
+        let play = &self.checkpoints.last_where(|play| play.steps <= steps_max).play;
+        (play.steps, play.sim.now(), play.sim.trace_hash())
     }
 }

@@ -1,153 +1,117 @@
-//! Finding a seed: clusters in trouble are played, one seed after the other, until one shows what
-//! is wanted. Then the run is made small. Plain Rust; the page lets it run in a worker, beside what
-//! is on the screen.
+//! Seed search: plays sessions with random faults until one reaches a target situation, and then
+//! shrinks that session. The page runs it in a web worker.
 
-mod news;
-mod small;
-mod trouble;
-mod wanted;
+mod generate;
+mod progress;
+mod shrink;
+mod target;
+mod trial;
 
-pub use news::News;
-pub use small::smaller;
-pub use trouble::{LASTING, in_trouble};
-pub use wanted::{ALL, Wanted, named};
+pub use generate::random_session;
+pub use progress::{Effort, Progress};
+pub use shrink::shrink;
+pub use target::{TARGETS, Target, target};
+pub use trial::Found;
 
-use crate::sandbox::link::{Link, STEPS_MAX, Seen};
-use crate::simulation::play::Play;
-use crate::simulation::search::wanted::Watch;
+use crate::simulation::bugs::InjectedBug;
 use crate::simulation::session::{Cluster, Session};
+use generate::SESSION_END;
 use raft_core::injected::Bug;
-use raft_core::time::Instant;
+use std::fmt;
 
-/// Seeds after which a search gives up: a browser plays them in a few minutes.
+/// The number of seeds after which a search gives up. A browser plays them in a few minutes.
 pub const SEEDS_MAX: u64 = 20_000;
 
-/// What to look for, and in which clusters.
+/// The minimum time between two intermediate progress reports.
+const REPORT_INTERVAL_MS: f64 = 150.0;
+
+/// The parameters of a search. Displayed as the message that starts a worker:
+/// `two-leaders v1.seed=43.nodes=5`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Task {
-    /// What is wanted.
-    pub wanted: &'static Wanted,
-    /// How many nodes the clusters have.
+    /// The situation to find.
+    pub target: &'static Target,
+    /// The cluster size.
     pub nodes: u64,
-    /// The first seed that is tried.
+    /// The first seed to try.
     pub seed: u64,
-    /// The mistake that the code makes.
-    pub bug: Option<&'static crate::simulation::bugs::InjectedBug>,
-}
-
-/// A run that shows what is wanted.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
-    /// The run: what happened before the moment is in it, and nothing after.
-    pub session: Session,
-    /// The moment.
-    pub seen: Seen,
-    /// When that is.
-    pub at: Instant,
-}
-
-/// What a search has come to.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Spent {
-    /// Runs that were played, or begun.
-    pub runs: u64,
-    /// Events and commands in them.
-    pub events: u64,
-}
-
-/// A search.
-#[derive(Clone, Debug)]
-pub struct Search {
-    task: Task,
-    /// How far it is.
-    pub spent: Spent,
+    /// The bug injected into every run.
+    pub bug: Option<&'static InjectedBug>,
 }
 
 impl Task {
-    /// The task in letters: `two-leaders v1.seed=43.nodes=5`.
-    pub fn print(&self) -> String {
-        let session = Session { bug: self.bug, ..self.cluster() };
-        format!("{} {}", self.wanted.name, session.to_link())
-    }
-
-    /// The task of such letters; `None` if they are none.
-    pub fn read(text: &str) -> Option<Self> {
+    /// Parses the output of `Display`.
+    pub fn parse(text: &str) -> Option<Self> {
         let (name, link) = text.split_once(' ')?;
-        let Session { seed, cluster: Cluster::Playground(nodes), bug, .. } =
-            Session::from_link(link).ok()?
-        else {
-            return None;
-        };
-        Some(Self { wanted: named(name)?, nodes, seed, bug })
+        let Session { seed, cluster, bug, .. } = Session::from_link(link).ok()?;
+        let Cluster::Playground(nodes) = cluster else { return None };
+        Some(Self { target: target(name)?, nodes, seed, bug })
     }
+}
 
-    fn cluster(&self) -> Session {
-        Session::new(self.seed, Cluster::Playground(self.nodes))
+impl fmt::Display for Task {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let session = Session::new(self.seed, Cluster::Playground(self.nodes));
+        write!(f, "{} {}", self.target.name, Session { bug: self.bug, ..session }.to_link())
     }
+}
+
+/// A search through consecutive seeds.
+#[derive(Clone, Debug)]
+pub struct Search {
+    task: Task,
+    /// The work done so far.
+    pub effort: Effort,
 }
 
 impl Search {
-    /// A search that has not begun.
+    /// Creates a search that has not tried a seed yet.
     pub fn new(task: Task) -> Self {
-        Self { task, spent: Spent::default() }
+        Self { task, effort: Effort::default() }
     }
 
-    /// Whether as many seeds were tried as are worth it.
-    pub fn is_over(&self) -> bool {
-        self.spent.runs >= SEEDS_MAX
+    /// Whether [`SEEDS_MAX`] seeds have been tried.
+    pub fn is_exhausted(&self) -> bool {
+        self.effort.runs >= SEEDS_MAX
     }
 
-    /// Plays the next seed.
-    pub fn play_next(&mut self) -> Option<Found> {
-        let Task { wanted, nodes, seed, bug } = self.task;
-        let seed = seed.wrapping_add(self.spent.runs);
-        // Without pre-votes all is safe, but leaders do not stay. That is judged after a healing,
-        // and only the simulator's own runs have one.
-        let needs_healing = bug.is_some_and(|bug| bug.bug == Bug::NoPreVote);
-        let session = if needs_healing && wanted.is_failure() {
+    /// Plays the next seed, and returns its run if it reaches the target.
+    pub fn try_next_seed(&mut self) -> Option<Found> {
+        let Task { target, nodes, seed, bug } = self.task;
+        let seed = seed.wrapping_add(self.effort.runs);
+        // Raft is safe without pre-vote, but its leaders are unstable. Only swarm runs check that.
+        let needs_stability_check = bug.is_some_and(|bug| bug.bug == Bug::NoPreVote);
+        let session = if needs_stability_check && target.is_violation() {
             Session::new(seed, Cluster::Swarm)
         } else {
-            in_trouble(seed, nodes, wanted)
+            random_session(seed, nodes, target)
         };
-        first(Session { bug, ..session }, wanted, LASTING, &mut self.spent)
+        trial::first_match(Session { bug, ..session }, target, SESSION_END, &mut self.effort)
     }
 }
 
-/// The first moment of a session that shows what is wanted, if it is no later than `by` and a link
-/// can name it.
-fn first(mut session: Session, wanted: &Wanted, by: Instant, spent: &mut Spent) -> Option<Found> {
-    let (mut play, mut watch) = (Play::begin(&session), Watch::new(wanted));
-    // Only a run that is found needs a fingerprint.
-    play.sim.trace_mut().turn_off();
-    spent.runs += 1;
-    while play.step(&session) && play.sim.now() <= by && play.steps <= STEPS_MAX {
-        spent.events += 1;
-        if watch.sees(&play.sim) {
-            session.commands.truncate(play.given);
-            let (steps, at) = (play.steps, play.sim.now());
-            let mut again = Play::begin(&session);
-            while again.steps < steps && again.step(&session) {}
-            let seen = Seen::of(steps, again.sim.trace_hash(), None);
-            return Some(Found { session, seen, at });
+/// Searches and shrinks to completion, reporting progress every 150 ms by `clock_ms`. The last
+/// report is [`Progress::Found`] or [`Progress::NotFound`].
+pub fn run(task: Task, clock_ms: &dyn Fn() -> f64, report: &mut dyn FnMut(Progress)) {
+    let start_ms = clock_ms();
+    let mut reported_ms = start_ms;
+    let mut report_if_due = |progress| {
+        let now_ms = clock_ms();
+        if now_ms - reported_ms >= REPORT_INTERVAL_MS {
+            reported_ms = now_ms;
+            report(progress);
         }
+    };
+    let mut search = Search::new(task);
+    while !search.is_exhausted() {
+        if let Some(found) = search.try_next_seed() {
+            let before = found.size();
+            let found =
+                shrink(found, task.target, |effort| report_if_due(Progress::Shrinking(*effort)));
+            let (link, after) = (found.link().to_string(), found.size());
+            return report(Progress::Found { link, before, after });
+        }
+        report_if_due(Progress::Searching(search.effort, (clock_ms() - start_ms) as u64));
     }
-    None
-}
-
-impl Found {
-    /// A link to the moment.
-    pub fn link(&self) -> Link {
-        Link { seen: Some(self.seen), ..Link::of_session(self.session.clone()) }
-    }
-
-    /// The run in a few words: `5 nodes, 12 commands, 23.4 s`.
-    pub fn size(&self) -> String {
-        let seconds = crate::render::vnode::length(self.at.0 as f64 / 1e6);
-        let Cluster::Playground(nodes) = self.session.cluster else {
-            return format!("{seconds} s of the simulator’s own faults");
-        };
-        let commands = self.session.commands.len();
-        let plural = if commands == 1 { "" } else { "s" };
-        format!("{nodes} nodes, {commands} command{plural}, {seconds} s")
-    }
+    report(Progress::NotFound(search.effort));
 }

@@ -1,182 +1,235 @@
-//! A session is data: what the cluster is, its seed, and what was done to it and when. Everything
-//! on the page follows from it, so a session is also a link, and going back is playing it again.
+//! The definition of a run: a cluster, a seed and timed commands. The simulator is deterministic,
+//! so this is all that a link needs to reproduce the run.
 
 mod codec;
 
+pub use codec::parse_command;
+
 use crate::simulation::bugs::{self, InjectedBug};
+use crate::simulation::injection;
+use codec::format_command;
+use raft_core::injected::Bug;
 use raft_core::time::Instant;
 use raft_sim::options::PLAYGROUND_NODES_MAX;
 use raft_sim::replay::Replay;
 use raft_sim::{Command, Options, Sim};
 
-/// The most commands a link may carry: one click may give dozens, as when it splits nine nodes.
+/// The furthest step that a link may refer to. A browser plays that far in a few seconds.
+pub const STEPS_MAX: u64 = 200_000;
+
+/// The most commands in a link. One click may issue dozens, such as to partition 9 nodes.
 const COMMANDS_MAX: usize = 20_000;
 
-/// The longest link that is read, in bytes: browsers take few that are longer.
+/// The length limit of a link. Few browsers accept longer URLs.
 const LINK_BYTES_MAX: usize = 1_000_000;
 
-/// A session from beginning to end.
+/// Times must be below this many microseconds to be exact as `f64`.
+const TIME_LIMIT_US: u64 = 1 << 53;
+
+/// With this seed, the first candidate of 5 nodes wins, as in most elections.
+const DEFAULT_SEED: u64 = 42;
+
+/// Everything that determines a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
-    /// Decides everything that is left to chance.
+    /// The seed of all random choices.
     pub seed: u64,
-    /// What the cluster is.
+    /// The kind of cluster.
     pub cluster: Cluster,
-    /// What was done to it, in order. A command comes after every event of its moment.
+    /// The commands, in time order. A command runs after all events with the same time.
     pub commands: Vec<(Instant, Command)>,
-    /// A run that the simulator's tests found, whole, as the word that a [`Replay`] is printed as:
-    /// it takes the place of seed and cluster.
+    /// The number of leading commands that prepare the scenario. The events list does not
+    /// attribute them to the user.
+    pub setup: usize,
+    /// An encoded [`Replay`] from the simulator's tests. It overrides `seed` and `cluster`.
     pub replay: Option<String>,
-    /// Leaders of a playground answer reads by lease, on the word that no clock is off by more than
-    /// so many percent (thesis §6.4.1).
+    /// Enables read leases in a playground, with this bound on clock drift in percent
+    /// (thesis §6.4.1).
     pub lease: Option<u32>,
-    /// The mistake that the code makes.
+    /// Whether elections start with a pre-vote (thesis §9.6), or directly as in the paper.
+    ///
+    /// Real nodes always use pre-vote, so turning it off relies on bug injection. The core injects
+    /// only one bug at a time, and `bug` takes precedence.
+    pub pre_vote: bool,
+    /// The bug injected into every node.
     pub bug: Option<&'static InjectedBug>,
 }
 
-/// What a session's cluster is.
+/// The kind of cluster in a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cluster {
-    /// So many nodes, in peace until the visitor acts.
+    /// This many nodes, with no faults or requests other than the session's commands.
     Playground(u64),
-    /// One of the simulator's own test runs, where everything is drawn from the seed.
+    /// A test run of the simulator, whose settings, workload and faults derive from the seed.
     Swarm,
 }
 
-/// What a first visit shows: an election that one node wins at the first try, as most are.
-const FIRST_SEED: u64 = 42;
-
 impl Default for Session {
-    /// A first visit.
     fn default() -> Self {
-        Self::new(FIRST_SEED, Cluster::Playground(5))
+        Self::new(DEFAULT_SEED, Cluster::Playground(5))
     }
 }
 
 impl Session {
-    /// A fresh session: nothing has been done yet.
+    /// Creates a session without commands.
     pub fn new(seed: u64, cluster: Cluster) -> Self {
-        Self { seed, cluster, commands: Vec::new(), replay: None, lease: None, bug: None }
+        Self {
+            seed,
+            cluster,
+            commands: Vec::new(),
+            setup: 0,
+            replay: None,
+            lease: None,
+            pre_vote: true,
+            bug: None,
+        }
     }
 
-    /// The cluster at the beginning.
-    pub fn begin(&self) -> Sim {
-        bugs::make(self.bug);
-        match (&self.replay, self.cluster) {
-            (Some(word), _) => word.parse::<Replay>().expect("it was read before").start(),
+    /// The session that demonstrates `bug`. All of its commands are setup.
+    ///
+    /// # Errors
+    /// Returns a message if the bug's scenario is not a valid link, which a test rules out.
+    pub fn demonstrating(bug: &'static InjectedBug) -> Result<Self, String> {
+        let session = Self::from_link(&format!("v1.{}", bug.shows))?;
+        Ok(Self { bug: Some(bug), setup: session.commands.len(), ..session })
+    }
+
+    /// Whether this build plays the session as defined. Without [`injection::AVAILABLE`], it
+    /// ignores `bug` and `pre_vote`.
+    pub fn is_supported(&self) -> bool {
+        injection::AVAILABLE || self.injected().is_none()
+    }
+
+    /// The bug to activate in the core while this session is played.
+    pub(super) fn injected(&self) -> Option<Bug> {
+        self.bug.map(|bug| bug.bug).or((!self.pre_vote).then_some(Bug::NoPreVote))
+    }
+
+    /// Creates the cluster in its initial state.
+    pub fn start(&self) -> Sim {
+        injection::with(self.injected(), || match (&self.replay, self.cluster) {
+            (Some(replay), _) => replay.parse::<Replay>().expect("validated when parsed").start(),
             (None, Cluster::Playground(nodes)) => {
                 let mut options = Options::playground(self.seed, nodes);
                 options.timing.read_lease_drift_percent = self.lease;
                 Sim::new(options)
             }
             (None, Cluster::Swarm) => Sim::new(Options::swarm(self.seed)),
-        }
+        })
     }
 
-    /// The session as the fragment of a link: `v1.seed=42.nodes=5.do=1500000-crash-3`.
+    /// Encodes the session for a link: `v1.seed=42.nodes=5.do=1500000-crash-3`.
     pub fn to_link(&self) -> String {
         let mut link = match (&self.replay, self.cluster) {
-            (Some(word), _) => format!("v1.replay={word}"),
+            (Some(replay), _) => format!("v1.replay={replay}"),
             (None, Cluster::Playground(nodes)) => format!("v1.seed={}.nodes={nodes}", self.seed),
             (None, Cluster::Swarm) => format!("v1.seed={}.run=swarm", self.seed),
         };
         if let Some(percent) = self.lease {
             link.push_str(&format!(".lease={percent}"));
         }
-        if let Some(bug) = self.bug {
-            link.push_str(&format!(".mistake={}", bug.name));
+        if !self.pre_vote {
+            link.push_str(".prevote=0");
         }
-        if let Some(commands) = print_timed(&self.commands).strip_prefix('~') {
+        if let Some(bug) = self.bug {
+            link.push_str(&format!(".bug={}", bug.name));
+        }
+        if self.setup > 0 {
+            link.push_str(&format!(".setup={}", self.setup));
+        }
+        if let Some(commands) = format_timed(&self.commands).strip_prefix('~') {
             link.push_str(&format!(".do={commands}"));
         }
         link
     }
 
-    /// The session of a link's fragment, with or without its `#`. An empty one is a first visit.
+    /// Parses the output of [`Session::to_link`], with or without a leading `#`. Missing fields
+    /// keep their defaults.
     ///
     /// # Errors
-    /// A sentence, if the link is damaged or from a later version of the page.
+    /// Returns a message for the user if the link is too long or has an invalid or unknown field.
     pub fn from_link(link: &str) -> Result<Self, String> {
-        let link = link.strip_prefix('#').unwrap_or(link);
         let mut session = Self::default();
-        if link.is_empty() {
-            return Ok(session);
-        }
-        let fields = link.strip_prefix("v1").filter(|_| link.len() <= LINK_BYTES_MAX);
-        let fields = fields.ok_or("This link is damaged, or from a later version of the page.")?;
-        for field in fields.split('.').filter(|field| !field.is_empty()) {
-            session.read_field(field).ok_or_else(|| {
-                let shown: String = field.chars().take(40).collect();
-                format!("This link says “{shown}”, which is damaged or from a later version of the page.")
-            })?;
-        }
+        parse_fields(link, &mut |name, value| session.set_field(name, value))?;
         Ok(session)
     }
 
-    fn read_field(&mut self, field: &str) -> Option<()> {
-        match field.split_once('=')? {
-            ("seed", seed) => self.seed = seed.parse().ok()?,
-            ("nodes", nodes) => {
-                let nodes = nodes
-                    .parse()
-                    .ok()
-                    .filter(|nodes| (1..=PLAYGROUND_NODES_MAX).contains(nodes))?;
-                self.cluster = Cluster::Playground(nodes);
+    /// Applies one field of a link. Returns `None` if it is invalid or unknown.
+    pub(super) fn set_field(&mut self, name: &str, value: &str) -> Option<()> {
+        match name {
+            "seed" => self.seed = value.parse().ok()?,
+            "nodes" => {
+                let is_valid = |nodes: &u64| (1..=PLAYGROUND_NODES_MAX).contains(nodes);
+                self.cluster = Cluster::Playground(value.parse().ok().filter(is_valid)?);
             }
-            ("lease", percent) => {
-                self.lease = Some(percent.parse().ok().filter(|percent| *percent < 100)?);
-            }
-            ("mistake", name) => self.bug = Some(bugs::named(name)?),
-            ("run", "swarm") => self.cluster = Cluster::Swarm,
-            ("replay", word) => {
-                word.parse::<Replay>().ok()?;
-                self.replay = Some(word.to_owned());
-            }
-            ("do", commands) => self.commands = read_timed(commands)?,
+            "run" if value == "swarm" => self.cluster = Cluster::Swarm,
+            "replay" if value.parse::<Replay>().is_ok() => self.replay = Some(value.to_owned()),
+            "lease" => self.lease = Some(value.parse().ok().filter(|percent| *percent < 100)?),
+            "prevote" if matches!(value, "0" | "1") => self.pre_vote = value == "1",
+            // Links from earlier versions use the second name.
+            "bug" | "mistake" => self.bug = Some(bugs::named(value)?),
+            "setup" => self.setup = value.parse().ok()?,
+            "do" => self.commands = parse_timed(value)?,
             _ => return None,
         }
         Some(())
     }
 }
 
-/// The command of these letters, as in a link; `None` if they are none.
-pub fn command(letters: &str) -> Option<Command> {
-    codec::read(letters)
-}
-
-/// Commands as letters: `cut-1-2~cut-2-1`. Those that no visitor gives are left out.
-pub fn print_commands(commands: &[Command]) -> String {
-    commands.iter().filter_map(codec::print).collect::<Vec<String>>().join("~")
-}
-
-/// The commands of such letters; `None` if they are none.
-pub fn read_commands(text: &str) -> Option<Vec<Command>> {
-    text.split('~').take(COMMANDS_MAX).map(codec::read).collect()
-}
-
-/// Commands with their moments, each after a tilde: `~1500000-crash-3~2000000-restart-3`.
-pub(crate) fn print_timed(commands: &[(Instant, Command)]) -> String {
-    let mut text = String::new();
-    for (at, command) in commands {
-        text.extend(codec::print(command).map(|letters| format!("~{}-{letters}", at.0)));
+/// Checks a link's length and version, and passes each `name=value` field to `set_field`, which
+/// returns `None` to reject it.
+pub(super) fn parse_fields(
+    link: &str,
+    set_field: &mut dyn FnMut(&str, &str) -> Option<()>,
+) -> Result<(), String> {
+    const ADVICE: &str = "It may be incomplete, or from another version of the page.";
+    if link.len() > LINK_BYTES_MAX {
+        return Err("This link is too long to open. The limit is 1 MB.".to_owned());
     }
-    text
+    let mut fields = link.trim_start_matches('#').split('.').filter(|field| !field.is_empty());
+    if fields.next().is_some_and(|version| version != "v1") {
+        return Err(format!("This link has an unknown format. {ADVICE}"));
+    }
+    for field in fields {
+        if field.split_once('=').and_then(|(name, value)| set_field(name, value)).is_none() {
+            let excerpt: String = field.chars().take(40).collect();
+            return Err(format!("This link has an invalid field, “{excerpt}”. {ADVICE}"));
+        }
+    }
+    Ok(())
 }
 
-/// The commands of such letters without the first tilde; `None` if they are none, too many or not
-/// in order.
-pub(crate) fn read_timed(text: &str) -> Option<Vec<(Instant, Command)>> {
-    let commands = text.split('~').take(COMMANDS_MAX + 1).map(timed_command);
+/// Encodes commands as `cut-1-2~cut-2-1`. Commands that only the simulator issues are omitted.
+pub fn format_commands(commands: &[Command]) -> String {
+    commands.iter().filter_map(format_command).collect::<Vec<String>>().join("~")
+}
+
+/// Parses the output of [`format_commands`].
+pub fn parse_commands(text: &str) -> Option<Vec<Command>> {
+    text.split('~').take(COMMANDS_MAX).map(parse_command).collect()
+}
+
+/// Encodes commands with their times, each after a tilde: `~1500000-crash-3~2000000-restart-3`.
+pub(super) fn format_timed(commands: &[(Instant, Command)]) -> String {
+    commands
+        .iter()
+        .filter_map(|(at, command)| Some(format!("~{}-{}", at.0, format_command(command)?)))
+        .collect()
+}
+
+/// Parses the output of [`format_timed`] without its first tilde. Returns `None` if the commands
+/// are invalid, too many or out of order.
+pub(super) fn parse_timed(text: &str) -> Option<Vec<(Instant, Command)>> {
+    let commands = text.split('~').take(COMMANDS_MAX + 1).map(parse_timed_command);
     let commands: Vec<(Instant, Command)> = commands.collect::<Option<_>>()?;
-    let in_order = commands.is_sorted_by_key(|(at, _)| *at);
-    (in_order && commands.len() <= COMMANDS_MAX).then_some(commands)
+    let is_sorted = commands.is_sorted_by_key(|(at, _)| *at);
+    (is_sorted && commands.len() <= COMMANDS_MAX).then_some(commands)
 }
 
-fn timed_command(text: &str) -> Option<(Instant, Command)> {
+fn parse_timed_command(text: &str) -> Option<(Instant, Command)> {
     let (at, command) = text.split_once('-')?;
-    // Beyond that the page could not count.
-    let at = at.parse().ok().filter(|at| *at < 1 << 53)?;
-    Some((Instant(at), codec::read(command)?))
+    let at = at.parse().ok().filter(|at| *at < TIME_LIMIT_US)?;
+    Some((Instant(at), parse_command(command)?))
 }
 
 #[cfg(test)]
@@ -188,11 +241,11 @@ mod tests {
     use raft_sim::MessageAction;
     use std::time::Duration;
 
-    /// Every command that a visitor, or trouble that is drawn, can give.
+    /// Every command that a user or a seed search can issue.
     fn commands() -> Vec<Command> {
         let (id, ms) = (NodeId, Duration::from_millis);
         let (from, to, node) = (id(1), id(9), id(3));
-        let message = |fate| Command::Message { id: u64::MAX, action: fate };
+        let message = |action| Command::Message { id: u64::MAX, action };
         let (key, value) = (|| "kö.~-=#".into(), || "".into());
         let write_if = |condition| Command::WriteIf { key: key(), value: value(), condition };
         vec![
@@ -249,7 +302,7 @@ mod tests {
         ]
     }
 
-    fn busy() -> Session {
+    fn full_session() -> Session {
         let at = |(n, command)| (Instant(1_000 * n as u64), command);
         let commands = commands().into_iter().enumerate().map(at).collect();
         Session {
@@ -258,13 +311,15 @@ mod tests {
             commands,
             replay: None,
             lease: Some(10),
+            pre_vote: false,
+            setup: 3,
             bug: bugs::ALL.first(),
         }
     }
 
     #[test]
-    fn a_session_survives_its_link() {
-        for session in [Session::default(), Session::new(7, Cluster::Swarm), busy()] {
+    fn session_round_trips_through_its_link() {
+        for session in [Session::default(), Session::new(7, Cluster::Swarm), full_session()] {
             let link = session.to_link();
             assert_eq!(Session::from_link(&link), Ok(session.clone()), "{link}");
             assert_eq!(Session::from_link(&format!("#{link}")), Ok(session));
@@ -272,19 +327,19 @@ mod tests {
     }
 
     #[test]
-    fn every_command_of_a_visitor_is_in_the_link() {
-        let link = busy().to_link();
+    fn every_user_command_is_encoded() {
+        let link = full_session().to_link();
         assert_eq!(link.split('~').count(), commands().len(), "{link}");
     }
 
     #[test]
     fn links_need_no_escaping() {
         let safe = |c: char| c.is_ascii_alphanumeric() || "-._~!=".contains(c);
-        assert!(busy().to_link().chars().all(safe), "{}", busy().to_link());
+        assert!(full_session().to_link().chars().all(safe), "{}", full_session().to_link());
     }
 
     #[test]
-    fn no_link_and_a_short_link_are_a_first_visit() {
+    fn missing_fields_have_defaults() {
         assert_eq!(Session::from_link(""), Ok(Session::default()));
         assert_eq!(Session::from_link("#v1"), Ok(Session::default()));
         let seven = Session::new(7, Cluster::Playground(5));
@@ -300,10 +355,10 @@ mod tests {
     }
 
     #[test]
-    fn damaged_links_are_refused_in_a_sentence() {
+    fn invalid_links_are_rejected_with_a_short_message() {
         let long = format!("v1.seed={}", "1".repeat(LINK_BYTES_MAX));
         let many = format!("v1.do={}", vec!["1-healall"; COMMANDS_MAX + 1].join("~"));
-        let damaged = [
+        let invalid = [
             "v2.seed=1",
             "hello",
             "v1.seed=",
@@ -311,7 +366,9 @@ mod tests {
             "v1.nodes=0",
             "v1.nodes=10",
             "v1.speed=1",
-            "v1.mistake=none",
+            "v1.bug=none",
+            "v1.prevote=2",
+            "v1.setup=-1",
             "v1.lease=100",
             "v1.do=",
             "v1.do=5-crash-99",
@@ -330,18 +387,18 @@ mod tests {
             &long,
             &many,
         ];
-        for link in damaged {
+        for link in invalid {
             let error = Session::from_link(link).expect_err(&link[..link.len().min(40)]);
             assert!(error.ends_with('.') && error.len() < 200, "{error}");
         }
     }
 
     #[test]
-    fn run_that_a_test_found_is_a_link() {
+    fn simulator_replay_plays_identically_from_a_link() {
         let replay = Replay::from_seed(7);
         let session = Session::from_link(&format!("v1.replay={replay}")).unwrap();
         assert_eq!(Session::from_link(&session.to_link()), Ok(session.clone()));
-        let (mut sim, mut same) = (session.begin(), replay.start());
+        let (mut sim, mut same) = (session.start(), replay.start());
         for _ in 0..500 {
             assert_eq!((sim.step(), sim.trace_hash()), (same.step(), same.trace_hash()));
         }

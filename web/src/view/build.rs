@@ -12,15 +12,14 @@ pub mod timeline;
 
 use crate::simulation::record::newest;
 use crate::simulation::run::Run;
-use crate::simulation::text::{self, Worded};
+use crate::simulation::selection::Selection;
+use crate::simulation::text;
 use crate::view::layout::{Layout, Point};
-use crate::view::scene::inspector::Selection;
 use crate::view::scene::menu::Menu;
 use crate::view::scene::timeline::Window;
 use crate::view::scene::{
     Awaited, Ballot, BallotState, Degradation, Link, Machine, Membership, Node, Role, Scene, Side,
 };
-pub(crate) use client::asks;
 use raft_core::id::{EntryId, Index, NodeId, Term};
 use raft_core::raft::disk::Durable;
 use raft_core::raft::membership::{Configuration, Goal};
@@ -60,7 +59,7 @@ impl ViewOptions {
     pub(crate) fn has_picked(&self, node: NodeId) -> bool {
         match self.picked {
             Some(Selection::Node(picked)) => picked == node,
-            Some(Selection::Group(group)) => group.has(node),
+            Some(Selection::Group(group)) => group.contains(node),
             _ => false,
         }
     }
@@ -120,13 +119,9 @@ pub fn scene(run: &Run, view: &ViewOptions) -> Scene {
         },
         menu: Menu::default(),
         tries: Menu::default(),
-        story: newest(run.record().events_before(run.steps()), STORY_MAX, &|_| true),
+        story: newest(run.record().events_until(run.steps()), STORY_MAX, &|_| true),
         violation: sim.violation().map(|violation| {
-            format!(
-                "{} does not hold any more: {}",
-                Worded(&violation.property),
-                text::summary(violation)
-            )
+            format!("{} does not hold any more: {}", violation.property, text::summary(violation))
         }),
         over: run.next_at().is_none() && sim.options().faults.is_some(),
         events: sim.counters().events,
@@ -280,7 +275,7 @@ fn node(
     let timer_us = patience_us(sim, raft, node.time(sim.now()));
     let last = raft.log().last_index();
     Node {
-        role: role(raft),
+        role: Role::of(raft),
         term: raft.term(),
         vote: raft.vote(),
         leader: raft.leader(),
@@ -307,7 +302,7 @@ fn awaits(raft: &Raft) -> Option<Awaited> {
     }
     let (learner, _) =
         raft.configuration().learners.iter().find(|(_, goal)| **goal != Goal::Stay)?;
-    (role(raft) == Role::Leader).then_some(Awaited::Learner(*learner))
+    (Role::of(raft) == Role::Leader).then_some(Awaited::Learner(*learner))
 }
 
 /// How many voters are a majority, unless two sets of them count.
@@ -340,15 +335,6 @@ fn patience_us(sim: &Sim, raft: &Raft, now: Instant) -> Option<u64> {
         .max()?;
     let due = heard_at + sim.options().timing.election_timeout_max;
     (heard_at > Instant(0)).then(|| due.0.saturating_sub(now.0))
-}
-
-pub(crate) fn role(raft: &Raft) -> Role {
-    match raft.role() {
-        raft::Role::Follower(_) => Role::Follower,
-        raft::Role::Candidate(candidate) if candidate.pre_vote => Role::PreCandidate,
-        raft::Role::Candidate(_) => Role::Candidate,
-        raft::Role::Leader(_) => Role::Leader,
-    }
 }
 
 fn ballots(sim: &Sim, stage: &Stage, raft: &Raft, outwards: Point) -> Vec<Ballot> {
@@ -442,18 +428,6 @@ fn sides(sim: &Sim, members: Option<&Configuration>) -> Vec<Side> {
     if sides.len() > 1 { sides } else { Vec::new() }
 }
 
-/// How long a message usually takes, in simulated microseconds.
-pub fn usual_flight_us(run: &Run) -> u64 {
-    let network = &run.sim().options().network;
-    micros((network.delay_min + network.delay_max) / 2)
-}
-
-/// The speed, in simulated seconds a second, at which messages are under way long enough to be
-/// followed: 0.75 s.
-pub fn usual_speed(run: &Run) -> f64 {
-    usual_flight_us(run) as f64 / 750_000.0
-}
-
 /// How many of a leader's voters have its entry on disk, those that are down too.
 pub(crate) fn disks(run: &Run, leader: &Raft, index: Index) -> usize {
     let logs = leader.configuration().all_voters().filter_map(|id| logs::Log::of(run, id));
@@ -470,5 +444,5 @@ pub fn has_leader(run: &Run) -> bool {
     run.sim()
         .nodes()
         .filter_map(raft_sim::Node::replica)
-        .any(|replica| role(replica.raft()) == Role::Leader)
+        .any(|replica| Role::of(replica.raft()) == Role::Leader)
 }

@@ -37,10 +37,10 @@ pub fn sentence(scene: &Scene) -> String {
     // A button that was pressed would seem to have done nothing; but the next one is not refused
     // for that.
     let lately = scene.story.iter().take_while(|told| scene.now < told.at + REFUSAL_STAYS);
-    let mut lately = lately.take_while(|told| told.turn != EventKind::Fault);
-    if let Some(refused) = lately.find(|told| told.says == REFUSED && !told.why.is_empty()) {
+    let mut lately = lately.take_while(|told| told.kind != EventKind::Fault);
+    if let Some(refused) = lately.find(|told| told.text == REFUSED && !told.reason.is_empty()) {
         // What to do about it is in the story.
-        let why = refused.why.split(';').next().unwrap_or_default();
+        let why = refused.reason.split(';').next().unwrap_or_default();
         return format!("{REFUSAL}: {why}.");
     }
     if scene.outlook == Outlook::EntriesUnderWay && scene.leader().is_none() {
@@ -90,8 +90,7 @@ pub fn sentence(scene: &Scene) -> String {
 /// this very moment.
 pub fn news(scene: &Scene, said: u64, runs: bool, asks: bool) -> String {
     let tells = |told: &RunEvent| {
-        (runs && (told.turn.is_turning_point() || told.by == "client"))
-            || (asks && told.at == scene.now)
+        (runs && (told.kind.is_major() || told.actor == "client")) || (asks && told.at == scene.now)
     };
     let has_gone_back = scene.story.first().is_some_and(|newest| newest.id < said);
     let unsaid = scene.story.iter().take_while(|told| told.id > said || has_gone_back);
@@ -116,10 +115,10 @@ pub fn picked(scene: &Scene) -> String {
 
 /// Something that happened, as a sentence that another may follow.
 fn happening(told: &RunEvent) -> String {
-    let colon = if told.why.is_empty() { "" } else { ": " };
+    let colon = if told.reason.is_empty() { "" } else { ": " };
     match told.node {
-        Some(node) => format!("Node {node} {}{colon}{}. ", told.says, told.why),
-        None => format!("{}: {}{colon}{}. ", told.by, told.says, told.why),
+        Some(node) => format!("Node {node} {}{colon}{}. ", told.text, told.reason),
+        None => format!("{}: {}{colon}{}. ", told.actor, told.text, told.reason),
     }
 }
 
@@ -186,8 +185,8 @@ fn leaderless(scene: &Scene, majority: usize) -> String {
         return "No node reaches a majority that would vote for it, so nobody can be elected (§5.4.1)."
             .to_owned();
     }
-    let newest = scene.story.first().filter(|told| told.turn == EventKind::NoWinner);
-    if let Some((id, why)) = newest.and_then(|told| Some((told.node?, &told.why))) {
+    let newest = scene.story.first().filter(|told| told.kind == EventKind::NoWinner);
+    if let Some((id, why)) = newest.and_then(|told| Some((told.node?, &told.reason))) {
         return format!("Node {id} has lost its patience and begins another round: {why}.");
     }
     if let Some(candidate) = campaigner(scene) {
@@ -241,7 +240,7 @@ fn campaigner(scene: &Scene) -> Option<&Node> {
     let hopes =
         |node: &Node| node.ballots.iter().filter(|it| it.state != BallotState::Refused).count();
     // What another asked long ago may have been lost.
-    let last = scene.story.iter().find(|it| it.turn == EventKind::Campaign).and_then(|it| it.node);
+    let last = scene.story.iter().find(|it| it.kind == EventKind::Campaign).and_then(|it| it.node);
     candidates.max_by_key(|node| {
         (node.term, node.role == Role::Candidate, hopes(node), last == Some(node.id), votes(node))
     })

@@ -2,17 +2,17 @@
 //! hold. A scene is made from a simulation and a moment; everything drawn, read aloud or tested
 //! comes from it.
 
-mod event;
-pub mod group;
 pub mod inspector;
 pub mod logs;
 pub mod menu;
 pub mod timeline;
 
-pub use event::{EventKind, PauseWhen, RunEvent};
+pub use crate::simulation::event::{EventKind, PauseWhen, RunEvent};
+pub use crate::simulation::message::MessageKind;
+pub use crate::simulation::role::Role;
 
+use crate::simulation::selection::Group;
 use crate::view::layout::{Layout, Point};
-use crate::view::scene::group::Group;
 use crate::view::scene::logs::Logs;
 use crate::view::scene::menu::Menu;
 use raft_core::id::{Index, NodeId, Term};
@@ -80,24 +80,6 @@ pub enum Outlook {
     /// Nobody could win yet, but entries on their way may change whose log is newer (§5.4.1), or
     /// who is a member (§6).
     EntriesUnderWay,
-}
-
-/// A node's role, as far as it can be seen.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
-    /// Crashed.
-    Down,
-    /// Of a real cluster: not heard from. It may be crashed, stand still or be cut off from who
-    /// watches.
-    Unreachable,
-    /// Follows a leader, or waits for one (§5.2).
-    Follower,
-    /// Asks whether it would win an election (thesis §9.6).
-    PreCandidate,
-    /// Stands for election (§5.2).
-    Candidate,
-    /// Leads (§5.3).
-    Leader,
 }
 
 /// What a node is to the cluster.
@@ -245,40 +227,6 @@ pub struct Side {
     pub quorum: bool,
 }
 
-/// What a message is, one shape for each.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MessageKind {
-    /// A candidate asks whether it would get a vote.
-    PreVote,
-    /// A candidate asks for a vote.
-    Vote,
-    /// The leader asks a node to stand for election at once, to hand over to it (thesis §3.10).
-    TimeoutNow,
-    /// The leader speaks, and has no entries to send.
-    Heartbeat,
-    /// The leader sends this many entries.
-    Append(usize),
-    /// The leader sends a piece of a snapshot.
-    Snapshot,
-    /// A client's request, passed on to the leader.
-    Forward,
-}
-
-impl MessageKind {
-    /// It in a word.
-    pub fn word(self) -> &'static str {
-        match self {
-            Self::PreVote => "pre-vote",
-            Self::Vote => "vote",
-            Self::TimeoutNow => "hand-over",
-            Self::Heartbeat => "heartbeat",
-            Self::Append(_) => "append",
-            Self::Snapshot => "snapshot",
-            Self::Forward => "forward",
-        }
-    }
-}
-
 /// A message under way.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Message {
@@ -317,25 +265,6 @@ pub struct Request {
     pub done: Option<bool>,
     /// The answer, in words.
     pub answer: String,
-}
-
-impl Role {
-    /// Whether the node runs, as far as can be seen.
-    pub fn is_up(self) -> bool {
-        !matches!(self, Self::Down | Self::Unreachable)
-    }
-
-    /// The role in words, and in the style sheet.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Down => "down",
-            Self::Unreachable => "silent",
-            Self::Follower => "follower",
-            Self::PreCandidate => "pre-candidate",
-            Self::Candidate => "candidate",
-            Self::Leader => "leader",
-        }
-    }
 }
 
 /// So many messages that an element for each would be too much for a browser.

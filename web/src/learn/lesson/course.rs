@@ -7,9 +7,9 @@ use crate::learn::lesson::{Answer, Do, Lesson, Step};
 use crate::sandbox::controls::Action;
 use crate::simulation::branches::{BRANCHES_MAX, Branches};
 use crate::simulation::run::Run;
+use crate::simulation::selection::Selection;
 use crate::simulation::session;
 use crate::view::build::{self, ViewOptions};
-use crate::view::scene::inspector::Selection;
 use crate::view::scene::timeline::Window;
 use crate::view::scene::{Node, PauseWhen, Role, Scene};
 use raft_core::time::Instant;
@@ -67,7 +67,7 @@ pub enum Help {
 
 impl Done {
     fn now(run: &Run) -> Self {
-        Self { steps: run.steps(), at: run.sim().now(), commands: run.given().to_vec() }
+        Self { steps: run.steps(), at: run.sim().now(), commands: run.issued().to_vec() }
     }
 
     /// Whether that moment is one of this run. It is not of one that parted before it.
@@ -313,7 +313,7 @@ impl Course {
             Do::Read(key) => vec![Command::Read { key: key.clone().into() }],
             Do::Press(act) => pressed(act, run),
         };
-        commands.into_iter().for_each(|command| drop(branches.act(command)));
+        commands.into_iter().for_each(|command| drop(branches.issue(command)));
         let since = Since::now(branches.run());
         self.doing = Some(Doing { next: doing.next + 1, since });
         Help::Acted
@@ -445,5 +445,5 @@ fn resolved(act: &str, scene: &Scene, run: &Run) -> String {
     );
     // A command's button is named after its letters.
     let letters = act.replacen(':', "-", 1);
-    if session::command(&letters).is_some() { format!("do:{letters}") } else { act }
+    if session::parse_command(&letters).is_some() { format!("do:{letters}") } else { act }
 }

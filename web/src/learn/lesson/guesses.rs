@@ -1,8 +1,8 @@
 //! Nodes that are picked on the stage as an answer: who could win an election now.
 
 use crate::simulation::run::Run;
+use crate::simulation::selection::Selection;
 use crate::view::build::chance::{Chance, chance};
-use crate::view::scene::inspector::Selection;
 use raft_core::id::NodeId;
 
 /// The guesses at one question.

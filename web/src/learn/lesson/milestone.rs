@@ -1,7 +1,6 @@
 //! Milestones: what can be so of a run since some moment in it. Written as in a lesson's file.
 
 use crate::simulation::run::Run;
-use crate::simulation::text::Worded;
 use crate::view::build;
 use crate::view::scene::{EventKind, MessageKind, Role};
 use raft_core::id::{Index, Term};
@@ -219,9 +218,9 @@ impl Milestone {
     pub fn is_met(&self, run: &Run, since: &Since) -> bool {
         let sim = run.sim();
         let nodes = || sim.nodes().filter_map(raft_sim::Node::replica);
-        let has_role = |role| nodes().filter(move |node| build::role(node.raft()) == role).count();
+        let has_role = |role| nodes().filter(move |node| Role::of(node.raft()) == role).count();
         let turns = |wanted: fn(EventKind) -> bool| {
-            happened(run, since).filter(|happening| wanted(happening.turn)).count()
+            happened(run, since).filter(|happening| wanted(happening.kind)).count()
         };
         let answered = || {
             let is_new = |op: &&Operation| op.returned.is_some_and(|at| at > since.at.0);
@@ -254,7 +253,7 @@ impl Milestone {
             }
             Self::LeaderSnapshot => leader().is_some_and(|it| it.snapshot_last().index > Index(0)),
             Self::Unaware => nodes().any(|node| node.raft().term() == Term(0)),
-            Self::AskedAway => run.given().iter().any(|(_, command)| match (command, leader()) {
+            Self::AskedAway => run.issued().iter().any(|(_, command)| match (command, leader()) {
                 (Command::PreferNode(Some(id)), Some(leader)) => sim.is_cut(leader.id(), *id),
                 _ => false,
             }),
@@ -279,7 +278,7 @@ impl Milestone {
             }
             Self::Written(n) => answered().filter(|op| op.call != Call::Get).count() >= *n,
             Self::WrittenLast => {
-                let last = run.given().last().map(|(at, _)| at.0);
+                let last = run.issued().last().map(|(at, _)| at.0);
                 answered().any(|op| op.call != Call::Get && op.returned > last)
             }
             Self::Read(n) => answered().filter(|op| op.call == Call::Get).count() >= *n,
@@ -300,10 +299,11 @@ impl Milestone {
             }
             Self::Learner => configuration().is_some_and(|c| !c.learners.is_empty()),
             Self::Joint => configuration().is_some_and(|c| c.is_joint()),
-            Self::Tells(words) => happened(run, since)
-                .any(|happening| happening.says.contains(words) || happening.why.contains(words)),
+            Self::Tells(words) => happened(run, since).any(|happening| {
+                happening.text.contains(words) || happening.reason.contains(words)
+            }),
             Self::Fails(name) => sim.violation().is_some_and(|violation| {
-                name.is_empty() || Worded(&violation.property).to_string() == *name
+                name.is_empty() || violation.property.to_string() == *name
             }),
             Self::Time(ms) => sim.now().0 >= since.at.0 + ms * 1_000,
             Self::Not(other) => !other.is_met(run, since),
@@ -325,7 +325,7 @@ fn happened<'a>(
     since: &Since,
 ) -> impl Iterator<Item = &'a crate::view::scene::RunEvent> {
     let steps = since.steps;
-    let newest = run.record().events_before(run.steps()).iter().rev();
+    let newest = run.record().events_until(run.steps()).iter().rev();
     newest.take_while(move |happening| happening.step > steps).map(|happening| &**happening)
 }
 
@@ -373,8 +373,12 @@ fn is_mismatch(flight: &Flight) -> bool {
 /// A message with a piece of a snapshot: one that is `lost`, or one that is not.
 fn chunk(run: &Run, lost: bool) -> Option<&Flight> {
     let sim = run.sim();
-    let is_chunk =
-        |flight| matches!(build::message::kind(sim, flight), (MessageKind::Snapshot, None, _));
+    let is_chunk = |flight| {
+        matches!(
+            crate::simulation::message::classify(sim, flight),
+            (MessageKind::Snapshot, None, _)
+        )
+    };
     sim.flights().find(|flight| flight.lost == lost && is_chunk(flight))
 }
 

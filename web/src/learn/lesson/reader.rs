@@ -101,7 +101,7 @@ fn of_step(step: &mut Step, key: &str, value: &str) -> Option<()> {
     match key {
         "opens" => {
             let opens = match value.strip_prefix("shows ") {
-                Some(name) => bugs::named(name)?.session(),
+                Some(name) => Session::demonstrating(bugs::named(name)?),
                 None => Session::from_link(&format!("v1.{value}")),
             };
             step.opens = Some(opens.ok()?);

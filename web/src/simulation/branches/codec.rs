@@ -1,114 +1,133 @@
-//! Branches in the letters of a link: the place of the one in view, how many there are, and the
-//! number of the one that was looked at before, if any; and then each.
+//! The encoding of branches in a link:
 //!
-//! `1-2.branch=0-300-9000000-3735928559.branch=1-250-7000000-19088743-0-100-5000000~5000000-crash-2`
+//! ```text
+//! branches = CURRENT-COUNT[-PREVIOUS] branch...
+//! branch   = .branch=NUMBER-STEPS-END-FINGERPRINT[-PARENT-STEP-TIME][.setup=N][~TIME-COMMAND...]
+//! ```
 //!
-//! A branch is its number; to which step and which microsecond it was played, and the lower half of
-//! its fingerprint there; from which branch it parted, if it did, after how many steps and when;
-//! and the commands that this other does not have.
+//! Times are in microseconds. `COUNT` detects a link that was cut off between two branches.
 
-use super::{BRANCHES_MAX, Branch, Branches, Fork};
-use crate::sandbox::link::STEPS_MAX;
-use crate::simulation::run::Run;
-use crate::simulation::session::{self, Session};
+use crate::simulation::session::{STEPS_MAX, format_timed, parse_timed};
 use raft_core::time::Instant;
+use raft_sim::Command;
+use std::fmt;
 
-/// What each branch begins with.
-const BRANCH: &str = ".branch=";
+const BRANCH_PREFIX: &str = ".branch=";
+const SETUP_PREFIX: &str = ".setup=";
 
-/// The highest number of a branch that is read: more than anybody begins.
-const NUMBER_MAX: u64 = 1 << 20;
+/// An upper bound for branch numbers, far above what a user can reach.
+const NUMBER_LIMIT: u64 = 1 << 20;
 
-impl Branch {
-    /// Whether a link goes as far as where it parted.
-    pub fn is_near(&self) -> bool {
-        self.fork.is_none_or(|fork| fork.step <= STEPS_MAX)
+/// The point at which a branch left its parent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fork {
+    /// The parent's number.
+    pub from: usize,
+    /// The number of steps that the two have in common.
+    pub step: u64,
+    /// The time of the fork.
+    pub at: Instant,
+}
+
+/// The branches in a link.
+pub(super) struct SavedBranches {
+    /// The index of the current branch.
+    pub(super) current: usize,
+    /// The number of the branch that the user switched from.
+    pub(super) previous: Option<usize>,
+    pub(super) branches: Vec<SavedBranch>,
+}
+
+/// The data needed to replay one branch.
+pub(super) struct SavedBranch {
+    pub(super) number: usize,
+    /// How far the branch was played, in steps.
+    pub(super) steps: u64,
+    /// How far the branch was played, in time.
+    pub(super) end: Instant,
+    /// The lower half of the fingerprint after `steps`.
+    pub(super) fingerprint: u32,
+    pub(super) fork: Option<Fork>,
+    /// The number of setup commands in the branch's session.
+    pub(super) setup: usize,
+    /// The commands since the fork, or all commands if the link does not contain the parent.
+    pub(super) commands: Vec<(Instant, Command)>,
+}
+
+impl SavedBranches {
+    /// Parses the output of `Display`, with at most `limit` branches.
+    pub(super) fn parse(text: &str, limit: usize) -> Option<Self> {
+        let mut parts = text.split(BRANCH_PREFIX);
+        let (current, count, previous) = match parse_numbers(parts.next()?)?[..] {
+            [current, count] => (current, count, None),
+            [current, count, previous @ ..NUMBER_LIMIT] => {
+                (current, count, Some(previous as usize))
+            }
+            _ => return None,
+        };
+        let branches: Vec<_> = parts.take(limit).map(SavedBranch::parse).collect::<Option<_>>()?;
+        let is_valid = branches.len() as u64 == count
+            && current < count
+            && branches.is_sorted_by(|a, b| a.number < b.number);
+        is_valid.then_some(Self { current: current as usize, previous, branches })
     }
 }
 
-impl Branches {
-    /// The branches, each as far as a link goes, without those that parted further in; `None` if
-    /// the one in view is among these, or alone.
-    pub fn to_link(&self) -> Option<String> {
-        let (mut text, mut count, mut current) = (String::new(), 0, None);
-        for (place, branch) in self.branches.iter().enumerate().filter(|(_, it)| it.is_near()) {
-            let Branch { number, fork, run } = branch;
-            let (steps, until, hash) = run.furthest_within(STEPS_MAX);
-            text.push_str(&format!("{BRANCH}{number}-{steps}-{}-{}", until.0, hash as u32));
-            let mut commands = &run.session().commands[..];
-            if let Some(Fork { from, step, at, given }) = *fork {
-                text.push_str(&format!("-{from}-{step}-{}", at.0));
-                if self.place_of(from).is_some_and(|from| self.branches[from].is_near()) {
-                    commands = &commands[given..];
-                }
-            }
-            text.push_str(&session::print_timed(commands));
-            current = if place == self.current { Some(count) } else { current };
-            count += 1;
+impl fmt::Display for SavedBranches {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.current, self.branches.len())?;
+        if let Some(previous) = self.previous {
+            write!(f, "-{previous}")?;
         }
-        let left = self.left.map(|left| format!("-{left}")).unwrap_or_default();
-        current.filter(|_| count > 1).map(|current| format!("{current}-{count}{left}{text}"))
+        self.branches.iter().try_for_each(|branch| write!(f, "{BRANCH_PREFIX}{branch}"))
     }
+}
 
-    /// The branches of such letters, played again; each stands somewhere, and the one in view,
-    /// which is `session`, at its beginning. `None` if they are damaged, or play differently.
-    pub fn from_link(session: &Session, text: &str) -> Option<Self> {
-        let mut parts = text.split(BRANCH);
-        let (current, count, left) = match numbers(parts.next()?)?[..] {
-            [current, count] => (current, count, None),
-            [current, count, left @ ..NUMBER_MAX] => (current, count, Some(left as usize)),
-            _ => return None,
-        };
-        let mut all = Self { branches: Vec::new(), current: usize::try_from(current).ok()?, left };
-        for part in parts.take(BRANCHES_MAX) {
-            let branch = all.play_again(session, part)?;
-            all.branches.push(branch);
-        }
-        all.branches.get_mut(all.current)?.run.seek(0);
-        (all.branches.len() as u64 == count && all.run().session() == session).then_some(all)
-    }
-
-    /// The branch that comes after these.
-    fn play_again(&mut self, session: &Session, text: &str) -> Option<Branch> {
+impl SavedBranch {
+    fn parse(text: &str) -> Option<Self> {
         let (head, commands) = match text.split_once('~') {
-            Some((head, commands)) => (head, session::read_timed(commands)?),
+            Some((head, commands)) => (head, parse_timed(commands)?),
             None => (text, Vec::new()),
         };
-        let [number, steps, until, hash, ref parted @ ..] = numbers(head)?[..] else { return None };
-        let is_next = (self.next_number() as u64..NUMBER_MAX).contains(&number);
-        let mut fork = match *parted {
-            _ if !is_next || steps > STEPS_MAX => return None,
+        let (head, setup) = head.split_once(SETUP_PREFIX).unwrap_or((head, "0"));
+        let numbers = parse_numbers(head)?;
+        let (&[number, steps, end, fingerprint], fork) = numbers.split_first_chunk()?;
+        if number >= NUMBER_LIMIT || steps > STEPS_MAX {
+            return None;
+        }
+        let fork = match *fork {
             [] => None,
             [from, step, at] if from < number && step <= STEPS_MAX => {
-                Some(Fork { from: from as usize, step, at: Instant(at), given: 0 })
+                Some(Fork { from: from as usize, step, at: Instant(at) })
             }
             _ => return None,
         };
-        let mut run = Run::new(Session { commands: Vec::new(), ..session.clone() });
-        if let Some(fork) = &mut fork
-            && let Some(place) = self.place_of(fork.from)
-        {
-            let from = &mut self.branches[place].run;
-            // From the beginning, since its clock may be ahead of that step.
-            from.seek(0);
-            from.seek(fork.step);
-            (run, fork.given) = (from.fork(), from.given().len());
-            commands.first().filter(|(at, _)| *at == fork.at)?;
-        }
-        run.plan(&commands)?;
-        run.seek(steps);
-        // Time passes after the last step.
-        run.advance(Instant(until), 0, None);
-        let is_same = u64::from(run.sim().trace_hash() as u32) == hash;
-        is_same.then_some(Branch { number: number as usize, fork, run })
+        Some(Self {
+            number: number as usize,
+            steps,
+            end: Instant(end),
+            fingerprint: fingerprint.try_into().ok()?,
+            fork,
+            setup: setup.parse().ok()?,
+            commands,
+        })
     }
 }
 
-/// Numbers between dashes, a few more at most than a branch has.
-fn numbers(text: &str) -> Option<Vec<u64>> {
-    let mut numbers = Vec::new();
-    for number in text.split('-').take(8) {
-        numbers.push(number.parse().ok()?);
+impl fmt::Display for SavedBranch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}-{}-{}", self.number, self.steps, self.end.0, self.fingerprint)?;
+        if let Some(Fork { from, step, at }) = self.fork {
+            write!(f, "-{from}-{step}-{}", at.0)?;
+        }
+        if self.setup > 0 {
+            write!(f, "{SETUP_PREFIX}{}", self.setup)?;
+        }
+        f.write_str(&format_timed(&self.commands))
     }
-    Some(numbers)
+}
+
+/// Parses numbers separated by dashes. Stops after 8, one more than any valid list has.
+fn parse_numbers(text: &str) -> Option<Vec<u64>> {
+    text.split('-').take(8).map(|number| number.parse().ok()).collect()
 }

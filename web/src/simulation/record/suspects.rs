@@ -1,6 +1,6 @@
 //! Chooses what to offer for inspection when a check fails.
 
-use crate::view::scene::inspector::Selection;
+use crate::simulation::selection::Selection;
 use raft_core::id::{Index, NodeId};
 use raft_sim::{Node, Sim};
 

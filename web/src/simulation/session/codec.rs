@@ -1,7 +1,7 @@
-//! A command in the letters of a link: a verb and what it is about, as in `cut-1-2`.
+//! The encoding of a command in a link: a verb and its arguments, as in `cut-1-2`.
 //!
-//! Nodes and messages are their numbers, stretches of time are microseconds, rates are millionths.
-//! Keys and values are letters and digits; any other byte is `!` and two hexadecimal digits.
+//! Nodes and messages are IDs, durations are in microseconds, and rates are per million. In keys
+//! and values, any byte other than an ASCII letter or digit is `!` and 2 hexadecimal digits.
 
 use raft_core::bytes::Bytes;
 use raft_core::config::Limits;
@@ -14,19 +14,18 @@ use raft_sim::{Command, MessageAction};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The highest number of a node in a link: the largest cluster that the simulator takes from
-/// outside.
+/// The highest node ID in a link, which is the simulator's limit for outside input.
 const NODE_MAX: u64 = 16;
 
-/// The most parts of a command: a verb and every node.
+/// The most parts in a command: a verb and every node.
 const PARTS_MAX: usize = NODE_MAX as usize + 1;
 
-/// All messages, in millionths.
-const ALL_PPM: u32 = 1_000_000;
+/// A rate of 100 %.
+const PPM_MAX: u32 = 1_000_000;
 
-/// A command in letters; `None` for those that only the simulator's tests give: they destroy what
-/// no visitor can see.
-pub(super) fn print(command: &Command) -> Option<String> {
+/// Encodes a command. Returns `None` for those that only the simulator's tests issue, such as disk
+/// corruption.
+pub(super) fn format_command(command: &Command) -> Option<String> {
     let ids = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
     let (verb, numbers): (&str, &[u64]) = match *command {
         Command::Crash(node) => ("crash", &[node.0]),
@@ -74,13 +73,13 @@ pub(super) fn print(command: &Command) -> Option<String> {
         Command::Message { id, action: MessageAction::Deliver } => ("deliver", &[id]),
         Command::PreferNode(Some(node)) => ("ask", &[node.0]),
         Command::PreferNode(None) => ("ask", &[]),
-        _ => return print_request(command),
+        _ => return format_request(command),
     };
     Some(numbers.iter().fold(verb.to_owned(), |text, number| format!("{text}-{number}")))
 }
 
-/// What a client asks for, in letters.
-fn print_request(command: &Command) -> Option<String> {
+/// Encodes a client request.
+fn format_request(command: &Command) -> Option<String> {
     let (verb, parts): (&str, &[&Bytes]) = match command {
         Command::Write { key, value } => ("set", &[key, value]),
         Command::WriteIf { key, value, condition: Condition::Absent } => ("create", &[key, value]),
@@ -91,58 +90,59 @@ fn print_request(command: &Command) -> Option<String> {
         Command::Read { key } => ("get", &[key]),
         _ => return None,
     };
-    Some(parts.iter().fold(verb.to_owned(), |text, part| format!("{text}-{}", plain(part))))
+    Some(parts.iter().fold(verb.to_owned(), |text, part| format!("{text}-{}", escape(part))))
 }
 
-/// The command of these letters; `None` if they are none.
-pub(super) fn read(text: &str) -> Option<Command> {
+/// Parses one command, such as `cut-1-2`. Returns `None` if it is unknown or an argument is
+/// invalid.
+pub fn parse_command(text: &str) -> Option<Command> {
     let mut parts = text.split('-');
     let verb = parts.next()?;
     let parts: Vec<&str> = parts.take(PARTS_MAX).collect();
-    // Whom it is about comes first, and how much comes last.
+    // Nodes are the first arguments, and an amount is the last.
     let (first, last) = (*parts.first().unwrap_or(&""), *parts.last().unwrap_or(&""));
-    let (one, other) = (node(first), parts.get(1).and_then(|id| node(id)));
-    let (by, ppm) = (stretch(last), share(last));
-    let message = |fate| Some(Command::Message { id: first.parse().ok()?, action: fate });
+    let (node, peer) = (parse_node(first), parts.get(1).and_then(|id| parse_node(id)));
+    let (by, ppm) = (parse_duration(last), parse_ppm(last));
+    let message = |action| Some(Command::Message { id: first.parse().ok()?, action });
     Some(match (verb, &*parts) {
-        ("crash", [_]) => Command::Crash(one?),
+        ("crash", [_]) => Command::Crash(node?),
         ("crashleader", []) => Command::CrashLeader,
         ("crashall", []) => Command::CrashAll,
-        ("restart", [_]) => Command::Restart(one?),
+        ("restart", [_]) => Command::Restart(node?),
         ("restartall", []) => Command::RestartAll,
-        ("pause", [_]) => Command::Pause(one?),
+        ("pause", [_]) => Command::Pause(node?),
         ("pauseleader", []) => Command::PauseLeader,
-        ("resume", [_]) => Command::Resume(one?),
+        ("resume", [_]) => Command::Resume(node?),
         ("resumeall", []) => Command::ResumeAll,
-        ("wipe", [_]) => Command::Wipe(one?),
-        ("slowdisk", [_, _]) => Command::SlowDisk { node: one?, sync: Some(by?) },
-        ("mend", [_]) => Command::SlowDisk { node: one?, sync: None },
-        ("full", [_]) => Command::FullDisk { node: one?, is_full: true },
-        ("room", [_]) => Command::FullDisk { node: one?, is_full: false },
-        ("failsync", [_]) => Command::FailSync(one?),
+        ("wipe", [_]) => Command::Wipe(node?),
+        ("slowdisk", [_, _]) => Command::SlowDisk { node: node?, sync: Some(by?) },
+        ("mend", [_]) => Command::SlowDisk { node: node?, sync: None },
+        ("full", [_]) => Command::FullDisk { node: node?, is_full: true },
+        ("room", [_]) => Command::FullDisk { node: node?, is_full: false },
+        ("failsync", [_]) => Command::FailSync(node?),
         ("clock", [_, rate]) => {
             let rate =
                 rate.parse().ok().filter(|rate| (RATE_PPM_MIN..=RATE_PPM_MAX).contains(rate));
-            Command::SetClock { node: one?, rate_ppm: rate? }
+            Command::SetClock { node: node?, rate_ppm: rate? }
         }
-        ("fire", [_]) => Command::FireTimer(one?),
-        ("snapshot", [_]) => Command::Snapshot(one?),
-        ("transfer", [_]) => Command::Transfer(Some(one?)),
+        ("fire", [_]) => Command::FireTimer(node?),
+        ("snapshot", [_]) => Command::Snapshot(node?),
+        ("transfer", [_]) => Command::Transfer(Some(node?)),
         ("transfer", []) => Command::Transfer(None),
-        ("add", [_]) => Command::Add { node: one?, goal: Goal::Vote },
-        ("learn", [_]) => Command::Add { node: one?, goal: Goal::Stay },
-        ("promote", [_]) => Command::Promote(one?),
-        ("remove", [_]) => Command::Remove(one?),
-        ("replace", [_, _]) => Command::Replace { node: one?, by: other? },
-        ("cut", [_, _]) => Command::Cut { from: one?, to: other? },
-        ("heal", [_, _]) => Command::Heal { from: one?, to: other? },
+        ("add", [_]) => Command::Add { node: node?, goal: Goal::Vote },
+        ("learn", [_]) => Command::Add { node: node?, goal: Goal::Stay },
+        ("promote", [_]) => Command::Promote(node?),
+        ("remove", [_]) => Command::Remove(node?),
+        ("replace", [_, _]) => Command::Replace { node: node?, by: peer? },
+        ("cut", [_, _]) => Command::Cut { from: node?, to: peer? },
+        ("heal", [_, _]) => Command::Heal { from: node?, to: peer? },
         ("healall", []) => Command::HealAll,
-        ("split", ids) => Command::Split(nodes(ids)?),
-        ("rejoin", ids) => Command::Rejoin(nodes(ids)?),
+        ("split", ids) => Command::Split(parse_nodes(ids)?),
+        ("rejoin", ids) => Command::Rejoin(parse_nodes(ids)?),
         ("isolateleader", []) => Command::IsolateLeader,
         ("deafenleader", []) => Command::DeafenLeader,
-        ("slow", [_, _, _]) => Command::SlowLink { from: one?, to: other?, by: by? },
-        ("lossy", [_, _, _]) => Command::LossyLink { from: one?, to: other?, ppm: ppm? },
+        ("slow", [_, _, _]) => Command::SlowLink { from: node?, to: peer?, by: by? },
+        ("lossy", [_, _, _]) => Command::LossyLink { from: node?, to: peer?, ppm: ppm? },
         ("lose", [_]) => Command::Lose(Some(ppm?)),
         ("lose", []) => Command::Lose(None),
         ("slow", [_]) => Command::Slow(by?),
@@ -153,49 +153,48 @@ pub(super) fn read(text: &str) -> Option<Command> {
         ("double", [_]) => message(MessageAction::Duplicate)?,
         ("deliver", [_]) => message(MessageAction::Deliver)?,
         ("set", [key, value]) => {
-            Command::Write { key: named(key)?, value: from_plain(value)?.into() }
+            Command::Write { key: parse_key(key)?, value: unescape(value)?.into() }
         }
         ("create", [key, value]) => write_if(key, value, Condition::Absent)?,
         ("swap", [key, old, value]) => {
-            write_if(key, value, Condition::Value(from_plain(old)?.into()))?
+            write_if(key, value, Condition::Value(unescape(old)?.into()))?
         }
-        ("delete", [key]) => Command::Delete { key: named(key)? },
-        ("get", [key]) => Command::Read { key: named(key)? },
-        ("ask", [_]) => Command::PreferNode(Some(one?)),
+        ("delete", [key]) => Command::Delete { key: parse_key(key)? },
+        ("get", [key]) => Command::Read { key: parse_key(key)? },
+        ("ask", [_]) => Command::PreferNode(Some(node?)),
         ("ask", []) => Command::PreferNode(None),
         _ => return None,
     })
 }
 
-fn nodes(ids: &[&str]) -> Option<BTreeSet<NodeId>> {
-    ids.iter().map(|id| node(id)).collect()
+fn parse_nodes(ids: &[&str]) -> Option<BTreeSet<NodeId>> {
+    ids.iter().map(|id| parse_node(id)).collect()
 }
 
-fn node(text: &str) -> Option<NodeId> {
+fn parse_node(text: &str) -> Option<NodeId> {
     text.parse().ok().filter(|id| (1..=NODE_MAX).contains(id)).map(NodeId)
 }
 
-fn stretch(text: &str) -> Option<Duration> {
+fn parse_duration(text: &str) -> Option<Duration> {
     text.parse().ok().map(Duration::from_micros).filter(|by| *by <= DELAY_MAX)
 }
 
-fn share(text: &str) -> Option<u32> {
-    text.parse().ok().filter(|ppm| *ppm <= ALL_PPM)
+fn parse_ppm(text: &str) -> Option<u32> {
+    text.parse().ok().filter(|ppm| *ppm <= PPM_MAX)
 }
 
-/// A key as a store takes it: neither empty nor too long.
-fn named(text: &str) -> Option<Bytes> {
-    let is_good = |key: &Vec<u8>| (1..=Limits::default().request_bytes_max).contains(&key.len());
-    from_plain(text).filter(is_good).map(Bytes::from)
+/// Parses a key that the store accepts: neither empty nor too long.
+fn parse_key(text: &str) -> Option<Bytes> {
+    let is_valid = |key: &Vec<u8>| (1..=Limits::default().request_bytes_max).contains(&key.len());
+    unescape(text).filter(is_valid).map(Bytes::from)
 }
 
 fn write_if(key: &str, value: &str, condition: Condition) -> Option<Command> {
-    Some(Command::WriteIf { key: named(key)?, value: from_plain(value)?.into(), condition })
+    Some(Command::WriteIf { key: parse_key(key)?, value: unescape(value)?.into(), condition })
 }
 
-/// Bytes in letters that every link keeps as they are: letters and digits stand for themselves, any
-/// other byte is `!` and two hexadecimal digits.
-fn plain(bytes: &[u8]) -> String {
+/// Escapes bytes with `!` instead of `%`, so that no program that handles the URL decodes them.
+fn escape(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, byte| {
         if byte.is_ascii_alphanumeric() {
             text.push(char::from(*byte));
@@ -206,7 +205,7 @@ fn plain(bytes: &[u8]) -> String {
     })
 }
 
-fn from_plain(text: &str) -> Option<Vec<u8>> {
+fn unescape(text: &str) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let [first, after @ ..] = rest {

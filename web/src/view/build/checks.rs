@@ -2,8 +2,7 @@
 //! simulator's: the same that judge its tests.
 
 use crate::simulation::run::Run;
-use crate::simulation::text::Worded;
-use crate::view::scene::inspector::Selection;
+use crate::simulation::selection::Selection;
 use raft_core::time::Instant;
 use raft_sim::Property;
 
@@ -173,10 +172,10 @@ fn is_live(property: Property, run: &Run) -> bool {
 
 /// What is checked of a run, and what came of it.
 pub fn checks(run: &Run) -> Checks {
-    let broken = run.record().broken();
+    let broken = run.record().violation();
     let at_hand = run.sim().violation().map(|violation| violation.property);
     let line = |property: &Property| Line {
-        name: Worded(property).to_string(),
+        name: property.to_string(),
         claims: claims(*property),
         state: match property {
             property if at_hand == Some(*property) => State::Broken,
@@ -191,7 +190,7 @@ pub fn checks(run: &Run) -> Checks {
     Checks {
         groups: GROUPS.iter().map(group).collect(),
         broken: broken.map(|(step, violation)| Broken {
-            name: Worded(&violation.property).to_string(),
+            name: violation.property.to_string(),
             facts: violation.facts.clone(),
             at: violation.at,
             step: *step,

@@ -1,13 +1,13 @@
 //! What the visitor's client asked for, and how far it has come.
 
 use crate::simulation::run::Run;
-use crate::simulation::text::Worded;
+use crate::simulation::text;
 use crate::view::scene::Request;
 use raft_core::raft::message::Payload;
 use raft_core::store::command::Command;
 use raft_sim::PendingOperation;
 use raft_sim::display::Abbreviated;
-use raft_sim::linearizability::{Call, Operation, Outcome};
+use raft_sim::linearizability::{Operation, Outcome};
 
 /// The most client requests shown.
 const REQUESTS_MAX: usize = 12;
@@ -25,25 +25,13 @@ pub(super) fn requests(run: &Run) -> Vec<Request> {
     let request = |(id, operation): (usize, &Operation)| match &asking {
         Some(asking) if asking.operation == id => Request {
             id: id as u64,
-            asks: asks(operation),
+            asks: text::operation(operation),
             done: None,
             answer: under_way(run, asking),
         },
         _ => request(id as u64, operation),
     };
     asked.map(request).collect()
-}
-
-/// What a client asks, in a few words.
-pub(crate) fn asks(operation: &Operation) -> String {
-    let key = Abbreviated(&operation.key);
-    match &operation.call {
-        Call::Set { value, condition } => {
-            format!("{key} = {}{}", Abbreviated(value), Worded(condition))
-        }
-        Call::Delete { condition } => format!("delete {key}{}", Worded(condition)),
-        Call::Get => format!("get {key}"),
-    }
 }
 
 /// How far the question has come that the client waits for.
@@ -88,7 +76,7 @@ fn in_log(run: &Run, asking: &PendingOperation) -> Option<String> {
 }
 
 fn request(id: u64, operation: &Operation) -> Request {
-    let asks = asks(operation);
+    let asks = text::operation(operation);
     let took_ms = operation.returned.map(|returned| (returned - operation.invoked) / 1_000);
     let took = took_ms.map_or_else(String::new, |ms| format!(", after {ms} ms"));
     let (done, answer) = match (&operation.result, operation.returned) {

@@ -5,10 +5,10 @@ use super::logs::Log;
 use super::{ViewOptions, meaning, message};
 use crate::simulation::record::{RoleSpan, newest};
 use crate::simulation::run::Run;
-use crate::simulation::text::Worded;
+use crate::simulation::selection::Group;
+use crate::simulation::selection::Selection;
 use crate::view::scene::Membership;
-use crate::view::scene::group::Group;
-use crate::view::scene::inspector::{Fact, Inspector, Near, Selection};
+use crate::view::scene::inspector::{Fact, Inspector, Near};
 use crate::view::scene::logs::Cell;
 use crate::view::scene::{EventKind, RunEvent};
 use raft_core::id::{Index, NodeId};
@@ -67,7 +67,7 @@ pub(crate) fn members(known: &Configuration) -> Fact {
     if known.members.is_empty() {
         fact("members", "none known")
     } else {
-        fact("members", Worded(known).to_string())
+        fact("members", known.to_string())
     }
 }
 
@@ -77,7 +77,7 @@ fn since(fact: Fact, since: Option<(u64, Instant)>) -> Fact {
 
 fn node(run: &Run, node: &Node) -> Option<Inspector> {
     let id = node.id();
-    let told = run.record().events_before(run.steps());
+    let told = run.record().events_until(run.steps());
     let mine = |told: &RunEvent| told.node == Some(id);
     let last = |is_wanted: &dyn Fn(&Event) -> bool| {
         told.iter().rfind(|told| mine(told) && told.raft_event().is_some_and(is_wanted))
@@ -101,7 +101,7 @@ fn node(run: &Run, node: &Node) -> Option<Inspector> {
                 _ => false,
             }),
             "committed" => last(&|event| matches!(event, Event::Committed { .. }))
-                .filter(|told| told.reaches == commit),
+                .filter(|told| told.committed == commit),
             "members" => {
                 last(&|event| matches!(event, Event::ConfigurationAdopted { .. })).filter(|told| {
                     match told.raft_event() {
@@ -136,14 +136,14 @@ fn near(run: &Run, id: NodeId) -> Vec<Near> {
     let mine =
         |flight: &&Flight| flight.from == Endpoint::Node(id) || flight.to == Endpoint::Node(id);
     let message = |flight: &Flight| {
-        let (kind, answer, _) = message::kind(sim, flight);
+        let (kind, answer, _) = crate::simulation::message::classify(sim, flight);
         let answer = if answer.is_some() { ", answered" } else { "" };
         let name = |place: Endpoint| match place {
             Endpoint::Node(node) => node.to_string(),
             Endpoint::Client(client) => format!("client {client}"),
         };
         let words =
-            format!("{}{answer}, {} to {}", kind.word(), name(flight.from), name(flight.to));
+            format!("{}{answer}, {} to {}", kind.name(), name(flight.from), name(flight.to));
         Near { act: format!("message:{}", flight.id), words }
     };
     let messages = sim.flights().filter(mine).take(NEAR_MAX).map(message);
@@ -153,12 +153,12 @@ fn near(run: &Run, id: NodeId) -> Vec<Near> {
 fn spell(run: &Run, id: NodeId) -> Option<RoleSpan> {
     let lane = run.record().lanes().iter().find(|lane| lane.node == id)?;
     let now = run.sim().now();
-    lane.spells(now, now).iter().rfind(|spell| spell.step <= run.steps()).copied()
+    lane.spans(now, now).iter().rfind(|spell| spell.step <= run.steps()).copied()
 }
 
 fn up(run: &Run, node: &Node, replica: &Replica) -> Vec<Fact> {
     let raft = replica.raft();
-    let (log, name) = (raft.log(), super::role(raft).name());
+    let (log, name) = (raft.log(), crate::simulation::role::Role::of(raft).name());
     let frozen = if node.is_paused() { "stands still; " } else { "" };
     let sync = node.slow_sync().map(|sync| format!("; a sync takes {} ms", micros(sync) / 1_000));
     let full = if node.disk_is_full() { "; it is full" } else { "" };
@@ -300,7 +300,7 @@ fn group(run: &Run, group: Group) -> Inspector {
     let members = super::configuration(run);
     let nodes: Vec<String> = group.nodes().map(|id| id.to_string()).collect();
     let share = |voters: &BTreeSet<NodeId>| {
-        format!("{} of {}", voters.iter().filter(|id| group.has(**id)).count(), voters.len())
+        format!("{} of {}", voters.iter().filter(|id| group.contains(**id)).count(), voters.len())
     };
     let votes = members.map_or_else(String::new, |members| {
         let count = if members.is_joint() {
@@ -309,14 +309,14 @@ fn group(run: &Run, group: Group) -> Inspector {
             share(&members.voters)
         };
         // Whether they run, store and hear each other is another matter.
-        match members.has_quorum(|id| group.has(id)) {
+        match members.has_quorum(|id| group.contains(id)) {
             true => count + ": a majority, as it takes to elect and to commit",
             false if members.is_joint() => count + ": no majority of both",
             false => count + ": no majority",
         }
     });
     let leader = |node: &Node| {
-        let side = if group.has(node.id()) { "one of them" } else { "on the other side" };
+        let side = if group.contains(node.id()) { "one of them" } else { "on the other side" };
         node.is_leader().then(|| fact("leader", format!("node {}, {side}", node.id())))
     };
     let mut facts = vec![fact("votes", votes)];
@@ -357,7 +357,7 @@ fn link(run: &Run, a: NodeId, b: NodeId) -> Option<Inspector> {
         let on_it = sim.flights().filter(|flight| (flight.from, flight.to) == ends).count();
         format!("{from} to {to}: {words}; {on_it} under way")
     };
-    let told = run.record().events_before(run.steps());
+    let told = run.record().events_until(run.steps());
     let why = newest(told, WHY_MAX, &|told| told.command().is_some_and(|it| touches(it, a, b)));
     let mut facts = vec![fact("there", way(a, b)), fact("back", way(b, a))];
     let (later, loss_ppm) = sim.network_degradation();
@@ -390,7 +390,7 @@ fn named_entry(happening: &RunEvent) -> Option<Index> {
     {
         return Some(*index);
     }
-    match happening.event.as_ref()? {
+    match happening.source.as_ref()? {
         TraceEvent::Started { last, .. }
         | TraceEvent::Raft(
             Event::Committed { to: last }
@@ -433,10 +433,10 @@ fn entry(run: &Run, index: Index) -> Inspector {
     if facts.is_empty() {
         facts.push(fact("entry", "no node holds it"));
     }
-    let told = run.record().events_before(run.steps());
+    let told = run.record().events_until(run.steps());
     // The first commit that reaches it.
     let commits =
-        |told: &&Rc<RunEvent>| told.turn == EventKind::Committed && told.reaches >= Some(index);
+        |told: &&Rc<RunEvent>| told.kind == EventKind::Committed && told.committed >= Some(index);
     let first = told.iter().find(commits);
     let words = match winner {
         Some(term) if has_rival => format!("only the entry of term {term}"),
@@ -464,7 +464,7 @@ fn entry(run: &Run, index: Index) -> Inspector {
 fn message(run: &Run, id: u64) -> Option<Inspector> {
     let sim = run.sim();
     let flight = sim.flights().find(|flight| flight.id == id)?;
-    let (_, _, term) = message::kind(sim, flight);
+    let (_, _, term) = crate::simulation::message::classify(sim, flight);
     let ms = |from: Instant, to: Instant| format!("{} ms", to.0.saturating_sub(from.0) / 1_000);
     let (says, rule) = meaning::of(&flight.packet);
     let mut facts = vec![
@@ -491,7 +491,7 @@ fn message(run: &Run, id: u64) -> Option<Inspector> {
         facts.insert(2, fact("term", term.to_string()));
     }
     // What its sender did at that moment, and last before.
-    let told = run.record().events_before(run.steps());
+    let told = run.record().events_until(run.steps());
     let its = |told: &RunEvent| {
         told.node.map(Endpoint::Node) == Some(flight.from) && told.at <= flight.sent_at
     };

@@ -2,9 +2,8 @@
 
 use super::{ViewOptions, latest_leader};
 use crate::simulation::run::Run;
-use crate::simulation::text::Worded;
+use crate::simulation::selection::Selection;
 use crate::view::scene::Node;
-use crate::view::scene::inspector::Selection;
 use crate::view::scene::logs::{Believed, Cell, Logs, Row};
 use raft_core::id::{EntryId, Index, NodeId};
 use raft_core::raft::Role;
@@ -95,7 +94,10 @@ impl<'a> Log<'a> {
         match (first, condition(&command.write)) {
             (Some(first), _) => Some(format!(", which repeats the write in entry {first}")),
             (None, None) => None,
-            (None, Some(condition)) => Some(format!(", to take effect only{}", Worded(condition))),
+            (None, Some(condition)) => Some(format!(
+                ", to take effect only{}",
+                raft_sim::display::DisplayCondition(condition)
+            )),
         }
     }
 

@@ -1,8 +1,8 @@
 //! What a message means: what its sender would say to a person, and what such messages are for.
 
 use super::logs;
-use crate::simulation::describe::I_LEAD;
-use crate::simulation::text::Worded;
+use crate::simulation::describe::VOTER_IS_LEADER;
+use crate::simulation::text::Readable;
 use raft_core::error::Error;
 use raft_core::id::{EntryId, NodeId};
 use raft_core::raft::message::{AppendResult, Body, Entry, Message, VoteRejection};
@@ -25,7 +25,7 @@ pub(super) fn of(cargo: &Packet) -> (String, &'static str) {
             of_raft(*from, message)
         }
         Packet::Peer(Envelope { body: PeerBody::Forward { request, .. }, .. }) => {
-            (Worded(&**request).to_string(), passed_on)
+            (raft_sim::display::DisplayRequest(request).to_string(), passed_on)
         }
         Packet::Peer(Envelope { body: PeerBody::Forwarded { response, .. }, .. }) => {
             (answer(response), passed_on)
@@ -38,7 +38,9 @@ pub(super) fn of(cargo: &Packet) -> (String, &'static str) {
             "Let us compare our stores.".to_owned(),
             "Nodes exchange a hash of their state. One that differs from the majority stops.",
         ),
-        Packet::Request { request, .. } => (Worded(request).to_string(), of_client),
+        Packet::Request { request, .. } => {
+            (raft_sim::display::DisplayRequest(request).to_string(), of_client)
+        }
         Packet::Response { response, .. } => (
             answer(response),
             "A client is shown only what is committed; else it is told what went wrong (§8).",
@@ -53,7 +55,7 @@ fn answer(response: &Response) -> String {
             let value = Abbreviated(item.value.as_deref().unwrap_or_default());
             format!("{} is {value}, since revision {}.", Abbreviated(&item.key), item.mod_revision)
         }
-        Ok(_) => Worded(response).to_string(),
+        Ok(_) => Readable(response).to_string(),
         Err(Error::NotFound) => "There is no such key.".to_owned(),
         Err(Error::ConditionFailed { .. }) => "Its condition fails: nothing is done.".to_owned(),
         Err(Error::NotLeader { .. }) => "I do not lead: nothing is done.".to_owned(),
@@ -91,9 +93,9 @@ fn of_raft(from: NodeId, message: &Message) -> (String, &'static str) {
                     format!("No, yours is behind my log, which {log}.")
                 }
                 Some(VoteRejection::LeaderAlive { leader }) if *leader == from => {
-                    format!("No, {I_LEAD}.")
+                    format!("No, {VOTER_IS_LEADER}.")
                 }
-                Some(why) => format!("No, {}.", Worded(why)),
+                Some(why) => format!("No, {}.", Readable(why)),
             };
             (says, of_vote(*pre_vote))
         }

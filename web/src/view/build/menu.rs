@@ -2,9 +2,9 @@
 
 use super::HUNG;
 use crate::simulation::run::Run;
-use crate::simulation::session::print_commands;
-use crate::view::scene::group::Group;
-use crate::view::scene::inspector::Selection;
+use crate::simulation::selection::Group;
+use crate::simulation::selection::Selection;
+use crate::simulation::session::format_commands;
 use crate::view::scene::menu::{Item, Menu};
 use crate::view::scene::{Link, Membership, Message, Node, Role, Scene};
 use raft_core::id::NodeId;
@@ -38,7 +38,8 @@ const NO_LEADER: &str = "That takes a leader, and there is none";
 
 /// What can be done with what is picked; nothing if it is not there any more.
 pub(super) fn picked(run: &Run, scene: &Scene, picked: Option<Selection>) -> Menu {
-    let flight = Duration::from_micros(super::usual_flight_us(run).max(10));
+    let flight =
+        Duration::from_micros(crate::simulation::playback::typical_latency_us(run).max(10));
     let mut menu = match picked {
         Some(Selection::Node(id)) => {
             scene.node(id).map(|node| of_node(run, scene, node, flight)).unwrap_or_default()
@@ -103,7 +104,8 @@ pub(super) fn tries(run: &Run, scene: &Scene) -> Menu {
 /// Loss and delay of all links alike: each time the next level, and then none again.
 fn add_all_links(menu: &mut Menu, run: &Run) {
     let (later, loss_ppm) = run.sim().network_degradation();
-    let flight = Duration::from_micros(super::usual_flight_us(run).max(10));
+    let flight =
+        Duration::from_micros(crate::simulation::playback::typical_latency_us(run).max(10));
     let loss = LOSS_PERCENT.map(|percent| percent * 10_000).into_iter().find(|ppm| *ppm > loss_ppm);
     let delay = DELAY_FLIGHTS.map(|times| flight * times).into_iter().find(|delay| *delay > later);
     let words = |name: &str, now: u64, unit: &str| match now {
@@ -128,7 +130,7 @@ impl Menu {
     /// One more thing that can be done: in a word or two, what will come of it, and the commands
     /// for it.
     fn add(&mut self, words: &str, means: &'static str, commands: Vec<Command>) -> &mut Item {
-        let (act, words) = (format!("do:{}", print_commands(&commands)), words.to_owned());
+        let (act, words) = (format!("do:{}", format_commands(&commands)), words.to_owned());
         let item = Item { act, commands, words, means, key: "", on: false, enabled: true };
         self.items.push_mut(item)
     }
@@ -202,12 +204,12 @@ fn of_group(scene: &Scene, group: Group) -> Menu {
     let mut menu = Menu::of("Group");
     for node in &scene.nodes {
         let member = menu.add(&node.id.to_string(), "One of them, or not", Vec::new());
-        member.act = format!("group:{}", group.turned(node.id));
-        member.on = group.has(node.id);
+        member.act = format!("group:{}", group.toggled(node.id));
+        member.on = group.contains(node.id);
     }
     add_cut_off(&mut menu, scene, group);
     let all = |of: fn(NodeId) -> Command, are_up: bool| -> Vec<Command> {
-        let nodes = scene.nodes.iter().filter(|node| group.has(node.id));
+        let nodes = scene.nodes.iter().filter(|node| group.contains(node.id));
         nodes.filter(|node| (node.role != Role::Down) == are_up).map(|node| of(node.id)).collect()
     };
     let (words, means, commands) = match all(Command::Crash, true) {
@@ -226,7 +228,7 @@ fn of_group(scene: &Scene, group: Group) -> Menu {
 fn add_cut_off(menu: &mut Menu, scene: &Scene, group: Group) {
     let border = || {
         let links = scene.links.iter();
-        links.filter(|link| group.has(link.pair.0) != group.has(link.pair.1))
+        links.filter(|link| group.contains(link.pair.0) != group.contains(link.pair.1))
     };
     let enabled = border().next().is_some();
     let on = enabled && border().all(|link| link.cut_there && link.cut_back);

@@ -31,13 +31,13 @@ pub fn timeline(branches: &Branches, view: &ViewOptions) -> Timeline {
     let (run, window) = (branches.run(), view.window);
     let record = run.record();
     let (from, until) = (window.from, window.until());
-    let (other, members) = (branches::beside(branches), configuration(run));
+    let (other, members) = (branches.comparison(), configuration(run));
     let lanes = record.lanes().iter().enumerate().filter(|(_, lane)| lane.has_run());
     let lanes = lanes.map(|(place, lane)| Lane {
         node: lane.node,
         selected: view.has_picked(lane.node),
         votes: standing(run.sim(), members, lane.node) == Membership::Voter,
-        spells: lane.spells(from, until).to_vec(),
+        spells: lane.spans(from, until).to_vec(),
         beside: other
             .map_or_else(Vec::new, |other| beside(branches.all()[other].run(), place, from, until)),
     });
@@ -50,7 +50,7 @@ pub fn timeline(branches: &Branches, view: &ViewOptions) -> Timeline {
         lanes: lanes.collect(),
         arrows,
         crowded,
-        bands: record.bands(from, until).take(MARKS_MAX).cloned().collect(),
+        bands: record.requests(from, until).take(MARKS_MAX).cloned().collect(),
         flags: flags(record.events(), window),
         density,
         kept_from,
@@ -70,12 +70,12 @@ pub fn shortest_window(run: &Run) -> Duration {
 }
 
 fn flights(run: &Run, flights: u32) -> Duration {
-    Duration::from_micros(super::usual_flight_us(run).max(10)) * flights
+    Duration::from_micros(crate::simulation::playback::typical_latency_us(run).max(10)) * flights
 }
 
 fn beside(other: &Run, place: usize, from: Instant, until: Instant) -> Vec<RoleSpan> {
     let lane = other.record().lanes().get(place).filter(|_| from < other.record().end());
-    lane.map_or_else(Vec::new, |lane| lane.spells(from, until).to_vec())
+    lane.map_or_else(Vec::new, |lane| lane.spans(from, until).to_vec())
 }
 
 /// The messages in a window: if they are too many, those that do more than keep a leader in office;
@@ -119,11 +119,11 @@ pub(crate) fn flags(events: &[Rc<RunEvent>], window: Window) -> Vec<Flag> {
         if happening.at > window.until() || flags.len() == MARKS_MAX {
             break;
         }
-        let is_shown = match happening.turn {
+        let is_shown = match happening.kind {
             // Elections and their ends show in the lanes.
             EventKind::Campaign | EventKind::Elected | EventKind::SteppedDown => false,
             EventKind::Committed => !crowded,
-            turn => turn.is_turning_point(),
+            turn => turn.is_major(),
         };
         if !is_shown {
             continue;
@@ -131,17 +131,17 @@ pub(crate) fn flags(events: &[Rc<RunEvent>], window: Window) -> Vec<Flag> {
         flags.push(&**happening);
         if !crowded && flags.len() > FLAGS_MAX {
             crowded = true;
-            flags.retain(|flag| flag.turn != EventKind::Committed);
+            flags.retain(|flag| flag.kind != EventKind::Committed);
         }
     }
     let flag = |happening: &RunEvent| Flag {
         step: happening.step,
         at: happening.at,
         node: happening.node,
-        turn: happening.turn,
+        turn: happening.kind,
         says: match happening.node {
-            Some(node) => format!("node {node} {}", happening.says),
-            None => format!("{}: {}", happening.by, happening.says),
+            Some(node) => format!("node {node} {}", happening.text),
+            None => format!("{}: {}", happening.actor, happening.text),
         },
     };
     flags.into_iter().map(flag).collect()

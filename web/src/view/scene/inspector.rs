@@ -1,25 +1,8 @@
 //! What is picked, looked at from inside: all that is known of it, and why it is as it is.
 
 use crate::view::scene::RunEvent;
-use crate::view::scene::group::Group;
-use raft_core::id::{Index, NodeId};
 use raft_core::time::Instant;
 use std::rc::Rc;
-
-/// What a visitor can pick.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Selection {
-    /// A node.
-    Node(NodeId),
-    /// Several nodes.
-    Group(Group),
-    /// The link between two nodes, the lower id first.
-    Link(NodeId, NodeId),
-    /// An index of the log.
-    Entry(Index),
-    /// A message, by its number.
-    Message(u64),
-}
 
 /// What is picked, from inside.
 #[derive(Clone, Debug, PartialEq, Eq)]

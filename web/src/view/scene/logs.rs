@@ -13,7 +13,7 @@ impl Scene {
     /// not.
     pub fn discarded(&self, node: NodeId) -> RangeInclusive<Index> {
         let recent = self.story.iter().take_while(|told| self.now < told.at + DISCARDED_FOR);
-        let last = recent.filter(|told| told.node == Some(node)).find_map(|told| told.discards);
+        let last = recent.filter(|told| told.node == Some(node)).find_map(|told| told.truncated);
         let [from, last] = last.unwrap_or_default();
         from..=last
     }

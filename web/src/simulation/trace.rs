@@ -1,0 +1,46 @@
+//! Exports a run as a trace file, in the format of `raft-cli --json events`: one status report in
+//! JSON per line. A final line holds a link to the run.
+
+use crate::simulation::link::{Link, Moment};
+use crate::simulation::play::Play;
+use crate::simulation::session::Session;
+use raft_sim::trace::{print_report, print_run, read_run};
+
+/// The size limit of a trace: about 20,000 reports, which a browser parses in 1 to 2 seconds.
+pub const BYTES_MAX: usize = 16 << 20;
+
+/// Returns the trace of the first `steps` steps of a session, and whether it is complete. A trace
+/// that would exceed [`BYTES_MAX`] ends early, without a link.
+pub fn write(session: &Session, steps: u64) -> (String, bool) {
+    let (mut play, mut text) = (Play::new(session), String::new());
+    play.sim.record_reports();
+    while play.steps < steps && play.step(session) {
+        for report in play.sim.take_reports() {
+            if !push_line(&mut text, &print_report(&report)) {
+                return (text, false);
+            }
+        }
+    }
+    let link = Link { moment: Some(Moment::of(&play)), ..Link::new(session.clone()) };
+    let is_complete = push_line(&mut text, &print_run(&link.to_string()));
+    (text, is_complete)
+}
+
+/// Appends a line if it fits, and returns whether it did.
+fn push_line(text: &mut String, line: &str) -> bool {
+    let fits = text.len() + line.len() < BYTES_MAX;
+    if fits {
+        text.push_str(line);
+        text.push('\n');
+    }
+    fits
+}
+
+/// The link at the end of a trace, if there is one and this simulator reproduces its run.
+pub fn link(trace: &str) -> Option<Link> {
+    let last_line = trace.trim_end().lines().next_back()?.trim();
+    let link = Link::parse(read_run(last_line)?).ok()?;
+    let Moment { steps, fingerprint, .. } = link.moment?;
+    let play = Play::after(&link.session, steps);
+    ((play.steps, play.sim.trace_hash()) == (steps, fingerprint)).then_some(link)
+}
