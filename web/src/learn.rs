@@ -1,4 +1,15 @@
-//! The Learn tab.
+//! The Learn tab: lessons that script the simulator. web/lessons/README.md describes their format.
+//!
+//! [`parser`] reads a file into a [`lesson::Lesson`]. Running a step's [`script`] yields a
+//! [`clip::Clip`], which the [`player::Player`] replays at the reader's pace.
 
+pub mod catalog;
+pub mod clip;
+pub mod condition;
 pub mod lesson;
+pub mod messages;
+pub mod panels;
+pub mod parser;
+pub mod player;
+pub mod script;
 pub mod tab;

@@ -5,7 +5,6 @@
 pub mod checks;
 pub mod inspector;
 mod labels;
-pub mod lesson;
 pub mod messages;
 pub mod panels;
 pub mod shapes;

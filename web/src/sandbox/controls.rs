@@ -1,7 +1,6 @@
 //! What a visitor can do, as data. Every button, key and click becomes an [`Action`] here; there is
 //! no other way to act.
 
-use crate::learn::lesson;
 use crate::simulation::bugs::{self, InjectedBug};
 use crate::simulation::selection::Group;
 use crate::simulation::selection::Selection;
@@ -191,7 +190,6 @@ impl Action {
             "zoom" => Self::Zoom(object == "in"),
             "panel" => Self::Panel(Panel::ALL.iter().find(|(_, name)| *name == object)?.0),
             "lessons" => Self::Learn(Learn::List),
-            "lesson" => Self::Learn(Learn::Begin(lesson::named(object)?.name)),
             "answer" => Self::Learn(Learn::Answer(object.parse().ok()?)),
             "lesson-help" => Self::Learn(Learn::Help),
             "lesson-next" => Self::Learn(Learn::Next),

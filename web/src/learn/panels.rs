@@ -1,0 +1,64 @@
+//! The panels that only lessons show.
+
+use super::lesson::Panel;
+use crate::render::vnode::VNode;
+use crate::simulation::run::Run;
+use raft_sim::display::Abbreviated;
+use raft_sim::{Node, Sim};
+
+/// The most keys shown for one state machine.
+const KEYS_MAX: usize = 4;
+
+/// Renders a panel. Returns `None` for those that are shared widgets with an element of their own.
+pub fn render(panel: Panel, run: &Run) -> Option<VNode> {
+    let (title, body) = match panel {
+        Panel::Logs | Panel::Timeline => return None,
+        Panel::State => ("Data on each node", state_machines(run.sim())),
+        Panel::Quorums => ("Safe quorum sizes", quorums(run.sim().options().nodes)),
+    };
+    Some(VNode::of("section", "lesson-panel").child(VNode::new("h2").text(title)).child(body))
+}
+
+fn state_machines(sim: &Sim) -> VNode {
+    let nodes = sim.nodes().filter(|node| node.has_started());
+    VNode::of("dl", "state-machines").children(nodes.map(|node| {
+        VNode::new("div")
+            .child(VNode::new("dt").text(format!("Node {}", node.id())))
+            .children(key_values(node))
+    }))
+}
+
+fn key_values(node: &Node) -> Vec<VNode> {
+    let placeholder = |text| vec![VNode::of("dd", "muted").text(text)];
+    let Some(replica) = node.replica() else { return placeholder("down") };
+    if replica.store().is_empty() {
+        return placeholder("empty");
+    }
+    let items = replica.store().items().take(KEYS_MAX).map(|item| {
+        let value = Abbreviated(item.value.as_deref().unwrap_or_default());
+        VNode::of("dd", "stored-value").text(format!("{} = {value}", Abbreviated(&item.key)))
+    });
+    items.collect()
+}
+
+/// An election quorum must intersect every commit quorum, and every other election quorum.
+fn quorums(nodes: u64) -> VNode {
+    let header = |scope, text: String| VNode::new("th").set("scope", scope).text(text);
+    let row = |votes: u64| {
+        let cells = (1..=nodes).map(|copies| {
+            if votes + copies > nodes && 2 * votes > nodes {
+                VNode::of("td", "safe").text("safe")
+            } else {
+                VNode::of("td", "muted").text("no")
+            }
+        });
+        VNode::new("tr").child(header("row", votes.to_string())).children(cells)
+    };
+    let columns = VNode::new("tr")
+        .child(header("col", "Votes to elect".to_owned()))
+        .children((1..=nodes).map(|copies| header("col", copies.to_string())));
+    VNode::of("table", "quorums")
+        .child(VNode::new("caption").text("Copies to commit"))
+        .child(columns)
+        .children((1..=nodes).map(row))
+}

@@ -1,0 +1,97 @@
+//! The instructions with which a lesson drives the simulator.
+
+use super::condition::{Baseline, Condition, split_keyword};
+use super::messages::MessageFilter;
+use crate::simulation::run::Run;
+use crate::simulation::session;
+use raft_sim::{Command, MessageAction};
+use std::time::Duration;
+
+/// The number of simulation steps after which `until` gives up.
+const UNTIL_STEPS_MAX: u64 = 20_000;
+
+/// One instruction of a script.
+#[derive(Debug)]
+pub struct Instruction {
+    /// The source text, for error messages.
+    text: &'static str,
+    operation: Operation,
+}
+
+#[derive(Debug)]
+enum Operation {
+    Command(Command),
+    Wait(Duration),
+    Until(Condition),
+    Messages(MessageAction, MessageFilter),
+}
+
+/// Parses instructions that are separated by commas.
+pub(super) fn parse(text: &'static str) -> Option<Vec<Instruction>> {
+    let instruction = |text| Some(Instruction { text, operation: Operation::parse(text)? });
+    text.split(',').map(str::trim).map(instruction).collect()
+}
+
+/// Runs a script to its end. An error names the instruction that failed.
+pub(super) fn execute(script: &[Instruction], run: &mut Run) -> Result<(), String> {
+    script.iter().try_for_each(|Instruction { text, operation }| {
+        operation.execute(run).map_err(|error| format!("`{text}`: {error}"))
+    })
+}
+
+impl Operation {
+    fn parse(text: &'static str) -> Option<Self> {
+        let (keyword, argument) = split_keyword(text);
+        let messages = |action| Some(Self::Messages(action, MessageFilter::parse(argument)?));
+        match keyword {
+            "wait" => Some(Self::Wait(Duration::from_millis(argument.parse().ok()?))),
+            "until" => Condition::parse(argument).map(Self::Until),
+            "drop" => messages(MessageAction::Drop),
+            "hold" => messages(MessageAction::Hold),
+            "release" => messages(MessageAction::Release),
+            "deliver" => messages(MessageAction::Deliver),
+            "duplicate" => messages(MessageAction::Duplicate),
+            _ => session::parse_command(text).map(Self::Command),
+        }
+    }
+
+    fn execute(&self, run: &mut Run) -> Result<(), &'static str> {
+        match self {
+            Self::Command(command) => apply(run, command.clone()),
+            Self::Wait(duration) => {
+                run.advance(run.sim().now() + *duration, u64::MAX, None);
+                Ok(())
+            }
+            Self::Until(condition) => run_until(run, condition),
+            Self::Messages(action, filter) => {
+                let ids = filter.find(run.sim());
+                if ids.is_empty() {
+                    return Err("no such message is in flight");
+                }
+                ids.into_iter()
+                    .try_for_each(|id| apply(run, Command::Message { id, action: *action }))
+            }
+        }
+    }
+}
+
+fn apply(run: &mut Run, command: Command) -> Result<(), &'static str> {
+    if run.has_future() {
+        return Err("the session's own commands have not all run yet");
+    }
+    if run.next_at().is_none() && run.sim().violation().is_some() {
+        return Err("a failed check has ended the run");
+    }
+    run.issue(command);
+    Ok(())
+}
+
+fn run_until(run: &mut Run, condition: &Condition) -> Result<(), &'static str> {
+    let baseline = Baseline::of(run);
+    while !condition.holds(run, baseline) {
+        if run.steps() >= baseline.steps + UNTIL_STEPS_MAX || !run.step() {
+            return Err("the condition never holds");
+        }
+    }
+    Ok(())
+}
