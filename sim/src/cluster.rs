@@ -316,7 +316,7 @@ impl Sim {
 
     /// Returns the scripted client's current operation, if any.
     pub fn pending_operation(&self) -> Option<PendingOperation> {
-        self.workload.pending_operation()
+        self.workload.pending_operation(self.client_timers[0].map_or(self.now, |(time, _)| time))
     }
 
     /// Returns the node that the scripted client tries first, if one was set.
@@ -392,7 +392,11 @@ impl Sim {
         let cut = self.network.is_cut(from, to);
         // Drop operator requests that are no longer safe, or that arrive after the fault phase.
         let unwanted = self.is_operator(from) && !self.allows_operator_request(&flight.packet);
-        if lost || is_down || cut || unwanted {
+        let is_dropped = lost || is_down || cut || unwanted;
+        if let Some(attempt) = &mut self.workload.attempt {
+            attempt.on_arrival(&flight, is_dropped);
+        }
+        if is_dropped {
             let one_way = cut && !self.network.is_cut(to, from);
             self.coverage.on_drop(&flight, is_down, cut, one_way);
             let Flight { packet, .. } = flight;
@@ -471,6 +475,9 @@ impl Sim {
             Packet::Peer(envelope) => self.checker.on_send(envelope),
             Packet::Request { .. } | Packet::Response { .. } => Stamp::default(),
         };
+        if let Some(attempt) = &mut self.workload.attempt {
+            attempt.on_send(&packet);
+        }
         let (flight, copy) = self.network.send(self.now, (from, start, stamp), to, packet);
         self.coverage.sometimes.hit_if(copy.is_some() && !flight.lost, Point::Duplicate);
         for flight in std::iter::once(flight).chain(copy) {

@@ -204,6 +204,8 @@ pub enum Command {
     PreferNode(Option<NodeId>),
     /// Restores all links between these nodes and the others, in both directions.
     Rejoin(BTreeSet<NodeId>),
+    /// Makes the scripted client retry now, if it is waiting for a response.
+    Retry,
 }
 
 /// The slowest clock rate that a command can set, in parts per million of true time.
@@ -299,6 +301,7 @@ impl Command {
             | Self::Write { .. }
             | Self::Read { .. }
             | Self::PreferNode(_)
+            | Self::Retry
             | Self::WriteIf { .. }
             | Self::Delete { .. }
             | Self::Snapshot(_)

@@ -36,3 +36,4 @@ pub use node::Node;
 pub use options::Options;
 pub use sometimes::{Point, Sometimes};
 pub use workload::PendingOperation;
+pub use workload::attempt::{Attempt, Hop};

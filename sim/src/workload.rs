@@ -9,6 +9,7 @@
 //! of the store.
 
 pub(crate) mod access;
+pub(crate) mod attempt;
 pub(crate) mod requests;
 pub(crate) mod store_client;
 pub(crate) mod watch_client;
@@ -18,6 +19,7 @@ use crate::node::Node;
 use crate::options::{Options, WorkloadOptions};
 use crate::random::{Purpose, Random};
 use crate::sometimes::{Point, Sometimes};
+use attempt::{Attempt, session_of};
 use raft_core::bytes::Bytes;
 use raft_core::collections::chunked_vec::ChunkedVec;
 use raft_core::error::Error;
@@ -53,6 +55,8 @@ pub(crate) struct Workload {
     is_stopped: bool,
     /// The node that the scripted client tries first.
     preferred_node: Option<NodeId>,
+    /// The scripted client's latest attempt.
+    pub(crate) attempt: Option<Attempt>,
 }
 
 #[derive(Clone, Debug)]
@@ -95,6 +99,10 @@ pub struct PendingOperation {
     pub sent: u32,
     /// The node whose response the client awaits, or `None` between attempts.
     pub node: Option<NodeId>,
+    /// The progress of the current attempt, or `None` between attempts.
+    pub attempt: Option<Attempt>,
+    /// When the client retries, unless a response arrives first.
+    pub retry_at: Instant,
     /// The error code of the last attempt, until the next is sent.
     pub error: Option<&'static str>,
     /// The session and sequence number, if the operation is a write.
@@ -140,6 +148,7 @@ impl Workload {
             may_duplicate: options.network.duplicate_ppm > 0,
             is_stopped: false,
             preferred_node: None,
+            attempt: None,
             options: options.workload.clone().unwrap_or(WorkloadOptions {
                 clients: 0,
                 keys: 0,
@@ -167,18 +176,17 @@ impl Workload {
     }
 
     /// Returns the scripted client's current operation, if any.
-    pub(crate) fn pending_operation(&self) -> Option<PendingOperation> {
+    pub(crate) fn pending_operation(&self, retry_at: Instant) -> Option<PendingOperation> {
         let client = &self.clients[0];
         let in_flight = client.in_flight.as_ref()?;
         Some(PendingOperation {
             operation: in_flight.operation,
             sent: in_flight.sent,
             node: in_flight.waiting.map(|(_, node)| node),
+            attempt: in_flight.waiting.and(self.attempt),
+            retry_at,
             error: in_flight.error,
-            session: match &in_flight.request {
-                Request::Write { session, .. } => *session,
-                _ => None,
-            },
+            session: session_of(&in_flight.request),
             queued: client.script.len(),
         })
     }
@@ -199,6 +207,11 @@ impl Workload {
     /// Returns whether the scripted client has no operation in flight, and so needs to be woken.
     pub(crate) fn is_idle(&self) -> bool {
         self.clients[0].in_flight.is_none()
+    }
+
+    /// Makes the scripted client stop waiting for a response. Returns whether it was waiting.
+    pub(crate) fn abandon_attempt(&mut self) -> bool {
+        self.clients[0].in_flight.as_mut().and_then(|in_flight| in_flight.waiting.take()).is_some()
     }
 
     pub(crate) fn prefer_node(&mut self, node: Option<NodeId>) {
@@ -475,6 +488,9 @@ impl Workload {
         }
         in_flight.sent += 1;
         (in_flight.waiting, in_flight.error) = (Some((ticket, node.id())), None);
+        if client == 0 {
+            self.attempt = Some(Attempt::new(node.id(), ticket, &in_flight.request));
+        }
         // Increase the timeout, so that retries do not overload a slow cluster.
         let factor = if is_interactive { in_flight.timeouts + 1 } else { in_flight.sent };
         let wake_at = Some(now + self.options.timeout * factor.min(TIMEOUT_FACTOR_MAX));

@@ -129,6 +129,12 @@ impl Sim {
                 self.script(key, Call::Get);
                 Ok(())
             }
+            Command::Retry => {
+                if self.workload.abandon_attempt() {
+                    self.schedule_client(0, self.now);
+                }
+                Ok(())
+            }
             Command::PreferNode(node) => {
                 self.workload.prefer_node(node);
                 Ok(())

@@ -76,6 +76,7 @@ impl fmt::Display for Command {
                 write!(f, "set {}={}", Abbreviated(key), Abbreviated(value))
             }
             Self::Read { key } => write!(f, "get {}", Abbreviated(key)),
+            Self::Retry => write!(f, "retry the request"),
             Self::PreferNode(Some(node)) => write!(f, "let the client ask node {node} first"),
             Self::PreferNode(None) => write!(f, "let the client ask any node"),
             Self::WriteIf { key, value, condition } => {
