@@ -71,7 +71,7 @@ mod tests {
     #[test]
     fn what_is_not_drawn_again_looks_as_it_did() {
         let window = Window { from: Instant(0), length: Duration::from_secs(9) };
-        let view = ViewOptions::of(window);
+        let view = ViewOptions::new(window);
         let mut branches = Branches::new(Session::new(1, Cluster::Playground(5)));
         let frame = timeline::Frame { down: false, along: 1_000.0, across: 180.0 };
         let see = |branches: &Branches, step: u64| {

@@ -1,4 +1,3 @@
 //! The Sandbox tab.
 
-pub mod controls;
 pub mod tab;

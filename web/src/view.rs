@@ -1,6 +1,12 @@
 //! The view model: plain data that describes what is visible at one moment.
 
 pub mod build;
+pub mod election;
+pub mod input;
 pub mod layout;
+mod log;
 pub mod narration;
+pub mod options;
+pub mod query;
 pub mod scene;
+pub(crate) mod stage;

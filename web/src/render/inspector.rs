@@ -6,7 +6,7 @@ use crate::view::scene::inspector::{Fact, Inspector};
 use raft_core::time::Instant;
 
 /// The facts and the reasons; each moment can be gone to.
-pub fn draw(Inspector { title, facts, why, near }: &Inspector) -> Vec<VNode> {
+pub fn draw(Inspector { title, facts, events: why, related: near }: &Inspector) -> Vec<VNode> {
     let facts = facts.iter().fold(VNode::new("dl"), fact);
     let mut marks = vec![VNode::new("div").child(VNode::new("h3").text(&**title)).child(facts)];
     let mut right = Vec::new();
@@ -17,7 +17,7 @@ pub fn draw(Inspector { title, facts, why, near }: &Inspector) -> Vec<VNode> {
     if !near.is_empty() {
         let near = near
             .iter()
-            .map(|near| VNode::button(near.act.clone()).class("near").text(&*near.words));
+            .map(|near| VNode::button(near.action.clone()).class("near").text(&*near.label));
         let near = VNode::of("div", "nears").children(near);
         right.extend([VNode::new("h3").text("Near it"), near]);
     }

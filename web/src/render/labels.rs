@@ -4,8 +4,9 @@
 use crate::render::sides;
 use crate::render::stage::{RING, place, words_at};
 use crate::render::vnode::VNode;
+use crate::simulation::role::Role;
 use crate::view::layout::Point;
-use crate::view::scene::{Degradation, Link, Role, Scene};
+use crate::view::scene::{Degradation, Link, Scene};
 
 /// How high a pill is.
 const HIGH: f64 = 18.0;
@@ -80,7 +81,9 @@ fn wide(words: &str) -> f64 {
 }
 
 /// A label for each direction that has a trouble, or one for both if it is the same.
-fn of_link(&Link { pair: (a, b), there, back, .. }: &Link) -> impl Iterator<Item = String> {
+fn of_link(
+    &Link { pair: (a, b), forward: there, backward: back, .. }: &Link,
+) -> impl Iterator<Item = String> {
     let ways = if there == back {
         [(a, '–', b, there), (a, '–', b, Degradation::default())]
     } else {
@@ -94,13 +97,13 @@ fn of_link(&Link { pair: (a, b), there, back, .. }: &Link) -> impl Iterator<Item
 fn of_all(scene: &Scene) -> Option<(Point, String)> {
     let corner = scene.layout.client();
     let at = Point { x: scene.layout.width - corner.x - 70.0, y: corner.y };
-    (scene.everywhere != Degradation::default())
-        .then(|| (at, format!("all links{}", words(scene.everywhere))))
+    (scene.network != Degradation::default())
+        .then(|| (at, format!("all links{}", words(scene.network))))
 }
 
 /// With a space before each part.
 fn words(trouble: Degradation) -> String {
-    let later = match trouble.later_ms {
+    let later = match trouble.delay_ms {
         0 => String::new(),
         ms if ms % 1_000 == 0 || ms > 10_000 => format!(" +{} s", ms / 1_000),
         ms => format!(" +{ms} ms"),
@@ -119,24 +122,24 @@ fn taken(scene: &Scene) -> Vec<Room> {
     let at = Point { x: client.x + asked, y: client.y + 8.0 };
     let mut taken = vec![Room { at, half: Point { x: asked, y: 8.0 }, more: 22.0 }];
     for node in &scene.nodes {
-        let beside = |x, y| Point { x: node.at.x + x, y: node.at.y + y };
-        taken.push(Room::round(node.at, reach));
+        let beside = |x, y| Point { x: node.position.x + x, y: node.position.y + y };
+        taken.push(Room::round(node.position, reach));
         if node.role == Role::Leader {
             taken.push(Room::round(beside(0.0, -reach - 8.0), 15.0));
         }
-        if node.machine.is_damaged() {
+        if node.machine.has_faults() {
             // Its second mark, as wide as the longest.
             taken.push(Room::of_pill(beside(0.0, reach), "slow clock"));
         }
         taken.push(if scene.layout.narrow {
-            Room::of_pill(beside(0.0, reach + 8.0), node.role_word())
+            Room::of_pill(beside(0.0, reach + 8.0), node.role_label())
         } else {
             let Point { x, y } = words_at(scene, node);
             let at = beside(x + 40.0_f64.copysign(x), y + 4.0);
             Room { at, half: Point { x: 40.0, y: 16.0 }, more: 0.0 }
         });
     }
-    let cut = scene.links.iter().filter(|link| link.cut_there || link.cut_back);
+    let cut = scene.links.iter().filter(|link| link.cut_forward || link.cut_backward);
     taken.extend(cut.map(|link| Room::round(along(scene, link, 0.5, 0.0), 10.0)));
     let names = scene.sides.iter().filter_map(|side| sides::name_at(scene, side));
     taken.extend(names.chain(of_all(scene)).map(|(at, words)| Room::of_pill(at, &words)));

@@ -4,8 +4,9 @@
 use crate::render::stage::corners;
 use crate::render::vnode::{VNode, points};
 use crate::render::{shapes, term_class};
+use crate::simulation::message::MessageKind;
 use crate::view::layout::Point;
-use crate::view::scene::{Crowd, Message, MessageKind, Scene};
+use crate::view::scene::{Crowd, Message, Scene};
 use std::collections::BTreeMap;
 
 /// How near a pointer has to come to a message, in units of the stage.
@@ -21,14 +22,14 @@ pub(super) fn draw(scene: &Scene, before: Option<&Scene>) -> Vec<VNode> {
     // neither moves nor styles it again.
     let mut layers: BTreeMap<u64, Vec<VNode>> = BTreeMap::new();
     for message in &scene.messages {
-        let stands_out = message.lost || message.held || message.late || message.selected;
+        let stands_out = message.lost || message.held || message.delayed || message.selected;
         if scene.crowd.is_some() && !stands_out {
             alike.entry(look(message)).or_default().push(message);
             continue;
         }
         let known = before.iter().find(|known| known.id == message.id);
         let mark = if known.is_some_and(|known| known.looks_like(message)) {
-            VNode::unchanged("g", message.id).at(message.at)
+            VNode::unchanged("g", message.id).at(message.position)
         } else {
             one(message)
         };
@@ -50,12 +51,12 @@ pub(super) fn draw(scene: &Scene, before: Option<&Scene>) -> Vec<VNode> {
 /// layers.
 fn look(message: &Message) -> u64 {
     let detail = match message.kind {
-        MessageKind::Append(entries) if message.answer.is_none() => entries as u64,
+        MessageKind::Append(entries) if message.reply.is_none() => entries as u64,
         MessageKind::PreVote => 1,
         MessageKind::TimeoutNow => 2,
         _ => 0,
     };
-    let is_no = u64::from(message.answer == Some(false));
+    let is_no = u64::from(message.reply == Some(false));
     (layer(message) + 1) << 56
         | is_no << 55
         | (detail & 0x7f_ffff) << 32
@@ -71,17 +72,17 @@ fn many(look: u64, messages: &[&Message], has_tails: bool) -> VNode {
         .set("id", format!("crowd-{look}"))
         .set("markerUnits", "userSpaceOnUse")
         .set("overflow", "visible")
-        .children(shapes::message(message.kind, message.answer, message.term));
+        .children(shapes::message(message.kind, message.reply, message.term));
     // The ends of a line are no corners.
-    let (mut places, mut tails) = (vec![message.at], String::new());
+    let (mut places, mut tails) = (vec![message.position], String::new());
     for message in messages {
-        places.push(message.at);
+        places.push(message.position);
         if has_tails {
             tails.push('M');
-            tails += &points(&tail(message.at, message.heading));
+            tails += &points(&tail(message.position, message.heading));
         }
     }
-    places.push(message.at);
+    places.push(message.position);
     let tails = VNode::of("path", format!("tail {}", term_class(message.term))).set("d", tails);
     let line = VNode::new("polyline")
         .set("marker-mid", format!("url(#crowd-{look})"))
@@ -105,7 +106,7 @@ fn layer(message: &Message) -> u64 {
         MessageKind::Snapshot => 3,
         MessageKind::PreVote | MessageKind::Vote | MessageKind::TimeoutNow => 4,
     };
-    2 * kind + u64::from(message.answer.is_none())
+    2 * kind + u64::from(message.reply.is_none())
 }
 
 fn one(message: &Message) -> VNode {
@@ -113,7 +114,7 @@ fn one(message: &Message) -> VNode {
     for (is_so, word) in [
         (message.lost, " lost"),
         (message.held, " held"),
-        (message.late, " late"),
+        (message.delayed, " late"),
         (message.selected, " selected"),
     ] {
         class.push_str(if is_so { word } else { "" });
@@ -122,13 +123,13 @@ fn one(message: &Message) -> VNode {
     let tail = VNode::polygon(format!("tail {}", term_class(message.term)), &tail);
     let mut mark = VNode::of("g", class)
         .key(message.id)
-        .at(message.at)
+        .at(message.position)
         .set("data-action", format!("message:{}", message.id))
         .child(VNode::of("circle", "reach").lengths("r", &[REACH]))
         .child(tail)
-        .children(shapes::message(message.kind, message.answer, message.term));
+        .children(shapes::message(message.kind, message.reply, message.term));
     // Held has a pin, late has an hourglass, lost is crossed out.
-    let fate = match (message.lost, message.held, message.late) {
+    let fate = match (message.lost, message.held, message.delayed) {
         (true, ..) => Some("M-11 -11 L11 11 M11 -11 L-11 11"),
         (_, true, _) => Some("M0 -13 V-25 M-6 -25 H6 M-4 -19 H4"),
         (.., true) => Some("M-5 -26 H5 L-5 -14 H5 L-5 -26"),

@@ -3,11 +3,14 @@
 
 use crate::render::vnode::VNode;
 use crate::render::{shapes, term_class};
+use crate::simulation::event::RunEvent;
+use crate::simulation::message::MessageKind;
+use crate::simulation::role::Role;
 use crate::simulation::search::{self, Target};
 use crate::view::scene::logs::{Cell, Row};
 use crate::view::scene::menu::Item;
 use crate::view::scene::timeline::{Tab, Timeline, Versus};
-use crate::view::scene::{Membership, MessageKind, Node, Request, Role, RunEvent, Scene};
+use crate::view::scene::{Membership, Node, Request, Scene};
 use raft_core::id::{EntryId, Index, Term};
 use raft_core::time::Instant;
 
@@ -31,7 +34,7 @@ pub fn logs(scene: &Scene) -> Vec<VNode> {
     let number = |index: &Index| {
         let act = VNode::button(format!("entry:{index}"))
             .class("index")
-            .flag("aria-pressed", scene.logs.picked == Some(*index))
+            .flag("aria-pressed", scene.logs.selected == Some(*index))
             .set("aria-label", format!("Entry {index}"))
             .text(short(*index));
         VNode::new("th").key(index.0).set("scope", "col").child(act)
@@ -42,8 +45,8 @@ pub fn logs(scene: &Scene) -> Vec<VNode> {
         .child(VNode::new("td").key(0))
         .children(scene.logs.indexes.iter().map(number));
     let rows = scene.nodes.iter().zip(&scene.logs.rows).map(|(node, row)| {
-        let role = if node.machine.frozen { "frozen" } else { node.role_word() };
-        let discarded = scene.discarded(node.id);
+        let role = if node.machine.paused { "frozen" } else { node.role_label() };
+        let discarded = scene.truncated(node.id);
         let cell =
             |(cell, index)| self::cell(cell, index, row, node.commit, discarded.contains(&index));
         let name = VNode::new("th")
@@ -65,13 +68,13 @@ pub fn logs(scene: &Scene) -> Vec<VNode> {
 fn cell(
     cell: &Cell,
     index: Index,
-    &Row { believed, snapshot, .. }: &Row,
+    &Row { progress: believed, snapshot, .. }: &Row,
     commit: Index,
     discarded: bool,
 ) -> VNode {
     let word = |is: bool, yes: &'static str, no: &'static str| if is { yes } else { no };
-    let is_last_match = believed.is_some_and(|leader| leader.matching == index);
-    let is_next = believed.is_some_and(|leader| leader.next == Some(index));
+    let is_last_match = believed.is_some_and(|leader| leader.match_index == index);
+    let is_next = believed.is_some_and(|leader| leader.next_index == Some(index));
     // All have the same elements inside, so that one becomes another by its words alone.
     let with_words = |mark: VNode, above: &str, below: &str| {
         mark.child(VNode::new("b").text(above)).child(VNode::new("span").text(below))
@@ -92,7 +95,7 @@ fn cell(
                 &*end,
             )
         }
-        Cell::Folded(up_to) => {
+        Cell::Compacted(up_to) => {
             let title = match up_to {
                 Some(EntryId { index, term }) => {
                     format!("part of the snapshot, up to entry {index} of term {term}")
@@ -103,7 +106,7 @@ fn cell(
             end = if is_last { format!("≤{}", short(index)) } else { String::new() };
             ("cell folded".to_owned(), title, "⋯".to_owned(), &*end)
         }
-        Cell::Entry { term, says, durable, committed, applied } => {
+        Cell::Entry { term, label: says, durable, committed, applied } => {
             let class = format!(
                 "cell entry {}{}{}{}",
                 term_class(*term),
@@ -149,7 +152,7 @@ fn cell(
 
 /// What happened, newest first.
 pub fn story(scene: &Scene) -> Vec<VNode> {
-    scene.story.iter().map(|happening| self::happening(happening)).collect()
+    scene.events.iter().map(|happening| self::happening(happening)).collect()
 }
 
 /// One thing that happened, with its moment to go to.
@@ -182,7 +185,7 @@ pub fn requests(scene: &Scene) -> Vec<VNode> {
 }
 
 fn request(request: &Request) -> VNode {
-    let (class, glyph) = match request.done {
+    let (class, glyph) = match request.succeeded {
         None => ("waiting", "…"),
         Some(true) => ("done", "✓"),
         Some(false) => ("failed", "✕"),
@@ -190,8 +193,8 @@ fn request(request: &Request) -> VNode {
     VNode::of("li", class)
         .key(request.id)
         .child(VNode::of("b", "glyph").text(glyph))
-        .child(VNode::of("code", "").text(&*request.asks))
-        .child(VNode::new("span").text(&*request.answer))
+        .child(VNode::of("code", "").text(&*request.label))
+        .child(VNode::new("span").text(&*request.status))
 }
 
 /// The table that says the same as the stage, row by row, with the same things to do.
@@ -214,12 +217,12 @@ fn row(scene: &Scene, node: &Node) -> VNode {
         .child(VNode::new("th").set("scope", "row").child(badge(node)))
         .child(
             VNode::of("td", "role")
-                .text(node.role_word().to_owned() + &super::stage::troubles(scene, node)),
+                .text(node.role_label().to_owned() + &super::stage::troubles(scene, node)),
         )
         .child(cell(node.term.to_string()))
         .child(known(vote))
         .child(cell(timer))
-        .child(known(node.last.to_string()))
+        .child(known(node.last_index.to_string()))
         .child(known(node.durable.to_string()))
         .child(known(node.commit.to_string()))
         .child(known(node.applied.to_string()))
@@ -234,7 +237,11 @@ fn row(scene: &Scene, node: &Node) -> VNode {
 
 /// What can be done: with what is picked, and else with the cluster.
 pub fn dock(scene: &Scene) -> Vec<VNode> {
-    let menu = if scene.menu.items.is_empty() { &scene.tries } else { &scene.menu };
+    let menu = if scene.selection_menu.items.is_empty() {
+        &scene.cluster_menu
+    } else {
+        &scene.selection_menu
+    };
     // The focus does not stay at a place where another kind of menu has another command.
     let first = menu.title.bytes().next().map_or(0, |kind| u64::from(kind) << 8);
     // It takes the focus of a button that is gone: the first button would crash the leader at the
@@ -244,7 +251,7 @@ pub fn dock(scene: &Scene) -> Vec<VNode> {
         .set("role", "group")
         .set("aria-label", menu.title.clone())
         .child(name.key(u64::MAX).text(&*menu.title))
-        .children(menu.items.iter().zip(first..).map(|(item, place)| match &*item.act {
+        .children(menu.items.iter().zip(first..).map(|(item, place)| match &*item.action {
             // What comes in its place is another thing, and not to be pressed by the same key.
             "done" => act(item).key(u64::MAX - 1),
             _ => act(item).key(place),
@@ -302,19 +309,19 @@ pub fn branches(timeline: &Timeline) -> Vec<VNode> {
 
 /// What one can do, as a button.
 fn act(item: &Item) -> VNode {
-    let mut mark = VNode::button(item.act.clone());
+    let mut mark = VNode::button(item.action.clone());
     if !item.enabled {
         mark = mark.set("aria-disabled", "true");
     }
-    if item.on {
+    if item.pressed == Some(true) {
         mark = mark.set("aria-pressed", "true");
     }
     mark = mark
-        .set("data-means", item.means)
-        .set("title", item.means)
-        .child(VNode::new("span").text(&*item.words));
-    if !item.key.is_empty() {
-        mark = mark.child(VNode::new("kbd").set("aria-hidden", "true").text(item.key));
+        .set("data-means", item.description)
+        .set("title", item.description)
+        .child(VNode::new("span").text(&*item.label));
+    if let Some(key) = item.shortcut {
+        mark = mark.child(VNode::new("kbd").set("aria-hidden", "true").text(key.to_string()));
     }
     mark
 }
@@ -361,7 +368,7 @@ pub fn legend() -> Vec<VNode> {
 type Drawn = (MessageKind, Option<bool>);
 
 fn badge(node: &Node) -> VNode {
-    let shape = if node.standing == Membership::Voter { "" } else { " no-vote" };
+    let shape = if node.membership == Membership::Voter { "" } else { " no-vote" };
     VNode::button(format!("select:{}", node.id))
         .set("class", format!("badge {} {}{shape}", node.role.name(), term_class(node.term)))
         .flag("aria-pressed", node.selected)

@@ -2,8 +2,8 @@
 
 use crate::render::vnode::{VNode, points};
 use crate::render::{is_striped, term_class};
+use crate::simulation::message::MessageKind;
 use crate::view::layout::Point;
-use crate::view::scene::MessageKind;
 use raft_core::id::Term;
 
 /// A message around the origin: a full shape asks or tells, a hollow one answers.

@@ -2,8 +2,9 @@
 
 use crate::render::stage::RING;
 use crate::render::vnode::{VNode, length};
+use crate::simulation::role::Role;
 use crate::view::layout::{Point, hull};
-use crate::view::scene::{Node, Role, Scene, Side};
+use crate::view::scene::{Node, Scene, Side};
 use raft_core::id::NodeId;
 
 /// How far outside the middle of its nodes a side has its words: the first where no node is in the
@@ -19,11 +20,11 @@ pub(super) fn area(scene: &Scene, side: &Side) -> VNode {
         .nodes
         .iter()
         .filter(|node| side.nodes.contains(&node.id))
-        .map(|node| node.at)
+        .map(|node| node.position)
         .collect();
     let thick = 2.0 * (scene.layout.radius + RING + 12.0);
     let key = side.nodes.first().map_or(0, |node| node.0);
-    let class = if side.quorum { "side" } else { "side minority" };
+    let class = if side.has_quorum { "side" } else { "side minority" };
     let area = VNode::polygon("area", &hull(&points)).lengths("stroke-width", &[thick]);
     VNode::of("g", class).key(key).child(area)
 }
@@ -37,13 +38,13 @@ pub(super) fn name(scene: &Scene, side: &Side) -> Option<VNode> {
 /// The place of that name, and its words.
 pub(super) fn name_at(scene: &Scene, side: &Side) -> Option<(Point, String)> {
     let is_here = |node: &&Node| side.nodes.contains(&node.id);
-    let points: Vec<Point> = scene.nodes.iter().filter(is_here).map(|node| node.at).collect();
+    let points: Vec<Point> = scene.nodes.iter().filter(is_here).map(|node| node.position).collect();
     if points.len() < 2 {
         return None;
     }
     let all = scene.voters().count();
-    let count = scene.count_voters(&|node| is_here(&node) && node.takes_part());
-    let words = match (scene.joint.is_some(), side.quorum) {
+    let count = scene.count_voters(&|node| is_here(&node) && node.can_vote());
+    let words = match (scene.joint.is_some(), side.has_quorum) {
         (true, true) => "majorities of both".to_owned(),
         (true, false) => "no majority of both".to_owned(),
         // By code that makes a mistake.
@@ -58,14 +59,14 @@ pub(super) fn name_at(scene: &Scene, side: &Side) -> Option<(Point, String)> {
     let outwards = scene.layout.center().towards(mid);
     let room = |at: &Point| {
         let apart = |node: &Node| {
-            let beside = ((node.at.x - at.x).abs() - NAME_WIDE / 2.0).max(0.0);
+            let beside = ((node.position.x - at.x).abs() - NAME_WIDE / 2.0).max(0.0);
             // A crown stands above its node, and on a narrow stage the role below.
-            let taller = match at.y < node.at.y {
+            let taller = match at.y < node.position.y {
                 true if node.role == Role::Leader => 19.0,
                 false if scene.layout.narrow => 30.0,
                 _ => 0.0,
             };
-            let off = ((node.at.y - at.y).abs() - taller).max(0.0);
+            let off = ((node.position.y - at.y).abs() - taller).max(0.0);
             Point::default().distance(Point { x: beside, y: off })
         };
         scene.nodes.iter().map(apart).fold(f64::MAX, f64::min)
@@ -85,9 +86,10 @@ pub(super) fn name_at(scene: &Scene, side: &Side) -> Option<(Point, String)> {
 pub(super) fn sets(scene: &Scene) -> Vec<VNode> {
     let around = |set: &[NodeId], by: f64| {
         let is_in = |node: &&Node| set.contains(&node.id);
-        let points: Vec<Point> = scene.nodes.iter().filter(is_in).map(|node| node.at).collect();
+        let points: Vec<Point> =
+            scene.nodes.iter().filter(is_in).map(|node| node.position).collect();
         let (corners, by) = (hull(&points), scene.layout.radius + RING + by);
-        let is_clear = |node: &Node| is_beyond(&corners, node.at, by + scene.layout.radius);
+        let is_clear = |node: &Node| is_beyond(&corners, node.position, by + scene.layout.radius);
         match scene.nodes.iter().filter(|node| !is_in(node)).all(is_clear) {
             true => outline(&points, by),
             // Where one who is not in the set is in the way, each has a line of its own.

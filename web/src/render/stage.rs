@@ -2,10 +2,9 @@
 
 use crate::render::vnode::{VNode, decimal, length};
 use crate::render::{is_striped, labels, messages, panels, sides, term_class};
+use crate::simulation::role::Role;
 use crate::view::layout::{Layout, Point};
-use crate::view::scene::{
-    Ballot, BallotState, Crowd, Degradation, Link, Membership, Node, Role, Scene,
-};
+use crate::view::scene::{Ballot, BallotState, Crowd, Degradation, Link, Membership, Node, Scene};
 use raft_core::id::{NodeId, Term};
 use raft_core::raft::quorum;
 
@@ -25,7 +24,7 @@ pub fn draw(scene: &Scene, before: Option<&Scene>) -> Vec<VNode> {
         // The layout says how many there are.
         let mut nodes = before.nodes.iter().zip(&scene.nodes);
         before.layout == scene.layout
-            && before.everywhere == scene.everywhere
+            && before.network == scene.network
             && nodes.all(|(before, now)| before.id == now.id)
     });
     let layer = |class, marks: Vec<VNode>| VNode::of("g", class).children(marks);
@@ -97,11 +96,11 @@ fn links(scene: &Scene, before: Option<&Scene>) -> Vec<VNode> {
 fn link(scene: &Scene, link: &Link) -> VNode {
     let (a, b) = (place(scene, link.pair.0), place(scene, link.pair.1));
     let (from, to) = (rim(&scene.layout, a, b), rim(&scene.layout, b, a));
-    let cut = link.cut_there || link.cut_back;
+    let cut = link.cut_forward || link.cut_backward;
     let line = |class, from: Point, to: Point| {
         VNode::of("line", class).lengths("x1 y1 x2 y2", &[from.x, from.y, to.x, to.y])
     };
-    let ill = link.is_damaged() || scene.everywhere != Degradation::default();
+    let ill = link.has_faults() || scene.network != Degradation::default();
     let class = match (cut, ill) {
         (true, _) => "link cut",
         (false, true) => "link ill",
@@ -118,7 +117,7 @@ fn link(scene: &Scene, link: &Link) -> VNode {
         mark = mark.child(line("wire", from, to));
     } else {
         // Two slashes for a link that is gone; with one direction left, an arrow along it.
-        let glyph = match (link.cut_there, link.cut_back) {
+        let glyph = match (link.cut_forward, link.cut_backward) {
             (true, true) => "M-7 9 L-1 -9 M1 9 L7 -9",
             (false, _) => "M-6 -7 L6 0 L-6 7",
             (true, false) => "M6 -7 L-6 0 L6 7",
@@ -130,7 +129,7 @@ fn link(scene: &Scene, link: &Link) -> VNode {
                     .set("transform", turned(part(0.5), heading)),
             );
     }
-    if scene.fast {
+    if scene.shows_traffic {
         let lanes = [(a, b, link.traffic.0), (b, a, link.traffic.1)];
         mark = mark.children(lanes.into_iter().filter(|(.., traffic)| *traffic > 0).map(
             |(from, to, traffic)| {
@@ -147,7 +146,7 @@ fn link(scene: &Scene, link: &Link) -> VNode {
 /// The clients, as one thing outside the ring, and what they asked last.
 fn client(scene: &Scene) -> VNode {
     let (at, r) = (scene.layout.client(), scene.layout.client_radius());
-    let first = scene.asks_first.and_then(|id| scene.node(id)).filter(|node| node.role.is_up());
+    let first = scene.preferred_node.and_then(|id| scene.node(id)).filter(|node| node.role.is_up());
     let words = first.map_or("client".to_owned(), |node| format!("client → {}", node.id));
     let mark = VNode::of("g", "client")
         .set("aria-hidden", "true")
@@ -162,7 +161,7 @@ fn client(scene: &Scene) -> VNode {
     let Some(request) = scene.requests.first().filter(|_| !scene.layout.narrow) else {
         return mark;
     };
-    let glyph = match request.done {
+    let glyph = match request.succeeded {
         None => "…",
         Some(true) => "✓",
         Some(false) => "✕",
@@ -170,10 +169,10 @@ fn client(scene: &Scene) -> VNode {
     let word =
         |class, y, text: String| VNode::of("text", class).lengths("x y", &[r + 8.0, y]).text(text);
     // There is room for the main thing; the panel has the rest.
-    let answer = request.answer.split([',', ';']).next().unwrap_or_default();
-    let asks = match request.asks.char_indices().nth(ASKS_MAX) {
-        Some((end, _)) => format!("{}…", &request.asks[..end]),
-        None => request.asks.clone(),
+    let answer = request.status.split([',', ';']).next().unwrap_or_default();
+    let asks = match request.label.char_indices().nth(ASKS_MAX) {
+        Some((end, _)) => format!("{}…", &request.label[..end]),
+        None => request.label.clone(),
     };
     mark.child(word("asks", -3.0, format!("{asks} {glyph}"))).child(word(
         "answer",
@@ -185,25 +184,27 @@ fn client(scene: &Scene) -> VNode {
 /// The ring that drains round a node. It changes with every frame, and the node seldom.
 fn timer(scene: &Scene, node: &Node) -> Option<VNode> {
     let circle = |class| VNode::of("circle", class).lengths("r", &[scene.layout.radius + RING]);
-    let left = 100.0 * node.timer?.clamp(0.0, 1.0);
+    let left = 100.0 * node.timer_fraction?.clamp(0.0, 1.0);
     let timer = circle(if left < 20.0 { "timer urgent" } else { "timer" })
         .set("pathLength", "100")
         .set("stroke-dasharray", format!("0 {} {}", length(100.0 - left), length(left)))
         .set("transform", "rotate(-90)");
-    Some(VNode::new("g").key(node.id.0).at(node.at).child(circle("track")).child(timer))
+    Some(VNode::new("g").key(node.id.0).at(node.position).child(circle("track")).child(timer))
 }
 
 fn nodes(scene: &Scene, before: Option<&Scene>) -> Vec<VNode> {
     // A node's name says whom it is cut off from.
-    let cuts = |link: &Link| (link.cut_there, link.cut_back);
+    let cuts = |link: &Link| (link.cut_forward, link.cut_backward);
     let before = before.filter(|before| {
         let mut links = before.links.iter().zip(&scene.links);
         before.joint == scene.joint && links.all(|(before, now)| cuts(before) == cuts(now))
     });
     let mark = |(place, node): (usize, &Node)| {
-        let (timer, timer_us) = (node.timer, node.timer_us);
+        let (timer, timer_us) = (node.timer_fraction, node.timer_us);
         let known = before.and_then(|before| before.nodes.get(place));
-        if known.is_some_and(|known| Node { timer, timer_us, ..known.clone() } == *node) {
+        if known
+            .is_some_and(|known| Node { timer_fraction: timer, timer_us, ..known.clone() } == *node)
+        {
             VNode::unchanged("g", node.id.0)
         } else {
             self::node(scene, node)
@@ -216,13 +217,13 @@ fn node(scene: &Scene, node: &Node) -> VNode {
     let r = scene.layout.radius;
     let circle = |class: &'static str, r: f64| VNode::of("circle", class).lengths("r", &[r]);
     // One without a vote is a square, whatever else it is.
-    let body = |class: &'static str| match node.standing {
+    let body = |class: &'static str| match node.membership {
         Membership::Voter => circle(class, r),
-        Membership::Learner | Membership::Outside => VNode::of("rect", class)
+        Membership::Learner | Membership::NonMember => VNode::of("rect", class)
             .lengths("x y width height rx", &[-r * 0.9, -r * 0.9, r * 1.8, r * 1.8, 8.0]),
     };
     let selected = if node.selected { " selected" } else { "" };
-    let outside = if node.standing == Membership::Outside { " outside" } else { "" };
+    let outside = if node.membership == Membership::NonMember { " outside" } else { "" };
     let class = format!("node {} {}{selected}{outside}", node.role.name(), term_class(node.term));
     let mut mark = VNode::of("g", class)
         .key(node.id.0)
@@ -233,11 +234,11 @@ fn node(scene: &Scene, node: &Node) -> VNode {
         .set("role", "button")
         .set("tabindex", "0")
         .flag("aria-pressed", node.selected)
-        .at(node.at)
+        .at(node.position)
         .child(VNode::new("title").text(format!(
             "Node {}, {}, term {}{}",
             node.id,
-            node.role_word(),
+            node.role_label(),
             node.term,
             troubles(scene, node)
         )))
@@ -274,16 +275,16 @@ fn node(scene: &Scene, node: &Node) -> VNode {
 
 /// What is the matter with a node's machine, and in which set of voters it is if in one alone.
 fn marks_of(scene: &Scene, node: &Node) -> impl Iterator<Item = &'static str> {
-    node.machine.words().chain(sides::set_of(scene, node.id))
+    node.machine.labels().chain(sides::set_of(scene, node.id))
 }
 
 /// All that the stage shows of a node besides its role, in words, with a comma before each.
 pub(super) fn troubles(scene: &Scene, node: &Node) -> String {
     let mut words =
         marks_of(scene, node).fold(String::new(), |words, word| format!("{words}, {word}"));
-    match node.standing {
+    match node.membership {
         Membership::Voter if node.is_unadmitted => words += ", has lost its vote",
-        Membership::Learner | Membership::Outside if node.role == Role::Leader => {
+        Membership::Learner | Membership::NonMember if node.role == Role::Leader => {
             words += ", leads"
         }
         _ => {}
@@ -294,7 +295,7 @@ pub(super) fn troubles(scene: &Scene, node: &Node) -> String {
         ((true, false), ", does not hear"),
     ] {
         for other in scene.nodes.iter().map(|other| other.id).filter(|other| *other != node.id) {
-            if (scene.carries(node.id, other), scene.carries(other, node.id)) == way {
+            if (scene.can_send(node.id, other), scene.can_send(other, node.id)) == way {
                 words += &format!("{begins} {other}");
                 begins = ",";
             }
@@ -327,15 +328,15 @@ fn words(scene: &Scene, node: &Node) -> Vec<VNode> {
         // Where a neighbour's crown would stand on the word, following goes without saying. A
         // second mark takes its place.
         let is_plain =
-            r < 30.0 && node.role == Role::Follower && node.standing == Membership::Voter;
+            r < 30.0 && node.role == Role::Follower && node.membership == Membership::Voter;
         if !is_plain && marks_of(scene, node).count() < 2 {
-            words.push(word("role", 0.0, r + RING + 15.0, 12.5, node.role_word().to_owned()));
+            words.push(word("role", 0.0, r + RING + 15.0, 12.5, node.role_label().to_owned()));
         }
         return words;
     }
     let Point { x, y } = words_at(scene, node);
     let anchor = if x < 0.0 { "end" } else { "start" };
-    words.push(word("role", x, y, 15.0, capital(node.role_word())).set("text-anchor", anchor));
+    words.push(word("role", x, y, 15.0, capital(node.role_label())).set("text-anchor", anchor));
     words.push(word("note", x, y + 17.0, 13.0, note(scene, node)).set("text-anchor", anchor));
     words
 }
@@ -343,10 +344,10 @@ fn words(scene: &Scene, node: &Node) -> Vec<VNode> {
 /// Where the words beside a node begin, from its middle: outwards, clear of the corners that say it
 /// is picked.
 pub(super) fn words_at(scene: &Scene, node: &Node) -> Point {
-    let (Point { x: cos, y: sin }, reach) = (node.outwards, scene.layout.radius + RING + 13.0);
+    let (Point { x: cos, y: sin }, reach) = (node.outward, scene.layout.radius + RING + 13.0);
     let y = reach * if cos.abs() > 0.35 { sin * 0.8 } else { sin.signum() * 0.72 };
     // A saved picture ends where the stage does.
-    let y = y.min(scene.layout.height - node.at.y - 22.0);
+    let y = y.min(scene.layout.height - node.position.y - 22.0);
     Point { x: if cos < -0.1 { -reach } else { reach }, y }
 }
 
@@ -358,7 +359,7 @@ fn note(scene: &Scene, node: &Node) -> String {
         Role::Down if node.term == Term(0) => "its disk is empty".to_owned(),
         Role::Down => "its disk is safe".to_owned(),
         Role::Unreachable => "not heard from".to_owned(),
-        Role::Follower if node.is_unadmitted && node.standing == Membership::Voter => {
+        Role::Follower if node.is_unadmitted && node.membership == Membership::Voter => {
             "lost its vote".to_owned()
         }
         Role::Leader => format!("committed {}", panels::short(node.commit)),
@@ -393,12 +394,14 @@ fn note(scene: &Scene, node: &Node) -> String {
 /// A vote on the candidate's rim, on the side where the voter stands.
 fn ballot(ballot: &Ballot, r: f64) -> VNode {
     let (class, glyph) = match ballot.state {
-        BallotState::Open => ("ballot", None),
-        BallotState::Coming => ("ballot coming", Some("M-6 0 A6 6 0 0 0 6 0 Z")),
+        BallotState::Pending => ("ballot", None),
+        BallotState::InFlight => ("ballot coming", Some("M-6 0 A6 6 0 0 0 6 0 Z")),
         BallotState::Granted => ("ballot granted", Some("M-3.4 0.4 L-1 2.8 L3.4 -2.6")),
-        BallotState::Refused => ("ballot refused", Some("M-2.6 -2.6 L2.6 2.6 M2.6 -2.6 L-2.6 2.6")),
+        BallotState::Rejected => {
+            ("ballot refused", Some("M-2.6 -2.6 L2.6 2.6 M2.6 -2.6 L-2.6 2.6"))
+        }
     };
-    let at = Point::default().along(ballot.towards, r);
+    let at = Point::default().along(ballot.direction, r);
     VNode::of("g", class)
         .at(at)
         .child(VNode::new("circle").lengths("r", &[7.0]))
@@ -406,7 +409,7 @@ fn ballot(ballot: &Ballot, r: f64) -> VNode {
 }
 
 pub(super) fn place(scene: &Scene, id: NodeId) -> Point {
-    scene.node(id).map_or_else(|| scene.layout.center(), |node| node.at)
+    scene.node(id).map_or_else(|| scene.layout.center(), |node| node.position)
 }
 
 /// Where the straight line from `a` to `b` leaves the surroundings of `a`.
@@ -468,7 +471,7 @@ mod tests {
 
     #[test]
     fn what_is_not_drawn_again_would_be_drawn_the_same() {
-        let view = ViewOptions::of(Window { from: Instant(0), length: Duration::from_secs(9) });
+        let view = ViewOptions::new(Window { from: Instant(0), length: Duration::from_secs(9) });
         let whole = |marks| VNode::new("svg").children(marks);
         for seed in 0..12 {
             let session = Session::from_link(&format!("v1.seed={seed}.run=swarm")).unwrap();

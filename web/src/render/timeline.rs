@@ -7,10 +7,11 @@ pub use frame::Frame;
 
 use crate::render::vnode::{VNode, length};
 use crate::render::{is_striped, term_class};
+use crate::simulation::event::EventKind;
 use crate::simulation::record::{Arrow, REQUEST_ROWS, RequestSpan, RoleSpan};
+use crate::simulation::role::Role;
 use crate::view::layout::Point;
 use crate::view::scene::timeline::{Flag, Lane, Timeline, Versus};
-use crate::view::scene::{EventKind, Role};
 use frame::{BANDS, GAP, GUTTER, OVERVIEW};
 use raft_core::time::{Instant, micros};
 

@@ -299,6 +299,7 @@ mod tests {
             Command::Read { key: key() },
             Command::PreferNode(Some(node)),
             Command::PreferNode(None),
+            Command::Retry,
         ]
     }
 

@@ -73,6 +73,7 @@ pub(super) fn format_command(command: &Command) -> Option<String> {
         Command::Message { id, action: MessageAction::Deliver } => ("deliver", &[id]),
         Command::PreferNode(Some(node)) => ("ask", &[node.0]),
         Command::PreferNode(None) => ("ask", &[]),
+        Command::Retry => ("retry", &[]),
         _ => return format_request(command),
     };
     Some(numbers.iter().fold(verb.to_owned(), |text, number| format!("{text}-{number}")))
@@ -163,6 +164,7 @@ pub fn parse_command(text: &str) -> Option<Command> {
         ("get", [key]) => Command::Read { key: parse_key(key)? },
         ("ask", [_]) => Command::PreferNode(Some(node?)),
         ("ask", []) => Command::PreferNode(None),
+        ("retry", []) => Command::Retry,
         _ => return None,
     })
 }

@@ -1,65 +1,70 @@
-//! What a message under way looks like, and where it is.
+//! Builds the scene's messages.
 
-use super::{Stage, ViewOptions, meaning};
+use super::message_text;
 use crate::simulation::message::classify;
 use crate::simulation::selection::Selection;
+use crate::view::options::ViewOptions;
+use crate::view::query;
 use crate::view::scene::Message;
-use raft_core::time::Instant;
-use raft_sim::{Endpoint, Flight, Packet, Sim};
+use crate::view::stage::Stage;
+use raft_sim::{Flight, Packet, Sim};
 
-/// A flight as it is seen at the moment; `None` once it has been lost.
-pub(super) fn message(
-    sim: &Sim,
-    view: &ViewOptions,
-    stage: &Stage,
-    flight: &Flight,
-) -> Option<Message> {
-    let (kind, answer, term) = classify(sim, flight);
-    // One that is held is not lost to a cut before it is let go.
-    let cut = match (flight.from, flight.to) {
-        (Endpoint::Node(from), Endpoint::Node(to)) if !flight.held => sim.is_cut(from, to),
-        _ => false,
+pub(super) fn build(sim: &Sim, options: &ViewOptions, stage: &Stage) -> Vec<Message> {
+    // Held messages do not move, so they stay visible at any speed.
+    let visible = sim.flights().filter(|flight| !options.fast || flight.held);
+    visible.filter_map(|flight| message(sim, options, stage, flight)).collect()
+}
+
+/// A one-line description of a message. `None` if it is not in flight.
+pub fn tooltip(sim: &Sim, id: u64) -> Option<String> {
+    let flight = sim.flights().find(|flight| flight.id == id)?;
+    let (name, content) =
+        (message_text::name(&flight.packet), message_text::content(&flight.packet));
+    Some(format!("{name} from {} to {}: {content}", flight.from, flight.to))
+}
+
+/// Returns `None` once a lost message has disappeared.
+fn message(sim: &Sim, options: &ViewOptions, stage: &Stage, flight: &Flight) -> Option<Message> {
+    let progress =
+        if options.reduced_motion { 0.5 } else { fraction(flight.progress_ppm_at(sim.now())) };
+    let lost_at = loss_point(sim, flight).filter(|point| progress >= *point);
+    let progress = match lost_at {
+        // A lost message stays visible for half of its remaining travel time.
+        Some(point) if progress > point.midpoint(1.0) => return None,
+        Some(point) => point,
+        // Spread the messages over 11 positions, more than there are nodes, to keep each clickable.
+        None if options.reduced_motion => 0.25 + 0.05 * (flight.id % 11 * 4 % 11) as f64,
+        // A held message may stay for long, so it must not cover a node.
+        None if flight.held => progress.clamp(0.2, 0.8),
+        None => progress,
     };
-    let share = if view.still { 0.5 } else { way(flight, sim.now()) };
-    // What is lost gets half-way, falls there, and is gone; what a command drops falls where it is.
-    let turned = f64::from(flight.progress_ppm) / 1e6;
-    let falls_at = if flight.lost && flight.progress_ppm > 0 { turned } else { 0.5 };
-    let lost = (flight.lost || cut) && share >= falls_at;
-    if lost && share > falls_at + (1.0 - falls_at) / 2.0 {
-        return None;
-    }
     let lane = stage.layout.lane(stage.rim(flight.from), stage.rim(flight.to));
-    let share = match (lost, view.still, flight.held) {
-        (true, ..) => falls_at,
-        // What does not move has one of more places than there are nodes, so that each can be
-        // picked.
-        (_, true, _) => 0.25 + 0.05 * (flight.id % 11 * 4 % 11) as f64,
-        // It may stay for long, and shall not cover a node.
-        (.., true) => share.clamp(0.2, 0.8),
-        _ => share,
-    };
+    let (kind, reply, term) = classify(sim, flight);
     Some(Message {
         id: flight.id,
         kind,
-        answer,
+        reply,
         term,
-        at: lane.at(share),
+        position: lane.at(progress),
         heading: lane.heading,
-        lost,
+        lost: lost_at.is_some(),
         held: flight.held,
-        late: flight.progress_ppm > 0 && !flight.held && !flight.lost,
-        can_double: matches!(flight.packet, Packet::Peer(_)),
-        selected: view.picked == Some(Selection::Message(flight.id)),
+        delayed: flight.progress_ppm > 0 && !flight.held && !flight.lost,
+        can_duplicate: matches!(flight.packet, Packet::Peer(_)),
+        selected: options.selection == Some(Selection::Message(flight.id)),
     })
 }
 
-/// What a message under way says, in one line.
-pub fn says(sim: &Sim, id: u64) -> Option<String> {
-    let flight = sim.flights().find(|flight| flight.id == id)?;
-    Some(format!("{} to {}: {}", flight.from, flight.to, meaning::of(&flight.packet).0))
+/// The fraction of its path at which a message is shown to be lost: where the user dropped it, or
+/// else halfway. `None` if it is not going to be lost.
+fn loss_point(sim: &Sim, flight: &Flight) -> Option<f64> {
+    if flight.lost && flight.progress_ppm > 0 {
+        return Some(fraction(flight.progress_ppm));
+    }
+    // A cut affects a held message only after its release.
+    (flight.lost || (!flight.held && query::is_on_cut_link(sim, flight))).then_some(0.5)
 }
 
-/// How much of its way a message has behind it, from 0 to 1.
-fn way(flight: &Flight, now: Instant) -> f64 {
-    f64::from(flight.progress_ppm_at(now)) / 1e6
+fn fraction(ppm: u32) -> f64 {
+    f64::from(ppm) / 1e6
 }

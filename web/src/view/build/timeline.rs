@@ -1,11 +1,15 @@
 //! Looking at a run over time.
 
-use super::{ViewOptions, configuration, standing};
 use crate::simulation::branches::{self, Branches};
+use crate::simulation::event::EventKind;
+use crate::simulation::event::RunEvent;
+use crate::simulation::message::MessageKind;
 use crate::simulation::record::{Arrow, RoleSpan};
 use crate::simulation::run::Run;
+use crate::view::options::ViewOptions;
+use crate::view::query::{configuration, membership};
+use crate::view::scene::Membership;
 use crate::view::scene::timeline::{Flag, Lane, Tab, Timeline, Versus, Window};
-use crate::view::scene::{EventKind, Membership, MessageKind, RunEvent};
 use raft_core::time::Instant;
 use raft_sim::{Endpoint, Flight, Sim};
 use std::rc::Rc;
@@ -35,8 +39,8 @@ pub fn timeline(branches: &Branches, view: &ViewOptions) -> Timeline {
     let lanes = record.lanes().iter().enumerate().filter(|(_, lane)| lane.has_run());
     let lanes = lanes.map(|(place, lane)| Lane {
         node: lane.node,
-        selected: view.has_picked(lane.node),
-        votes: standing(run.sim(), members, lane.node) == Membership::Voter,
+        selected: view.is_selected(lane.node),
+        votes: membership(run.sim(), members, lane.node) == Membership::Voter,
         spells: lane.spans(from, until).to_vec(),
         beside: other
             .map_or_else(Vec::new, |other| beside(branches.all()[other].run(), place, from, until)),

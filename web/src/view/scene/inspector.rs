@@ -1,38 +1,52 @@
-//! What is picked, looked at from inside: all that is known of it, and why it is as it is.
+//! The contents of the inspector panel.
 
-use crate::view::scene::RunEvent;
+use crate::simulation::event::RunEvent;
 use raft_core::time::Instant;
 use std::rc::Rc;
 
-/// What is picked, from inside.
+/// The maximum number of events in the inspector.
+pub(crate) const EVENTS_MAX: usize = 8;
+
+/// The details of the selection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inspector {
-    /// What it is.
+    /// The name of the selection, such as "Node 2".
     pub title: String,
-    /// All that is known of it.
+    /// The selection's current state.
     pub facts: Vec<Fact>,
-    /// What led to it, newest first.
-    pub why: Vec<Rc<RunEvent>>,
-    /// What is near it, to be picked: links, messages.
-    pub near: Vec<Near>,
+    /// The events that led to this state, newest first.
+    pub events: Vec<Rc<RunEvent>>,
+    /// Related nodes, links and messages, so that they can be selected without a pointer.
+    pub related: Vec<Related>,
 }
 
-/// Something near what is picked.
+/// A button that selects something related to the selection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Near {
-    /// Its name in the page.
-    pub act: String,
-    /// In words.
-    pub words: String,
+pub struct Related {
+    /// The button's `data-action`.
+    pub action: String,
+    /// The button's text.
+    pub label: String,
 }
 
-/// Something known.
+/// One row of the inspector.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fact {
-    /// What is known.
+    /// The name of the property.
     pub name: &'static str,
-    /// In words.
+    /// The property's value.
     pub value: String,
-    /// The step and the moment since which it is so, if that was seen.
+    /// The step and the time at which the property took this value, if they were recorded.
     pub since: Option<(u64, Instant)>,
+}
+
+impl Fact {
+    pub(crate) fn new(name: &'static str, value: impl Into<String>) -> Self {
+        Self { name, value: value.into(), since: None }
+    }
+
+    /// Dates the fact from `event`, if there is one.
+    pub(crate) fn caused_by(self, event: Option<&Rc<RunEvent>>) -> Self {
+        Self { since: event.map(|event| (event.step, event.at)), ..self }
+    }
 }

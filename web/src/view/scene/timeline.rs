@@ -1,7 +1,7 @@
 //! The space-time diagram, as data: what happened in a stretch of time, node by node.
 
+use crate::simulation::event::EventKind;
 use crate::simulation::record::{Arrow, RequestSpan, RoleSpan};
-use crate::view::scene::EventKind;
 use raft_core::id::NodeId;
 use raft_core::time::{Instant, micros};
 use std::time::Duration;

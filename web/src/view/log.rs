@@ -1,0 +1,120 @@
+//! Uniform access to the logs of running and crashed nodes.
+
+use crate::simulation::run::Run;
+use crate::view::scene::logs::Cell;
+use raft_core::id::{EntryId, Index, NodeId};
+use raft_core::raft::disk::Durable;
+use raft_core::raft::message::{Entry, Payload};
+use raft_core::replica::Replica;
+use raft_core::store::command::{Command, Condition, Write};
+use raft_sim::Node;
+use raft_sim::display::Abbreviated;
+
+/// A node's log. A crashed node has only the part that reached its disk.
+pub(super) enum Log<'a> {
+    Running(&'a Replica),
+    OnDisk(&'a Durable),
+}
+
+impl<'a> Log<'a> {
+    /// Returns `None` if the node has never started.
+    pub(super) fn of(run: &'a Run, id: NodeId) -> Option<Self> {
+        let replica = run.sim().nodes().find(|node| node.id() == id).and_then(Node::replica);
+        replica.map(Log::Running).or_else(|| run.on_disk(id).map(Log::OnDisk))
+    }
+
+    pub(super) fn last_index(&self) -> Index {
+        match self {
+            Self::Running(replica) => replica.raft().log().last_index(),
+            Self::OnDisk(disk) => Index(self.base().index.0 + disk.entries.len() as u64),
+        }
+    }
+
+    /// The last index in the node's snapshot, or 0.
+    pub(super) fn snapshot_index(&self) -> Index {
+        match self {
+            Self::Running(replica) => replica.raft().snapshot_last().index,
+            Self::OnDisk(_) => self.base().index,
+        }
+    }
+
+    /// The last compacted entry.
+    pub(super) fn base(&self) -> EntryId {
+        match self {
+            Self::Running(replica) => replica.raft().log().base(),
+            Self::OnDisk(disk) => disk.snapshot.as_ref().map(|meta| meta.last).unwrap_or_default(),
+        }
+    }
+
+    fn entry(&self, index: Index) -> Option<&Entry> {
+        match self {
+            Self::Running(replica) => replica.raft().log().entry(index),
+            Self::OnDisk(disk) => {
+                let offset = index.0.checked_sub(self.base().index.0 + 1)?;
+                disk.entries.get(usize::try_from(offset).ok()?)
+            }
+        }
+    }
+
+    /// The state machine command at `index`, if that entry holds one.
+    pub(super) fn command(&self, index: Index) -> Option<Command> {
+        let Payload::Command(bytes) = &self.entry(index)?.payload else { return None };
+        Command::decode(bytes)
+    }
+
+    pub(super) fn cell(&self, index: Index) -> Cell {
+        if index <= self.base().index {
+            return Cell::Compacted(Some(self.base()));
+        }
+        let Some(entry) = self.entry(index) else { return Cell::Empty };
+        let (durable, committed, applied) = match self {
+            Self::Running(replica) => (
+                index <= replica.raft().log().durable(),
+                index <= replica.raft().commit_index(),
+                index <= replica.applied_index(),
+            ),
+            Self::OnDisk(_) => (true, false, false),
+        };
+        Cell::Entry { term: entry.term, label: entry_label(entry), durable, committed, applied }
+    }
+}
+
+/// The condition of a single-key write, if it can fail.
+pub(super) fn condition(write: &Write) -> Option<&Condition> {
+    let (Write::Set { condition, .. } | Write::Delete { condition, .. }) = write else {
+        return None;
+    };
+    Some(condition).filter(|condition| **condition != Condition::Any)
+}
+
+/// An entry's content, abbreviated to fit a cell.
+pub(super) fn entry_label(entry: &Entry) -> String {
+    match &entry.payload {
+        Payload::Noop => "no-op".to_owned(),
+        Payload::Configuration(_) => "config".to_owned(),
+        Payload::Command(bytes) => match Command::decode(bytes) {
+            Some(command) => write_label(&command.write),
+            None => "command".to_owned(),
+        },
+    }
+}
+
+fn write_label(write: &Write) -> String {
+    // A question mark flags a conditional write. It comes first, since a cell may clip the end.
+    let flag = if condition(write).is_some() { "?" } else { "" };
+    match write {
+        Write::Set { key, value, .. } => {
+            format!("{flag}{}={}", Abbreviated(key), Abbreviated(value))
+        }
+        Write::Delete { key, .. } => format!("{flag}−{}", Abbreviated(key)),
+        Write::Txn(_) => "txn".to_owned(),
+        Write::Compact { .. } => "compact".to_owned(),
+        Write::Grant { .. } => "grant".to_owned(),
+        Write::KeepAlive { .. } => "renew".to_owned(),
+        Write::Revoke { .. } => "revoke".to_owned(),
+        Write::SetQuota { .. } => "quota".to_owned(),
+        Write::Tick => "tick".to_owned(),
+        Write::Configure(_) => "settings".to_owned(),
+        Write::Auth(_) => "auth".to_owned(),
+    }
+}

@@ -1,0 +1,66 @@
+//! The settings that determine how a run is shown.
+
+use crate::simulation::selection::Selection;
+use crate::view::scene::timeline::Window;
+use raft_core::id::{Index, NodeId};
+
+/// The stage's height divided by its width, until it has been measured.
+const DEFAULT_ASPECT: f64 = 0.7;
+
+/// How a run is shown. These settings never affect the simulation.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct ViewOptions {
+    /// The user's selection.
+    pub selection: Option<Selection>,
+    /// Whether the screen is as narrow as a phone's.
+    pub narrow: bool,
+    /// The stage's height divided by its width.
+    pub aspect: f64,
+    /// Whether messages are drawn at fixed positions instead of moving.
+    pub reduced_motion: bool,
+    /// Whether playback is too fast to follow single messages.
+    pub fast: bool,
+    /// The time range of the timeline.
+    pub window: Window,
+}
+
+impl ViewOptions {
+    /// The options for a wide screen, with nothing selected.
+    pub const fn new(window: Window) -> Self {
+        Self {
+            selection: None,
+            narrow: false,
+            aspect: DEFAULT_ASPECT,
+            reduced_motion: false,
+            fast: false,
+            window,
+        }
+    }
+
+    /// Whether a node is selected, alone or in a group.
+    pub(crate) fn is_selected(&self, node: NodeId) -> bool {
+        match self.selection {
+            Some(Selection::Node(selected)) => selected == node,
+            Some(Selection::Group(group)) => group.contains(node),
+            _ => false,
+        }
+    }
+
+    pub(crate) fn selected_entry(&self) -> Option<Index> {
+        match self.selection {
+            Some(Selection::Entry(index)) => Some(index),
+            _ => None,
+        }
+    }
+
+    /// The log indexes to show when the longest log ends at `last`: those around the selected
+    /// entry, or else the newest.
+    pub(crate) fn log_indexes(&self, last: Index) -> Vec<Index> {
+        let columns = if self.narrow { 6 } else { 10 };
+        // One column stays empty, for the next entry.
+        let newest = last.0.saturating_add(2).saturating_sub(columns);
+        let centred = self.selected_entry().map(|index| index.0.saturating_sub(columns / 2));
+        let first = centred.unwrap_or(newest).min(newest).max(1);
+        (first..first + columns).map(Index).collect()
+    }
+}
