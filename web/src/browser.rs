@@ -7,4 +7,6 @@ pub mod files;
 pub mod handle;
 pub mod notice;
 pub mod patch;
+pub mod stage;
 pub mod tab;
+pub mod timeline;

@@ -2,6 +2,7 @@
 
 pub mod build;
 pub mod election;
+pub mod geometry;
 pub mod input;
 pub mod layout;
 mod log;
@@ -9,4 +10,3 @@ pub mod narration;
 pub mod options;
 pub mod query;
 pub mod scene;
-pub(crate) mod stage;

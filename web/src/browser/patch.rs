@@ -3,7 +3,7 @@
 
 use super::dom::{self, Result};
 use crate::render::vnode::{self, VNode};
-use crate::view::layout::Point;
+use crate::view::geometry::Point;
 use std::cell::{OnceCell, RefCell};
 use wasm_bindgen::prelude::wasm_bindgen;
 use wasm_bindgen::{JsCast, JsValue};
@@ -192,7 +192,7 @@ fn translate(element: &Element, transform: &mut Option<SvgTransform>, at: Option
     if let Some(transform) = transform {
         return transform.set_translate(at.x as f32, at.y as f32);
     }
-    element.set_attribute("transform", &format!("translate({at})"))?;
+    element.set_attribute("transform", &format!("translate({})", vnode::points(&[at])))?;
     let moved = element.unchecked_ref::<SvgGraphicsElement>().transform().base_val();
     *transform = Some(moved.get_item(0)?);
     Ok(())

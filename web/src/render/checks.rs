@@ -1,6 +1,6 @@
 //! The checks, in HTML: a line for each, in groups, and what to look at when one fails.
 
-use crate::render::panels;
+use crate::render::format;
 use crate::render::vnode::VNode;
 use crate::simulation::bugs::{self, InjectedBug};
 use crate::simulation::selection::Selection;
@@ -39,7 +39,7 @@ fn broken(broken: &Broken) -> VNode {
         .child(VNode::new("b").text(format!("✕ {} does not hold", broken.name)))
         .child(VNode::new("p").text(format!(
             "{when} {} s: {}.",
-            panels::seconds(broken.at),
+            format::seconds(broken.at),
             broken.facts
         )))
         .child(

@@ -1,45 +1,32 @@
-//! What is picked, from inside, in HTML.
+//! The inspector: the state of the selected item, and the events that led to it.
 
-use crate::render::panels::{happening, seconds};
+use crate::render::events;
+use crate::render::format::seconds;
 use crate::render::vnode::VNode;
 use crate::view::scene::inspector::{Fact, Inspector};
-use raft_core::time::Instant;
 
-/// The facts and the reasons; each moment can be gone to.
-pub fn draw(Inspector { title, facts, events: why, related: near }: &Inspector) -> Vec<VNode> {
-    let facts = facts.iter().fold(VNode::new("dl"), fact);
-    let mut marks = vec![VNode::new("div").child(VNode::new("h3").text(&**title)).child(facts)];
-    let mut right = Vec::new();
-    if !why.is_empty() {
-        let why = VNode::of("ol", "why").children(why.iter().map(|reason| happening(reason)));
-        right.extend([VNode::new("h3").text("Why"), why]);
-    }
-    if !near.is_empty() {
-        let near = near
-            .iter()
-            .map(|near| VNode::button(near.action.clone()).class("near").text(&*near.label));
-        let near = VNode::of("div", "nears").children(near);
-        right.extend([VNode::new("h3").text("Near it"), near]);
-    }
-    if !right.is_empty() {
-        marks.push(VNode::new("div").children(right));
-    }
-    marks
-}
-
-/// The list with one more fact.
-fn fact(list: VNode, fact: &Fact) -> VNode {
-    let value = VNode::new("dd").child(VNode::new("span").text(&*fact.value));
-    let value = match fact.since {
-        Some((step, at)) => value.child(moment(step, at)),
-        None => value,
+/// The facts and the explanation, side by side if the panel is wide enough.
+pub fn draw(inspector: &Inspector) -> Vec<VNode> {
+    let section = |title: &str, content: Vec<VNode>| {
+        VNode::new("div").child(VNode::new("h3").text(title)).children(content)
     };
-    list.child(VNode::new("dt").text(fact.name)).child(value)
+    let facts = VNode::new("dl").children(inspector.facts.iter().flat_map(fact));
+    let mut sections = vec![section(&inspector.title, vec![facts]).key(0)];
+    if !inspector.events.is_empty() {
+        sections.push(section("Why", events::draw(&inspector.events)).key(1));
+    }
+    if !inspector.related.is_empty() {
+        let buttons = (inspector.related.iter())
+            .map(|item| VNode::button(item.action.clone()).class("small").text(&*item.label));
+        let row = VNode::of("div", "row").children(buttons);
+        sections.push(section("Related", vec![row]).class("related").key(2));
+    }
+    vec![VNode::of("div", "inspection").children(sections)]
 }
 
-fn moment(step: u64, at: Instant) -> VNode {
-    VNode::button(format!("go:{step}"))
-        .class("moment")
-        .set("title", "Go to this moment")
-        .text(format!("since {}", seconds(at)))
+fn fact(fact: &Fact) -> [VNode; 2] {
+    let since =
+        fact.since.map(|(step, at)| events::seek_button(step, format!("since {} s", seconds(at))));
+    let value = VNode::new("dd").child(VNode::new("span").text(&*fact.value)).children(since);
+    [VNode::new("dt").text(fact.name), value]
 }

@@ -1,7 +1,7 @@
 //! A virtual DOM: HTML and SVG elements as plain values, which can be built and printed without a
 //! browser. `browser::patch` applies them to the page. Text is always escaped.
 
-use crate::view::layout::Point;
+use crate::view::geometry::Point;
 use std::borrow::Cow;
 
 /// An element and its descendants. It is boxed because the builder methods move it many times.
@@ -146,7 +146,7 @@ impl VNode {
         out.push('<');
         out.push_str(tag);
         if let Some(at) = at {
-            out.push_str(&format!(" transform=\"translate({at})\""));
+            out.push_str(&format!(" transform=\"translate({})\"", points(&[*at])));
         }
         for (name, value) in attributes {
             out.push(' ');

@@ -104,10 +104,9 @@ impl Record {
         self.arrows.between(from, until)
     }
 
-    /// Returns a histogram of message arrivals over the whole run, and the time up to which it is
-    /// incomplete because old messages were evicted.
-    pub fn density(&self, buckets: usize) -> (Vec<u32>, Instant) {
-        self.arrows.density(buckets, self.end)
+    /// The time up to which messages have been evicted from the record.
+    pub fn arrows_from(&self) -> Instant {
+        self.arrows.evicted_until()
     }
 
     /// The recorded client requests that overlap `from..=until`. See [`REQUEST_ROWS`].

@@ -16,9 +16,9 @@ pub use crate::view::options::ViewOptions;
 use crate::simulation::record::newest;
 use crate::simulation::run::Run;
 use crate::simulation::text;
+use crate::view::layout::Layout;
 use crate::view::scene::menu::Menu;
 use crate::view::scene::{Node, Outlook, Scene};
-use crate::view::stage::Stage;
 use crate::view::{election, query};
 use raft_core::raft::message::Body;
 use raft_sim::{Endpoint, Flight, Sim};
@@ -31,20 +31,20 @@ pub fn scene(run: &Run, options: &ViewOptions) -> Scene {
     let sim = run.sim();
     let members = query::configuration(run);
     let sides = network::sides(sim, members);
-    let stage = Stage::new(query::started_nodes(sim).map(raft_sim::Node::id).collect(), options);
+    let ids: Vec<_> = query::started_nodes(sim).map(raft_sim::Node::id).collect();
+    let layout = Layout::new(&ids, options.viewport, &|from, to| sim.is_cut(from, to));
     let nodes: Vec<Node> = query::started_nodes(sim)
-        .map(|node| node::build(run, options, &stage, members, node))
+        .map(|node| node::build(run, options, &layout, members, node))
         .collect();
     let mut scene = Scene {
         now: sim.now(),
-        links: network::links(sim, options, &stage),
+        links: network::links(sim, options, &layout),
         network: network::degradation(sim.network_degradation()),
         sides,
         joint: members.and_then(query::joint),
         outlook: outlook(sim),
-        messages: message::build(sim, options, &stage),
+        messages: message::build(sim, options, &layout),
         shows_traffic: options.fast,
-        crowd: None,
         logs: logs::build(run, options, &nodes),
         requests: Vec::new(),
         preferred_node: sim.preferred_node(),
@@ -60,7 +60,7 @@ pub fn scene(run: &Run, options: &ViewOptions) -> Scene {
         event_count: sim.counters().events,
         trace_hash: sim.trace_hash(),
         nodes,
-        layout: stage.layout,
+        layout,
     };
     // These parts depend on the rest of the scene.
     scene.requests = requests::build(run, &scene);

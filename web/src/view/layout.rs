@@ -1,318 +1,437 @@
-//! Where things are on the stage: nodes on a ring, and between each two of them one lane per
-//! direction, so that what goes there never meets what comes back.
+//! Positions on the stage. The nodes form a ring, or one ring for each side of a partition.
+//!
+//! Lengths are in stage units. A large stage is magnified as a whole. A crowded stage keeps one
+//! pixel per unit, so that text stays legible, and gets smaller nodes with fewer labels instead.
 
-use crate::render::vnode::points;
+use crate::view::geometry::{Point, Rect};
+use raft_core::id::NodeId;
 use raft_sim::options::PLAYGROUND_NODES_MAX;
-use std::f64::consts::FRAC_1_SQRT_2;
-use std::fmt;
+use std::f64::consts::TAU;
 
-/// A place on the stage, or a direction if its length is 1.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Point {
-    /// From the left.
-    pub x: f64,
-    /// From the top.
-    pub y: f64,
-}
-
-/// As in the attributes of SVG.
-impl fmt::Display for Point {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&points(&[*self]))
-    }
-}
-
-impl Point {
-    /// How far it is to another place.
-    pub fn distance(self, to: Self) -> f64 {
-        let (dx, dy) = (to.x - self.x, to.y - self.y);
-        (dx * dx + dy * dy).sqrt()
-    }
-
-    /// The direction to another place.
-    pub fn towards(self, to: Self) -> Self {
-        let distance = self.distance(to).max(0.001);
-        Self { x: (to.x - self.x) / distance, y: (to.y - self.y) / distance }
-    }
-
-    /// The place so far away in a direction.
-    pub fn along(self, direction: Self, distance: f64) -> Self {
-        Self { x: self.x + direction.x * distance, y: self.y + direction.y * distance }
-    }
-}
-
-/// The stage for a number of nodes. Lengths are in units of the picture, which scales as a whole.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Layout {
-    /// The stage's width.
-    pub width: f64,
-    /// The stage's height.
-    pub height: f64,
-    /// The radius of a node.
-    pub radius: f64,
-    /// Whether it is for a narrow screen: words move into the nodes, and everything is larger
-    /// relative to the stage.
-    pub narrow: bool,
-    nodes: usize,
-    /// How far from the top the middle of the ring is.
-    middle: f64,
-    /// How far from its middle the ring reaches, to the side and up or down.
-    reach: (f64, f64),
-}
-
-/// The most nodes there is room for: those of a playground.
+/// The largest cluster that the stage is designed for.
 pub const NODES_MAX: usize = PLAYGROUND_NODES_MAX as usize;
 
-/// What of a node's surroundings its second ring and its timer take up.
-const HALO: f64 = 16.0;
+/// The space around a node's body that its timer occupies.
+pub const HALO: f64 = 10.0;
 
-/// How far a lane is from the straight line between two nodes: a message on each side of it just
-/// has room.
-const LANE: f64 = 11.0;
+/// The height of one line of a label.
+pub const LINE_HEIGHT: f64 = 16.0;
+
+/// The gap between two sides of a partition. The divider runs through its middle.
+const ZONE_GAP: f64 = 18.0;
+
+/// The narrowest side of a partition that can hold its heading.
+const ZONE_WIDTH_MIN: f64 = 76.0;
+
+/// The distance of a lane from its link, which lets messages in opposite directions pass.
+const LANE_OFFSET: f64 = 10.0;
+
+/// Node radii and numbers of label lines, in order of preference.
+const NODE_SIZES: [(f64, usize); 9] = [
+    (52.0, 2),
+    (42.0, 2),
+    (36.0, 2),
+    (31.0, 2),
+    (27.0, 2),
+    (27.0, 1),
+    (22.0, 1),
+    (22.0, 0),
+    (18.0, 0),
+];
+
+/// The space that the page gives to the stage.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Viewport {
+    /// The width, in CSS pixels.
+    pub width: f64,
+    /// The height, in CSS pixels.
+    pub height: f64,
+    /// Whether to reserve space for the client.
+    pub has_client: bool,
+}
+
+impl Viewport {
+    /// A typical stage on a laptop.
+    pub const DEFAULT: Self = Self { width: 800.0, height: 430.0, has_client: true };
+
+    /// The size of the stage, in stage units.
+    fn stage_size(self, node_count: usize) -> (f64, f64) {
+        // A hidden container measures 0 by 0 pixels.
+        let (width, height) = (self.width.max(100.0), self.height.max(100.0));
+        let roomy = if node_count <= 5 { (700.0, 420.0) } else { (820.0, 480.0) };
+        let magnification = (width / roomy.0).min(height / roomy.1).max(1.0);
+        let scale = magnification.min(width / 280.0).min(height / 200.0);
+        (width / scale, height / scale)
+    }
+}
+
+/// The position of one node.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Slot {
+    /// The node.
+    pub id: NodeId,
+    /// The centre of the node.
+    pub position: Point,
+    /// The direction away from the centre of the node's ring.
+    pub outward: Point,
+    /// The space for the node's label: above or below it, away from its links.
+    pub label: Rect,
+}
+
+/// The column of the stage that holds one side of a partition.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Zone {
+    /// The nodes on this side, whether they are up or down.
+    pub nodes: Vec<NodeId>,
+    /// The column, including its heading.
+    pub area: Rect,
+}
+
+impl Zone {
+    /// Whether the heading needs two lines.
+    pub fn is_narrow(&self) -> bool {
+        self.area.width < 140.0
+    }
+}
+
+/// The geometry of the stage.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Layout {
+    /// The width of the stage.
+    pub width: f64,
+    /// The height of the stage.
+    pub height: f64,
+    /// The radius of a node's body.
+    pub radius: f64,
+    /// How many lines each node's label may have, from 0 to 2.
+    pub label_lines: usize,
+    /// The client's card: left of the nodes on a wide stage, and otherwise above them.
+    pub client: Rect,
+    /// The sides of a partition, from left to right. Empty if the nodes form a single ring.
+    pub zones: Vec<Zone>,
+    ids: Vec<NodeId>,
+    slots: Vec<Slot>,
+}
 
 impl Layout {
-    /// The stage for `nodes` nodes, in a frame so many times as high as wide.
-    pub fn new(nodes: usize, narrow: bool, aspect: f64) -> Self {
-        // A hidden frame measures 0 by 0 pixels.
-        let aspect = if aspect.is_nan() { 0.0 } else { aspect };
-        let crowded = (nodes as f64 - 5.0).max(0.0);
-        let wide = 680.0 + 25.0 * crowded;
-        let (width, height, radius) = match narrow {
-            // The fewer there are, the less room they need, and the larger everything is drawn.
-            false => (wide, wide * aspect.clamp(0.55, 0.9), 44.0 - 3.0 * crowded),
-            true => (390.0, 400.0, 36.0 - 3.0 * crowded),
+    /// Arranges the nodes. `is_cut(from, to)` returns whether that direction of a link is cut.
+    ///
+    /// Groups that cannot exchange any message are moved apart, if the stage has space for that.
+    pub fn new(
+        ids: &[NodeId],
+        viewport: Viewport,
+        is_cut: &dyn Fn(NodeId, NodeId) -> bool,
+    ) -> Self {
+        let (width, height) = viewport.stage_size(ids.len());
+        let (client, area) = divide_stage(width, height, ids.len(), viewport.has_client);
+        let zones = zones(connected_groups(ids, is_cut), area);
+        let mut layout = Self {
+            width,
+            height,
+            radius: 0.0,
+            label_lines: 0,
+            client,
+            zones,
+            ids: ids.to_vec(),
+            slots: Vec::new(),
         };
-        let mut layout =
-            Self { width, height, radius, narrow, nodes, middle: height / 2.0, reach: (0.0, 0.0) };
-        // The ring fills its box: room for words at the sides, for the crown above and a word
-        // below.
-        let (side, top, bottom) = if narrow { (6.0, 22.0, 20.0) } else { (104.0, 22.0, 8.0) };
-        let (left, top) = (radius + HALO + side, radius + HALO + top);
-        let bottom = height - radius - HALO - bottom;
-        let ring: Vec<Point> = (0..nodes).map(|place| layout.outwards(place)).collect();
-        let highest = ring.iter().fold(0.0, |highest: f64, point| highest.min(point.y));
-        let lowest = ring.iter().fold(0.0, |lowest: f64, point| lowest.max(point.y));
-        let widest = ring.iter().fold(0.0, |widest: f64, point| widest.max(point.x.abs()));
-        if lowest - highest > 0.5 {
-            let reach = (bottom - top) / (lowest - highest);
-            layout.middle = top - highest * reach;
-            layout.reach.1 = reach;
-        }
-        if widest > 0.5 {
-            layout.reach.0 = (width / 2.0 - left) / widest;
+        if layout.zones.is_empty() || !layout.fit(area) {
+            layout.zones.clear();
+            layout.fit(area);
         }
         layout
     }
 
-    /// The middle of the stage.
-    pub fn center(&self) -> Point {
-        Point { x: self.width / 2.0, y: self.middle }
+    /// The position of a node. An unknown node is at the centre of the stage.
+    pub fn slot(&self, id: NodeId) -> Slot {
+        let center = Point { x: self.width / 2.0, y: self.height / 2.0 };
+        let known = self.slots.iter().find(|slot| slot.id == id).copied();
+        known.unwrap_or_else(|| self.slot_at(id, center, Point::default()))
     }
 
-    /// The direction from the middle of the ring to the node of this place.
-    pub fn outwards(&self, place: usize) -> Point {
-        // Two nodes stand side by side; a ring begins at the top.
-        let first = if self.nodes == 2 { (-1.0, 0.0) } else { (0.0, -1.0) };
-        let (cos, sin) = TURNS[self.nodes.clamp(1, TURNS.len()) - 1];
-        let turn = |(x, y): (f64, f64), _| (x * cos - y * sin, x * sin + y * cos);
-        let (x, y) = (0..place).fold(first, turn);
-        Point { x, y }
+    /// Every pair of nodes, in the order in which the nodes were given.
+    pub fn pairs(&self) -> impl Iterator<Item = (NodeId, NodeId)> {
+        let ids = &self.ids;
+        (0..ids.len()).flat_map(move |a| (a + 1..ids.len()).map(move |b| (ids[a], ids[b])))
     }
 
-    /// Where the node of this place in the ring stands.
-    pub fn node(&self, place: usize) -> Point {
-        let (outwards, center) = (self.outwards(place), self.center());
-        match self.nodes {
-            1 => center,
-            _ => Point {
-                x: center.x + self.reach.0 * outwards.x,
-                y: center.y + self.reach.1 * outwards.y,
-            },
+    /// The shapes that a node and its label cover.
+    pub fn footprint(&self, slot: Slot) -> [Rect; 2] {
+        [Rect::circle(slot.position, self.radius + HALO), slot.label]
+    }
+
+    /// Whether a divider runs between two nodes.
+    pub fn separates(&self, a: NodeId, b: NodeId) -> bool {
+        self.zones.iter().any(|zone| zone.nodes.contains(&a) != zone.nodes.contains(&b))
+    }
+
+    /// The x coordinates of the dividers between the zones.
+    pub fn dividers(&self) -> impl Iterator<Item = f64> {
+        self.zones.iter().skip(1).map(|zone| zone.area.origin().x - ZONE_GAP / 2.0)
+    }
+
+    /// The fraction of a lane that lies before the first divider, if it crosses one.
+    pub fn divider_crossing(&self, lane: &Lane) -> Option<f64> {
+        let fractions = self.dividers().map(|x| (x - lane.start.x) / (lane.end.x - lane.start.x));
+        fractions.filter(|fraction| (0.0..1.0).contains(fraction)).reduce(f64::min)
+    }
+
+    /// Whether the client's card is a strip above the nodes.
+    pub fn is_client_on_top(&self) -> bool {
+        self.client.width > 2.0 * self.client.height
+    }
+
+    /// The path of messages between two nodes. `None` stands for the client.
+    pub fn lane(&self, from: Option<NodeId>, to: Option<NodeId>) -> Lane {
+        let Rect { center, width, height, .. } = self.client;
+        let port = |node| match node {
+            Some(id) => (self.slot(id).position, self.radius + 5.0),
+            None if self.is_client_on_top() => (center.offset(-0.4 * width, height / 2.0), 6.0),
+            None => (center.offset(width / 2.0, 0.0), 10.0),
+        };
+        let ((start, start_radius), (end, end_radius)) = (port(from), port(to));
+        let heading = start.towards(end);
+        Lane {
+            start: start.along(heading, start_radius).along(heading.left(), LANE_OFFSET),
+            end: end.along(heading, -end_radius).along(heading.left(), LANE_OFFSET),
+            heading,
         }
     }
 
-    /// The place on the stage that is drawn at a place of its frame, which is so wide and so high:
-    /// the stage fills it as far as its shape allows, and stands in its middle.
-    pub fn from_frame(&self, (wide, high): (f64, f64), at: Point) -> Point {
-        let scale = (wide / self.width).min(high / self.height).max(0.001);
-        Point {
-            x: (at.x - wide / 2.0) / scale + self.width / 2.0,
-            y: (at.y - high / 2.0) / scale + self.height / 2.0,
+    /// Positions the nodes at the largest size that fits. Returns false if even the smallest nodes
+    /// overlap.
+    fn fit(&mut self, area: Rect) -> bool {
+        let ids = &self.ids;
+        // Larger nodes would leave too little of the links for messages to be followed.
+        let radius_max = (area.width * area.height / (ids.len() + 3) as f64).sqrt() / 3.8;
+        let sizes = NODE_SIZES.into_iter().filter(|(radius, _)| *radius <= radius_max.max(27.0));
+        for size in sizes {
+            (self.radius, self.label_lines) = size;
+            self.slots.clear();
+            let mut fits = true;
+            if self.zones.is_empty() {
+                self.slots = self.ring(ids, area, if ids.len() == 2 { -0.25 } else { 0.0 });
+                fits = self.is_clear(&self.slots, area);
+            }
+            for zone in &self.zones {
+                let area = zone.area.trim(0.0, if zone.is_narrow() { 42.0 } else { 28.0 });
+                let mut rings = [0.0, -0.25].iter().map(|turn| self.ring(&zone.nodes, area, *turn));
+                match rings.find(|ring| self.is_clear(ring, area)) {
+                    Some(ring) => self.slots.extend(ring),
+                    None => fits = false,
+                }
+            }
+            if fits {
+                return true;
+            }
         }
+        false
     }
 
-    /// Where clients stand: in the corner that the ring leaves free for any number of nodes.
-    pub fn client(&self) -> Point {
-        let corner = self.client_radius() + if self.narrow { 4.0 } else { 18.0 };
-        Point { x: corner, y: corner }
+    /// Spreads nodes clockwise over an ellipse that fills `area`. The first node is `rotation`
+    /// turns from the top.
+    fn ring(&self, ids: &[NodeId], area: Rect, rotation: f64) -> Vec<Slot> {
+        if let [id] = ids {
+            return vec![self.slot_at(*id, area.center, Point { x: 0.0, y: 1.0 })];
+        }
+        let direction = |index: usize| {
+            let (sin, cos) = (TAU * (rotation + index as f64 / ids.len() as f64)).sin_cos();
+            Point { x: sin, y: -cos }
+        };
+        let directions: Vec<Point> = (0..ids.len()).map(direction).collect();
+        // The middle of the unit ring on one axis, and the factor that stretches it over `space`.
+        let stretch = |axis: fn(&Point) -> f64, space: f64| {
+            let low = directions.iter().map(axis).fold(0.0, f64::min);
+            let high = directions.iter().map(axis).fold(0.0, f64::max);
+            ((low + high) / 2.0, space.max(0.0) / (high - low).max(1.0))
+        };
+        let (width, height) = self.node_extent();
+        let (middle_x, scale_x) = stretch(|point| point.x, area.width - width - 8.0);
+        let (middle_y, scale_y) = stretch(|point| point.y, area.height - height - 8.0);
+        let scale_x = scale_x.min((scale_y * 1.6).max(32.0 * ids.len() as f64).max(110.0));
+        let scale_y = scale_y.min((scale_x * 1.3).max(160.0));
+        let slot = |(id, outward): (&NodeId, &Point)| {
+            let (x, y) = ((outward.x - middle_x) * scale_x, (outward.y - middle_y) * scale_y);
+            self.slot_at(*id, area.center.offset(x, y), *outward)
+        };
+        ids.iter().zip(&directions).map(slot).collect()
     }
 
-    /// The radius of what stands for clients.
-    pub fn client_radius(&self) -> f64 {
-        if self.narrow { 15.0 } else { 20.0 }
+    fn label_size(&self) -> (f64, f64) {
+        ([0.0, 80.0, 96.0][self.label_lines], LINE_HEIGHT * self.label_lines as f64)
     }
 
-    /// The lane from one rim to another; a rim is a centre and a radius.
-    pub fn lane(&self, from: (Point, f64), to: (Point, f64)) -> Lane {
-        let ((a, a_radius), (b, b_radius)) = (from, to);
-        let heading = a.towards(b);
-        // Each lane keeps to the left of the middle, which puts the two of a pair on either side.
-        let left = Point { x: heading.y, y: -heading.x };
-        let rim = |center: Point, radius| center.along(heading, radius).along(left, LANE);
-        Lane { start: rim(a, a_radius + 3.0), end: rim(b, -b_radius - 3.0), heading }
+    /// The width and height of a box around a node's centre that contains its label.
+    fn node_extent(&self) -> (f64, f64) {
+        let (diameter, (width, height)) = (2.0 * (self.radius + HALO), self.label_size());
+        (diameter.max(width), diameter + 2.0 * height)
+    }
+
+    fn slot_at(&self, id: NodeId, position: Point, outward: Point) -> Slot {
+        let (width, height) = self.label_size();
+        let distance = self.radius + HALO + height / 2.0 + 2.0;
+        let center = position.offset(0.0, if outward.y < -0.1 { -distance } else { distance });
+        Slot { id, position, outward, label: Rect::new(center, width, height) }
+    }
+
+    /// Whether a ring stays within `area`, and none of its nodes and labels overlap.
+    fn is_clear(&self, ring: &[Slot], area: Rect) -> bool {
+        let collide = |a: Slot, b: Slot| {
+            let others = self.footprint(b);
+            a.position.distance(b.position) < 3.1 * self.radius
+                || self.footprint(a).iter().any(|own| others.iter().any(|it| own.overlaps(*it)))
+        };
+        let (width, height) = self.node_extent();
+        width <= area.width
+            && height <= area.height
+            && (0..ring.len()).all(|a| (0..a).all(|b| !collide(ring[a], ring[b])))
     }
 }
 
-/// A line from one node to another.
+/// Returns the client's card and the area for the nodes, centred on the stage together.
+fn divide_stage(width: f64, height: f64, node_count: usize, has_client: bool) -> (Rect, Rect) {
+    const CLIENT_WIDTH: f64 = 140.0;
+    let is_wide = width >= 600.0 && width > 1.2 * height;
+    let column = if has_client && is_wide { CLIENT_WIDTH + 18.0 } else { 0.0 };
+    let useful_width =
+        column + if node_count == 1 { 400.0 } else { 440.0 + 45.0 * node_count as f64 };
+    let center = Point { x: width / 2.0, y: height / 2.0 };
+    let area = Rect::new(center, useful_width.min(width - 4.0), height - 4.0);
+    if !is_wide {
+        let client = Rect::new(Point { y: 24.0, ..center }, area.width.min(360.0), 44.0);
+        return (client, area.trim(0.0, if has_client { 50.0 } else { 0.0 }));
+    }
+    // A single node does not fill its area, so the pair is shifted to look centred.
+    let shift =
+        if node_count == 1 && has_client { ((width - area.width) / 2.0).min(70.0) } else { 0.0 };
+    let area = Rect { center: center.offset(shift, 0.0), ..area };
+    let client = Point { x: area.origin().x + CLIENT_WIDTH / 2.0, ..center };
+    (Rect::new(client, CLIENT_WIDTH, 108.0), area.trim(column, 0.0))
+}
+
+/// The connected components of the network, ordered by their first node. A link connects two nodes
+/// unless both of its directions are cut.
+fn connected_groups(ids: &[NodeId], is_cut: &dyn Fn(NodeId, NodeId) -> bool) -> Vec<Vec<NodeId>> {
+    let (mut remaining, mut groups) = (ids.to_vec(), Vec::new());
+    while !remaining.is_empty() {
+        let (mut group, mut visited) = (vec![remaining.remove(0)], 0);
+        while let Some(&from) = group.get(visited) {
+            group.extend(remaining.extract_if(.., |to| !is_cut(from, *to) || !is_cut(*to, from)));
+            visited += 1;
+        }
+        groups.push(ids.iter().copied().filter(|id| group.contains(id)).collect());
+    }
+    groups
+}
+
+/// Divides `area` into one column per group. Returns none for a single group, or for too many.
+fn zones(groups: Vec<Vec<NodeId>>, area: Rect) -> Vec<Zone> {
+    let spare_width = area.width + ZONE_GAP - (ZONE_WIDTH_MIN + ZONE_GAP) * groups.len() as f64;
+    if groups.len() < 2 || spare_width < 0.0 {
+        return Vec::new();
+    }
+    // Two nodes are stacked, so they need little more width than one.
+    let weight =
+        |group: &Vec<NodeId>| group.len() as f64 * if group.len() == 2 { 0.7 } else { 1.0 };
+    let total_weight: f64 = groups.iter().map(weight).sum();
+    let mut left = area.origin().x;
+    let zone = |nodes| {
+        let width = ZONE_WIDTH_MIN + spare_width * weight(&nodes) / total_weight;
+        let center = Point { x: left + width / 2.0, ..area.center };
+        left += width + ZONE_GAP;
+        Zone { nodes, area: Rect::new(center, width, area.height) }
+    };
+    groups.into_iter().map(zone).collect()
+}
+
+/// The path of messages in one direction of a link.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Lane {
-    /// At the sender's rim.
+    /// The point at the sender's edge.
     pub start: Point,
-    /// At the receiver's rim.
+    /// The point at the receiver's edge.
     pub end: Point,
     /// The direction of travel.
     pub heading: Point,
 }
 
 impl Lane {
-    /// The point a share of the way along, from 0 to 1.
-    pub fn at(&self, share: f64) -> Point {
-        self.start.along(self.heading, self.start.distance(self.end) * share)
+    /// The point at a fraction of the way, from 0 to 1.
+    pub fn at(&self, fraction: f64) -> Point {
+        self.start.lerp(self.end, fraction)
     }
 }
-
-/// Whether a place is inside a loop with these corners. What is left twice is outside.
-pub fn is_inside(corners: &[Point], at: Point) -> bool {
-    let before = corners.iter().cycle().skip(corners.len().saturating_sub(1));
-    let crossed = corners.iter().zip(before).filter(|(a, b)| {
-        // The edge is crossed on the way from the place to the right.
-        (a.y > at.y) != (b.y > at.y) && at.x < a.x + (b.x - a.x) * (at.y - a.y) / (b.y - a.y)
-    });
-    crossed.count() % 2 == 1
-}
-
-/// The corners, in order, of the smallest convex shape around the points.
-pub fn hull(points: &[Point]) -> Vec<Point> {
-    let leftmost = points.iter().copied().reduce(|a, b| if b.x < a.x { b } else { a });
-    let mut around: Vec<Point> = leftmost.into_iter().collect();
-    // Wrap a string round them: from each corner on to the point that has no other to its left.
-    while let Some(&corner) = around.last().filter(|_| around.len() < points.len()) {
-        let is_left = |a: Point, b: Point| {
-            (a.x - corner.x) * (b.y - corner.y) - (a.y - corner.y) * (b.x - corner.x) < 0.0
-        };
-        let others = points.iter().copied().filter(|point| *point != corner);
-        match others.reduce(|a, b| if is_left(a, b) { b } else { a }) {
-            Some(next) if !around.contains(&next) => around.push(next),
-            _ => break,
-        }
-    }
-    around
-}
-
-/// The cosine and sine of one turn in a ring of 1, 2, 3 and more nodes. Written out because the
-/// page needs no others, and trigonometry in general is large.
-const TURNS: [(f64, f64); 10] = [
-    (1.0, 0.0),
-    (-1.0, 0.0),
-    (-0.5, 0.866_025_4),
-    (0.0, 1.0),
-    (0.309_017, 0.951_056_5),
-    (0.5, 0.866_025_4),
-    (0.623_489_8, 0.781_831_5),
-    (FRAC_1_SQRT_2, FRAC_1_SQRT_2),
-    (0.766_044_4, 0.642_787_6),
-    // Runs of tests may have so many.
-    (0.809_017, 0.587_785_3),
-];
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const SIZES: [(f64, f64); 5] =
+        [(370.0, 380.0), (800.0, 430.0), (800.0, 560.0), (1400.0, 560.0), (700.0, 900.0)];
+
+    fn partitioned(count: u64, (width, height): (f64, f64), side: impl Fn(u64) -> u64) -> Layout {
+        let ids: Vec<NodeId> = (1..=count).map(NodeId).collect();
+        let viewport = Viewport { width, height, has_client: true };
+        Layout::new(&ids, viewport, &|a, b| side(a.0) != side(b.0))
+    }
+
+    fn assert_no_overlap(layout: &Layout) {
+        let mut occupied = vec![layout.client];
+        for shape in layout.slots.iter().flat_map(|slot| layout.footprint(*slot)) {
+            let Point { x, y } = shape.origin();
+            assert!(x >= 0.0 && x + shape.width <= layout.width, "{layout:?}");
+            assert!(y >= 0.0 && y + shape.height <= layout.height, "{layout:?}");
+            assert!(!occupied.iter().any(|other| other.overlaps(shape)), "{layout:?}");
+            occupied.push(shape);
+        }
+    }
+
     #[test]
-    fn every_node_stands_on_the_stage_and_clear_of_the_others() {
-        for (narrow, aspect) in [(false, 0.1), (false, 0.7), (false, 2.0), (true, 0.7)] {
-            for nodes in 1..=TURNS.len() {
-                let layout = Layout::new(nodes, narrow, aspect);
-                let room = layout.radius + HALO;
-                let places: Vec<Point> = (0..nodes).map(|place| layout.node(place)).collect();
-                for (place, a) in places.iter().enumerate() {
-                    assert!(a.x >= room && a.x <= layout.width - room, "{nodes} nodes: {a:?}");
-                    assert!(a.y >= room && a.y <= layout.height - room, "{nodes} nodes: {a:?}");
-                    for b in &places[place + 1..] {
-                        let apart = a.distance(*b);
-                        assert!(
-                            apart > 2.0 * room,
-                            "{nodes} nodes, narrow {narrow}, aspect {aspect}: {apart}"
-                        );
-                    }
+    fn every_ring_and_two_way_partition_fits_without_shrinking_text() {
+        for size in SIZES {
+            for count in 1..=9 {
+                for isolated in 0..count {
+                    let layout = partitioned(count, size, |id| u64::from(id <= isolated));
+                    assert_no_overlap(&layout);
+                    assert_eq!(layout.zones.len(), if isolated == 0 { 0 } else { 2 });
+                    assert!(layout.width <= size.0 && layout.slots.len() as u64 == count);
                 }
             }
         }
     }
 
     #[test]
-    fn a_ring_closes() {
-        for nodes in 1..=TURNS.len() {
-            let layout = Layout::new(nodes, false, 0.7);
-            assert!(layout.outwards(0).distance(layout.outwards(nodes)) < 1e-5, "{nodes} nodes");
+    fn three_way_partition_has_two_dividers_and_messages_stop_at_the_first() {
+        for size in SIZES {
+            let layout = partitioned(9, size, |id| id % 3);
+            assert_no_overlap(&layout);
+            let dividers: Vec<f64> = layout.dividers().collect();
+            assert_eq!(dividers.len(), 2);
+            let lane = layout.lane(Some(NodeId(3)), Some(NodeId(1)));
+            let end = lane.at(layout.divider_crossing(&lane).unwrap());
+            assert!((end.x - dividers[1]).abs() < 0.01);
         }
     }
 
     #[test]
-    fn the_two_lanes_of_a_pair_keep_apart() {
-        let layout = Layout::new(5, false, 0.7);
-        for (a, b) in [(0, 1), (0, 2), (3, 1)] {
-            let (a, b) = ((layout.node(a), layout.radius), (layout.node(b), layout.radius));
-            let (there, back) = (layout.lane(a, b).at(0.5), layout.lane(b, a).at(0.5));
-            assert!(there.distance(back) > 10.0);
+    fn nodes_stay_in_one_ring_if_the_groups_do_not_fit_or_a_direction_works() {
+        assert_eq!(partitioned(9, SIZES[0], |id| id), partitioned(9, SIZES[0], |_| 0));
+        let one_way = Layout::new(&[1, 2, 3].map(NodeId), Viewport::DEFAULT, &|a, _| a.0 == 1);
+        assert!(one_way.zones.is_empty());
+    }
+
+    #[test]
+    fn nine_nodes_keep_their_labels_on_a_laptop() {
+        for sides in 1..=3 {
+            let layout = partitioned(9, SIZES[1], |id| id % sides);
+            assert!(layout.radius >= 27.0 && layout.label_lines > 0, "{layout:?}");
         }
     }
 
     #[test]
-    fn loop_has_inside_what_it_goes_round_whatever_its_shape() {
-        let point = |x: f64, y: f64| Point { x, y };
-        // Open to the right, and drawn either way round.
-        let hook = [
-            (0.0, 0.0),
-            (9.0, 0.0),
-            (9.0, 3.0),
-            (3.0, 3.0),
-            (3.0, 6.0),
-            (9.0, 6.0),
-            (9.0, 9.0),
-            (0.0, 9.0),
-        ];
-        let mut hook: Vec<Point> = hook.into_iter().map(|(x, y)| point(x, y)).collect();
-        for _ in 0..2 {
-            assert!(is_inside(&hook, point(1.0, 4.5)) && is_inside(&hook, point(8.0, 1.0)));
-            assert!(!is_inside(&hook, point(6.0, 4.5)) && !is_inside(&hook, point(-1.0, 1.0)));
-            hook.reverse();
-        }
-        assert!(!is_inside(&[], point(0.0, 0.0)) && !is_inside(&hook[..1], hook[0]));
-    }
-
-    #[test]
-    fn place_under_a_pointer_is_the_one_drawn_there() {
-        let layout = Layout::new(5, false, 0.7);
-        // Twice as large, with room left at both sides.
-        let frame = (layout.width * 2.0 + 100.0, layout.height * 2.0);
-        let at = layout.node(1);
-        let drawn = Point { x: at.x * 2.0 + 50.0, y: at.y * 2.0 };
-        assert!(layout.from_frame(frame, drawn).distance(at) < 1e-9);
-    }
-
-    #[test]
-    fn hull_leaves_out_what_is_inside() {
-        let point = |x: f64, y: f64| Point { x, y };
-        assert_eq!(hull(&[]), []);
-        assert_eq!(hull(&[point(1.0, 2.0)]), [point(1.0, 2.0)]);
-        assert_eq!(hull(&[point(1.0, 2.0), point(0.0, 0.0)]).len(), 2);
-        let corners = [point(0.0, 0.0), point(4.0, 0.0), point(4.0, 4.0), point(0.0, 4.0)];
-        let mut points = corners.to_vec();
-        points.push(point(2.0, 1.0));
-        let around = hull(&points);
-        assert_eq!(around.len(), 4);
-        assert!(corners.iter().all(|corner| around.contains(corner)));
+    fn opposite_lanes_are_apart() {
+        let layout = partitioned(5, SIZES[1], |_| 0);
+        let (a, b) = (Some(NodeId(1)), Some(NodeId(3)));
+        assert!(layout.lane(a, b).at(0.5).distance(layout.lane(b, a).at(0.5)) > 15.0);
     }
 }

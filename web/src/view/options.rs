@@ -1,11 +1,8 @@
 //! The settings that determine how a run is shown.
 
 use crate::simulation::selection::Selection;
-use crate::view::scene::timeline::Window;
+use crate::view::layout::Viewport;
 use raft_core::id::{Index, NodeId};
-
-/// The stage's height divided by its width, until it has been measured.
-const DEFAULT_ASPECT: f64 = 0.7;
 
 /// How a run is shown. These settings never affect the simulation.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -14,28 +11,23 @@ pub struct ViewOptions {
     pub selection: Option<Selection>,
     /// Whether the screen is as narrow as a phone's.
     pub narrow: bool,
-    /// The stage's height divided by its width.
-    pub aspect: f64,
+    /// The stage's size.
+    pub viewport: Viewport,
     /// Whether messages are drawn at fixed positions instead of moving.
     pub reduced_motion: bool,
     /// Whether playback is too fast to follow single messages.
     pub fast: bool,
-    /// The time range of the timeline.
-    pub window: Window,
 }
 
 impl ViewOptions {
     /// The options for a wide screen, with nothing selected.
-    pub const fn new(window: Window) -> Self {
-        Self {
-            selection: None,
-            narrow: false,
-            aspect: DEFAULT_ASPECT,
-            reduced_motion: false,
-            fast: false,
-            window,
-        }
-    }
+    pub const DEFAULT: Self = Self {
+        selection: None,
+        narrow: false,
+        viewport: Viewport::DEFAULT,
+        reduced_motion: false,
+        fast: false,
+    };
 
     /// Whether a node is selected, alone or in a group.
     pub(crate) fn is_selected(&self, node: NodeId) -> bool {

@@ -10,7 +10,7 @@ mod node;
 mod request;
 pub mod timeline;
 
-pub use message::{Crowd, Message};
+pub use message::Message;
 pub use network::{Degradation, Link, Side};
 pub use node::{Ballot, BallotState, LeaderWait, Machine, Membership, Node};
 pub use request::Request;
@@ -56,8 +56,6 @@ pub struct Scene {
     pub messages: Vec<Message>,
     /// Whether playback is too fast for single messages, so that links show their traffic instead.
     pub shows_traffic: bool,
-    /// Whether messages are drawn in bulk. Set by the caller, which knows if the run is playing.
-    pub crowd: Option<Crowd>,
     /// The visible part of each node's log.
     pub logs: Logs,
     /// The user's latest requests, newest first. Only the first can be pending.

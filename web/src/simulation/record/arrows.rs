@@ -94,14 +94,8 @@ impl Arrows {
             .filter(move |arrow| arrow.sent <= until)
     }
 
-    pub(super) fn density(&self, buckets: usize, end: Instant) -> (Vec<u32>, Instant) {
-        let (mut counts, mut counted) = (Vec::new(), 0);
-        for bucket in 1..=buckets as u64 {
-            let total = self.count_before(Instant(((end.0 + 1) * bucket).div_ceil(buckets as u64)));
-            counts.push((total - counted) as u32);
-            counted = total;
-        }
-        (counts, self.evicted_until)
+    pub(super) fn evicted_until(&self) -> Instant {
+        self.evicted_until
     }
 
     fn count_before(&self, at: Instant) -> usize {

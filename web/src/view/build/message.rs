@@ -3,16 +3,16 @@
 use super::message_text;
 use crate::simulation::message::classify;
 use crate::simulation::selection::Selection;
+use crate::view::layout::Layout;
 use crate::view::options::ViewOptions;
 use crate::view::query;
 use crate::view::scene::Message;
-use crate::view::stage::Stage;
-use raft_sim::{Flight, Packet, Sim};
+use raft_sim::{Endpoint, Flight, Packet, Sim};
 
-pub(super) fn build(sim: &Sim, options: &ViewOptions, stage: &Stage) -> Vec<Message> {
+pub(super) fn build(sim: &Sim, options: &ViewOptions, layout: &Layout) -> Vec<Message> {
     // Held messages do not move, so they stay visible at any speed.
     let visible = sim.flights().filter(|flight| !options.fast || flight.held);
-    visible.filter_map(|flight| message(sim, options, stage, flight)).collect()
+    visible.filter_map(|flight| message(sim, options, layout, flight)).collect()
 }
 
 /// A one-line description of a message. `None` if it is not in flight.
@@ -24,10 +24,16 @@ pub fn tooltip(sim: &Sim, id: u64) -> Option<String> {
 }
 
 /// Returns `None` once a lost message has disappeared.
-fn message(sim: &Sim, options: &ViewOptions, stage: &Stage, flight: &Flight) -> Option<Message> {
+fn message(sim: &Sim, options: &ViewOptions, layout: &Layout, flight: &Flight) -> Option<Message> {
     let progress =
         if options.reduced_motion { 0.5 } else { fraction(flight.progress_ppm_at(sim.now())) };
-    let lost_at = loss_point(sim, flight).filter(|point| progress >= *point);
+    let node = |endpoint| match endpoint {
+        Endpoint::Node(id) => Some(id),
+        Endpoint::Client(_) => None,
+    };
+    let lane = layout.lane(node(flight.from), node(flight.to));
+    let divider = layout.divider_crossing(&lane).filter(|_| !options.reduced_motion);
+    let lost_at = loss_point(sim, flight, divider).filter(|point| progress >= *point);
     let progress = match lost_at {
         // A lost message stays visible for half of its remaining travel time.
         Some(point) if progress > point.midpoint(1.0) => return None,
@@ -38,7 +44,6 @@ fn message(sim: &Sim, options: &ViewOptions, stage: &Stage, flight: &Flight) -> 
         None if flight.held => progress.clamp(0.2, 0.8),
         None => progress,
     };
-    let lane = stage.layout.lane(stage.rim(flight.from), stage.rim(flight.to));
     let (kind, reply, term) = classify(sim, flight);
     Some(Message {
         id: flight.id,
@@ -55,14 +60,15 @@ fn message(sim: &Sim, options: &ViewOptions, stage: &Stage, flight: &Flight) -> 
     })
 }
 
-/// The fraction of its path at which a message is shown to be lost: where the user dropped it, or
-/// else halfway. `None` if it is not going to be lost.
-fn loss_point(sim: &Sim, flight: &Flight) -> Option<f64> {
+/// The fraction of its path at which a message is shown to be lost: where the user dropped it, at
+/// a partition's `divider`, or else halfway. `None` if it is not going to be lost.
+fn loss_point(sim: &Sim, flight: &Flight, divider: Option<f64>) -> Option<f64> {
     if flight.lost && flight.progress_ppm > 0 {
         return Some(fraction(flight.progress_ppm));
     }
     // A cut affects a held message only after its release.
-    (flight.lost || (!flight.held && query::is_on_cut_link(sim, flight))).then_some(0.5)
+    (flight.lost || (!flight.held && query::is_on_cut_link(sim, flight)))
+        .then_some(divider.unwrap_or(0.5))
 }
 
 fn fraction(ppm: u32) -> f64 {

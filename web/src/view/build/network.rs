@@ -1,16 +1,16 @@
 //! Builds the scene's links, and finds the sides of a partition.
 
 use crate::simulation::selection::Selection;
+use crate::view::layout::Layout;
 use crate::view::options::ViewOptions;
 use crate::view::query;
 use crate::view::scene::{Degradation, Link, Side};
-use crate::view::stage::Stage;
 use raft_core::id::NodeId;
 use raft_core::raft::membership::Configuration;
 use raft_sim::{Node, Sim};
 use std::time::Duration;
 
-pub(super) fn links(sim: &Sim, options: &ViewOptions, stage: &Stage) -> Vec<Link> {
+pub(super) fn links(sim: &Sim, options: &ViewOptions, layout: &Layout) -> Vec<Link> {
     let count = |from, to| query::flights_between(sim, from, to).count();
     let link = |(a, b)| Link {
         pair: (a, b),
@@ -21,7 +21,7 @@ pub(super) fn links(sim: &Sim, options: &ViewOptions, stage: &Stage) -> Vec<Link
         traffic: if options.fast { (count(a, b), count(b, a)) } else { (0, 0) },
         selected: options.selection == Some(Selection::Link(a, b)),
     };
-    stage.pairs().map(link).collect()
+    layout.pairs().map(link).collect()
 }
 
 pub(super) fn degradation((delay, loss_ppm): (Duration, u32)) -> Degradation {

@@ -2,10 +2,10 @@
 
 use crate::simulation::role::Role;
 use crate::simulation::run::Run;
+use crate::view::layout::Layout;
 use crate::view::options::ViewOptions;
 use crate::view::query::{self, HUNG_SYNC};
 use crate::view::scene::{Ballot, BallotState, LeaderWait, Machine, Node};
-use crate::view::stage::Stage;
 use raft_core::id::{Index, NodeId};
 use raft_core::raft::membership::{Configuration, Goal};
 use raft_core::raft::message::Body;
@@ -16,7 +16,7 @@ use raft_sim::Sim;
 pub(super) fn build(
     run: &Run,
     options: &ViewOptions,
-    stage: &Stage,
+    layout: &Layout,
     members: Option<&Configuration>,
     node: &raft_sim::Node,
 ) -> Node {
@@ -24,8 +24,7 @@ pub(super) fn build(
     let on_disk = run.on_disk(id).map(|disk| disk.hard_state).unwrap_or_default();
     let crashed = Node {
         id,
-        position: stage.at(id),
-        outward: stage.outward(id),
+        position: layout.slot(id).position,
         role: Role::Down,
         term: on_disk.term,
         vote: on_disk.vote,
@@ -57,7 +56,7 @@ pub(super) fn build(
         leader: raft.leader(),
         timer_us: remaining_us.map(|us| us * 1_000_000 / node.clock_rate_ppm().max(1)),
         timer_fraction: remaining_us.map(|us| us as f64 / timeout_max_us),
-        ballots: ballots(sim, stage, raft),
+        ballots: ballots(sim, layout, raft),
         majority: query::majority(raft.configuration()),
         last_index,
         durable: raft.log().durable().min(last_index),
@@ -114,7 +113,7 @@ fn timer_deadline(sim: &Sim, raft: &Raft, now: Instant) -> Option<Instant> {
     (quorum_contact > Instant(0)).then(|| quorum_contact + timeout)
 }
 
-fn ballots(sim: &Sim, stage: &Stage, raft: &Raft) -> Vec<Ballot> {
+fn ballots(sim: &Sim, layout: &Layout, raft: &Raft) -> Vec<Ballot> {
     let raft::Role::Candidate(candidate) = raft.role() else { return Vec::new() };
     let id = raft.id();
     let is_in_flight = |voter| {
@@ -126,9 +125,9 @@ fn ballots(sim: &Sim, stage: &Stage, raft: &Raft) -> Vec<Ballot> {
     let ballot = |voter: NodeId| Ballot {
         voter,
         direction: if voter == id {
-            stage.outward(id)
+            layout.slot(id).outward
         } else {
-            stage.at(id).towards(stage.at(voter))
+            layout.slot(id).position.towards(layout.slot(voter).position)
         },
         state: match candidate.votes.get(&voter) {
             Some(true) => BallotState::Granted,

@@ -1,7 +1,7 @@
 //! A message in the scene.
 
 use crate::simulation::message::MessageKind;
-use crate::view::layout::Point;
+use crate::view::geometry::Point;
 use raft_core::id::Term;
 
 /// A message in flight.
@@ -37,13 +37,4 @@ impl Message {
         let &Self { id, position, can_duplicate, .. } = self;
         *self == Self { id, position, can_duplicate, ..*other }
     }
-}
-
-/// How to draw messages when there are too many to give each its own element.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Crowd {
-    /// The run is playing, so motion shows each message's direction.
-    Moving,
-    /// The run is paused, so a tail shows each message's direction.
-    Still,
 }

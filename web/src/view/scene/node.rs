@@ -1,7 +1,7 @@
 //! A node in the scene.
 
 use crate::simulation::role::Role;
-use crate::view::layout::Point;
+use crate::view::geometry::Point;
 use raft_core::id::{Index, NodeId, Term};
 
 /// A node's position and state.
@@ -11,8 +11,6 @@ pub struct Node {
     pub id: NodeId,
     /// The node's centre on the stage.
     pub position: Point,
-    /// The unit vector that points away from the other nodes.
-    pub outward: Point,
     /// The node's role.
     pub role: Role,
     /// The current term. For a crashed node, the term on its disk.

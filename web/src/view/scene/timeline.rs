@@ -1,4 +1,4 @@
-//! The space-time diagram, as data: what happened in a stretch of time, node by node.
+//! The timeline as data: the roles, messages and events within a window of time.
 
 use crate::simulation::event::EventKind;
 use crate::simulation::record::{Arrow, RequestSpan, RoleSpan};
@@ -6,132 +6,133 @@ use raft_core::id::NodeId;
 use raft_core::time::{Instant, micros};
 use std::time::Duration;
 
-/// A stretch of time in view.
+/// The visible interval of time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
-    /// Its beginning.
+    /// The start.
     pub from: Instant,
-    /// How long it is.
+    /// The length.
     pub length: Duration,
 }
 
-/// The longest window: beyond it a picture is a smear.
-pub(crate) const WINDOW_MAX: Duration = Duration::from_secs(3_600);
-
-/// The space-time diagram of a stretch of time.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Timeline {
-    /// The stretch.
-    pub window: Window,
-    /// The moment on the stage.
-    pub now: Instant,
-    /// How far the run has ever been played.
-    pub end: Instant,
-    /// The nodes' lanes.
-    pub lanes: Vec<Lane>,
-    /// Messages, those under way among them.
-    pub arrows: Vec<Arrow>,
-    /// Whether there are too many messages to draw them one by one.
-    pub crowded: bool,
-    /// What clients asked.
-    pub bands: Vec<RequestSpan>,
-    /// Turning points.
-    pub flags: Vec<Flag>,
-    /// How many messages ended in each of as many equal parts of the whole run.
-    pub density: Vec<u32>,
-    /// Messages that ended before this moment have been forgotten.
-    pub kept_from: Instant,
-    /// The branches, if there are several.
-    pub branches: Vec<Tab>,
-    /// How the branch in view differs from the one [beside](crate::simulation::branches::beside) it.
-    pub difference: Option<Versus>,
-}
-
-/// A node's lane.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Lane {
-    /// The node.
-    pub node: NodeId,
-    /// Whether the visitor has picked it.
-    pub selected: bool,
-    /// Whether it has a vote at the moment on the stage.
-    pub votes: bool,
-    /// Its roles.
-    pub spells: Vec<RoleSpan>,
-    /// Its roles in the branch that this one is compared with.
-    pub beside: Vec<RoleSpan>,
-}
-
-/// Something to go to.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Flag {
-    /// The step.
-    pub step: u64,
-    /// The moment.
-    pub at: Instant,
-    /// In which lane; above all of them if it is about none.
-    pub node: Option<NodeId>,
-    /// What it is.
-    pub turn: EventKind,
-    /// In words.
-    pub says: String,
-}
-
-/// A branch, to be gone to.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Tab {
-    /// Its place among the branches.
-    pub place: usize,
-    /// Its name.
-    pub name: String,
-    /// The name of the branch it parted from, and when.
-    pub fork: Option<(String, Instant)>,
-    /// Whether it is in view.
-    pub current: bool,
-}
-
-/// How two branches differ, in view.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Versus {
-    /// The other branch's name.
-    pub name: String,
-    /// When they parted.
-    pub at: Instant,
-    /// How far the other has been played.
-    pub end: Instant,
-    /// What this one and the other have come to by now, in words.
-    pub states: [String; 2],
-    /// The nodes whose roles or terms have differed so far, while both have been played.
-    pub nodes: Vec<NodeId>,
-}
-
 impl Window {
-    /// Its end.
+    /// The end.
     pub fn until(self) -> Instant {
         self.from + self.length
     }
 
-    /// The window turned like a page, if the moment is not well inside it.
-    pub fn holding(self, now: Instant) -> Self {
-        let length_us = micros(self.length);
-        let before = match now.0.checked_sub(self.from.0) {
-            None => length_us / 2,
-            Some(inside) if inside > length_us / 20 * 19 => length_us / 3,
-            Some(_) => return self,
-        };
-        Self { from: Instant(now.0.saturating_sub(before)), ..self }
-    }
-
-    /// The window so many times as long, with a moment in the same place of it.
-    pub fn zoomed(self, now: Instant, (times, of): (u32, u32), shortest: Duration) -> Self {
-        let length = (self.length * times / of).clamp(shortest, WINDOW_MAX);
-        let before = now.0.saturating_sub(self.from.0) as f64 / micros(self.length) as f64;
-        let before = (micros(length) as f64 * before) as u64;
-        Self { from: Instant(now.0.saturating_sub(before)), length }
-    }
-
-    /// Which share of it lies before a moment: from 0 to 1 inside.
-    pub fn share(self, at: Instant) -> f64 {
+    /// The relative position of a time: 0 at the start of the window, and 1 at its end.
+    pub fn fraction(self, at: Instant) -> f64 {
         (at.0 as f64 - self.from.0 as f64) / micros(self.length).max(1) as f64
     }
+
+    /// Whether the window contains all of a run that ends at `end`.
+    pub fn covers(self, end: Instant) -> bool {
+        self.from == Instant(0) && self.until() >= end
+    }
+
+    /// Scrolls as little as possible to keep `now` away from the edges, but never past `end`.
+    pub fn following(self, now: Instant, end: Instant) -> Self {
+        let length = micros(self.length);
+        let earliest = now.0.saturating_sub(length - length / 10);
+        let from = self.from.0.clamp(earliest, now.0.saturating_sub(length / 10));
+        Self { from: Instant(from.min(end.0.saturating_sub(length))), ..self }
+    }
+
+    /// Changes the length, keeping `anchor` at the same relative position.
+    pub fn resized(self, length: Duration, anchor: Instant) -> Self {
+        let before = (micros(length) as f64 * self.fraction(anchor)) as u64;
+        Self { from: Instant(anchor.0.saturating_sub(before)), length }
+    }
+}
+
+/// A space-time diagram of a run.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Timeline {
+    /// The visible interval.
+    pub window: Window,
+    /// The time that the stage shows.
+    pub now: Instant,
+    /// The latest time that the run has reached.
+    pub end: Instant,
+    /// One lane per node.
+    pub lanes: Vec<Lane>,
+    /// The messages to draw. Those still in flight have the step [`IN_FLIGHT`].
+    pub arrows: Vec<Arrow>,
+    /// Why messages are missing from `arrows`, if the user would expect them.
+    pub omission: Option<Omission>,
+    /// The clients' requests.
+    pub requests: Vec<RequestSpan>,
+    /// Notable events, in order of time.
+    pub flags: Vec<Flag>,
+    /// The run's branches. Empty if there is only one.
+    pub branches: Vec<BranchInfo>,
+    /// How the current branch differs from the one that was viewed before it.
+    pub comparison: Option<Comparison>,
+}
+
+/// The step of an [`Arrow`] whose message has not arrived yet.
+pub const IN_FLIGHT: u64 = u64::MAX;
+
+/// A reason for not drawing messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Omission {
+    /// The window has too many messages.
+    TooMany,
+    /// The record no longer has messages that old.
+    Expired,
+}
+
+/// The history of one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Lane {
+    /// The node.
+    pub node: NodeId,
+    /// Whether the user has selected the node.
+    pub selected: bool,
+    /// The node's roles within the window.
+    pub spans: Vec<RoleSpan>,
+    /// The node's roles in the compared branch.
+    pub compared_spans: Vec<RoleSpan>,
+}
+
+/// An event that the user can seek to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Flag {
+    /// The event's step.
+    pub step: u64,
+    /// The event's time.
+    pub at: Instant,
+    /// The node where it happened, if any.
+    pub node: Option<NodeId>,
+    /// The kind of event.
+    pub kind: EventKind,
+    /// The tooltip.
+    pub label: String,
+}
+
+/// A branch that the user can switch to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BranchInfo {
+    /// The branch's name, such as "B".
+    pub name: String,
+    /// The parent's name and the time of the fork. `None` for the original run.
+    pub fork: Option<(String, Instant)>,
+    /// Whether this branch is shown.
+    pub current: bool,
+}
+
+/// The difference between the current branch and another.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Comparison {
+    /// The other branch's name.
+    pub name: String,
+    /// The time at which the branches diverge.
+    pub at: Instant,
+    /// The latest time that the other branch has reached.
+    pub end: Instant,
+    /// Summaries of the current branch and of the other, at the time shown.
+    pub states: [String; 2],
+    /// The nodes whose role or term has differed so far.
+    pub nodes: Vec<NodeId>,
 }
