@@ -6,8 +6,11 @@
 pub mod catalog;
 pub mod clip;
 pub mod condition;
+mod illustration;
 pub mod lesson;
+mod menu;
 pub mod messages;
+pub mod narrator;
 pub mod panels;
 pub mod parser;
 pub mod player;

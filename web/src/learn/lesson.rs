@@ -14,11 +14,22 @@ pub struct Lesson {
     pub title: &'static str,
     /// One sentence for the lesson menu.
     pub summary: &'static str,
+    /// Whether the stage omits the client.
+    pub hides_client: bool,
+    /// Whether the stage omits roles, terms and timers, because they have not been explained yet.
+    pub hides_protocol: bool,
     /// At least one step.
     pub steps: Vec<Step>,
 }
 
 impl Lesson {
+    /// Whether the text refers to nextIndex or matchIndex. Only then do the logs mark them.
+    pub fn mentions_follower_progress(&self) -> bool {
+        let mut texts =
+            self.steps.iter().flat_map(|step| step.outcome.into_iter().chain([step.text]));
+        texts.any(|text| text.contains("nextIndex") || text.contains("matchIndex"))
+    }
+
     /// Whether this build can run all of its sessions. The page's build always can.
     pub fn is_supported(&self) -> bool {
         self.steps.iter().filter_map(|step| step.session.as_ref()).all(Session::is_supported)

@@ -19,6 +19,17 @@ pub fn render(panel: Panel, run: &Run) -> Option<VNode> {
     Some(VNode::of("section", "lesson-panel").child(VNode::new("h2").text(title)).child(body))
 }
 
+/// Labels a run that has an injected bug or a failed check, so that nobody takes it for normal Raft.
+pub fn notices(run: &Run) -> Vec<VNode> {
+    let bug = run.session().bug.map(|bug| ("bug", format!("Injected bug: {}", bug.mistake)));
+    let violation = run.sim().violation();
+    let violation = violation.map(|it| ("violation", format!("Check failed: {}", it.property)));
+    bug.into_iter()
+        .chain(violation)
+        .map(|(kind, text)| VNode::new("p").set("data-kind", kind).text(text))
+        .collect()
+}
+
 fn state_machines(sim: &Sim) -> VNode {
     let nodes = sim.nodes().filter(|node| node.has_started());
     VNode::of("dl", "state-machines").children(nodes.map(|node| {

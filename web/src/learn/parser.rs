@@ -30,6 +30,8 @@ fn parse_line(lesson: &mut Lesson, line: &'static str) -> Option<()> {
     match line.split_once(": ")? {
         ("title", title) => lesson.title = title,
         ("summary", summary) => lesson.summary = summary,
+        ("hide", "client") => lesson.hides_client = true,
+        ("hide", "protocol") => lesson.hides_protocol = true,
         ("step", text) => {
             let panels = steps.last().map(|step| step.panels.clone()).unwrap_or_default();
             let parent = steps.len().saturating_sub(1);

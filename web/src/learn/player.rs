@@ -3,8 +3,10 @@
 use super::catalog;
 use super::clip::Clip;
 use super::lesson::{Choice, Lesson, Step, Task};
+use crate::simulation::playback::{Playback, Speed};
 use crate::simulation::run::Run;
 use raft_core::id::NodeId;
+use raft_core::time::micros;
 use std::time::Duration;
 
 /// The default speed, in simulated seconds per real second. A message then takes about 0.7 s.
@@ -34,6 +36,7 @@ pub struct Player {
     clip: Clip,
     /// The current moment while playing or paused.
     replay: Run,
+    playback: Playback,
     phase: Phase,
     answer: Option<usize>,
     wrong_node: Option<NodeId>,
@@ -48,7 +51,8 @@ impl Player {
             None if clip.length_us() == 0 => Phase::Finished,
             None => Phase::Playing,
         };
-        Self { lesson, index, replay: clip.replay(), clip, phase, answer: None, wrong_node: None }
+        let (replay, playback) = (clip.replay(), Playback::new(speed(&lesson.steps[index], &clip)));
+        Self { lesson, index, clip, replay, playback, phase, answer: None, wrong_node: None }
     }
 
     /// Opens an untrusted path of the form `LESSON[/STEP[/at=MICROSECONDS][/answer=INDEX]]`.
@@ -147,13 +151,10 @@ impl Player {
         !self.step().choices.is_empty() && self.answer.is_none()
     }
 
-    /// The animation's speed, in simulated seconds per real second.
-    pub fn speed(&self) -> f64 {
-        let length = self.clip.length_us() as f64 / 1e6;
-        match self.step().seconds {
-            Some(seconds) => length / f64::from(seconds),
-            None => DEFAULT_SPEED.max(length / DEFAULT_SECONDS_MAX),
-        }
+    /// Whether this is the last step of the core course.
+    pub fn ends_core_course(&self) -> bool {
+        let last_lesson = catalog::core_course().last();
+        self.is_last_step() && last_lesson.is_some_and(|last| last.name == self.lesson.name)
     }
 
     /// Does the open task, reveals the answer to the open question, or else starts the next step,
@@ -216,9 +217,17 @@ impl Player {
     pub fn toggle(&mut self) {
         match self.phase {
             Phase::Waiting(_) => {}
-            Phase::Playing => self.phase = Phase::Paused,
+            Phase::Playing => self.pause(),
             Phase::Paused => self.phase = Phase::Playing,
             Phase::Finished => *self = Self::new(self.lesson, self.index),
+        }
+    }
+
+    /// Pauses a running animation.
+    pub fn pause(&mut self) {
+        if self.phase == Phase::Playing {
+            self.phase = Phase::Paused;
+            self.playback.set_playing(false);
         }
     }
 
@@ -229,10 +238,12 @@ impl Player {
         }
     }
 
-    /// Advances a running animation by `elapsed_ms` of real time.
-    pub fn tick(&mut self, elapsed_ms: f64) {
+    /// Advances a running animation to the frame with the timestamp `now_ms`.
+    pub fn tick(&mut self, now_ms: f64) {
         if self.phase == Phase::Playing {
-            self.advance((elapsed_ms * 1e3 * self.speed()).ceil() as u64);
+            self.playback.set_playing(true);
+            let elapsed = self.playback.elapsed(now_ms);
+            self.advance(micros(elapsed));
         }
     }
 
@@ -246,7 +257,15 @@ impl Player {
     }
 
     /// The simulated microseconds since the start of the clip.
-    pub fn offset_us(&self) -> u64 {
+    fn offset_us(&self) -> u64 {
         self.run().sim().now().0 - self.clip.start.sim().now().0
     }
+}
+
+fn speed(step: &Step, clip: &Clip) -> Speed {
+    let length = clip.length_us() as f64 / 1e6;
+    Speed::nearest(match step.seconds {
+        Some(seconds) => length / f64::from(seconds),
+        None => DEFAULT_SPEED.max(length / DEFAULT_SECONDS_MAX),
+    })
 }

@@ -62,11 +62,17 @@ impl Branch {
     }
 }
 
+impl From<Run> for Branches {
+    fn from(run: Run) -> Self {
+        let first = Branch { number: 0, fork: None, inherited: 0, run };
+        Self { branches: vec![first], current: 0, previous: None }
+    }
+}
+
 impl Branches {
     /// Starts a session, with one branch.
     pub fn new(session: Session) -> Self {
-        let first = Branch { number: 0, fork: None, inherited: 0, run: Run::new(session) };
-        Self { branches: vec![first], current: 0, previous: None }
+        Run::new(session).into()
     }
 
     /// The branches, oldest first.
