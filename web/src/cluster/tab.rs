@@ -1,31 +1,265 @@
 //! The controller of the Cluster tab.
 
-use crate::browser::dom::Result;
+use super::dashboard::Dashboard;
+use super::feed::{Feed, FeedEvent};
+use super::fork::Fork;
+use super::format;
+use super::indicator::HealthIndicator;
+use super::player::Player;
+use super::recording::Recording;
+use super::seed::Seed;
+use super::source::Source;
+use crate::browser::dom::{self, Result};
 use crate::browser::handle::Handle;
 use crate::browser::tab::Tab;
+use crate::browser::{address, notice};
+use crate::simulation::trace;
+use std::rc::Rc;
 use web_sys::Element;
 
-/// The Cluster tab.
-pub struct ClusterTab;
+/// How often the health of a live cluster is assessed.
+const TICK_MS: i32 = 200;
+
+/// How often the overview of a live cluster is redrawn while its health stays the same.
+const REFRESH_MS: f64 = 1_000.0;
+
+/// The Cluster tab. It stays connected while hidden, to keep the history of nodes that restart.
+pub struct ClusterTab {
+    handle: Handle<Self>,
+    root: Element,
+    source: Option<Source>,
+    /// `None` while another tab is shown.
+    view: Option<View>,
+    indicator: HealthIndicator,
+    dashboard: Dashboard,
+    player: Player,
+    /// Whether the next frame must draw more than the stage.
+    is_dirty: bool,
+    ticked_ms: f64,
+    refreshed_ms: f64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum View {
+    Overview,
+    Keys,
+}
 
 impl Tab for ClusterTab {
-    fn mount(_: Element, _: Handle<Self>) -> Result<Self> {
-        Ok(Self)
+    fn mount(root: Element, handle: Handle<Self>) -> Result<Self> {
+        let charts = dom::find(&root, "#charts")?;
+        handle.listen(&charts, "pointermove pointerleave", |tab, event| {
+            tab.dashboard.on_pointer(event);
+            tab.redraw()
+        })?;
+        let slider = dom::find(&root, "#replay-slider")?;
+        handle.listen(&slider, "input", |tab, _| {
+            tab.player.follow_slider()?;
+            tab.redraw()
+        })?;
+        handle.after(TICK_MS, Self::on_timer)?;
+        Ok(Self {
+            indicator: HealthIndicator::new(&root)?,
+            dashboard: Dashboard::new(&root)?,
+            player: Player::new(&root)?,
+            handle,
+            root,
+            source: None,
+            view: None,
+            is_dirty: false,
+            ticked_ms: 0.0,
+            refreshed_ms: 0.0,
+        })
     }
 
-    fn show(&mut self, _: &str) -> Result {
-        Ok(())
+    fn show(&mut self, path: &str) -> Result {
+        self.view = Some(if path == "keys" { View::Keys } else { View::Overview });
+        if let Some(endpoint) = path.strip_prefix("attach=") {
+            match Seed::parse(endpoint, is_page_secure()?) {
+                Some(seed) if self.feed().is_some_and(|feed| feed.seed == seed) => {}
+                Some(seed) => return self.attach(Some(seed)),
+                None => notice::show("This link must end like #cluster/attach=ws://host:8001.")?,
+            }
+        }
+        if self.source.is_none() { self.attach(serving_node()?) } else { self.lay_out() }
     }
 
     fn hide(&mut self) -> Result {
-        Ok(())
+        self.view = None;
+        self.indicator.reset()
     }
 
-    fn action(&mut self, _: &str, _: &str) -> Result {
-        Ok(())
+    fn action(&mut self, verb: &str, argument: &str) -> Result {
+        match (verb, argument.parse()) {
+            ("fork", _) => return self.fork(),
+            ("close-file", _) => return self.attach(serving_node()?),
+            ("range", _) => {
+                self.dashboard.select_range(argument)?;
+                return self.refresh();
+            }
+            ("replay", Ok(index)) => self.player.replay_election(index)?,
+            ("event", Ok(index)) => self.player.replay().go_to(index),
+            ("previous-event", _) => self.player.replay().step_back(),
+            ("next-event", _) => self.player.replay().step_forward(),
+            ("stop-replay", _) => self.player.stop_replay(),
+            _ => return Ok(()),
+        }
+        self.redraw()
+    }
+
+    fn key(&mut self, key: &str) -> Result<bool> {
+        let verb = match key {
+            _ if self.view != Some(View::Overview) => return Ok(false),
+            "ArrowLeft" => "previous-event",
+            "ArrowRight" => "next-event",
+            "Escape" => "stop-replay",
+            _ => return Ok(false),
+        };
+        self.action(verb, "").map(|()| true)
     }
 
     fn resize(&mut self) -> Result {
+        self.redraw()
+    }
+
+    fn prepare_link(&mut self) -> Result<bool> {
+        let is_file = matches!(self.source, Some(Source::File(_)));
+        if is_file {
+            notice::show("A link cannot contain a recording. Share the file instead.")?;
+        }
+        Ok(!is_file)
+    }
+
+    fn open_file(&mut self, name: &str, text: &str) -> Result {
+        if let Some(link) = trace::link(text) {
+            return address::navigate(&format!("sandbox/{link}"));
+        }
+        let recording = match Recording::parse(text) {
+            Ok(recording) => recording,
+            Err(message) => return notice::show(&message),
+        };
+        if recording.is_truncated {
+            notice::show("The last line of this trace is incomplete, and was ignored.")?;
+        }
+        let source = Source::File(recording);
+        let end = source.clock().date_time(source.now());
+        let label = format!("{} shows the cluster as of {end}.", format::truncate(name));
+        dom::set_text(&dom::find(&self.root, "#recording span")?, &label);
+        self.set_source(Some(source))
+    }
+}
+
+impl ClusterTab {
+    fn feed(&self) -> Option<&Feed> {
+        self.source.as_ref()?.feed()
+    }
+
+    /// Discards everything shown, and connects to `seed` if there is one.
+    fn attach(&mut self, seed: Option<Seed>) -> Result {
+        let handle = self.handle.clone();
+        let on_event = Rc::new(move |event| handle.update(|tab| tab.on_feed_event(event)));
+        self.set_source(seed.map(|seed| Source::Live(Feed::new(seed, on_event))))
+    }
+
+    fn set_source(&mut self, source: Option<Source>) -> Result {
+        self.source = source;
+        self.player.stop_replay();
+        self.indicator.reset()?;
+        self.lay_out()
+    }
+
+    /// Shows the sections that apply to the source and the view.
+    fn lay_out(&mut self) -> Result {
+        let kind = match &self.source {
+            None => "none",
+            Some(Source::Live(_)) => "live",
+            Some(source) if source.is_trace() => "trace",
+            Some(_) => "bundle",
+        };
+        self.root.set_attribute("data-source", kind)?;
+        if self.feed().is_none() {
+            self.view = self.view.and(Some(View::Overview));
+        }
+        for (view, section, link) in [
+            (View::Overview, "#overview", "[href='#cluster']"),
+            (View::Keys, "#keys", "[href='#cluster/keys']"),
+        ] {
+            let is_shown = self.view == Some(view);
+            dom::set_hidden(&dom::find(&self.root, section)?, !is_shown)?;
+            dom::set_flag(&dom::find(&self.root, link)?, "aria-current", is_shown)?;
+        }
+        self.show_health()?;
+        self.refresh()
+    }
+
+    fn on_timer(&mut self) -> Result {
+        self.handle.after(TICK_MS, Self::on_timer)?;
+        self.tick()
+    }
+
+    fn on_feed_event(&mut self, event: FeedEvent) -> Result {
+        let Some(Source::Live(feed)) = &mut self.source else { return Ok(()) };
+        // Browsers throttle the timers of a background tab, but not its WebSockets.
+        let is_timer_late = dom::now_ms() - self.ticked_ms > f64::from(2 * TICK_MS);
+        if feed.handle(event) || is_timer_late { self.tick() } else { Ok(()) }
+    }
+
+    fn tick(&mut self) -> Result {
+        let Some(Source::Live(feed)) = &mut self.source else { return Ok(()) };
+        feed.tick();
+        self.ticked_ms = dom::now_ms();
+        let is_due = self.show_health()? || self.ticked_ms - self.refreshed_ms >= REFRESH_MS;
+        if is_due && !dom::document().hidden() { self.refresh() } else { Ok(()) }
+    }
+
+    /// Updates the health without waiting for a frame, which a background tab never gets. Returns
+    /// whether it has changed.
+    fn show_health(&mut self) -> Result<bool> {
+        let (Some(source), Some(_)) = (&self.source, self.view) else { return Ok(false) };
+        self.indicator.show(source.health(), source.feed().is_some())
+    }
+
+    /// Brings the overview up to date with the source.
+    fn refresh(&mut self) -> Result {
+        let (Some(source), Some(View::Overview)) = (&self.source, self.view) else { return Ok(()) };
+        self.refreshed_ms = dom::now_ms();
+        self.player.update(source, self.dashboard.range());
+        self.redraw()
+    }
+
+    fn redraw(&mut self) -> Result {
+        self.is_dirty = true;
+        self.handle.request_frame(Self::on_frame)
+    }
+
+    fn on_frame(&mut self) -> Result {
+        let (Some(source), Some(View::Overview)) = (&self.source, self.view) else { return Ok(()) };
+        if std::mem::take(&mut self.is_dirty) {
+            self.dashboard.draw(source, self.player.past())?;
+            self.player.draw(source)?;
+        }
+        if self.player.draw_stage(source)? {
+            self.handle.request_frame(Self::on_frame)?;
+        }
         Ok(())
     }
+
+    fn fork(&self) -> Result {
+        let state = self.source.as_ref().and_then(Source::state).filter(|it| it.is_observed());
+        let Some(fork) = state.and_then(|state| Fork::of(&state)) else {
+            return notice::show("There is nothing to fork, because no node reports.");
+        };
+        address::navigate(&format!("sandbox/{}", fork.link))?;
+        notice::show(&fork.summary)
+    }
+}
+
+/// The node that serves this page, unless a static web server does.
+fn serving_node() -> Result<Option<Seed>> {
+    let seed = Seed { is_secure: is_page_secure()?, address: dom::window().location().host()? };
+    Ok(address::is_served_by_node().then_some(seed))
+}
+
+fn is_page_secure() -> Result<bool> {
+    Ok(dom::window().location().protocol()? == "https:")
 }

@@ -95,7 +95,7 @@ impl Zone {
 }
 
 /// The geometry of the stage.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Layout {
     /// The width of the stage.
     pub width: f64,

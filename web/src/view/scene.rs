@@ -34,7 +34,7 @@ use std::time::Duration;
 const TRUNCATION_SHOWN_FOR: Duration = Duration::from_secs(1);
 
 /// Everything that is visible at one moment.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Scene {
     /// The geometry of the stage.
     pub layout: Layout,
@@ -83,9 +83,10 @@ pub struct Scene {
 }
 
 /// Whether an election can be won.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Outlook {
     /// A running node is the leader, or could become it.
+    #[default]
     Open,
     /// No node can win with the current logs and links.
     Deadlocked,

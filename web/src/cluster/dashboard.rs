@@ -1,0 +1,96 @@
+//! The upper half of the overview: the node table, the latest election and the charts.
+
+use super::load;
+use super::panels::charts::Charts;
+use super::panels::{lists, nodes};
+use super::replay::Past;
+use super::source::Source;
+use super::window::Window;
+use crate::browser::dom::{self, Result};
+use crate::browser::patch::Region;
+use std::time::Duration;
+use wasm_bindgen::JsCast;
+use web_sys::{Element, Event, MouseEvent};
+
+/// The time ranges, by the argument of their `range` action.
+const RANGES: [(&str, Duration); 3] = [
+    ("5m", Duration::from_secs(5 * 60)),
+    ("1h", Duration::from_secs(60 * 60)),
+    ("24h", Duration::from_secs(24 * 60 * 60)),
+];
+
+/// How far the charts trail the present, so that all nodes' samples have arrived.
+const SAMPLE_DELAY: Duration = Duration::from_secs(1);
+
+/// The widgets that show the cluster's present state and its load.
+pub(super) struct Dashboard {
+    root: Element,
+    nodes: Region,
+    election: Region,
+    charts: Region,
+    range: Duration,
+    /// The pointer's position on a chart's time axis, from 0 to 1.
+    pointer: Option<f64>,
+}
+
+impl Dashboard {
+    /// Takes over its elements inside the tab's `root`.
+    pub(super) fn new(root: &Element) -> Result<Self> {
+        let region = |selector| dom::find(root, selector).map(Region::new);
+        Ok(Self {
+            root: root.clone(),
+            nodes: region("#nodes tbody")?,
+            election: region("#last-election")?,
+            charts: region("#charts")?,
+            range: RANGES[0].1,
+            pointer: None,
+        })
+    }
+
+    /// The length of the time axis.
+    pub(super) fn range(&self) -> Duration {
+        self.range
+    }
+
+    /// Selects a time range by name.
+    pub(super) fn select_range(&mut self, selected: &str) -> Result {
+        for (name, range) in RANGES {
+            let button = dom::find(&self.root, &format!("[data-action='range:{name}']"))?;
+            dom::set_flag(&button, "aria-pressed", name == selected)?;
+            if name == selected {
+                self.range = range;
+            }
+        }
+        Ok(())
+    }
+
+    /// Follows the pointer across the charts.
+    pub(super) fn on_pointer(&mut self, event: &Event) {
+        self.pointer = dom::closest(event, ".plot").map(|plot| {
+            let bounds = plot.get_bounding_client_rect();
+            let x = f64::from(event.unchecked_ref::<MouseEvent>().client_x());
+            (x - bounds.left()) / bounds.width()
+        });
+    }
+
+    /// Draws everything.
+    pub(super) fn draw(&mut self, source: &Source, past: &Past) -> Result {
+        let (state, now, clock) = (source.state(), source.now(), source.clock());
+        self.nodes.show(state.as_ref().map_or(Vec::new(), |state| nodes::rows(state, now)))?;
+        self.election.show(lists::latest_election(past, clock, source.feed().map(|_| now)))?;
+        let members = state.map_or(0, |state| state.members.len());
+        let series = |length| {
+            load::series(source.history(), Window::ending_at(now - SAMPLE_DELAY, length), members)
+        };
+        let recent = series(3 * SAMPLE_DELAY);
+        let charts = Charts {
+            window: Window::ending_at(now, self.range),
+            clock,
+            series: &series(self.range),
+            latest: recent.iter().rfind(|load| load.samples > 0),
+            elections: &past.elections,
+            pointer: self.pointer,
+        };
+        self.charts.show(charts.draw())
+    }
+}

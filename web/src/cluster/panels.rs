@@ -1,0 +1,8 @@
+//! The Cluster tab's markup, as pure functions of its data.
+
+mod axis;
+pub mod banner;
+pub mod charts;
+pub mod lists;
+pub mod nodes;
+pub mod timeline;

@@ -1,0 +1,101 @@
+//! The cluster's past, and a cursor that moves through it.
+
+use super::elections::{self, Election};
+use super::events::{self, ClusterEvent};
+use super::history::History;
+use super::roles::{self, Lane};
+use super::window::Window;
+use raft_core::time::Instant;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The least time shown before and after an election.
+const MARGIN_MIN: Duration = Duration::from_millis(50);
+
+/// Everything that is derived from the nodes' events.
+#[derive(Debug, Default)]
+pub struct Past {
+    /// The events in causal order.
+    pub events: Vec<ClusterEvent>,
+    /// The elections, oldest first.
+    pub elections: Vec<Election>,
+    /// The nodes' roles.
+    pub lanes: Vec<Lane>,
+}
+
+impl Past {
+    /// Merges and analyzes the nodes' histories.
+    pub fn new(history: &History) -> Self {
+        let events = events::merge(history);
+        let elections = elections::find(&events, history);
+        Self { lanes: roles::lanes(&events, history), elections, events }
+    }
+}
+
+/// A position in the past.
+#[derive(Clone, Debug)]
+pub struct Replay {
+    /// The past as it was known when the replay began, so that new events cannot move the cursor.
+    pub past: Rc<Past>,
+    /// The part of the timeline in view. It contains `at`.
+    pub window: Window,
+    /// The cursor's time.
+    pub at: Instant,
+    /// The number of events that have happened. Several events can have the same time.
+    pub position: usize,
+}
+
+impl Replay {
+    /// Starts at the end of `window`, after all events.
+    pub fn at_end(past: Rc<Past>, window: Window) -> Self {
+        Self { position: past.events.len(), past, window, at: window.until }
+    }
+
+    /// Starts just before the cause of `election`.
+    pub fn before(past: Rc<Past>, election: &Election) -> Self {
+        let margin = ((election.ended_at - election.started_at) / 4).max(MARGIN_MIN);
+        let (from, until) = (election.started_at - margin, election.ended_at + margin);
+        let mut replay = Self::at_end(past, Window { from, until });
+        replay.scrub(0.0);
+        replay
+    }
+
+    /// Moves to a fraction of the window, from 0 to 1.
+    pub fn scrub(&mut self, fraction: f64) {
+        self.at = self.window.time_at(fraction);
+        self.position = self.past.events.partition_point(|event| event.at <= self.at);
+    }
+
+    /// Moves to just after the event at `index`, if there is one. The window follows.
+    pub fn go_to(&mut self, index: usize) {
+        let Some(event) = self.past.events.get(index) else { return };
+        (self.at, self.position) = (event.at, index + 1);
+        if !self.window.contains(self.at) {
+            let length = self.window.length();
+            self.window = Window::ending_at(self.at + length / 2, length);
+        }
+    }
+
+    /// Moves to the next event.
+    pub fn step_forward(&mut self) {
+        self.go_to(self.position);
+    }
+
+    /// Moves to the previous event.
+    pub fn step_back(&mut self) {
+        let distance = if self.current().is_some() { 2 } else { 1 };
+        if let Some(index) = self.position.checked_sub(distance) {
+            self.go_to(index);
+        }
+    }
+
+    /// The latest event that has happened.
+    pub fn latest(&self) -> Option<&ClusterEvent> {
+        self.past.events[..self.position].last()
+    }
+
+    /// The event exactly at the cursor.
+    pub fn current(&self) -> Option<&ClusterEvent> {
+        self.latest().filter(|event| event.at == self.at)
+    }
+}

@@ -1,0 +1,76 @@
+//! Where the Cluster tab gets its data: from running nodes, or from a file.
+
+use super::feed::{self, Feed};
+use super::format::{Clock, LocalDate};
+use super::health::Health;
+use super::history::History;
+use super::recording::Recording;
+use super::state::ClusterState;
+use raft_core::time::Instant;
+use web_sys::js_sys::Date;
+
+/// A cluster to show.
+pub(super) enum Source {
+    /// A running cluster.
+    Live(Feed),
+    /// A bundle or a trace.
+    File(Recording),
+}
+
+impl Source {
+    /// The connections, if the cluster is live.
+    pub(super) fn feed(&self) -> Option<&Feed> {
+        match self {
+            Self::Live(feed) => Some(feed),
+            Self::File(_) => None,
+        }
+    }
+
+    /// Whether the source is a trace, which has neither samples nor wall-clock times.
+    pub(super) fn is_trace(&self) -> bool {
+        matches!(self, Self::File(recording) if recording.is_trace)
+    }
+
+    /// The nodes' histories.
+    pub(super) fn history(&self) -> &History {
+        let (Self::Live(Feed { history, .. }) | Self::File(Recording { history, .. })) = self;
+        history
+    }
+
+    /// The cluster's latest state, if any node has reported.
+    pub(super) fn state(&self) -> Option<ClusterState<'_>> {
+        let (Self::Live(Feed { observer, .. }) | Self::File(Recording { observer, .. })) = self;
+        observer.state(self.history())
+    }
+
+    /// The content of the banner.
+    pub(super) fn health(&self) -> Health {
+        self.state().and_then(|state| Health::of(&state)).unwrap_or_else(|| match self {
+            Self::Live(feed) => feed.connection_health(),
+            Self::File(_) => Health::unknown(
+                "No node responded",
+                "Either all nodes were down, or the recorder was cut off from them.",
+            ),
+        })
+    }
+
+    /// The present, or the end of the recording.
+    pub(super) fn now(&self) -> Instant {
+        match self {
+            Self::Live(_) => feed::wall_time(),
+            Self::File(recording) => recording.end,
+        }
+    }
+
+    /// How to display times.
+    pub(super) fn clock(&self) -> Clock {
+        if self.is_trace() { Clock::Elapsed } else { Clock::Wall(local_date) }
+    }
+}
+
+fn local_date(at: Instant) -> LocalDate {
+    let date = Date::new(&(at.0 as f64 / 1_000.0).into());
+    // ECMAScript specifies the format: "Thu Jan 01 1970".
+    let day = String::from(date.to_date_string()).get(4..10).unwrap_or_default().to_owned();
+    LocalDate { day, utc_offset_us: (date.get_timezone_offset() * -60e6) as i64 }
+}
