@@ -25,6 +25,7 @@ mod groups;
 mod harness;
 mod journeys;
 mod keyboard;
+mod keys;
 mod lessons;
 mod page;
 mod parity;
@@ -83,6 +84,7 @@ fn main() -> ExitCode {
         (Tier::Main, Parallel, journeys::MAIN),
         (Tier::Main, Parallel, groups::MAIN),
         (Tier::Main, Exclusive, cluster::MAIN),
+        (Tier::Main, Parallel, keys::MAIN),
         (Tier::Full, Parallel, accessibility::FULL),
         (Tier::Full, Parallel, lessons::FULL),
         (Tier::Full, Parallel, parity::FULL),

@@ -5,6 +5,8 @@ use super::feed::{Feed, FeedEvent};
 use super::fork::Fork;
 use super::format;
 use super::indicator::HealthIndicator;
+use super::keys::controller::KeyBrowser;
+use super::login::Login;
 use super::player::Player;
 use super::recording::Recording;
 use super::seed::Seed;
@@ -33,6 +35,8 @@ pub struct ClusterTab {
     indicator: HealthIndicator,
     dashboard: Dashboard,
     player: Player,
+    login: Handle<Login>,
+    keys: Handle<KeyBrowser>,
     /// Whether the next frame must draw more than the stage.
     is_dirty: bool,
     ticked_ms: f64,
@@ -62,6 +66,8 @@ impl Tab for ClusterTab {
             indicator: HealthIndicator::new(&root)?,
             dashboard: Dashboard::new(&root)?,
             player: Player::new(&root)?,
+            login: Login::mount(&root)?,
+            keys: KeyBrowser::mount(&root)?,
             handle,
             root,
             source: None,
@@ -86,6 +92,7 @@ impl Tab for ClusterTab {
 
     fn hide(&mut self) -> Result {
         self.view = None;
+        self.keys.update(|keys| keys.set_visible(false));
         self.indicator.reset()
     }
 
@@ -93,6 +100,8 @@ impl Tab for ClusterTab {
         match (verb, argument.parse()) {
             ("fork", _) => return self.fork(),
             ("close-file", _) => return self.attach(serving_node()?),
+            ("log-out", _) => return self.log_out(),
+            ("keys", Ok(index)) => self.keys.update(move |keys| keys.action(index)),
             ("range", _) => {
                 self.dashboard.select_range(argument)?;
                 return self.refresh();
@@ -161,8 +170,18 @@ impl ClusterTab {
         self.set_source(seed.map(|seed| Source::Live(Feed::new(seed, on_event))))
     }
 
+    /// Discards the token. The reload also removes all data from hidden sections and from memory.
+    fn log_out(&mut self) -> Result {
+        self.attach(None)?;
+        dom::window().location().reload()
+    }
+
     fn set_source(&mut self, source: Option<Source>) -> Result {
         self.source = source;
+        let pool = self.feed().map(|feed| feed.pool.clone());
+        let login_pool = pool.clone();
+        self.login.update(|login| login.attach(login_pool));
+        self.keys.update(|keys| keys.attach(pool));
         self.player.stop_replay();
         self.indicator.reset()?;
         self.lay_out()
@@ -188,6 +207,8 @@ impl ClusterTab {
             dom::set_hidden(&dom::find(&self.root, section)?, !is_shown)?;
             dom::set_flag(&dom::find(&self.root, link)?, "aria-current", is_shown)?;
         }
+        let shows_keys = self.view == Some(View::Keys);
+        self.keys.update(move |keys| keys.set_visible(shows_keys));
         self.show_health()?;
         self.refresh()
     }
