@@ -7,6 +7,7 @@ mod driver;
 mod fault_atlas;
 mod liveness;
 mod operator;
+mod scripted_clients;
 mod stability;
 mod store_clients;
 mod targeted;
@@ -35,6 +36,8 @@ use crate::queue::{Event, Key, Queue};
 use crate::random::{Purpose, Random};
 use crate::sometimes::{Point, Sometimes};
 use crate::trace::{Trace, TraceEvent};
+use crate::workload::lock_client::{LockClient, LockClientId};
+use crate::workload::scripted_watcher::ScriptedWatcher;
 use crate::workload::{ClientAction, PendingOperation, ResponseOutcome, Workload};
 use raft_core::collections::chunked_vec::ChunkedVec;
 use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Term};
@@ -62,6 +65,9 @@ pub struct Sim {
     network: Network,
     workload: Workload,
     store_clients: StoreClients,
+    watcher: ScriptedWatcher,
+    /// The lock clients with their timers.
+    lock_clients: [(LockClient, Option<Key>); 2],
     operator: Operator,
     targeted: Targeted,
     client_timers: Vec<Option<Key>>,
@@ -139,6 +145,8 @@ impl Sim {
             network: Network::new(options.network.clone(), seed),
             client_timers: vec![None; workload.len()],
             store_clients: StoreClients::new(&options),
+            watcher: ScriptedWatcher::default(),
+            lock_clients: LockClientId::ALL.map(|id| (LockClient::new(id), None)),
             operator: Operator::default(),
             targeted: Targeted::new(seed),
             workload,
@@ -378,6 +386,8 @@ impl Sim {
             }
             Event::StoreClient(client) => self.wake_store_client(client),
             Event::WatchClient(watcher) => self.wake_watch_client(watcher),
+            Event::LockClient(id) => self.poll_lock_client(id),
+            Event::AcknowledgeWatch => self.acknowledge_watch(),
             Event::Command(command) => self.execute(*command),
             Event::LivenessCheck => self.check_liveness(),
         }
@@ -439,6 +449,10 @@ impl Sim {
             (Endpoint::Client(client), Packet::Response { ticket, response })
                 if client > self.workload.operator() =>
             {
+                if let Some(id) = LockClientId::from_number(client) {
+                    self.lock_clients[id as usize].0.on_response(ticket, response);
+                    return self.poll_lock_client(id);
+                }
                 self.answer_store_client(client, ticket, &response);
                 Ok(())
             }

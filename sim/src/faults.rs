@@ -6,6 +6,7 @@ mod plan;
 pub(crate) use plan::plan;
 
 use crate::clock::TRUE_RATE_PPM;
+use crate::workload::lock_client::{LockAction, LockClientId};
 use raft_core::bytes::Bytes;
 use raft_core::id::NodeId;
 use raft_core::raft::membership::Goal;
@@ -206,6 +207,22 @@ pub enum Command {
     Rejoin(BTreeSet<NodeId>),
     /// Makes the scripted client retry now, if it is waiting for a response.
     Retry,
+    /// Connects the scripted watcher to a node. If it has been watching the same key, it resumes
+    /// after the last revision that it received.
+    Watch {
+        /// The key.
+        #[serde(with = "text")]
+        key: Bytes,
+        /// The node.
+        node: NodeId,
+    },
+    /// Controls a lock client. Ignored in a run with a fault plan.
+    Lock {
+        /// The client.
+        client: LockClientId,
+        /// The action to perform.
+        action: LockAction,
+    },
 }
 
 /// The slowest clock rate that a command can set, in parts per million of true time.
@@ -279,6 +296,7 @@ impl Command {
             Self::SetClock { rate_ppm, .. } => u64::from(*rate_ppm) != TRUE_RATE_PPM,
             Self::Slow(by) | Self::SlowLink { by, .. } => !by.is_zero(),
             Self::LossyLink { ppm, .. } => *ppm > 0,
+            Self::Lock { action, .. } => *action == LockAction::Pause,
             Self::Message { action, .. } => {
                 !matches!(action, MessageAction::Release | MessageAction::Deliver)
             }
@@ -305,6 +323,7 @@ impl Command {
             | Self::WriteIf { .. }
             | Self::Delete { .. }
             | Self::Snapshot(_)
+            | Self::Watch { .. }
             | Self::EndFaults => false,
         }
     }

@@ -5,6 +5,7 @@ use crate::display::{DisplayRequest, DisplayResponse};
 use crate::faults::DELAY_MAX;
 use crate::options::NetworkOptions;
 use crate::random::{Purpose, Random, mix};
+use crate::workload::lock_client::LockClientId;
 use raft_core::id::{NodeId, Ticket};
 use raft_core::raft::message::{Body, Entry, Message};
 use raft_core::replica::{Envelope, PeerBody};
@@ -338,7 +339,10 @@ impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Node(node) => write!(f, "node {node}"),
-            Self::Client(client) => write!(f, "client {client}"),
+            Self::Client(client) => match LockClientId::from_number(*client) {
+                Some(id) => write!(f, "client {}", id.name()),
+                None => write!(f, "client {client}"),
+            },
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::faults::Command;
 use crate::network::Flight;
+use crate::workload::lock_client::LockClientId;
 use raft_core::id::NodeId;
 use raft_core::replica::Job;
 use raft_core::time::Instant;
@@ -27,6 +28,10 @@ pub(crate) enum Event {
     StoreClient(usize),
     /// A watch client acts.
     WatchClient(usize),
+    /// A lock client repeats a request or renews its lease.
+    LockClient(LockClientId),
+    /// The scripted watcher acknowledges the responses that it has received.
+    AcknowledgeWatch,
     /// A command is executed.
     Command(Box<Command>),
     /// A recovery period or the stability phase ends.

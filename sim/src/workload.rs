@@ -10,7 +10,9 @@
 
 pub(crate) mod access;
 pub(crate) mod attempt;
+pub mod lock_client;
 pub(crate) mod requests;
+pub mod scripted_watcher;
 pub(crate) mod store_client;
 pub(crate) mod watch_client;
 
@@ -19,6 +21,7 @@ use crate::node::Node;
 use crate::options::{Options, WorkloadOptions};
 use crate::random::{Purpose, Random};
 use crate::sometimes::{Point, Sometimes};
+use crate::workload::lock_client::{LOCK_KEY, LockClientId, PROTECTED_KEY};
 use attempt::{Attempt, session_of};
 use raft_core::bytes::Bytes;
 use raft_core::collections::chunked_vec::ChunkedVec;
@@ -197,9 +200,11 @@ impl Workload {
         (0..=self.options.keys).map(key)
     }
 
-    /// Queues an operation for the scripted client.
+    /// Queues an operation for the scripted client. The lock clients' keys are reserved, because
+    /// the history must contain every write to the keys that it covers.
     pub(crate) fn script(&mut self, key: Bytes, call: Call) {
-        if self.clients[0].script.len() < SCRIPT_MAX {
+        let is_reserved = [LOCK_KEY, PROTECTED_KEY].map(str::as_bytes).contains(&&key[..]);
+        if !is_reserved && self.clients[0].script.len() < SCRIPT_MAX {
             self.clients[0].script.push((key, call));
         }
     }
@@ -250,7 +255,7 @@ impl Workload {
 
     /// Returns the client that a ticket was issued to.
     pub(crate) fn client_of(&self, ticket: Ticket) -> u64 {
-        ticket.0 % self.endpoints()
+        LockClientId::from_ticket(ticket).map_or(ticket.0 % self.endpoints(), LockClientId::number)
     }
 
     /// Returns a unique ticket that encodes the client's number.

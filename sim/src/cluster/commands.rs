@@ -164,6 +164,13 @@ impl Sim {
                 self.intercept(id, action);
                 Ok(())
             }
+            Command::Watch { key, node } => self.connect_watcher(key, node),
+            // A run with a fault plan ends only when all leases have expired.
+            Command::Lock { .. } if self.options.faults.is_some() => Ok(()),
+            Command::Lock { client, action } => {
+                self.lock_clients[client as usize].0.on_action(action);
+                self.poll_lock_client(client)
+            }
             Command::EndFaults => self.end_faults(),
         }
     }
@@ -211,6 +218,7 @@ impl Sim {
         keys.into_iter().for_each(|key| self.queue.cancel(key));
         self.counters.crashes += 1;
         self.trace.record(self.now, Some(Endpoint::Node(id)), TraceEvent::Crashed);
+        self.watcher.on_crash(id);
         for client in self.workload.clients_waiting_for(id) {
             self.schedule_client(client, self.now);
         }

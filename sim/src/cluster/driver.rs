@@ -241,6 +241,9 @@ impl Sim {
         for (stream, response) in &effects.watch {
             let watchers = self.store_clients.watchers.iter_mut();
             watchers.for_each(|watcher| watcher.on_response(*stream, response));
+            if self.watcher.on_response(*stream, response) {
+                self.queue.at(self.now, Event::AcknowledgeWatch);
+            }
         }
         for envelope in effects.send {
             let to = Endpoint::Node(envelope.to);

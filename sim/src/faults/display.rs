@@ -2,6 +2,7 @@
 
 use crate::display::{Abbreviated, DisplayCondition};
 use crate::faults::{Command, CorruptionKind, MessageAction};
+use crate::workload::lock_client::LockAction;
 use raft_core::raft::membership::Goal;
 use raft_core::time::micros;
 use std::fmt;
@@ -118,6 +119,19 @@ impl fmt::Display for Command {
             }
             Self::Message { id, action: MessageAction::Deliver } => {
                 write!(f, "deliver message {id} now")
+            }
+            Self::Watch { key, node } => write!(f, "watch {} at node {node}", Abbreviated(key)),
+            Self::Lock { client, action } => {
+                let client = client.name();
+                match action {
+                    LockAction::Acquire => write!(f, "let client {client} request the lock"),
+                    LockAction::Write { value, is_fenced } => {
+                        let suffix = if *is_fenced { " with its fencing token" } else { "" };
+                        write!(f, "let client {client} write {}{suffix}", Abbreviated(value))
+                    }
+                    LockAction::Pause => write!(f, "pause client {client}"),
+                    LockAction::Resume => write!(f, "resume client {client}"),
+                }
             }
             Self::EndFaults => write!(f, "end all faults"),
         }
