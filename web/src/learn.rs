@@ -15,4 +15,5 @@ pub mod panels;
 pub mod parser;
 pub mod player;
 pub mod script;
+mod store_panels;
 pub mod tab;

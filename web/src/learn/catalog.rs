@@ -34,6 +34,11 @@ pub static SECTIONS: LazyLock<Vec<Section>> = LazyLock::new(|| {
             "election-restriction",
         ),
         // Further topics. Each assumes only the core course.
+        section!("Elections": "split-vote", "pre-vote", "check-quorum", "leadership-transfer"),
+        section!("Logs and safety": "log-matching", "quorums", "snapshots", "simulation-testing"),
+        section!("Clients": "linearizable-reads", "read-leases", "watches", "fencing-tokens"),
+        section!("Membership": "learners", "joint-consensus"),
+        section!("Operations": "rolling-restart", "quorum-loss", "slow-disk", "disk-loss"),
     ]
 });
 

@@ -9,6 +9,7 @@ use raft_core::raft::log::Log;
 use raft_core::replica::Replica;
 use raft_sim::linearizability::Outcome;
 use raft_sim::trace::TraceEvent;
+use raft_sim::workload::lock_client::LockClientId;
 use raft_sim::{Node, Sim};
 
 /// A conjunction of clauses, such as `elected on 2 and not pending`.
@@ -66,6 +67,15 @@ enum Clause {
     Converged,
     Sent(MessageFilter),
     TimeMs(u64),
+    Watching(NodeId),
+    /// The watcher has received exactly these revisions, in this order.
+    Received(Vec<u64>),
+    Token(LockClientId, u64),
+    /// The lock client has finished its request, with this result.
+    LockResult {
+        client: LockClientId,
+        succeeded: bool,
+    },
     /// The named property is violated, or any property if the name is empty.
     Violated(&'static str),
 }
@@ -81,6 +91,16 @@ impl Clause {
             ("converged", "") => Self::Converged,
             ("sent", filter) => Self::Sent(MessageFilter::parse(filter)?),
             ("time", ms) => Self::TimeMs(ms.parse().ok()?),
+            ("watching", node) => Self::Watching(NodeId(node.parse().ok()?)),
+            ("received", revisions) => Self::Received(parse_numbers(revisions)?),
+            ("token", arguments) => {
+                let (client, token) = split_keyword(arguments);
+                Self::Token(LockClientId::from_name(client)?, token.parse().ok()?)
+            }
+            (result @ ("accepted" | "rejected"), client) => Self::LockResult {
+                client: LockClientId::from_name(client)?,
+                succeeded: result == "accepted",
+            },
             ("violated", property) => Self::Violated(property),
             _ => return Self::parse_on_nodes(text),
         })
@@ -125,6 +145,17 @@ impl Clause {
             Self::Converged => has_converged(sim),
             Self::Sent(filter) => !filter.find(sim).is_empty(),
             Self::TimeMs(ms) => sim.now().0 / 1_000 >= *ms,
+            Self::Watching(node) => sim.watcher().node() == Some(*node),
+            Self::Received(revisions) => {
+                sim.watcher().received.iter().map(|(_, item)| &item.mod_revision.0).eq(revisions)
+            }
+            Self::Token(client, token) => {
+                sim.lock_client(*client).token().is_some_and(|held| held.0 == *token)
+            }
+            Self::LockResult { client, succeeded } => sim
+                .lock_client(*client)
+                .last_result()
+                .is_some_and(|(_, result)| result == succeeded),
             Self::Violated(name) => sim.violation().is_some_and(|violation| {
                 name.is_empty() || format!("{:?}", violation.property) == *name
             }),

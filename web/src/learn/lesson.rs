@@ -78,6 +78,12 @@ pub enum Panel {
     Timeline,
     /// Which sizes of election and commit quorums are safe.
     Quorums,
+    /// The changes that the watcher has received or missed.
+    Watch,
+    /// The lock, its clients and the value that it protects.
+    Lock,
+    /// The same with fencing tokens.
+    Fencing,
 }
 
 impl Panel {
@@ -87,6 +93,9 @@ impl Panel {
             "state" => Self::State,
             "timeline" => Self::Timeline,
             "quorums" => Self::Quorums,
+            "watch" => Self::Watch,
+            "lock" => Self::Lock,
+            "fencing" => Self::Fencing,
             _ => return None,
         })
     }

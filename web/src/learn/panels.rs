@@ -1,6 +1,7 @@
 //! The panels that only lessons show.
 
 use super::lesson::Panel;
+use super::store_panels;
 use crate::render::vnode::VNode;
 use crate::simulation::run::Run;
 use raft_sim::display::Abbreviated;
@@ -15,6 +16,10 @@ pub fn render(panel: Panel, run: &Run) -> Option<VNode> {
         Panel::Logs | Panel::Timeline => return None,
         Panel::State => ("Data on each node", state_machines(run.sim())),
         Panel::Quorums => ("Safe quorum sizes", quorums(run.sim().options().nodes)),
+        Panel::Watch => ("Watcher", store_panels::watch(run.sim())),
+        Panel::Lock | Panel::Fencing => {
+            ("Lock and clients", store_panels::lock(run.sim(), panel == Panel::Fencing))
+        }
     };
     Some(VNode::of("section", "lesson-panel").child(VNode::new("h2").text(title)).child(body))
 }

@@ -239,6 +239,7 @@ mod tests {
     use raft_core::raft::membership::Goal;
     use raft_core::store::command::Condition;
     use raft_sim::MessageAction;
+    use raft_sim::workload::lock_client::{LockAction, LockClientId};
     use std::time::Duration;
 
     /// Every command that a user or a seed search can issue.
@@ -247,6 +248,7 @@ mod tests {
         let (from, to, node) = (id(1), id(9), id(3));
         let message = |action| Command::Message { id: u64::MAX, action };
         let (key, value) = (|| "kö.~-=#".into(), || "".into());
+        let lock = |action| Command::Lock { client: LockClientId::B, action };
         let write_if = |condition| Command::WriteIf { key: key(), value: value(), condition };
         vec![
             Command::Crash(node),
@@ -300,6 +302,12 @@ mod tests {
             Command::PreferNode(Some(node)),
             Command::PreferNode(None),
             Command::Retry,
+            Command::Watch { key: key(), node },
+            lock(LockAction::Acquire),
+            lock(LockAction::Pause),
+            lock(LockAction::Resume),
+            lock(LockAction::Write { value: key(), is_fenced: false }),
+            lock(LockAction::Write { value: value(), is_fenced: true }),
         ]
     }
 

@@ -7,6 +7,7 @@ use raft_core::raft::disk::Durable;
 use raft_core::raft::message::{Entry, Payload};
 use raft_core::replica::Replica;
 use raft_core::store::command::{Command, Condition, Write};
+use raft_core::store::txn::{Op, Put, Txn};
 use raft_sim::Node;
 use raft_sim::display::Abbreviated;
 
@@ -107,7 +108,7 @@ fn write_label(write: &Write) -> String {
             format!("{flag}{}={}", Abbreviated(key), Abbreviated(value))
         }
         Write::Delete { key, .. } => format!("{flag}−{}", Abbreviated(key)),
-        Write::Txn(_) => "txn".to_owned(),
+        Write::Txn(txn) => txn_label(txn),
         Write::Compact { .. } => "compact".to_owned(),
         Write::Grant { .. } => "grant".to_owned(),
         Write::KeepAlive { .. } => "renew".to_owned(),
@@ -117,4 +118,15 @@ fn write_label(write: &Write) -> String {
         Write::Configure(_) => "settings".to_owned(),
         Write::Auth(_) => "auth".to_owned(),
     }
+}
+
+/// Labels a transaction with a single put like a write, using the last segment of its key.
+fn txn_label(txn: &Txn) -> String {
+    let ([Op::Put(Put { key, value: Some(value), .. })], []) = (&*txn.success, &*txn.failure)
+    else {
+        return "txn".to_owned();
+    };
+    let flag = if txn.compare.is_empty() { "" } else { "?" };
+    let name = key.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+    format!("{flag}{}={}", Abbreviated(name), Abbreviated(value))
 }

@@ -10,6 +10,7 @@ use raft_core::raft::membership::Goal;
 use raft_core::store::command::Condition;
 use raft_core::time::micros;
 use raft_sim::faults::{DELAY_MAX, RATE_PPM_MAX, RATE_PPM_MIN};
+use raft_sim::workload::lock_client::{LockAction, LockClientId};
 use raft_sim::{Command, MessageAction};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -74,6 +75,8 @@ pub(super) fn format_command(command: &Command) -> Option<String> {
         Command::PreferNode(Some(node)) => ("ask", &[node.0]),
         Command::PreferNode(None) => ("ask", &[]),
         Command::Retry => ("retry", &[]),
+        Command::Watch { ref key, node } => return Some(format!("watch-{}-{node}", escape(key))),
+        Command::Lock { client, ref action } => return Some(format_lock(client.name(), action)),
         _ => return format_request(command),
     };
     Some(numbers.iter().fold(verb.to_owned(), |text, number| format!("{text}-{number}")))
@@ -92,6 +95,18 @@ fn format_request(command: &Command) -> Option<String> {
         _ => return None,
     };
     Some(parts.iter().fold(verb.to_owned(), |text, part| format!("{text}-{}", escape(part))))
+}
+
+fn format_lock(client: &str, action: &LockAction) -> String {
+    match action {
+        LockAction::Acquire => format!("lock-{client}"),
+        LockAction::Pause => format!("lock-{client}-pause"),
+        LockAction::Resume => format!("lock-{client}-resume"),
+        LockAction::Write { value, is_fenced } => {
+            let verb = if *is_fenced { "fenced" } else { "write" };
+            format!("lock-{client}-{verb}-{}", escape(value))
+        }
+    }
 }
 
 /// Parses one command, such as `cut-1-2`. Returns `None` if it is unknown or an argument is
@@ -164,7 +179,24 @@ pub fn parse_command(text: &str) -> Option<Command> {
         ("get", [key]) => Command::Read { key: parse_key(key)? },
         ("ask", [_]) => Command::PreferNode(Some(node?)),
         ("ask", []) => Command::PreferNode(None),
+        ("watch", [key, _]) => Command::Watch { key: parse_key(key)?, node: peer? },
+        ("lock", [client, action @ ..]) => Command::Lock {
+            client: LockClientId::from_name(client)?,
+            action: parse_lock_action(action)?,
+        },
         ("retry", []) => Command::Retry,
+        _ => return None,
+    })
+}
+
+fn parse_lock_action(parts: &[&str]) -> Option<LockAction> {
+    Some(match *parts {
+        [] => LockAction::Acquire,
+        ["pause"] => LockAction::Pause,
+        ["resume"] => LockAction::Resume,
+        [verb @ ("write" | "fenced"), value] => {
+            LockAction::Write { value: unescape(value)?.into(), is_fenced: verb == "fenced" }
+        }
         _ => return None,
     })
 }
