@@ -109,6 +109,17 @@ impl Store {
         (index, result)
     }
 
+    /// The index and outcome of the write that `session` identifies, if it has succeeded.
+    #[cfg(injected_bugs)]
+    pub(crate) fn cached_outcome(
+        &self,
+        session: &command::Session,
+        caller: &auth::Caller,
+    ) -> Option<(Index, Outcome)> {
+        let (index, result) = self.sessions.cached(session, caller.name(), Index(0))?;
+        Some((index, result.ok()?))
+    }
+
     /// Charges `budget` for the keys that applying `write` at `time` can visit.
     ///
     /// # Errors

@@ -14,6 +14,7 @@
 //! `checker/exemption.rs` lists the cases in which a check is waived.
 
 mod access;
+mod assertions;
 mod bounds;
 mod chain;
 mod disk_model;
@@ -37,6 +38,7 @@ pub use view::View;
 pub use violation::{Check, CheckFailure, Property, Violation};
 
 use crate::checker::access::WatchAccess;
+pub(crate) use crate::checker::assertions::check_assertions;
 use crate::checker::chain::{Chain, Chains, TrackedLog};
 use crate::checker::disk_model::DiskModel;
 pub(crate) use crate::checker::disk_model::Restart;

@@ -14,6 +14,7 @@ mod targeted;
 mod telemetry;
 #[cfg(test)]
 mod tests;
+mod what_if;
 
 pub use counters::Counters;
 
@@ -24,9 +25,11 @@ use crate::cluster::stability::StabilityPhase;
 use crate::cluster::store_clients::StoreClients;
 use crate::cluster::targeted::Targeted;
 use crate::cluster::telemetry::ReportRecorder;
+use crate::cluster::what_if::WhatIf;
 use crate::coverage::Coverage;
 use crate::disk::Disk;
 use crate::faults::{self, Command};
+use crate::harm::{Harm, HarmKind};
 use crate::linearizability::Operation;
 use crate::linearizability::certificate::Effect;
 use crate::network::{Endpoint, Flight, Network, Packet};
@@ -94,6 +97,8 @@ pub struct Sim {
     stability_restarts: u32,
     is_over: bool,
     violation: Option<Violation>,
+    /// Set by [`Sim::continue_until_harm`].
+    what_if: Option<WhatIf>,
 }
 
 impl Sim {
@@ -168,6 +173,7 @@ impl Sim {
             stability_restarts: 0,
             is_over: false,
             violation: None,
+            what_if: None,
         };
         sim.bootstrap(commands);
         sim
@@ -224,6 +230,10 @@ impl Sim {
         self.counters.simulated_us = time.0;
         let check = self.handle_event(event).and_then(|()| self.check_for_recovery());
         self.finish_event(check);
+        self.advance_control(None);
+        if let Some(harm) = self.stall() {
+            self.end_with_harm(harm);
+        }
         true
     }
 
@@ -239,6 +249,7 @@ impl Sim {
     /// Executes a command immediately. Does nothing if the run is over.
     pub fn command(&mut self, command: Command) {
         if !self.is_over {
+            self.advance_control(Some(&command));
             let check = self.execute(command);
             self.finish_event(check);
         }
@@ -306,7 +317,13 @@ impl Sim {
         &self.coverage.sometimes
     }
 
-    /// Returns the property violation that ended the run, if any.
+    /// Returns whether a violation, or in what-if mode its harm, has ended the run.
+    pub fn has_failed(&self) -> bool {
+        self.is_over && self.violation.is_some()
+    }
+
+    /// Returns the first violation, if any. It ends the run, unless [`Sim::continue_until_harm`]
+    /// was called.
     pub fn violation(&self) -> Option<&Violation> {
         self.violation.as_ref()
     }
@@ -463,8 +480,9 @@ impl Sim {
                     .map_err(|facts| CheckFailure { property: Property::ExactlyOnce, facts })?;
                 let Some(ResponseOutcome { action, ended }) = outcome else { return Ok(()) };
                 if let Some((operation, newest)) = ended {
-                    self.checker.on_response(&self.workload.history()[operation], newest)?;
-                    self.check_history_so_far()?;
+                    let check = self.checker.on_response(&self.history()[operation], newest);
+                    self.tolerate(check)?;
+                    self.check_completed(operation, &response)?;
                 }
                 self.perform(client, action)
             }
@@ -534,12 +552,21 @@ impl Sim {
                 })
             }
         });
-        let Err(CheckFailure { property, facts }) = check else { return };
+        let Err(failure) = check else { return };
+        if self.what_if.is_some() {
+            let kind = HarmKind::Fatal(failure.property);
+            return self.end_with_harm(Harm { kind, facts: failure.facts });
+        }
+        self.record_violation(failure);
+        self.is_over = true;
+    }
+
+    /// Adds a violation to the trace, and keeps it if it is the first.
+    fn record_violation(&mut self, CheckFailure { property, facts }: CheckFailure) {
         let (at, event, seed) = (self.now, self.counters.events, self.options.seed);
         let violation = Violation { property, at, event, seed, facts };
         self.trace.record(at, None, TraceEvent::Violation(violation.clone()));
-        self.violation = Some(violation);
-        self.is_over = true;
+        self.violation.get_or_insert(violation);
     }
 
     /// Returns the node's position in `self.nodes`.

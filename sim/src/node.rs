@@ -1,5 +1,6 @@
 //! A simulated node: a replica with its disk, clock and inbox.
 
+use crate::checker::{Check, check_assertions};
 use crate::clock::Clock;
 use crate::disk::Disk;
 use crate::queue::Key;
@@ -188,15 +189,20 @@ impl Node {
     }
 
     /// Steps the replica with the first `count` inputs, then with a timer input if `wake` is set.
-    pub(crate) fn work(&mut self, now: Instant, count: usize, wake: bool) {
-        let Some(replica) = &mut self.replica else { return };
+    /// With `guard`, fails instead of passing it an input that would trigger an assertion.
+    pub(crate) fn work(&mut self, now: Instant, count: usize, wake: bool, guard: bool) -> Check {
+        let Some(replica) = &mut self.replica else { return Ok(()) };
         let now = self.clock.read(now);
         for input in self.inbox.drain(..count) {
+            if guard {
+                check_assertions(replica.raft(), &input)?;
+            }
             replica.step(now, input);
         }
         if wake {
             replica.step(now, Input::Wake);
         }
+        Ok(())
     }
 
     /// Finishes loading the snapshot into the replica.

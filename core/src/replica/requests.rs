@@ -121,6 +121,14 @@ impl Replica {
 
     /// Proposes a write or a membership change, or starts a leadership transfer.
     fn handle_as_leader(&mut self, origin: Origin, caller: Caller, request: Request) {
+        #[cfg(injected_bugs)]
+        if crate::injected::injected(crate::injected::Bug::CommitsOldTermsByCounting)
+            && let Request::Write { session: Some(session), write: Write::Set { .. }, .. } =
+                &request
+            && let Some((index, outcome)) = self.store.cached_outcome(session, &caller)
+        {
+            return self.respond(origin, Ok(Reply::applied(index, outcome)));
+        }
         match request {
             Request::Write { write, .. }
                 if self.store.has_compaction_backlog() && write.can_put() =>

@@ -146,7 +146,7 @@ impl fmt::Display for Property {
     }
 }
 
-/// A violated property, with its position in the run. A violation ends the run.
+/// A violated property, with its position in the run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Violation {
     /// The violated property.

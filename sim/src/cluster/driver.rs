@@ -47,13 +47,17 @@ impl Sim {
             return Err(CheckFailure { property: Property::Recovery, facts });
         }
         self.counters.torn_tails += u64::from(recovered.torn);
-        let restart = self.checker.on_start(node.id, &recovered.durable)?;
-        if let Some(Snapshot { meta, store }) = &recovered.snapshot {
+        let is_checked = self.violation.is_none();
+        let restart =
+            is_checked.then(|| self.checker.on_start(node.id, &recovered.durable)).transpose()?;
+        if is_checked && let Some(Snapshot { meta, store }) = &recovered.snapshot {
             self.checker.on_snapshot_read(node.id, meta.last.index, store)?;
         }
         node.starts += 1;
         node.clock = node.clock.restarted(self.now, self.clocks.origin(self.now));
-        self.coverage.on_start(self.now, node, &recovered.durable, restart);
+        if let Some(restart) = restart {
+            self.coverage.on_start(self.now, node, &recovered.durable, restart);
+        }
         let config = Config {
             id: node.id,
             incarnation: node.incarnation(),
@@ -85,7 +89,7 @@ impl Sim {
             Some(Endpoint::Node(node.id)),
             TraceEvent::Started { term, last },
         );
-        if self.checker.knows_cluster_incarnation(node.id) {
+        if is_checked && self.checker.knows_cluster_incarnation(node.id) {
             check_foreign_leader(&replica, silent_since)?;
         }
         node.replica = Some(replica);
@@ -151,11 +155,13 @@ impl Sim {
             waiting
         };
         self.coverage.sometimes.hit_if(count < waiting, Point::PartialBatch);
-        node.work(self.now, count, wake);
+        node.work(self.now, count, wake, self.what_if.is_some())?;
         if wake && let Some(replica) = &node.replica {
-            check_quorum_active(&View::of(replica), node.time(self.now), &self.options.timing)?;
+            let check =
+                check_quorum_active(&View::of(replica), node.time(self.now), &self.options.timing);
+            self.tolerate(check)?;
         }
-        if node.waiting() > 0 {
+        if self.nodes[index].waiting() > 0 {
             self.schedule_run(index);
         }
         if self.options.native_fast_paths {
@@ -181,31 +187,7 @@ impl Sim {
             match event {
                 RaftEvent::BecameLeader { .. } => self.counters.elections += 1,
                 RaftEvent::TimeoutNowReceived { .. } => self.operator.transfer_campaigns += 1,
-                RaftEvent::QuorumLost { lost } => {
-                    self.is_loss_reported = true;
-                    let is_current =
-                        self.checker.configurations().any(|c| c == replica.raft().configuration());
-                    let is_misled = self.nodes[index].stale_response_term > replica.raft().term();
-                    ensure(
-                        Exemption::MisledQuorumLossReport.applies_if(!is_current || is_misled)
-                            || !self.atlas().has_intact_quorum(&|_| false),
-                        Property::Membership,
-                        || {
-                            format!(
-                                "node {id} reports quorum loss without {lost:?}, but a quorum \
-                                 still has its data"
-                            )
-                        },
-                    )?;
-                }
-                // The simulator never bootstraps a second cluster.
-                RaftEvent::ForeignLeader { node } => ensure(false, Property::Membership, || {
-                    format!("node {id} mistakes node {node} for the leader of another cluster")
-                })?,
-                // No simulated fault alters a store.
-                RaftEvent::StateDiffers { .. } | RaftEvent::Diverged { .. } => {
-                    ensure(false, Property::SameState, || format!("node {id} {event}"))?;
-                }
+                RaftEvent::QuorumLost { .. } => self.is_loss_reported = true,
                 RaftEvent::SnapshotTaken { .. } => self.counters.snapshots_taken += 1,
                 RaftEvent::SnapshotInstalled { .. } => {
                     self.counters.snapshots_installed += 1;
@@ -218,13 +200,18 @@ impl Sim {
                 _ => {}
             }
         }
-        let sometimes = &mut self.coverage.sometimes;
         self.checker.on_true_time(self.now);
         self.checker.on_clock(id, self.nodes[index].time(self.now));
-        self.checker.on_step(&View::of(replica), &effects, sometimes)?;
+        let commit = replica.raft().durable_commit();
+        if self.violation.is_none() {
+            let check =
+                effects.events.iter().try_for_each(|event| self.check_event(replica, event));
+            let (view, sometimes) = (View::of(replica), &mut self.coverage.sometimes);
+            let check = check.and_then(|()| self.checker.on_step(&view, &effects, sometimes));
+            self.tolerate(check)?;
+        }
         self.counters.commits = self.checker.committed().0;
         self.coverage.on_step(&self.nodes, id, self.network.has_cuts(), &effects);
-        let commit = replica.raft().durable_commit();
         self.nodes[index].disk.note_commit(self.now, commit);
         if let Some(write) = effects.write {
             self.idle_disk(index);
@@ -256,6 +243,39 @@ impl Sim {
         self.trigger_faults(id, &effects.events);
         self.schedule_timer(index);
         Ok(())
+    }
+
+    /// Fails if a node reports an event that the state of the cluster does not justify.
+    fn check_event(&self, replica: &Replica, event: &RaftEvent) -> Check {
+        let id = replica.raft().id();
+        let index = self.index_of(id);
+        match event {
+            RaftEvent::QuorumLost { lost } => {
+                let is_current =
+                    self.checker.configurations().any(|c| c == replica.raft().configuration());
+                let is_misled = self.nodes[index].stale_response_term > replica.raft().term();
+                ensure(
+                    Exemption::MisledQuorumLossReport.applies_if(!is_current || is_misled)
+                        || !self.atlas().has_intact_quorum(&|_| false),
+                    Property::Membership,
+                    || {
+                        format!(
+                            "node {id} reports quorum loss without {lost:?}, but a quorum \
+                             still has its data"
+                        )
+                    },
+                )
+            }
+            // The simulator never bootstraps a second cluster.
+            RaftEvent::ForeignLeader { node } => ensure(false, Property::Membership, || {
+                format!("node {id} mistakes node {node} for the leader of another cluster")
+            }),
+            // No simulated fault alters a store.
+            RaftEvent::StateDiffers { .. } | RaftEvent::Diverged { .. } => {
+                ensure(false, Property::SameState, || format!("node {id} {event}"))
+            }
+            _ => self.check_disruption(replica.raft(), event),
+        }
     }
 
     /// Schedules the node's timer for the replica's next deadline.
@@ -299,7 +319,9 @@ impl Sim {
         let id = node.id;
         self.counters.syncs += 1;
         self.trace.record(self.now, Some(Endpoint::Node(id)), TraceEvent::Synced(seq));
-        self.checker.on_sync(id, seq)?;
+        if self.violation.is_none() {
+            self.checker.on_sync(id, seq)?;
+        }
         self.coverage.on_sync(id, seq);
         self.begin_sync(index);
         self.deliver(id, Input::Persisted(seq))

@@ -47,6 +47,10 @@ impl Sim {
 impl FaultAtlas<'_> {
     /// Returns whether the node at `index` may lose data now.
     pub(super) fn may_lose(self, index: usize, loss: Loss) -> bool {
+        // The checker's records of the disks end at the first violation.
+        if self.sim.violation.is_some() {
+            return false;
+        }
         let id = self.sim.nodes[index].id;
         let is_incarnation_known = self.sim.checker.configurations().all(|configuration| {
             let member = configuration.members.get(&id);
