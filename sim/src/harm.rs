@@ -74,7 +74,7 @@ impl Harm {
         let context = match (kind, acknowledged) {
             (HarmKind::AppliedTwice, _) => "because its own first attempt had succeeded".to_owned(),
             (_, Some((write, _))) => format!("after {} was acknowledged", request(write)),
-            (_, None) => "although the key was never written".to_owned(),
+            (_, None) => "although no write to the key was acknowledged".to_owned(),
         };
         Self { kind, facts: format!("{} {context}", observation(operation)) }
     }

@@ -12,6 +12,7 @@
 
 pub mod branches;
 pub mod bugs;
+pub mod demos;
 pub mod describe;
 pub mod event;
 pub mod injection;

@@ -78,6 +78,8 @@ enum Clause {
     },
     /// The named property is violated, or any property if the name is empty.
     Violated(&'static str),
+    /// The client has observed the named kind of harm.
+    Harm(&'static str),
 }
 
 impl Clause {
@@ -102,6 +104,7 @@ impl Clause {
                 succeeded: result == "accepted",
             },
             ("violated", property) => Self::Violated(property),
+            ("harm", kind) => Self::Harm(kind),
             _ => return Self::parse_on_nodes(text),
         })
     }
@@ -156,6 +159,7 @@ impl Clause {
                 .lock_client(*client)
                 .last_result()
                 .is_some_and(|(_, result)| result == succeeded),
+            Self::Harm(name) => sim.harm().is_some_and(|harm| format!("{:?}", harm.kind) == *name),
             Self::Violated(name) => sim.violation().is_some_and(|violation| {
                 name.is_empty() || format!("{:?}", violation.property) == *name
             }),

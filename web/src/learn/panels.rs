@@ -26,7 +26,7 @@ pub fn render(panel: Panel, run: &Run) -> Option<VNode> {
 
 /// Labels a run that has an injected bug or a failed check, so that nobody takes it for normal Raft.
 pub fn notices(run: &Run) -> Vec<VNode> {
-    let bug = run.session().bug.map(|bug| ("bug", format!("Injected bug: {}", bug.mistake)));
+    let bug = run.session().bug.map(|bug| ("bug", format!("Injected bug: {}", bug.title)));
     let violation = run.sim().violation();
     let violation = violation.map(|it| ("violation", format!("Check failed: {}", it.property)));
     bug.into_iter()

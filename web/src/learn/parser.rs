@@ -4,6 +4,7 @@ use super::condition::{Condition, parse_nodes};
 use super::lesson::{Choice, Lesson, Panel, Step, Task};
 use super::script;
 use crate::simulation::bugs;
+use crate::simulation::demos::Demo;
 use crate::simulation::session::Session;
 use raft_core::id::NodeId;
 
@@ -75,7 +76,7 @@ fn parse_step_line(step: &mut Step, key: &str, value: &'static str) -> Option<()
 
 fn parse_session(text: &str) -> Option<Session> {
     match text.strip_prefix("bug ") {
-        Some(name) => Session::demonstrating(bugs::named(name)?).ok(),
+        Some(name) => Some(Demo::of(bugs::named(name)?).session),
         None => Session::from_link(&format!("v1.{text}")).ok(),
     }
 }

@@ -79,7 +79,7 @@ fn apply(run: &mut Run, command: Command) -> Result<(), &'static str> {
     if run.has_future() {
         return Err("the session's own commands have not all run yet");
     }
-    if run.next_at().is_none() && run.sim().violation().is_some() {
+    if run.sim().has_failed() {
         return Err("a failed check has ended the run");
     }
     run.issue(command);

@@ -1,118 +1,106 @@
-//! The checks, in HTML: a line for each, in groups, and what to look at when one fails.
+//! The list of checks, the list of what-if bugs, and the banner for the active bug.
 
 use crate::render::format;
 use crate::render::vnode::VNode;
 use crate::simulation::bugs::{self, InjectedBug};
 use crate::simulation::selection::Selection;
-use crate::view::build::checks::{Broken, Checks, Group, Line, State};
+use crate::view::build::checks::{Banner, Check, Checks, Failure, Group, Status};
 
-/// All checks, and above them the one that failed.
-pub fn draw(checks: &Checks) -> Vec<VNode> {
-    let events = checks.events;
-    let mut marks = match &checks.broken {
-        Some(broken) => vec![self::broken(broken).key(0)],
-        None => vec![
-            VNode::of("p", "quiet")
-                .key(1)
-                .text(format!("Looked at after each of the {events} events so far:")),
-        ],
+/// Draws all checks in collapsible groups, below the first violation if there is one.
+pub fn list(checks: &Checks) -> Vec<VNode> {
+    let header = match &checks.failure {
+        Some(first) => failure(first).key(0),
+        None => VNode::of("p", "muted")
+            .key(1)
+            .text(format!("Checked after each of the {} events so far.", checks.event_count)),
     };
-    marks.extend(
-        (2..).zip(&checks.groups).map(|(key, group)| self::group(group, key == 2).key(key)),
-    );
-    marks
+    let groups = (2..).zip(&checks.groups).map(|(key, checks)| group(checks).key(key));
+    vec![VNode::of("div", "checks").child(header).children(groups)]
 }
 
-fn broken(broken: &Broken) -> VNode {
-    let when = if broken.is_ahead { "Later in this run, at" } else { "At" };
-    let button = |act: String, words: String| VNode::button(act).text(words).class("small");
-    let about = broken.about.iter().map(|about| match about {
-        Selection::Node(node) => button(format!("select:{node}"), format!("node {node}")),
-        Selection::Group(group) => button(format!("group:{group}"), format!("nodes {group}")),
-        Selection::Link(a, b) => button(format!("link:{a}-{b}"), format!("link {a}–{b}")),
-        Selection::Entry(index) => button(format!("entry:{index}"), format!("entry {index}")),
-        Selection::Message(id) => button(format!("message:{id}"), "message".to_owned()),
+fn failure(Failure { violation, step, suspects, is_ahead }: &Failure) -> VNode {
+    let button = |action: String, label: String| VNode::button(action).class("small").text(label);
+    let suspects = suspects.iter().filter_map(|suspect| match suspect {
+        Selection::Node(node) => Some(button(format!("open:{node}"), format!("Node {node}"))),
+        Selection::Entry(index) => Some(button(format!("entry:{index}"), format!("Entry {index}"))),
+        Selection::Group(_) | Selection::Link(..) | Selection::Message(_) => None,
     });
-    VNode::of("div", "broken-check")
-        .set("role", "group")
-        .set("aria-label", "The check that failed")
-        .child(VNode::new("b").text(format!("✕ {} does not hold", broken.name)))
-        .child(VNode::new("p").text(format!(
-            "{when} {} s: {}.",
-            format::seconds(broken.at),
-            broken.facts
-        )))
+    let prefix = if *is_ahead { "Later in this run, at" } else { "At" };
+    let detail = format!("{prefix} {} s: {}.", format::seconds(violation.at), violation.facts);
+    let seek = button(format!("go:{step}"), "Go to that moment".to_owned());
+    VNode::of("div", "check-failure")
+        .child(VNode::new("b").text(format!("{} violated", violation.property)))
+        .child(VNode::new("p").text(detail))
+        .child(VNode::of("p", "row").child(seek).children(suspects))
+}
+
+fn group(group: &Group) -> VNode {
+    let status = group.checks.iter().map(|check| check.status).fold(Status::TestsOnly, Status::max);
+    let details = VNode::new("details")
         .child(
-            VNode::of("p", "row")
-                .child(button(format!("go:{}", broken.step), "Go to that moment".to_owned()))
-                .children(about),
+            VNode::new("summary").child(VNode::new("span").text(group.name)).child(label(status)),
         )
+        .child(VNode::new("ul").children(group.checks.iter().map(check)));
+    if status == Status::Violated { details.set("open", "") } else { details }
 }
 
-fn group(group: &Group, is_first: bool) -> VNode {
-    let is = |state| group.lines.iter().any(|line| line.state == state);
-    let live = group.lines.iter().filter(|line| line.state != State::AtTheEnd).count();
-    let (glyph, count) = match (is(State::Broken), live) {
-        (true, _) => ("✕", "broken".to_owned()),
-        (false, 0) => ("·", "in test runs".to_owned()),
-        (false, live) => ("✓", format!("{live} hold{}", if live == 1 { "s" } else { "" })),
+fn check(check: &Check) -> VNode {
+    VNode::new("li")
+        .child(VNode::new("span").text(check.property.to_string()))
+        .child(label(check.status))
+        .child(VNode::of("p", "muted").text(check.description))
+}
+
+fn label(status: Status) -> VNode {
+    let (class, text) = match status {
+        Status::TestsOnly => ("check-status", "In tests only"),
+        Status::Stopped => ("check-status", "No longer checked"),
+        Status::Holds => ("check-status holds", "Holds"),
+        Status::Violated => ("check-status violated", "Violated"),
     };
-    let class = if is(State::Broken) { "checked bad" } else { "checked" };
-    let mut details = VNode::of("details", class)
-        .child(
-            VNode::new("summary")
-                .child(VNode::of("b", "glyph").set("aria-hidden", "true").text(glyph))
-                .child(VNode::new("span").text(group.name))
-                .child(VNode::of("span", "quiet").text(count)),
-        )
-        .child(VNode::new("ul").children(group.lines.iter().map(line)));
-    if is_first || is(State::Broken) {
-        details = details.set("open", "");
-    }
-    details
+    VNode::of("span", class).text(text)
 }
 
-fn line(line: &Line) -> VNode {
-    let (class, glyph, words) = match line.state {
-        State::Holds => ("", "✓", "holds"),
-        State::AtTheEnd => ("later", "·", "judged when a test run ends"),
-        State::Broken => ("bad", "✕", "does not hold"),
+/// Draws the what-if bugs. The actions are `demo:NAME`, `bug:NAME`, and `bug` to turn `active` off.
+pub fn what_ifs(active: Option<&InjectedBug>) -> Vec<VNode> {
+    let item = |bug: &InjectedBug| {
+        let button = |action: String, label: &str| {
+            VNode::button(action).set("aria-label", format!("{label}: {}", bug.title)).text(label)
+        };
+        let (class, toggle) = if active == Some(bug) {
+            ("active", button("bug".to_owned(), "Turn off"))
+        } else {
+            ("", button(format!("bug:{}", bug.name), "Turn on"))
+        };
+        VNode::of("li", class)
+            .child(
+                VNode::new("div")
+                    .child(VNode::new("b").text(bug.title))
+                    .child(VNode::of("p", "muted").text(bug.rule)),
+            )
+            .child(button(format!("demo:{}", bug.name), "Show me").class("small"))
+            .child(toggle.class("small quiet"))
     };
-    VNode::of("li", class)
-        .child(VNode::of("b", "glyph").set("aria-label", words).set("role", "img").text(glyph))
-        .child(
-            VNode::new("span")
-                .child(VNode::new("b").text(&*line.name))
-                .child(VNode::new("span").text(format!(" {}", line.claims))),
-        )
+    vec![VNode::of("ul", "what-ifs").children(bugs::ALL.iter().map(item))]
 }
 
-/// The mistakes that one can switch on.
-pub fn mistakes(made: Option<&InjectedBug>) -> Vec<VNode> {
-    let switch = |bug: &InjectedBug| {
-        let is_on = made == Some(bug);
-        let act = if is_on { String::new() } else { bug.name.to_owned() };
-        let switch = VNode::button(format!("mistake:{act}"))
-            .class("switch-on")
-            .flag("aria-pressed", is_on)
-            .child(VNode::of("b", "").text(bug.mistake))
-            .child(VNode::of("span", "quiet").text(bug.rule));
-        let show = VNode::button(format!("show-mistake:{}", bug.name))
-            .class("small")
-            .set("aria-label", format!("Show me: {}", bug.mistake))
-            .text("Show me");
-        VNode::new("li").child(switch).child(show)
+/// Draws the active bug and its effect so far. The action `bug` turns it off.
+pub fn banner(banner: Option<&Banner>) -> Vec<VNode> {
+    let Some(Banner { bug, scenario, finding }) = banner else { return Vec::new() };
+    let line = |class: &'static str, title: &str, detail: &str| {
+        VNode::of("p", class)
+            .child(VNode::new("b").text(title))
+            .child(VNode::new("span").text(format!(" {detail}")))
     };
-    bugs::ALL.iter().map(switch).collect()
-}
-
-/// Says clearly that the code makes a mistake now.
-pub fn mistaken(made: Option<&InjectedBug>) -> Vec<VNode> {
-    let Some(bug) = made else { return Vec::new() };
+    let (class, title, detail) = match finding {
+        None => ("bug-banner", "", "No check has failed yet."),
+        Some(found) if found.is_final => ("bug-banner harmed", &*found.title, &*found.detail),
+        Some(found) => ("bug-banner violated", &*found.title, &*found.detail),
+    };
     vec![
-        VNode::new("p")
-            .child(VNode::new("b").text("This code makes a mistake on purpose: "))
-            .child(VNode::new("span").text(bug.mistake)),
-        VNode::button("mistake:").class("small").text("Right code again"),
+        VNode::of("div", class)
+            .child(line("bug-title", &format!("Bug on: {}.", bug.title), scenario.unwrap_or("")))
+            .child(line("bug-finding", title, detail).set("role", "status"))
+            .child(VNode::button("bug").class("small").text("Turn bug off")),
     ]
 }

@@ -99,7 +99,7 @@ impl Branches {
     /// failed check. Returns the name of the branch that was evicted for the new one, if any.
     pub fn issue(&mut self, command: Command) -> Option<String> {
         self.run_mut().finish_instant();
-        if self.run().sim().violation().is_some() {
+        if self.run().sim().has_failed() {
             return None;
         }
         let evicted = if self.run().has_future() { self.fork() } else { None };

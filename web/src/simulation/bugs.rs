@@ -1,127 +1,250 @@
-//! What if the code were wrong: classic mistakes that a visitor can switch on, one at a time. They
-//! are the core's seeded mistakes, which only a build that no node can be part of can make.
+//! The what-if bugs: classic Raft bugs that a user can inject into the simulated nodes, one at a
+//! time. They are compiled into the page, but never into a real node.
 
 use raft_core::injected::Bug;
 
-/// A mistake to switch on.
+/// A bug that a user can turn on.
 #[derive(Debug, PartialEq, Eq)]
 pub struct InjectedBug {
-    /// Its name in a link.
+    /// The identifier in links and actions.
     pub name: &'static str,
-    /// The core's name for it.
+    /// The core's switch for the bug.
     pub bug: Bug,
-    /// What the code does then, in a sentence.
-    pub mistake: &'static str,
-    /// The rule it breaks, and where that is from.
+    /// The faulty behavior, as a sentence without a period.
+    pub title: &'static str,
+    /// Why that behavior is wrong, with the section of the paper or the thesis.
     pub rule: &'static str,
-    /// A session in which a check turns red, as in a link; without its mistake all is well in it.
-    pub shows: &'static str,
+    pub(super) scenario: Scenario,
 }
 
-/// Every mistake to choose from.
+/// A run in which the bug harms the client, and correct code does not.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Scenario {
+    pub(super) summary: &'static str,
+    /// The session's fields, as in a link.
+    pub(super) cluster: &'static str,
+    /// The time at which playback starts.
+    pub(super) start_ms: u64,
+    /// The playback speed, in percent of real time.
+    pub(super) speed_percent: u8,
+    /// The commands as in a link, with times in microseconds, but separated by spaces.
+    pub(super) commands: &'static str,
+}
+
+/// Returns the bug with this name.
+pub fn named(name: &str) -> Option<&'static InjectedBug> {
+    ALL.iter().find(|bug| bug.name == name)
+}
+
+/// All bugs, in the order of the what-if list.
 pub const ALL: &[InjectedBug] = &[
     InjectedBug {
         name: "half",
         bug: Bug::HalfIsMajority,
-        mistake: "Half of the nodes count as a majority.",
-        rule: "Two majorities always share a node; two halves need not (§5.2).",
-        shows: "seed=42.nodes=4.do=6000000-split-3-4",
+        title: "Half of the nodes count as a majority",
+        rule: "Any two majorities share a node. Two halves do not (§5.2).",
+        scenario: Scenario {
+            summary: "Four nodes are partitioned into two halves, and each half has a leader.",
+            cluster: "seed=1.nodes=4",
+            start_ms: 3_000,
+            speed_percent: 40,
+            commands: "0-fire-1 0-ask-1 1500000-set-x-1 4000000-split-3-4 6000000-fire-3 \
+                       7800000-ask-3 7800000-ask-1 7800000-set-x-2 9200000-ask-3 9200000-get-x",
+        },
     },
     InjectedBug {
         name: "forgets-vote",
         bug: Bug::ForgetsVote,
-        mistake: "A node forgets its vote when it restarts.",
-        rule: "Who votes, crashes and votes again has two votes in one term (§5.2).",
-        shows: "seed=19.nodes=4.do=3371123-crash-3~4519000-restartall",
+        title: "A node forgets its vote when it restarts",
+        rule: "A node must not vote twice in one term, even after a crash (§5.2).",
+        scenario: Scenario {
+            summary: "Node 2 votes for node 1, restarts, and votes for node 3 in the same term.",
+            cluster: "seed=1.nodes=3",
+            start_ms: 0,
+            speed_percent: 40,
+            commands: "1000000-fire-1 1000000-fire-3 1350000-hold-10 1350000-cut-1-3 \
+                       1350000-cut-3-1 1680000-crash-2 2300000-restart-2 2300000-release-10 \
+                       2660000-split-3 2660000-ask-1 2660000-set-x-1 3600000-crash-1 \
+                       3600000-crash-2 4100000-restart-2 4100000-healall 4100000-ask-3 \
+                       4100000-get-x",
+        },
     },
     InjectedBug {
         name: "votes-early",
         bug: Bug::VotesBeforeDurable,
-        mistake: "A vote is sent before it is on disk.",
-        rule: "A promise that a crash can undo is none (thesis §3.8).",
-        shows: "seed=15.nodes=3",
+        title: "A node votes before the vote is on disk",
+        rule: "A crash would erase the vote, and the node could vote again (thesis §3.8).",
+        scenario: Scenario {
+            summary: "Node 2 votes for node 1, crashes before its fsync ends, then votes for node \
+                      3.",
+            cluster: "seed=1.nodes=3",
+            start_ms: 0,
+            speed_percent: 40,
+            commands: "0-slowdisk-2-5000000 1000000-fire-1 1000000-fire-3 1310000-hold-10 \
+                       1310000-cut-1-3 1310000-cut-3-1 1570000-crash-2 1570000-mend-2 \
+                       2200000-restart-2 2200000-release-10 2490000-split-3 2490000-ask-1 \
+                       2490000-set-x-1 3400000-crash-1 3400000-crash-2 3900000-restart-2 \
+                       3900000-healall 3900000-ask-3 3900000-get-x",
+        },
     },
     InjectedBug {
         name: "acknowledges-early",
         bug: Bug::AcknowledgesBeforeDurable,
-        mistake: "A follower acknowledges entries before they are on its disk.",
-        rule: "The leader counts disks, not intentions (thesis §3.8).",
-        shows: "seed=15.nodes=3",
+        title: "A follower acknowledges entries before they are on disk",
+        rule: "A committed entry must survive a power failure (thesis §3.8).",
+        scenario: Scenario {
+            summary: "Both followers have slow disks. The power fails just after a write.",
+            cluster: "seed=3.nodes=3",
+            start_ms: 3_000,
+            speed_percent: 40,
+            commands: "0-fire-1 0-ask-1 1500000-set-x-1 4000000-slowdisk-2-5000000 \
+                       4000000-slowdisk-3-5000000 4000000-set-x-2 5300000-crashall 6300000-mend-2 \
+                       6300000-mend-3 6300000-restart-2 6300000-restart-3 6800000-fire-2 \
+                       8400000-ask-2 8400000-get-x",
+        },
     },
     InjectedBug {
         name: "leader-does-not-wait",
         bug: Bug::LeaderDoesNotWait,
-        mistake: "The leader counts its own copy before it is on disk.",
-        rule: "Its own disk is one of the majority, and no better than the others (thesis §10.2.1).",
-        shows: "seed=8.nodes=3.do=3231000-slowdisk-1-3000000",
+        title: "The leader counts its own copy before it is on disk",
+        rule: "Only durable copies count towards a majority (thesis §10.2.1).",
+        scenario: Scenario {
+            summary: "The leader has a slow disk and node 3 is down. The power fails after a \
+                      write.",
+            cluster: "seed=1.nodes=3",
+            start_ms: 3_000,
+            speed_percent: 40,
+            commands: "0-fire-1 0-ask-1 1500000-set-x-1 4000000-crash-3 4000000-slowdisk-1-5000000 \
+                       4500000-set-x-2 5800000-crashall 6800000-mend-1 6800000-restart-1 \
+                       6800000-restart-3 7300000-fire-3 9000000-ask-3 9000000-get-x",
+        },
     },
     InjectedBug {
         name: "counts-old-terms",
         bug: Bug::CommitsOldTermsByCounting,
-        mistake: "A leader commits entries of earlier terms by counting copies.",
-        rule: "They can still be overwritten; an entry of its own term makes them safe (§5.4.2).",
-        shows: "seed=12.nodes=3.do=4834000-crash-3",
+        title: "The leader commits entries from earlier terms by counting replicas",
+        rule: "Such an entry can still be overwritten (§5.4.2, Figure 8).",
+        scenario: Scenario {
+            summary: "Nodes 1 and 5 take turns to lead and crash, as in Figure 8 of the paper.",
+            cluster: "seed=12.nodes=3.batch=1",
+            start_ms: 3_000,
+            speed_percent: 40,
+            commands: "4834000-crash-3",
+        },
     },
     InjectedBug {
         name: "reads-early",
         bug: Bug::ReadsBeforeOwnCommit,
-        mistake: "A new leader answers reads before it has committed anything.",
-        rule: "Until its first entry is committed it does not know what is (§8).",
-        shows: "seed=46.nodes=5.do=4268000-remove-4~5722000-ask-1~5722000-get-x",
+        title: "A new leader serves reads before it has committed an entry",
+        rule: "Until then, its commit index may be out of date (§8).",
+        scenario: Scenario {
+            summary: "The leader acknowledges a write and crashes. The client reads from its \
+                      successor.",
+            cluster: "seed=1.nodes=3",
+            start_ms: 3_000,
+            speed_percent: 40,
+            commands: "0-fire-1 0-ask-1 1500000-set-x-1 4000000-set-x-2 4720000-crash-1 \
+                       6800000-fire-2 7900000-slowdisk-3-3000000 7900000-ask-2 7900000-get-x",
+        },
     },
     InjectedBug {
         name: "reads-locally",
         bug: Bug::ReadsLocally,
-        mistake: "A leader answers reads from its own store, without asking whether it still leads.",
-        rule: "One that is cut off does not know of its successor: it has to hear from a majority first (§8).",
-        shows: "seed=43.nodes=3.do=4000000-set-x-1~6000000-split-3~6000000-clock-3-250000\
-                ~9500000-set-x-2~10400000-ask-3~10400000-get-x",
+        title: "The leader serves reads without contacting a majority",
+        rule: "A partitioned leader may have been replaced without knowing it (§8).",
+        scenario: Scenario {
+            summary: "Leader 1 is partitioned. The client writes to its successor, then reads from \
+                      node 1.",
+            cluster: "seed=19.nodes=3",
+            start_ms: 3_000,
+            speed_percent: 40,
+            commands: "0-fire-1 0-ask-1 1500000-set-x-1 4000000-split-1 6000000-fire-2 \
+                       6700000-ask-2 6700000-set-x-2 7700000-ask-1 7700000-get-x",
+        },
     },
     InjectedBug {
         name: "no-pre-vote",
         bug: Bug::NoPreVote,
-        mistake: "A node stands for election without asking first whether it would win.",
-        rule: "One that was away comes back in a later term, and a leader who works has to step down (thesis §9.6).",
-        shows: "seed=129.run=swarm",
+        title: "A node starts an election without PreVote",
+        rule: "A node that reconnects must not depose a healthy leader (thesis §9.6).",
+        scenario: Scenario {
+            summary: "Node 3 raises its term while it is partitioned, and then reconnects.",
+            cluster: "seed=2.nodes=3",
+            start_ms: 3_000,
+            speed_percent: 80,
+            commands: "0-fire-1 0-ask-1 1500000-set-x-1 4000000-split-3 10500000-healall \
+                       11300000-set-x-2",
+        },
     },
     InjectedBug {
         name: "no-check-quorum",
         bug: Bug::NoCheckQuorum,
-        mistake: "A leader that no majority answers leads on.",
-        rule: "Those who hear it elect nobody, and nothing is ever committed again (thesis §6.2).",
-        shows: "seed=17.nodes=3.do=6000000-cut-2-1~6000000-cut-3-1",
+        title: "The leader does not step down when a majority stops replying",
+        rule: "It cannot commit, and its heartbeats prevent a new election (thesis §6.2).",
+        scenario: Scenario {
+            summary: "Leader 1 can send messages to the other nodes, but receives none from them.",
+            cluster: "seed=1.nodes=3",
+            start_ms: 3_000,
+            speed_percent: 80,
+            commands: "0-fire-1 0-ask-1 1500000-set-x-1 4000000-cut-2-1 4000000-cut-3-1 \
+                       9000000-ask-2 9000000-set-x-2",
+        },
     },
     InjectedBug {
         name: "applies-twice",
         bug: Bug::AppliesTwice,
-        mistake: "A write that comes again is carried out again.",
-        rule: "Clients send again what was not answered; it must count once (thesis §6.3).",
-        shows: "seed=25.nodes=5.do=3083021-set-x-0~3763000-crash-1",
+        title: "A retried write is applied again",
+        rule: "A write must take effect once, however often it is sent (thesis §6.3).",
+        scenario: Scenario {
+            summary: "The client takes a lock. The response is lost, so the client retries.",
+            cluster: "seed=1.nodes=3",
+            start_ms: 2_000,
+            speed_percent: 40,
+            commands: "0-fire-1 0-ask-1 3000000-create-lock-A 3600000-drop-42 5200000-retry",
+        },
     },
     InjectedBug {
         name: "two-changes",
         bug: Bug::ConcurrentChanges,
-        mistake: "The members are changed while another change is not committed.",
-        rule: "One change at a time, so that majorities overlap (thesis §4.1).",
-        shows: "seed=49.nodes=5.do=4032728-remove-3~4047000-add-6",
+        title: "A membership change starts before the previous one is committed",
+        rule: "Majorities overlap only if voters change one at a time (thesis §4.1).",
+        scenario: Scenario {
+            summary: "Leader 1 is in a minority, and removes two voters to make it a majority.",
+            cluster: "seed=1.nodes=5",
+            start_ms: 3_000,
+            speed_percent: 40,
+            commands: "0-fire-1 0-ask-1 1500000-set-x-1 4000000-split-1-2 4000000-remove-5 \
+                       4500000-remove-4 6000000-fire-3 7800000-ask-3 7800000-ask-1 7800000-set-x-2 \
+                       9100000-ask-3 9100000-get-x",
+        },
     },
     InjectedBug {
         name: "votes-at-once",
         bug: Bug::PromotesAtOnce,
-        mistake: "A new node gets its vote before it has caught up.",
-        rule: "It counts for the majority and can give nothing yet (thesis §4.2.1).",
-        shows: "seed=23.nodes=3.do=5000000-restart-4~5500000-add-4",
+        title: "A new node becomes a voter before it has caught up",
+        rule: "It enlarges the quorum, but cannot help to commit yet (thesis §4.2.1).",
+        scenario: Scenario {
+            summary: "Node 4 joins with a very slow disk, and then node 3 crashes.",
+            cluster: "seed=1.nodes=3",
+            start_ms: 3_000,
+            speed_percent: 63,
+            commands: "0-fire-1 0-ask-1 1500000-set-x-1 4000000-restart-4 \
+                       4000000-slowdisk-4-60000000 4000000-add-4 7000000-crash-3 7500000-set-x-2",
+        },
     },
     InjectedBug {
         name: "one-step",
         bug: Bug::OneStepExchange,
-        mistake: "One voter takes another’s place in a single step.",
-        rule: "Majorities before and after need not share a node; so both decide in between (§6).",
-        shows: "seed=33.nodes=3.do=4235000-restart-5~5026000-replace-1-5",
+        title: "A voter is replaced without joint consensus",
+        rule: "The old and the new voters could form separate majorities (§6).",
+        scenario: Scenario {
+            summary: "Node 4 replaces node 3, but a partition hides the change from nodes 2 and 3.",
+            cluster: "seed=1.nodes=3",
+            start_ms: 3_000,
+            speed_percent: 50,
+            commands: "0-fire-1 0-ask-1 1500000-set-x-1 4000000-restart-4 4000000-replace-3-4 \
+                       5280000-split-1-4 7300000-fire-2 9200000-ask-2 9200000-ask-1 \
+                       9200000-set-x-2 10500000-ask-2 10500000-get-x",
+        },
     },
 ];
-
-/// The mistake of this name.
-pub fn named(name: &str) -> Option<&'static InjectedBug> {
-    ALL.iter().find(|bug| bug.name == name)
-}

@@ -48,7 +48,7 @@ impl Play {
 
     /// The kind of the next step, or `None` if the run is over.
     pub fn next(&self, session: &Session) -> Option<Next> {
-        if self.sim.violation().is_some() {
+        if self.sim.has_failed() {
             return None;
         }
         let event_at = self.sim.next_event_at();

@@ -114,7 +114,7 @@ impl Record {
         self.requests.between(from, until)
     }
 
-    /// The failed check that ended the run, with its step.
+    /// The first failed check, with its step.
     pub fn violation(&self) -> Option<&(u64, Violation)> {
         self.violation.as_ref()
     }
@@ -180,7 +180,9 @@ impl Record {
             self.arrows.push(arrow);
         }
         self.requests.update(step, sim);
-        if let Some(violation) = sim.violation() {
+        if self.violation.is_none()
+            && let Some(violation) = sim.violation()
+        {
             let in_this_step = lines.iter().rev().find_map(|line| line.node);
             let last_active =
                 in_this_step.or_else(|| self.events.iter().rev().find_map(|event| event.node));

@@ -51,7 +51,9 @@ pub struct Session {
     /// Real nodes always use pre-vote, so turning it off relies on bug injection. The core injects
     /// only one bug at a time, and `bug` takes precedence.
     pub pre_vote: bool,
-    /// The bug injected into every node.
+    /// Whether an AppendEntries in a playground carries at most one entry.
+    pub single_entry_appends: bool,
+    /// The bug injected into every node. A playground then runs until the client observes harm.
     pub bug: Option<&'static InjectedBug>,
 }
 
@@ -81,17 +83,9 @@ impl Session {
             replay: None,
             lease: None,
             pre_vote: true,
+            single_entry_appends: false,
             bug: None,
         }
-    }
-
-    /// The session that demonstrates `bug`. All of its commands are setup.
-    ///
-    /// # Errors
-    /// Returns a message if the bug's scenario is not a valid link, which a test rules out.
-    pub fn demonstrating(bug: &'static InjectedBug) -> Result<Self, String> {
-        let session = Self::from_link(&format!("v1.{}", bug.shows))?;
-        Ok(Self { bug: Some(bug), setup: session.commands.len(), ..session })
     }
 
     /// Whether this build plays the session as defined. Without [`injection::AVAILABLE`], it
@@ -112,7 +106,14 @@ impl Session {
             (None, Cluster::Playground(nodes)) => {
                 let mut options = Options::playground(self.seed, nodes);
                 options.timing.read_lease_drift_percent = self.lease;
-                Sim::new(options)
+                if self.single_entry_appends {
+                    options.limits.append_entries_max = 1;
+                }
+                let mut sim = Sim::new(options);
+                if let Some(bug) = self.bug {
+                    sim.continue_until_harm(bug.bug);
+                }
+                sim
             }
             (None, Cluster::Swarm) => Sim::new(Options::swarm(self.seed)),
         })
@@ -130,6 +131,9 @@ impl Session {
         }
         if !self.pre_vote {
             link.push_str(".prevote=0");
+        }
+        if self.single_entry_appends {
+            link.push_str(".batch=1");
         }
         if let Some(bug) = self.bug {
             link.push_str(&format!(".bug={}", bug.name));
@@ -166,6 +170,7 @@ impl Session {
             "replay" if value.parse::<Replay>().is_ok() => self.replay = Some(value.to_owned()),
             "lease" => self.lease = Some(value.parse().ok().filter(|percent| *percent < 100)?),
             "prevote" if matches!(value, "0" | "1") => self.pre_vote = value == "1",
+            "batch" if value == "1" => self.single_entry_appends = true,
             // Links from earlier versions use the second name.
             "bug" | "mistake" => self.bug = Some(bugs::named(value)?),
             "setup" => self.setup = value.parse().ok()?,
@@ -322,6 +327,7 @@ mod tests {
             lease: Some(10),
             pre_vote: false,
             setup: 3,
+            single_entry_appends: true,
             bug: bugs::ALL.first(),
         }
     }

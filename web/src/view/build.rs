@@ -15,7 +15,6 @@ pub use crate::view::options::ViewOptions;
 
 use crate::simulation::record::newest;
 use crate::simulation::run::Run;
-use crate::simulation::text;
 use crate::view::layout::Layout;
 use crate::view::scene::menu::Menu;
 use crate::view::scene::{Node, Outlook, Scene};
@@ -53,9 +52,9 @@ pub fn scene(run: &Run, options: &ViewOptions) -> Scene {
         toolbar: Menu::default(),
         cluster_menu: Menu::default(),
         selection_menu: Menu::default(),
-        violation: sim.violation().map(|violation| {
-            format!("{} violated: {}", violation.property, text::summary(violation))
-        }),
+        violation: checks::finding(sim)
+            .filter(|finding| finding.is_final)
+            .map(|finding| format!("{} {}", finding.title, finding.detail)),
         finished: run.next_at().is_none() && sim.options().faults.is_some(),
         event_count: sim.counters().events,
         trace_hash: sim.trace_hash(),

@@ -23,7 +23,7 @@ const ANNOUNCEMENT_BYTES: usize = 240;
 /// The most important fact about the scene, followed by a short explanation.
 pub fn headline(scene: &Scene) -> String {
     if let Some(violation) = &scene.violation {
-        return format!("{violation}.");
+        return violation.clone();
     }
     if scene.finished {
         return "The run has finished, and every check passed.".to_owned();

@@ -1,73 +1,95 @@
-//! What is checked after every event, in words, and what came of it. The checks themselves are the
-//! simulator's: the same that judge its tests.
+//! The status of the simulator's checks, and the banner for an injected bug. The page runs the same
+//! checks as the simulation tests.
 
+use crate::simulation::bugs::InjectedBug;
+use crate::simulation::demos::Demo;
 use crate::simulation::run::Run;
 use crate::simulation::selection::Selection;
-use raft_core::time::Instant;
-use raft_sim::Property;
+use crate::simulation::text;
+use raft_sim::{HarmKind, Property, Sim, Violation};
 
-/// Everything that is checked, and what came of it up to the moment in view.
+/// The status of every check at the current step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checks {
-    /// What belongs together, in the order of reading.
+    /// The checks, by topic.
     pub groups: Vec<Group>,
-    /// The check that failed somewhere in this run.
-    pub broken: Option<Broken>,
-    /// Events up to the moment in view.
-    pub events: u64,
+    /// The first violation in the recorded run, which may lie after the current step.
+    pub failure: Option<Failure>,
+    /// The number of simulation events so far.
+    pub event_count: u64,
 }
 
-/// Checks that belong together.
+/// Related checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
-    /// What they are about.
+    /// The heading.
     pub name: &'static str,
-    /// One line for each.
-    pub lines: Vec<Line>,
+    /// The checks, in display order.
+    pub checks: Vec<Check>,
 }
 
-/// A property.
+/// One checked property.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Line {
-    /// Its name.
-    pub name: String,
-    /// What it claims, in a sentence.
-    pub claims: &'static str,
-    /// What came of it.
-    pub state: State,
-}
-
-/// What came of a check.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
-    /// It has held after every event.
-    Holds,
-    /// It is looked at when a test run ends; a playground has no end.
-    AtTheEnd,
-    /// It does not hold.
-    Broken,
-}
-
-/// A check that failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Broken {
+pub struct Check {
     /// The property.
-    pub name: String,
-    /// What was seen.
-    pub facts: String,
-    /// The moment, and the step to go there.
-    pub at: Instant,
-    /// The step.
+    pub property: Property,
+    /// Its definition, as a sentence.
+    pub description: &'static str,
+    /// Its status at the current step.
+    pub status: Status,
+}
+
+/// The status of a check. A group has the greatest status of its checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Status {
+    /// The check runs only in a simulation test, mostly at its end.
+    TestsOnly,
+    /// The check no longer runs, because another has failed.
+    Stopped,
+    /// The property has held after every event.
+    Holds,
+    /// The check has failed.
+    Violated,
+}
+
+/// A violation, with its position in the run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failure {
+    /// The simulator's report.
+    pub violation: Violation,
+    /// The step at which the check failed.
     pub step: u64,
     /// The nodes and the entry that are worth inspecting.
-    pub about: Vec<Selection>,
-    /// Whether the moment in view is before it.
+    pub suspects: Vec<Selection>,
+    /// Whether `step` lies after the current step.
     pub is_ahead: bool,
 }
 
-const GROUPS: [(&str, &[Property]); 6] = [
+/// The notice above the stage while a bug is on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Banner {
+    /// The injected bug.
+    pub bug: &'static InjectedBug,
+    /// The scenario, if the run is the bug's demo.
+    pub scenario: Option<&'static str>,
+    /// The bug's effect so far, or `None` while all checks hold.
+    pub finding: Option<Finding>,
+}
+
+/// The most serious problem in a run so far: the harm, or else the first violation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finding {
+    /// For example, "Linearizability violated: stale read."
+    pub title: String,
+    /// The evidence, as a sentence.
+    pub detail: String,
+    /// Whether the problem has ended the run.
+    pub is_final: bool,
+}
+
+const GROUPS: [(&str, &[Property]); 7] = [
     (
-        "The five of the paper’s Figure 3",
+        "Raft safety (Figure 3)",
         &[
             Property::ElectionSafety,
             Property::LeaderAppendOnly,
@@ -76,9 +98,12 @@ const GROUPS: [(&str, &[Property]); 6] = [
             Property::StateMachineSafety,
         ],
     ),
-    ("What clients see", &[Property::Linearizability, Property::FreshReads, Property::ExactlyOnce]),
     (
-        "The store",
+        "Client guarantees",
+        &[Property::Linearizability, Property::FreshReads, Property::ExactlyOnce],
+    ),
+    (
+        "Key-value store",
         &[
             Property::Model,
             Property::SameState,
@@ -89,7 +114,7 @@ const GROUPS: [(&str, &[Property]); 6] = [
         ],
     ),
     (
-        "What is on disk",
+        "Durability",
         &[
             Property::DurableQuorum,
             Property::DurablePromises,
@@ -99,105 +124,131 @@ const GROUPS: [(&str, &[Property]); 6] = [
         ],
     ),
     (
-        "What never goes back",
+        "Monotonicity and protocol rules",
         &[
             Property::Monotonicity,
             Property::Order,
             Property::VoteRule,
             Property::CommitRule,
             Property::Membership,
-            Property::CheckQuorum,
             Property::Bounds,
         ],
     ),
-    (
-        "That it goes on",
-        &[Property::Liveness, Property::Stability, Property::Frames, Property::Determinism],
-    ),
+    ("Liveness", &[Property::Liveness, Property::Stability, Property::CheckQuorum]),
+    ("Simulation", &[Property::Frames, Property::Determinism]),
 ];
 
-fn claims(property: Property) -> &'static str {
-    match property {
-        Property::ElectionSafety => "At most one leader in a term (§5.2)",
-        Property::LeaderAppendOnly => "A leader never rewrites its own log (§5.3)",
-        Property::LogMatching => "Same index and term: the same log up to there (§5.3)",
-        Property::LeaderCompleteness => {
-            "What is committed is in the log of every later leader (§5.4)"
-        }
-        Property::StateMachineSafety => {
-            "No two nodes carry out different commands at one index (§5.4.3)"
-        }
-        Property::Linearizability => {
-            "All answers so far could come from a single machine (the next two see it coming)"
-        }
-        Property::FreshReads => "A read sees every write acknowledged before it was asked",
-        Property::ExactlyOnce => "A write that is sent again takes effect once",
-        Property::DurableQuorum => "What is committed is on the disks of a majority",
-        Property::DurablePromises => "Nobody promises what is not yet on its disk",
-        Property::HonestProgress => "What a leader believes of another’s disk is there",
-        Property::Recovery => "What was synced comes back after a crash",
-        Property::NoLoss => "No committed entry is missing in the end",
-        Property::Monotonicity => "Terms and votes never go back, and commits only in a restart",
-        Property::Order => "Applied is committed, and committed is in the log",
-        Property::VoteRule => "Nobody leads without the votes of a majority (§5.2)",
-        Property::CommitRule => "A leader counts copies only of entries of its own term (§5.4.2)",
-        Property::Membership => "One change of the members at a time, with overlapping majorities",
-        Property::Bounds => "Whatever can fill up has a bound",
-        Property::Liveness => "A healed cluster elects a leader and answers",
-        Property::Stability => "A leader that is heard stays",
-        Property::CheckQuorum => "A leader that no majority answers gives up",
-        Property::Frames => "Messages survive their way through bytes",
-        Property::Determinism => "The same seed is the same run",
-        Property::Model => "Every answer is the one that a plain model of the store gives",
-        Property::SameState => "After the same entry, all nodes have the same history and leases",
-        Property::Restore => "A snapshot brings back the same store",
-        Property::Watch => "A watch delivers every change once and in order",
-        Property::Lease => "A lease ends when its time is up, and not before",
-        Property::Access => "Users can do what their permissions allow, and nothing else",
-    }
-}
-
-/// Whether a property is judged after every event of this run.
-fn is_live(property: Property, run: &Run) -> bool {
-    let options = run.sim().options();
-    match property {
-        Property::Liveness | Property::Stability | Property::NoLoss | Property::Determinism => {
-            false
-        }
-        Property::Linearizability => options.faults.is_none(),
-        Property::Frames => options.network.frames,
-        _ => true,
-    }
-}
-
-/// What is checked of a run, and what came of it.
+/// Returns the status of every check at the run's current step.
 pub fn checks(run: &Run) -> Checks {
-    let broken = run.record().violation();
-    let at_hand = run.sim().violation().map(|violation| violation.property);
-    let line = |property: &Property| Line {
-        name: property.to_string(),
-        claims: claims(*property),
-        state: match property {
-            property if at_hand == Some(*property) => State::Broken,
-            property if is_live(*property, run) => State::Holds,
-            _ => State::AtTheEnd,
-        },
+    let check = |&property: &Property| Check {
+        property,
+        description: description(property),
+        status: status(property, run.sim()),
     };
-    let group = |(name, properties): &(&'static str, &[Property])| Group {
+    let group = |&(name, properties): &(&'static str, &[Property])| Group {
         name,
-        lines: properties.iter().map(line).collect(),
+        checks: properties.iter().map(check).collect(),
     };
     Checks {
         groups: GROUPS.iter().map(group).collect(),
-        broken: broken.map(|(step, violation)| Broken {
-            name: violation.property.to_string(),
-            facts: violation.facts.clone(),
-            at: violation.at,
+        failure: run.record().violation().map(|(step, violation)| Failure {
+            violation: violation.clone(),
             step: *step,
-            about: run.record().suspects().to_vec(),
+            suspects: run.record().suspects().to_vec(),
             is_ahead: run.steps() < *step,
         }),
-        events: run.sim().counters().events,
+        event_count: run.sim().counters().events,
+    }
+}
+
+/// Returns the banner at the run's current step, or `None` if no bug is on.
+pub fn banner(run: &Run) -> Option<Banner> {
+    let bug = run.session().bug?;
+    let demo = Demo::of(bug);
+    let scenario = (demo.session == *run.session()).then_some(demo.summary);
+    Some(Banner { bug, scenario, finding: finding(run.sim()) })
+}
+
+/// Describes the harm, or else the first violation. Returns `None` while all checks hold.
+pub fn finding(sim: &Sim) -> Option<Finding> {
+    let violation = sim.violation()?;
+    let (property, suffix, facts) = match sim.harm() {
+        Some(harm) => (harm.kind.property(), harm_suffix(harm.kind), &*harm.facts),
+        None => (violation.property, "", text::summary(violation)),
+    };
+    let mut detail = format!("{facts}.");
+    if let Some(initial) = detail.get_mut(..1) {
+        initial.make_ascii_uppercase();
+    }
+    Some(Finding {
+        title: format!("{property} violated{suffix}."),
+        detail,
+        is_final: sim.has_failed(),
+    })
+}
+
+fn harm_suffix(kind: HarmKind) -> &'static str {
+    match kind {
+        HarmKind::StaleRead => ": stale read",
+        HarmKind::LostWrite => ": lost write",
+        HarmKind::AppliedTwice => ": write applied twice",
+        HarmKind::Stall => ": stalled request",
+        HarmKind::WrongResponse | HarmKind::Fatal(_) => "",
+    }
+}
+
+fn status(property: Property, sim: &Sim) -> Status {
+    let violated = sim.violation().map(|violation| violation.property);
+    if [violated, sim.harm().map(|harm| harm.kind.property())].contains(&Some(property)) {
+        return Status::Violated;
+    }
+    match property {
+        Property::Linearizability if sim.options().faults.is_none() => Status::Holds,
+        Property::Frames if !sim.options().network.frames => Status::TestsOnly,
+        Property::Linearizability
+        | Property::Liveness
+        | Property::Stability
+        | Property::NoLoss
+        | Property::Determinism => Status::TestsOnly,
+        _ if violated.is_some() => Status::Stopped,
+        _ => Status::Holds,
+    }
+}
+
+fn description(property: Property) -> &'static str {
+    match property {
+        Property::ElectionSafety => "At most one leader is elected in a term (§5.2).",
+        Property::LeaderAppendOnly => "A leader never overwrites or deletes its entries (§5.3).",
+        Property::LogMatching => "Logs that share an entry are identical up to it (§5.3).",
+        Property::LeaderCompleteness => "Every later leader has all committed entries (§5.4).",
+        Property::StateMachineSafety => "All nodes apply the same entry at an index (§5.4.3).",
+        Property::Linearizability => "All responses could have come from a single server.",
+        Property::FreshReads => "A read sees every write acknowledged before it began.",
+        Property::ExactlyOnce => "A retried write takes effect only once.",
+        Property::DurableQuorum => "A committed entry is on the disks of a majority.",
+        Property::DurablePromises => {
+            "A node reports only terms, votes and entries that are on disk."
+        }
+        Property::HonestProgress => "A follower has stored every entry up to its matchIndex.",
+        Property::Recovery => "Synced data survives a crash.",
+        Property::NoLoss => "Every node ends up with all committed entries.",
+        Property::Monotonicity => "Terms never decrease, and a vote never changes within a term.",
+        Property::Order => "Only committed entries are applied.",
+        Property::VoteRule => "A leader needs the votes of a majority (§5.2).",
+        Property::CommitRule => "A leader counts replicas only for entries of its term (§5.4.2).",
+        Property::Membership => "Changes are made one at a time, with overlapping majorities.",
+        Property::Bounds => "Queues, messages and logs stay within their limits.",
+        Property::Liveness => "A connected majority elects a leader and serves requests.",
+        Property::Stability => "A leader that can reach a majority is not deposed.",
+        Property::CheckQuorum => "The leader steps down if a majority stops replying.",
+        Property::Frames => "Encoding and decoding do not change a message.",
+        Property::Determinism => "The same seed produces the same run.",
+        Property::Model => "Every response matches a reference model of the store.",
+        Property::SameState => "All nodes have the same state after the same entry.",
+        Property::Restore => "Restoring a snapshot reproduces the store.",
+        Property::Watch => "A watch delivers every change once and in order.",
+        Property::Lease => "A lease expires on time, and never early.",
+        Property::Access => "Users can do exactly what their permissions allow.",
     }
 }
 
@@ -206,10 +257,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_property_has_its_place() {
+    fn every_property_is_in_exactly_one_group() {
         for property in Property::ALL {
-            let places = GROUPS.iter().flat_map(|(_, all)| *all).filter(|p| **p == property);
-            assert_eq!(places.count(), 1, "{property}");
+            let listed = GROUPS.iter().flat_map(|(_, properties)| *properties);
+            assert_eq!(listed.filter(|other| **other == property).count(), 1, "{property}");
         }
     }
 }
