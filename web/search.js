@@ -1,12 +1,11 @@
-// Looks for a seed, in a worker beside the page, with the page's own module.
-import start, { hunt } from "./raft_web.js";
-onmessage = async ({ data }) => {
-  const tell = (news) => postMessage(news);
+// The web worker that runs a seed search, with the page's own WebAssembly module.
+import start, { search_seeds } from "./raft_web.js";
+onmessage = async ({ data: task }) => {
   try {
     await start();
-    hunt(data, tell);
+    search_seeds(task, (progress) => postMessage(progress));
   } catch (error) {
     // After a panic, the panic hook has stored the message in `raftPanic`.
-    tell(`stopped ${globalThis.raftPanic ?? error?.message ?? error}`);
+    postMessage(`failed ${globalThis.raftPanic ?? error?.message ?? error}`);
   }
 };

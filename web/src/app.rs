@@ -6,10 +6,12 @@ mod route;
 use crate::browser::dom::{self, Result};
 use crate::browser::embed::Embed;
 use crate::browser::handle::Handle;
+use crate::browser::patch::Region;
 use crate::browser::tab::Tab;
 use crate::browser::{address, files, notice};
 use crate::cluster::tab::ClusterTab;
 use crate::learn::tab::LearnTab;
+use crate::render::legend;
 use crate::sandbox::tab::SandboxTab;
 use route::TabId;
 use wasm_bindgen::closure::Closure;
@@ -63,6 +65,7 @@ impl App {
         handle.listen(&html, "dragover dragleave drop", Self::on_drag)?;
         let file_input = dom::find(&html, "#file")?;
         handle.listen(&file_input, "change", Self::on_file_chosen)?;
+        Region::new(dom::find(&html, "#message-legend")?).show(legend::messages())?;
         let embed = Embed::current();
         if embed.is_embedded {
             html.set_attribute("data-embed", &embed.panels.join(" "))?;

@@ -16,6 +16,12 @@ pub fn replace(fragment: &str) -> bool {
     history.and_then(|it| it.replace_state_with_url(&JsValue::NULL, "", Some(&url))).is_ok()
 }
 
+/// Adds a history entry, so that the Back button returns to the current address after a
+/// [`replace`]. Does nothing if the browser rejects it.
+pub fn duplicate_history_entry() {
+    let _ = dom::window().history().and_then(|history| history.push_state(&JsValue::NULL, ""));
+}
+
 /// Goes to a fragment, as a click on a link does.
 pub fn navigate(fragment: &str) -> Result {
     dom::window().location().set_hash(fragment)

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use wasm_bindgen::JsCast;
 use wasm_bindgen::closure::Closure;
 use web_sys::js_sys::Function;
-use web_sys::{Event, EventTarget};
+use web_sys::{Element, Event, EventTarget, ResizeObserver};
 
 /// A shared reference to a component, through which callbacks get `&mut T`. A component may keep
 /// its own handle: components live as long as the document.
@@ -67,6 +67,14 @@ impl<T: 'static> Handle<T> {
     ) -> Result {
         let handle = self.clone();
         listen(target, names, Box::new(move |event| handle.update(move |it| handler(it, &event))))
+    }
+
+    /// Calls `handler` whenever the size of `element` changes.
+    pub fn observe_size(&self, element: &Element, handler: fn(&mut T) -> Result) -> Result {
+        let handle = self.clone();
+        let callback = Closure::<dyn Fn()>::new(move || handle.update(handler)).into_js_value();
+        ResizeObserver::new(callback.unchecked_ref())?.observe(element);
+        Ok(())
     }
 
     /// Calls `handler` once, after `delay_ms`.

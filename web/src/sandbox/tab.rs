@@ -1,31 +1,486 @@
 //! The controller of the Sandbox tab.
 
-use crate::browser::dom::Result;
+use super::lasso::Lasso;
+use super::player::{Notice, Player};
+use super::screen::{Cause, Screen};
+use super::search::SearchWorker;
+use super::{client_form, lab};
+use crate::browser::dom::{self, Result};
+use crate::browser::embed::Embed;
 use crate::browser::handle::Handle;
 use crate::browser::tab::Tab;
-use web_sys::Element;
+use crate::browser::{address, files, notice, timeline};
+use crate::render::format::seconds;
+use crate::simulation::branches::Branch;
+use crate::simulation::demos::Demo;
+use crate::simulation::link::Link;
+use crate::simulation::playback::Speed;
+use crate::simulation::search::Progress;
+use crate::simulation::selection::Selection;
+use crate::simulation::session::Session;
+use crate::simulation::{bugs, trace};
+use crate::view::build::message::tooltip;
+use crate::view::input::{self, Input};
+use wasm_bindgen::JsCast;
+use web_sys::{Element, Event, PointerEvent};
 
 /// The Sandbox tab.
-pub struct SandboxTab;
+pub struct SandboxTab {
+    handle: Handle<Self>,
+    root: Element,
+    player: Player,
+    screen: Screen,
+    /// The loop that is being drawn, or that the last press of a pointer drew.
+    lasso: Option<Lasso>,
+    search: Option<SearchWorker>,
+    embed: Embed,
+    /// The path that this tab last put in the address bar. Empty until it is first shown.
+    path: String,
+    is_visible: bool,
+}
 
 impl Tab for SandboxTab {
-    fn mount(_: Element, _: Handle<Self>) -> Result<Self> {
-        Ok(Self)
+    fn mount(root: Element, handle: Handle<Self>) -> Result<Self> {
+        let listen = |selector, names, handler| {
+            let element = dom::find(&root, selector)?;
+            handle.listen(&element, names, handler)
+        };
+        listen("#stage", "pointerdown", Self::on_pointer_down)?;
+        listen("#stage", "pointermove", Self::on_pointer_move)?;
+        listen("#stage", "pointerup pointercancel", Self::on_pointer_up)?;
+        listen("#stage", "click", Self::on_stage_click)?;
+        listen("#timeline", timeline::EVENTS, Self::on_timeline_event)?;
+        listen("#speed", "input", Self::on_speed_input)?;
+        listen("#lab", "change", Self::on_lab_change)?;
+        listen("#lab", "toggle", |tab, _| tab.draw(Cause::Input))?;
+        // The forms' buttons have actions, which Enter also triggers.
+        listen("#client-forms", "submit", |_, event| {
+            event.prevent_default();
+            Ok(())
+        })?;
+        // The banner and the list of branches take their space from the stage.
+        handle.observe_size(&dom::find(&root, "#stage")?, Self::resize)?;
+        Ok(Self {
+            player: Player::new(),
+            screen: Screen::new(root.clone())?,
+            lasso: None,
+            search: None,
+            embed: Embed::current(),
+            path: String::new(),
+            is_visible: false,
+            handle,
+            root,
+        })
     }
 
-    fn show(&mut self, _: &str) -> Result {
-        Ok(())
+    fn show(&mut self, path: &str) -> Result {
+        let is_returning = !std::mem::replace(&mut self.is_visible, true) && path == self.path;
+        if !self.path.is_empty() && (path.is_empty() || is_returning) {
+            self.update_address();
+            return self.draw(Cause::Input);
+        }
+        // The address is left as it is, so that a warning shows again after a reload.
+        match Link::parse_with_extras(path, &["panel"]) {
+            Ok(link) => self.open(&link)?,
+            Err(error) => {
+                self.screen.reset(&self.player)?;
+                notice::show(&error)?;
+            }
+        }
+        path.clone_into(&mut self.path);
+        if path.is_empty() {
+            self.update_address();
+        }
+        self.draw(Cause::Input)
     }
 
     fn hide(&mut self) -> Result {
-        Ok(())
+        self.is_visible = false;
+        self.end_search("")
     }
 
-    fn action(&mut self, _: &str, _: &str) -> Result {
-        Ok(())
+    fn action(&mut self, verb: &str, argument: &str) -> Result {
+        let player = &mut self.player;
+        match verb {
+            "play" => player.toggle_playing(),
+            "faster" => player.playback.speed = player.playback.speed.faster(),
+            "slower" => player.playback.speed = player.playback.speed.slower(),
+            "step" => player.pause().step_forward(),
+            "back" => player.pause().step_back(),
+            "next-key-event" => show_notice(player.seek_next_key_event())?,
+            "previous-key-event" => player.pause().seek_previous_key_event(),
+            "start" => player.seek(0),
+            "end" => player.seek_end(),
+            "go" => player.seek(argument.parse().unwrap_or(player.run().steps())),
+            "branch" => self.switch_branch(argument),
+            "zoom" => self.screen.timeline.zoom(argument),
+            "panel" => self.screen.set_panel(argument),
+            "more" => self.screen.popover.shows_advanced ^= true,
+            "present" => self.screen.set_presenting(!self.screen.is_presenting())?,
+            "write" | "read" | "delete" | "compare-and-set" => self.send_request(verb)?,
+            "new-seed" => self.start_seed(lab::random_seed())?,
+            "bug" => self.set_bug(argument)?,
+            "demo" => self.start_demo(argument)?,
+            "search" => self.toggle_search()?,
+            "save" => self.save(argument)?,
+            "open-full-page" => self.open_full_page()?,
+            _ => {
+                let scene = self.screen.stage.scene();
+                let input = scene.and_then(|scene| input::from_action(verb, argument, scene));
+                return input.map_or(Ok(()), |input| self.apply(input));
+            }
+        }
+        self.draw(Cause::Input)
+    }
+
+    fn key(&mut self, key: &str) -> Result<bool> {
+        let (verb, argument) = match key {
+            " " => ("play", ""),
+            "ArrowRight" => ("step", ""),
+            "ArrowLeft" => ("back", ""),
+            "Shift+ArrowRight" => ("next-key-event", ""),
+            "Shift+ArrowLeft" => ("previous-key-event", ""),
+            // Presentation remotes send these two keys.
+            "PageDown" if self.screen.is_presenting() => ("next-key-event", ""),
+            "PageUp" if self.screen.is_presenting() => ("previous-key-event", ""),
+            "Escape" if self.screen.is_presenting() && self.player.selection.is_none() => {
+                ("present", "")
+            }
+            "Home" => ("start", ""),
+            "End" => ("end", ""),
+            "[" => ("zoom", "out"),
+            "]" => ("zoom", "in"),
+            "+" | "=" => ("faster", ""),
+            "-" => ("slower", ""),
+            "w" => ("write", ""),
+            "r" => ("read", ""),
+            "n" => ("new-seed", ""),
+            _ => {
+                let input = self.screen.stage.scene().and_then(|scene| input::from_key(key, scene));
+                return input.map_or(Ok(false), |input| self.apply(input).map(|()| true));
+            }
+        };
+        self.action(verb, argument).map(|()| true)
     }
 
     fn resize(&mut self) -> Result {
+        self.draw(Cause::Input)
+    }
+
+    fn prepare_link(&mut self) -> Result<bool> {
+        self.player.pause();
+        self.draw(Cause::Input)?;
+        let link = self.link_to_moment();
+        let problem = if link.moment.is_none()
+            || Session::from_link(&link.session.to_link()).is_err()
+        {
+            "This run is too long for a link. The Lab can save it as a picture or a trace."
+        } else if !self.set_address(&link) {
+            "The browser limits how often the address may change. Try again in a few seconds."
+        } else if !self.player.branches.all().iter().all(Branch::fits_in_link) {
+            "The link is in the address bar, without the branches that begin too late in the run."
+        } else {
+            return Ok(true);
+        };
+        notice::show(problem).map(|()| false)
+    }
+}
+
+/// Drawing and playback.
+impl SandboxTab {
+    fn draw(&mut self, cause: Cause) -> Result {
+        if !self.is_visible {
+            return Ok(());
+        }
+        self.screen.draw(&self.player, cause)?;
+        if self.embed.is_embedded {
+            self.post_status()?;
+        }
+        if self.player.playback.is_playing() {
+            self.handle.request_frame(Self::on_frame)?;
+        }
         Ok(())
     }
+
+    fn on_frame(&mut self) -> Result {
+        if !self.is_visible || !self.player.playback.is_playing() {
+            return Ok(());
+        }
+        show_notice(self.player.advance(&dom::now_ms))?;
+        self.draw(if self.player.playback.is_playing() { Cause::Frame } else { Cause::Input })
+    }
+
+    /// Sends the status that docs/reference.md describes to the embedding page. It has no secrets.
+    fn post_status(&self) -> Result {
+        let sim = self.player.run().sim();
+        let status = format!(
+            r#"{{"playing":{},"events":{},"seconds":{},"height":{}}}"#,
+            self.player.playback.is_playing(),
+            sim.counters().events,
+            seconds(sim.now()),
+            dom::html().scroll_height(),
+        );
+        dom::window().parent()?.map_or(Ok(()), |parent| parent.post_message(&status.into(), "*"))
+    }
+
+    fn on_timeline_event(&mut self, event: &Event) -> Result {
+        let Some(time) = self.screen.timeline.on_event(event)? else { return Ok(()) };
+        self.player.pause().seek_time(time);
+        self.draw(Cause::Input)
+    }
+
+    fn on_speed_input(&mut self, _: &Event) -> Result {
+        let notch = dom::value(&dom::find(&self.root, "#speed")?).parse().unwrap_or_default();
+        self.player.playback.speed = Speed::from_notch(notch);
+        self.draw(Cause::Input)
+    }
+}
+
+/// Runs and their addresses.
+impl SandboxTab {
+    fn open(&mut self, link: &Link) -> Result {
+        let warning = self.player.open(link);
+        self.screen.reset(&self.player)?;
+        self.screen.set_panel(link.extra("panel").unwrap_or_default());
+        let autoplays = self.embed.autoplay || (link.moment.is_none() && !self.embed.is_embedded);
+        self.player.playback.set_playing(autoplays && !dom::prefers_reduced_motion());
+        warning.map_or(Ok(()), notice::show)
+    }
+
+    /// Opens another run. The browser's Back button returns to the current moment.
+    fn navigate(&mut self, link: &Link) -> Result {
+        if self.player.branches.all().len() > 1 {
+            notice::show("This is a new run. The Back button returns to your branches.")?;
+        }
+        self.set_address(&self.link_to_moment());
+        address::duplicate_history_entry();
+        self.open(link)?;
+        self.update_address();
+        Ok(())
+    }
+
+    fn link_to_moment(&self) -> Link {
+        self.player.link_to_moment().with_extra("panel", &self.screen.panel())
+    }
+
+    /// Keeps the session and its branches in the address, so that a reload loses no command.
+    fn update_address(&mut self) {
+        self.set_address(&Link::to_start(&self.player.branches));
+    }
+
+    fn set_address(&mut self, link: &Link) -> bool {
+        self.path = link.to_string();
+        address::replace(&format!("sandbox/{}", self.path))
+    }
+
+    fn switch_branch(&mut self, index: &str) {
+        let Ok(index) = index.parse() else { return };
+        self.player.pause();
+        self.player.branches.switch(index);
+        self.update_address();
+    }
+
+    fn open_full_page(&self) -> Result {
+        let window = dom::window();
+        let url = format!("{}#sandbox/{}", window.location().pathname()?, self.link_to_moment());
+        window.open_with_url_and_target(&url, "_blank").map(drop)
+    }
+}
+
+/// Selections and commands.
+impl SandboxTab {
+    fn apply(&mut self, input: Input) -> Result {
+        dom::close_popovers()?;
+        let previous = self.player.selection;
+        let has_focus = dom::find(&self.root, ".stage-area:focus-within").is_ok();
+        match input {
+            Input::Select(selection) => {
+                self.player.select(selection);
+                self.screen.popover.is_open = true;
+                if selection.is_some() {
+                    self.screen.set_panel("inspector");
+                }
+            }
+            Input::Run(commands) => {
+                show_notice(self.player.issue(commands))?;
+                self.update_address();
+                // The menu would hide the command's effect.
+                self.screen.popover.is_open = false;
+            }
+        }
+        self.draw(Cause::Input)?;
+        if has_focus { self.move_focus(previous) } else { Ok(()) }
+    }
+
+    /// Moves the keyboard focus into the menu that has opened, or out of the one that has closed.
+    fn move_focus(&self, previous: Option<Selection>) -> Result {
+        let find = |selector: &str| dom::find(&self.root, selector);
+        let target = match (find("#menu:not([hidden])"), previous) {
+            (Ok(menu), Some(Selection::Group(_))) if menu.matches(":focus-within")? => {
+                return Ok(());
+            }
+            (Ok(menu), _) => Ok(menu),
+            (Err(_), Some(Selection::Node(id))) => find(&format!(".node[data-node='{id}']")),
+            (Err(_), _) => find("#play"),
+        };
+        target.map_or(Ok(()), |target| dom::focus(&target))
+    }
+
+    fn send_request(&mut self, verb: &str) -> Result {
+        match client_form::request(&self.root, verb)? {
+            Some(command) => show_notice(self.player.issue(vec![command]))?,
+            None => notice::show("Enter a key in the Client panel.")?,
+        }
+        self.update_address();
+        Ok(())
+    }
+
+    fn on_pointer_down(&mut self, event: &Event) -> Result {
+        let pointer: &PointerEvent = event.unchecked_ref();
+        // A finger scrolls the page, unless a group is being selected.
+        let can_draw = pointer.pointer_type() != "touch"
+            || matches!(self.player.selection, Some(Selection::Group(_)));
+        let is_on_object = dom::closest(event, ".node, .message, .client").is_some();
+        let starts = can_draw && pointer.button() == 0 && !is_on_object;
+        self.lasso = self.screen.stage.point(event).filter(|_| starts).map(Lasso::new);
+        Ok(())
+    }
+
+    fn on_pointer_move(&mut self, event: &Event) -> Result {
+        let pointer: &PointerEvent = event.unchecked_ref();
+        let (stage, element) = (&mut self.screen.stage, dom::find(&self.root, "#stage")?);
+        let lasso = self.lasso.as_mut().filter(|_| pointer.buttons() == 1);
+        let Some((lasso, point)) = lasso.zip(stage.point(event)) else {
+            // Tooltips are made on demand, since those of all messages would slow every frame.
+            let text = stage.message_at(event).and_then(|id| tooltip(self.player.run().sim(), id));
+            return dom::set_attribute(&element, "title", &text.unwrap_or_default());
+        };
+        lasso.extend(point);
+        let Some(outline) = lasso.outline() else { return Ok(()) };
+        element.set_pointer_capture(pointer.pointer_id())?;
+        stage.draw_lasso(outline)
+    }
+
+    fn on_pointer_up(&mut self, event: &Event) -> Result {
+        self.screen.stage.draw_lasso(&[])?;
+        match (self.drawn_lasso(), self.screen.stage.scene()) {
+            (Some(lasso), Some(scene)) if event.type_() == "pointerup" => {
+                self.apply(Input::Select(lasso.selection(scene)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn drawn_lasso(&self) -> Option<&Lasso> {
+        self.lasso.as_ref().filter(|lasso| lasso.outline().is_some())
+    }
+
+    /// Handles the clicks on the stage that do not simply trigger their target's action.
+    fn on_stage_click(&mut self, event: &Event) -> Result {
+        let ends_lasso = self.lasso.take().is_some_and(|lasso| lasso.outline().is_some());
+        let reopens_menu =
+            !self.screen.popover.is_open && dom::closest(event, ".selected").is_some();
+        let selection = match self.screen.stage.dense_message_at(event) {
+            _ if ends_lasso || reopens_menu => self.player.selection,
+            Some(id) => Some(Selection::Message(id)),
+            None if dom::closest(event, "[data-action]").is_some() => return Ok(()),
+            None => None,
+        };
+        event.stop_propagation();
+        self.apply(Input::Select(selection))
+    }
+}
+
+/// The Lab's actions.
+impl SandboxTab {
+    fn on_lab_change(&mut self, event: &Event) -> Result {
+        self.player.pause_when = self.screen.lab.pause_when();
+        if dom::closest(event, "#nodes, #seed").is_none() {
+            return Ok(());
+        }
+        match self.screen.lab.seed() {
+            Some(seed) => self.start_seed(seed)?,
+            None => notice::show("A seed is a whole number, such as 42.")?,
+        }
+        self.draw(Cause::Input)
+    }
+
+    fn start_seed(&mut self, seed: u64) -> Result {
+        self.navigate(&Link::new(self.screen.lab.session(seed, self.player.run())))
+    }
+
+    /// Replays the session with the named bug, or without any.
+    fn set_bug(&mut self, name: &str) -> Result {
+        dom::close_popovers()?;
+        let session = Session { bug: bugs::named(name), ..self.player.run().session().clone() };
+        self.navigate(&Link::new(session))
+    }
+
+    fn start_demo(&mut self, name: &str) -> Result {
+        let Some(demo) = bugs::named(name).map(Demo::of) else { return Ok(()) };
+        dom::close_popovers()?;
+        self.navigate(&Link::new(demo.session))?;
+        self.player.pause().seek_time(demo.start);
+        self.player.playback.speed = Speed::nearest(demo.speed);
+        self.player.playback.set_playing(true);
+        self.screen.set_panel("client");
+        Ok(())
+    }
+
+    fn toggle_search(&mut self) -> Result {
+        if self.search.is_some() {
+            return self.end_search("The search was stopped.");
+        }
+        let Some(task) = self.screen.lab.search_task(self.player.run()) else { return Ok(()) };
+        let search = self.search.insert(SearchWorker::start(task)?);
+        self.handle.listen(&search.worker, "message error", Self::on_search_progress)?;
+        self.screen.lab.show_search_status("Starting…", true)
+    }
+
+    fn end_search(&mut self, status: &str) -> Result {
+        self.search = None;
+        self.screen.lab.show_search_status(status, false)
+    }
+
+    fn on_search_progress(&mut self, event: &Event) -> Result {
+        let Some(search) = &self.search else { return Ok(()) };
+        let progress = SearchWorker::progress(event);
+        let mut status = progress.text();
+        match &progress {
+            Progress::Searching { .. } | Progress::Shrinking { .. } => {
+                return self.screen.lab.show_search_status(&status, true);
+            }
+            Progress::NotFound { .. } | Progress::Failed { .. } => {}
+            Progress::Found { link, .. } => {
+                status = format!("Found: {}. {status}", search.task.target.description);
+                dom::close_popovers()?;
+                self.navigate(&Link::parse(link)?)?;
+            }
+        }
+        self.end_search(&status)?;
+        notice::show(&status)?;
+        self.draw(Cause::Input)
+    }
+
+    fn save(&self, kind: &str) -> Result {
+        match kind {
+            "stage-svg" => files::save_svg("raft-stage.svg", self.screen.stage.svg()),
+            "stage-png" => files::save_png("raft-stage.png", self.screen.stage.svg()),
+            "timeline" => files::save_svg("raft-timeline.svg", self.screen.timeline.svg()),
+            "trace" => {
+                let run = self.player.run();
+                let (text, is_complete) = trace::write(run.session(), run.record().steps());
+                if !is_complete {
+                    let limit = trace::BYTES_MAX >> 20;
+                    notice::show(&format!("The trace was truncated at {limit} MiB."))?;
+                }
+                files::save_text("raft-trace.jsonl", &text)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn show_notice(notice: Notice) -> Result {
+    notice.map_or(Ok(()), |text| notice::show(&text))
 }

@@ -1,0 +1,110 @@
+//! The Sandbox's model: the branches of one session, their playback, and the selection.
+
+use crate::simulation::branches::{BRANCHES_MAX, Branches};
+use crate::simulation::event::{EventKind, PauseWhen};
+use crate::simulation::link::{Link, STEPS_MAX};
+use crate::simulation::playback::{Playback, Speed};
+use crate::simulation::run::Run;
+use crate::simulation::selection::Selection;
+use crate::simulation::session::Session;
+use raft_sim::Command;
+
+/// A message for the user about the outcome of an operation, if one is needed.
+pub(super) type Notice = Option<String>;
+
+pub(super) struct Player {
+    pub(super) branches: Branches,
+    pub(super) playback: Playback,
+    pub(super) selection: Option<Selection>,
+    pub(super) pause_when: Option<PauseWhen>,
+}
+
+impl Player {
+    /// The default session, paused at its start.
+    pub(super) fn new() -> Self {
+        let branches = Branches::new(Session::default());
+        let playback = Playback::new(Speed::for_run(branches.run()));
+        Self { branches, playback, selection: None, pause_when: None }
+    }
+
+    pub(super) fn run(&self) -> &Run {
+        self.branches.run()
+    }
+
+    /// Opens a link, paused. Returns a warning if the run differs from the one that was shared.
+    pub(super) fn open(&mut self, link: &Link) -> Option<&'static str> {
+        let previous_default = Speed::for_run(self.run());
+        let (branches, warning) = link.restore();
+        self.branches = branches;
+        self.selection = link.selection;
+        // The user's speed is kept, unless the new run has another time scale.
+        let default = Speed::for_run(self.run());
+        let speed = if default == previous_default { self.playback.speed } else { default };
+        self.playback = Playback::new(speed);
+        warning
+    }
+
+    /// A link to the current moment. It has no moment if the run is too long to replay.
+    pub(super) fn link_to_moment(&self) -> Link {
+        let mut link = Link::to_moment(&self.branches);
+        link.selection = self.selection;
+        link
+    }
+
+    /// Pauses, and returns the run for a seek.
+    pub(super) fn pause(&mut self) -> &mut Run {
+        self.playback.set_playing(false);
+        self.branches.run_mut()
+    }
+
+    pub(super) fn toggle_playing(&mut self) {
+        self.playback.set_playing(!self.playback.is_playing() && self.run().next_at().is_some());
+    }
+
+    /// Seeks to a step, which may come from an embedding page and is therefore bounded.
+    pub(super) fn seek(&mut self, step: u64) {
+        let run = self.pause();
+        run.seek(step.min(run.record().steps().max(STEPS_MAX)));
+    }
+
+    pub(super) fn seek_end(&mut self) {
+        let run = self.pause();
+        run.seek_time(run.record().end());
+    }
+
+    pub(super) fn seek_next_key_event(&mut self) -> Notice {
+        let run = self.pause();
+        let before = run.steps();
+        run.seek_next_key_event();
+        (run.steps() == before && run.next_at().is_some())
+            .then(|| "Only heartbeats follow. Write a value, or crash a node.".to_owned())
+    }
+
+    pub(super) fn select(&mut self, selection: Option<Selection>) {
+        self.selection = selection;
+        // A message would arrive before the user has read its menu.
+        if let Some(Selection::Message(_)) = selection {
+            self.pause();
+        }
+    }
+
+    /// Issues commands at the current moment. In the past, this starts a new branch.
+    pub(super) fn issue(&mut self, commands: Vec<Command>) -> Notice {
+        if self.run().sim().has_failed() {
+            return Some("The run has ended here. Rewind to try something else.".to_owned());
+        }
+        let evicted = commands.into_iter().filter_map(|it| self.branches.issue(it)).last()?;
+        Some(format!("Branch {evicted} was removed, because only {BRANCHES_MAX} are kept."))
+    }
+
+    /// Plays the simulated time that is due by `clock_ms`.
+    pub(super) fn advance(&mut self, clock_ms: &dyn Fn() -> f64) -> Notice {
+        let run = self.branches.run_mut();
+        let has_paused = self.playback.frame(run, clock_ms(), self.pause_when, clock_ms);
+        if !has_paused || self.pause_when != Some(PauseWhen::Fault) {
+            return None;
+        }
+        let fault = run.record().events_at(run.steps()).find(|it| it.kind == EventKind::Fault)?;
+        Some(format!("Paused at a fault: {}.", fault.text))
+    }
+}

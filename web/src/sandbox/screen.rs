@@ -1,0 +1,202 @@
+//! Draws the Sandbox.
+
+use super::headline::Headline;
+use super::lab::Lab;
+use super::menu::{self, Popover};
+use super::player::Player;
+use crate::browser::dom::{self, Result};
+use crate::browser::notice;
+use crate::browser::patch::Region;
+use crate::browser::stage::StageView;
+use crate::browser::timeline::TimelineView;
+use crate::render::{self, format::seconds};
+use crate::simulation::playback::typical_latency_us;
+use crate::view::options::ViewOptions;
+use crate::view::scene::Scene;
+use crate::view::{build, narration};
+use web_sys::Element;
+
+/// A message that crosses the stage in less than three frames cannot be followed.
+const VISIBLE_FLIGHT_MS_MIN: f64 = 50.0;
+
+/// The views of the details card, by their names in actions and links.
+const PANELS: [&str; 3] = ["events", "client", "inspector"];
+
+/// Why the screen is drawn.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Cause {
+    /// The user did something, or playback stopped. Everything is drawn.
+    Input,
+    /// Playback advanced. The stage is drawn, and one other part in turn, to keep frames short.
+    Frame,
+}
+
+#[derive(Clone, Copy)]
+enum Part {
+    Headline,
+    Logs,
+    Details,
+    Controls,
+    Timeline,
+}
+
+/// The timeline comes first, because it measures its container.
+const PARTS: [Part; 5] =
+    [Part::Timeline, Part::Headline, Part::Logs, Part::Details, Part::Controls];
+
+pub(super) struct Screen {
+    root: Element,
+    pub(super) stage: StageView,
+    pub(super) timeline: TimelineView,
+    pub(super) popover: Popover,
+    pub(super) lab: Lab,
+    headline: Headline,
+    regions: Regions,
+    /// One of [`PANELS`].
+    panel: &'static str,
+    /// The index in [`PARTS`] of the part that the last frame drew.
+    turn: usize,
+}
+
+struct Regions {
+    banner: Region,
+    toolbar: Region,
+    logs: Region,
+    details: Region,
+    branches: Region,
+}
+
+impl Screen {
+    pub(super) fn new(root: Element) -> Result<Self> {
+        let find = |selector| dom::find(&root, selector);
+        let region = |selector| find(selector).map(Region::new);
+        region("#log-legend")?.show(render::logs::legend())?;
+        Ok(Self {
+            stage: StageView::new(&find("#stage")?)?,
+            timeline: TimelineView::new(&find("#timeline")?)?,
+            popover: Popover::new(find("#menu")?),
+            lab: Lab::new(find("#lab")?)?,
+            headline: Headline::default(),
+            regions: Regions {
+                banner: region("#bug-banner")?,
+                toolbar: region("#toolbar")?,
+                logs: region("#logs")?,
+                details: region("#details")?,
+                branches: region("#branches")?,
+            },
+            panel: PANELS[0],
+            turn: 0,
+            root,
+        })
+    }
+
+    /// Prepares for a run that was just opened.
+    pub(super) fn reset(&mut self, player: &Player) -> Result {
+        self.headline = Headline::default();
+        self.popover.is_open = false;
+        self.timeline.reset();
+        self.lab.show_setup(player.run())
+    }
+
+    pub(super) fn panel(&self) -> &'static str {
+        self.panel
+    }
+
+    /// Switches the details card to a panel. An unknown name is ignored.
+    pub(super) fn set_panel(&mut self, name: &str) {
+        self.panel = PANELS.into_iter().find(|panel| *panel == name).unwrap_or(self.panel);
+    }
+
+    pub(super) fn is_presenting(&self) -> bool {
+        self.root.class_list().contains("presenting")
+    }
+
+    pub(super) fn set_presenting(&self, is_presenting: bool) -> Result {
+        dom::set_class(&self.root, "presenting", is_presenting)?;
+        dom::set_flag(&self.find("#present")?, "aria-pressed", is_presenting)
+    }
+
+    pub(super) fn draw(&mut self, player: &Player, cause: Cause) -> Result {
+        let (run, playback) = (player.run(), &player.playback);
+        let flight_ms = typical_latency_us(run) as f64 / 1_000.0 / playback.speed.factor();
+        let mut options = ViewOptions {
+            selection: player.selection,
+            fast: playback.is_playing() && flight_ms < VISIBLE_FLIGHT_MS_MIN,
+            ..ViewOptions::DEFAULT
+        };
+        self.stage.measure(&mut options);
+        let scene = build::scene(run, &options);
+        self.turn = (self.turn + 1) % PARTS.len();
+        let parts = if cause == Cause::Input { &PARTS[..] } else { &PARTS[self.turn..=self.turn] };
+        for part in parts {
+            match part {
+                Part::Headline => self.draw_headline(player, &scene, cause)?,
+                Part::Logs => self.regions.logs.show(render::logs::draw(&scene, true))?,
+                Part::Details => self.draw_details(player, &scene, &options)?,
+                Part::Controls => self.draw_controls(player, &scene)?,
+                Part::Timeline => self.draw_timeline(player)?,
+            }
+        }
+        self.stage.draw(scene, playback.is_playing())?;
+        self.popover.draw(&self.stage)
+    }
+
+    fn draw_headline(&mut self, player: &Player, scene: &Scene, cause: Cause) -> Result {
+        let banner = build::checks::banner(player.run());
+        self.regions.banner.show(render::checks::banner(banner.as_ref()))?;
+        let (now_ms, is_input) = (dom::now_ms(), cause == Cause::Input);
+        let element = self.find("#headline")?;
+        let text = self.headline.update(narration::headline(scene), now_ms, is_input);
+        dom::set_text(&element, &narration::bind_numbers(text));
+        if self.timeline.is_dragging() {
+            return Ok(());
+        }
+        let text =
+            self.headline.announcement(scene, now_ms, player.playback.is_playing(), is_input);
+        text.map_or(Ok(()), |text| notice::announce(&text))
+    }
+
+    fn draw_details(&mut self, player: &Player, scene: &Scene, options: &ViewOptions) -> Result {
+        if self.panel == "inspector" && player.selection.is_none() {
+            self.panel = PANELS[0];
+        }
+        for panel in PANELS {
+            let button = self.find(&format!("#show-{panel}"))?;
+            dom::set_flag(&button, "aria-pressed", panel == self.panel)?;
+        }
+        dom::set_hidden(&self.find("#show-inspector")?, player.selection.is_none())?;
+        dom::set_hidden(&self.find("#client-forms")?, self.panel != "client")?;
+        self.regions.details.show(match self.panel {
+            "client" => render::requests::draw(&scene.requests),
+            "inspector" => build::inspector::inspect(player.run(), options)
+                .map_or_else(Vec::new, |inspector| render::inspector::draw(&inspector)),
+            _ => render::events::draw(&scene.events),
+        })
+    }
+
+    fn draw_controls(&mut self, player: &Player, scene: &Scene) -> Result {
+        let (run, playback) = (player.run(), &player.playback);
+        self.regions.toolbar.show(menu::buttons(&scene.toolbar))?;
+        dom::set_flag(&self.find("#play")?, "data-playing", playback.is_playing())?;
+        let (slider, speed) = (self.find("#speed")?, playback.speed.to_string());
+        dom::set_value(&slider, &playback.speed.notch().to_string())?;
+        dom::set_attribute(&slider, "aria-valuetext", &speed)?;
+        let label = if playback.is_hurrying(run) { "skipping" } else { &speed };
+        dom::set_text(&self.find("#speed-label")?, label);
+        let clock = self.find("#clock")?;
+        dom::set_text(&clock, &format!("{} s", seconds(scene.now)));
+        dom::set_attribute(&clock, "data-events", &scene.event_count.to_string())?;
+        dom::set_attribute(&clock, "data-trace-hash", &format!("{:016x}", run.sim().trace_hash()))?;
+        if self.lab.is_open() { self.lab.draw(run, scene) } else { Ok(()) }
+    }
+
+    fn draw_timeline(&mut self, player: &Player) -> Result {
+        self.timeline.draw_run(&player.branches, player.selection, player.playback.is_playing())?;
+        let branches = self.timeline.timeline().map(render::branches::draw);
+        self.regions.branches.show(branches.unwrap_or_default())
+    }
+
+    fn find(&self, selector: &str) -> Result<Element> {
+        dom::find(&self.root, selector)
+    }
+}
