@@ -60,3 +60,66 @@ pub fn svg_string(scene: &Scene) -> String {
     let frame = StageFrame { scene: scene.clone(), options, mode };
     VNode::new("svg").children(draw(&frame, None)).print()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::simulation::run::Run;
+    use crate::simulation::selection::Selection;
+    use crate::simulation::session::Session;
+    use crate::view::build;
+    use crate::view::options::ViewOptions;
+    use raft_core::id::NodeId;
+
+    /// Asserts that each element which `patch` marks as unchanged is equal in the `old` and `new`
+    /// pictures, apart from a position that the patch sets. Returns the number of such elements.
+    fn check_unchanged(patch: &VNode, old: Option<&VNode>, new: &VNode) -> usize {
+        if patch.0.stays {
+            let mut old = old.expect("an unchanged element was drawn before").clone();
+            old.0.at = patch.0.at.or(old.0.at);
+            assert_eq!(old.print(), new.print());
+            return 1;
+        }
+        assert_eq!(patch.0.children.len(), new.0.children.len());
+        let children = patch.0.children.iter().zip(&new.0.children).enumerate();
+        let counts = children.map(|(index, (patch, new))| {
+            let old = old.and_then(|old| match patch.0.key {
+                Some(_) => old.0.children.iter().find(|child| child.0.key == patch.0.key),
+                None => old.0.children.get(index),
+            });
+            check_unchanged(patch, old, new)
+        });
+        counts.sum()
+    }
+
+    /// A frame whose settings vary with its number.
+    fn frame(run: &Run, number: u64) -> StageFrame {
+        let message = run.sim().flights().next().filter(|_| number.is_multiple_of(3));
+        let selection = message.map(|flight| Selection::Message(flight.id));
+        let view = ViewOptions { selection, fast: number % 50 > 40, ..ViewOptions::DEFAULT };
+        let modes = [MessageMode::Individual, MessageMode::DenseMoving, MessageMode::DenseStill];
+        StageFrame {
+            scene: build::scene(run, &view),
+            options: StageOptions { spotlight: vec![NodeId(number / 40)], ..Default::default() },
+            mode: modes[number as usize / 17 % 3],
+        }
+    }
+
+    #[test]
+    fn incremental_drawing_equals_drawing_from_scratch() {
+        for seed in 0..12 {
+            let session = Session::from_link(&format!("v1.seed={seed}.run=swarm")).unwrap();
+            let (mut run, mut unchanged) = (Run::new(session), 0);
+            let mut previous = frame(&run, 0);
+            for number in 1..200 {
+                run.seek(run.steps() + [1, 37][number as usize % 2]);
+                let current = frame(&run, number);
+                let [old, new] = [&previous, &current].map(|frame| group("", draw(frame, None)));
+                let patch = group("", draw(&current, Some(&previous)));
+                unchanged += check_unchanged(&patch, Some(&old), &new);
+                previous = current;
+            }
+            assert!(unchanged > 0, "seed {seed} redraws everything");
+        }
+    }
+}
