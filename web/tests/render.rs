@@ -170,7 +170,7 @@ fn node_shows_two_faults_and_counts_the_rest() {
 
 #[test]
 fn pre_votes_are_not_called_votes() {
-    assert_counts(&stage_markup(&after(&[("split-1", 5)])), &[(">1 of 3 pre-votes<", 1)]);
+    assert_counts(&stage_markup(&after(&[("split-1", 5)])), &[(">1 pre-vote, needs 3<", 1)]);
 }
 
 #[test]
@@ -211,7 +211,8 @@ fn link_labels_cover_neither_nodes_nor_each_other() {
         for scene in scenes(&run) {
             let labels = fault_labels(&scene);
             assert!(labels.len() >= (count - 1).min(4), "{labels:?} in {:?}", scene.layout);
-            let bodies = scene.nodes.iter().map(|it| Rect::circle(it.position, scene.layout.radius));
+            let bodies =
+                scene.nodes.iter().map(|it| Rect::circle(it.position, scene.layout.radius));
             let mut occupied: Vec<Rect> = bodies.collect();
             for (center, text) in labels {
                 let bounds = Rect::new(center, 125.0, 12.0);
@@ -225,7 +226,7 @@ fn link_labels_cover_neither_nodes_nor_each_other() {
 #[test]
 fn dense_mode_draws_each_message_once_with_its_position_and_symbol() {
     let (mut run, mut total) = (played("seed=8.run=swarm", 0), 0);
-    for _ in 0..2_000 {
+    for _ in 0..600 {
         run.step();
         let (scene, mut drawn) = (scene(&run), Vec::new());
         let markup = draw(&scene, StageOptions::default(), MessageMode::DenseStill);

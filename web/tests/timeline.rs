@@ -188,7 +188,8 @@ fn pointer_and_playhead_agree_on_the_position_of_a_time() {
 #[test]
 fn zoomed_window_scrolls_without_jumps_and_stays_within_the_run() {
     let start = window(5_000, 10_000);
-    for (now, from) in [(0, 0), (5_900, 4_900), (14_000, 5_000), (14_100, 5_100), (20_000, 10_000)] {
+    for (now, from) in [(0, 0), (5_900, 4_900), (14_000, 5_000), (14_100, 5_100), (20_000, 10_000)]
+    {
         assert_eq!(start.following(ms(now), ms(20_000)), window(from, 10_000));
     }
     assert_eq!(start.resized(Duration::from_secs(5), ms(10_000)), window(7_500, 5_000));
@@ -254,8 +255,13 @@ fn compared_branch_is_drawn_only_as_far_as_it_was_played() {
 fn busy(timeout: Duration, give_up_ppm: u32) -> Branches {
     let swarm = Options::swarm(1);
     let (think_max, phase_duration) = (Duration::from_millis(10), Duration::from_secs(60));
-    let workload = (swarm.workload)
-        .map(|base| WorkloadOptions { clients: 64, think_max, timeout, give_up_ppm, ..base });
+    let workload = (swarm.workload).map(|base| WorkloadOptions {
+        clients: 64,
+        think_max,
+        timeout,
+        give_up_ppm,
+        ..base
+    });
     let faults = swarm.faults.map(|base| FaultOptions { phase_duration, ..base });
     let options = Options { workload, faults, ..Options::playground(1, 3) };
     played(&format!("v1.replay={}", Replay { options, commands: vec![] }), 20_000)

@@ -10,6 +10,12 @@ pub struct Point {
 }
 
 impl Point {
+    /// The direction that is a number of full turns clockwise from straight up.
+    pub fn clockwise(turns: f64) -> Self {
+        let (sin, cos) = (std::f64::consts::TAU * turns).sin_cos();
+        Self { x: sin, y: -cos }
+    }
+
     /// The Euclidean distance to another point.
     pub fn distance(self, to: Self) -> f64 {
         let (dx, dy) = (to.x - self.x, to.y - self.y);

@@ -6,7 +6,6 @@
 use crate::view::geometry::{Point, Rect};
 use raft_core::id::NodeId;
 use raft_sim::options::PLAYGROUND_NODES_MAX;
-use std::f64::consts::TAU;
 
 /// The largest cluster that the stage is designed for.
 pub const NODES_MAX: usize = PLAYGROUND_NODES_MAX as usize;
@@ -234,9 +233,11 @@ impl Layout {
         if let [id] = ids {
             return vec![self.slot_at(*id, area.center, Point { x: 0.0, y: 1.0 })];
         }
+        // Equal angles would crowd the nodes at the two ends of a wide ellipse.
+        let correction = if ids.len() > 5 && area.width > 1.3 * area.height { 0.015 } else { 0.0 };
         let direction = |index: usize| {
-            let (sin, cos) = (TAU * (rotation + index as f64 / ids.len() as f64)).sin_cos();
-            Point { x: sin, y: -cos }
+            let turns = rotation + index as f64 / ids.len() as f64;
+            Point::clockwise(turns - correction * Point::clockwise(2.0 * turns).x)
         };
         let directions: Vec<Point> = (0..ids.len()).map(direction).collect();
         // The middle of the unit ring on one axis, and the factor that stretches it over `space`.

@@ -48,7 +48,7 @@ impl ViewOptions {
     /// The log indexes to show when the longest log ends at `last`: those around the selected
     /// entry, or else the newest.
     pub(crate) fn log_indexes(&self, last: Index) -> Vec<Index> {
-        let columns = if self.narrow { 6 } else { 10 };
+        let columns = if self.narrow { 6 } else { 8 };
         // One column stays empty, for the next entry.
         let newest = last.0.saturating_add(2).saturating_sub(columns);
         let centred = self.selected_entry().map(|index| index.0.saturating_sub(columns / 2));

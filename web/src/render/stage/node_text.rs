@@ -83,20 +83,22 @@ pub(super) fn sole_leader(scene: &Scene) -> Option<NodeId> {
     leaders.next().filter(|_| leaders.next().is_none()).map(|node| node.id)
 }
 
-/// A candidate's votes, out of those that it needs.
+/// A candidate's votes, and how many it needs.
 fn tally(scene: &Scene, node: &Node) -> String {
     let granted = || node.ballots.iter().filter(|ballot| ballot.state == BallotState::Granted);
-    let votes = if node.role == Role::PreCandidate { "pre-votes" } else { "votes" };
+    let noun = if node.role == Role::PreCandidate { "pre-vote" } else { "vote" };
+    let count = granted().count();
+    let votes = format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
     let among = |voters: &[NodeId]| {
         let count = granted().filter(|ballot| voters.contains(&ballot.voter)).count();
         format!("{count}/{}", quorum::majority(voters.len()))
     };
     match (node.majority, &scene.joint) {
         // Real nodes do not report their votes.
-        _ if node.ballots.is_empty() => format!("requests {votes}"),
-        (Some(majority), _) => format!("{} of {majority} {votes}", granted().count()),
+        _ if node.ballots.is_empty() => format!("requests {noun}s"),
+        (Some(majority), _) => format!("{votes}, needs {majority}"),
         (None, Some([old, new])) => format!("old {}, new {}", among(old), among(new)),
         // The candidate's joint configuration is outdated.
-        (None, None) => format!("{votes}: {}", granted().count()),
+        (None, None) => votes,
     }
 }

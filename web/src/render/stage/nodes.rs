@@ -13,6 +13,9 @@ use crate::view::scene::{Ballot, BallotState, Link, Membership, Node, Scene};
 /// The smallest radius of a node that has space for a crown and for the word "term".
 const DETAILED_RADIUS_MIN: f64 = 26.0;
 
+/// The radius of a vote dot.
+const DOT_RADIUS: f64 = 6.5;
+
 /// The rings that drain until a timeout. They are a separate layer because they change in every
 /// frame, and the nodes rarely do.
 pub(super) fn timers(scene: &Scene, options: &StageOptions) -> Vec<VNode> {
@@ -64,7 +67,7 @@ fn node(scene: &Scene, node: &Node, options: &StageOptions) -> VNode {
     parts.extend(label(scene, node, options));
     parts.extend(tags(scene, node));
     if options.show_roles {
-        parts.extend(node.ballots.iter().map(|ballot| vote_dot(ballot, radius)));
+        parts.extend(vote_dots(&node.ballots, radius + 3.0));
     }
     let element = VNode::of("g", classes(&["node", role.name(), term_class(node.term)], &states))
         .key(node.id.0)
@@ -161,14 +164,25 @@ fn tags(scene: &Scene, node: &Node) -> Vec<VNode> {
     tags.iter().take(2).enumerate().map(pill).collect()
 }
 
-/// A vote on the candidate's edge, facing the voter.
-fn vote_dot(ballot: &Ballot, radius: f64) -> VNode {
+/// The votes on a candidate's edge. Each faces its voter, unless that would make dots overlap.
+fn vote_dots(ballots: &[Ballot], distance: f64) -> Vec<VNode> {
+    let overlap =
+        |a: &Ballot, b: &Ballot| a.direction.distance(b.direction) * distance < 2.0 * DOT_RADIUS;
+    let is_crowded = (0..ballots.len()).any(|a| (0..a).any(|b| overlap(&ballots[a], &ballots[b])));
+    let dot = |(index, ballot): (usize, &Ballot)| {
+        let evenly_spaced = Point::clockwise(index as f64 / ballots.len() as f64);
+        let direction = if is_crowded { evenly_spaced } else { ballot.direction };
+        vote_dot(ballot).at(Point::default().along(direction, distance))
+    };
+    ballots.iter().enumerate().map(dot).collect()
+}
+
+fn vote_dot(ballot: &Ballot) -> VNode {
     let (class, symbol) = match ballot.state {
         BallotState::Pending => ("ballot", ""),
         BallotState::InFlight => ("ballot in-flight", "M-6 0A6 6 0 0 0 6 0Z"),
         BallotState::Granted => ("ballot granted", "M-3 .4l2 2 4-4.6"),
         BallotState::Rejected => ("ballot rejected", "M-2.5-2.5l5 5m0-5l-5 5"),
     };
-    svg::group(class, vec![svg::circle("", 6.5), svg::path("", symbol)])
-        .at(Point::default().along(ballot.direction, radius + 3.0))
+    svg::group(class, vec![svg::circle("", DOT_RADIUS), svg::path("", symbol)])
 }
