@@ -26,7 +26,7 @@ mod harness;
 mod journeys;
 mod keyboard;
 mod keys;
-mod lessons;
+mod learn;
 mod page;
 mod parity;
 mod screenshots;
@@ -79,14 +79,14 @@ fn main() -> ExitCode {
     use Scheduling::{Exclusive, Parallel};
     // Within a tier, long scenarios come first, so that both threads finish at about the same time.
     let groups = [
-        (Tier::Main, Parallel, lessons::MAIN),
+        (Tier::Main, Parallel, learn::MAIN),
         (Tier::Main, Parallel, parity::MAIN),
         (Tier::Main, Parallel, journeys::MAIN),
         (Tier::Main, Parallel, groups::MAIN),
         (Tier::Main, Exclusive, cluster::MAIN),
         (Tier::Main, Parallel, keys::MAIN),
         (Tier::Full, Parallel, accessibility::FULL),
-        (Tier::Full, Parallel, lessons::FULL),
+        (Tier::Full, Parallel, learn::FULL),
         (Tier::Full, Parallel, parity::FULL),
         (Tier::Full, Parallel, journeys::FULL),
         (Tier::Full, Parallel, groups::FULL),

@@ -1,5 +1,8 @@
 //! Plays every lesson and checks its claims. web/lessons/README.md shows how to trace one lesson.
 
+#[path = "lessons/player.rs"]
+mod player;
+
 use raft_web::learn::clip::Clip;
 use raft_web::learn::lesson::{Lesson, Step};
 use raft_web::learn::{catalog, condition, messages, parser};
@@ -26,6 +29,31 @@ fn every_lesson_plays_to_its_end_and_its_claims_hold() {
         Err(_) => supported_lessons().flat_map(|it| check_lesson(it, |_, _, _| {})).collect(),
     };
     assert!(problems.is_empty(), "{}", problems.join("\n"));
+}
+
+#[test]
+fn every_lesson_file_is_in_the_catalog_once() {
+    for entry in fs::read_dir(DIRECTORY).unwrap() {
+        if let Some(name) = entry.unwrap().file_name().to_str().unwrap().strip_suffix(".lesson") {
+            assert_eq!(catalog::lessons().filter(|it| it.name == name).count(), 1, "{name}");
+        }
+    }
+}
+
+#[test]
+fn core_course_explains_each_standard_term_once() {
+    let steps = catalog::core_course().iter().flat_map(|lesson| &lesson.steps);
+    let mut text = String::new();
+    for step in steps {
+        text.extend(step.outcome.into_iter().chain([step.text]));
+        text.extend(step.choices.iter().filter(|it| it.is_correct).map(|it| it.explanation));
+    }
+    let terms = "replication, consensus, leader, candidate, term, election timeout, RequestVote, \
+                 quorum, log, AppendEntries, committed, commit index, state machine, \
+                 network partition, election restriction";
+    for term in terms.split(", ") {
+        assert_eq!(text.matches(&format!("**{term}**")).count(), 1, "{term}");
+    }
 }
 
 fn check_lesson(lesson: &Lesson, observe: fn(usize, &Step, &Clip)) -> Vec<String> {

@@ -76,11 +76,17 @@ impl Illustration {
         if shown.contains(&Panel::Timeline) {
             self.timeline.draw_run(&Branches::from(run.clone()), None, is_playing)?;
         }
+        if player.lesson().hides_protocol {
+            let running = run.sim().nodes().filter(|node| node.is_up());
+            self.stage.options.captions =
+                running.map(|node| (node.id(), panels::key_values(node).join(", "))).collect();
+        }
         let mut options = ViewOptions::DEFAULT;
         self.stage.measure(&mut options);
         // Short logs are easier to read in the few, wide columns of a narrow screen.
         let mut replicas = player.clip().end.sim().nodes().filter_map(Node::replica);
         options.narrow |= replicas.all(|it| it.raft().log().last_index().0 <= SHORT_LOG_MAX);
+        dom::set_class(&self.root, "short-logs", options.narrow)?;
         let scene = build::scene(run, &options);
         if shown.contains(&Panel::Logs) {
             self.logs.show(logs::draw(&scene, false))?;

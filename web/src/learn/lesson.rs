@@ -16,7 +16,7 @@ pub struct Lesson {
     pub summary: &'static str,
     /// Whether the stage omits the client.
     pub hides_client: bool,
-    /// Whether the stage omits roles, terms and timers, because they have not been explained yet.
+    /// Whether the stage shows each node's data instead of its role, term and timer.
     pub hides_protocol: bool,
     /// At least one step.
     pub steps: Vec<Step>,

@@ -5,7 +5,7 @@ use super::lesson::Lesson;
 use crate::render::vnode::VNode;
 
 /// The core course, then the further topics. `completed` holds the names of finished lessons.
-pub fn render(current: &Lesson, completed: &[&str]) -> Vec<VNode> {
+pub(super) fn render(current: &Lesson, completed: &[&str]) -> Vec<VNode> {
     let section = |section: &Section, heading| {
         let items = section.lessons.iter().map(|lesson| {
             item(lesson, lesson.name == current.name, completed.contains(&lesson.name))
@@ -38,7 +38,7 @@ fn item(lesson: &Lesson, is_current: bool, is_completed: bool) -> VNode {
 }
 
 /// One segment for each step of the lesson, filled up to the step at `index`.
-pub fn progress(lesson: &Lesson, index: usize) -> Vec<VNode> {
+pub(super) fn progress(lesson: &Lesson, index: usize) -> Vec<VNode> {
     let count = lesson.steps.len();
     let segments =
         (0..count).map(|step| VNode::of("i", if step <= index { "reached" } else { "" }));

@@ -14,7 +14,7 @@ const KEYS_MAX: usize = 4;
 pub fn render(panel: Panel, run: &Run) -> Option<VNode> {
     let (title, body) = match panel {
         Panel::Logs | Panel::Timeline => return None,
-        Panel::State => ("Data on each node", state_machines(run.sim())),
+        Panel::State => ("State machines", state_machines(run.sim())),
         Panel::Quorums => ("Safe quorum sizes", quorums(run.sim().options().nodes)),
         Panel::Watch => ("Watcher", store_panels::watch(run.sim())),
         Panel::Lock | Panel::Fencing => {
@@ -40,21 +40,26 @@ fn state_machines(sim: &Sim) -> VNode {
     VNode::of("dl", "state-machines").children(nodes.map(|node| {
         VNode::new("div")
             .child(VNode::new("dt").text(format!("Node {}", node.id())))
-            .children(key_values(node))
+            .children(state_machine(node))
     }))
 }
 
-fn key_values(node: &Node) -> Vec<VNode> {
-    let placeholder = |text| vec![VNode::of("dd", "muted").text(text)];
-    let Some(replica) = node.replica() else { return placeholder("down") };
-    if replica.store().is_empty() {
-        return placeholder("empty");
+fn state_machine(node: &Node) -> Vec<VNode> {
+    let pairs = key_values(node);
+    if pairs.is_empty() {
+        return vec![VNode::of("dd", "muted").text(if node.is_up() { "empty" } else { "down" })];
     }
-    let items = replica.store().items().take(KEYS_MAX).map(|item| {
+    pairs.into_iter().map(|pair| VNode::of("dd", "stored-value").text(pair)).collect()
+}
+
+/// The first keys of a node's state machine, each as `x = 1`. Empty if the node is down.
+pub(super) fn key_values(node: &Node) -> Vec<String> {
+    let Some(replica) = node.replica() else { return Vec::new() };
+    let pairs = replica.store().items().take(KEYS_MAX).map(|item| {
         let value = Abbreviated(item.value.as_deref().unwrap_or_default());
-        VNode::of("dd", "stored-value").text(format!("{} = {value}", Abbreviated(&item.key)))
+        format!("{} = {value}", Abbreviated(&item.key))
     });
-    items.collect()
+    pairs.collect()
 }
 
 /// An election quorum must intersect every commit quorum, and every other election quorum.

@@ -146,9 +146,10 @@ impl Player {
         self.wrong_node
     }
 
-    /// Whether the step is a question without an answer yet.
+    /// Whether the step is a question whose right answer is not shown.
     pub fn awaits_answer(&self) -> bool {
-        !self.step().choices.is_empty() && self.answer.is_none()
+        !self.step().choices.is_empty()
+            && self.answer().is_none_or(|(_, choice)| !choice.is_correct)
     }
 
     /// Whether this is the last step of the core course.
