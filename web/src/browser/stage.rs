@@ -108,11 +108,6 @@ impl StageView {
         })
     }
 
-    /// Converts stage units to pixels from the container's top left corner.
-    pub fn to_pixels(&self, point: Point) -> Point {
-        Point::default().along(point, self.scale())
-    }
-
     /// The centre and radius of a selected node, link or message, in pixels within the container.
     pub fn anchor(&self, selection: Selection) -> Option<(Point, f64)> {
         let scene = self.scene()?;
@@ -125,7 +120,8 @@ impl StageView {
             }
             Selection::Group(_) | Selection::Entry(_) => return None,
         };
-        Some((self.to_pixels(center), radius * self.scale()))
+        let scale = self.scale();
+        Some((Point { x: center.x * scale, y: center.y * scale }, radius * scale))
     }
 
     /// The ID of the message under the pointer.

@@ -37,11 +37,7 @@ pub fn draw(frame: &StageFrame, previous: Option<&StageFrame>) -> Vec<VNode> {
         .filter(|previous| previous.layout == scene.layout && previous.network == scene.network);
     // Screen readers get the same facts from the nodes' names and from the panels.
     let decorative = |class, children| group(class, children).set("aria-hidden", "true");
-    let messages = if options.show_messages {
-        messages::draw(scene, previous, *mode, options)
-    } else {
-        vec![]
-    };
+    let messages = messages::draw(scene, previous, *mode, options);
     let is_moving = *mode == MessageMode::DenseMoving;
     vec![
         decorative("stage-sides", partition::draw(scene)),

@@ -57,7 +57,11 @@ impl Viewport {
     fn stage_size(self, node_count: usize) -> (f64, f64) {
         // A hidden container measures 0 by 0 pixels.
         let (width, height) = (self.width.max(100.0), self.height.max(100.0));
-        let roomy = if node_count <= 5 { (700.0, 420.0) } else { (820.0, 480.0) };
+        let roomy = match node_count {
+            ..=1 => (610.0, 320.0),
+            2..=5 => (700.0, 420.0),
+            _ => (820.0, 480.0),
+        };
         let magnification = (width / roomy.0).min(height / roomy.1).max(1.0);
         let scale = magnification.min(width / 280.0).min(height / 200.0);
         (width / scale, height / scale)
@@ -180,13 +184,21 @@ impl Layout {
         self.client.width > 2.0 * self.client.height
     }
 
+    /// The point on the client's card where its messages start and end.
+    pub fn client_port(&self) -> Point {
+        let Rect { center, width, height, .. } = self.client;
+        if !self.is_client_on_top() {
+            return center.offset(width / 2.0, 0.0);
+        }
+        // The top node of a ring is directly below the middle of the card.
+        center.offset(if self.ids.len() == 1 { 0.0 } else { -0.4 * width }, height / 2.0)
+    }
+
     /// The path of messages between two nodes. `None` stands for the client.
     pub fn lane(&self, from: Option<NodeId>, to: Option<NodeId>) -> Lane {
-        let Rect { center, width, height, .. } = self.client;
         let port = |node| match node {
             Some(id) => (self.slot(id).position, self.radius + 5.0),
-            None if self.is_client_on_top() => (center.offset(-0.4 * width, height / 2.0), 6.0),
-            None => (center.offset(width / 2.0, 0.0), 10.0),
+            None => (self.client_port(), 8.0),
         };
         let ((start, start_radius), (end, end_radius)) = (port(from), port(to));
         let heading = start.towards(end);

@@ -5,7 +5,7 @@ use crate::render::format::{classes, truncate, wrap};
 use crate::render::vnode::VNode;
 use crate::render::{requests, svg};
 use crate::view::geometry::{Point, Rect};
-use crate::view::layout::LINE_HEIGHT;
+use crate::view::layout::{HALO, LINE_HEIGHT};
 use crate::view::scene::{Request, Scene};
 
 pub(super) fn draw(scene: &Scene, options: &StageOptions) -> Vec<VNode> {
@@ -26,7 +26,17 @@ pub(super) fn draw(scene: &Scene, options: &StageOptions) -> Vec<VNode> {
     let state = request.map_or("idle", |request| requests::state(request).0);
     let class = classes(&["client", state], &[("spotlight", options.spotlight_client)]);
     let client = VNode::of("g", class).at(scene.layout.client.center).children(parts);
-    vec![options.with_action(client, "panel:client".to_owned())]
+    let mut elements = vec![options.with_action(client, "panel:client".to_owned())];
+    elements.extend(connection(scene));
+    elements
+}
+
+/// The line to the only node. In a cluster, the client may talk to any node.
+fn connection(scene: &Scene) -> Option<VNode> {
+    let [node] = &*scene.nodes else { return None };
+    let port = scene.layout.client_port();
+    let end = node.position.along(node.position.towards(port), scene.layout.radius + HALO);
+    Some(svg::line("client-wire", port.along(port.towards(end), HALO), end))
 }
 
 fn idle(name: &str, is_strip: bool) -> Vec<VNode> {

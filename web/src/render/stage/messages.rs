@@ -137,7 +137,7 @@ fn tail(position: Point, heading: Point) -> [Point; 3] {
 }
 
 fn individual(message: &Message) -> VNode {
-    const CROSS: &str = "M-10-10l20 20m0-20l-20 20";
+    const CROSS: &str = "M-7-7l14 14m0-14l-14 14";
     const PAUSE: &str = "M-3-24v9m6 0v-9";
     const HOURGLASS: &str = "M-4-25h8l-8 10h8z";
     let marks = [(CROSS, message.lost), (PAUSE, message.held), (HOURGLASS, message.delayed)];

@@ -56,13 +56,14 @@ pub(super) fn tags(scene: &Scene, node: &Node) -> Vec<&'static str> {
 }
 
 /// The line below a node's role. A follower of the only leader needs none.
-pub(super) fn detail(scene: &Scene, node: &Node) -> Option<String> {
+pub(super) fn detail(scene: &Scene, node: &Node, options: &StageOptions) -> Option<String> {
     Some(match node.role {
         // A node that has stored anything has also stored a term.
         Role::Down if node.term == Term(0) => "disk empty".to_owned(),
         Role::Down => "disk intact".to_owned(),
         Role::Unreachable => return None,
-        Role::Leader if node.commit.0 == 0 => return None,
+        // Lessons hide the client until they have introduced the log.
+        Role::Leader if node.commit.0 == 0 || !options.show_client => return None,
         Role::Leader => format!("commit index {}", short_index(node.commit)),
         Role::PreCandidate | Role::Candidate => tally(scene, node),
         Role::Follower if node.is_unadmitted && node.membership == Membership::Voter => {
@@ -71,8 +72,8 @@ pub(super) fn detail(scene: &Scene, node: &Node) -> Option<String> {
         Role::Follower => match (node.leader, node.vote) {
             (Some(leader), _) if Some(leader) == sole_leader(scene) => return None,
             (Some(leader), _) => format!("of node {leader}"),
-            (None, Some(candidate)) => format!("voted for {candidate}"),
-            (None, None) => return None,
+            (None, Some(candidate)) if candidate != node.id => format!("voted for {candidate}"),
+            (None, _) => return None,
         },
     })
 }

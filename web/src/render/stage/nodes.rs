@@ -109,7 +109,8 @@ fn face(node: &Node, role: Role, radius: f64, show_term: bool) -> Vec<VNode> {
     let mut parts = vec![svg::text("node-id", row(id_row), &id).lengths("font-size", &[id_size])];
     if show_term {
         let prefix = if is_detailed && node.term.0 < 1_000 { "term " } else { "t" };
-        parts.push(svg::text("node-term", row(0.42), &format!("{prefix}{}", node.term)));
+        let class = if radius > 40.0 { "node-term large" } else { "node-term" };
+        parts.push(svg::text(class, row(0.42), &format!("{prefix}{}", node.term)));
     }
     if role == Role::Leader && is_detailed {
         let crown = svg::path("crown", "M-8-21l-2-10 5.5 4L0-34l4.5 7 5.5-4-2 10z");
@@ -133,7 +134,7 @@ fn label(scene: &Scene, node: &Node, options: &StageOptions) -> Vec<VNode> {
         lines.truncate(capacity.saturating_sub(1));
         lines.push(("node-caption", truncate(caption, 18)));
     } else {
-        let detail = node_text::detail(scene, node).filter(|_| options.show_roles);
+        let detail = node_text::detail(scene, node, options).filter(|_| options.show_roles);
         lines.extend(detail.map(|detail| ("node-detail", detail)));
         lines.truncate(capacity);
     }

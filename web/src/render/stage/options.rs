@@ -16,8 +16,6 @@ pub struct StageOptions {
     pub show_terms: bool,
     /// Whether to show roles and votes. Otherwise all running nodes look the same.
     pub show_roles: bool,
-    /// Whether to show the messages in flight.
-    pub show_messages: bool,
     /// The nodes to emphasize by dimming the others.
     pub spotlight: Vec<NodeId>,
     /// Whether to emphasize the client in the same way.
@@ -34,7 +32,6 @@ impl Default for StageOptions {
             show_timers: true,
             show_terms: true,
             show_roles: true,
-            show_messages: true,
             spotlight: Vec::new(),
             spotlight_client: false,
             captions: Vec::new(),

@@ -25,18 +25,17 @@ pub fn tooltip(sim: &Sim, id: u64) -> Option<String> {
 
 /// Returns `None` once a lost message has disappeared.
 fn message(sim: &Sim, options: &ViewOptions, layout: &Layout, flight: &Flight) -> Option<Message> {
-    let progress =
-        if options.reduced_motion { 0.5 } else { fraction(flight.progress_ppm_at(sim.now())) };
+    let progress = fraction(flight.progress_ppm_at(sim.now()));
     let node = |endpoint| match endpoint {
         Endpoint::Node(id) => Some(id),
         Endpoint::Client(_) => None,
     };
     let lane = layout.lane(node(flight.from), node(flight.to));
-    let divider = layout.divider_crossing(&lane).filter(|_| !options.reduced_motion);
-    let lost_at = loss_point(sim, flight, divider).filter(|point| progress >= *point);
+    let lost_at = loss_point(sim, flight, layout.divider_crossing(&lane))
+        .filter(|point| options.reduced_motion || progress >= *point);
     let progress = match lost_at {
         // A lost message stays visible for half of its remaining travel time.
-        Some(point) if progress > point.midpoint(1.0) => return None,
+        Some(point) if !options.reduced_motion && progress > point.midpoint(1.0) => return None,
         Some(point) => point,
         // Spread the messages over 11 positions, more than there are nodes, to keep each clickable.
         None if options.reduced_motion => 0.25 + 0.05 * (flight.id % 11 * 4 % 11) as f64,
