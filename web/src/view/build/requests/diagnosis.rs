@@ -228,7 +228,7 @@ impl Context<'_> {
                 (format!("{stored}; needs {majority}"), format!("Needs {majority} to commit"))
             }
             Some(_) => {
-                ("Leader is waiting for acks".to_owned(), "The leader needs their acks".to_owned())
+                ("Leader needs more acks".to_owned(), "The leader needs their acks".to_owned())
             }
             None => (stored.clone(), "Needs majorities of the old and the new voters".to_owned()),
         };
