@@ -60,7 +60,7 @@ fn row(scene: &Scene, node: &Node, log: &Row, is_interactive: bool) -> VNode {
     let cells = log.cells.iter().zip(&scene.logs.indexes).map(|(cell, &index)| {
         let is_entry = matches!(cell, Cell::Entry { .. });
         let is_match = log.progress.is_some_and(|progress| progress.match_index == index);
-        let is_next = log.progress.is_some_and(|progress| progress.next_index == Some(index));
+        let is_next = log.progress.is_some_and(|progress| progress.next_index == index);
         let markers = [
             (is_entry && index == log.snapshot, "snapshot-end", "the snapshot ends here"),
             (*cell != Cell::Empty && index == node.commit, "commit-index", "commit index"),
@@ -129,11 +129,7 @@ impl Content {
                 let heading = format!("←{}", short_index(last));
                 placeholder("log-gap", heading, format!("The log ends at entry {last}"))
             }
-            Cell::Compacted(None) => {
-                let description = "Nodes report only their newest entries";
-                placeholder("log-compacted", "⋯".to_owned(), description.to_owned())
-            }
-            Cell::Compacted(Some(EntryId { index: last, term })) => placeholder(
+            Cell::Compacted(EntryId { index: last, term }) => placeholder(
                 "log-compacted",
                 if index == log.snapshot {
                     format!("≤{}", short_index(index))

@@ -115,6 +115,8 @@ fn event_text(event: &Event, was_leader: bool) -> String {
         Event::BecameLeader { term } => format!("becomes leader of term {term} (§5.2)"),
         Event::BecameFollower { .. } if was_leader => "steps down".to_owned(),
         Event::BecameFollower { term, .. } => format!("becomes a follower in term {term}"),
+        // The lag is a lower bound, because the follower's own entries may conflict.
+        Event::LeaderKnown { behind: 1.., .. } => format!("{event} at least"),
         Event::Committed { to } => format!("commits up to {}", Readable(to)),
         Event::SnapshotTaken { last } => format!("takes a snapshot up to {} (§7)", Readable(last)),
         Event::SnapshotInstalled { last } => {

@@ -57,7 +57,6 @@ pub fn scene(run: &Run, options: &ViewOptions) -> Scene {
             .map(|finding| format!("{} {}", finding.title, finding.detail)),
         finished: run.next_at().is_none() && sim.options().faults.is_some(),
         event_count: sim.counters().events,
-        trace_hash: sim.trace_hash(),
         nodes,
         layout,
     };

@@ -65,7 +65,7 @@ impl<'a> Log<'a> {
 
     pub(super) fn cell(&self, index: Index) -> Cell {
         if index <= self.base().index {
-            return Cell::Compacted(Some(self.base()));
+            return Cell::Compacted(self.base());
         }
         let Some(entry) = self.entry(index) else { return Cell::Empty };
         let (durable, committed, applied) = match self {

@@ -11,9 +11,6 @@ use crate::view::scene::Scene;
 use raft_core::error::Error;
 use std::time::Duration;
 
-/// The start of a headline about a rejected membership change or leadership transfer.
-pub const REJECTION_PREFIX: &str = "Change rejected";
-
 /// How long a rejection stays in the headline, in simulated time.
 const REJECTION_SHOWN_FOR: Duration = Duration::from_millis(1_500);
 
@@ -40,7 +37,7 @@ fn rejection(scene: &Scene) -> Option<String> {
         .find(|event| matches!(event.response(), Some(Err(Error::Refused { .. }))))?;
     // The advice after the semicolon is left to the event list.
     let reason = event.reason.split(';').next().filter(|reason| !reason.is_empty())?;
-    Some(format!("{REJECTION_PREFIX}: {reason}."))
+    Some(format!("Change rejected: {reason}."))
 }
 
 fn cluster_state(scene: &Scene) -> String {

@@ -107,11 +107,6 @@ pub(super) fn delay_unit(run: &Run) -> Duration {
     Duration::from_micros(typical_latency_us(run).max(10))
 }
 
-/// Whether no message is in flight.
-pub fn is_quiet(run: &Run) -> bool {
-    run.sim().flights().next().is_none()
-}
-
 /// Whether a message is travelling along a link that is cut.
 pub(super) fn is_on_cut_link(sim: &Sim, flight: &Flight) -> bool {
     matches!(&flight.packet, Packet::Peer(envelope) if sim.is_cut(envelope.from, envelope.to))

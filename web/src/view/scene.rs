@@ -78,8 +78,6 @@ pub struct Scene {
     pub finished: bool,
     /// The number of simulator events since the start.
     pub event_count: u64,
-    /// The hash of the trace so far, which identifies the run.
-    pub trace_hash: u64,
 }
 
 /// Whether an election can be won.

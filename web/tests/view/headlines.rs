@@ -5,7 +5,7 @@ use raft_core::id::{Index, NodeId};
 use raft_core::time::Instant;
 use raft_web::simulation::event::PauseWhen;
 use raft_web::simulation::run::Run;
-use raft_web::view::narration::{self, REJECTION_PREFIX};
+use raft_web::view::narration;
 use raft_web::view::scene::{Node, Scene};
 
 const STEADY: &str = "Its heartbeats prevent new elections.";
@@ -278,7 +278,7 @@ fn leadership_transfer_is_reported_until_it_is_abandoned() {
     until_headline(&mut five("transfer-1"), "TimeoutNow");
     let mut run = five("pause-2 transfer-2 2");
     assert_contains(&headline(&run), "Node 4 is transferring leadership to node 2");
-    until_headline(&mut run, REJECTION_PREFIX);
+    until_headline(&mut run, "Change rejected");
     assert_eq!(leader_after(&mut run, 2), Some((4, 1)));
     assert_contains(&headline(&run), STEADY);
 }
@@ -303,11 +303,11 @@ fn joint_consensus_needs_both_majorities() {
 #[test]
 fn rejection_is_shown_briefly_or_until_the_next_action() {
     let mut run = three("promote-2");
-    until_headline(&mut run, REJECTION_PREFIX);
+    until_headline(&mut run, "Change rejected");
     for (script, is_shown) in [("1", true), ("2", false), ("crash-3", false)] {
         let mut run = run.fork();
         play(&mut run, script);
-        assert_eq!(headline(&run).starts_with(REJECTION_PREFIX), is_shown, "{script}");
+        assert_eq!(headline(&run).starts_with("Change rejected"), is_shown, "{script}");
     }
 }
 

@@ -1,8 +1,6 @@
 //! Tests of the view model against real runs of the simulator.
 #![cfg(not(target_arch = "wasm32"))]
 
-#[path = "../common/mod.rs"]
-mod common;
 mod events;
 mod fixture;
 mod headlines;

@@ -277,8 +277,9 @@ fn held_message_survives_a_cut_and_is_released_by_heal() {
     let mut run = five("");
     let id = loop {
         let sim = run.sim();
-        let almost_delivered = sim.flights().find(|flight| flight.progress_ppm_at(sim.now()) > 800_000);
- match almost_delivered {
+        let almost_delivered =
+            sim.flights().find(|flight| flight.progress_ppm_at(sim.now()) > 800_000);
+        match almost_delivered {
             Some(flight) => break flight.id,
             None => assert!(run.step()),
         }

@@ -1,7 +1,6 @@
 //! Properties that hold whatever the user clicks. Unlike the simulator's fault plans, these actions
 //! follow no rules.
 
-use crate::common::Numbers;
 use crate::fixture::*;
 use raft_core::time::Instant;
 use raft_web::simulation::event::EventKind;
@@ -16,22 +15,29 @@ use std::collections::BTreeSet;
 /// Upper bounds for the pause between two actions, from none to the length of an election.
 const PAUSES_US: [u64; 5] = [0, 20_000, 150_000, 600_000, 5_000_000];
 
-struct RandomUser(Numbers);
+/// Holds the state of a linear congruential generator, with Knuth's MMIX constants.
+struct RandomUser(u64);
 
 impl RandomUser {
+    fn below(&mut self, bound: u64) -> u64 {
+        self.0 =
+            self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.0 >> 33) % bound
+    }
+
     fn choose<'a, T>(&mut self, choices: &'a [T]) -> Option<&'a T> {
-        choices.get(self.0.below(choices.len().max(1) as u64) as usize)
+        choices.get(self.below(choices.len().max(1) as u64) as usize)
     }
 
     fn wait(&mut self, run: &mut Run) {
         let bound = *self.choose(&PAUSES_US).unwrap();
-        run.advance(Instant(run.sim().now().0 + self.0.below(bound + 1)), u64::MAX, None);
+        run.advance(Instant(run.sim().now().0 + self.below(bound + 1)), u64::MAX, None);
     }
 
     /// Sends a request, or selects and inspects something and clicks one of its items.
     fn act(&mut self, run: &mut Run) {
         let scene = scene(run);
-        let selection = match self.0.below(10) {
+        let selection = match self.below(10) {
             0 => return play(run, "get-x"),
             1 => return play(run, &format!("set-x-{}", run.steps())),
             2 => self.choose(&scene.links).map(|link| Selection::Link(link.pair.0, link.pair.1)),
@@ -61,7 +67,7 @@ fn location(run: &Run) -> String {
 fn checks_pass_headlines_are_short_and_the_link_replays_the_run() {
     let mut links = String::new();
     for seed in 0..60 {
-        let (mut user, mut run) = (RandomUser(Numbers(seed)), playground(seed, 1 + seed % 9));
+        let (mut user, mut run) = (RandomUser(seed), playground(seed, 1 + seed % 9));
         for _ in 0..100 {
             user.wait(&mut run);
             let headline = headline(&run);
@@ -73,6 +79,7 @@ fn checks_pass_headlines_are_short_and_the_link_replays_the_run() {
         let link = run.session().to_link();
         let mut replay = Run::new(Session::from_link(&link).unwrap());
         replay.seek_time(run.sim().now());
+        assert_eq!(replay.sim().trace_hash(), run.sim().trace_hash(), "{link}");
         assert!(scene(&replay) == scene(&run), "{link}");
         links += &link;
     }
@@ -92,7 +99,7 @@ fn events_that_the_headline_rules_out_do_not_happen() {
     ];
     let mut checked = BTreeSet::new();
     for seed in 0..240 {
-        let (mut user, mut run) = (RandomUser(Numbers(seed)), playground(seed, 2 + seed % 4));
+        let (mut user, mut run) = (RandomUser(seed), playground(seed, 2 + seed % 4));
         play(&mut run, "6");
         for _ in 0..9 {
             user.act(&mut run);
@@ -125,7 +132,7 @@ fn happens(run: &Run, kinds: &[EventKind]) -> bool {
 fn pending_request_always_has_a_specific_and_true_reason() {
     let mut patterns = BTreeSet::new();
     for seed in 0..200 {
-        let (mut user, mut run) = (RandomUser(Numbers(seed)), playground(seed, 3 + seed % 3));
+        let (mut user, mut run) = (RandomUser(seed), playground(seed, 3 + seed % 3));
         play(&mut run, "6 set-x-1 get-x set-x-2 get-x set-x-3");
         for _ in 0..12 {
             user.act(&mut run);

@@ -17,15 +17,23 @@ pub(super) fn build(run: &Run, options: &ViewOptions, nodes: &[Node]) -> Logs {
     let last = logs.iter().flatten().map(Log::last_index).max().unwrap_or_default();
     let indexes = options.log_indexes(last);
     let leader = selected_leader(run.sim(), options).or(query::latest_leader(run.sim()));
-    let row = |(node, log): (&Node, &Option<Log<'_>>)| {
-        let log = log.as_ref();
-        let cell = |index: &Index| log.map_or(Cell::Empty, |log| log.cell(*index));
-        let bounds = log.map(|log| [log.snapshot_index(), log.last_index()]).unwrap_or_default();
-        let progress = leader.and_then(|leader| progress(leader, node.id));
-        Row::new(indexes.iter().map(cell).collect(), indexes[0], bounds, progress)
+    let row = |(node, log): (&Node, &Option<Log<'_>>)| Row {
+        cells: cells(log.as_ref(), &indexes),
+        progress: leader.and_then(|leader| progress(leader, node.id)),
+        snapshot: log.as_ref().map(Log::snapshot_index).unwrap_or_default(),
     };
     let rows = nodes.iter().zip(&logs).map(row).collect();
     Logs { indexes, selected: options.selected_entry(), rows }
+}
+
+fn cells(log: Option<&Log<'_>>, indexes: &[Index]) -> Vec<Cell> {
+    let Some(log) = log else { return vec![Cell::Empty; indexes.len()] };
+    let mut cells: Vec<Cell> = indexes.iter().map(|index| log.cell(*index)).collect();
+    // A log that ends before the visible range must not look empty.
+    if (Index(1)..indexes[0]).contains(&log.last_index()) {
+        cells[0] = Cell::Behind(log.last_index());
+    }
+    cells
 }
 
 /// The selected node, if it is a leader. Selecting a stale leader shows its view of the followers.
@@ -37,5 +45,5 @@ fn selected_leader<'a>(sim: &'a Sim, options: &ViewOptions) -> Option<&'a Replic
 fn progress(leader: &Replica, follower: NodeId) -> Option<Progress> {
     let Role::Leader(leader) = leader.raft().role() else { return None };
     let progress = leader.followers.get(&follower)?;
-    Some(Progress { match_index: progress.match_index, next_index: Some(progress.next_index) })
+    Some(Progress { match_index: progress.match_index, next_index: progress.next_index })
 }

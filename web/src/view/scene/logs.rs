@@ -24,29 +24,13 @@ pub struct Row {
     pub snapshot: Index,
 }
 
-impl Row {
-    /// Makes a row whose `cells` start at index `first`, for a log that ends at `last`. A log that
-    /// ends before `first` gets a marker, so that it does not look empty.
-    pub(crate) fn new(
-        mut cells: Vec<Cell>,
-        first: Index,
-        [snapshot, last]: [Index; 2],
-        progress: Option<Progress>,
-    ) -> Self {
-        if let Some(cell) = cells.first_mut().filter(|_| Index(0) < last && last < first) {
-            *cell = Cell::Behind(last);
-        }
-        Self { cells, progress, snapshot }
-    }
-}
-
 /// A follower's replication progress, as the leader records it (Figure 2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
     /// The highest index known to be replicated on the follower.
     pub match_index: Index,
-    /// The index of the next entry to send. Real nodes do not report it.
-    pub next_index: Option<Index>,
+    /// The index of the next entry to send.
+    pub next_index: Index,
 }
 
 /// One index of one node's log.
@@ -56,8 +40,8 @@ pub enum Cell {
     Empty,
     /// The log ends at this index, before the visible range.
     Behind(Index),
-    /// The entry was compacted into a snapshot. Holds the last compacted entry, if it is known.
-    Compacted(Option<EntryId>),
+    /// The entry was compacted into a snapshot. Holds the last compacted entry.
+    Compacted(EntryId),
     /// A log entry.
     Entry {
         /// The term in which the entry was created.
@@ -78,7 +62,7 @@ impl Cell {
     pub(crate) fn term_on_disk(&self) -> Option<Term> {
         match self {
             Self::Entry { term, durable, .. } => durable.then_some(*term),
-            Self::Compacted(last) => last.map(|last| last.term),
+            Self::Compacted(last) => Some(last.term),
             Self::Empty | Self::Behind(_) => None,
         }
     }
