@@ -153,14 +153,17 @@ impl Observer {
         let last_contact = follower.and_then(|it| it.last_contact_ms).map(Duration::from_millis);
         let lost_at = history.lost_contact_at(reference.status.node, id);
         let is_recent = |since| self.now - since < self.timeout();
+        // A new leader has just had a majority of the votes, though no node has responded since.
+        let is_just_elected = is_recent(reference.leader_since)
+            && reference.status.followers.iter().all(|it| it.last_contact_ms.is_none());
         let is_in_contact = match (leader, self.reporting(id)) {
             (None, own) => own.is_some(),
             (Some(leader), _) if leader == id => true,
             _ if last_contact.is_some_and(|silence| silence <= self.timeout()) => true,
             // A new leader, or a node that has just come back, needs time to make contact.
             (_, Some(own)) if is_recent(own.reporting_since.max(reference.leader_since)) => true,
-            _ if follower.is_some() => false,
-            // The page does not reach the leader, so it relies on the followers.
+            _ if follower.is_some() && !is_just_elected => false,
+            // The leader's view is not available, so the nodes' own views decide.
             (_, Some(own)) => own.status.leader == leader || is_recent(own.leader_since),
             (_, None) => lost_at.is_none(),
         };

@@ -54,7 +54,12 @@ impl Replay {
     /// Starts just before the cause of `election`.
     pub fn before(past: Rc<Past>, election: &Election) -> Self {
         let margin = ((election.ended_at - election.started_at) / 4).max(MARGIN_MIN);
-        let (from, until) = (election.started_at - margin, election.ended_at + margin);
+        // The margin must not reach back beyond the old leader's own election.
+        let mut earlier = past.events.iter().filter(|event| event.at <= election.started_at);
+        let old = earlier.clone().filter_map(ClusterEvent::leadership).next_back();
+        let old_since = earlier.find(|event| event.leadership() == old).map(|event| event.at);
+        let from = (election.started_at - margin).max(old_since.unwrap_or_default());
+        let until = election.ended_at + margin;
         let mut replay = Self::at_end(past, Window { from, until });
         replay.scrub(0.0);
         replay

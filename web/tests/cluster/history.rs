@@ -1,0 +1,146 @@
+//! Merging the nodes' histories: order, elections, roles and load.
+
+use crate::support::{NOW, failover_events, follows, node_history, record, run, sample};
+use raft_core::id::{NodeId, Term};
+use raft_core::telemetry::history::{HistoryEvent, NodeHistory, Sample, UnixTime};
+use raft_core::time::Instant;
+use raft_web::cluster::history::History;
+use raft_web::cluster::load;
+use raft_web::cluster::replay::{Past, Replay};
+use raft_web::cluster::window::Window;
+use raft_web::simulation::role::Role;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The survivors' histories. The round trip hides up to 50 ms of each clock's offset.
+fn failover(ahead_ms: [u64; 2]) -> History {
+    let (mut history, error) = (History::default(), Duration::from_millis(50));
+    for ((node, events), ahead_ms) in (2..).zip(failover_events()).zip(ahead_ms) {
+        history.add(NodeId(node), node_history(ahead_ms, &events), NOW - error..=NOW + error);
+    }
+    history
+}
+
+fn roles(replay: &Replay) -> Vec<Role> {
+    replay.past.lanes.iter().map(|lane| lane.after(replay.position).unwrap().role).collect()
+}
+
+#[test]
+fn causes_precede_effects_despite_clock_skew() {
+    for ahead_ms in [[0, 0], [43, 0], [0, 43], [3_600_000, 0], [0, 3_600_000]] {
+        let events = Past::new(&failover(ahead_ms)).events;
+        let steps = ["requests pre", "its pre-vote", "starts an", "its vote", "elected", "leader 2"];
+        let order = steps.map(|step| events.iter().position(|it| it.text().contains(step)).unwrap());
+        assert!(order.is_sorted(), "{ahead_ms:?}: {events:#?}");
+        assert!(events.is_sorted_by_key(|event| event.at));
+        assert!(events.last().unwrap().at <= Instant(10_310_000), "{ahead_ms:?}");
+    }
+}
+
+#[test]
+fn survivors_explain_a_failover() {
+    let past = Rc::new(Past::new(&failover([0, 0])));
+    let [election] = &past.elections[..] else { panic!("{:?}", past.elections) };
+    assert_eq!(election.title(), "Node 2 took over from node 1 in term 2");
+    assert_eq!(election.reason, "Node 1 stopped sending heartbeats.");
+    assert_eq!(election.pause, Some(Duration::from_millis(212)));
+
+    let mut replay = Replay::before(past.clone(), election);
+    let mut states = Vec::new();
+    for _ in &past.events {
+        states.push(roles(&replay));
+        replay.step_forward();
+    }
+    states.dedup();
+    assert_eq!(states[0], [Role::Leader, Role::Follower, Role::Follower]);
+    let winner = [Role::Follower, Role::PreCandidate, Role::Candidate, Role::Leader];
+    assert_eq!(states[1..], winner.map(|role| [Role::Unreachable, role, Role::Follower]));
+
+    for position in (1..past.events.len()).rev() {
+        replay.step_back();
+        assert!(replay.position == position && replay.window.contains(replay.at));
+    }
+}
+
+#[test]
+fn old_leader_tells_a_stall_from_a_restart() {
+    let started = HistoryEvent::Started { version: "1".into(), term: Term(1) };
+    for (event, reason) in [
+        (HistoryEvent::Stalled { duration_ms: 5_200 }, "short of CPU for 5.2 s."),
+        (started, "restarted 5 s later."),
+    ] {
+        let mut history = failover([0, 0]);
+        history.add(NodeId(1), node_history(0, &[(15_200, event)]), NOW..=NOW);
+        let election = &Past::new(&history).elections[0];
+        assert!(election.reason.ends_with(reason), "{election:?}");
+    }
+}
+
+#[test]
+fn isolated_node_does_not_make_the_others_unreachable() {
+    let mut history = failover([0, 0]);
+    let lost = [2, 3].map(|node| (20_000, HistoryEvent::PeerLost { node: NodeId(node) }));
+    history.add(NodeId(1), node_history(0, &lost), NOW..=NOW);
+    let replay = Replay::at_end(Rc::new(Past::new(&history)), Window::default());
+    assert_eq!(roles(&replay)[1..], [Role::Leader, Role::Follower]);
+}
+
+#[test]
+fn traces_give_the_reasons_for_elections() {
+    for (command, reason) in [
+        ("6000000-transfer-3", "Node 1 transferred the leadership."),
+        ("6000000-crash-1", "Node 1 stopped responding."),
+        ("6000000-remove-1", "Node 1 stepped down: it is no longer a voter"),
+    ] {
+        let elections = Past::new(&record(&run(command, 20)).history).elections;
+        assert!(elections.len() == 2 && elections[1].reason.starts_with(reason), "{elections:#?}");
+    }
+}
+
+#[test]
+fn repeated_pre_votes_share_one_event() {
+    let past = Past::new(&record(&run("6000000-crash-1~6000000-crash-2", 60)).history);
+    let pre_votes: Vec<_> =
+        past.events.iter().filter(|it| it.text().contains("pre-votes for term 2")).collect();
+    assert!(pre_votes.len() == 1 && pre_votes[0].count > 10, "{pre_votes:#?}");
+}
+
+#[test]
+fn updates_replace_repeats_survive_restarts_and_are_bounded() {
+    let (mut history, mut update) = (History::default(), node_history(0, &[(1, follows(1, 1))]));
+    for (started_at, count) in [(0, 1), (0, 7), (500, 1)] {
+        (update.cursor.started_at, update.events[0].count) = (UnixTime(started_at), count);
+        history.add(NodeId(2), update.clone(), NOW..=NOW);
+    }
+    assert_eq!(Past::new(&history).events.iter().map(|it| it.count).collect::<Vec<_>>(), [7, 1]);
+
+    update = node_history(0, &vec![(1, follows(1, 1)); 3_000]);
+    update.seconds = vec![Sample::default(); 3_000];
+    (0..40).for_each(|node| history.add(NodeId(node), update.clone(), NOW..=NOW));
+    let processes = history.processes();
+    let sizes = (processes.len(), processes[0].records.len(), processes[0].seconds.len());
+    assert_eq!(sizes, (32, 2_048, 1_500));
+}
+
+fn series(nodes: Vec<(u64, Vec<Sample>)>) -> Vec<load::Load> {
+    let mut history = History::default();
+    for (node, (ahead_ms, seconds)) in (1..).zip(nodes) {
+        let update = NodeHistory { seconds, ..node_history(ahead_ms, &[(1_000, follows(1, 1))]) };
+        history.add(NodeId(node), update, NOW..=NOW);
+    }
+    load::series(&history, Window { from: Instant(0), until: Instant(4_000_000) }, 2)
+}
+
+#[test]
+fn load_adds_rates_and_takes_the_slowest_latency_across_skewed_clocks() {
+    let series = series(vec![(0, vec![sample(2, 10, 0)]), (7_100, vec![sample(9, 30, 0)])]);
+    assert_eq!(series.iter().map(|load| load.samples).collect::<Vec<_>>(), [0, 2, 0, 0]);
+    assert_eq!((series[1].writes, series[1].fsync.unwrap().p99_us), (40.0, 60));
+}
+
+#[test]
+fn commit_index_shows_a_dead_nodes_writes_but_not_the_jump_after_a_start() {
+    let samples = (1..).zip([0, 9_000, 9_500, 9_500]).map(|(at, commit)| sample(at, 0, commit));
+    let writes: Vec<f64> = series(vec![(0, samples.collect())]).iter().map(|it| it.writes).collect();
+    assert_eq!(writes, [0.0, 0.0, 500.0, 0.0]);
+}
