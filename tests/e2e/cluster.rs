@@ -1,8 +1,8 @@
 //! The Cluster tab against three real nodes.
 
 use crate::harness::{Cluster, wait_until};
+use crate::imports::drop_file;
 use crate::page::{Page, TIMEOUT};
-use crate::traces::drop_file;
 use crate::{Scenario, scenarios};
 use std::fs;
 

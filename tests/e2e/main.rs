@@ -23,6 +23,7 @@ mod groups;
 #[path = "../common/harness.rs"]
 #[expect(dead_code, reason = "the process tests use the rest of the harness")]
 mod harness;
+mod imports;
 mod journeys;
 mod keyboard;
 mod keys;
@@ -84,6 +85,7 @@ fn main() -> ExitCode {
         (Tier::Main, Parallel, journeys::MAIN),
         (Tier::Main, Parallel, groups::MAIN),
         (Tier::Main, Exclusive, cluster::MAIN),
+        (Tier::Full, Parallel, imports::FULL),
         (Tier::Main, Parallel, keys::MAIN),
         (Tier::Full, Parallel, accessibility::FULL),
         (Tier::Full, Parallel, learn::FULL),

@@ -1,6 +1,8 @@
 //! Bundles and traces are untrusted: each is either rejected with a message, or shown.
 
-use crate::support::{NOW, failover_events, health_of, node_history, run, sample, statuses, trace_of};
+use crate::support::{
+    NOW, failover_events, health_of, node_history, run, sample, statuses, trace_of,
+};
 use raft_core::telemetry::bundle::{BUNDLE_FORMAT, Bundle, ClockOffset, NodeReport};
 use raft_core::telemetry::history::{NodeHistory, UnixTime};
 use raft_core::time::Instant;

@@ -22,7 +22,13 @@ fn fork(original: &Run) -> (Vec<Status>, String) {
 fn fork_has_the_same_members_leader_term_and_logs() {
     let outline = |statuses: Vec<Status>| -> Vec<_> {
         let node = |it: Status| {
-            (it.node, it.role == RoleName::Leader, it.term, it.last_index, it.configuration.learners)
+            (
+                it.node,
+                it.role == RoleName::Leader,
+                it.term,
+                it.last_index,
+                it.configuration.learners,
+            )
         };
         statuses.into_iter().map(node).collect()
     };

@@ -29,8 +29,10 @@ fn roles(replay: &Replay) -> Vec<Role> {
 fn causes_precede_effects_despite_clock_skew() {
     for ahead_ms in [[0, 0], [43, 0], [0, 43], [3_600_000, 0], [0, 3_600_000]] {
         let events = Past::new(&failover(ahead_ms)).events;
-        let steps = ["requests pre", "its pre-vote", "starts an", "its vote", "elected", "leader 2"];
-        let order = steps.map(|step| events.iter().position(|it| it.text().contains(step)).unwrap());
+        let steps =
+            ["requests pre", "its pre-vote", "starts an", "its vote", "elected", "leader 2"];
+        let order =
+            steps.map(|step| events.iter().position(|it| it.text().contains(step)).unwrap());
         assert!(order.is_sorted(), "{ahead_ms:?}: {events:#?}");
         assert!(events.is_sorted_by_key(|event| event.at));
         assert!(events.last().unwrap().at <= Instant(10_310_000), "{ahead_ms:?}");
@@ -141,6 +143,7 @@ fn load_adds_rates_and_takes_the_slowest_latency_across_skewed_clocks() {
 #[test]
 fn commit_index_shows_a_dead_nodes_writes_but_not_the_jump_after_a_start() {
     let samples = (1..).zip([0, 9_000, 9_500, 9_500]).map(|(at, commit)| sample(at, 0, commit));
-    let writes: Vec<f64> = series(vec![(0, samples.collect())]).iter().map(|it| it.writes).collect();
+    let writes: Vec<f64> =
+        series(vec![(0, samples.collect())]).iter().map(|it| it.writes).collect();
     assert_eq!(writes, [0.0, 0.0, 500.0, 0.0]);
 }

@@ -1,0 +1,54 @@
+//! Trace files that are dropped on the static page.
+
+use crate::page::{Page, TIMEOUT};
+use crate::{Scenario, scenarios};
+use raft_sim::replay::Replay;
+use serde_json::Value;
+
+pub(crate) const FULL: &[Scenario] =
+    scenarios![simulator_trace_opens_in_the_sandbox, recorded_trace_can_be_replayed];
+
+fn simulator_trace_opens_in_the_sandbox(page: &Page) {
+    page.open("/");
+    drop_file(page, &simulator_trace());
+    page.browser.wait_for(".sandbox .node", TIMEOUT);
+    assert!(page.fragment().starts_with("#sandbox/v1."), "{}", page.fragment());
+}
+
+fn recorded_trace_can_be_replayed(page: &Page) {
+    let (browser, trace) = (&page.browser, simulator_trace());
+    // Without the link in its last line, it is like the trace of a real cluster.
+    let (reports, _) = trace.trim_end().rsplit_once('\n').expect("it has many lines");
+    page.open("/");
+    drop_file(page, reports);
+    browser.wait_for_text("title", "Recording", TIMEOUT);
+    browser.click("#last-election button");
+    browser.wait_for_text("#replay-title", "Replay at 00:", TIMEOUT);
+    browser.keys("\u{e014}"); // The right arrow key.
+    browser.wait_for_text("#replay-caption", "Node ", TIMEOUT);
+    page.assert_accessible("a trace");
+
+    drop_file(page, "nonsense");
+    browser.wait_for_text("#notice", "not a valid bundle or trace. Line 1", TIMEOUT);
+    assert_eq!(browser.attribute(".cluster", "data-source"), "trace");
+    browser.click("[data-action=close-file]");
+    browser.wait_for(".cluster[data-source=none]", TIMEOUT);
+}
+
+fn simulator_trace() -> String {
+    let mut bytes = Vec::new();
+    Replay::from_seed(1).write_reports(&mut bytes).expect("writing to memory succeeds");
+    String::from_utf8(bytes).expect("a trace is text")
+}
+
+/// Drops a file with this content on the page.
+pub(crate) fn drop_file(page: &Page, text: &str) {
+    page.browser.script(&format!(
+        "const files = new DataTransfer(); \
+         files.items.add(new File([{}], 'dropped.json')); \
+         document.querySelector('main').dispatchEvent(new DragEvent('drop', \
+           {{ bubbles: true, cancelable: true, dataTransfer: files }})); \
+         return ''",
+        Value::from(text)
+    ));
+}
