@@ -8,9 +8,9 @@ use raft_web::view::input::{Input, from_key};
 
 /// Presses keys, starting with no selection, and returns the effect of the last one.
 fn type_keys(run: &Run, keys: &str) -> Option<Input> {
-    keys.split(' ').fold(Some(Input::Select(None)), |previous, key| match previous {
-        Some(Input::Select(selection)) => from_key(key, &scene_with(run, selection)),
-        other => panic!("{other:?} before {key}"),
+    keys.split(' ').try_fold(Input::Select(None), |previous, key| match previous {
+        Input::Select(selection) => from_key(key, &scene_with(run, selection)),
+        Input::Run(commands) => panic!("{commands:?} before {key}"),
     })
 }
 

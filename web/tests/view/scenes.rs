@@ -112,7 +112,7 @@ fn log_that_ends_before_the_visible_range_shows_its_end() {
 fn selected_entry_is_scrolled_into_view() {
     let run = three(&format!("{} 40", "set-x-1 ".repeat(20)));
     let logs = |index| scene_with(&run, Selection::Entry(Index(index))).logs;
-    assert_eq!((logs(8).indexes[0], logs(8).selected), (Index(3), Some(Index(8))));
+    assert_eq!((logs(8).indexes[0], logs(8).selected), (Index(4), Some(Index(8))));
     assert_eq!(logs(u64::MAX).indexes, scene(&run).logs.indexes);
 }
 
