@@ -33,7 +33,7 @@ pub static SECTIONS: LazyLock<Vec<Section>> = LazyLock::new(|| {
             "network-partition",
             "election-restriction",
         ),
-        // Further topics. Each assumes only the core course.
+        // Further topics. Each assumes the core course and the earlier lessons of its section.
         section!("Elections": "split-vote", "pre-vote", "check-quorum", "leadership-transfer"),
         section!("Logs and safety": "log-matching", "quorums", "snapshots", "simulation-testing"),
         section!("Clients": "linearizable-reads", "read-leases", "watches", "fencing-tokens"),

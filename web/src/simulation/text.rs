@@ -132,6 +132,8 @@ impl fmt::Display for Readable<'_, Response> {
                 let value = Abbreviated(item.value.as_deref().unwrap_or_default());
                 write!(f, "{value}, from revision {}", item.mod_revision)
             }
+            Ok(Reply::Lease(lease)) => write!(f, "lease {} lasts {} s", lease.id.0, lease.ttl),
+            Ok(Reply::Txn(txn)) if !txn.succeeded => f.write_str("the comparison failed"),
             Ok(_) => DisplayResponse(self.0).fmt(f),
             Err(error) => f.write_str(&error.code().replace('_', " ")),
         }
