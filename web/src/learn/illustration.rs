@@ -80,9 +80,10 @@ impl Illustration {
             let running = run.sim().nodes().filter(|node| node.is_up());
             self.stage.options.captions =
                 running.map(|node| (node.id(), panels::key_values(node).join(", "))).collect();
+        } else {
+            let watched = run.sim().watcher().node().map(|node| (node, "watch".to_owned()));
+            self.stage.options.captions = Vec::from_iter(watched);
         }
-        let watched = run.sim().watcher().node().map(|node| (node, "serves the watch".to_owned()));
-        self.stage.options.captions = Vec::from_iter(watched);
         let mut options = ViewOptions::DEFAULT;
         self.stage.measure(&mut options);
         // Short logs are easier to read in the few, wide columns of a narrow screen.

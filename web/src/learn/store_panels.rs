@@ -148,3 +148,35 @@ fn get(sim: &Sim, key: &str) -> Option<Item> {
 fn read(sim: &Sim, read: &Read) -> Option<Found> {
     newest_store(sim)?.read(read, &sim.options().limits, &mut Budget(usize::MAX)).ok()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::learn::catalog;
+    use crate::learn::clip::Clip;
+
+    /// Returns the cluster at the end of a lesson's step, counted from 1.
+    fn after_step(lesson: &str, step: usize) -> Sim {
+        Clip::record(catalog::find(lesson).unwrap(), step - 1).end.sim().clone()
+    }
+
+    #[test]
+    fn watch_panel_shows_missed_changes_until_the_watch_resumes() {
+        let counts = |step| {
+            let html = watch(&after_step("watches", step)).print();
+            ["Disconnected", "not received", "from node"].map(|text| html.matches(text).count())
+        };
+        assert_eq!(counts(5), [1, 2, 2]);
+        assert_eq!(counts(7), [0, 0, 4]);
+    }
+
+    #[test]
+    fn lock_panel_shows_an_overwrite_only_without_the_token() {
+        let shown = |step| {
+            let html = lock(&after_step("fencing-tokens", step), true).print();
+            ["Held by B", "“new” was overwritten", "Write rejected"].map(|text| html.contains(text))
+        };
+        assert_eq!(shown(7), [true, true, false]);
+        assert_eq!(shown(9), [true, false, true]);
+    }
+}

@@ -92,6 +92,7 @@ pub(super) fn condition(write: &Write) -> Option<&Condition> {
 pub(super) fn entry_label(entry: &Entry) -> String {
     match &entry.payload {
         Payload::Noop => "no-op".to_owned(),
+        Payload::Configuration(configuration) if configuration.is_joint() => "joint".to_owned(),
         Payload::Configuration(_) => "config".to_owned(),
         Payload::Command(bytes) => match Command::decode(bytes) {
             Some(command) => write_label(&command.write),
@@ -129,4 +130,23 @@ fn txn_label(txn: &Txn) -> String {
     let flag = if txn.compare.is_empty() { "" } else { "?" };
     let name = key.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
     format!("{flag}{}={}", Abbreviated(name), Abbreviated(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raft_core::store::range::KeyRange;
+    use raft_core::store::txn::{Compare, Relation, Target};
+
+    #[test]
+    fn transaction_with_one_put_is_labelled_like_a_write() {
+        let put = Op::Put(Put::new("demo/lock".into(), "A".into()));
+        let mut txn = Txn { success: vec![put.clone()], ..Txn::default() };
+        assert_eq!(txn_label(&txn), "lock=A");
+        let keys = KeyRange::Key("demo/lock".into());
+        txn.compare.push(Compare { keys, relation: Relation::Equal, target: Target::Version(0) });
+        assert_eq!(txn_label(&txn), "?lock=A");
+        txn.failure.push(put);
+        assert_eq!(txn_label(&txn), "txn");
+    }
 }
