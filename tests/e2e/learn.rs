@@ -150,6 +150,8 @@ fn learn_menu_remembers_completed_lessons(page: &Page) {
     page.browser.click("[href='#learn/elections']");
     page.browser.wait_for_text("#lesson-title", "Leader election", TIMEOUT);
     assert_eq!(page.count(":popover-open"), 0);
+    page.browser.keys(" ");
+    assert_eq!(page.fragment(), "#learn/elections/2");
 }
 
 fn wait_for_animation(page: &Page) {

@@ -1,5 +1,6 @@
 //! Draws the stage and the panels that the current step declares.
 
+use super::catalog;
 use super::lesson::{Panel, Task};
 use super::panels;
 use super::player::{Phase, Player};
@@ -11,7 +12,10 @@ use crate::render::logs;
 use crate::render::stage::StageOptions;
 use crate::simulation::branches::Branches;
 use crate::view::build::{self, ViewOptions};
-use raft_sim::Node;
+use crate::view::scene::Scene;
+use raft_sim::display::Abbreviated;
+use raft_sim::linearizability::Outcome;
+use raft_sim::{Node, Sim};
 use web_sys::Element;
 
 /// The most entries that the narrow table of logs shows without scrolling.
@@ -90,10 +94,24 @@ impl Illustration {
         let mut replicas = player.clip().end.sim().nodes().filter_map(Node::replica);
         options.narrow |= replicas.all(|it| it.raft().log().last_index().0 <= SHORT_LOG_MAX);
         dom::set_class(&self.root, "short-logs", options.narrow)?;
-        let scene = build::scene(run, &options);
+        let mut scene = build::scene(run, &options);
+        if catalog::core_course().iter().any(|lesson| lesson.name == player.lesson().name) {
+            simplify_response(&mut scene, run.sim());
+        }
         if shown.contains(&Panel::Logs) {
             self.logs.show(logs::draw(&scene, false))?;
         }
         self.stage.draw(scene, is_playing)
     }
+}
+
+/// Omits the revision and latency of the client's latest result, which the core course does not
+/// explain.
+fn simplify_response(scene: &mut Scene, sim: &Sim) {
+    let Some(request) = scene.requests.first_mut() else { return };
+    request.status = match sim.history().last().and_then(|operation| operation.result.as_ref()) {
+        Some(Outcome::Written { .. }) => "Confirmed".to_owned(),
+        Some(Outcome::Value { value, .. }) => format!("Returned {}", Abbreviated(value)),
+        _ => return,
+    };
 }

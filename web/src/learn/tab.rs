@@ -49,7 +49,11 @@ impl Tab for LearnTab {
         match Player::from_path(path) {
             Some(player) => self.player = player,
             None if path.is_empty() => {}
-            None => notice::show("This link names no lesson step. Choose a lesson from the menu.")?,
+            None => notice::show("That step does not exist. Choose a lesson from the menu.")?,
+        }
+        // Closing the menu returns the focus to its button, where Space would open it again.
+        if self.find("#lesson-button:focus").is_ok() {
+            dom::focus(&self.find("#next")?)?;
         }
         self.present_step()
     }
@@ -86,8 +90,8 @@ impl Tab for LearnTab {
 
     fn key(&mut self, key: &str) -> Result<bool> {
         match (key, key.parse::<usize>()) {
-            (" " | "Enter" | "ArrowRight" | "ArrowDown" | "PageDown", _) => self.action("next", ""),
-            ("ArrowLeft" | "ArrowUp" | "PageUp", _) => self.action("back", ""),
+            (" " | "Enter" | "ArrowRight" | "PageDown", _) => self.action("next", ""),
+            ("ArrowLeft" | "PageUp", _) => self.action("back", ""),
             ("r", _) => self.action("toggle", ""),
             (_, Ok(1..)) if self.player.step().choices.is_empty() => self.action("select", key),
             (_, Ok(number @ 1..)) => self.action("answer", &(number - 1).to_string()),
