@@ -1,133 +1,250 @@
-//! Every mistake that a visitor can switch on: in its scenario a check turns red, and with the
-//! right code none does. Only a build with `--cfg injected_bugs` can make them: `cargo xtask
-//! injected-bugs --slice`.
+//! The what-if bugs. Most of these tests need `--cfg injected_bugs`; run them with
+//! `cargo xtask verify injected-bugs`.
 #![cfg(not(target_arch = "wasm32"))]
 
-use raft_web::sandbox::link::Link;
-use raft_web::simulation::bugs::{self, InjectedBug};
+use raft_core::time::Instant;
+use raft_web::simulation::bugs;
+use raft_web::simulation::demos::Demo;
 use raft_web::simulation::run::Run;
-use raft_web::simulation::search::{self, Search, Task};
 use raft_web::simulation::session::Session;
-use raft_web::simulation::text::Worded;
-use raft_web::view::build::checks::{self, State};
-use raft_web::view::scene::EventKind;
+use raft_web::view::build::checks;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// The longest scenario, in steps.
-const STEPS_MAX: u64 = 5_000;
-
-/// Seeds within which the search must find a mistake in five nodes: some seconds of a browser.
-const WITHIN_SEEDS: u64 = 1_000;
-
-/// The mistake that the code makes is one for the whole process: tests that play take turns.
-static TURN: Mutex<()> = Mutex::new(());
-
-fn turn() -> MutexGuard<'static, ()> {
-    TURN.lock().unwrap_or_else(PoisonError::into_inner)
+/// Serializes the tests. The active bug is global, and some tests rely on it between steps.
+fn lock() -> MutexGuard<'static, ()> {
+    static LOCK: Mutex<()> = Mutex::new(());
+    LOCK.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn played(bug: &'static InjectedBug, is_made: bool) -> Run {
-    let session = Session::from_link(&format!("v1.{}", bug.shows)).expect("a good session");
-    assert!(session.bug.is_none(), "{}: the scenario is one of the right code", bug.name);
-    let mut run = Run::new(Session { bug: is_made.then_some(bug), ..session });
-    while run.steps() < STEPS_MAX && run.step() {}
+/// Plays a session for a simulated minute, or until it fails.
+fn play(session: Session) -> Run {
+    let mut run = Run::new(session);
+    run.seek_time(Instant(60_000_000));
     run
 }
 
 #[test]
-fn right_code_passes_every_scenario() {
-    let _turn = turn();
+fn correct_code_passes_every_check_in_every_demo() {
+    let _lock = lock();
     for bug in bugs::ALL {
-        let run = played(bug, false);
+        let run = play(Session { bug: None, ..Demo::of(bug).session });
         assert_eq!(run.sim().violation(), None, "{}", bug.name);
-        assert_eq!(checks::checks(&run).broken, None);
+        assert_eq!(checks::banner(&run), None);
+        // Two halves have no majority, so correct code must leave that request pending.
+        assert_eq!(run.sim().pending_operation().is_some(), bug.name == "half", "{}", bug.name);
     }
 }
 
-#[test]
-#[cfg_attr(not(injected_bugs), ignore = "needs injected bugs: cargo xtask verify injected-bugs")]
-fn every_mistake_is_caught_in_its_scenario() {
-    let _turn = turn();
-    for bug in bugs::ALL {
-        let mut run = played(bug, true);
-        let violation = run.sim().violation().cloned();
-        let violation = violation.unwrap_or_else(|| panic!("{} is not caught", bug.name));
-        println!("{}: {violation}", bug.name);
-        let checks = checks::checks(&run);
-        let broken = checks.broken.expect("the check that failed");
-        assert!(!broken.is_ahead && !broken.about.is_empty(), "{}: {broken:?}", bug.name);
-        let bad = checks.groups.iter().flat_map(|group| &group.lines);
-        let bad: Vec<&str> =
-            bad.filter(|line| line.state == State::Broken).map(|line| &*line.name).collect();
-        assert_eq!(bad, [Worded(&violation.property).to_string()], "{}", bug.name);
-        let compared = |at| run.record().state_at(at).ends_with(&format!("{} fails", broken.name));
-        assert!(compared(broken.at) && !compared(Default::default()), "{}", bug.name);
-        let told = run.record().events().iter().filter(|it| it.turn == EventKind::CheckFailed);
-        let told: Vec<&str> = told.map(|it| &*it.why).collect();
-        assert!(matches!(told[..], [why] if why.len() < 250), "not once and briefly: {told:?}");
-        // Going back leaves the mark, and the way there again.
-        assert!(!run.step(), "nothing happens after a check that failed");
-        run.seek(broken.step / 2);
-        let before = checks::checks(&run);
-        assert!(before.broken.as_ref().is_some_and(|broken| broken.is_ahead));
-        assert!(before.groups.iter().flat_map(|g| &g.lines).all(|l| l.state != State::Broken));
-        run.seek(broken.step);
-        assert_eq!(run.sim().violation(), Some(&violation));
-    }
-}
-
-#[test]
-#[cfg_attr(not(injected_bugs), ignore = "needs injected bugs: cargo xtask verify injected-bugs")]
-fn search_finds_a_link_to_a_failed_check_that_the_right_code_passes() {
-    let _turn = turn();
-    let wanted = search::named("check-fails").expect("it can be looked for");
-    for bug in bugs::ALL {
-        let mut hunt = Search::new(Task { wanted, nodes: 5, seed: 1, bug: Some(bug) });
-        let found = (0..WITHIN_SEEDS).find_map(|_| hunt.play_next());
-        let found = found.unwrap_or_else(|| panic!("{} is not found", bug.name));
-        let link = Link::read(&found.link().print()).expect("a good link");
-        let mut run = Run::new(link.session.clone());
-        assert_eq!(Link::go(&found.seen, &mut run), None, "{}", bug.name);
-        assert!(run.sim().violation().is_some(), "{}", bug.name);
-        let mut right = Run::new(Session { bug: None, ..link.session });
-        right.seek(2 * found.seen.steps);
-        assert_eq!(right.sim().violation(), None, "{}", bug.name);
-    }
-}
-
-#[test]
 #[cfg(injected_bugs)]
-fn sentence_counts_as_the_mistaken_code_does() {
-    use raft_core::time::Instant;
-    use raft_web::view::build;
-    use raft_web::view::narration;
-    use raft_web::view::scene::timeline::Window;
-
-    let _turn = turn();
-    let session = Session::from_link("v1.seed=42.nodes=4.do=0-crash-3~0-crash-4").expect("a link");
-    let window = Window { from: Instant(0), length: std::time::Duration::from_secs(9) };
-    for (bug, words) in [(None, "Only 2 of 4"), (bugs::named("half"), "leads term 1")] {
-        let mut run = Run::new(Session { bug, ..session.clone() });
-        run.seek_time(Instant(20_000_000));
-        let said = narration::sentence(&build::scene(&run, &build::ViewOptions::of(window)));
-        assert!(said.contains(words), "{said}");
-    }
-}
-
-#[test]
-#[cfg(injected_bugs)]
-fn link_to_a_run_in_which_a_node_stops_opens_one_event_before() {
+mod injected {
+    use super::*;
     use raft_core::injected::{Bug, inject};
     use raft_sim::replay::{Failure, Replay};
+    use raft_sim::{HarmKind, Property, linearizability};
+    use raft_web::render;
+    use raft_web::simulation::event::EventKind;
+    use raft_web::simulation::link::Link;
+    use raft_web::simulation::search::{self, Search, Task};
+    use raft_web::simulation::session::parse_command;
+    use raft_web::view::build::checks::Status;
+    use raft_web::view::options::ViewOptions;
+    use raft_web::view::{build, narration};
+    use std::collections::BTreeSet;
+    use std::hash::{DefaultHasher, Hasher};
+    use std::panic::{AssertUnwindSafe, catch_unwind};
+    use std::time::Duration;
 
-    let _turn = turn();
-    inject(Some(Bug::LateMessageTruncates));
-    let stops = |replay: &Replay| matches!(replay.play().failure, Some(Failure::Panic(_)));
-    let replay =
-        (0..100).map(Replay::from_seed).find(stops).expect("a node finds its commits cut off");
-    let link = Link::read(&replay.link()).expect("a good link");
-    let (mut sim, seen) = (replay.start(), link.seen.expect("a moment"));
-    (0..seen.steps).for_each(|_| assert!(sim.step()));
-    assert_eq!(sim.trace_hash(), seen.hash);
-    assert!(std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| sim.step())).is_err());
+    /// The first violation and the harm in each demo.
+    const EXPECTED: [(&str, Property, HarmKind); bugs::ALL.len()] = [
+        ("half", Property::VoteRule, HarmKind::LostWrite),
+        ("forgets-vote", Property::Monotonicity, HarmKind::LostWrite),
+        ("votes-early", Property::DurablePromises, HarmKind::LostWrite),
+        ("acknowledges-early", Property::DurablePromises, HarmKind::LostWrite),
+        ("leader-does-not-wait", Property::DurableQuorum, HarmKind::LostWrite),
+        ("counts-old-terms", Property::CommitRule, HarmKind::LostWrite),
+        ("reads-early", Property::FreshReads, HarmKind::StaleRead),
+        ("reads-locally", Property::FreshReads, HarmKind::StaleRead),
+        ("no-pre-vote", Property::Stability, HarmKind::Stall),
+        ("no-check-quorum", Property::CheckQuorum, HarmKind::Stall),
+        ("applies-twice", Property::ExactlyOnce, HarmKind::AppliedTwice),
+        ("two-changes", Property::Membership, HarmKind::LostWrite),
+        ("votes-at-once", Property::Membership, HarmKind::Stall),
+        ("one-step", Property::Membership, HarmKind::LostWrite),
+    ];
+
+    /// The commands of the random test. `N` stands for a node, `K` for a key, and `M` for a message.
+    const RANDOM_COMMANDS: &str = "crash-N crashall restart-N restartall restartall healall healall \
+        split-N split-N-N cut-N-N slow-N-N-3000000 fire-N fire-N clock-N-3000000 pause-N resumeall \
+        wipe-N snapshot-N slowdisk-N-3000000 mend-N full-N room-N failsync-N add-N learn-N \
+        promote-N remove-N replace-N-N transfer-N drop-M double-M delay-M-5000000 ask-N retry \
+        set-K-N set-K-N set-K-N create-y-N get-x delete-x watch-x-N";
+
+    fn demo(name: &str) -> Demo {
+        Demo::of(bugs::named(name).unwrap())
+    }
+
+    fn violated(run: &Run) -> BTreeSet<Property> {
+        let all = checks::checks(run).groups.into_iter().flat_map(|group| group.checks);
+        all.filter(|check| check.status == Status::Violated).map(|check| check.property).collect()
+    }
+
+    fn headline(run: &Run) -> String {
+        narration::headline(&build::scene(run, &ViewOptions::DEFAULT))
+    }
+
+    #[test]
+    fn every_demo_ends_with_harm_to_the_client_within_20_seconds() {
+        let _lock = lock();
+        for (name, property, kind) in EXPECTED {
+            let Demo { session, start, speed, .. } = demo(name);
+            let mut run = play(session);
+            let sim = run.sim();
+            assert_eq!(sim.harm().map(|harm| harm.kind), Some(kind), "{name}");
+            assert_eq!(violated(&run), [property, kind.property()].into(), "{name}");
+            let is_linearizable = linearizability::check(sim.history().iter()).is_ok();
+            assert_eq!(is_linearizable, kind == HarmKind::Stall, "{name}");
+            assert!((sim.now() - start).as_secs_f64() / speed <= 20.0, "{name}");
+            let events = run.record().events().iter();
+            let failures: Vec<_> = events.filter(|it| it.kind == EventKind::CheckFailed).collect();
+            assert_eq!(failures.len(), 2, "{name}");
+            assert!(failures.iter().all(|event| event.reason.len() < 250), "{name}");
+            assert!(!run.has_future() && !run.step(), "{name}");
+        }
+    }
+
+    #[test]
+    fn seeking_shows_the_checks_as_they_were() {
+        let _lock = lock();
+        for (name, property, _) in EXPECTED {
+            let mut run = play(demo(name).session);
+            let (end, harm) = (run.steps(), run.sim().harm().cloned());
+            let failure = checks::checks(&run).failure.unwrap();
+            assert!(!failure.is_ahead && !failure.suspects.is_empty(), "{name}");
+            assert!(run.record().state_at(failure.violation.at).ends_with("violated"), "{name}");
+            run.seek(failure.step - 1);
+            assert!(checks::checks(&run).failure.unwrap().is_ahead, "{name}");
+            assert_eq!(violated(&run), [].into(), "{name}");
+            run.seek(failure.step);
+            assert_eq!(violated(&run), [property].into(), "{name}");
+            run.seek(end);
+            assert_eq!(run.sim().harm(), harm.as_ref(), "{name}");
+        }
+    }
+
+    #[test]
+    fn banner_shows_the_bug_then_the_violation_then_the_harm() {
+        let _lock = lock();
+        let Demo { session, summary, .. } = demo("reads-locally");
+        let mut run = Run::new(session);
+        let mut banners = Vec::new();
+        while run.step() {
+            banners.push(render::checks::banner(checks::banner(&run).as_ref())[0].print());
+        }
+        banners.dedup();
+        let [bug, violation, harm] = &banners[..] else { panic!("{banners:?}") };
+        assert!(bug.contains(summary) && !bug.contains("violated"), "{bug}");
+        assert!(violation.contains("Fresh Reads violated."), "{violation}");
+        assert!(harm.contains("Linearizability violated: stale read."), "{harm}");
+        assert!(harm.contains("The client read x = 1 after x = 2 was acknowledged."), "{harm}");
+    }
+
+    #[test]
+    fn stall_that_also_affects_correct_code_is_not_harm() {
+        let _lock = lock();
+        let mut session = demo("votes-at-once").session;
+        let (end, _) = *session.commands.last().unwrap();
+        session.commands.push((end, parse_command("crash-2").unwrap()));
+        let run = play(session);
+        assert!(run.sim().violation().is_some() && run.sim().pending_operation().is_some());
+        assert_eq!(run.sim().harm(), None);
+    }
+
+    /// Issues random commands from a random point in the second half of a demo.
+    fn play_randomly(name: &str, seed: u64) -> Run {
+        let mut hasher = DefaultHasher::new();
+        let mut below = |limit: usize| {
+            hasher.write_u64(seed);
+            hasher.finish() as usize % limit
+        };
+        let mut run = play(demo(name).session);
+        run.seek(run.steps() - below(run.steps() as usize / 2) as u64);
+        let mut run = run.fork();
+        let templates: Vec<_> = RANDOM_COMMANDS.split(' ').filter(|_| below(3) > 0).collect();
+        for _ in 0..100 {
+            let pause = Duration::from_millis([0, 50, 300, 1_500][below(4)]);
+            run.advance(run.sim().now() + pause, u64::MAX, None);
+            headline(&run);
+            if run.sim().has_failed() {
+                break;
+            }
+            let parts = templates[below(templates.len())].split('-').map(|part| match part {
+                "N" => (1 + below(run.sim().options().nodes as usize + 1)).to_string(),
+                "K" => below(50).to_string(),
+                "M" => run.sim().flights().last().map_or(0, |flight| flight.id).to_string(),
+                literal => literal.to_owned(),
+            });
+            let command = parse_command(&parts.collect::<Vec<_>>().join("-")).unwrap();
+            run.issue(command);
+        }
+        run
+    }
+
+    /// A panic would abort the page. `WHATIF_SEEDS` sets the number of runs per bug.
+    #[test]
+    fn random_commands_after_a_violation_never_panic() {
+        let _lock = lock();
+        let seeds = std::env::var("WHATIF_SEEDS").map_or(40, |seeds| seeds.parse().unwrap());
+        let mut fatal = BTreeSet::new();
+        for bug in bugs::ALL {
+            for seed in 0..seeds {
+                let run = catch_unwind(|| play_randomly(bug.name, seed));
+                let run = run.unwrap_or_else(|_| panic!("{} panics with seed {seed}", bug.name));
+                if let Some(HarmKind::Fatal(property)) = run.sim().harm().map(|harm| harm.kind) {
+                    fatal.insert(property);
+                }
+            }
+        }
+        let asserted = [Property::ElectionSafety, Property::LeaderCompleteness].into();
+        assert!(fatal.is_superset(&asserted), "an assertion was never reached: {fatal:?}");
+    }
+
+    #[test]
+    fn search_finds_a_violation_that_correct_code_avoids() {
+        let _lock = lock();
+        let target = search::target("check-fails").unwrap();
+        for bug in bugs::ALL {
+            let mut search = Search::new(Task { target, nodes: 5, seed: 1, bug: Some(bug) });
+            // A browser tries this many seeds in a few seconds.
+            let found = (0..1_000).find_map(|_| search.try_next_seed()).expect(bug.name);
+            let (branches, warning) = Link::parse(&found.link().to_string()).unwrap().restore();
+            assert_eq!(warning, None, "{}", bug.name);
+            assert!(branches.run().sim().violation().is_some(), "{}", bug.name);
+            let mut correct = Run::new(Session { bug: None, ..found.session });
+            correct.seek(2 * found.moment.steps);
+            assert_eq!(correct.sim().violation(), None, "{}", bug.name);
+        }
+    }
+
+    #[test]
+    fn headline_counts_a_majority_as_the_buggy_code_does() {
+        let _lock = lock();
+        let session = Session::from_link("v1.seed=42.nodes=4.do=0-crash-3~0-crash-4").unwrap();
+        for (bug, expected) in [(None, "2 of 4"), (bugs::named("half"), "term 1")] {
+            let text = headline(&play(Session { bug, ..session.clone() }));
+            assert!(text.contains(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn link_to_a_panic_opens_one_event_earlier() {
+        let _lock = lock();
+        inject(Some(Bug::LateMessageTruncates));
+        let panics = |replay: &Replay| matches!(replay.play().failure, Some(Failure::Panic(_)));
+        let replay = (0..100).map(Replay::from_seed).find(panics).expect("a node panics");
+        let moment = Link::parse(&replay.link()).unwrap().moment.unwrap();
+        let mut sim = replay.start();
+        (0..moment.steps).for_each(|_| assert!(sim.step()));
+        assert_eq!(sim.trace_hash(), moment.fingerprint);
+        assert!(catch_unwind(AssertUnwindSafe(|| sim.step())).is_err());
+    }
 }

@@ -126,10 +126,17 @@ pub const ALL: &[InjectedBug] = &[
         rule: "Such an entry can still be overwritten (§5.4.2, Figure 8).",
         scenario: Scenario {
             summary: "Nodes 1 and 5 take turns to lead and crash, as in Figure 8 of the paper.",
-            cluster: "seed=12.nodes=3.batch=1",
-            start_ms: 3_000,
-            speed_percent: 40,
-            commands: "4834000-crash-3",
+            cluster: "seed=2437.nodes=5.batch=1",
+            start_ms: 4_000,
+            speed_percent: 80,
+            commands: "0-fire-2 2000000-transfer-1 5000000-ask-1 5000000-set-x-1 5140909-drop-120 \
+                       5140909-drop-119 5140909-drop-118 5470909-crash-1 5470909-drop-126 \
+                       7470909-fire-5 8349694-drop-148 8349694-drop-147 8589694-crash-5 \
+                       8589694-drop-150 8589694-restart-1 8589694-fire-1 9089694-fire-1 \
+                       10360365-drop-180 10730236-drop-193 10730236-drop-194 10864963-drop-192 \
+                       11076038-retry 11187623-drop-206 11347780-drop-209 11442874-drop-211 \
+                       11450000-crash-1 11500000-restart-5 11500000-fire-5 13500000-fire-5 \
+                       15500000-ask-5 16000000-get-x",
         },
     },
     InjectedBug {
