@@ -110,7 +110,7 @@ fn learn_figure_8_follows_the_paper_and_loses_a_write(page: &Page) {
     });
     assert_eq!(labels, ["(a)", "(b)", "(c)", "(d)", "(e)"]);
     assert!(overwritten, "(d) does not stop at the overwrite");
-    assert!(notices.contains("Check failed"), "{notices}");
+    assert!(notices.contains("violated"), "{notices}");
 }
 
 fn learn_every_lesson_can_be_completed_on_a_phone(page: &Page) {

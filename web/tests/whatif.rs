@@ -72,12 +72,12 @@ mod injected {
         ("one-step", Property::Membership, HarmKind::LostWrite),
     ];
 
-    /// The commands of the random test. `N` stands for a node, `K` for a key, and `M` for a message.
-    const RANDOM_COMMANDS: &str = "crash-N crashall restart-N restartall restartall healall healall \
+    /// Templates for random commands. `N` is a node, `K` a key, and `M` a message.
+    const RANDOM_COMMANDS: &str = "crash-N crashall restart-N restartall restartall healall \
         split-N split-N-N cut-N-N slow-N-N-3000000 fire-N fire-N clock-N-3000000 pause-N resumeall \
         wipe-N snapshot-N slowdisk-N-3000000 mend-N full-N room-N failsync-N add-N learn-N \
         promote-N remove-N replace-N-N transfer-N drop-M double-M delay-M-5000000 ask-N retry \
-        set-K-N set-K-N set-K-N create-y-N get-x delete-x watch-x-N";
+        set-K-N set-K-N set-K-N create-y-N get-x delete-x watch-x-N lock-A lock-B lock-A-fenced-N";
 
     fn demo(name: &str) -> Demo {
         Demo::of(bugs::named(name).unwrap())
@@ -146,6 +146,18 @@ mod injected {
         assert!(violation.contains("Fresh Reads violated."), "{violation}");
         assert!(harm.contains("Linearizability violated: stale read."), "{harm}");
         assert!(harm.contains("The client read x = 1 after x = 2 was acknowledged."), "{harm}");
+        assert_eq!(build::scene(&run, &ViewOptions::DEFAULT).requests[0].succeeded, Some(false));
+    }
+
+    #[test]
+    fn both_sides_show_a_quorum_after_an_unsafe_membership_change() {
+        let _lock = lock();
+        for (name, voters) in [("one-step", [3, 3]), ("two-changes", [5, 3])] {
+            let sides = build::scene(&play(demo(name).session), &ViewOptions::DEFAULT).sides;
+            let found: Vec<_> =
+                sides.iter().map(|it| (it.has_quorum, it.own_voter_count)).collect();
+            assert_eq!(found, voters.map(|count| (true, Some(count))), "{name}");
+        }
     }
 
     #[test]

@@ -22,7 +22,7 @@ pub(crate) fn run(arguments: &[&str]) -> run::Result {
 
 /// Tests the page's what-if scenarios and lessons with their bugs enabled.
 pub(crate) fn in_page() -> run::Result {
-    let tests = ["--test", "whatif", "--test", "lessons"];
+    let tests = ["--test", "whatif", "--test", "lessons", "--test", "simulation"];
     run_with_bugs(cargo(["test", "--release", "-q", "-p", "raft-web"]).args(tests))
 }
 

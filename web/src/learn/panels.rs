@@ -4,6 +4,7 @@ use super::lesson::Panel;
 use super::store_panels;
 use crate::render::vnode::VNode;
 use crate::simulation::run::Run;
+use crate::view::build::checks;
 use raft_sim::display::Abbreviated;
 use raft_sim::{Node, Sim};
 
@@ -27,8 +28,8 @@ pub fn render(panel: Panel, run: &Run) -> Option<VNode> {
 /// Labels a run that has an injected bug or a failed check, so that nobody takes it for normal Raft.
 pub fn notices(run: &Run) -> Vec<VNode> {
     let bug = run.session().bug.map(|bug| ("bug", format!("Injected bug: {}", bug.title)));
-    let violation = run.sim().violation();
-    let violation = violation.map(|it| ("violation", format!("Check failed: {}", it.property)));
+    let violation = checks::finding(run.sim());
+    let violation = violation.map(|it| ("violation", it.title.trim_end_matches('.').to_owned()));
     bug.into_iter()
         .chain(violation)
         .map(|(kind, text)| VNode::new("p").set("data-kind", kind).text(text))

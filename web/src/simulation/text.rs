@@ -23,6 +23,8 @@ pub fn summary(violation: &Violation) -> &str {
         // These two list the state of every node. The checks panel shows that in full.
         Property::Liveness => "the cluster makes no progress",
         Property::Stability => "the cluster lost its leader although a majority was healthy",
+        // This one lists two raw responses.
+        Property::ExactlyOnce => "a write did not take effect exactly once",
         _ => &violation.facts,
     }
 }

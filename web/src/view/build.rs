@@ -52,9 +52,7 @@ pub fn scene(run: &Run, options: &ViewOptions) -> Scene {
         toolbar: Menu::default(),
         cluster_menu: Menu::default(),
         selection_menu: Menu::default(),
-        violation: checks::finding(sim)
-            .filter(|finding| finding.is_final)
-            .map(|finding| format!("{} {}", finding.title, finding.detail)),
+        violation: failure_headline(run),
         finished: run.next_at().is_none() && sim.options().faults.is_some(),
         event_count: sim.counters().events,
         nodes,
@@ -66,6 +64,16 @@ pub fn scene(run: &Run, options: &ViewOptions) -> Scene {
     scene.cluster_menu = menu::cluster::menu(run, &scene);
     scene.selection_menu = menu::for_selection(run, &scene).unwrap_or_default();
     scene
+}
+
+/// The headline of a run that a failed check has ended. If a bug is on, its banner has the details.
+fn failure_headline(run: &Run) -> Option<String> {
+    let finding = checks::finding(run.sim()).filter(|finding| finding.is_final)?;
+    Some(if run.session().bug.is_some() {
+        "The run has stopped. Rewind, or turn the bug off to compare.".to_owned()
+    } else {
+        format!("{} {}", finding.title, finding.detail)
+    })
 }
 
 fn outlook(sim: &Sim) -> Outlook {

@@ -60,6 +60,14 @@ pub fn configuration(run: &Run) -> Option<&Configuration> {
         .or(successor.map(Raft::configuration))
 }
 
+/// A node's own configuration, once a bug has made a membership change unsafe. The cluster then has
+/// no single [`configuration`]: each side of a partition may have a quorum by its own.
+pub fn diverged_configuration(sim: &Sim, id: NodeId) -> Option<&Configuration> {
+    sim.violation().filter(|violation| violation.property == raft_sim::Property::Membership)?;
+    let own = node(sim, id)?.replica()?.raft().configuration();
+    (!own.members.is_empty()).then_some(own)
+}
+
 /// The last configuration that a disk records as committed, and its entry.
 fn committed_configuration(disk: &Durable) -> Option<(EntryId, &Configuration)> {
     let base = disk.snapshot.as_ref().map(|meta| (meta.last, &meta.configuration));
@@ -76,7 +84,7 @@ fn committed_configuration(disk: &Durable) -> Option<(EntryId, &Configuration)> 
 
 /// A node's membership in `members`, the result of [`configuration`].
 pub fn membership(sim: &Sim, members: Option<&Configuration>, node: NodeId) -> Membership {
-    match members {
+    match diverged_configuration(sim, node).or(members) {
         Some(members) if members.is_voter(node) => Membership::Voter,
         Some(members) if members.learners.contains_key(&node) => Membership::Learner,
         // All nodes are down and no disk records a change, so the initial members still apply.

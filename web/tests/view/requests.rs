@@ -82,7 +82,11 @@ fn stalled_request_names_the_fault() {
         ("ask-1 pause-4 set-x-2 1", "Node 4 is paused", "received the request"),
         ("ask-1 crash-4 set-x-2 1", "Node 4 is down", "node 1 forwarded to leader 4"),
         ("ask-1 split-1 5 set-x-2 0.24", "Node 1 knows no leader", "will have to retry"),
-        ("ask-1 split-1 set-x-2 0.5 healall", "Lost; retry within 8 s", "network lost the write"),
+        (
+            "ask-1 split-1 set-x-2 0.5 healall",
+            "No reply; retry within 8 s",
+            "network lost the write",
+        ),
         ("ask-1 cut-4-1 set-x-2 1.3", "Node 4 cannot reach node 1", "response from node 4"),
         ("ask-4 split-4-5 set-x-2 1", "Stored on 2 of 5 nodes; needs 3", "Needs 3 to commit"),
         ("ask-4 deafenleader set-x-2 1", "Leader needs more acks", "cannot reach a majority"),
@@ -120,7 +124,7 @@ fn dropped_response_is_reported_and_retried_on_schedule() {
     assert_eq!(request(&run).status, "Message is held");
     play(&mut run, &format!("drop-{id} 1"));
     assert_eq!(scene(&run).events[0].text, "never receives the response: written as entry 3");
-    assert_eq!(request(&run).status, "Lost; retry within 7 s");
+    assert_eq!(request(&run).status, "No reply; retry within 7 s");
     play(&mut run, "6");
     assert!(request(&run).lost);
     play(&mut run, "1");

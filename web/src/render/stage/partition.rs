@@ -24,7 +24,7 @@ pub(super) fn draw(scene: &Scene) -> Vec<VNode> {
 /// A side's heading, such as "majority: 3 of 5".
 pub(super) fn heading(scene: &Scene, side: &Side) -> String {
     let count = scene.count_voters(&|node| side.nodes.contains(&node.id) && node.can_vote());
-    let total = scene.voters().count();
+    let total = side.own_voter_count.unwrap_or_else(|| scene.voters().count());
     match (scene.joint.is_some(), side.has_quorum) {
         (true, true) => "majority: old and new".to_owned(),
         (true, false) => "no majority: needs both".to_owned(),
@@ -76,5 +76,5 @@ fn strongest_side(scene: &Scene, zone: &Zone) -> Side {
         Some(configurations) => configurations.iter().all(has_majority),
         None => has_majority(&scene.voters().map(|node| node.id).collect()),
     };
-    Side { nodes: zone.nodes.clone(), has_quorum }
+    Side { nodes: zone.nodes.clone(), has_quorum, own_voter_count: None }
 }

@@ -35,8 +35,10 @@ pub(super) fn degradation((delay, loss_ppm): (Duration, u32)) -> Degradation {
 pub(super) fn sides(sim: &Sim, members: Option<&Configuration>) -> Vec<Side> {
     let leader = query::latest_leader(sim).map(|leader| leader.raft().id());
     let is_leader = |id: &NodeId| leader == Some(*id);
-    let can_bridge =
-        |id: &NodeId| is_leader(id) || members.is_some_and(|members| members.is_voter(*id));
+    let can_bridge = |id: &NodeId| {
+        let members = query::diverged_configuration(sim, *id).or(members);
+        is_leader(id) || members.is_some_and(|members| members.is_voter(*id))
+    };
     let mut remaining: Vec<_> = sim.nodes().filter(|node| node.is_up()).map(Node::id).collect();
     let mut sides = Vec::new();
     while !remaining.is_empty() {
@@ -50,8 +52,9 @@ pub(super) fn sides(sim: &Sim, members: Option<&Configuration>) -> Vec<Side> {
             }));
             visited += 1;
         }
-        let has_quorum = members.is_some_and(|members| has_quorum(sim, members, &nodes));
-        sides.push(Side { nodes, has_quorum });
+        let own = query::diverged_configuration(sim, nodes[0]);
+        let has_quorum = own.or(members).is_some_and(|members| has_quorum(sim, members, &nodes));
+        sides.push(Side { nodes, has_quorum, own_voter_count: own.map(|own| own.voters.len()) });
     }
     if sides.len() > 1 { sides } else { Vec::new() }
 }

@@ -17,8 +17,14 @@ const REQUESTS_MAX: usize = 12;
 pub(super) fn build(run: &Run, scene: &Scene) -> Vec<Request> {
     let sim = run.sim();
     let current = sim.pending_operation();
+    let has_wrong_response =
+        sim.harm().is_some_and(|harm| harm.kind.property() == raft_sim::Property::Linearizability);
     let request = |&id: &usize| match &current {
         Some(current) if current.operation == id => pending(run, scene, current),
+        // A wrong response ends the run, so it belongs to the last operation.
+        _ if has_wrong_response && id + 1 == sim.history().len() => {
+            Request { succeeded: Some(false), ..ended(id, &sim.history()[id]) }
+        }
         _ => ended(id, &sim.history()[id]),
     };
     sim.scripted_operations().iter().rev().take(REQUESTS_MAX).map(request).collect()

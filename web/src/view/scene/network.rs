@@ -45,4 +45,6 @@ pub struct Side {
     pub nodes: Vec<NodeId>,
     /// Whether the nodes that can vote form a quorum.
     pub has_quorum: bool,
+    /// The number of voters in this side's configuration, if a bug lets the sides disagree on it.
+    pub own_voter_count: Option<usize>,
 }

@@ -156,7 +156,7 @@ impl Context<'_> {
         let (obstacle, seconds) = (self.obstacle(from, to), self.retry_seconds());
         let cause = obstacle.as_ref().map(|obstacle| format!(" {obstacle}.")).unwrap_or_default();
         Diagnosis {
-            status: obstacle.unwrap_or_else(|| format!("Lost; retry within {seconds} s")),
+            status: obstacle.unwrap_or_else(|| format!("No reply; retry within {seconds} s")),
             reason: format!(
                 "The network lost {}.{cause} The client times out in {seconds} s, and retries.",
                 route(from, to, contact)
