@@ -73,7 +73,7 @@ fn learn_tasks_and_questions_respond_to_clicks(page: &Page) {
     let browser = &page.browser;
     page.open("/#learn/leader-failure");
     browser.click(".node[data-node='2']");
-    browser.wait_for_text(".feedback", "Try node 1", TIMEOUT);
+    browser.wait_for_text(".feedback", "Try node\u{a0}1", TIMEOUT);
     browser.click(".node[data-role=leader]");
     browser.wait_for(".node[data-node='1'][data-role=down]", TIMEOUT);
     browser.click("#next");
@@ -94,6 +94,7 @@ fn learn_shows_logs_and_next_on_small_screens(page: &Page) {
 }
 
 fn learn_figure_8_follows_the_paper_and_loses_a_write(page: &Page) {
+    page.open("/");
     let mut labels = Vec::new();
     let mut overwritten = false;
     let mut notices = String::new();
@@ -115,7 +116,7 @@ fn learn_figure_8_follows_the_paper_and_loses_a_write(page: &Page) {
 
 fn learn_every_lesson_can_be_completed_on_a_phone(page: &Page) {
     page.browser.set_viewport(PHONE);
-    page.open("/");
+    page.open("/#learn/elections");
     let names = page.browser.script(
         "return [...document.querySelectorAll('#lesson-menu a')] \
          .map((link) => link.hash.split('/')[1]).join(' ')",
@@ -141,7 +142,7 @@ fn learn_share_and_sandbox_keep_the_moment(page: &Page) {
 }
 
 fn learn_menu_remembers_completed_lessons(page: &Page) {
-    play_lesson(page, "why-replicate", || {});
+    page.open("/#learn/why-replicate/6");
     page.open("/#learn/no-such-lesson");
     page.browser.wait_for_text("#notice", "Choose a lesson", TIMEOUT);
     page.browser.click("#lesson-button");
@@ -158,12 +159,13 @@ fn wait_for_animation(page: &Page) {
     page.browser.wait_for("#stage[aria-busy=false]", TIMEOUT);
 }
 
-/// Presses Next to the end of a lesson, and calls `inspect` on each screen. Reduced motion makes
-/// every step show its end at once.
+/// Switches to another lesson, presses Next to its end, and calls `inspect` on each screen. Reduced
+/// motion makes every step show its end at once.
 fn play_lesson(page: &Page, name: &str, mut inspect: impl FnMut()) {
     page.browser.emulate_media(&[("prefers-reduced-motion", "reduce")]);
-    page.open(&format!("/#learn/{name}"));
-    assert_eq!(page.fragment(), format!("#learn/{name}/1"));
+    let link = format!("#lesson-menu [href='#learn/{name}']");
+    page.activate(&link);
+    page.browser.wait_for(&format!("{link}[aria-current=true]"), TIMEOUT);
     for _ in 0..PRESSES_MAX {
         assert_eq!(page.count("#stage[aria-busy=false]"), 1, "animated despite reduced motion");
         inspect();
