@@ -146,9 +146,9 @@ impl Disk {
             None => None,
             Some(meta) => {
                 let last = meta.last;
-                let bytes = self.synced.snapshots.get(&last);
-                let bytes = bytes.ok_or_else(|| format!("snapshot {last} is missing"))?;
-                let snapshot = snapshot::decode(bytes);
+                let file = self.synced.snapshots.get(&last);
+                let file = file.ok_or_else(|| format!("snapshot {last} is missing"))?;
+                let snapshot = snapshot::decode(&file.read());
                 let snapshot = snapshot.map_err(|error| format!("snapshot {last} is {error}"))?;
                 if snapshot.meta != *meta {
                     return Err(format!("snapshot {last} does not match its log record"));

@@ -46,7 +46,7 @@ const LEASE_BYTES: usize = 128;
 #[derive(Clone, Debug)]
 pub(crate) struct Model {
     /// The keys at each revision, and the changes that led to them. Revision 0 is a placeholder.
-    revisions: ChunkedVec<Arc<(Keys, Vec<KeyChange>)>>,
+    revisions: ChunkedVec<Arc<(Keys, Box<[KeyChange]>)>>,
     /// The state after each entry, by log index.
     states: ChunkedVec<State>,
     sessions: Sessions,
@@ -241,7 +241,7 @@ impl Model {
     fn commit(&mut self, state: &mut State, draft: Draft) {
         state.revision = draft.revision();
         if !draft.changes.is_empty() {
-            self.revisions.push(Arc::new((draft.keys, draft.changes)));
+            self.revisions.push(Arc::new((draft.keys, draft.changes.into())));
         }
     }
 

@@ -21,6 +21,9 @@ use std::time::Duration;
 const SAMPLE_EVERY: u64 = 29;
 const SAMPLE_MAX: u64 = 64;
 
+/// Past arrival times delay nothing, and are dropped after this many messages to keep clones small.
+const PRUNE_EVERY: u64 = 256;
+
 /// The sender or receiver of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -197,6 +200,9 @@ impl Network {
         let mut arrives_at =
             now + self.random.duration(delay_min, longest.max(delay_min)) + self.extra_delay + by;
         if self.options.in_order {
+            if self.sent.is_multiple_of(PRUNE_EVERY) {
+                self.last_arrival.retain(|_, last| *last > now);
+            }
             let last = self.last_arrival.entry(link(from, to)).or_default();
             // As on a TCP connection: wait for earlier messages, then add the transmission time.
             arrives_at = arrives_at.max(*last) + self.options.kib_time * kib(&packet);

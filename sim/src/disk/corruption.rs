@@ -5,7 +5,7 @@
 //! had been synced (docs/guarantees.md, "The last write before a crash"). Corruption that would
 //! destroy all such witnesses is undetectable, and so is never injected.
 
-use crate::disk::files::Files;
+use crate::disk::files::{Files, SnapshotFile};
 use crate::disk::pages::Pages;
 use crate::disk::{Disk, SECTOR_BYTES};
 use crate::faults::CorruptionKind;
@@ -80,7 +80,7 @@ impl Disk {
         kind: CorruptionKind,
         random: &mut Random,
     ) -> bool {
-        let original = self.synced.snapshots[&name].to_vec();
+        let original = self.synced.snapshots[&name].read();
         let bytes = match kind {
             CorruptionKind::DeleteFile => None,
             CorruptionKind::FlipBit => Some(with_flipped_bit(&original, 0..original.len(), random)),
@@ -95,14 +95,14 @@ impl Disk {
                 // Replace the whole file with an older snapshot.
                 let backup =
                     self.backup.as_ref().into_iter().flat_map(|backup| backup.snapshots.values());
-                backup.last().map(|stale| stale.to_vec())
+                backup.last().map(SnapshotFile::read)
             }
         };
         if bytes.as_ref() == Some(&original) {
             return false;
         }
         match bytes {
-            Some(bytes) => self.synced.snapshots.insert(name, Bytes::from(bytes)),
+            Some(bytes) => self.synced.snapshots.insert(name, SnapshotFile::Corrupted(Bytes::from(bytes))),
             None => self.synced.snapshots.remove(&name),
         };
         true

@@ -8,6 +8,7 @@ use raft_core::id::EntryId;
 use raft_core::wal::{self, Op, ReplayError, Replayed, SEGMENT_HEADER_BYTES, Snapshot, snapshot};
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 /// The number of retired segments kept for recycling, as in the native node.
 const SPARES_MAX: usize = 2;
@@ -17,8 +18,25 @@ const SPARES_MAX: usize = 2;
 pub(super) struct Files {
     pub(super) identity: Identity,
     pub(super) segments: BTreeMap<u64, Pages>,
-    pub(super) snapshots: BTreeMap<EntryId, Bytes>,
+    pub(super) snapshots: BTreeMap<EntryId, SnapshotFile>,
     pub(super) spares: Vec<Pages>,
+}
+
+/// A snapshot file, which is encoded only when it is read. Most are never read, and an unencoded
+/// snapshot shares the store's history with its node instead of copying it.
+#[derive(Clone, Debug)]
+pub(super) enum SnapshotFile {
+    Intact(Arc<Snapshot>),
+    Corrupted(Bytes),
+}
+
+impl SnapshotFile {
+    pub(super) fn read(&self) -> Vec<u8> {
+        match self {
+            Self::Intact(intact) => snapshot::encode(&intact.meta, &intact.store),
+            Self::Corrupted(bytes) => bytes.to_vec(),
+        }
+    }
 }
 
 /// The contents of the identity file, apart from the owner.
@@ -70,8 +88,7 @@ impl Files {
     pub(super) fn execute(&mut self, op: Op) {
         match op {
             Op::StoreSnapshot(snapshot) => {
-                let Snapshot { meta, store } = *snapshot;
-                self.snapshots.insert(meta.last, snapshot::encode(&meta, &store).into());
+                self.snapshots.insert(snapshot.meta.last, SnapshotFile::Intact(snapshot.into()));
             }
             Op::OpenSegment { .. } | Op::Write { .. } => {
                 if let Some((segment, offset, bytes)) = self.write_target(op) {

@@ -6,15 +6,16 @@ use raft_core::raft::disk::Durable;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// The number of checkpoints kept. They share logs, disks and client histories.
-const CHECKPOINTS_MAX: usize = 112;
+/// The number of checkpoints kept. They share logs, disks and histories, but each still takes about
+/// 400 KiB with 9 nodes and 64 clients. The page has 64 MiB for such a run.
+const CHECKPOINTS_MAX: usize = 72;
 
 /// The steps between checkpoints in a short run. The interval doubles whenever there are too many.
-const INTERVAL_MIN: u64 = 225;
+const INTERVAL_MIN: u64 = 175;
 
-/// The interval in a run of 100,000 steps, which a browser replays in about 5 ms. A longer run
+/// The interval in a run of 100,000 steps, which a browser replays within a frame. A longer run
 /// keeps it near its end, where most seeks go, and thins out its older checkpoints.
-const INTERVAL_MAX: u64 = 4 * INTERVAL_MIN;
+const INTERVAL_MAX: u64 = 8 * INTERVAL_MIN;
 
 /// The state of a run after some step.
 #[derive(Clone, Debug)]
@@ -131,7 +132,7 @@ mod tests {
 
     #[test]
     fn interval_doubles_as_the_run_grows() {
-        for (steps, interval) in [(20_000, 225), (40_000, 450), (100_000, 900)] {
+        for (steps, interval) in [(10_000, 175), (40_000, 700), (100_000, 1_400)] {
             assert_eq!(gaps(steps), vec![interval; (steps / interval) as usize]);
         }
     }
