@@ -102,7 +102,9 @@ impl Disk {
             return false;
         }
         match bytes {
-            Some(bytes) => self.synced.snapshots.insert(name, SnapshotFile::Corrupted(Bytes::from(bytes))),
+            Some(bytes) => {
+                self.synced.snapshots.insert(name, SnapshotFile::Corrupted(Bytes::from(bytes)))
+            }
             None => self.synced.snapshots.remove(&name),
         };
         true

@@ -283,7 +283,7 @@ fn worker_throttles_progress_and_ends_with_a_link() {
     for (tick_ms, has_progress) in [(0.0, false), (200.0, true)] {
         let (clock, mut reports) = (std::cell::Cell::new(0.0), Vec::new());
         search::run(task, &|| clock.replace(clock.get() + tick_ms), &mut |report| {
-            reports.push(report)
+            reports.push(report);
         });
         let Some(Progress::Found { link, .. }) = reports.pop() else { panic!("no result") };
         assert_eq!(Link::parse(&link).unwrap().restore().1, None);

@@ -78,9 +78,9 @@ fn both_directions_of_a_cut_are_one_step() {
     }
     for (is_forward, issued) in [(false, 1), (false, 0), (true, 1), (true, 3)] {
         if is_forward {
-            run.step_forward()
+            run.step_forward();
         } else {
-            run.step_back()
+            run.step_back();
         }
         assert_eq!(run.issued().len(), issued);
     }
