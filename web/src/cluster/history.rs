@@ -89,6 +89,11 @@ impl History {
         &self.processes
     }
 
+    /// The latest time that any node's history covers.
+    pub fn end(&self) -> Option<Instant> {
+        self.processes.iter().map(|process| process.alive_at).max()
+    }
+
     /// The cursor for the next request to `node`.
     pub fn cursor(&self, node: NodeId) -> Option<Cursor> {
         self.latest(node).map(|process| process.cursor)

@@ -131,13 +131,17 @@ impl Observer {
         })
     }
 
-    /// The leader that a node currently follows, unless that leader reports that it stepped down.
+    /// The leader that a node currently follows, unless that leader's own report disagrees.
     fn leader_of(&self, node: &Observed) -> Option<NodeId> {
         let leader = node.status.leader.filter(|_| self.is_current(node))?;
-        let has_stepped_down = self.reporting(leader).is_some_and(|Observed { status, .. }| {
-            status.term >= node.status.term && status.role != RoleName::Leader
-        });
-        (!has_stepped_down).then_some(leader)
+        let Some(Observed { status, leader_since, .. }) = self.reporting(leader) else {
+            return Some(leader);
+        };
+        // The election lasts until the first response, since the winner knows nothing before it.
+        let is_established = status.followers.is_empty()
+            || status.followers.iter().any(|follower| follower.last_contact_ms.is_some())
+            || self.now - *leader_since >= self.timeout();
+        (status.role == RoleName::Leader && is_established).then_some(leader)
     }
 
     fn member<'a>(
@@ -153,16 +157,13 @@ impl Observer {
         let last_contact = follower.and_then(|it| it.last_contact_ms).map(Duration::from_millis);
         let lost_at = history.lost_contact_at(reference.status.node, id);
         let is_recent = |since| self.now - since < self.timeout();
-        // A new leader has just had a majority of the votes, though no node has responded since.
-        let is_just_elected = is_recent(reference.leader_since)
-            && reference.status.followers.iter().all(|it| it.last_contact_ms.is_none());
         let is_in_contact = match (leader, self.reporting(id)) {
             (None, own) => own.is_some(),
             (Some(leader), _) if leader == id => true,
             _ if last_contact.is_some_and(|silence| silence <= self.timeout()) => true,
             // A new leader, or a node that has just come back, needs time to make contact.
             (_, Some(own)) if is_recent(own.reporting_since.max(reference.leader_since)) => true,
-            _ if follower.is_some() && !is_just_elected => false,
+            _ if follower.is_some() => false,
             // The leader's view is not available, so the nodes' own views decide.
             (_, Some(own)) => own.status.leader == leader || is_recent(own.leader_since),
             (_, None) => lost_at.is_none(),

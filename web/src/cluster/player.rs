@@ -62,7 +62,10 @@ impl Player {
 
     /// Analyzes the latest history. The timeline shows at most `range` of it, or all of a trace.
     pub(super) fn update(&mut self, source: &Source, range: Duration) {
-        let (past, now) = (Past::new(source.history()), source.now());
+        let past = Past::new(source.history());
+        // The roles are unknown from the moment that no node reports.
+        let is_observed = source.state().is_some_and(|state| state.is_observed());
+        let now = source.history().end().filter(|_| !is_observed).unwrap_or(source.now());
         let recorded = past.events.first().map_or(range, |first| now - first.at);
         let length = if source.is_trace() { recorded } else { recorded.min(range) };
         self.present = Replay::at_end(Rc::new(past), Window::ending_at(now, length));

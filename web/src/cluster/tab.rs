@@ -121,7 +121,6 @@ impl Tab for ClusterTab {
             _ if self.view != Some(View::Overview) => return Ok(false),
             "ArrowLeft" => "previous-event",
             "ArrowRight" => "next-event",
-            "Escape" => "stop-replay",
             _ => return Ok(false),
         };
         self.action(verb, "").map(|()| true)

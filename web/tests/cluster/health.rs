@@ -122,7 +122,7 @@ fn new_leader_that_the_page_sees_alone_has_time_to_contact_its_followers() {
     statuses[0].term = Term(2);
     statuses[0].followers.iter_mut().for_each(|follower| follower.last_contact_ms = None);
     listen(&mut observer, &statuses[..1], 1);
-    assert_eq!(title(&observer).unwrap(), "Healthy");
+    assert_eq!(title(&observer).unwrap(), "No leader");
     listen(&mut observer, &statuses[..1], 1);
     assert_eq!(title(&observer).unwrap(), "No quorum");
 }
