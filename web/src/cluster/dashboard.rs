@@ -19,6 +19,9 @@ const RANGES: [(&str, Duration); 3] = [
     ("24h", Duration::from_secs(24 * 60 * 60)),
 ];
 
+/// The time axis shrinks to fit a young cluster's history, but not below this.
+const AXIS_LENGTH_MIN: Duration = Duration::from_secs(60);
+
 /// How far the charts trail the present, so that all nodes' samples have arrived.
 const SAMPLE_DELAY: Duration = Duration::from_secs(1);
 
@@ -47,7 +50,7 @@ impl Dashboard {
         })
     }
 
-    /// The length of the time axis.
+    /// The selected time range.
     pub(super) fn range(&self) -> Duration {
         self.range
     }
@@ -82,11 +85,13 @@ impl Dashboard {
         let series = |length| {
             load::series(source.history(), Window::ending_at(now - SAMPLE_DELAY, length), members)
         };
+        let recorded = past.events.first().map_or(self.range, |first| now - first.at);
+        let length = recorded.clamp(AXIS_LENGTH_MIN, self.range);
         let recent = series(3 * SAMPLE_DELAY);
         let charts = Charts {
-            window: Window::ending_at(now, self.range),
+            window: Window::ending_at(now, length),
             clock,
-            series: &series(self.range),
+            series: &series(length),
             latest: recent.iter().rfind(|load| load.samples > 0),
             elections: &past.elections,
             pointer: self.pointer,

@@ -8,6 +8,7 @@ use super::state::{ClusterState, Fault, Member};
 use raft_core::id::{Incarnation, Index, NodeId, Term};
 use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::event::RoleName;
+use raft_core::raft::readiness::NotReady;
 use raft_core::request::{FollowerStatus, Status};
 use raft_core::telemetry::history::Alarm;
 use raft_core::time::Instant;
@@ -208,8 +209,11 @@ impl Observer {
 /// The fault that a node's own status shows.
 fn own_fault(status: &Status, reference: &Status) -> Option<Fault> {
     let cluster = |status: &Status| status.configuration.cluster_incarnation;
-    // In a new cluster, the followers have no data until the leader's first entry arrives.
-    let lacks_data = cluster(status) != cluster(reference) && reference.commit_index.0 > 0;
+    let is_wiped = status.last_index.0 == 0 && status.not_ready.contains(&NotReady::NotAdmitted);
+    // In a new cluster, no node has data until the first leader has replicated an entry.
+    let is_new_cluster = reference.last_index.0 == 0
+        || (reference.leader.is_some() && reference.commit_index.0 == 0);
+    let lacks_data = !is_new_cluster && (is_wiped || cluster(status) != cluster(reference));
     match status.disk {
         DiskHealth::Full => Some(Fault::DiskFull),
         DiskHealth::Hung => Some(Fault::DiskHung),

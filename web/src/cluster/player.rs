@@ -13,8 +13,7 @@ use crate::render::vnode::decimal;
 use crate::view::options::ViewOptions;
 use std::rc::Rc;
 use std::time::Duration;
-use wasm_bindgen::JsCast;
-use web_sys::{Element, HtmlElement};
+use web_sys::Element;
 
 /// The slider's `max` attribute.
 const SLIDER_MAX: f64 = 1_000.0;
@@ -156,8 +155,8 @@ impl Player {
     fn scroll_events(&self) -> Result {
         let list = self.find("#cluster-events")?;
         if let Some(row) = list.query_selector("[tabindex='0']")? {
-            let top = row.unchecked_ref::<HtmlElement>().offset_top();
-            list.set_scroll_top(top - list.client_height() / 2);
+            let top = row.get_bounding_client_rect().top() - list.get_bounding_client_rect().top();
+            list.scroll_by_with_x_and_y(0.0, top - f64::from(list.client_height() / 2));
         }
         Ok(())
     }

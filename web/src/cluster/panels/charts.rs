@@ -90,6 +90,7 @@ impl Metric {
         };
         let [primary, secondary] = self.values(load).map(figure);
         match (self, load.quota_bytes) {
+            (Self::Latency(latency), _) if latency(load).is_none() => vec![primary],
             (Self::Latency(_), _) => {
                 let legend = |name| VNode::of("span", name).text(name);
                 vec![legend("p50"), primary, legend("p99"), secondary]
