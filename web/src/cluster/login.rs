@@ -1,6 +1,6 @@
 //! The log-in form, and the name of the user who has logged in.
 //!
-//! The password is sent once and then forgotten. The [`Pool`] keeps the token in memory.
+//! The password is kept only until a node responds. The [`Pool`] keeps the token in memory.
 
 use super::connection::{self, Connection, LoginState, Pool};
 use crate::browser::dom::{self, Result};

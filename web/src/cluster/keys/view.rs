@@ -50,7 +50,9 @@ fn modes(model: &Model, buttons: &mut Buttons) -> Vec<VNode> {
 }
 
 fn status(model: &Model) -> Vec<VNode> {
-    let text = if !model.client.is_open() && model.listing.page.value().is_some() {
+    let page = &model.listing.page;
+    let was_connected = page.value().is_some() || page.error().is_some();
+    let text = if was_connected && !model.client.is_open() {
         "Reconnecting. The keys shown may be out of date."
     } else if model.heartbeat.is_failing {
         "The node cannot confirm its state with a quorum. The keys shown may be out of date."
