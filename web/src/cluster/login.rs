@@ -73,7 +73,7 @@ impl Login {
             connection::Event::Frame(Frame::LoggedIn(result)) => self.finish(user.clone(), result),
             connection::Event::Frame(_) => Ok(()),
             connection::Event::Closed { reason } => {
-                self.set_message(reason.as_deref().unwrap_or("The node is unreachable. Retrying…"))
+                self.set_message(reason.as_deref().unwrap_or("No connection. Retrying…"))
             }
         }
     }

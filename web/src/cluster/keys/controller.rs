@@ -100,8 +100,8 @@ impl KeyBrowser {
                 self.find(".key-tree ul").iter().for_each(|rows| rows.set_scroll_top(0));
             }
             Action::ShowPart(_) => {
- self.find(".key-detail pre").iter().for_each(|value| value.set_scroll_top(0));
-}
+                self.find(".key-detail pre").iter().for_each(|value| value.set_scroll_top(0));
+            }
             // On a phone, the value is below the list.
             Action::Select(_) if dom::is_narrow() => self.find(".key-detail")?.scroll_into_view(),
             _ => {}
