@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicU8, Ordering};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Bug {
-    /// The leader commits entries from earlier terms by counting replicas. It also answers a
-    /// retry from the session cache (§8), which is harmless alone but exposes such a commit.
+    /// The leader commits entries from earlier terms by counting replicas. After such a commit, it
+    /// answers retries from the session cache (§8), so that a client can observe the commit.
     CommitsOldTermsByCounting = 1,
     /// The quorum's match index is taken from an unsorted list.
     UnsortedMatchIndexes,

@@ -422,6 +422,14 @@ impl Raft {
         self.leave_joint();
     }
 
+    /// Whether [`Bug::CommitsOldTermsByCounting`] has made this leader commit ahead of its no-op.
+    #[cfg(injected_bugs)]
+    pub(crate) fn has_committed_by_counting(&self) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        let has_committed = !leader.commit_latency.is_zero();
+        injected(Bug::CommitsOldTermsByCounting) && has_committed && self.commit < leader.term_start
+    }
+
     /// The leader's own contribution to the commit quorum. It writes to its disk in parallel with
     /// replication, so only its durable entries count (thesis §10.2.1).
     fn own_match_index(&self) -> Index {

@@ -122,7 +122,7 @@ impl Replica {
     /// Proposes a write or a membership change, or starts a leadership transfer.
     fn handle_as_leader(&mut self, origin: Origin, caller: Caller, request: Request) {
         #[cfg(injected_bugs)]
-        if crate::injected::injected(crate::injected::Bug::CommitsOldTermsByCounting)
+        if self.raft.has_committed_by_counting()
             && let Request::Write { session: Some(session), write: Write::Set { .. }, .. } =
                 &request
             && let Some((index, outcome)) = self.store.cached_outcome(session, &caller)

@@ -35,7 +35,9 @@ pub static SECTIONS: LazyLock<Vec<Section>> = LazyLock::new(|| {
         ),
         // Further topics. Each assumes the core course and the earlier lessons of its section.
         section!("Elections": "split-vote", "pre-vote", "check-quorum", "leadership-transfer"),
-        section!("Logs and safety": "log-matching", "figure-8", "quorums", "snapshots", "simulation-testing"),
+        section!("Logs and safety":
+            "log-matching", "figure-8", "quorums", "snapshots", "simulation-testing",
+        ),
         section!("Clients": "linearizable-reads", "read-leases", "watches", "fencing-tokens"),
         section!("Membership": "learners", "joint-consensus", "one-step"),
         section!("Operations": "rolling-restart", "quorum-loss", "slow-disk", "disk-loss"),
