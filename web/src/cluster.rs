@@ -8,8 +8,8 @@
 //!             history -> load
 //! ```
 //!
-//! [`panels`] and [`scene`] turn the results into markup, which the widgets `indicator`, `dashboard`
-//! and `player` show. [`keys`] and [`login`] are independent, and share only the [`connection`] pool.
+//! [`panels`] and [`scene`] turn the results into markup for the widgets `indicator`, `dashboard`
+//! and `player`. [`keys`] and [`login`] are independent, and share only the [`connection`] pool.
 
 pub mod connection;
 mod dashboard;

@@ -27,7 +27,7 @@ pub fn latest_election(past: &Past, clock: Clock, now: Option<Instant>) -> Vec<V
         when += &format!(" · {} ago", format::duration(now - election.at));
     }
     let is_failover = election.old_leader.is_some();
-    let pause = pause(election).or((!is_failover).then(|| "No failover since".to_owned()));
+    let pause = pause(election).or((!is_failover).then(|| "No failover since then".to_owned()));
     let replay = VNode::button(format!("replay:{}", past.elections.len() - 1)).class("primary");
     vec![
         heading(if is_failover { "Last failover" } else { "Last election" }, when),
