@@ -29,7 +29,7 @@ const MAJORITY_LOSS_SEEDS: u64 = 150;
 /// Panics if the run failed, with a link that opens the failure on the web page.
 fn assert_passed(replay: &Replay, outcome: &Outcome) {
     if let Some(failure) = &outcome.failure {
-        panic!("{failure}\nhttp://localhost:8001/#{}", replay.link());
+        panic!("{failure}\nhttp://localhost:8001/#sandbox/{}", replay.link());
     }
 }
 

@@ -37,8 +37,6 @@ const CONTENTS: [&str; 12] = [
     "SECURITY.md",
     "deploy",
     "docs",
-    "web/lesson.png",
-    "web/screenshot.png",
 ];
 
 const CHECKSUMS: &str = "SHA256SUMS";

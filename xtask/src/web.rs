@@ -20,8 +20,8 @@ server can serve them, and nodes built afterwards embed them.
   cargo xtask web --serve         also serve it at http://localhost:8080/
   cargo xtask web --serve 9000    the same on another port
   cargo xtask web --budget        also measure frame times, seeks and memory
-  cargo xtask web --screenshots   also take the README's screenshots, and one of
-                                  every state of the page in target/pictures
+  cargo xtask web --screenshots   also make the README's pictures and animation,
+                                  and a picture of each state in target/pictures
 ";
 
 const DIST: &str = "web/dist";
@@ -157,7 +157,7 @@ pub(crate) fn end_to_end(arguments: &[&str]) -> Result {
 fn screenshots() -> Result {
     end_to_end(&["--ignored", "pictures"])?;
     let others = run::target_dir()?.join("pictures");
-    println!("Wrote web/screenshot.png, web/lesson.png and {}", others.display());
+    println!("Wrote docs/images and {}", others.display());
     Ok(())
 }
 

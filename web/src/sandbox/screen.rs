@@ -170,7 +170,11 @@ impl Screen {
             "client" => render::requests::draw(&scene.requests),
             "inspector" => build::inspector::inspect(player.run(), options)
                 .map_or_else(Vec::new, |inspector| render::inspector::draw(&inspector)),
-            _ => render::events::draw(&scene.events),
+            _ => {
+// Votes and other details are listed in the inspector of their node.
+let key_events = scene.events.iter().filter(|event| event.kind.is_key_event());
+render::events::draw(&key_events.cloned().collect::<Vec<_>>())
+}
         })
     }
 

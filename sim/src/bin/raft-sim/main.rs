@@ -207,7 +207,7 @@ fn report(replay: &Replay, failure: &Failure, should_shrink: bool) {
     }
     eprintln!("{failure}");
     eprintln!("\nReplay it:    cargo run --release -p raft-sim -- --trace --replay {replay}");
-    eprintln!("On the page:  http://localhost:8001/#{}", quietly(|| replay.link()));
+    eprintln!("On the page:  http://localhost:8001/#sandbox/{}", quietly(|| replay.link()));
     eprintln!("Build the page from the same code: cargo xtask web --serve 8001");
     if matches!(failure, Failure::Panic(_)) {
         eprintln!("The link opens one event before the node's panic, which also stops the page.");
