@@ -248,24 +248,15 @@ impl Browser {
 
     /// Saves a screenshot of the viewport as a PNG file.
     pub(crate) fn screenshot(&self, file: &Path) {
-        self.capture(file, json!({ "format": "png" }));
-    }
-
-    /// Saves a screenshot of the whole page, including the parts outside the viewport.
-    pub(crate) fn screenshot_full_page(&self, file: &Path) {
-        let size = &self.devtools("Page.getLayoutMetrics", json!({}))["cssContentSize"];
-        let clip =
-            json!({ "x": 0, "y": 0, "width": size["width"], "height": size["height"], "scale": 1 });
-        self.capture(file, json!({ "format": "png", "captureBeyondViewport": true, "clip": clip }));
-    }
-
-    fn capture(&self, file: &Path, options: Value) {
-        let response = self.devtools("Page.captureScreenshot", options);
-        let bytes =
-            decode_base64(response["data"].as_str().expect("the screenshot is a base64 string"));
         let directory = file.parent().expect("the file has a parent directory");
         fs::create_dir_all(directory).expect("create the screenshot directory");
-        fs::write(file, bytes).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+        fs::write(file, self.png()).unwrap_or_else(|error| panic!("{}: {error}", file.display()));
+    }
+
+    /// A screenshot of the viewport, encoded as PNG.
+    pub(crate) fn png(&self) -> Vec<u8> {
+        let response = self.devtools("Page.captureScreenshot", json!({ "format": "png" }));
+        decode_base64(response["data"].as_str().expect("the screenshot is a base64 string"))
     }
 
     /// Sends a Chrome DevTools Protocol command.

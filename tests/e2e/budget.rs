@@ -84,7 +84,7 @@ fn busy_link(steps: u64) -> String {
     let replay = Replay { options, commands: Vec::new() };
     let mut sim = replay.start();
     (0..steps).for_each(|_| assert!(sim.step(), "the run ended early"));
-    format!("/#v1.replay={replay}.at={steps}-{:016x}", sim.trace_hash())
+    format!("/#sandbox/v1.replay={replay}.at={steps}-{:016x}", sim.trace_hash())
 }
 
 fn hundred_thousand_events_fit_into_64_mib(page: &Page) {
@@ -103,11 +103,11 @@ fn click_selects_one_of_many_messages(page: &Page) {
          speed.dispatchEvent(new Event('input', { bubbles: true })); return ''",
     );
     page.activate("#play");
-    browser.wait_for(".moving .crowd polyline", TIMEOUT);
-    let at = first_crowd_message(browser);
+    browser.wait_for(".moving .batch polyline", TIMEOUT);
+    let at = first_batch_message(browser);
     browser.press_at(at, "mouse");
     browser.wait_for(".message.selected", TIMEOUT);
-    let selected = browser.point_of(".message.selected .reach", 0.5);
+    let selected = browser.point_of(".message.selected .hit-area", 0.5);
     assert!((selected.0 - at.0).hypot(selected.1 - at.1) < 16.0, "{selected:?} is not at {at:?}");
     assert_eq!(page.count(".moving"), 0, "selecting a message pauses the run");
 }
@@ -115,26 +115,26 @@ fn click_selects_one_of_many_messages(page: &Page) {
 fn paused_messages_have_tails_and_tooltips(page: &Page) {
     let browser = &page.browser;
     page.open(&busy_link(BUSY_STEPS));
-    let all = "[...document.querySelectorAll('.crowd')]";
+    let all = "[...document.querySelectorAll('.batch')]";
     let tails = format!("{all}.map((it) => it.firstChild.getAttribute('d').split('M').length - 1)");
     let shapes = browser.numbers(&format!("{all}.map((it) => it.lastChild.points.length - 2)"));
     assert!(shapes.iter().sum::<f64>() > 100.0, "{shapes:?}");
     assert_eq!(browser.numbers(&tails), shapes);
-    browser.press_at(first_crowd_message(browser), "mouse");
-    let tooltip = browser.attribute("#frame", "title");
+    browser.press_at(first_batch_message(browser), "mouse");
+    let tooltip = browser.attribute("#stage", "title");
     assert!(tooltip.contains(" to "), "{tooltip}");
     browser.wait_for(".message.selected", TIMEOUT);
     browser.keys("d");
     assert_eq!(page.count(".message.lost"), 1);
 }
 
-/// The viewport position of the first message in a `.crowd`. With many messages in flight, the page
+/// The viewport position of the first message in a `.batch`. With many messages in flight, the page
 /// draws them as points of a few shared polylines.
-fn first_crowd_message(browser: &Browser) -> (f64, f64) {
+fn first_batch_message(browser: &Browser) -> (f64, f64) {
     let at = browser.numbers(
         "((line) => { \
              const at = line.points[1].matrixTransform(line.getScreenCTM()); return [at.x, at.y]; \
-         })(document.querySelector('.crowd polyline'))",
+         })(document.querySelector('.batch polyline'))",
     );
     (at[0], at[1])
 }
@@ -249,15 +249,15 @@ fn measure_seeks(page: &Page) -> Vec<Row> {
 /// Measures the throughput of the seed search.
 fn measure_seed_search(page: &Page) -> Row {
     let browser = &page.browser;
-    page.open("/#v1.seed=2.nodes=5");
-    browser.wait_for("#play[data-runs=true]", TIMEOUT);
+    page.open("/#sandbox/v1.seed=2.nodes=5");
+    browser.wait_for("#play[data-playing=true]", TIMEOUT);
     page.activate("#play");
-    browser.script("document.querySelector('#wanted').value = 'check-fails'; return ''");
+    browser.script("document.querySelector('#search-target').value = 'check-fails'; return ''");
     let rounds = (0..ROUNDS).map(|_| {
-        page.activate("[data-action=hunt]");
+        page.activate("#search");
         sleep(SEARCH_SAMPLE_TIME);
-        let status = browser.text("#hunt-says");
-        page.activate("[data-action=end-hunt]");
+        let status = browser.text("#search-status");
+        page.activate("#search");
         let events = status.split(" seeds and ").nth(1).and_then(|rest| rest.split(' ').next());
         let events = events.map(|events| events.replace(',', "")).unwrap_or_default();
         events.parse::<f64>().unwrap_or_else(|_| panic!("no rate in: {status}"))

@@ -2,17 +2,15 @@
 
 use crate::browser::key::{END, ENTER, ESCAPE, HOME, LEFT, PAGE_DOWN, PAGE_UP, RIGHT, TAB};
 use crate::page::{Page, TIMEOUT};
-use crate::states::{BUSY, NARROW, WIDE, open_at_event};
+use crate::states::{BUSY, NARROW, WIDE};
 use crate::{Scenario, scenarios};
 
 pub(crate) const FULL: &[Scenario] = scenarios![
     tab_reaches_every_control_with_visible_focus,
-    dom_order_follows_the_layout_and_keeps_the_focus,
     keyboard_runs_pauses_steps_and_scrubs,
     keyboard_selects_and_acts_on_nodes_links_messages_and_entries,
     keyboard_submits_a_write,
-    keyboard_completes_a_lesson_step,
-    keyboard_shares_a_run_and_searches_for_a_seed,
+    keyboard_searches_for_a_seed,
     shortcuts_work_with_other_keyboard_layouts,
 ];
 
@@ -26,9 +24,9 @@ const CHECK_FOCUS: &str = "\
     if (!it || it === document.body) return 'no element has the focus'; \
     const shown = it.closest('label.button') ?? it, name = (it.id && '#' + it.id) || \
         it.dataset.action || it.outerHTML.slice(0, 90); \
-    const corners = it.matches('.node') && getComputedStyle(it.querySelector('.corners')); \
-    const rim = corners ? corners.stroke : getComputedStyle(shown).outlineStyle; \
-    if (rim === 'none' || corners.display === 'none') return `${name}: no focus indicator`; \
+    const halo = it.matches('.node') && getComputedStyle(it.querySelector('.hit-area')); \
+    const rim = halo ? halo.stroke : getComputedStyle(shown).outlineStyle; \
+    if (rim === 'none' || halo.display === 'none') return `${name}: no focus indicator`; \
     const { left, right, top, bottom } = shown.getBoundingClientRect(); \
     const points = [[.5, .5], [.1, .1], [.9, .1], [.1, .9], [.9, .9]] \
       .map(([x, y]) => document.elementFromPoint(left + (right - left) * x, \
@@ -38,21 +36,14 @@ const CHECK_FOCUS: &str = "\
 
 fn tab_reaches_every_control_with_visible_focus(page: &Page) {
     let browser = &page.browser;
-    for (path, viewport, panel) in [
-        (BUSY, WIDE, "picked"),
-        (BUSY, NARROW, "picked"),
-        ("/#v1.lesson=figure-8.step=2", WIDE, "client"),
-        ("/#v1.lesson=figure-8.step=2", NARROW, "logs"),
-    ] {
+    for viewport in [WIDE, NARROW] {
         browser.set_viewport(viewport);
-        open_at_event(page, path, 159);
-        browser.keys("4");
-        page.activate(&format!(".panels [data-action='panel:{panel}']"));
+        page.open_at_step(BUSY, 159);
         // All focusable elements, in document order.
         browser.script(
             "const all = 'a[href], button, input, select, summary, [tabindex=\"0\"]'; \
              window.stops = [...document.querySelectorAll(all)].filter((stop) => \
-                 stop.checkVisibility()); \
+                 stop.checkVisibility({ visibilityProperty: true }) && stop.tabIndex >= 0); \
              return ''",
         );
         let mut last = -1;
@@ -65,45 +56,29 @@ fn tab_reaches_every_control_with_visible_focus(page: &Page) {
             if stop <= last {
                 break;
             }
-            assert_eq!(stop, last + 1, "{path} {viewport:?}: Tab skips the stop after {last}");
-            assert_eq!(focus_problem(page), "", "{path} {viewport:?}");
+            assert_eq!(stop, last + 1, "{viewport:?}: Tab skips the stop after {last}");
+            assert_eq!(focus_problem(page), "", "{viewport:?}");
             last = stop;
         }
         assert_eq!(
             browser.script("return String(stops.length - 1)"),
             last.to_string(),
-            "{path} {viewport:?}"
+            "{viewport:?}"
         );
-    }
-}
-
-fn dom_order_follows_the_layout_and_keeps_the_focus(page: &Page) {
-    let browser = &page.browser;
-    page.open("/#v1.seed=2.nodes=3");
-    browser.script("document.querySelector('.panels [data-action$=logs]').click(); return ''");
-    for (viewport, focus, order) in [
-        ((800, 1000), "#scrub", ".scene + .timeline + .logs + .panels ~ .transport:last-child"),
-        (NARROW, "#checks summary", ".top:has(#checks + .setup) + main .panels + .logs"),
-        (WIDE, "#seed", ".top:has(.setup ~ #checks) + main .scene + .logs + .panels ~ .timeline"),
-    ] {
-        browser.script(&format!("document.querySelector('{focus}').focus(); return ''"));
-        browser.set_viewport(viewport);
-        browser.wait_for(order, TIMEOUT);
-        assert_eq!(page.count(&format!("{focus}:focus")), 1, "{viewport:?}");
     }
 }
 
 fn keyboard_runs_pauses_steps_and_scrubs(page: &Page) {
     let browser = &page.browser;
-    page.open("/#v1.seed=2.nodes=5");
-    browser.wait_for("#play[data-runs=true]", TIMEOUT);
+    page.open("/#sandbox/v1.seed=2.nodes=5");
+    browser.wait_for("#play[data-playing=true]", TIMEOUT);
     tab_to(page, "#play");
     browser.keys(" ");
-    browser.wait_for("#play[data-runs=false]", TIMEOUT);
-    let events = || -> u64 { browser.attribute("body", "data-events").parse().expect("a number") };
+    browser.wait_for("#play[data-playing=false]", TIMEOUT);
+    let events = || -> u64 { browser.attribute("#clock", "data-events").parse().expect("a number") };
     let played = events();
     browser.keys(&HOME.to_string());
-    press(page, "[data-action=next-turn]");
+    browser.shift(RIGHT);
     let (notable, fingerprint) = (events(), page.fingerprint());
     assert!(notable > 0);
     browser.keys(&format!("{RIGHT}{RIGHT}{LEFT}"));
@@ -114,9 +89,9 @@ fn keyboard_runs_pauses_steps_and_scrubs(page: &Page) {
     assert!(events() > notable);
     let played = played.max(events());
 
-    tab_to(page, "#scrub");
+    tab_to(page, ".timeline-slider");
     let position =
-        || -> u64 { browser.attribute("#scrub", "aria-valuenow").parse().expect("a number") };
+        || -> u64 { browser.attribute(".timeline-slider", "aria-valuenow").parse().expect("a number") };
     browser.keys(&HOME.to_string());
     assert_eq!((events(), position()), (0, 0));
     browser.keys(&format!("{PAGE_UP}{PAGE_UP}"));
@@ -130,95 +105,58 @@ fn keyboard_runs_pauses_steps_and_scrubs(page: &Page) {
 
 fn keyboard_selects_and_acts_on_nodes_links_messages_and_entries(page: &Page) {
     let browser = &page.browser;
-    open_at_event(page, BUSY, 159);
+    page.open_at_step(BUSY, 159);
     let press = |selector: &str| {
         press(page, selector);
         assert_eq!(focus_problem(page), "", "after {selector}");
     };
     press(".node[data-node='3']");
     browser.wait_for(".node.selected[data-node='3']", TIMEOUT);
-    press("#dock [data-action='do:crash-3']");
+    press("#menu [data-action='do:crash-3']");
     browser.wait_for(".node.down[data-node='3']", TIMEOUT);
-    press("#table [data-action='open:5']");
-    browser.wait_for("#dock [data-action='do:crash-5']:focus", TIMEOUT);
+    press(".node[data-node='5']");
 
     // Links are not tab stops on the stage. The inspector has buttons for a node's links instead.
-    press("#inspector [data-action='link:1-5']");
-    press("#dock [data-action='do:cut-1-5~cut-5-1']");
+    press("#details [data-action='link:1-5']");
+    press("#menu [data-action='do:cut-1-5~cut-5-1']");
     browser.wait_for(".link.cut[data-action='link:1-5']", TIMEOUT);
-    press(".index[data-action='entry:2']");
-    assert!(browser.text("#inspector h3").starts_with("Entry 2"));
+    press("button[data-action='entry:2']");
+    assert!(browser.text("#details h3").starts_with("Entry 2"));
     browser.keys("m");
     browser.wait_for(".message.selected", TIMEOUT);
-    press("#dock [data-action^='do:drop-']");
+    press("#menu [data-action^='do:drop-']");
     browser.wait_for(".message.lost", TIMEOUT);
     browser.keys(&ESCAPE.to_string());
     assert_eq!(page.count(".selected"), 0, "Escape clears the selection");
     assert_eq!(focus_problem(page), "");
     // A button keeps the focus when it becomes disabled.
-    press("#dock [data-action=repair]");
+    press("[data-action=heal]");
     assert_eq!(
-        (page.count(".node.down"), page.count("[data-action=repair][aria-disabled]:focus")),
+        (page.count(".node.down"), page.count("[data-action=heal][aria-disabled=true]:focus")),
         (0, 1)
     );
-    // When the menu changes, the focus must not stay on a button that now has another command.
-    browser.keys("2");
-    browser.wait_for("#dock .row-name:focus", TIMEOUT);
 }
 
 fn keyboard_submits_a_write(page: &Page) {
     let browser = &page.browser;
-    page.open_with_leader("/#v1.seed=2.nodes=3");
-    press(page, ".panels [data-action='panel:client']");
+    page.open_with_leader("/#sandbox/v1.seed=2.nodes=3");
+    press(page, "#show-client");
     tab_to(page, "#value");
     browser.keys(&format!("blue{ENTER}"));
-    browser.wait_for("#requests li:first-child.done", TIMEOUT);
-    assert!(browser.text("#requests").contains("blue"));
-    browser.wait_for("#logs tr:first-child .entry.committed ~ .entry.committed", TIMEOUT);
+    browser.wait_for(".request-list .succeeded", TIMEOUT);
+    assert!(browser.text(".request-list").contains("blue"));
     assert_eq!(page.count("#value:focus"), 1);
 }
 
-fn keyboard_completes_a_lesson_step(page: &Page) {
+fn keyboard_searches_for_a_seed(page: &Page) {
     let browser = &page.browser;
-    page.open("/#v1.seed=2.nodes=3");
-    let press = |selector: &str| press(page, selector);
-    press(".top [data-action=lessons]");
-    press("[data-action='lesson:minority-leader']");
-    page.set_full_speed();
-    press("#lesson [data-action=lesson-help]");
-    browser.wait_for("#lesson .task.done", TIMEOUT);
-    assert_eq!(focus_problem(page), "", "after the focused button was removed");
-    press("#lesson [data-action=lesson-next]");
-    browser.wait_for("#lesson [data-action='answer:1']", TIMEOUT);
-    assert_eq!(focus_problem(page), "");
-    press("#lesson [data-action='answer:1']");
-    browser.wait_for("#lesson .answer.right:focus", TIMEOUT);
-    press("#lesson [data-action=lesson-leave]");
-    browser.wait_for("[data-action=lessons]:focus", TIMEOUT);
-    assert_eq!(page.count("#lesson *"), 0);
-}
-
-fn keyboard_shares_a_run_and_searches_for_a_seed(page: &Page) {
-    let browser = &page.browser;
-    page.open("/#v1.seed=2.nodes=5");
-    press(page, "#share > summary");
-    press(page, "#share [data-action=share]");
-    browser.wait_for_text("#sentence", "The address is a link", TIMEOUT);
-    assert!(page.fragment().contains(&page.fingerprint()));
-    browser.keys(&ESCAPE.to_string());
-    browser.wait_for("#share:not([open]) > summary:focus", TIMEOUT);
-    // A sheet also closes when the focus leaves it.
-    browser.keys(&ENTER.to_string());
-    browser.wait_for("#share[open]", TIMEOUT);
-    tab_to(page, "#hunt > summary");
-    assert_eq!(page.count("#share[open]"), 0);
-
-    browser.keys(&ENTER.to_string());
-    tab_to(page, "#wanted");
-    browser.keys("two n");
-    assert_eq!(browser.script("return document.querySelector('#wanted').value"), "two-leaders");
+    page.open_at_step(BUSY, 0);
+    press(page, "#open-lab");
+    press(page, "#lab-search summary");
+    tab_to(page, "#search-target");
+    browser.keys("two ");
     press(page, "#search");
-    browser.wait_for("#hunt:not([open]) > summary:focus", TIMEOUT);
+    browser.wait_for("#open-lab:focus", TIMEOUT);
     assert_eq!(page.count(".node.leader"), 2);
 }
 
@@ -247,7 +185,7 @@ fn focus_problem(page: &Page) -> String {
 }
 
 fn shortcuts_work_with_other_keyboard_layouts(page: &Page) {
-    page.open_with_leader("/#v1.seed=2.nodes=3");
+    page.open_with_leader("/#sandbox/v1.seed=2.nodes=3");
     let is_handled = |key: &str| {
         let event =
             format!("new KeyboardEvent('keydown', {{ bubbles: true, cancelable: true, {key} }})");

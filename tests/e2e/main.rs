@@ -19,12 +19,11 @@ mod browser;
 mod budget;
 mod cluster;
 mod embedding;
-mod groups;
 #[path = "../common/harness.rs"]
 #[expect(dead_code, reason = "the process tests use the rest of the harness")]
 mod harness;
 mod imports;
-mod journeys;
+mod sandbox;
 mod keyboard;
 mod keys;
 mod learn;
@@ -82,23 +81,22 @@ fn main() -> ExitCode {
     let groups = [
         (Tier::Main, Parallel, learn::MAIN),
         (Tier::Main, Parallel, parity::MAIN),
-        (Tier::Main, Parallel, journeys::MAIN),
-        (Tier::Main, Parallel, groups::MAIN),
+        (Tier::Main, Parallel, sandbox::MAIN),
+        (Tier::Main, Parallel, accessibility::MAIN),
         (Tier::Main, Exclusive, cluster::MAIN),
         (Tier::Full, Parallel, imports::FULL),
         (Tier::Main, Parallel, keys::MAIN),
         (Tier::Full, Parallel, accessibility::FULL),
         (Tier::Full, Parallel, learn::FULL),
         (Tier::Full, Parallel, parity::FULL),
-        (Tier::Full, Parallel, journeys::FULL),
-        (Tier::Full, Parallel, groups::FULL),
+        (Tier::Full, Parallel, sandbox::FULL),
         (Tier::Full, Parallel, keyboard::FULL),
         (Tier::Full, Parallel, embedding::FULL),
         (Tier::Full, Parallel, traces::FULL),
         (Tier::Full, Parallel, budget::FULL),
         (Tier::Full, Exclusive, seed_search::FULL),
-        (Tier::Tool, Parallel, screenshots::TOOLS),
-        (Tier::Tool, Parallel, budget::TOOLS),
+        (Tier::Tool, Exclusive, screenshots::TOOLS),
+        (Tier::Tool, Exclusive, budget::TOOLS),
     ];
     let trials = groups.into_iter().flat_map(|(tier, scheduling, scenarios)| {
         scenarios.iter().map(move |scenario| trial(tier, scheduling, *scenario))

@@ -1,4 +1,4 @@
-//! The page under test, with helpers for common visitor actions.
+//! The page under test, with helpers for common user actions.
 
 use crate::axe;
 use crate::browser::Browser;
@@ -35,7 +35,7 @@ impl Page {
         self.browser.console();
     }
 
-    /// Loads a path such as `/#v1.seed=2`. Goes through `about:blank`, because a change of the
+    /// Loads a path such as `/#sandbox/v1.seed=2`. Goes through `about:blank`, because a change of the
     /// fragment alone does not reload the page.
     pub(crate) fn open(&self, path: &str) {
         self.browser.open("about:blank");
@@ -47,18 +47,38 @@ impl Page {
     /// the leader's ID.
     pub(crate) fn open_with_leader(&self, path: &str) -> String {
         self.open(path);
-        self.browser.wait_for("#play[data-runs=true]", TIMEOUT);
+        self.browser.wait_for("#play[data-playing=true]", TIMEOUT);
         for _ in 0..NOTABLE_EVENTS_MAX {
             if self.count(".node.leader") > 0 {
                 break;
             }
-            self.activate("[data-action=next-turn]");
+            self.perform("next-key-event");
         }
         self.speed_up(9);
-        if self.browser.attribute("#play", "data-runs") == "false" {
+        if self.browser.attribute("#play", "data-playing") == "false" {
             self.activate("#play");
         }
         self.leader()
+    }
+
+    /// Opens a run in the Sandbox, paused after this many events and commands.
+    pub(crate) fn open_at_step(&self, path: &str, step: u64) {
+        // A link with a moment does not start to play.
+        self.open(&format!("{path}.at=0-0"));
+        self.perform(&format!("go:{step}"));
+    }
+
+    /// Performs an action of the visible tab, whether or not a button offers it.
+    pub(crate) fn perform(&self, action: &str) {
+        self.browser.script(&format!(
+            "const button = document.body.appendChild(document.createElement('button')); \
+             button.dataset.action = {action:?}; button.click(); button.remove(); return ''"
+        ));
+    }
+
+    /// The centre of a node on the stage, in viewport coordinates.
+    pub(crate) fn node_center(&self, id: &str) -> (f64, f64) {
+        self.browser.point_of(&format!(".node[data-node='{id}'] .node-body"), 0.5)
     }
 
     /// Waits for a leader and returns its ID.
@@ -69,7 +89,7 @@ impl Page {
 
     /// Raises the simulation speed by this many notches of the slider.
     pub(crate) fn speed_up(&self, notches: u32) {
-        (0..notches).for_each(|_| self.browser.click("[data-action=faster]"));
+        (0..notches).for_each(|_| self.perform("faster"));
     }
 
     /// Sets the simulation speed to its maximum.
@@ -78,15 +98,6 @@ impl Page {
             "const speed = document.querySelector('#speed'); speed.value = speed.max; \
              speed.dispatchEvent(new Event('input', { bubbles: true })); return ''",
         );
-    }
-
-    /// The names of all lessons. The list of lessons must be open.
-    pub(crate) fn lessons(&self) -> Vec<String> {
-        let names = self.browser.script(
-            "return [...document.querySelectorAll('#lesson [data-action^=\"lesson:\"]')] \
-             .map((lesson) => lesson.dataset.action.slice(7)).join(' ')",
-        );
-        names.split(' ').map(str::to_owned).collect()
     }
 
     /// The fingerprint of the run up to the displayed step.

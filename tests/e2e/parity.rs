@@ -32,7 +32,7 @@ fn next_900_seeds_match_native_runs(page: &Page) {
 /// Compares randomized runs, whose options and faults are drawn from the seed.
 fn compare_seeds(page: &Page, seeds: Range<u64>) {
     // The first seed entered below must differ from this one, so that it starts a new run.
-    page.open(&format!("/#v1.seed={}.run=swarm", seeds.end));
+    page.open(&format!("/#sandbox/v1.seed={}.run=swarm", seeds.end));
     // Browsers limit the rate of history updates.
     page.browser.script("history.pushState = history.replaceState = () => {}; return ''");
     for first in seeds.step_by(BATCH as usize) {
@@ -44,7 +44,7 @@ fn compare_seeds(page: &Page, seeds: Range<u64>) {
                field.value = {first} + index;
                field.dispatchEvent(new Event('change', {{ bubbles: true }}));
                go.click();
-               return document.body.dataset.traceHash;
+               return document.querySelector('#clock').dataset.traceHash;
              }}).join(' ')"
         ));
         let mut in_browser = fingerprints.split(' ');
@@ -56,7 +56,7 @@ fn compare_seeds(page: &Page, seeds: Range<u64>) {
     }
 }
 
-/// Compares runs with the playground's options, with and without commands from a visitor.
+/// Compares runs with the playground's options, with and without commands from a user.
 fn playground_runs_match_native_runs(page: &Page) {
     let write = |key: &'static str, value: &'static str| Command::Write {
         key: key.into(),
@@ -73,7 +73,7 @@ fn playground_runs_match_native_runs(page: &Page) {
     ];
     for (seed, nodes, commands) in [(1, 1, &[][..]), (7, 3, &[]), (9, 9, &[]), (42, 5, &script)] {
         let mut sim = Sim::new(Options::playground(seed, nodes));
-        let mut link = format!("/#v1.seed={seed}.nodes={nodes}");
+        let mut link = format!("/#sandbox/v1.seed={seed}.nodes={nodes}");
         for (index, (at, spelling, command)) in commands.iter().enumerate() {
             link += &format!("{}{at}-{spelling}", if index == 0 { ".do=" } else { "~" });
             sim.run_until(Instant(*at));

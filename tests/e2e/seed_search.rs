@@ -17,8 +17,8 @@ pub(crate) const FULL: &[Scenario] =
 
 fn seed_search_opens_its_result_without_blocking_the_page(page: &Page) {
     let browser = &page.browser;
-    page.open("/#v1.seed=2.nodes=5");
-    browser.wait_for("#play[data-runs=true]", TIMEOUT);
+    page.open("/#sandbox/v1.seed=2.nodes=5");
+    browser.wait_for("#play[data-playing=true]", TIMEOUT);
     browser.script(
         "window.blocked = [0]; \
          new PerformanceObserver((tasks) => blocked.push(...tasks.getEntries().map((task) => \
@@ -29,32 +29,31 @@ fn seed_search_opens_its_result_without_blocking_the_page(page: &Page) {
          draw(); \
          return ''",
     );
-    let search_for = |wanted: &str| {
-        browser.keys("f");
-        browser.wait_for("#hunt[open]", TIMEOUT);
-        browser.script(&format!("document.querySelector('#wanted').value = '{wanted}'; return ''"));
-        browser.click("[data-action=hunt]");
+    browser.click("#open-lab");
+    browser.click("#lab-search summary");
+    let search_for = |target: &str| {
+        browser.script(&format!("document.querySelector('#search-target').value = '{target}'; return ''"));
+        browser.click("#search");
     };
 
     // Without an injected bug no check ever fails, so this search runs until it is stopped.
     search_for("check-fails");
     browser.script("drawn = 0; return ''");
     let deadline = Instant::now() + TIMEOUT;
-    while !browser.text("#hunt-says").starts_with("1,") {
-        assert!(Instant::now() < deadline, "{}", browser.text("#hunt-says"));
+    while !browser.text("#search-status").starts_with("Tried 1,") {
+        assert!(Instant::now() < deadline, "{}", browser.text("#search-status"));
     }
     let frames: u32 = browser.script("return String(drawn)").parse().unwrap();
-    eprintln!("{}; {frames} frames meanwhile", browser.text("#hunt-says"));
+    eprintln!("{}; {frames} frames meanwhile", browser.text("#search-status"));
     assert!(frames >= FRAMES_MIN, "{frames} frames");
-    browser.click("[data-action=end-hunt]");
-    browser.wait_for("[data-action=hunt]", TIMEOUT);
+    browser.click("#search");
+    browser.wait_for_text("#search-status", "stopped", TIMEOUT);
 
-    browser.keys("f");
     search_for("two-leaders");
-    browser.wait_for("#hunt:not([open])", TIMEOUT);
+    browser.wait_for("#lab:not(:popover-open)", TIMEOUT);
     assert_eq!(page.count(".node.leader"), 2);
-    assert!(browser.text("#sentence").starts_with("Here two nodes believe that they lead."));
-    assert_eq!(browser.attribute("#play", "data-runs"), "false");
+    assert!(browser.text("#notice").starts_with("Found: two "));
+    assert_eq!(browser.attribute("#play", "data-playing"), "false");
 
     let blocked: f64 = browser.script("return String(Math.max(...blocked))").parse().unwrap();
     assert!(blocked <= BLOCKED_MS_MAX, "the page was blocked for {blocked} ms");
