@@ -110,14 +110,6 @@ impl Browser {
         self.post(&format!("/element/{element}/click"), json!({}));
     }
 
-    /// Moves the mouse to a point in the viewport.
-    pub(crate) fn hover(&self, (x, y): (f64, f64)) {
-        let move_to =
-            json!({ "type": "pointerMove", "duration": 0, "x": x.round(), "y": y.round() });
-        let pointer = json!({ "type": "pointer", "id": "mouse", "actions": [move_to] });
-        self.post("/actions", json!({ "actions": [pointer] }));
-    }
-
     /// Clicks or taps a point in the viewport. `kind` is `"mouse"` or `"touch"`.
     pub(crate) fn press_at(&self, at: (f64, f64), kind: &str) {
         self.drag(&[at], kind);
