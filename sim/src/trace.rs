@@ -15,7 +15,6 @@ use raft_core::raft::event::Event;
 use raft_core::replica::{Envelope, PeerBody};
 use raft_core::telemetry::StatusReport;
 use raft_core::time::Instant;
-use raft_core::wire::Frame;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::fmt;
@@ -320,14 +319,6 @@ pub fn read_run(line: &str) -> Option<&str> {
     // The prefix check avoids parsing every status report twice.
     let is_run = line.starts_with("{\"run\":");
     is_run.then(|| serde_json::from_str::<RunLine<'_>>(line).ok()).flatten().map(|line| line.run)
-}
-
-/// Returns the status report in a JSON frame, or `None` for any other frame or invalid JSON.
-pub fn read_frame(text: &str) -> Option<StatusReport> {
-    match serde_json::from_str(text) {
-        Ok(Frame::StatusReport(report)) => Some(*report),
-        _ => None,
-    }
 }
 
 #[cfg(test)]

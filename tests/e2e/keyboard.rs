@@ -75,7 +75,8 @@ fn keyboard_runs_pauses_steps_and_scrubs(page: &Page) {
     tab_to(page, "#play");
     browser.keys(" ");
     browser.wait_for("#play[data-playing=false]", TIMEOUT);
-    let events = || -> u64 { browser.attribute("#clock", "data-events").parse().expect("a number") };
+    let events =
+        || -> u64 { browser.attribute("#clock", "data-events").parse().expect("a number") };
     let played = events();
     browser.keys(&HOME.to_string());
     browser.shift(RIGHT);
@@ -90,8 +91,9 @@ fn keyboard_runs_pauses_steps_and_scrubs(page: &Page) {
     let played = played.max(events());
 
     tab_to(page, ".timeline-slider");
-    let position =
-        || -> u64 { browser.attribute(".timeline-slider", "aria-valuenow").parse().expect("a number") };
+    let position = || -> u64 {
+        browser.attribute(".timeline-slider", "aria-valuenow").parse().expect("a number")
+    };
     browser.keys(&HOME.to_string());
     assert_eq!((events(), position()), (0, 0));
     browser.keys(&format!("{PAGE_UP}{PAGE_UP}"));

@@ -19,21 +19,21 @@ mod browser;
 mod budget;
 mod cluster;
 mod embedding;
+mod exports;
 #[path = "../common/harness.rs"]
 #[expect(dead_code, reason = "the process tests use the rest of the harness")]
 mod harness;
 mod imports;
-mod sandbox;
 mod keyboard;
 mod keys;
 mod learn;
 mod page;
 mod parity;
+mod sandbox;
 mod screenshots;
 mod seed_search;
 mod site;
 mod states;
-mod traces;
 
 use libtest_mimic::{Arguments, Trial};
 use page::Page;
@@ -92,7 +92,7 @@ fn main() -> ExitCode {
         (Tier::Full, Parallel, sandbox::FULL),
         (Tier::Full, Parallel, keyboard::FULL),
         (Tier::Full, Parallel, embedding::FULL),
-        (Tier::Full, Parallel, traces::FULL),
+        (Tier::Full, Parallel, exports::FULL),
         (Tier::Full, Parallel, budget::FULL),
         (Tier::Full, Exclusive, seed_search::FULL),
         (Tier::Tool, Exclusive, screenshots::TOOLS),

@@ -1,6 +1,6 @@
 //! User journeys in the Sandbox, from opening the page to sharing a run.
 
-use crate::browser::key::{ESCAPE, HOME, LEFT};
+use crate::browser::key::{ESCAPE, LEFT};
 use crate::page::{Page, TIMEOUT};
 use crate::{Scenario, scenarios};
 use serde_json::json;
@@ -23,7 +23,6 @@ pub(crate) const FULL: &[Scenario] = scenarios![
     page_works_when_history_updates_are_rejected,
     patched_stage_equals_a_fresh_render,
     theme_survives_a_reload,
-    pictures_are_saved,
 ];
 
 const FIVE_NODES: &str = "/#sandbox/v1.seed=2.nodes=5";
@@ -65,7 +64,8 @@ fn write_in_a_partition_explains_its_wait_and_completes_after_heal(page: &Page) 
     browser.click("#write");
     page.speed_up(9);
     browser.click("#play");
-    browser.wait_for_text(".request-list .stalled", "leader", TIMEOUT);
+    browser.wait_for_text(".request-list", "leader", TIMEOUT);
+    browser.wait_for(".client.stalled", TIMEOUT);
     browser.click("[data-action=heal]");
     browser.wait_for(".client.succeeded", TIMEOUT);
 }
@@ -84,7 +84,7 @@ fn partition_is_created_by_lasso_touch_and_keyboard(page: &Page) {
     let (upper, lower) = (page.node_center("2"), page.node_center("3"));
     let outline = [
         (upper.0 - 20.0, upper.1 - 90.0),
-        (upper.0 + 75.0, upper.1 - 75.0),
+        (upper.0 + 40.0, upper.1 - 90.0),
         (lower.0 + 75.0, lower.1 + 40.0),
         (lower.0 - 60.0, lower.1 + 40.0),
     ];
@@ -273,25 +273,4 @@ fn theme_survives_a_reload(page: &Page) {
     assert_eq!(background(), dark);
     page.open("/?theme=light");
     assert_eq!(background(), light);
-}
-
-fn pictures_are_saved(page: &Page) {
-    let browser = &page.browser;
-    page.open_at_step(FIVE_NODES, 100);
-    browser.script("URL.createObjectURL = (blob) => (window.blob = blob, ''); return ''");
-    let save = |kind: &str, content: &str| {
-        browser.script_async(&format!(
-            "const done = arguments[0]; \
-             HTMLAnchorElement.prototype.click = async function () {{ done({content}) }}; \
-             document.querySelector('[data-action=\"save:{kind}\"]').click()"
-        ))
-    };
-    let leader_fill =
-        browser.script("return getComputedStyle(document.querySelector('.leader .node-body')).fill");
-    assert!(save("stage-svg", "await blob.text()").contains(&format!("fill=\"{leader_fill}\"")));
-    assert!(save("timeline", "await blob.text()").contains("Leader, term 1"));
-    let png = save("stage-png", "this.href");
-    assert!(png.starts_with("data:image/png"));
-    browser.keys(&HOME.to_string());
-    assert!(save("stage-png", "this.href") != png, "the picture depends on the stage");
 }

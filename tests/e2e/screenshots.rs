@@ -95,7 +95,12 @@ fn pictures_of_the_cluster(page: &Page) {
     let mut cluster = Cluster::start();
     let leader = cluster.leader();
     let load = ["bench", "put", "--clients", "8", "--seconds", "70"];
-    let mut bench = cli_command().envs(cluster.environment()).args(load).stdout(Stdio::null()).spawn().expect("start bench");
+    let mut bench = cli_command()
+        .envs(cluster.environment())
+        .args(load)
+        .stdout(Stdio::null())
+        .spawn()
+        .expect("start bench");
     // The charts need some history on both sides of the failover.
     sleep(Duration::from_secs(40));
     cluster.kill(leader);

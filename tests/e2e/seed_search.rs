@@ -32,7 +32,9 @@ fn seed_search_opens_its_result_without_blocking_the_page(page: &Page) {
     browser.click("#open-lab");
     browser.click("#lab-search summary");
     let search_for = |target: &str| {
-        browser.script(&format!("document.querySelector('#search-target').value = '{target}'; return ''"));
+        browser.script(&format!(
+            "document.querySelector('#search-target').value = '{target}'; return ''"
+        ));
         browser.click("#search");
     };
 

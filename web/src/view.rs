@@ -1,6 +1,6 @@
 //! The view model: plain data that describes what is visible at one moment.
 
-pub mod build;
+pub mod builder;
 pub mod election;
 pub mod geometry;
 pub mod input;

@@ -13,7 +13,7 @@ use raft_web::view::geometry::{Point, Rect};
 use raft_web::view::layout::Viewport;
 use raft_web::view::options::ViewOptions;
 use raft_web::view::scene::Scene;
-use raft_web::view::{build, input};
+use raft_web::view::{builder, input};
 use std::time::Duration;
 
 fn played(fields: &str, until_us: u64) -> Run {
@@ -34,7 +34,7 @@ fn after(steps: &[(&str, u64)]) -> Run {
 }
 
 fn scene(run: &Run) -> Scene {
-    build::scene(run, &ViewOptions::DEFAULT)
+    builder::scene(run, &ViewOptions::DEFAULT)
 }
 
 fn print(elements: &[VNode]) -> String {
@@ -85,7 +85,7 @@ fn degrade(run: &mut Run, from: NodeId, to: NodeId, delay_ms: u64) {
 fn scenes(run: &Run) -> [Scene; 3] {
     [(370.0, 380.0), (800.0, 430.0), (1400.0, 560.0)].map(|(width, height)| {
         let viewport = Viewport { width, height, has_client: true };
-        build::scene(run, &ViewOptions { viewport, ..ViewOptions::DEFAULT })
+        builder::scene(run, &ViewOptions { viewport, ..ViewOptions::DEFAULT })
     })
 }
 

@@ -13,7 +13,7 @@ use raft_web::simulation::link::Link;
 use raft_web::simulation::role::Role;
 use raft_web::simulation::selection::Selection;
 use raft_web::simulation::session::{Session, parse_commands};
-use raft_web::view::build::timeline::{self as build, ARROWS_MAX};
+use raft_web::view::builder::timeline::{self as builder, ARROWS_MAX};
 use raft_web::view::scene::timeline::{IN_FLIGHT, Omission, Timeline, Window};
 use std::time::Duration;
 
@@ -44,11 +44,11 @@ fn window(from_ms: u64, length_ms: u64) -> Window {
 }
 
 fn zoomed(branches: &Branches, from_ms: u64, length_ms: u64) -> Timeline {
-    build::timeline(branches, window(from_ms, length_ms), None)
+    builder::timeline(branches, window(from_ms, length_ms), None)
 }
 
 fn whole(branches: &Branches, selection: Option<Selection>) -> Timeline {
-    build::timeline(branches, build::full_window(branches.run()), selection)
+    builder::timeline(branches, builder::full_window(branches.run()), selection)
 }
 
 /// A plot in which the window spans x = 24 to 1,024.

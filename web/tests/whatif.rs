@@ -7,7 +7,7 @@ use raft_web::simulation::bugs;
 use raft_web::simulation::demos::Demo;
 use raft_web::simulation::run::Run;
 use raft_web::simulation::session::Session;
-use raft_web::view::build::checks;
+use raft_web::view::builder::checks;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Serializes the tests. The active bug is global, and some tests rely on it between steps.
@@ -46,9 +46,9 @@ mod injected {
     use raft_web::simulation::link::Link;
     use raft_web::simulation::search::{self, Search, Task};
     use raft_web::simulation::session::parse_command;
-    use raft_web::view::build::checks::Status;
+    use raft_web::view::builder::checks::Status;
     use raft_web::view::options::ViewOptions;
-    use raft_web::view::{build, narration};
+    use raft_web::view::{builder, narration};
     use std::collections::BTreeSet;
     use std::hash::{DefaultHasher, Hasher};
     use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -89,7 +89,7 @@ mod injected {
     }
 
     fn headline(run: &Run) -> String {
-        narration::headline(&build::scene(run, &ViewOptions::DEFAULT))
+        narration::headline(&builder::scene(run, &ViewOptions::DEFAULT))
     }
 
     #[test]
@@ -146,14 +146,14 @@ mod injected {
         assert!(violation.contains("Fresh Reads violated."), "{violation}");
         assert!(harm.contains("Linearizability violated: stale read."), "{harm}");
         assert!(harm.contains("The client read x = 1 after x = 2 was acknowledged."), "{harm}");
-        assert_eq!(build::scene(&run, &ViewOptions::DEFAULT).requests[0].succeeded, Some(false));
+        assert_eq!(builder::scene(&run, &ViewOptions::DEFAULT).requests[0].succeeded, Some(false));
     }
 
     #[test]
     fn both_sides_show_a_quorum_after_an_unsafe_membership_change() {
         let _lock = lock();
         for (name, voters) in [("one-step", [3, 3]), ("two-changes", [5, 3])] {
-            let sides = build::scene(&play(demo(name).session), &ViewOptions::DEFAULT).sides;
+            let sides = builder::scene(&play(demo(name).session), &ViewOptions::DEFAULT).sides;
             let found: Vec<_> =
                 sides.iter().map(|it| (it.has_quorum, it.own_voter_count)).collect();
             assert_eq!(found, voters.map(|count| (true, Some(count))), "{name}");

@@ -38,7 +38,7 @@ Examples:
     raft-kv --id 3 --cluster localhost:8001,localhost:8002,localhost:8003
   Then:
     raft-cli set name Alice
-    Open http://localhost:8001/ for a live view of the cluster and a simulator
+    Open http://localhost:8001/ for the cluster's console and lessons on Raft
   On several machines, create certificates once and copy them. Then, with each node's --id:
     raft-cli certs init certs db1 db2 db3
     raft-kv --id 1 --cluster db1:8001,db2:8001,db3:8001 --bind 0.0.0.0:8001 --certs-dir certs

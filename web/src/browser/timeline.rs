@@ -8,7 +8,7 @@ use crate::render::timeline::{self, Plot};
 use crate::simulation::branches::Branches;
 use crate::simulation::run::Run;
 use crate::simulation::selection::Selection;
-use crate::view::build::timeline as build;
+use crate::view::builder::timeline as builder;
 use crate::view::scene::timeline::{Timeline, Window};
 use raft_core::time::{Instant, micros};
 use std::time::Duration;
@@ -66,7 +66,7 @@ impl TimelineView {
         selection: Option<Selection>,
         is_playing: bool,
     ) -> Result {
-        let timeline = build::timeline(branches, self.update_window(branches.run()), selection);
+        let timeline = builder::timeline(branches, self.update_window(branches.run()), selection);
         let plot = self.plot(&timeline);
         self.layers.show(timeline::draw(&plot))?;
         dom::set_attribute(&self.svg, "viewBox", &svg::view_box(plot.width, plot.height))?;
@@ -88,12 +88,13 @@ impl TimelineView {
     }
 
     fn update_window(&mut self, run: &Run) -> Window {
-        let full = build::full_window(run);
-        self.shortest_window = build::shortest_window(run);
+        let full = builder::full_window(run);
+        self.shortest_window = builder::shortest_window(run);
         self.zoom = self.zoom.filter(|window| window.length < full.length);
         // Scrolling during a drag would change the time under the pointer.
         if !self.is_dragging {
-            self.zoom = self.zoom.map(|window| window.following(run.sim().now(), build::end(run)));
+            self.zoom =
+                self.zoom.map(|window| window.following(run.sim().now(), builder::end(run)));
         }
         self.zoom.unwrap_or(full)
     }

@@ -1,11 +1,11 @@
 //! The upper half of the overview: the node table, the latest election and the charts.
 
-use super::load;
+use super::model::load;
+use super::model::replay::Past;
+use super::model::window::Window;
 use super::panels::charts::Charts;
 use super::panels::{lists, nodes};
-use super::replay::Past;
 use super::source::Source;
-use super::window::Window;
 use crate::browser::dom::{self, Result};
 use crate::browser::patch::Region;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! Follows a running cluster: streams each member's status reports, and polls its history.
 
 use super::connection::{Connection, Event, LoginState, Pool};
-use super::format;
-use super::health::Health;
-use super::history::History;
-use super::observer::Observer;
+use super::model::format;
+use super::model::health::Health;
+use super::model::history::History;
+use super::model::observer::Observer;
 use super::seed::Seed;
 use super::traffic::Traffic;
 use crate::browser::dom;

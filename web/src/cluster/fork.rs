@@ -1,8 +1,8 @@
 //! Builds a Sandbox session that resembles a real cluster: the same members, leader, term and
 //! faults, as far as the simulator's commands can produce them.
 
-use super::format;
-use super::state::{ClusterState, Fault, Member};
+use super::model::format;
+use super::model::state::{ClusterState, Fault, Member};
 use crate::simulation::link::Link;
 use crate::simulation::role::Role;
 use crate::simulation::run::Run;

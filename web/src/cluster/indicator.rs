@@ -1,6 +1,6 @@
 //! Shows the cluster's health in the banner, the document's title and the favicon.
 
-use super::health::Health;
+use super::model::health::Health;
 use super::panels::banner;
 use crate::browser::dom::{self, Result};
 use crate::browser::patch::Region;

@@ -1,11 +1,11 @@
 //! The lower half of the overview: the stage, the role timeline, and the lists of elections and
 //! events. It follows the present until the user starts a replay.
 
+use super::model::replay::{Past, Replay};
+use super::model::window::Window;
 use super::panels::{lists, timeline};
-use super::replay::{Past, Replay};
 use super::scene;
 use super::source::Source;
-use super::window::Window;
 use crate::browser::dom::{self, Result};
 use crate::browser::patch::Region;
 use crate::browser::stage::StageView;

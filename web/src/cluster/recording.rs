@@ -1,8 +1,8 @@
 //! Reads the files that record a cluster: bundles and traces. Both are untrusted.
 
-use super::format;
-use super::history::{History, TIME_MAX_US};
-use super::observer::{NODES_MAX, Observer, REPORT_TIMEOUT};
+use super::model::format;
+use super::model::history::{History, TIME_MAX_US};
+use super::model::observer::{NODES_MAX, Observer, REPORT_TIMEOUT};
 use raft_core::id::{NodeId, Term};
 use raft_core::raft::event::Event;
 use raft_core::telemetry::StatusReport;

@@ -1,8 +1,8 @@
 //! Scenes of a real cluster, for the same stage that shows simulations.
 
-use super::events::ClusterEvent;
-use super::replay::Replay;
-use super::state::ClusterState;
+use super::model::events::ClusterEvent;
+use super::model::replay::Replay;
+use super::model::state::ClusterState;
 use super::traffic::Flight;
 use crate::simulation::message::MessageKind;
 use crate::simulation::role::Role;

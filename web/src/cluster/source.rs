@@ -1,11 +1,11 @@
 //! Where the Cluster tab gets its data: from running nodes, or from a file.
 
 use super::feed::{self, Feed};
-use super::format::{Clock, LocalDate};
-use super::health::Health;
-use super::history::History;
+use super::model::format::{Clock, LocalDate};
+use super::model::health::Health;
+use super::model::history::History;
+use super::model::state::ClusterState;
 use super::recording::Recording;
-use super::state::ClusterState;
 use raft_core::time::Instant;
 use web_sys::js_sys::Date;
 

@@ -3,10 +3,10 @@
 use super::dashboard::Dashboard;
 use super::feed::{Feed, FeedEvent};
 use super::fork::Fork;
-use super::format;
 use super::indicator::HealthIndicator;
 use super::keys::controller::KeyBrowser;
 use super::login::Login;
+use super::model::format;
 use super::player::Player;
 use super::recording::Recording;
 use super::seed::Seed;

@@ -11,7 +11,7 @@ use crate::browser::timeline::TimelineView;
 use crate::render::logs;
 use crate::render::stage::StageOptions;
 use crate::simulation::branches::Branches;
-use crate::view::build::{self, ViewOptions};
+use crate::view::builder::{self, ViewOptions};
 use crate::view::scene::Scene;
 use raft_sim::display::Abbreviated;
 use raft_sim::linearizability::Outcome;
@@ -94,7 +94,7 @@ impl Illustration {
         let mut replicas = player.clip().end.sim().nodes().filter_map(Node::replica);
         options.narrow |= replicas.all(|it| it.raft().log().last_index().0 <= SHORT_LOG_MAX);
         dom::set_class(&self.root, "short-logs", options.narrow)?;
-        let mut scene = build::scene(run, &options);
+        let mut scene = builder::scene(run, &options);
         if catalog::core_course().iter().any(|lesson| lesson.name == player.lesson().name) {
             simplify_response(&mut scene, run.sim());
         }

@@ -4,7 +4,7 @@ use super::lesson::Panel;
 use super::store_panels;
 use crate::render::vnode::VNode;
 use crate::simulation::run::Run;
-use crate::view::build::checks;
+use crate::view::builder::checks;
 use raft_sim::display::Abbreviated;
 use raft_sim::{Node, Sim};
 

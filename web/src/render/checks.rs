@@ -4,7 +4,7 @@ use crate::render::format;
 use crate::render::vnode::VNode;
 use crate::simulation::bugs::{self, InjectedBug};
 use crate::simulation::selection::Selection;
-use crate::view::build::checks::{Banner, Check, Checks, Failure, Group, Status};
+use crate::view::builder::checks::{Banner, Check, Checks, Failure, Group, Status};
 
 /// Draws all checks in collapsible groups, below the first violation if there is one.
 pub fn list(checks: &Checks) -> Vec<VNode> {

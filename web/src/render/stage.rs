@@ -63,7 +63,7 @@ mod tests {
     use crate::simulation::run::Run;
     use crate::simulation::selection::Selection;
     use crate::simulation::session::Session;
-    use crate::view::build;
+    use crate::view::builder;
     use crate::view::options::ViewOptions;
     use raft_core::id::NodeId;
 
@@ -95,7 +95,7 @@ mod tests {
         let view = ViewOptions { selection, fast: number % 50 > 40, ..ViewOptions::DEFAULT };
         let modes = [MessageMode::Individual, MessageMode::DenseMoving, MessageMode::DenseStill];
         StageFrame {
-            scene: build::scene(run, &view),
+            scene: builder::scene(run, &view),
             options: StageOptions { spotlight: vec![NodeId(number / 40)], ..Default::default() },
             mode: modes[number as usize / 17 % 3],
         }

@@ -9,7 +9,7 @@ use crate::simulation::event::PauseWhen;
 use crate::simulation::run::Run;
 use crate::simulation::search::{self, Task};
 use crate::simulation::session::{Cluster, Session};
-use crate::view::build;
+use crate::view::builder;
 use crate::view::scene::Scene;
 use raft_sim::options::PLAYGROUND_NODES_MAX;
 use web_sys::Element;
@@ -50,7 +50,7 @@ impl Lab {
         dom::set_text(&dom::find(&self.root, "#fingerprint")?, &fingerprint);
         self.faults.show(menu::buttons(&scene.cluster_menu))?;
         self.bugs.show(checks::what_ifs(run.session().bug))?;
-        self.checks.show(checks::list(&build::checks::checks(run)))
+        self.checks.show(checks::list(&builder::checks::checks(run)))
     }
 
     /// Fills the setup fields from a run that was just opened.

@@ -13,7 +13,7 @@ use crate::render::{self, format::seconds};
 use crate::simulation::playback::typical_latency_us;
 use crate::view::options::ViewOptions;
 use crate::view::scene::Scene;
-use crate::view::{build, narration};
+use crate::view::{builder, narration};
 use web_sys::Element;
 
 /// A message that crosses the stage in less than three frames cannot be followed.
@@ -125,7 +125,7 @@ impl Screen {
             ..ViewOptions::DEFAULT
         };
         self.stage.measure(&mut options);
-        let scene = build::scene(run, &options);
+        let scene = builder::scene(run, &options);
         self.turn = (self.turn + 1) % PARTS.len();
         let parts = if cause == Cause::Input { &PARTS[..] } else { &PARTS[self.turn..=self.turn] };
         for part in parts {
@@ -142,7 +142,7 @@ impl Screen {
     }
 
     fn draw_headline(&mut self, player: &Player, scene: &Scene, cause: Cause) -> Result {
-        let banner = build::checks::banner(player.run());
+        let banner = builder::checks::banner(player.run());
         self.regions.banner.show(render::checks::banner(banner.as_ref()))?;
         let (now_ms, is_input) = (dom::now_ms(), cause == Cause::Input);
         let element = self.find("#headline")?;
@@ -168,13 +168,13 @@ impl Screen {
         dom::set_hidden(&self.find("#client-forms")?, self.panel != "client")?;
         self.regions.details.show(match self.panel {
             "client" => render::requests::draw(&scene.requests),
-            "inspector" => build::inspector::inspect(player.run(), options)
+            "inspector" => builder::inspector::inspect(player.run(), options)
                 .map_or_else(Vec::new, |inspector| render::inspector::draw(&inspector)),
             _ => {
-// Votes and other details are listed in the inspector of their node.
-let key_events = scene.events.iter().filter(|event| event.kind.is_key_event());
-render::events::draw(&key_events.cloned().collect::<Vec<_>>())
-}
+                // Votes and other details are listed in the inspector of their node.
+                let key_events = scene.events.iter().filter(|event| event.kind.is_key_event());
+                render::events::draw(&key_events.cloned().collect::<Vec<_>>())
+            }
         })
     }
 

@@ -19,7 +19,7 @@ use crate::simulation::search::Progress;
 use crate::simulation::selection::Selection;
 use crate::simulation::session::Session;
 use crate::simulation::{bugs, trace};
-use crate::view::build::message::tooltip;
+use crate::view::builder::message::tooltip;
 use crate::view::input::{self, Input};
 use wasm_bindgen::JsCast;
 use web_sys::{Element, Event, PointerEvent};
@@ -292,7 +292,7 @@ impl SandboxTab {
     fn apply(&mut self, input: Input) -> Result {
         dom::close_popovers()?;
         let previous = self.player.selection;
-        let has_focus = dom::find(&self.root, ".stage-area:focus-within").is_ok();
+        let has_focus = dom::find(&self.root, ":is(.stage-area, #details):focus-within").is_ok();
         match input {
             Input::Select(selection) => {
                 self.player.select(selection);

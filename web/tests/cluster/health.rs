@@ -4,9 +4,9 @@ use crate::support::{NOW, health_of, node_history, record, run, statuses};
 use raft_core::id::{Incarnation, Index, NodeId, Term};
 use raft_core::request::{StateCheckResult, Status};
 use raft_core::telemetry::history::HistoryEvent;
-use raft_web::cluster::health::{Health, Level};
-use raft_web::cluster::history::History;
-use raft_web::cluster::observer::Observer;
+use raft_web::cluster::model::health::{Health, Level};
+use raft_web::cluster::model::history::History;
+use raft_web::cluster::model::observer::Observer;
 use std::time::Duration;
 
 /// Repeats the same statuses for `seconds`.

@@ -4,10 +4,10 @@ use crate::support::{NOW, failover_events, follows, node_history, record, run, s
 use raft_core::id::{NodeId, Term};
 use raft_core::telemetry::history::{HistoryEvent, NodeHistory, Sample, UnixTime};
 use raft_core::time::Instant;
-use raft_web::cluster::history::History;
-use raft_web::cluster::load;
-use raft_web::cluster::replay::{Past, Replay};
-use raft_web::cluster::window::Window;
+use raft_web::cluster::model::history::History;
+use raft_web::cluster::model::load;
+use raft_web::cluster::model::replay::{Past, Replay};
+use raft_web::cluster::model::window::Window;
 use raft_web::simulation::role::Role;
 use std::rc::Rc;
 use std::time::Duration;

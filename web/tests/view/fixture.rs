@@ -5,7 +5,7 @@ use raft_core::time::Instant;
 use raft_web::simulation::run::Run;
 use raft_web::simulation::selection::{Group, Selection};
 use raft_web::simulation::session::{Cluster, Session, parse_commands};
-use raft_web::view::build::{self, ViewOptions};
+use raft_web::view::builder::{self, ViewOptions};
 use raft_web::view::input::{self, Input};
 use raft_web::view::narration;
 use raft_web::view::scene::Scene;
@@ -63,7 +63,7 @@ pub(crate) fn scene(run: &Run) -> Scene {
 }
 
 pub(crate) fn scene_with(run: &Run, selection: impl Into<Option<Selection>>) -> Scene {
-    build::scene(run, &options(selection.into()))
+    builder::scene(run, &options(selection.into()))
 }
 
 pub(crate) fn headline(run: &Run) -> String {
@@ -129,7 +129,7 @@ pub(crate) fn press(run: &mut Run, selection: impl Into<Option<Selection>> + Cop
 
 #[track_caller]
 pub(crate) fn inspect(run: &Run, selection: Selection) -> Inspector {
-    build::inspector::inspect(run, &options(Some(selection))).expect("the selection exists")
+    builder::inspector::inspect(run, &options(Some(selection))).expect("the selection exists")
 }
 
 #[track_caller]

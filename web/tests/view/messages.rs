@@ -5,7 +5,7 @@ use raft_core::id::NodeId;
 use raft_sim::Endpoint;
 use raft_web::simulation::run::Run;
 use raft_web::simulation::selection::Selection;
-use raft_web::view::build::{self, ViewOptions, message::tooltip};
+use raft_web::view::builder::{self, ViewOptions, message::tooltip};
 
 /// Asserts that messages with these texts are sent, in this order.
 #[track_caller]
@@ -107,7 +107,7 @@ fn messages_on_one_link_do_not_overlap_with_reduced_motion() {
     let (mut run, mut pairs) = (five("set-x-2 set-y-3"), 0);
     for _ in 0..60 {
         run.step();
-        let messages = build::scene(&run, &options).messages;
+        let messages = builder::scene(&run, &options).messages;
         for (a, b) in messages.iter().flat_map(|a| messages.iter().map(move |b| (a, b))) {
             if a.heading == b.heading && (a.id + 1..a.id + 11).contains(&b.id) {
                 assert_ne!(a.position, b.position);

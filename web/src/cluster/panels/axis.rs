@@ -1,8 +1,8 @@
 //! The time axis of the charts and the timeline. Positions are percentages, so that nothing has to
 //! be measured, and text keeps its size.
 
-use crate::cluster::format::Clock;
-use crate::cluster::window::Window;
+use crate::cluster::model::format::Clock;
+use crate::cluster::model::window::Window;
 use crate::render::vnode::{VNode, decimal};
 use raft_core::time::{Instant, micros};
 

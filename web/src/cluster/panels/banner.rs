@@ -1,6 +1,6 @@
 //! The health banner, and the icon that repeats it in the browser's tab.
 
-use crate::cluster::health::{Health, Level};
+use crate::cluster::model::health::{Health, Level};
 use crate::render::vnode::VNode;
 
 /// The banner.

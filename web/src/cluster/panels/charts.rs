@@ -1,10 +1,10 @@
 //! The charts of throughput, latency and size.
 
 use super::axis::{self, percent, vertical_line};
-use crate::cluster::elections::Election;
-use crate::cluster::format::{self, Clock};
-use crate::cluster::load::Load;
-use crate::cluster::window::Window;
+use crate::cluster::model::elections::Election;
+use crate::cluster::model::format::{self, Clock};
+use crate::cluster::model::load::Load;
+use crate::cluster::model::window::Window;
 use crate::render::vnode::{VNode, decimal, length};
 use raft_core::telemetry::history::Latency;
 use raft_core::time::Instant;

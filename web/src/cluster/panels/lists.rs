@@ -1,9 +1,9 @@
 //! The summaries of elections, and the list of events.
 
-use crate::cluster::elections::Election;
-use crate::cluster::events::ClusterEvent;
-use crate::cluster::format::{self, Clock};
-use crate::cluster::replay::Past;
+use crate::cluster::model::elections::Election;
+use crate::cluster::model::events::ClusterEvent;
+use crate::cluster::model::format::{self, Clock};
+use crate::cluster::model::replay::Past;
 use crate::render::vnode::VNode;
 use raft_core::time::Instant;
 

@@ -1,7 +1,7 @@
 //! The table of nodes.
 
-use crate::cluster::format;
-use crate::cluster::state::{ClusterState, Fault, Member};
+use crate::cluster::model::format;
+use crate::cluster::model::state::{ClusterState, Fault, Member};
 use crate::render::format::term_class;
 use crate::render::vnode::VNode;
 use raft_core::raft::readiness::NotReady;

@@ -1,10 +1,10 @@
 //! The role timeline: one lane per node.
 
 use super::axis::{self, percent, vertical_line};
-use crate::cluster::format::{self, Clock};
-use crate::cluster::replay::Replay;
-use crate::cluster::roles::{Lane, RoleChange};
-use crate::cluster::window::Window;
+use crate::cluster::model::format::{self, Clock};
+use crate::cluster::model::replay::Replay;
+use crate::cluster::model::roles::{Lane, RoleChange};
+use crate::cluster::model::window::Window;
 use crate::render::format::term_class;
 use crate::render::vnode::VNode;
 use crate::simulation::role::Role;

@@ -3,8 +3,8 @@
 use crate::simulation::message::classify;
 use crate::simulation::record::newest;
 use crate::simulation::run::Run;
-use crate::view::build::message_text;
-use crate::view::build::network::degradation;
+use crate::view::builder::message_text;
+use crate::view::builder::network::degradation;
 use crate::view::query;
 use crate::view::scene::Degradation;
 use crate::view::scene::inspector::{EVENTS_MAX, Fact, Inspector};

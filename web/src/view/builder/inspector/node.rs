@@ -4,7 +4,7 @@ use crate::simulation::event::RunEvent;
 use crate::simulation::record::newest;
 use crate::simulation::role::Role;
 use crate::simulation::run::Run;
-use crate::view::build::message_text;
+use crate::view::builder::message_text;
 use crate::view::scene::Membership;
 use crate::view::scene::inspector::{EVENTS_MAX, Fact, Inspector, Related};
 use crate::view::{election, query};
