@@ -105,13 +105,13 @@ fn learn_figure_8_follows_the_paper_and_loses_a_write(page: &Page) {
         assert!(has_bug || page.count("#banner p") == 0, "a check failed without the bug");
         overwritten |= label == "(d)" && !has_bug && page.count("#logs .truncated") > 0;
         notices += &page.browser.text("#banner");
-        if !label.is_empty() && !labels.contains(&label) {
+        if !has_bug && !label.is_empty() && !labels.contains(&label) {
             labels.push(label);
         }
     });
     assert_eq!(labels, ["(a)", "(b)", "(c)", "(d)", "(e)"]);
     assert!(overwritten, "(d) does not stop at the overwrite");
-    assert!(notices.contains("violated"), "{notices}");
+    assert!(notices.contains("lost write"), "{notices}");
 }
 
 fn learn_every_lesson_can_be_completed_on_a_phone(page: &Page) {
