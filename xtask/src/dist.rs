@@ -26,7 +26,7 @@ Needs git, tar, strip, and sha256sum or shasum.
 const BINARIES: [&str; 2] = ["raft-kv", "raft-cli"];
 
 /// Copied as they are. The documents show the two pictures.
-const CONTENTS: [&str; 12] = [
+const CONTENTS: [&str; 10] = [
     "ARCHITECTURE.md",
     "CHANGELOG.md",
     "CONTRIBUTING.md",
