@@ -9,6 +9,10 @@ use raft_web::learn::{catalog, condition, messages, parser};
 use raft_web::simulation::run::Run;
 use std::{env, fs};
 
+// The wasm build always has injected bugs, so the main test also runs in the browser.
+#[cfg(target_arch = "wasm32")]
+wasm_bindgen_test::wasm_bindgen_test_configure!(run_in_browser);
+
 const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/lessons");
 const TEXT_WORDS_MAX: usize = 30;
 const CHOICE_WORDS_MAX: usize = 8;
@@ -19,7 +23,8 @@ fn supported_lessons() -> impl Iterator<Item = &'static Lesson> {
     catalog::lessons().filter(|lesson| lesson.is_supported())
 }
 
-#[test]
+#[cfg_attr(target_arch = "wasm32", wasm_bindgen_test::wasm_bindgen_test)]
+#[cfg_attr(not(target_arch = "wasm32"), test)]
 fn every_lesson_plays_to_its_end_and_its_claims_hold() {
     let problems = match env::var("LESSON") {
         Ok(name) => {

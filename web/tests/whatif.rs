@@ -1,6 +1,5 @@
 //! The what-if bugs. Most of these tests need `--cfg injected_bugs`; run them with
 //! `cargo xtask verify injected-bugs`.
-#![cfg(not(target_arch = "wasm32"))]
 
 use raft_core::time::Instant;
 use raft_web::simulation::bugs;
@@ -9,6 +8,10 @@ use raft_web::simulation::run::Run;
 use raft_web::simulation::session::Session;
 use raft_web::view::builder::checks;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+
+// The wasm build always has injected bugs, so the main test also runs in the browser.
+#[cfg(target_arch = "wasm32")]
+wasm_bindgen_test::wasm_bindgen_test_configure!(run_in_browser);
 
 /// Serializes the tests. The active bug is global, and some tests rely on it between steps.
 fn lock() -> MutexGuard<'static, ()> {
@@ -92,7 +95,8 @@ mod injected {
         narration::headline(&builder::scene(run, &ViewOptions::DEFAULT))
     }
 
-    #[test]
+    #[cfg_attr(target_arch = "wasm32", wasm_bindgen_test::wasm_bindgen_test)]
+    #[cfg_attr(not(target_arch = "wasm32"), test)]
     fn every_demo_ends_with_harm_to_the_client_within_20_seconds() {
         let _lock = lock();
         for (name, property, kind) in EXPECTED {

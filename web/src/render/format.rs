@@ -6,7 +6,7 @@ use raft_core::time::Instant;
 /// The CSS class that gives an element a term's colour. The colours repeat, so the term's number
 /// must be shown too.
 pub fn term_class(term: Term) -> &'static str {
-    const CLASSES: [&str; 4] = ["term-1", "term-2", "term-3", "term-4"];
+    const CLASSES: [&str; 5] = ["term-1", "term-2", "term-3", "term-4", "term-5"];
     term.0.checked_sub(1).map_or("term-0", |term| CLASSES[(term % CLASSES.len() as u64) as usize])
 }
 
