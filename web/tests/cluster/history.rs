@@ -2,6 +2,7 @@
 
 use crate::support::{NOW, failover_events, follows, node_history, record, run, sample};
 use raft_core::id::{NodeId, Term};
+use raft_core::raft::event::{Event, StepDownReason};
 use raft_core::telemetry::history::{HistoryEvent, NodeHistory, Sample, UnixTime};
 use raft_core::time::Instant;
 use raft_web::cluster::model::history::History;
@@ -75,6 +76,30 @@ fn old_leader_tells_a_stall_from_a_restart() {
         history.add(NodeId(1), node_history(0, &[(15_200, event)]), NOW..=NOW);
         let election = &Past::new(&history).elections[0];
         assert!(election.reason.ends_with(reason), "{election:?}");
+    }
+}
+
+#[test]
+fn step_down_right_after_a_stall_is_explained_by_the_stall() {
+    let reason = StepDownReason::NoQuorum;
+    let step_down = HistoryEvent::Raft(Event::BecameFollower { term: Term(1), reason });
+    let events = [(9_000, HistoryEvent::Stalled { duration_ms: 5_200 }), (9_001, step_down)];
+    let mut history = failover([0, 0]);
+    history.add(NodeId(1), node_history(0, &events), NOW..=NOW);
+    assert!(Past::new(&history).elections[0].reason.contains("suspended"));
+}
+
+#[test]
+fn last_contact_with_a_suspended_leader_is_its_last_heartbeat() {
+    let (node, leader) = (NodeId(2), NodeId(1));
+    for (disconnect_ms, contact_ms) in [(8_000, 1_000), (18_000, 18_000)] {
+        let events = [
+            (1_200, HistoryEvent::LeaderLost { leader, term: Term(1), silent_ms: 200 }),
+            (disconnect_ms, HistoryEvent::PeerLost { node: leader }),
+        ];
+        let mut history = History::default();
+        history.add(node, node_history(0, &events), NOW..=NOW);
+        assert_eq!(history.lost_contact_at(node, leader), Some(Instant(contact_ms * 1_000)));
     }
 }
 

@@ -87,7 +87,7 @@ fn faulty_links_of_the_leader_are_named() {
             ("cut-2-4 cut-3-4 cut-5-4 set-x-2 1", "Leader 4 gets replies from only 1 follower"),
             ("cut-4-1", "Node 1 gets no heartbeats from leader 4. It will time out"),
             ("cut-1-4 cut-4-1 8", "reject its PreVote"),
-            ("split-1 8", "Its PreVote requests reach no one"),
+            ("split-1 8", "Its PreVote requests reach no voter"),
             ("lose-1000000 1", "loses 100 % of all messages"),
             ("lossy-4-1-100000 lossy-2-4-500000 lossy-4-5-200000", "from 2 to 4 loses 50 %"),
             ("lossy-4-1-100000", "from 4 to 1"),

@@ -133,7 +133,7 @@ impl KeyBrowser {
     fn on_search(&mut self, event: &Event) -> Result {
         event.prevent_default();
         match escape::parse_key(&dom::value(&self.find("#keys-prefix")?)) {
-            Ok(prefix) => self.perform(Action::Browse(prefix.into())),
+            Ok(prefix) => self.perform(Action::Jump(prefix.into())),
             Err(message) => notice::show(message),
         }
     }

@@ -6,7 +6,7 @@ use super::editor::{Editor, Operation};
 use super::feed::Feed;
 use super::heartbeat::Heartbeat;
 use super::leases::{self, LeaseFilter, LeasePage};
-use super::listing::{Listing, folder_length};
+use super::listing::{Listing, Row, folder_length};
 use super::query::Query;
 use super::value::Format;
 use raft_core::bytes::Bytes;
@@ -22,6 +22,8 @@ pub(super) enum Action {
     ShowLeases(LeaseFilter),
     /// Lists the keys with this prefix.
     Browse(Bytes),
+    /// Lists the keys with this prefix, and selects the key that equals it, if there is one.
+    Jump(Bytes),
     NextPage,
     PreviousPage,
     TogglePause,
@@ -50,6 +52,8 @@ pub(super) struct Model {
     /// A message for the controller to take and show.
     pub notice: Option<String>,
     user: Option<Name>,
+    /// The key to select if the listing that is being loaded begins with it.
+    jump_target: Option<Bytes>,
 }
 
 impl Model {
@@ -64,6 +68,7 @@ impl Model {
             editor: None,
             notice: None,
             user: None,
+            jump_target: None,
         }
     }
 
@@ -120,6 +125,10 @@ impl Model {
             (Action::Browse(prefix), _) => {
                 (self.listing, self.leases) = (Listing::new(&self.client, prefix), None);
             }
+            (Action::Jump(key), _) => {
+                self.perform(Action::Browse(key.clone()));
+                self.jump_target = Some(key);
+            }
             (Action::NextPage, _) => self.listing.next_page(),
             (Action::PreviousPage, _) => self.listing.previous_page(),
             (Action::TogglePause, _) => self.listing.feed.is_paused ^= true,
@@ -147,6 +156,12 @@ impl Model {
         self.heartbeat.poll();
         self.poll_editor();
         self.listing.poll(&self.client, self.user.as_ref());
+        if let Some(page) = self.listing.page.value()
+            && let Some(key) = self.jump_target.take()
+            && matches!(page.rows.first(), Some(Row::Key(item)) if item.key == key)
+        {
+            self.select(key);
+        }
         if let Some(detail) = &mut self.detail {
             detail.poll(&self.client);
         }

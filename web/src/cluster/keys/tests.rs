@@ -35,6 +35,15 @@ fn tree_groups_keys_by_slash() {
 }
 
 #[test]
+fn jump_selects_only_an_exact_match() {
+    let mut browser = Fixture::new(&["app/color"]);
+    for (text, is_selected) in [("app/col", false), ("app/color", true)] {
+        browser.perform(Action::Jump(text.into()));
+        assert_eq!(browser.model.detail.is_some(), is_selected, "{text}");
+    }
+}
+
+#[test]
 fn flat_keys_are_paged_in_order_at_a_constant_cost() {
     let keys: Vec<_> = (0..5_000).map(|index| format!("key-{index:04}")).collect();
     let mut browser = Fixture::new(&keys);

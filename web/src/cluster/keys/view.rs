@@ -55,7 +55,7 @@ fn status(model: &Model) -> Vec<VNode> {
     let text = if was_connected && !model.client.is_open() {
         "Reconnecting. The keys shown may be out of date."
     } else if model.heartbeat.is_failing {
-        "The node cannot confirm its state with a quorum. The keys shown may be out of date."
+        "The node is unresponsive or has no quorum. The keys shown may be out of date."
     } else {
         return Vec::new();
     };

@@ -9,6 +9,9 @@ use raft_core::telemetry::history::HistoryEvent;
 use raft_core::time::Instant;
 use std::time::Duration;
 
+/// A leader that steps down within this time after a stall does so because of the stall.
+const STEP_DOWN_DELAY: Duration = Duration::from_millis(100);
+
 /// An election that produced a leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Election {
@@ -103,20 +106,24 @@ fn cause(
     after: &[ClusterEvent],
     history: &History,
 ) -> Option<(Instant, String)> {
+    let suspended = |stall| {
+        format!("Node {old} was suspended or short of CPU for {}.", format::duration(stall))
+    };
     let stepped_down = before.iter().filter(|it| it.node == old).find_map(|it| match it.event {
         HistoryEvent::Raft(Event::BecameFollower { reason, .. })
             if !matches!(reason, StepDownReason::LaterTerm { .. }) =>
         {
-            Some((it.at, format!("Node {old} stepped down: {reason}.")))
+            Some(match history.stall_at(old, it.at - STEP_DOWN_DELAY) {
+                Some(stall) => (it.at - stall, suspended(stall)),
+                None => (it.at, format!("Node {old} stepped down: {reason}.")),
+            })
         }
         _ => None,
     });
     let silence = |at| {
         let restart = after.iter().find(|it| it.node == old && is_start(it));
         match (history.stall_at(old, at), restart) {
-            (Some(stall), _) => {
-                format!("Node {old} was suspended or short of CPU for {}.", format::duration(stall))
-            }
+            (Some(stall), _) => suspended(stall),
             (None, Some(restart)) => format!(
                 "Node {old} stopped sending heartbeats, and restarted {} later.",
                 format::duration(restart.at - at)

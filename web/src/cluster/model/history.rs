@@ -9,6 +9,9 @@ use raft_core::time::Instant;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+/// An upper bound on the time that a node takes to close its connection to a silent peer.
+const DISCONNECT_DELAY_MAX: Duration = Duration::from_secs(10);
+
 /// Untrusted times are clamped to this, the year 2112, so that arithmetic cannot overflow.
 pub const TIME_MAX_US: u64 = 1 << 52;
 
@@ -102,11 +105,20 @@ impl History {
     /// When `node` lost contact with `peer`, unless the contact is back.
     pub fn lost_contact_at(&self, node: NodeId, peer: NodeId) -> Option<Instant> {
         let process = self.latest(node)?;
-        process.records.iter().rev().find_map(|record| match record.event {
+        let noticed_at = process.records.iter().rev().find_map(|record| match record.event {
             HistoryEvent::PeerLost { node } if node == peer => Some(Some(process.time(record.at))),
             HistoryEvent::PeerBack { node } if node == peer => Some(None),
             _ => None,
-        })?
+        })??;
+        // A suspended leader's connection stays open for several seconds after its last heartbeat.
+        let last_heartbeat = process.records.iter().rev().find_map(|record| match record.event {
+            HistoryEvent::LeaderLost { leader, silent_ms, .. } if leader == peer => {
+                Some(process.time(record.last_at) - Duration::from_millis(silent_ms))
+            }
+            _ => None,
+        });
+        let same_outage = noticed_at - DISCONNECT_DELAY_MAX..noticed_at;
+        last_heartbeat.filter(|at| same_outage.contains(at)).or(Some(noticed_at))
     }
 
     /// Whether the node's own history covers `at`.

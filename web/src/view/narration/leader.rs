@@ -154,7 +154,7 @@ fn unreachable_follower(scene: &Scene, leader: &Node) -> Option<String> {
     let id = follower.id;
     let is_isolated = !running().any(|node| node.id != id && scene.can_send(id, node.id));
     let consequence = match follower.role {
-        Role::PreCandidate if is_isolated => " Its PreVote requests reach no one.",
+        Role::PreCandidate if is_isolated => " Its PreVote requests reach no voter.",
         Role::PreCandidate => " Nodes that do get them reject its PreVote.",
         _ if follower.timer_fraction.is_some() => " It will time out and try to become leader.",
         _ => "",
