@@ -93,6 +93,7 @@ impl Browser {
     /// Waits until the element's text contains `expected`. Panics on timeout.
     pub(crate) fn wait_for_text(&self, selector: &str, expected: &str, timeout: Duration) {
         let deadline = Instant::now() + timeout;
+        self.wait_for(selector, timeout);
         while !self.text(selector).contains(expected) {
             let actual = self.text(selector);
             assert!(

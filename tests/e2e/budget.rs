@@ -210,7 +210,7 @@ fn measure_seeks(page: &Page) -> Vec<Row> {
         let both = browser.script_async(&format!(
             "const done = arguments[0], script = [], frame = [], channel = new MessageChannel(); \
              const go = document.createElement('button'); \
-             document.querySelector('main').append(go); \
+             document.querySelector('main').appendChild(go).hidden = true; \
              let place = {round}, left = {SEEKS}; \
              const next = () => {{ \
                  if (left-- === 0) {{ \

@@ -35,7 +35,7 @@ impl Page {
         self.browser.console();
     }
 
-    /// Loads a path such as `/#sandbox/v1.seed=2`. Goes through `about:blank`, because a change of the
+    /// Loads a path such as `/#sandbox`. Goes through `about:blank`, because a change of the
     /// fragment alone does not reload the page.
     pub(crate) fn open(&self, path: &str) {
         self.browser.open("about:blank");
@@ -72,6 +72,7 @@ impl Page {
     pub(crate) fn perform(&self, action: &str) {
         self.browser.script(&format!(
             "const button = document.body.appendChild(document.createElement('button')); \
+             button.hidden = true; \
              button.dataset.action = {action:?}; button.click(); button.remove(); return ''"
         ));
     }

@@ -137,7 +137,8 @@ fn what_if_runs_until_the_client_sees_the_harm(page: &Page) {
     browser.click("[data-action='demo:reads-locally']");
     page.set_full_speed();
     browser.wait_for_text("#bug-banner", "was acknowledged", TIMEOUT);
-    assert_eq!(page.count("#play[data-playing=false], .client.succeeded"), 2);
+    assert_eq!(browser.attribute("#play", "data-playing"), "false");
+    assert!(browser.text("#stage .client").contains("Returned 1"));
     browser.click("#bug-banner [data-action=bug]");
     assert!(!page.fragment().contains("bug="));
 }
@@ -239,6 +240,8 @@ fn page_works_when_history_updates_are_rejected(page: &Page) {
 fn patched_stage_equals_a_fresh_render(page: &Page) {
     // Positions are set either as text or as numbers, so they are compared with a tolerance.
     let stage = || {
+        // The stage adapts to its final size just before the next paint.
+        page.browser.wait_for_paint();
         let all = page.browser.script(
             "const attributes = (it) => it.getAttributeNames().filter((it) => it != 'transform') \
                  .sort().map((name) => `${name}=${it.getAttribute(name)}`); \

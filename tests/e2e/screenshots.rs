@@ -42,7 +42,7 @@ fn pictures_of_a_failover(page: &Page) {
     let frames = (0..ANIMATION_FRAMES).map(|_| {
         browser.script(&format!("clock += {FRAME_MS}; return ''"));
         // The panels take turns, so all are current only after several frames.
-        (0..3).for_each(|_| browser.wait_for_paint());
+        (0..4).for_each(|_| browser.wait_for_paint());
         browser.png()
     });
     write_animation(&readme_image("failover.png"), frames).expect("write the animation");

@@ -6,7 +6,8 @@ use crate::harness::{Cluster, WAIT_TIMEOUT};
 use crate::page::{Page, TIMEOUT};
 
 /// A run with a leader, a committed write, a crashed node, and a write in flight at step 159.
-pub(crate) const BUSY: &str = "/#sandbox/v1.seed=2.nodes=5.do=3200000-set-x-1~4200000-crash-2~5000000-set-x-2~7000000-set-x-3";
+pub(crate) const BUSY: &str = "/#sandbox/v1.seed=2.nodes=5\
+    .do=3200000-set-x-1~4200000-crash-2~5000000-set-x-2~7000000-set-x-3";
 
 /// Nine nodes in three partitions.
 pub(crate) const NINE_NODES: &str =

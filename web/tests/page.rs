@@ -29,7 +29,7 @@ fn open(fragment: &str) {
     static START: Once = Once::new();
     START.call_once(|| {
         let (_, body) = include_str!("../index.html").split_once("<body>").unwrap();
-        let markup = format!("<style>{STYLES}</style>{body}");
+        let markup = format!("<link rel=icon href=data:,><style>{STYLES}</style>{body}");
         find("body").insert_adjacent_html("afterbegin", &markup).unwrap();
         script(
             "window.clockMs = 0; window.requested = []; performance.now = () => clockMs; \

@@ -25,7 +25,7 @@ pub fn render(panel: Panel, run: &Run) -> Option<VNode> {
     Some(VNode::of("section", "lesson-panel").child(VNode::new("h2").text(title)).child(body))
 }
 
-/// Labels a run that has an injected bug or a failed check, so that nobody takes it for normal Raft.
+/// Labels a run that has an injected bug or a failed check, to set it apart from correct Raft.
 pub fn notices(run: &Run) -> Vec<VNode> {
     let bug = run.session().bug.map(|bug| ("bug", format!("Injected bug: {}", bug.title)));
     let violation = checks::finding(run.sim());

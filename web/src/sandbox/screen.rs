@@ -19,6 +19,12 @@ use web_sys::Element;
 /// A message that crosses the stage in less than three frames cannot be followed.
 const VISIBLE_FLIGHT_MS_MIN: f64 = 50.0;
 
+/// The length of the event list. Laying out a longer one dominates the cost of a seek.
+const EVENTS_MAX: usize = 30;
+
+/// During playback, each part is drawn once in this many frames.
+const FRAMES_PER_ROUND: usize = 8;
+
 /// The views of the details card, by their names in actions and links.
 const PANELS: [&str; 3] = ["events", "client", "inspector"];
 
@@ -27,7 +33,7 @@ const PANELS: [&str; 3] = ["events", "client", "inspector"];
 pub(super) enum Cause {
     /// The user did something, or playback stopped. Everything is drawn.
     Input,
-    /// Playback advanced. The stage is drawn, and one other part in turn, to keep frames short.
+    /// Playback advanced. The stage is drawn, and at most one other part, to keep frames short.
     Frame,
 }
 
@@ -54,7 +60,7 @@ pub(super) struct Screen {
     regions: Regions,
     /// One of [`PANELS`].
     panel: &'static str,
-    /// The index in [`PARTS`] of the part that the last frame drew.
+    /// The last frame's position in its round, and so the index of the part that it drew, if any.
     turn: usize,
 }
 
@@ -126,8 +132,12 @@ impl Screen {
         };
         self.stage.measure(&mut options);
         let scene = builder::scene(run, &options);
-        self.turn = (self.turn + 1) % PARTS.len();
-        let parts = if cause == Cause::Input { &PARTS[..] } else { &PARTS[self.turn..=self.turn] };
+        self.turn = (self.turn + 1) % FRAMES_PER_ROUND;
+        let parts = if cause == Cause::Input {
+            &PARTS[..]
+        } else {
+            PARTS.get(self.turn..=self.turn).unwrap_or_default()
+        };
         for part in parts {
             match part {
                 Part::Headline => self.draw_headline(player, &scene, cause)?,
@@ -173,7 +183,7 @@ impl Screen {
             _ => {
                 // Votes and other details are listed in the inspector of their node.
                 let key_events = scene.events.iter().filter(|event| event.kind.is_key_event());
-                render::events::draw(&key_events.cloned().collect::<Vec<_>>())
+                render::events::draw(&key_events.take(EVENTS_MAX).cloned().collect::<Vec<_>>())
             }
         })
     }
