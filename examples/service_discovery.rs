@@ -3,10 +3,10 @@
 //!
 //!     cargo run --example service_discovery -- ADDRESS
 
+use raft_client::{Client, ClientError};
 use raft_core::error::Error::Compacted;
 use raft_core::store::command::Condition;
 use raft_core::store::{range::KeyRange, txn::Put, watch::Watch};
-use raft_native::client::{Client, ClientError};
 use std::{env, error::Error, time::Duration};
 
 const PREFIX: &str = "services/web/";

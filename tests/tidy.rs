@@ -27,35 +27,30 @@ fn the_store_does_not_import_raft_the_replica_or_the_formats() {
 
 #[test]
 fn packages_depend_on_each_other_in_one_direction() {
-    let allowed: [(&str, &[&str]); 9] = [
-        ("bench", &["raft-core", "raft-etcd-api", "raft-native"]),
-        ("bench/core", &["raft-core"]),
-        ("core", &[]),
-        ("sim", &["raft-core"]),
-        ("etcd-api", &[]),
-        ("native", &["raft-core", "raft-etcd-api"]),
-        ("web", &["raft-core", "raft-sim"]),
-        ("tests", &["raft-core", "raft-etcd-api", "raft-sim", "raft-native"]),
-        ("xtask", &[]),
-    ];
-    let ours = [
-        "raft-bench",
-        "raft-core",
-        "raft-core-bench",
-        "raft-etcd-api",
-        "raft-sim",
-        "raft-native",
-        "raft-web",
-        "raft-tests",
-        "xtask",
+    // Each directory, and the packages that it may use, without the prefix `raft-`.
+    let allowed = [
+        ("bench", "core etcd-api net client cli"),
+        ("bench/core", "core"),
+        ("core", ""),
+        ("sim", "core"),
+        ("etcd-api", ""),
+        ("native/net", "core"),
+        ("native/client", "core net"),
+        ("native/server", "core etcd-api net client"),
+        ("native/cli", "core etcd-api net client server"),
+        ("native", "core client server cli"),
+        ("web", "core sim"),
+        ("tests", "core etcd-api sim net client server cli"),
+        ("xtask", ""),
     ];
     for (package, allowed) in allowed {
         let manifest = read(&root().join(package).join("Cargo.toml"));
         for line in manifest.lines() {
             let key = line.split(['.', '=', ' ']).next().unwrap_or(line);
+            let is_allowed = |name| allowed.split(' ').any(|it| it == name);
             assert!(
-                !ours.contains(&key) || allowed.contains(&key),
-                "{package} must not depend on {key}; allowed: {allowed:?}"
+                key != "xtask" && key.strip_prefix("raft-").is_none_or(is_allowed),
+                "{package} must not depend on {key}; allowed: {allowed}"
             );
         }
     }
@@ -77,8 +72,9 @@ fn layers_of_the_page_import_only_lower_layers() {
 
 #[test]
 fn only_the_storage_module_touches_files() {
-    let touching =
-        code_lines("native/src", |line| line.contains("std::fs") || line.contains("tokio::fs"));
+    let touching = code_lines("native/server/src", |line| {
+        line.contains("std::fs") || line.contains("tokio::fs")
+    });
     let disk = ["storage/"];
     let touching = outside(touching, &disk);
     assert_none(&touching, "file access belongs in the storage module");
@@ -88,8 +84,8 @@ fn only_the_storage_module_touches_files() {
 fn only_the_network_modules_of_a_node_touch_sockets() {
     let sockets = ["TcpStream", "TcpListener", "UdpSocket", "UnixStream", "UnixListener"];
     let touching =
-        code_lines("native/src", |line| sockets.iter().any(|socket| line.contains(socket)));
-    let network = ["net/", "transport/", "api/", "client.rs"];
+        code_lines("native/server/src", |line| sockets.iter().any(|socket| line.contains(socket)));
+    let network = ["net/", "transport/", "api/"];
     assert_none(
         &outside(touching, &network),
         "sockets belong in the modules that enforce connection limits and timeouts",
@@ -98,7 +94,7 @@ fn only_the_network_modules_of_a_node_touch_sockets() {
 
 #[test]
 fn only_the_driver_owns_the_replica() {
-    let naming = code_lines("native/src", |line| words(line).any(|word| word == "Replica"));
+    let naming = code_lines("native/server/src", |line| words(line).any(|word| word == "Replica"));
     assert_none(
         &outside(naming, &["node.rs", "node/driver.rs"]),
         "only the driver owns the replica; send it an input",
@@ -185,9 +181,11 @@ fn code_lines(dir: &str, matches: impl Fn(&str) -> bool) -> Vec<String> {
         .collect()
 }
 
-/// Drops the matches that are in these files and directories of native/src.
+/// Drops the matches that are in these files and directories of native/server/src.
 fn outside(mut found: Vec<String>, paths: &[&str]) -> Vec<String> {
-    found.retain(|line| !paths.iter().any(|path| line.starts_with(&format!("native/src/{path}"))));
+    found.retain(|line| {
+        !paths.iter().any(|path| line.starts_with(&format!("native/server/src/{path}")))
+    });
     found
 }
 

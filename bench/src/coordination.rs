@@ -7,6 +7,7 @@ use crate::results::Samples;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use raft_cli::load::CLIENTS_PER_CONNECTION;
 use raft_etcd_api::etcdserverpb::kv_client::KvClient;
 use raft_etcd_api::etcdserverpb::lease_client::LeaseClient;
 use raft_etcd_api::etcdserverpb::watch_client::WatchClient;
@@ -15,7 +16,6 @@ use raft_etcd_api::etcdserverpb::{
     LeaseGrantRequest, LeaseKeepAliveRequest, RangeRequest, WatchCreateRequest, WatchRequest,
     WatchResponse,
 };
-use raft_native::bench::CLIENTS_PER_CONNECTION;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tokio::time::timeout;

@@ -16,7 +16,7 @@ mod targets;
 use clap::Parser;
 use cluster::{Cluster, Programs, System};
 use measure::{Protocol, Workload, fill, measure};
-use raft_native::bench::Operation;
+use raft_cli::load::Operation;
 use report::Machine;
 use results::Row;
 use scenarios::Scenario;

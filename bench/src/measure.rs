@@ -2,10 +2,10 @@
 
 use crate::cluster::{Cluster, System};
 use crate::grpc::GrpcConnection;
-use raft_native::bench::connection::NodeConnection;
-use raft_native::bench::{CLIENTS_PER_CONNECTION, Load, Operation, Report};
-use raft_native::client::ConnectOptions;
-use raft_native::net::websocket::Encoding;
+use raft_cli::load::connection::NodeConnection;
+use raft_cli::load::{CLIENTS_PER_CONNECTION, Load, Operation, Report};
+use raft_client::ConnectOptions;
+use raft_net::websocket::Encoding;
 use serde::Serialize;
 use std::io::Read as _;
 use std::process::{Child, Command, Stdio};

@@ -1,10 +1,10 @@
 //! The certificates of a cluster that uses TLS.
 
-use raft_native::client::{CertificatePaths, ConnectOptions};
-use raft_native::net::address::host_and_port;
-use raft_native::net::tls::TlsError;
-use raft_native::net::tls::issue::Authority;
-use raft_native::storage::certificates::{self, NODE, client_stem};
+use raft_client::{CertificatePaths, ConnectOptions};
+use raft_net::address::host_and_port;
+use raft_net::certificates::{self, NODE, client_stem};
+use raft_net::tls::TlsError;
+use raft_net::tls::issue::Authority;
 use std::path::{Path, PathBuf};
 
 const DAYS: u32 = 30;

@@ -6,10 +6,10 @@ use crate::machine::{Machine, run, tracer};
 use crate::node::{EXIT_TIMEOUT, Node, wait_for_exit};
 use crate::random::Random;
 use futures_util::future::join_all;
+use raft_client::ConnectOptions;
 use raft_core::id::{Index, NodeId};
 use raft_core::raft::event::RoleName;
 use raft_core::request::Status;
-use raft_native::client::{self, ConnectOptions};
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -323,7 +323,7 @@ impl Cluster {
     pub(crate) async fn statuses(&self) -> Vec<Option<Status>> {
         let requests = self
             .nodes_to_query()
-            .map(|id| client::status(self.address(id), &self.options, STATUS_TIMEOUT));
+            .map(|id| raft_client::status(self.address(id), &self.options, STATUS_TIMEOUT));
         let responses = join_all(requests).await;
         responses.into_iter().map(|response| Some(response.ok()?.1)).collect()
     }

@@ -9,7 +9,7 @@ use crate::cluster::HEAL_TIMEOUT;
 use crate::random::Random;
 use leases::Leases;
 use nodes::Nodes;
-use raft_native::client::ConnectOptions;
+use raft_client::ConnectOptions;
 use std::fmt;
 use std::ops::AddAssign;
 pub(crate) use watches::PREFIX as WATCHED_PREFIX;

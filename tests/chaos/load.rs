@@ -3,12 +3,12 @@
 use crate::history::{Counts, History};
 use crate::random::Random;
 use crate::value;
+use raft_client::{Client, ClientError, ConnectOptions};
 use raft_core::bytes::Bytes;
 use raft_core::error::Error;
 use raft_core::id::{ClientId, Index, Revision, Sequence};
 use raft_core::request::{Consistency, Reply, Request};
 use raft_core::store::command::{Condition, Read, Session, Write};
-use raft_native::client::{Client, ClientError, ConnectOptions};
 use raft_sim::linearizability::{Call, Operation, Outcome};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -5,6 +5,7 @@ use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, binary, cli_command, 
 use crate::http::http_request;
 use crate::load::{block_on, get_request, set_request};
 use futures_util::{SinkExt as _, stream};
+use raft_client::{Client, ClientError, ConnectOptions, Login};
 use raft_core::error::{AuthError, Error};
 use raft_core::id::{LeaseId, NodeId};
 use raft_core::raft::membership::Change;
@@ -16,7 +17,6 @@ use raft_core::store::watch::{Watch, WatchEvent, WatchRequest};
 use raft_core::wire::{Credentials, Frame};
 use raft_etcd_api::etcdserverpb::watch_request::RequestUnion;
 use raft_etcd_api::{etcdserverpb as pb, v3electionpb, v3lockpb};
-use raft_native::client::{Client, ClientError, ConnectOptions, Login};
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 use tokio::time::timeout;
@@ -183,7 +183,7 @@ fn try_http(address: &str, intruder: &Intruder) {
 fn try_gateway(address: &str, intruder: &Intruder) {
     // `dG9w` is `top` in base64.
     let leader = r#"{"leader":{"name":"dG9w","key":"dG9w","rev":2,"lease":7}}"#;
-    let calls = raft_native::api::etcd::calls();
+    let calls = raft_server::api::etcd::calls();
     let paths: Vec<&str> = calls.iter().filter_map(|it| it.0.strip_prefix("/v3/")).collect();
     assert!(paths.contains(&"kv/put"));
     for path in paths {

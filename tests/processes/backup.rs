@@ -2,11 +2,11 @@
 
 use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, binary, cli_command, wait_until};
 use crate::load::{block_on, set};
+use raft_client::Client;
 use raft_core::store::auth::Secret;
 use raft_etcd_api::etcdserverpb::SnapshotRequest;
 use raft_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use raft_native::backup::REVISION_BUMP;
-use raft_native::client::Client;
+use raft_server::backup::REVISION_BUMP;
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -107,7 +107,7 @@ fn list_paginates_in_key_order() {
     const KEYS: u64 = 2_345;
     let cluster = Cluster::start();
     crate::load::block_on(async {
-        use raft_native::client::Client;
+        use raft_client::Client;
         let clients = (0..16).map(async |first| {
             let mut client =
                 Client::new(cluster.addresses().to_vec(), std::time::Duration::from_secs(20));

@@ -4,6 +4,7 @@
 use crate::harness::{Cluster, is_committed};
 use crate::load::block_on;
 use futures_util::{SinkExt, StreamExt};
+use raft_client::CLIENT_PATH;
 use raft_core::bytes::Bytes;
 use raft_core::error::Error;
 use raft_core::id::{ClusterId, Incarnation, NodeId, StartId};
@@ -11,8 +12,7 @@ use raft_core::replica::{Envelope, PeerBody};
 use raft_core::request::Request;
 use raft_core::store::command::CLUSTER_VERSION_MAX;
 use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Frame, Hello, PeerId, VERSION, VERSION_MIN};
-use raft_native::client::CLIENT_PATH;
-use raft_native::transport::PEER_PATH;
+use raft_server::transport::PEER_PATH;
 use std::future::ready;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -4,12 +4,12 @@
 use crate::fake::{FakeNode, reject};
 use crate::harness::{Cluster, CommandOutput, Node, WAIT_TIMEOUT, cli_command, wait_until};
 use crate::load::block_on;
+use raft_client::{Client, Scan};
 use raft_core::error::Error;
 use raft_core::id::Revision;
 use raft_core::store::range::KeyRange;
 use raft_core::store::txn::{Op, Put, Txn};
 use raft_core::store::watch::Watch;
-use raft_native::client::{Client, Scan};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::io::Write as _;

@@ -2,11 +2,11 @@
 
 use crate::harness::wait_until;
 use futures_util::future::join_all;
+use raft_client::{Client, ClientError};
 use raft_core::bytes::Bytes;
 use raft_core::error::Error;
 use raft_core::request::{Consistency, Reply, Request};
 use raft_core::store::command::{Condition, Read, Write};
-use raft_native::client::{Client, ClientError};
 use raft_sim::linearizability::{Call, Operation, Outcome, check};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

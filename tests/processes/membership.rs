@@ -4,7 +4,6 @@ use crate::harness::{Cluster, CommandOutput, cli_command, join_command, wait_unt
 use crate::load::{Load, block_on, write_enough_for_snapshot};
 use raft_core::config::Timing;
 use raft_core::id::NodeId;
-use raft_native::client;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -62,9 +61,9 @@ fn learner_replicates_writes_and_votes_once_promoted() {
     });
     wait_until("the leader sees that the learner has caught up", || {
         let leader = cluster.address(cluster.leader());
-        let (_, status) = block_on(client::status(
+        let (_, status) = block_on(raft_client::status(
             leader,
-            &client::ConnectOptions::default(),
+            &raft_client::ConnectOptions::default(),
             Duration::from_secs(5),
         ))
         .unwrap();

@@ -2,7 +2,7 @@
 
 use crate::harness::{Cluster, wait_until};
 use crate::load::{block_on, set};
-use raft_native::client::Client;
+use raft_client::Client;
 use std::time::Duration;
 
 #[test]

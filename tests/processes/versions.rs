@@ -6,7 +6,6 @@ use crate::harness::{Cluster, CommandOutput, wait_until};
 use crate::http::call_json;
 use crate::load::{Load, block_on};
 use raft_core::wire::VERSION;
-use raft_native::client;
 use serde_json::Value;
 use std::process::Command;
 use std::time::Duration;
@@ -39,8 +38,8 @@ fn cluster_version(cluster: &Cluster, id: u64) -> u64 {
 }
 
 fn protocol_version(cluster: &Cluster, id: u64) -> u8 {
-    let options = client::ConnectOptions::default();
-    let status = client::status(cluster.address(id), &options, Duration::from_secs(60));
+    let options = raft_client::ConnectOptions::default();
+    let status = raft_client::status(cluster.address(id), &options, Duration::from_secs(60));
     block_on(status).unwrap().0.version
 }
 

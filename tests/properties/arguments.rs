@@ -3,9 +3,8 @@
 
 use crate::edit::edit;
 use crate::tape::Tape;
-use raft_native::cli;
-use raft_native::error::{EXIT_USAGE, StartupError};
-use raft_native::node::options::{self as args, BootstrapMode};
+use raft_server::error::{EXIT_USAGE, StartupError};
+use raft_server::node::options::{self as args, BootstrapMode};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 
@@ -110,9 +109,11 @@ fn node(line: &[OsString]) {
 }
 
 fn client(line: &[OsString]) {
-    match cli::args::parse(line.to_vec()) {
-        Ok(cli::args::Parsed::Command(_)) => {}
-        Ok(cli::args::Parsed::Print(text)) => assert!(!text.to_string().is_empty(), "{line:?}"),
+    match raft_cli::args::parse(line.to_vec()) {
+        Ok(raft_cli::args::Parsed::Command(_)) => {}
+        Ok(raft_cli::args::Parsed::Print(text)) => {
+            assert!(!text.to_string().is_empty(), "{line:?}")
+        }
         Err(error) => assert_usage_error(&error, line),
     }
 }

@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    raft_native::cli::main()
+    raft_cli::main()
 }

@@ -1,10 +1,10 @@
 //! gRPC connections to all nodes, of which each call uses a random one.
 
 use crate::random::Random;
+use raft_client::ConnectOptions;
 use raft_etcd_api::etcdserverpb::RangeRequest;
 use raft_etcd_api::etcdserverpb::kv_client::KvClient;
 use raft_etcd_api::mvccpb::KeyValue;
-use raft_native::client::ConnectOptions;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};

@@ -1,0 +1,335 @@
+//! Command-line definition and help texts of `raft-cli`.
+
+use super::connect::ConnectArgs;
+use super::values::{lease_id, node_id, revision, seconds, ttl};
+use super::{
+    auth, backup, bench, bundle, certs, doctor, events, import, lease, lock, member, txn, watch,
+};
+use clap::error::ErrorKind;
+use clap::{Args, Parser, Subcommand};
+use clap_complete::Shell;
+use raft_core::id::{LeaseId, NodeId, Revision};
+use raft_net::address::Addresses;
+use raft_server::error::StartupError;
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+const EXAMPLES: &str = "\
+Examples:
+  raft-cli set name Alice
+  raft-cli get name
+  raft-cli list user/ --limit 10
+  raft-cli watch user/ --prefix
+  raft-cli lock backup -- ./backup.sh
+  raft-cli --cluster db1:8001,db2:8001,db3:8001 --certs-dir certs status
+  raft-cli member add db4:8001 --dry-run";
+
+const EXIT_CODES: &str = "\
+Exit codes:
+  0  done
+  1  anything else, such as a rejected membership change
+  2  usage: unknown flag, bad value
+  3  key, lease, user or role not found
+  4  condition failed
+  5  no leader, no quorum or no node reachable: nothing was done
+  6  outcome unknown: the request may or may not take effect
+  7  denied: no log-in, a wrong password or a missing permission
+  8  over a limit, overloaded, or the disk is full
+  9  wrong cluster, node identity or version
+
+With --json, results are one object per line on standard output, and an error is one object on
+standard error with `code` and `message`. Bytes that are not UTF-8 are printed in hexadecimal, as
+in {\"base16\": \"00ff\"}.";
+
+const SET_EXAMPLES: &str = "\
+Examples:
+  raft-cli set name Alice
+  raft-cli set lock me --if-absent
+  raft-cli set counter 2 --if-value 1
+  raft-cli set name Bob --if-revision 17
+  raft-cli set session/7 Alice --ttl 30
+  raft-cli set picture --stdin < picture.png
+  raft-cli set offset -- --5          a value that begins with dashes";
+
+const GET_EXAMPLES: &str = "\
+Examples:
+  raft-cli get name
+  raft-cli get name --revision 17
+  raft-cli --raw get picture > picture.png
+  raft-cli --json get name            value and revisions
+  raft-cli --cluster db1:8001 get name --local";
+
+const DELETE_EXAMPLES: &str = "\
+Examples:
+  raft-cli delete name
+  raft-cli delete user/ --prefix      all keys that start with user/, in one revision";
+
+const HISTORY_EXAMPLES: &str = "\
+Examples:
+  raft-cli history name
+Each line has a revision, PUT or DELETE, the key and the value, separated by tabs and escaped as in
+`list`. Versions that were replaced before the last compaction are gone.";
+
+const COMPACT_EXAMPLES: &str = "\
+Examples:
+  raft-cli compact                    keep only the current version of each key
+  raft-cli compact 1700
+The cluster also compacts by itself; see --history-retention in raft-kv --help.";
+
+const LIST_EXAMPLES: &str = "\
+Examples:
+  raft-cli list                       every key and its value, separated by a tab
+  raft-cli list user/ --limit 10
+  raft-cli list --keys-only | wc -l
+  raft-cli --cluster db1:8001 list --local    works without a quorum
+Tabs, line breaks, backslashes and bytes that are not UTF-8 print as \\t, \\n, \\r, \\\\ and \\xFF.
+The whole list shows the store at one revision.";
+
+const STATUS_EXAMPLES: &str = "\
+Examples:
+  raft-cli status
+  raft-cli status --verbose
+  raft-cli --json status
+Exits with 0 if any node responds, even without a quorum. Scripts can check the JSON field
+`problem`, which is null if there is a leader and every node is reachable and healthy.";
+
+const TRANSFER_EXAMPLES: &str = "\
+Examples:
+  raft-cli transfer                   to the voter with the longest log
+  raft-cli transfer 2
+Writes are rejected during the transfer. raft-cli retries them; HTTP and WebSocket clients must
+retry by themselves.";
+
+const COMPLETIONS_EXAMPLES: &str = "\
+Examples:
+  raft-cli completions bash > ~/.local/share/bash-completion/completions/raft-cli
+  raft-cli completions zsh > ~/.zfunc/_raft-cli";
+
+/// Help heading for the options that every command accepts.
+const GLOBAL: &str = "Global options";
+
+/// Command-line client for a raft-kv cluster.
+#[derive(Debug, Parser)]
+#[command(name = "raft-cli", version, propagate_version = true)]
+#[command(after_help = EXAMPLES, after_long_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
+pub struct Cli {
+    /// Addresses of some or all nodes; the first reachable one is used
+    #[arg(long, global = true, help_heading = GLOBAL, value_name = "HOST:PORT,...")]
+    #[arg(env = "RAFT_CLUSTER", hide_env_values = true)]
+    #[arg(default_value = "localhost:8001,localhost:8002,localhost:8003")]
+    pub(super) cluster: Addresses,
+
+    /// Request timeout, including retries; `status` waits at most 2 seconds per node
+    #[arg(long, global = true, help_heading = GLOBAL, value_name = "SECS")]
+    #[arg(default_value = "5", value_parser = seconds, allow_negative_numbers = true)]
+    pub(super) timeout: Duration,
+
+    /// Print results and errors as JSON
+    #[arg(long, global = true, help_heading = GLOBAL)]
+    pub(super) json: bool,
+
+    /// For `get`: print only the value's bytes, without a newline
+    #[arg(long, global = true, help_heading = GLOBAL, conflicts_with = "json")]
+    pub(super) raw: bool,
+
+    #[command(flatten)]
+    pub(super) connect: ConnectArgs,
+
+    #[command(subcommand)]
+    pub(super) command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Set the value of a key
+    #[command(after_help = SET_EXAMPLES)]
+    Set {
+        /// The key
+        key: OsString,
+        /// The new value
+        #[arg(allow_negative_numbers = true, required_unless_present = "stdin")]
+        value: Option<OsString>,
+        /// Read the value from standard input
+        #[arg(long, conflicts_with = "value")]
+        stdin: bool,
+        /// Delete the key after this many seconds (at least 2), by attaching it to a new lease
+        #[arg(long, value_name = "SECS", value_parser = ttl, conflicts_with = "lease")]
+        ttl: Option<u64>,
+        /// Attach the key to this lease, so that it is deleted when the lease ends
+        #[arg(long, value_name = "ID", value_parser = lease_id)]
+        lease: Option<LeaseId>,
+        #[command(flatten)]
+        condition: ConditionArgs,
+    },
+    /// Print the value of a key
+    #[command(after_help = GET_EXAMPLES)]
+    Get {
+        /// The key
+        key: OsString,
+        /// Read the store as it was at this revision
+        #[arg(long, value_name = "R", value_parser = revision)]
+        revision: Option<Revision>,
+        /// Read the contacted node's local state, which may be stale; works without a quorum
+        #[arg(long)]
+        local: bool,
+    },
+    /// Delete a key; succeeds even if the key does not exist
+    #[command(after_help = DELETE_EXAMPLES)]
+    Delete {
+        /// The key
+        key: OsString,
+        /// Delete all keys that start with KEY
+        #[arg(long)]
+        prefix: bool,
+    },
+    /// List keys and their values in key order
+    #[command(after_help = LIST_EXAMPLES)]
+    List {
+        /// List only keys with this prefix
+        #[arg(default_value = "", hide_default_value = true)]
+        prefix: OsString,
+        /// Print at most this many keys
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+        limit: Option<u64>,
+        /// Omit the values
+        #[arg(long)]
+        keys_only: bool,
+        /// Read the store as it was at this revision
+        #[arg(long, value_name = "R", value_parser = revision)]
+        revision: Option<Revision>,
+        /// Read the contacted node's local state, which may be stale; works without a quorum
+        #[arg(long)]
+        local: bool,
+    },
+    /// Print the retained versions of a key, oldest first
+    #[command(after_help = HISTORY_EXAMPLES)]
+    History {
+        /// The key
+        key: OsString,
+    },
+    /// Execute a transaction, given as JSON on standard input
+    #[command(after_help = txn::EXAMPLES)]
+    Txn,
+    /// Print the changes to keys as they happen, or run a command for each
+    #[command(after_help = watch::EXAMPLES)]
+    Watch(watch::WatchArgs),
+    /// Manage leases, which delete their keys unless they are kept alive
+    #[command(subcommand, after_help = lease::EXAMPLES)]
+    Lease(lease::Command),
+    /// Run a command while holding a lock
+    #[command(after_help = lock::LOCK_EXAMPLES)]
+    Lock(lock::LockArgs),
+    /// Campaign in an election, or observe its leader
+    #[command(after_help = lock::ELECT_EXAMPLES)]
+    Elect(lock::ElectArgs),
+    /// Discard the history before a revision
+    #[command(after_help = COMPACT_EXAMPLES)]
+    Compact {
+        /// The oldest revision that stays readable [default: the current revision]
+        #[arg(value_parser = revision)]
+        revision: Option<Revision>,
+    },
+    /// Save a consistent backup of the cluster to a file
+    #[command(after_help = backup::EXAMPLES)]
+    Backup {
+        /// The backup file to write
+        file: PathBuf,
+    },
+    /// Read the keys and leases of a running etcd into a backup file
+    #[command(after_help = import::EXAMPLES)]
+    ImportEtcd(import::ImportArgs),
+    /// Show the status of every node
+    #[command(after_help = STATUS_EXAMPLES)]
+    Status {
+        /// Also show each node's lag, size and version
+        #[arg(long, short)]
+        verbose: bool,
+    },
+    /// Check the cluster's health and setup, and say what to do about each problem
+    #[command(after_help = doctor::EXAMPLES)]
+    Doctor,
+    /// Save every node's status, metrics and recent events, without keys or values
+    #[command(after_help = bundle::EXAMPLES)]
+    Bundle {
+        /// The JSON file to write
+        file: PathBuf,
+    },
+    /// List or change the cluster's members
+    #[command(subcommand, after_help = member::EXAMPLES)]
+    Member(member::Command),
+    /// Manage users
+    #[command(subcommand, after_help = auth::USER_EXAMPLES)]
+    User(auth::UserCommand),
+    /// Manage roles and their permissions on keys
+    #[command(subcommand, after_help = auth::ROLE_EXAMPLES)]
+    Role(auth::RoleCommand),
+    /// Turn authentication on or off
+    #[command(subcommand, after_help = auth::AUTH_EXAMPLES)]
+    Auth(auth::AuthCommand),
+    /// Transfer leadership to another node
+    #[command(after_help = TRANSFER_EXAMPLES)]
+    Transfer {
+        /// The new leader [default: the voter with the longest log]
+        #[arg(value_parser = node_id)]
+        id: Option<NodeId>,
+    },
+    /// Stream the nodes' Raft events, such as elections, with their reasons
+    #[command(after_help = events::EXAMPLES)]
+    Events {
+        /// Include commits
+        #[arg(long)]
+        all: bool,
+    },
+    /// Create a CA and certificates for TLS
+    #[command(subcommand, after_help = certs::EXAMPLES)]
+    Certs(certs::Command),
+    /// Measure throughput and latency
+    #[command(after_help = bench::EXAMPLES)]
+    Bench(bench::Bench),
+    /// Print a shell completion script
+    #[command(after_help = COMPLETIONS_EXAMPLES)]
+    Completions {
+        /// The shell
+        shell: Shell,
+    },
+}
+
+#[derive(Args, Debug)]
+#[group(multiple = false)]
+pub(super) struct ConditionArgs {
+    /// Write only if the key does not exist
+    #[arg(long)]
+    pub(super) if_absent: bool,
+    /// Write only if the key has this value
+    #[arg(long, value_name = "V", allow_hyphen_values = true)]
+    pub(super) if_value: Option<OsString>,
+    /// Write only if the key was last modified at this revision
+    #[arg(long, value_name = "R")]
+    pub(super) if_revision: Option<u64>,
+}
+
+/// A successfully parsed command line.
+#[derive(Debug)]
+pub enum Parsed {
+    /// A command to run.
+    Command(Box<Cli>),
+    /// Help or version text to print.
+    Print(clap::Error),
+}
+
+/// Parses a command line that starts with the program name.
+///
+/// # Errors
+/// A usage error, condensed from clap's output to one line.
+pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed, StartupError> {
+    match Cli::try_parse_from(command_line) {
+        Ok(cli) => Ok(Parsed::Command(Box::new(cli))),
+        Err(error) => match error.kind() {
+            ErrorKind::DisplayHelp
+            | ErrorKind::DisplayVersion
+            | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => Ok(Parsed::Print(error)),
+            _ => Err(StartupError::from_clap(&error, "raft-cli")),
+        },
+    }
+}

@@ -1,0 +1,197 @@
+//! `raft-cli certs`: creates a CA and issues certificates. It contacts no node.
+
+use super::error::CliError;
+use super::output::{Output, print};
+use clap::{Args, Subcommand};
+use raft_net::certificates::{self, CA, NODE, certificate_path, client_stem, key_path};
+use raft_net::tls::TlsError;
+use raft_net::tls::issue::{Authority, Issued, hosts_of};
+use rustls::pki_types::DnsName;
+use serde_json::json;
+use std::io::Write as _;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  raft-cli certs init certs db1 db2 db3
+  raft-kv --id 1 --cluster db1:8001,db2:8001,db3:8001 --certs-dir certs
+  raft-cli --cluster db1:8001 --certs-dir certs status
+  raft-cli certs client certs alice --out alice     a directory to hand to alice
+  raft-cli certs node certs db4 --out db4           a directory for a new node
+  raft-cli certs node certs                         renew node.crt for the same hosts
+A node needs ca.crt, node.crt and node.key, and reloads them when they change. Only this command
+needs ca.key, so keep that file off the nodes.";
+
+/// The longest common name (RFC 5280, appendix A.1).
+const USER_BYTES_MAX: usize = 64;
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Create a CA, one certificate for all nodes, and a client certificate for the user root
+    #[command(after_help = EXAMPLES)]
+    Init {
+        /// The directory for the files; it must not have a CA yet
+        dir: PathBuf,
+        /// The DNS names or IP addresses of the nodes; localhost is always included
+        #[arg(value_name = "HOST", required = true, value_delimiter = ',', value_parser = host)]
+        hosts: Vec<String>,
+        #[command(flatten)]
+        lifetime: Lifetime,
+    },
+    /// Issue or renew a node certificate
+    #[command(after_help = EXAMPLES)]
+    Node {
+        /// The directory with ca.crt and ca.key
+        dir: PathBuf,
+        /// The DNS names or IP addresses [default: those of the certificate that is replaced]
+        #[arg(value_name = "HOST", value_delimiter = ',', value_parser = host)]
+        hosts: Vec<String>,
+        #[command(flatten)]
+        options: IssueOptions,
+    },
+    /// Issue or renew a client certificate
+    #[command(after_help = EXAMPLES)]
+    Client {
+        /// The directory with ca.crt and ca.key
+        dir: PathBuf,
+        /// The user name, which becomes the certificate's common name
+        #[arg(value_name = "USER", value_parser = user_name)]
+        name: String,
+        #[command(flatten)]
+        options: IssueOptions,
+    },
+}
+
+#[derive(Args, Debug)]
+pub(super) struct Lifetime {
+    /// How long node and client certificates are valid; a CA is valid for 10 years
+    #[arg(long, value_name = "N", default_value_t = 365)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=3_650))]
+    days: u32,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct IssueOptions {
+    /// Write the certificate, its key and a copy of ca.crt to this directory instead
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    #[command(flatten)]
+    lifetime: Lifetime,
+}
+
+pub(super) fn run(command: Command, output: &Output) -> Result<(), CliError> {
+    match command {
+        Command::Init { dir, hosts, lifetime: Lifetime { days } } => {
+            let (authority, ca) = Authority::generate()?;
+            let (node, root) = (authority.node(&hosts, days)?, authority.client("root", days)?);
+            certificates::create_ca(&dir, &ca)?;
+            certificates::write_pair(&dir, NODE, &node)?;
+            certificates::write_pair(&dir, &client_stem("root"), &root)?;
+            report(&dir, CA, &ca, "the CA", output)?;
+            report(&dir, NODE, &node, &format!("nodes at {}", hosts.join(", ")), output)?;
+            report(&dir, &client_stem("root"), &root, "user root", output)
+        }
+        Command::Node { dir, mut hosts, options } => {
+            if hosts.is_empty() {
+                let replaced = certificate_path(options.out.as_ref().unwrap_or(&dir), NODE);
+                if !replaced.exists() {
+                    let path = replaced.display();
+                    return Err(TlsError(format!("there is no {path} to renew; give hosts")).into());
+                }
+                hosts = hosts_of(&certificates::read(&replaced)?)?;
+            }
+            let subject = format!("nodes at {}", hosts.join(", "));
+            issue(&dir, &options, NODE, &subject, output, |ca, days| ca.node(&hosts, days))
+        }
+        Command::Client { dir, name, options } => {
+            let (stem, subject) = (client_stem(&name), format!("user {name}"));
+            issue(&dir, &options, &stem, &subject, output, |ca, days| ca.client(&name, days))
+        }
+    }
+}
+
+/// Signs one certificate with the CA in `dir`, and writes it as `stem`.
+fn issue(
+    dir: &Path,
+    options: &IssueOptions,
+    stem: &str,
+    subject: &str,
+    output: &Output,
+    sign: impl FnOnce(&Authority, u32) -> Result<Issued, TlsError>,
+) -> Result<(), CliError> {
+    let ca = certificates::read_pair(dir, CA)?;
+    let issued = sign(&Authority::load(&ca)?, options.lifetime.days)?;
+    let out = options.out.as_deref().unwrap_or(dir);
+    certificates::copy_ca(out, &ca.certificate)?;
+    certificates::write_pair(out, stem, &issued)?;
+    report(out, stem, &issued, subject, output)
+}
+
+fn report(
+    dir: &Path,
+    stem: &str,
+    issued: &Issued,
+    subject: &str,
+    output: &Output,
+) -> Result<(), CliError> {
+    let [certificate, key] =
+        [certificate_path(dir, stem), key_path(dir, stem)].map(|path| path.display().to_string());
+    if output.json {
+        let not_after = issued.validity.not_after;
+        let line = json!({ "certificate": certificate, "key": key, "not_after": not_after });
+        return Ok(output.json(&line)?);
+    }
+    let expiry = issued.validity.expires_at();
+    Ok(print(|out| writeln!(out, "Wrote {certificate} and {key}: {subject}, until {expiry}"))?)
+}
+
+/// Parses a DNS name, a wildcard such as `*.db.example`, or an IP address. A port is ignored, so
+/// that the value of `--cluster` can be given.
+fn host(text: &str) -> Result<String, String> {
+    let text = text.trim().to_ascii_lowercase();
+    let host = match text.rsplit_once(':') {
+        Some((host, port)) if port.parse::<u16>().is_ok() && text.parse::<IpAddr>().is_err() => {
+            host
+        }
+        _ => &text,
+    };
+    if let Ok(ip) = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
+        return Ok(ip.to_string());
+    }
+    match DnsName::try_from(host.strip_prefix("*.").unwrap_or(host)) {
+        Ok(_) => Ok(host.to_owned()),
+        Err(_) => Err("not a host; give a DNS name or an IP address".to_owned()),
+    }
+}
+
+/// Parses a user name that can be part of a file name.
+fn user_name(text: &str) -> Result<String, String> {
+    let is_valid = (1..=USER_BYTES_MAX).contains(&text.len())
+        && !text.contains(|c: char| c == '/' || c.is_control());
+    is_valid
+        .then(|| text.to_owned())
+        .ok_or_else(|| format!("not a user name; give 1 to {USER_BYTES_MAX} bytes without a slash"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hosts_may_have_ports_brackets_and_wildcards() {
+        for (text, expected) in [
+            ("DB1", "db1"),
+            ("db1:8001", "db1"),
+            ("*.db.example", "*.db.example"),
+            ("10.0.0.1:8001", "10.0.0.1"),
+            ("fe80::1", "fe80::1"),
+            ("[fe80::1]:8001", "fe80::1"),
+        ] {
+            assert_eq!(host(text).as_deref(), Ok(expected));
+        }
+        for text in ["", "*", "a b", "https://db1", "db1:http", "dü"] {
+            assert!(host(text).is_err(), "{text}");
+        }
+    }
+}

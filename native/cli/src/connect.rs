@@ -1,0 +1,62 @@
+//! The flags that say how `raft-cli` connects to nodes.
+
+use super::auth::UserArg;
+use super::error::CliError;
+use clap::Args;
+use raft_client::{CertificatePaths, ConnectOptions, Login};
+use raft_net::tls::TlsError;
+use std::path::PathBuf;
+
+const HEADING: &str = "Connection options";
+
+#[derive(Args, Debug)]
+pub(super) struct ConnectArgs {
+    /// Use TLS, with ca.crt and the client certificate in this directory; see `certs`
+    #[arg(long, global = true, help_heading = HEADING, value_name = "DIR")]
+    #[arg(env = "RAFT_CERTS_DIR", hide_env_values = true)]
+    certs_dir: Option<PathBuf>,
+
+    /// Use TLS, and trust the CAs in this file
+    #[arg(long, global = true, help_heading = HEADING, value_name = "FILE")]
+    #[arg(env = "RAFT_CA_FILE", hide_env_values = true)]
+    ca_file: Option<PathBuf>,
+
+    /// The client certificate to present
+    #[arg(long, global = true, help_heading = HEADING, value_name = "FILE")]
+    #[arg(env = "RAFT_CERT_FILE", hide_env_values = true)]
+    cert_file: Option<PathBuf>,
+
+    /// The private key of --cert-file
+    #[arg(long, global = true, help_heading = HEADING, value_name = "FILE")]
+    #[arg(env = "RAFT_KEY_FILE", hide_env_values = true)]
+    key_file: Option<PathBuf>,
+
+    /// Log in as this user; the password may also come from RAFT_PASSWORD or a prompt
+    #[arg(long, global = true, help_heading = HEADING, value_name = "NAME[:PASSWORD]")]
+    #[arg(env = "RAFT_USER", hide_env_values = true, value_parser = UserArg::parse)]
+    user: Option<UserArg>,
+}
+
+impl ConnectArgs {
+    /// The credentials of `--user`. May ask for the password.
+    pub(super) fn login(&self) -> Result<Option<Login>, CliError> {
+        self.user.as_ref().filter(|user| !user.is_empty()).map(UserArg::login).transpose()
+    }
+
+    /// Reads the files that the flags name.
+    pub(super) fn options(&self) -> Result<ConnectOptions, TlsError> {
+        if self.cert_file.is_some() != self.key_file.is_some() {
+            let message = "--cert-file and --key-file belong together; give both";
+            return Err(TlsError(message.to_owned()));
+        }
+        let paths = CertificatePaths {
+            dir: self.certs_dir.clone(),
+            ca: self.ca_file.clone(),
+            own: self.cert_file.clone().zip(self.key_file.clone()),
+        };
+        if paths == CertificatePaths::default() {
+            return Ok(ConnectOptions::default());
+        }
+        ConnectOptions::with_tls(&paths)
+    }
+}

@@ -1,0 +1,78 @@
+//! Errors and exit codes of `raft-cli`.
+
+use raft_client::ClientError;
+use raft_core::error::{AuthError, Error};
+use raft_core::request::Reply;
+use raft_net::tls::TlsError;
+use raft_server::error::EXIT_USAGE;
+use std::io;
+
+/// Why a command failed.
+pub(super) enum CliError {
+    /// A request to the cluster failed.
+    Request(ClientError),
+    /// Writing to standard output failed.
+    Output(io::Error),
+    /// Exit with this code and no message, to report how a child process ended.
+    Exit(u8),
+    /// Any other error. `code` is the stable code for `--json`.
+    Other { code: &'static str, message: String, exit_code: u8 },
+}
+
+impl CliError {
+    /// The error for a reply whose type does not match the request.
+    pub(super) fn unexpected_reply(reply: &Reply) -> Self {
+        Self::Request(ClientError::unexpected(reply))
+    }
+}
+
+impl From<ClientError> for CliError {
+    fn from(failure: ClientError) -> Self {
+        Self::Request(failure)
+    }
+}
+
+impl From<TlsError> for CliError {
+    fn from(TlsError(message): TlsError) -> Self {
+        Self::Other { code: "certificate", message, exit_code: EXIT_USAGE }
+    }
+}
+
+impl From<io::Error> for CliError {
+    fn from(error: io::Error) -> Self {
+        Self::Output(error)
+    }
+}
+
+/// Maps an error to its exit code. Keep in sync with the list in `raft-cli --help`.
+pub(super) fn exit_code(failure: &ClientError) -> u8 {
+    let ClientError::Api(error) = failure else { return 5 };
+    match error {
+        Error::NoQuorum | Error::NotLeader { .. } | Error::Incomplete | Error::Diverged => 5,
+        Error::Invalid { .. } | Error::DuplicateKey | Error::TooManyOperations => 2,
+        Error::NotFound | Error::LeaseNotFound => 3,
+        Error::ConditionFailed { .. } | Error::LeaseExists => 4,
+        Error::OutcomeUnknown | Error::SessionExpired | Error::SequencePassed => 6,
+        Error::Denied { .. } => 7,
+        Error::Auth { reason } => match reason {
+            AuthError::LoginRequired
+            | AuthError::InvalidToken
+            | AuthError::LoginFailed
+            | AuthError::PermissionDenied => 7,
+            AuthError::EmptyUserName | AuthError::EmptyRoleName | AuthError::InvalidRange => 2,
+            AuthError::UserNotFound | AuthError::RoleNotFound => 3,
+            AuthError::Full => 8,
+            _ => 1,
+        },
+        Error::TooLarge { .. }
+        | Error::ResultOmitted { .. }
+        | Error::Overloaded { .. }
+        | Error::QuotaExceeded { .. }
+        | Error::DiskFull => 8,
+        Error::ClusterMismatch { .. }
+        | Error::VersionMismatch { .. }
+        | Error::NodeTaken { .. }
+        | Error::OlderCopy { .. } => 9,
+        Error::Refused { .. } | Error::Compacted { .. } | Error::FutureRevision { .. } => 1,
+    }
+}

@@ -1,0 +1,121 @@
+//! `raft-cli set`, `get`, `delete`, `history` and `compact`.
+
+use super::error::CliError;
+use super::output::Output;
+use raft_client::{Client, ClientError, Deleted, Scan, Written};
+use raft_core::bytes::Bytes;
+use raft_core::error::Error;
+use raft_core::id::Revision;
+use raft_core::request::{Consistency, Reply, Request};
+use raft_core::store::command::{Condition, Read, Write};
+use raft_core::store::range::KeyRange;
+use raft_core::store::txn::Put;
+use serde_json::json;
+
+/// Sets or deletes one key, and reports how many nodes have the write.
+pub(super) async fn write(
+    client: &mut Client,
+    write: Write,
+    output: &Output,
+) -> Result<(), CliError> {
+    let is_delete = matches!(write, Write::Delete { .. });
+    match client.request(Request::Write { session: None, write, count_replicas: true }).await? {
+        Reply::Written { revision, existed, replicas, .. } => {
+            Ok(output.written(revision, existed, replicas, is_delete)?)
+        }
+        reply => Err(CliError::unexpected_reply(&reply)),
+    }
+}
+
+/// Sets a key with the lease of `put`, or with a new lease of `ttl` seconds.
+pub(super) async fn set_with_lease(
+    client: &mut Client,
+    put: Put,
+    ttl: Option<u64>,
+    condition: Condition,
+    output: &Output,
+) -> Result<(), CliError> {
+    let granted = match ttl {
+        Some(ttl) => Some(client.grant(ttl).await?),
+        None => None,
+    };
+    let lease = granted.as_ref().map(|granted| granted.id).or(put.lease).unwrap_or_default();
+    let result = client.put(Put { lease: Some(lease), ..put }, condition).await;
+    if granted.is_some()
+        && let Err(ClientError::Api(Error::ConditionFailed { .. } | Error::TooLarge { .. })) =
+            result
+    {
+        // The unused lease expires by itself if this fails.
+        let _ = client.revoke(lease).await;
+    }
+    let Written { revision, existed } = result?;
+    let ttl = granted.map(|granted| granted.ttl);
+    let expiry = ttl.map(|ttl| format!(", expires in {ttl} s")).unwrap_or_default();
+    let value = json!({ "revision": revision, "existed": existed, "lease": lease, "ttl": ttl });
+    Ok(output.line(&value, &format!("OK (committed with lease {lease}{expiry})"))?)
+}
+
+pub(super) async fn get(
+    client: &mut Client,
+    key: Bytes,
+    revision: Option<Revision>,
+    consistency: Consistency,
+    output: &Output,
+) -> Result<(), CliError> {
+    let item = if revision.is_some() {
+        let mut scan = Scan::new(KeyRange::Key(key));
+        (scan.revision, scan.consistency) = (revision, consistency);
+        let item = scan.next_page(client).await?.and_then(|mut items| items.pop());
+        item.ok_or(ClientError::Api(Error::NotFound))?
+    } else {
+        match client.request(Request::Read { read: Read::Get { key }, consistency }).await? {
+            Reply::Item(item) => item,
+            reply => return Err(CliError::unexpected_reply(&reply)),
+        }
+    };
+    Ok(output.item(&item, client.served_by())?)
+}
+
+pub(super) async fn delete_prefix(
+    client: &mut Client,
+    prefix: Bytes,
+    output: &Output,
+) -> Result<(), CliError> {
+    let Deleted { revision, count } = client.delete(KeyRange::Prefix(prefix)).await?;
+    let text = format!("OK (deleted {count} {})", if count == 1 { "key" } else { "keys" });
+    Ok(output.line(&json!({ "revision": revision, "deleted": count }), &text)?)
+}
+
+pub(super) async fn history(
+    client: &mut Client,
+    key: Bytes,
+    output: &Output,
+) -> Result<(), CliError> {
+    let versions = client.history(key).await?;
+    if versions.is_empty() {
+        return Err(ClientError::Api(Error::NotFound).into());
+    }
+    Ok(versions.iter().try_for_each(|version| output.change(version))?)
+}
+
+pub(super) async fn compact(
+    client: &mut Client,
+    requested: Option<Revision>,
+    output: &Output,
+) -> Result<(), CliError> {
+    let revision = match requested {
+        Some(revision) => revision,
+        None => client.revision().await?,
+    };
+    let revision = match client.compact(revision).await {
+        // Repeating a compaction is not an error.
+        Err(ClientError::Api(Error::Compacted { compact_revision }))
+            if requested.is_none_or(|requested| requested == compact_revision) =>
+        {
+            compact_revision
+        }
+        result => result.map(|()| revision)?,
+    };
+    let text = format!("OK (history starts at revision {revision})");
+    Ok(output.line(&json!({ "compact_revision": revision }), &text)?)
+}

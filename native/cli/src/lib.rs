@@ -1,0 +1,191 @@
+//! The `raft-cli` command. Results go to standard output and everything else to standard error. The
+//! exit code identifies the kind of failure.
+
+pub mod args;
+mod auth;
+mod backup;
+mod bench;
+mod bundle;
+mod certs;
+mod child;
+mod connect;
+mod doctor;
+mod error;
+mod events;
+mod import;
+mod keys;
+mod lease;
+pub mod load;
+mod lock;
+mod member;
+mod output;
+mod output_file;
+mod status;
+mod txn;
+mod values;
+mod watch;
+
+use args::{Cli, Command, ConditionArgs, Parsed};
+use clap::CommandFactory as _;
+use error::CliError;
+use output::Output;
+use raft_client::{Client, ConnectOptions, Scan};
+use raft_core::config::Limits;
+use raft_core::id::Revision;
+use raft_core::request::Consistency;
+use raft_core::store::command::{Condition, Write};
+use raft_core::store::range::KeyRange;
+use raft_core::store::txn::Put;
+use raft_server::error::{EXIT_USAGE, StartupError};
+use std::ffi::OsString;
+use std::io::{self, Write as _};
+use std::process::ExitCode;
+use values::{bytes, read_stdin};
+
+/// Runs `raft-cli` with the process's arguments.
+pub fn main() -> ExitCode {
+    let command_line: Vec<OsString> = std::env::args_os().collect();
+    // Usage errors must honour --json even though parsing failed.
+    let json = command_line.iter().any(|argument| argument == "--json");
+    let cli = match args::parse(command_line) {
+        Ok(Parsed::Command(cli)) => *cli,
+        Ok(Parsed::Print(text)) if json && text.use_stderr() => {
+            let message = "missing command; see raft-cli --help";
+            return Output { json, raw: false }.error("invalid", message, EXIT_USAGE);
+        }
+        Ok(Parsed::Print(text)) => {
+            // Ignore a closed pipe, as in `raft-cli --help | head`.
+            let _ = text.print();
+            return ExitCode::from(if text.use_stderr() { EXIT_USAGE } else { 0 });
+        }
+        Err(StartupError { exit, message: sentence }) => {
+            return Output { json, raw: false }.error("invalid", &sentence, exit);
+        }
+    };
+    let output = Output { json: cli.json, raw: cli.raw };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = match runtime {
+        Ok(runtime) => runtime,
+        Err(error) => {
+            let message = format!(
+                "cannot start the async runtime ({error}); check the process's resource limits"
+            );
+            return output.error("io", &message, 1);
+        }
+    };
+    let result = runtime.block_on(run(cli, &output));
+    // Do not wait for a hung DNS lookup, which could outlast the timeout.
+    runtime.shutdown_background();
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        // The reader closed the pipe, as in `raft-cli list | head`.
+        Err(CliError::Output(error)) if error.kind() == io::ErrorKind::BrokenPipe => {
+            ExitCode::SUCCESS
+        }
+        Err(CliError::Output(error)) => output.error(
+            "io",
+            &format!("cannot write to standard output ({error}); check the file or pipe"),
+            1,
+        ),
+        Err(CliError::Request(failure)) => output.failure(&failure),
+        Err(CliError::Exit(code)) => ExitCode::from(code),
+        Err(CliError::Other { code, message, exit_code }) => {
+            output.error(code, &message, exit_code)
+        }
+    }
+}
+
+async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
+    let options = match cli.command {
+        // These contact no node, and the files that the environment names may not exist yet.
+        Command::Certs(_) | Command::Completions { .. } | Command::ImportEtcd(_) => {
+            ConnectOptions::default()
+        }
+        _ => ConnectOptions { login: cli.connect.login()?, ..cli.connect.options()? },
+    };
+    let mut client = Client::new(cli.cluster.0.clone(), cli.timeout).with_options(options.clone());
+    match cli.command {
+        Command::Set { key, value, stdin, ttl, lease, condition } => {
+            let (key, condition) = (bytes(key), condition.into_condition());
+            let value = match value {
+                _ if stdin => read_stdin(Limits::default().request_bytes_max)?.into(),
+                value => bytes(value.unwrap_or_default()),
+            };
+            if ttl.is_none() && lease.is_none() {
+                return keys::write(&mut client, Write::Set { key, value, condition }, output)
+                    .await;
+            }
+            let put = Put { lease, ..Put::new(key, value) };
+            keys::set_with_lease(&mut client, put, ttl, condition, output).await
+        }
+        Command::Get { key, revision, local } => {
+            keys::get(&mut client, bytes(key), revision, consistency(local), output).await
+        }
+        Command::Delete { key, prefix: true } => {
+            keys::delete_prefix(&mut client, bytes(key), output).await
+        }
+        Command::Delete { key, prefix: false } => {
+            let condition = Condition::Any;
+            keys::write(&mut client, Write::Delete { key: bytes(key), condition }, output).await
+        }
+        Command::List { prefix, limit, keys_only, revision, local } => {
+            let mut scan = Scan::new(KeyRange::Prefix(bytes(prefix)));
+            (scan.limit, scan.keys_only) = (limit.unwrap_or(u64::MAX), keys_only);
+            (scan.revision, scan.consistency) = (revision, consistency(local));
+            while let Some(items) = scan.next_page(&mut client).await? {
+                output.page(&items)?;
+            }
+            Ok(())
+        }
+        Command::History { key } => keys::history(&mut client, bytes(key), output).await,
+        Command::Compact { revision } => keys::compact(&mut client, revision, output).await,
+        Command::Backup { file } => backup::run(&file, &mut client, output).await,
+        Command::ImportEtcd(args) => {
+            import::run(args, cli.connect.login()?, cli.timeout, output).await
+        }
+        Command::Txn => txn::run(&mut client, output).await,
+        Command::Watch(args) => watch::run(args, &mut client, output).await,
+        Command::Lease(command) => lease::run(command, &mut client, output).await,
+        Command::Lock(args) => lock::lock(args, &mut client, output).await,
+        Command::Elect(args) => lock::elect(args, &mut client, output).await,
+        Command::Status { verbose } => {
+            status::run(&cli.cluster.0, &options, cli.timeout, verbose, output).await
+        }
+        Command::Doctor => doctor::run(&cli.cluster.0, &options, cli.timeout, output).await,
+        Command::Bundle { file } => {
+            bundle::run(&file, &cli.cluster.0, &options, cli.timeout, output).await
+        }
+        Command::Member(command) => {
+            member::run(command, &cli.cluster.0, &mut client, cli.timeout, output).await
+        }
+        Command::Transfer { id } => member::transfer(id, &mut client, output).await,
+        Command::Events { all } => events::run(&cli.cluster.0, &options, all, output).await,
+        Command::User(command) => auth::user(command, &mut client, output).await,
+        Command::Role(command) => auth::role(command, &mut client, output).await,
+        Command::Auth(command) => auth::auth(command, &mut client, output).await,
+        Command::Certs(command) => certs::run(command, output),
+        Command::Bench(load) => {
+            bench::run(load, &cli.cluster.0, &options, cli.timeout, output).await
+        }
+        Command::Completions { shell } => {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Cli::command(), "raft-cli", &mut script);
+            Ok(output::print(|out| out.write_all(&script))?)
+        }
+    }
+}
+
+fn consistency(local: bool) -> Consistency {
+    if local { Consistency::Local } else { Consistency::Linearizable }
+}
+
+impl ConditionArgs {
+    fn into_condition(self) -> Condition {
+        match (self.if_value, self.if_revision) {
+            _ if self.if_absent => Condition::Absent,
+            (Some(value), _) => Condition::Value(bytes(value)),
+            (None, Some(revision)) => Condition::Revision(Revision(revision)),
+            (None, None) => Condition::Any,
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! Text and JSON output of `raft-cli`.
+
+use super::error::exit_code;
+use raft_client::ClientError;
+use raft_core::id::{NodeId, Revision};
+use raft_core::request::{ReplicaCount, StoreStatus};
+use raft_core::store::range::Item;
+use serde::Serialize;
+use serde_json::{Value, json};
+use std::fmt::Write as _;
+use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
+use std::process::ExitCode;
+
+/// The output format, from `--json` and `--raw`.
+pub(super) struct Output {
+    pub(super) json: bool,
+    pub(super) raw: bool,
+}
+
+/// Writes to standard output. Unlike `println!`, does not panic if the pipe is closed.
+pub(super) fn print(
+    write: impl FnOnce(&mut BufWriter<StdoutLock<'_>>) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut out = BufWriter::new(io::stdout().lock());
+    write(&mut out)?;
+    out.flush()
+}
+
+impl Output {
+    /// Prints `value` as one line of JSON.
+    pub(super) fn json(&self, value: &impl Serialize) -> io::Result<()> {
+        print(|out| {
+            serde_json::to_writer(&mut *out, value)?;
+            writeln!(out)
+        })
+    }
+
+    /// Prints one line: `value` with `--json`, and `text` otherwise.
+    pub(super) fn line(&self, value: &impl Serialize, text: &str) -> io::Result<()> {
+        if self.json { self.json(value) } else { print(|out| writeln!(out, "{text}")) }
+    }
+
+    /// Prints one version of a key as a put or a delete.
+    pub(super) fn change(&self, item: &Item) -> io::Result<()> {
+        let (revision, key) = (item.mod_revision, escape(&item.key));
+        let text = match &item.value {
+            Some(value) => format!("{revision}\tPUT\t{key}\t{}", escape(value)),
+            None => format!("{revision}\tDELETE\t{key}"),
+        };
+        self.line(&ItemWithEvent { event: event_name(item), item }, &text)
+    }
+
+    /// Prints the result of a set or delete.
+    pub(super) fn written(
+        &self,
+        revision: Revision,
+        existed: bool,
+        replicas: Option<ReplicaCount>,
+        is_delete: bool,
+    ) -> io::Result<()> {
+        if self.json {
+            return self
+                .json(&json!({ "revision": revision, "existed": existed, "replicas": replicas }));
+        }
+        print(|out| match replicas {
+            _ if is_delete && !existed => writeln!(out, "OK (key did not exist)"),
+            Some(ReplicaCount { durable, voters }) => {
+                writeln!(out, "OK (committed to {durable}/{voters} nodes)")
+            }
+            None => writeln!(out, "OK (committed)"),
+        })
+    }
+
+    /// Prints a value, and the responding node unless it is the first in `--cluster`. The node goes
+    /// to standard error, so scripts capture only the value while a terminal shows one line.
+    pub(super) fn item(&self, item: &Item, served_by: Option<(usize, NodeId)>) -> io::Result<()> {
+        if self.json {
+            let node = served_by.map(|(_, node)| node);
+            return self.json(&ItemWithNode { item, node });
+        }
+        let value = item.value.as_deref().unwrap_or_default();
+        if self.raw {
+            return print(|out| out.write_all(value));
+        }
+        let from = match served_by {
+            Some((index, node)) if index > 0 => format!(" (from node {node})"),
+            _ => String::new(),
+        };
+        let one_line = io::stdout().is_terminal() && io::stderr().is_terminal();
+        if !from.is_empty() && one_line {
+            print(|out| out.write_all(value))?;
+            let _ = write!(io::stderr(), "{from}");
+            return print(|out| writeln!(out));
+        }
+        print(|out| {
+            out.write_all(value)?;
+            writeln!(out)
+        })?;
+        if !from.is_empty() {
+            let _ = writeln!(io::stderr(), "{from}");
+        }
+        Ok(())
+    }
+
+    /// Prints one line per item.
+    pub(super) fn page(&self, items: &[Item]) -> io::Result<()> {
+        print(|out| {
+            for item in items {
+                if self.json {
+                    serde_json::to_writer(&mut *out, item)?;
+                } else {
+                    out.write_all(escape(&item.key).as_bytes())?;
+                    if let Some(value) = &item.value {
+                        write!(out, "\t{}", escape(value))?;
+                    }
+                }
+                writeln!(out)?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Prints an informational line to standard error, except with `--json`.
+    pub(super) fn info(&self, line: &str) {
+        if !self.json {
+            let _ = writeln!(io::stderr(), "{line}");
+        }
+    }
+
+    /// Prints the error of a failed request and returns its exit code.
+    pub(super) fn failure(&self, failure: &ClientError) -> ExitCode {
+        let code = exit_code(failure);
+        if !self.json {
+            return self.error(failure.code(), &failure.to_string(), code);
+        }
+        // Include the error's own fields, such as the current revision of a failed condition.
+        let mut object = match failure {
+            ClientError::Api(error) => match serde_json::to_value(error) {
+                Ok(Value::Object(tagged)) => tagged.into_iter().next().map(|(_, fields)| fields),
+                _ => None,
+            },
+            ClientError::Unreachable { .. } => None,
+        }
+        .filter(Value::is_object)
+        .unwrap_or_else(|| json!({}));
+        object["code"] = failure.code().into();
+        object["message"] = failure.to_string().into();
+        let _ = writeln!(io::stderr(), "{object}");
+        ExitCode::from(code)
+    }
+
+    /// Prints an error and returns `exit_code`.
+    pub(super) fn error(&self, code: &str, message: &str, exit_code: u8) -> ExitCode {
+        let _ = if self.json {
+            writeln!(io::stderr(), "{}", json!({ "code": code, "message": message }))
+        } else {
+            writeln!(io::stderr(), "error: {message}")
+        };
+        ExitCode::from(exit_code)
+    }
+}
+
+#[derive(Serialize)]
+struct ItemWithNode<'a> {
+    #[serde(flatten)]
+    item: &'a Item,
+    node: Option<NodeId>,
+}
+
+#[derive(Serialize)]
+struct ItemWithEvent<'a> {
+    event: &'static str,
+    #[serde(flatten)]
+    item: &'a Item,
+}
+
+/// Names the kind of change that produced `item`.
+pub(super) fn event_name(item: &Item) -> &'static str {
+    if item.value.is_some() { "put" } else { "delete" }
+}
+
+/// Formats "node 1 and node 2", or returns `None` if there are no nodes.
+pub(super) fn list_nodes(nodes: impl IntoIterator<Item = NodeId>) -> Option<String> {
+    nodes.into_iter().map(|id| format!("node {id}")).reduce(|all, next| all + " and " + &next)
+}
+
+/// Formats a number of bytes, such as `1.5 MiB`.
+pub(super) fn size(bytes: u64) -> String {
+    let power = (bytes.max(1).ilog2() / 10).min(4);
+    let unit = ["B", "KiB", "MiB", "GiB", "TiB"][power as usize];
+    let decimals = usize::from(power > 0);
+    format!("{:.decimals$} {unit}", bytes as f64 / (1_u64 << (10 * power)) as f64)
+}
+
+/// Formats how much of its quota a store uses, such as `12 % of 2.0 GiB`, if it has one.
+pub(super) fn quota_use(store: &StoreStatus) -> Option<String> {
+    let quota = store.quota_bytes?;
+    Some(format!("{} % of {}", store.used_bytes.saturating_mul(100) / quota.max(1), size(quota)))
+}
+
+/// Escapes bytes unambiguously, so that the result contains no tabs or line breaks.
+pub(super) fn escape(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        for character in chunk.valid().chars() {
+            match character {
+                '\\' => text.push_str("\\\\"),
+                '\t' => text.push_str("\\t"),
+                '\n' => text.push_str("\\n"),
+                '\r' => text.push_str("\\r"),
+                control if control.is_ascii_control() => {
+                    let _ = write!(text, "\\x{:02X}", u32::from(control));
+                }
+                other => text.push(other),
+            }
+        }
+        for byte in chunk.invalid() {
+            let _ = write!(text, "\\x{byte:02X}");
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::escape;
+
+    #[test]
+    fn escape_is_single_line_and_unambiguous() {
+        assert_eq!(escape("Zoë".as_bytes()), "Zoë");
+        assert_eq!(escape(b"a\tb\nc\rd\\t"), "a\\tb\\nc\\rd\\\\t");
+        assert_eq!(escape(b"\x00\x1b[31m\xff\xfeok"), "\\x00\\x1B[31m\\xFF\\xFEok");
+    }
+}

@@ -1,0 +1,78 @@
+//! `raft-cli txn`: executes a transaction that is given as JSON.
+
+use super::error::CliError;
+use super::output::{Output, escape, print};
+use super::values::read_stdin;
+use raft_client::Client;
+use raft_core::store::range::Item;
+use raft_core::store::txn::{OpResult, Txn, TxnResult};
+use raft_core::wire::CLIENT_FRAME_BYTES_MAX;
+use raft_server::error::EXIT_USAGE;
+use std::io::{self, Write};
+
+pub(super) const EXAMPLES: &str = r#"Example:
+  raft-cli txn <<'END'
+  {"compare": [{"keys": {"key": "owner"}, "target": {"value": "Alice"}}],
+   "success": [{"put": {"key": "owner", "value": "Bob"}},
+               {"delete": {"keys": {"prefix": "alice/"}}}],
+   "failure": [{"range": {"keys": {"key": "owner"}}}]}
+  END
+Executes "success" if all comparisons hold. Otherwise executes "failure" and exits with 4.
+  keys        {"key": K}, {"prefix": P}, {"from": K} or {"between": {"start": K, "end": K}}
+  comparison  keys, target, and "relation": "equal" (default), "not_equal", "greater" or "less"
+  target      {"value": V}, {"version": N}, {"create_revision": N}, {"mod_revision": N} or
+              {"lease": ID}; a missing key has version 0
+  put         key, value, and optionally "lease": ID and "previous": true
+  delete      keys, and optionally "previous": true
+  range       keys, and optionally "revision", "limit", "keys_only" and "count_only"
+  txn         a nested transaction"#;
+
+pub(super) async fn run(client: &mut Client, output: &Output) -> Result<(), CliError> {
+    let input = read_stdin(CLIENT_FRAME_BYTES_MAX)?;
+    if input.len() > CLIENT_FRAME_BYTES_MAX {
+        let message = format!("the input exceeds {CLIENT_FRAME_BYTES_MAX} bytes; send less data");
+        return Err(CliError::Other { code: "too_large", message, exit_code: 8 });
+    }
+    let txn: Txn = serde_json::from_slice(&input).map_err(|error| {
+        let problem = escape(error.to_string().as_bytes());
+        let message = format!("invalid transaction ({problem}); see raft-cli txn --help");
+        CliError::Other { code: "invalid", message, exit_code: EXIT_USAGE }
+    })?;
+    let result = client.txn(txn).await?;
+    let printed =
+        if output.json { output.json(&result) } else { print(|out| describe(&result, 0, out)) };
+    // The exit code must report a failed comparison even if standard output is closed.
+    if !result.succeeded {
+        let message = "comparison failed: the \"failure\" operations were executed instead; read \
+                       the keys and retry";
+        let message = message.to_owned();
+        return Err(CliError::Other { code: "condition_failed", message, exit_code: 4 });
+    }
+    Ok(printed?)
+}
+
+/// Writes a line for the transaction, and below it one for each operation and each item.
+fn describe(result: &TxnResult, indent: usize, out: &mut impl Write) -> io::Result<()> {
+    let verdict = if result.succeeded { "OK" } else { "FAILED" };
+    writeln!(out, "{:indent$}{verdict} (revision {})", "", result.revision)?;
+    let indent = indent + 2;
+    for result in &result.results {
+        let (summary, items): (String, &[Item]) = match result {
+            OpResult::Range(range) => (format!("range: {} found", range.count), &range.items),
+            OpResult::Put { previous, .. } => ("put".to_owned(), previous.as_slice()),
+            OpResult::Delete { deleted, previous, .. } => {
+                (format!("delete: {deleted} deleted"), previous)
+            }
+            OpResult::Txn(nested) => {
+                describe(nested, indent, out)?;
+                continue;
+            }
+        };
+        writeln!(out, "{:indent$}{summary}", "")?;
+        for item in items {
+            let value = item.value.as_ref().map(|value| format!("\t{}", escape(value)));
+            writeln!(out, "{:indent$}  {}{}", "", escape(&item.key), value.unwrap_or_default())?;
+        }
+    }
+    Ok(())
+}

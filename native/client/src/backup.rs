@@ -1,0 +1,71 @@
+//! Downloads a backup.
+
+use super::{Client, ClientError, Connection, describe, unreachable};
+use futures_util::SinkExt;
+use raft_core::bytes::Bytes;
+use raft_core::id::Revision;
+use raft_core::wire::Frame;
+use raft_net::websocket::{self, Encoding, next_frame};
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// The least time to wait for a chunk. A node reads its whole store before it sends the first.
+const CHUNK_TIMEOUT_MIN: Duration = Duration::from_secs(60);
+
+/// A backup that a node is sending. Dropping it cancels the backup.
+#[derive(Debug)]
+pub struct Download {
+    connection: Connection,
+    address: String,
+    timeout: Duration,
+}
+
+/// A piece of a backup file.
+#[derive(Clone, Debug)]
+pub struct BackupChunk {
+    /// The revision of the backup.
+    pub revision: Revision,
+    /// The bytes.
+    pub data: Bytes,
+    /// How many bytes follow. 0 in the last chunk.
+    pub remaining_bytes: u64,
+}
+
+impl Client {
+    /// Requests a backup that includes every write acknowledged before this call.
+    ///
+    /// # Errors
+    /// If no node with a quorum can be reached.
+    pub async fn backup(&mut self) -> Result<Download, ClientError> {
+        // A linearizable read leaves the client at a node that has a quorum.
+        self.revision().await?;
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => self.connect(Instant::now() + self.timeout).await?,
+        };
+        let address = self.addresses[self.current].clone();
+        let request = websocket::encode(&Frame::Backup, Encoding::Binary);
+        let sent = connection.socket.send(request).await;
+        sent.map_err(|error| unreachable(&address, error.to_string()))?;
+        Ok(Download { connection, address, timeout: self.timeout.max(CHUNK_TIMEOUT_MIN) })
+    }
+}
+
+impl Download {
+    /// Receives the next chunk. Must not be called after the last one.
+    ///
+    /// # Errors
+    /// The node refuses the backup, or the connection fails. A download cannot be resumed.
+    pub async fn next(&mut self) -> Result<BackupChunk, ClientError> {
+        let reason = match timeout(self.timeout, next_frame(&mut self.connection.socket)).await {
+            Ok(Ok((Frame::BackupChunk { revision, remaining_bytes, data }, _))) => {
+                return Ok(BackupChunk { revision, data, remaining_bytes });
+            }
+            Ok(Ok((Frame::Goodbye(error), _))) => return Err(error.into()),
+            Ok(Ok(_)) => "unexpected response type".to_owned(),
+            Ok(Err(error)) => describe(error),
+            Err(_) => "timed out".to_owned(),
+        };
+        Err(unreachable(&self.address, reason))
+    }
+}

@@ -1,0 +1,72 @@
+//! Fetches one node's diagnostics and history. Neither needs a quorum.
+
+use super::{ClientError, ConnectOptions, Connection, describe, unreachable};
+use futures_util::SinkExt as _;
+use raft_core::telemetry::bundle::{ClockOffset, Diagnostics};
+use raft_core::telemetry::history::{Cursor, NodeHistory, UnixTime};
+use raft_core::wire::Frame;
+use raft_net::clock::wall_time;
+use raft_net::websocket::{self, Encoding, next_frame};
+use std::ops::Range;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// Fetches the settings and metrics of the node at `address`, and compares its clock with ours.
+///
+/// # Errors
+/// If the node rejects the request or does not respond within `timeout`.
+pub async fn diagnostics(
+    address: &str,
+    options: &ConnectOptions,
+    timeout: Duration,
+) -> Result<(Diagnostics, ClockOffset), ClientError> {
+    let (Frame::Diagnostics(diagnostics), time) =
+        exchange(address, options, &Frame::GetDiagnostics, timeout).await?
+    else {
+        return Err(unreachable(address, "unexpected response type"));
+    };
+    let error_us = time.end.0.saturating_sub(time.start.0) / 2;
+    let ahead_us = diagnostics.now.0.wrapping_sub(time.start.0 + error_us).cast_signed();
+    Ok((*diagnostics, ClockOffset { ahead_us, error_us }))
+}
+
+/// Fetches the history of the node at `address`: all of it, or what has changed `since` the cursor
+/// of an earlier response.
+///
+/// # Errors
+/// If the node rejects the request or does not respond within `timeout`.
+pub async fn node_history(
+    address: &str,
+    options: &ConnectOptions,
+    since: Option<Cursor>,
+    timeout: Duration,
+) -> Result<NodeHistory, ClientError> {
+    match exchange(address, options, &Frame::GetHistory { since }, timeout).await? {
+        (Frame::History(history), _) => Ok(*history),
+        _ => Err(unreachable(address, "unexpected response type")),
+    }
+}
+
+/// Sends `frame` on a new connection. Returns the response, and the time from sending to receiving.
+async fn exchange(
+    address: &str,
+    options: &ConnectOptions,
+    frame: &Frame,
+    timeout: Duration,
+) -> Result<(Frame, Range<UnixTime>), ClientError> {
+    let deadline = Instant::now() + timeout;
+    let mut socket =
+        Connection::open(address, options, None, Encoding::Binary, deadline, timeout).await?.socket;
+    let sent_at = wall_time();
+    let exchange = async {
+        let sent = socket.send(websocket::encode(frame, Encoding::Binary)).await;
+        sent.map_err(|error| error.to_string())?;
+        next_frame(&mut socket).await.map_err(describe)
+    };
+    match timeout_at(deadline, exchange).await {
+        Ok(Ok((Frame::Goodbye(error), _))) => Err(ClientError::Api(error)),
+        Ok(Ok((response, _))) => Ok((response, sent_at..wall_time())),
+        Ok(Err(reason)) => Err(unreachable(address, reason)),
+        Err(_) => Err(unreachable(address, "timed out")),
+    }
+}

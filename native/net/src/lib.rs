@@ -1,0 +1,11 @@
+//! What the client and the server of raft-kv both need: addresses, TLS and its files, WebSocket
+//! framing, password hashes and a clock.
+//!
+//! Applications use `raft-client` or `raft-server` instead.
+
+pub mod address;
+pub mod certificates;
+pub mod clock;
+pub mod password;
+pub mod tls;
+pub mod websocket;

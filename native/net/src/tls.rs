@@ -1,0 +1,22 @@
+//! TLS for clients and nodes, built on rustls.
+//!
+//! A client dials with a [`Connector`]. A node accepts and dials with its [`NodeTls`], whose
+//! certificates can be replaced while it runs. Both yield a [`Stream`]. [`issue`] creates
+//! certificates. This module takes PEM text and reads no files.
+
+mod certificate;
+mod connector;
+mod error;
+#[cfg(feature = "grpc")]
+mod grpc;
+pub mod issue;
+mod node;
+mod pem;
+mod stream;
+
+pub use certificate::{RemoteCertificate, Validity};
+pub use connector::Connector;
+pub use error::{TlsError, explain};
+pub use node::{Expiry, NodeTls};
+pub use pem::{KeyPairPem, Pem, PemFiles};
+pub use stream::Stream;

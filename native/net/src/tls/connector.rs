@@ -1,0 +1,84 @@
+//! The dialing side of TLS.
+
+use super::certificate::server_name;
+use super::error::TlsError;
+use super::pem::{PemFiles, provider};
+use super::stream::{ALPN_HTTP1, CaRemovals, Stream};
+use rustls::ClientConfig;
+use rustls::sign::SingleCertAndKey;
+use std::sync::Arc;
+use std::{fmt, io};
+use tokio::net::TcpStream;
+use tokio::runtime;
+use tokio::task::JoinSet;
+use tokio_rustls::TlsConnector;
+
+/// Opens TLS connections, and verifies that the server's certificate is from a trusted CA and valid
+/// for the dialed host. Cheap to clone.
+///
+/// With the feature `grpc`, it is also a connector for gRPC: pass it to tonic's
+/// `Endpoint::connect_with_connector`, with an endpoint of the form `http://host:port`.
+#[derive(Clone)]
+pub struct Connector {
+    config: Arc<ClientConfig>,
+    /// Set for a node's connections.
+    pub(super) removals: Option<CaRemovals>,
+    /// Runs the handshakes, if not the caller's runtime.
+    pub(super) runtime: Option<runtime::Handle>,
+}
+
+impl Connector {
+    /// Creates a connector that presents the certificate in `files`, if there is one.
+    ///
+    /// # Errors
+    /// A file is malformed, the CA has expired, or the key is not the certificate's.
+    pub fn new(files: &PemFiles) -> Result<Self, TlsError> {
+        let builder = ClientConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .expect("the provider supports TLS 1.2 and 1.3")
+            .with_root_certificates(files.ca.authorities()?.1);
+        let config = match &files.own {
+            Some(own) => builder
+                .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own.certified_key()?))),
+            None => builder.with_no_client_auth(),
+        };
+        Ok(Self { config: Arc::new(config), removals: None, runtime: None })
+    }
+
+    /// Performs the handshake for HTTP/1.1 on `tcp`, a connection to `address` (`host:port`). The
+    /// caller must set a timeout.
+    ///
+    /// # Errors
+    /// The handshake fails. With TLS 1.3, the rejection of a client certificate only fails the
+    /// first read. [`explain`](super::explain) describes both.
+    pub async fn connect(&self, tcp: TcpStream, address: &str) -> io::Result<Stream> {
+        self.handshake(tcp, address, ALPN_HTTP1).await
+    }
+
+    pub(super) async fn handshake(
+        &self,
+        tcp: TcpStream,
+        address: &str,
+        alpn: &[u8],
+    ) -> io::Result<Stream> {
+        let name = server_name(address).map_err(io::Error::other)?;
+        let (connector, alpn) = (TlsConnector::from(self.config.clone()), vec![alpn.to_vec()]);
+        let handshake = async move { connector.with_alpn(alpn).connect(name, tcp).await };
+        let tls = match &self.runtime {
+            None => handshake.await?,
+            Some(runtime) => {
+                // The set aborts the task if the caller gives up.
+                let mut task = JoinSet::new();
+                task.spawn_on(handshake, runtime);
+                task.join_next().await.expect("the set has one task")??
+            }
+        };
+        Ok(Stream::tls(tls.into(), self.removals.clone()))
+    }
+}
+
+impl fmt::Debug for Connector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Connector").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,86 @@
+//! Which connections a node with TLS serves.
+
+use crate::api::auth::Remote;
+use crate::api::{Api, page};
+use crate::transport::PEER_PATH;
+use raft_core::error::Error;
+use raft_net::tls::{RemoteCertificate, Stream};
+use std::net::IpAddr;
+
+/// What the handshake of a connection has established.
+#[derive(Clone, Debug)]
+pub enum Channel {
+    /// The connection does not use TLS.
+    Plaintext,
+    /// The connection uses TLS, and the client has presented this certificate or none.
+    Tls(Option<RemoteCertificate>),
+}
+
+impl Channel {
+    /// Describes an accepted connection.
+    pub fn of(stream: &Stream) -> Self {
+        if stream.is_encrypted() { Self::Tls(stream.remote_certificate()) } else { Self::Plaintext }
+    }
+
+    /// Describes the client at `ip` for authentication.
+    pub fn remote(&self, api: &Api, ip: IpAddr) -> Remote {
+        let certificate = self.certificate();
+        Remote {
+            ip,
+            certificate_name: certificate.and_then(RemoteCertificate::name).map(Into::into),
+            is_server: certificate.is_some_and(RemoteCertificate::has_server_usage),
+            must_log_in: matches!(self, Self::Tls(None)) && !api.allow_anonymous,
+            identity: None,
+            login_error: None,
+        }
+    }
+
+    /// The client's verified certificate.
+    pub fn certificate(&self) -> Option<&RemoteCertificate> {
+        match self {
+            Self::Plaintext => None,
+            Self::Tls(certificate) => certificate.as_ref(),
+        }
+    }
+}
+
+/// Checks that a request for `path` may be made over `channel`.
+///
+/// # Errors
+/// [`Error::Denied`] if the node uses TLS and the connection does not, or lacks the certificate
+/// that the path requires.
+pub fn check(api: &Api, channel: &Channel, path: &str) -> Result<(), Error> {
+    let reason = match channel {
+        Channel::Plaintext if api.node.tls.is_none() => return Ok(()),
+        Channel::Plaintext => {
+            "this node requires TLS; use https://, or add --certs-dir DIR or --ca-file FILE"
+        }
+        Channel::Tls(Some(certificate)) if path != PEER_PATH || certificate.has_server_usage() => {
+            return Ok(());
+        }
+        Channel::Tls(_) if path == PEER_PATH => {
+            "a peer needs a node certificate; issue one with raft-cli certs node"
+        }
+        Channel::Tls(_) if serves_clients_without_certificate(api) || is_public(path) => {
+            return Ok(());
+        }
+        Channel::Tls(_) => {
+            "a client certificate is required; present one from raft-cli certs client \
+             (--certs-dir, or --cert-file and --key-file), or start the node with \
+             --allow-anonymous"
+        }
+    };
+    Err(Error::Denied { reason: reason.to_owned() })
+}
+
+/// Whether a TLS client that presents no certificate may make requests. While authentication is
+/// on, it can log in instead.
+fn serves_clients_without_certificate(api: &Api) -> bool {
+    api.allow_anonymous || api.node.auth.borrow().is_enabled()
+}
+
+/// Whether `path` is a health probe, the version or a file of the page. They reveal no data.
+fn is_public(path: &str) -> bool {
+    matches!(path, "/livez" | "/readyz" | "/health" | "/version" | "/grpc.health.v1.Health/Check")
+        || page::file(path, false).is_some()
+}

@@ -1,0 +1,275 @@
+//! Finds out who a client is, from its password, token or certificate.
+//!
+//! The result is a [`Caller`], which accompanies each request to the replica. The replica decides
+//! what the caller may do, so every API enforces the same rules.
+
+mod passwords;
+mod token;
+
+use crate::api::handle::Handle;
+use crate::transport::LocalNode;
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use hyper::HeaderMap;
+use hyper::header::AUTHORIZATION;
+use hyper::http::Extensions;
+use passwords::{Passwords, Recalled};
+use raft_core::error::{AuthError, Error};
+use raft_core::request::{Consistency, Request};
+use raft_core::store::auth::{Auth, AuthQuery, Caller, NAME_BYTES_MAX, Name, Secret};
+use raft_core::store::command::Read;
+use raft_core::wire::Credentials;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+use token::{Claims, Tokens};
+
+/// The header in which etcd's gRPC clients send their token. Others use `Authorization`.
+pub const TOKEN_HEADER: &str = "token";
+
+/// The most bytes that a caller without a log-in may send in one call or WebSocket message. A
+/// log-in fits. More is answered with the error that asks for a log-in, and is not decoded.
+pub const ANONYMOUS_BYTES_MAX: usize = 8 << 10;
+
+/// A read that costs nothing but its consistency.
+const PROBE: Read = Read::Auth(AuthQuery::Status);
+
+/// The other end of a connection. The server adds it to the extensions of each request.
+#[derive(Clone, Debug)]
+pub struct Remote {
+    /// The client's address.
+    pub ip: IpAddr,
+    /// The common name of its verified certificate.
+    pub certificate_name: Option<Name>,
+    /// Whether that certificate could be a node's.
+    pub is_server: bool,
+    /// Whether the client has no certificate, at a node that serves only clients with one or with a
+    /// log-in.
+    pub must_log_in: bool,
+    /// The result of [`Authenticator::identify`] for this request, if the server has it already.
+    pub identity: Option<Result<Caller, Error>>,
+    /// The error that asks for a log-in, if this request is limited to [`ANONYMOUS_BYTES_MAX`].
+    pub login_error: Option<Error>,
+}
+
+impl Remote {
+    /// The sender of a request with these extensions.
+    pub fn of(extensions: &Extensions) -> &Self {
+        static UNKNOWN: Remote = Remote {
+            ip: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+            certificate_name: None,
+            is_server: false,
+            must_log_in: false,
+            identity: None,
+            login_error: None,
+        };
+        extensions.get().unwrap_or(&UNKNOWN)
+    }
+
+    /// The caller until it logs in: the user whom its certificate names, if any.
+    pub fn caller(&self) -> Caller {
+        match self.certificate_name.clone().filter(|name| name.len() <= NAME_BYTES_MAX) {
+            Some(name) => Caller::User { name, password_revision: None },
+            None if self.must_log_in => Caller::Untrusted { has_token: false },
+            None => Caller::Anonymous,
+        }
+    }
+
+    /// The caller after its credentials have proved nothing.
+    pub fn unverified(&self) -> Caller {
+        if self.must_log_in { Caller::Untrusted { has_token: true } } else { Caller::Unverified }
+    }
+}
+
+/// Verifies credentials against this node's copy of the users.
+#[derive(Debug)]
+pub struct Authenticator {
+    node: Arc<LocalNode>,
+    /// Only reads, so it needs no sessions of its own.
+    handle: Handle,
+    passwords: Passwords,
+    tokens: Tokens,
+}
+
+impl Authenticator {
+    /// Creates the authenticator of `node`.
+    pub fn new(node: Arc<LocalNode>) -> Self {
+        Self {
+            handle: Handle::new(node.clone(), node.inbox.timing().request_timeout, 0),
+            passwords: Passwords::default(),
+            tokens: Tokens::new(node.identity.cluster),
+            node,
+        }
+    }
+
+    /// The caller of an HTTP or gRPC request. A header takes precedence over the certificate.
+    ///
+    /// # Errors
+    /// As [`Authenticator::log_in`], if the request has Basic credentials (RFC 7617). That
+    /// of a linearizable read, if its token is newer than this node's state.
+    pub async fn identify(&self, headers: &HeaderMap, remote: &Remote) -> Result<Caller, Error> {
+        if let Some(identity) = &remote.identity {
+            return identity.clone();
+        }
+        let (user, password) = match credentials(headers) {
+            None => return Ok(self.identify_connection(remote).await),
+            Some(Credentials::Token(token)) => {
+                let (mut caller, is_behind) = self.identify_token(&token).await;
+                if is_behind {
+                    self.handle.read(&Caller::Node, PROBE, Consistency::Linearizable).await?;
+                    (caller, _) = self.identify_token(&token).await;
+                }
+                return Ok(if caller.name().is_some() { caller } else { remote.unverified() });
+            }
+            Some(Credentials::Password { user, password }) => (user, password),
+        };
+        // Basic credentials come with every request, so a known password needs no catching up.
+        let is_counted = match self.passwords.recall(&self.users(), remote.ip, &user, &password)? {
+            Recalled::Right(caller) => return Ok(caller),
+            Recalled::Wrong => true,
+            Recalled::Unknown => false,
+        };
+        match self.verify_password(remote.ip, &user, &password, is_counted).await {
+            Err(Error::Auth { reason: AuthError::NotEnabled }) => Ok(remote.unverified()),
+            result => result,
+        }
+    }
+
+    /// The caller on a connection that has not logged in.
+    pub async fn identify_connection(&self, remote: &Remote) -> Caller {
+        let caller = remote.caller();
+        // The user may just have been added, or authentication turned off.
+        if self.require_login(&caller).is_err() {
+            self.catch_up().await;
+        }
+        caller
+    }
+
+    /// Also returns whether the token is newer than this node's state, which could not catch up.
+    async fn identify_token(&self, token: &Secret) -> (Caller, bool) {
+        let verify = || self.tokens.verify(&self.node.auth.borrow(), token, now());
+        let (caller, is_behind) = verify();
+        if !is_behind && self.require_login(&caller).is_ok() {
+            return (caller, false);
+        }
+        let is_current = self.catch_up().await;
+        let (caller, is_behind) = verify();
+        (caller, is_behind && !is_current)
+    }
+
+    /// Verifies `credentials`, and returns their user with a token. Without a quorum it uses this
+    /// node's own state, so that an operator can still ask for its status.
+    ///
+    /// # Errors
+    /// [`AuthError::NotEnabled`], [`AuthError::LoginFailed`], [`AuthError::InvalidToken`],
+    /// [`Error::Incomplete`] if this node does not have the users yet, or [`Error::Overloaded`]
+    /// after too many failures or while too many log-ins are waiting.
+    pub async fn log_in(
+        &self,
+        credentials: &Credentials,
+        remote: &Remote,
+    ) -> Result<(Caller, Secret), Error> {
+        match credentials {
+            Credentials::Token(token) => {
+                let (caller, _) = self.identify_token(token).await;
+                self.require_login(&caller)?;
+                caller.name().ok_or(AuthError::NotEnabled)?;
+                Ok((caller, token.clone()))
+            }
+            Credentials::Password { user, password } => {
+                let caller = self.verify_password(remote.ip, user, password, false).await?;
+                let token = self.token_for(&caller);
+                Ok((caller, token))
+            }
+        }
+    }
+
+    async fn verify_password(
+        &self,
+        ip: IpAddr,
+        user: &Name,
+        password: &Secret,
+        is_counted: bool,
+    ) -> Result<Caller, Error> {
+        let users = self.latest_users().await?;
+        users.token_key().ok_or(AuthError::NotEnabled)?;
+        self.passwords.verify(&users, ip, user, password, is_counted).await
+    }
+
+    /// A token with which this node can act as `caller` at another node. Unless the caller is a
+    /// user and authentication is on, the token is empty and proves nothing.
+    pub fn token_for(&self, caller: &Caller) -> Secret {
+        let users = self.users();
+        let (Caller::User { name, password_revision }, Some(key)) = (caller, users.token_key())
+        else {
+            return Secret::default();
+        };
+        let claims = Claims::new(name.clone(), *password_revision, users.generation(), now());
+        self.tokens.sign(key, &claims)
+    }
+
+    /// Hashes a new password for a client at `ip`, within the same limits as a log-in.
+    ///
+    /// # Errors
+    /// [`Error::Overloaded`] if too many passwords are waiting.
+    pub async fn hash_password(&self, ip: IpAddr, password: Secret) -> Result<Secret, Error> {
+        self.passwords.hash(ip, password).await
+    }
+
+    /// Checks that `caller` is logged in, for a request that does not reach the replica.
+    ///
+    /// # Errors
+    /// As [`Auth::require_login`].
+    pub fn require_login(&self, caller: &Caller) -> Result<(), Error> {
+        Ok(self.node.auth.borrow().require_login(caller)?)
+    }
+
+    /// Checks that `caller` is an administrator, for a request that does not reach the replica.
+    ///
+    /// # Errors
+    /// As [`Auth::require_root`], or [`Error::Incomplete`].
+    pub async fn require_root(&self, caller: &Caller) -> Result<(), Error> {
+        Ok(self.latest_users().await?.require_root(caller)?)
+    }
+
+    /// This node's copy of the users and roles.
+    pub fn users(&self) -> Auth {
+        self.node.auth.borrow().clone()
+    }
+
+    /// The current users, or without a quorum those that this node knows.
+    async fn latest_users(&self) -> Result<Auth, Error> {
+        let is_known = self.catch_up().await || self.probe(Consistency::Local).await;
+        if is_known { Ok(self.users()) } else { Err(Error::Incomplete) }
+    }
+
+    /// Waits until this node has applied every acknowledged change. Returns `false` as soon as it
+    /// has no leader.
+    async fn catch_up(&self) -> bool {
+        self.probe(Consistency::Linearizable).await
+    }
+
+    async fn probe(&self, consistency: Consistency) -> bool {
+        self.node.inbox.call(Caller::Node, Request::Read { read: PROBE, consistency }).await.is_ok()
+    }
+}
+
+/// The credentials in a request's headers. Malformed ones count as a token, which is invalid.
+pub fn credentials(headers: &HeaderMap) -> Option<Credentials> {
+    let value = headers.get(TOKEN_HEADER).or_else(|| headers.get(AUTHORIZATION))?.as_bytes();
+    let after = |scheme: &str| {
+        let (start, rest) = value.split_at_checked(scheme.len())?;
+        start.eq_ignore_ascii_case(scheme.as_bytes()).then(|| rest.trim_ascii())
+    };
+    let basic = after("Basic ").and_then(|encoded| {
+        let decoded = BASE64_STANDARD.decode(encoded).ok()?;
+        let colon = decoded.iter().position(|byte| *byte == b':')?;
+        let user = str::from_utf8(&decoded[..colon]).ok()?.into();
+        Some(Credentials::Password { user, password: Secret::new(&decoded[colon + 1..]) })
+    });
+    basic.or_else(|| Some(Credentials::Token(Secret::new(after("Bearer ").unwrap_or(value)))))
+}
+
+/// The wall-clock time in seconds, which the nodes share closely enough to expire tokens.
+fn now() -> u64 {
+    raft_net::clock::wall_time().0 / 1_000_000
+}

@@ -1,0 +1,125 @@
+//! Streams a backup of the running cluster, for the WebSocket protocol and the etcd API.
+//!
+//! The driver only clones the store, which takes constant time. A low-priority thread encodes the
+//! clone, and stays at most a few chunks ahead of the client.
+
+use crate::api::Api;
+use crate::background;
+use crate::backup::format::Chunks;
+use crate::backup::{Backup, Source};
+use crate::inbox::Inbound;
+use futures_util::SinkExt;
+use raft_core::error::Error;
+use raft_core::id::Revision;
+use raft_core::request::Consistency;
+use raft_core::store::auth::Caller;
+use raft_core::store::command::Read;
+use raft_core::store::range::{KeyRange, Range};
+use raft_core::wire::Frame;
+use raft_net::websocket::{self, ConnectionError, Encoding, Socket, with_send_timeout};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::task::yield_now;
+use tracing::info;
+
+/// How many backups a node streams at once. Each keeps the versions alive that are replaced while
+/// it runs.
+const BACKUPS_MAX: usize = 2;
+
+/// How many encoded chunks may wait for the client.
+const CHUNKS_AHEAD: usize = 2;
+
+/// A backup is abandoned if its client accepts no chunk for this long.
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The response to a backup beyond [`BACKUPS_MAX`].
+const BUSY: Error = Error::Overloaded { retry_after_ms: 5_000 };
+
+/// Limits the number of concurrent backups.
+#[derive(Debug)]
+pub struct Backups(Arc<Semaphore>);
+
+impl Default for Backups {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(BACKUPS_MAX)))
+    }
+}
+
+/// A running backup. Dropping it stops the encoding and frees the clone of the store.
+#[derive(Debug)]
+pub struct BackupStream {
+    /// The revision of the backup.
+    pub revision: Revision,
+    chunks: mpsc::Receiver<(Vec<u8>, u64)>,
+}
+
+impl BackupStream {
+    /// Starts a backup that includes every write acknowledged before this call.
+    ///
+    /// # Errors
+    /// That of a linearizable read, [`Error::Auth`] unless `caller` is an administrator, or
+    /// [`Error::Overloaded`] if too many backups are running.
+    pub async fn start(api: &Api, caller: &Caller) -> Result<Self, Error> {
+        let range = Range { count_only: true, ..Range::new(KeyRange::Key("\0".into())) };
+        api.handle.read(caller, Read::Range(range), Consistency::Linearizable).await?;
+        let (sender, snapshot) = oneshot::channel();
+        api.node.inbox.send(Inbound::CloneState(sender)).await;
+        let snapshot = snapshot.await.map_err(|_| Error::NoQuorum)?;
+        snapshot.store.auth().require_root(caller)?;
+        let permit = api.backups.0.clone().try_acquire_owned().map_err(|_| BUSY)?;
+        let revision = snapshot.store.revision();
+        info!(%revision, "sending a backup to {caller}");
+        let backup = Backup::new(Source::Cluster, api.node.identity.cluster, snapshot);
+        let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
+        let encode = move || {
+            let mut chunks = Chunks::new(backup);
+            while let Some(chunk) = chunks.next() {
+                if sender.blocking_send((chunk, chunks.remaining_bytes())).is_err() {
+                    info!(%revision, "backup abandoned: its client has left or stopped reading");
+                    break;
+                }
+            }
+            drop(chunks);
+            drop(permit);
+        };
+        background::spawn("backup", encode).map_err(|_| BUSY)?;
+        Ok(Self { revision, chunks })
+    }
+
+    /// The next chunk of the file and the number of bytes after it, or `None` at the end.
+    pub async fn next(&mut self) -> Option<(Vec<u8>, u64)> {
+        self.chunks.recv().await
+    }
+}
+
+/// Responds to [`Frame::Backup`].
+///
+/// # Errors
+/// The backup cannot start, the client stops reading, or the node shuts down.
+pub(super) async fn send(
+    api: &Api,
+    caller: &Caller,
+    socket: &mut Socket,
+    encoding: Encoding,
+) -> Result<(), ConnectionError> {
+    let sending = async {
+        let mut backup =
+            BackupStream::start(api, caller).await.map_err(ConnectionError::Protocol)?;
+        while let Some((data, remaining_bytes)) = backup.next().await {
+            let (revision, data) = (backup.revision, data.into());
+            let frame = Frame::BackupChunk { revision, remaining_bytes, data };
+            let message = websocket::encode(&frame, encoding);
+            with_send_timeout(STALL_TIMEOUT, socket.send(message)).await?;
+            // WebSocket connections share the driver's thread.
+            yield_now().await;
+        }
+        Ok(())
+    };
+    tokio::select! {
+        sent = sending => sent,
+        () = api.limits.shutting_down() => {
+            Err(ConnectionError::Closed("node is shutting down".to_owned()))
+        }
+    }
+}

@@ -1,0 +1,281 @@
+//! What the services share: access to the store, response headers, and the lifetime of streams.
+
+use super::{errors, framing};
+use crate::api::Api;
+use crate::api::large_replies::{self, Admitted, Turn};
+use crate::inbox::WatchStream;
+use crate::net::limits::Usage;
+use axum::http::HeaderMap;
+use futures_util::stream;
+use raft_client::{Client, ClientError, ConnectOptions, Login};
+use raft_core::error::{ConfChangeError, Error};
+use raft_core::id::{NodeId, Revision};
+use raft_core::request::{self, Consistency, Reply, Request};
+use raft_core::store::auth::Caller;
+use raft_core::store::command::{Read, Write};
+use raft_core::store::range::{Range, RangeResult};
+use raft_core::store::txn::{Txn, TxnResult};
+use raft_etcd_api::etcdserverpb::ResponseHeader;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::sync::mpsc::{self, error::SendTimeoutError};
+use tokio::time::sleep;
+use tonic::codegen::BoxStream;
+use tonic::{Response, Status};
+
+/// The metadata with which a client asks a node without a leader to refuse its call.
+pub(super) const REQUIRE_LEADER: &str = "hasleader";
+
+/// How many responses of a stream may wait for a slow client.
+const STREAM_CAPACITY: usize = 8;
+
+/// A stream counts as stalled once its client has read nothing for this long.
+const STALL_DELAY: Duration = Duration::from_millis(100);
+
+/// What a stalled stream is charged, in bytes, for its queued responses and its unread requests.
+const STALLED_BYTES: usize = 1 << 20;
+
+/// How long a stream without a log-in stays open. It is not refused at once, because etcd's clients
+/// expect the refusal of each watch within the stream, and log in again when they see it.
+const ANONYMOUS_STREAM_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The result of a gRPC method.
+pub(super) type Answer<T> = Result<Response<T>, Status>;
+
+/// Implements all services of the etcd API.
+#[derive(Clone, Debug)]
+pub(super) struct Backend {
+    pub(super) api: Arc<Api>,
+    /// On whose behalf all requests are made.
+    pub(super) caller: Caller,
+}
+
+/// The sending end of a response stream.
+pub(super) struct Outbox<T>(mpsc::Sender<Result<T, Status>>, Option<Usage>);
+
+impl<T> Outbox<T> {
+    /// Sends a response, waiting while the client is not reading. Fails if the client has gone.
+    pub(super) async fn send(&self, response: T) -> Result<(), Status> {
+        let gone = || Status::cancelled("the client has gone");
+        match self.0.send_timeout(Ok(response), STALL_DELAY).await {
+            Err(SendTimeoutError::Timeout(response)) => {
+                let _charge = self.1.as_ref().map(|usage| usage.force_charge(STALLED_BYTES));
+                self.0.send(response).await.map_err(|_| gone())
+            }
+            sent => sent.map_err(|_| gone()),
+        }
+    }
+}
+
+/// Responds with `message`. The `turn` of a large reply lasts until the message is encoded.
+pub(super) fn respond<T>(message: T, turn: Option<Turn>) -> Response<T> {
+    let mut response = Response::new(message);
+    if let Some(turn) = turn {
+        response.extensions_mut().insert(turn);
+    }
+    response
+}
+
+/// Whether a call has the metadata [`REQUIRE_LEADER`].
+pub(super) fn requires_leader(metadata: &HeaderMap) -> bool {
+    metadata.get(REQUIRE_LEADER).is_some_and(|value| value == "true")
+}
+
+impl Backend {
+    pub(super) fn new(api: Arc<Api>) -> Self {
+        Self { api, caller: Caller::Untrusted { has_token: false } }
+    }
+
+    pub(super) fn leader(&self) -> Option<NodeId> {
+        self.api.node.leadership.borrow().leader
+    }
+
+    /// The header of a response at `revision`.
+    pub(super) fn header(&self, revision: Revision) -> Option<ResponseHeader> {
+        let node = &self.api.node;
+        Some(ResponseHeader {
+            cluster_id: node.identity.cluster.0,
+            member_id: node.identity.node.0,
+            revision: revision.0.cast_signed(),
+            // etcd never reports term 0.
+            raft_term: node.leadership.borrow().term.0.max(1),
+        })
+    }
+
+    /// The header of a response that has no revision of its own.
+    pub(super) fn current_header(&self) -> Option<ResponseHeader> {
+        self.header(Revision(self.api.node.revision.load(Ordering::Relaxed)))
+    }
+
+    /// Executes a read whose reply is small.
+    pub(super) async fn read(&self, read: Read, consistency: Consistency) -> Result<Reply, Status> {
+        Ok(self.try_read(read, consistency).await.map_err(|error| self.read_status(error))?.0)
+    }
+
+    /// Executes a read whose reply may be [large](large_replies).
+    pub(super) async fn try_read(
+        &self,
+        read: Read,
+        consistency: Consistency,
+    ) -> Result<Admitted, Error> {
+        let call = |read| self.api.handle.read(&self.caller, read, consistency);
+        large_replies::read(&self.api, read, call).await
+    }
+
+    /// Translates the error of a read. etcd's error for a large request does not fit a large reply.
+    pub(super) fn read_status(&self, error: Error) -> Status {
+        let bytes_max = self.api.limits.capacity().buffer_bytes_max as u64;
+        if matches!(error, Error::TooLarge { limit, .. } if limit == bytes_max) {
+            return Status::resource_exhausted(error.to_string());
+        }
+        errors::status(error)
+    }
+
+    /// Executes a write whose reply is small.
+    pub(super) async fn write(&self, write: Write) -> Result<Reply, Status> {
+        Ok(self.try_write(write).await.map_err(errors::status)?.0)
+    }
+
+    /// Executes a write whose reply may be [large](large_replies).
+    pub(super) async fn try_write(&self, write: Write) -> Result<Admitted, Error> {
+        let call = |write| self.api.handle.write(&self.caller, write);
+        large_replies::write(&self.api, write, call).await
+    }
+
+    pub(super) async fn read_range(
+        &self,
+        range: Range,
+        consistency: Consistency,
+    ) -> Result<RangeResult, Status> {
+        match self.read(Read::Range(range), consistency).await? {
+            Reply::Range(result) => Ok(result),
+            _ => Err(errors::unexpected_reply()),
+        }
+    }
+
+    /// Executes a transaction. One that cannot write bypasses the log, and has this `consistency`.
+    pub(super) async fn execute(
+        &self,
+        txn: Txn,
+        consistency: Consistency,
+    ) -> Result<TxnResult, Status> {
+        Ok(self.execute_large(txn, consistency).await?.0)
+    }
+
+    /// Like [`Backend::execute`], for a result that may be [large](large_replies).
+    pub(super) async fn execute_large(
+        &self,
+        txn: Txn,
+        consistency: Consistency,
+    ) -> Result<(TxnResult, Option<Turn>), Status> {
+        let (reply, turn) = if txn.is_read_only() {
+            self.try_read(Read::Txn(txn), consistency).await.map_err(|it| self.read_status(it))?
+        } else {
+            self.try_write(Write::Txn(txn)).await.map_err(errors::status)?
+        };
+        let Reply::Txn(result) = reply else { return Err(errors::unexpected_reply()) };
+        Ok((result, turn))
+    }
+
+    pub(super) async fn open_watch_stream(&self) -> WatchStream {
+        self.api.handle.watch(&self.caller).await
+    }
+
+    /// Checks that the caller is an administrator, for a call that the replica does not check.
+    pub(super) async fn require_root(&self) -> Result<(), Status> {
+        self.api.auth.require_root(&self.caller).await.map_err(errors::status)
+    }
+
+    /// This node's status, which needs no quorum.
+    pub(super) async fn node_status(&self) -> Result<request::Status, Status> {
+        match self.api.node.inbox.call(self.caller.clone(), Request::Status).await {
+            Ok(Reply::Status(status)) => Ok(*status),
+            Ok(_) => Err(errors::unexpected_reply()),
+            Err(error @ Error::Auth { .. }) => Err(errors::status(error)),
+            Err(_) => Err(errors::stopped()),
+        }
+    }
+
+    /// Executes a membership change or leadership transfer at the leader, at most once.
+    pub(super) async fn call_leader(&self, request: Request) -> request::Response {
+        use ConfChangeError::{InProgress, TermNotCommitted, TransferInProgress};
+        self.api.auth.require_root(&self.caller).await?;
+        let inbox = &self.api.node.inbox;
+        match inbox.call(self.caller.clone(), request.clone()).await {
+            Err(error) if error.is_retriable() => {}
+            Err(Error::Refused { reason: InProgress | TermNotCommitted | TransferInProgress }) => {}
+            response => return response,
+        }
+        // The request was not executed. The client library finds the leader and waits for its turn.
+        let Reply::Status(status) = inbox.call(self.caller.clone(), Request::Status).await? else {
+            return Err(Error::NoQuorum);
+        };
+        let mut members: Vec<_> = status.configuration.members.into_values().collect();
+        members.sort_by_key(|member| Some(member.id) != status.leader);
+        let addresses = members.into_iter().map(|member| member.address).collect();
+        let client = Client::new(addresses, inbox.timing().request_timeout);
+        // Without a log-in, the leader would take this node's certificate for the caller's.
+        let login = Some(Login::with_token(self.api.auth.token_for(&self.caller)));
+        let options = ConnectOptions { login, ..self.api.node.connect_options() };
+        match client.with_options(options).request(request).await {
+            Ok(reply) => Ok(reply),
+            Err(ClientError::Api(error)) => Err(error),
+            Err(_) => Err(Error::NoQuorum),
+        }
+    }
+
+    /// Resolves when a long-running call must end: at shutdown, when the node is removed, or, if
+    /// the call `requires_leader`, when the node is isolated. The client then uses another node.
+    pub(super) async fn interrupted(&self, requires_leader: bool) -> Status {
+        tokio::select! {
+            () = self.api.limits.shutting_down() => errors::stopped(),
+            () = self.api.node.removed() => errors::stopped(),
+            () = self.api.node.isolated(), if requires_leader => errors::no_leader(),
+        }
+    }
+
+    /// Fails after [`ANONYMOUS_STREAM_TIMEOUT`] if the caller has no log-in during that time.
+    async fn check_login(&self) -> Result<(), Error> {
+        if self.api.auth.require_login(&self.caller).is_err() {
+            sleep(ANONYMOUS_STREAM_TIMEOUT).await;
+            self.api.auth.require_login(&self.caller)?;
+        }
+        Ok(())
+    }
+
+    /// Answers `request` with the responses of `produce`, which runs until it returns, the client
+    /// goes away, or the call is [interrupted](Self::interrupted).
+    ///
+    /// The producer is a task, because the response is not polled while its client does not read.
+    /// A producer that was suspended in the queue for the driver's inbox would block other clients.
+    pub(super) fn respond_with_stream<R, T, F>(
+        &self,
+        request: tonic::Request<R>,
+        produce: impl FnOnce(Self, R, Outbox<T>) -> F,
+    ) -> Answer<BoxStream<T>>
+    where
+        T: prost::Message + 'static,
+        F: Future<Output = Result<(), Status>> + Send + 'static,
+    {
+        let requires_leader = requires_leader(request.metadata().as_ref());
+        let (sender, receiver) = mpsc::channel(STREAM_CAPACITY);
+        let outbox = Outbox(sender.clone(), request.extensions().get().cloned());
+        let producing = produce(self.clone(), request.into_inner(), outbox);
+        let backend = self.clone();
+        tokio::spawn(async move {
+            let result = tokio::select! {
+                result = producing => result.map_err(errors::from_transport),
+                status = backend.interrupted(requires_leader) => Err(status),
+                Err(error) = backend.check_login() => Err(errors::status(error)),
+                () = sender.closed() => Ok(()),
+            };
+            if let Err(status) = result {
+                let _ = sender.send(Err(status)).await;
+            }
+        });
+        let mut response = Response::<BoxStream<T>>::new(Box::pin(stream::empty()));
+        response.extensions_mut().insert(framing::encode_stream(receiver, self.api.limits.clone()));
+        Ok(response)
+    }
+}

@@ -1,0 +1,305 @@
+//! `/v1/kv/{key}`: reads, lists, writes and deletes keys.
+
+use crate::api::Api;
+use crate::api::handle::Handle;
+use crate::api::http::preconditions::{Preconditions, Tags, entity_tag};
+use crate::api::http::query::Query;
+use crate::api::http::response::{HttpResponse, content, json, not_allowed, unexpected};
+use axum::body::Body;
+use hyper::header::{self, HeaderName};
+use hyper::http::request::Parts;
+use hyper::{Method, StatusCode};
+use raft_core::bytes::Bytes;
+use raft_core::config::Limits;
+use raft_core::error::Error;
+use raft_core::id::{LeaseId, Revision};
+use raft_core::request::{Consistency, Reply, Response};
+use raft_core::store::auth::Caller;
+use raft_core::store::command::{Condition, Read, Write};
+use raft_core::store::range::{Item, KeyRange, Range, RangeResult};
+use raft_core::store::txn::{Compare, Delete, Op, OpResult, Put, Relation, Target, Txn};
+use raft_core::text;
+use raft_net::websocket::invalid;
+use serde::Serialize;
+
+/// The store, as one caller may use it.
+#[derive(Clone, Copy)]
+struct Store<'a> {
+    handle: &'a Handle,
+    caller: &'a Caller,
+}
+
+impl Store<'_> {
+    async fn read(self, read: Read, consistency: Consistency) -> Response {
+        self.handle.read(self.caller, read, consistency).await
+    }
+
+    async fn write(self, write: Write) -> Response {
+        self.handle.write(self.caller, write).await
+    }
+}
+
+/// One page of a list.
+#[derive(Serialize)]
+struct Page {
+    /// The revision that was read.
+    revision: Revision,
+    items: Vec<Item>,
+    /// The `after` parameter of the next page, if any.
+    #[serde(with = "text::option")]
+    next: Option<Bytes>,
+}
+
+/// The result of a put, or of the delete of one key.
+#[derive(Serialize)]
+struct Written {
+    revision: Revision,
+    existed: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lease: Option<LeaseId>,
+}
+
+/// Handles a request for `key`.
+pub(super) async fn serve(
+    api: &Api,
+    caller: &Caller,
+    key: Bytes,
+    head: &Parts,
+    body: Bytes,
+) -> Result<HttpResponse, Error> {
+    let (store, mut query) = (Store { handle: &api.handle, caller }, Query::parse(&head.uri)?);
+    let preconditions = Preconditions::parse(&head.headers)?;
+    let is_read = matches!(head.method, Method::GET | Method::HEAD);
+    let is_prefix = head.method != Method::PUT && query.flag("prefix")?;
+    if is_prefix && !preconditions.is_empty() {
+        return Err(invalid("a prefix has no ETag; remove If-Match and If-None-Match"));
+    }
+    // Ignoring these would write what the client did not mean to (RFC 9110 §14.5).
+    for name in [header::CONTENT_RANGE, header::IF_UNMODIFIED_SINCE] {
+        if !is_read && head.headers.contains_key(&name) {
+            let advice = "send whole values, and conditions as If-Match";
+            return Err(invalid(&format!("the {name} header is not supported; {advice}")));
+        }
+    }
+    match head.method {
+        _ if is_read && is_prefix => list(api, store, key, query).await,
+        _ if is_read => get(store, key, query, &preconditions).await,
+        Method::PUT => put(store, key, body, query, &preconditions).await,
+        Method::DELETE if is_prefix => delete_prefix(store, key, query).await,
+        Method::DELETE => {
+            let condition = query.condition()?;
+            query.finish()?;
+            let written = write(store, key, None, None, condition, &preconditions).await?;
+            Ok(json(StatusCode::OK, &written))
+        }
+        _ => Ok(not_allowed("GET, HEAD, PUT, DELETE")),
+    }
+}
+
+async fn read_range(
+    store: Store<'_>,
+    range: Range,
+    consistency: Consistency,
+) -> Result<RangeResult, Error> {
+    match store.read(Read::Range(range), consistency).await? {
+        Reply::Range(result) => Ok(result),
+        reply => Err(unexpected(&reply)),
+    }
+}
+
+async fn get(
+    store: Store<'_>,
+    key: Bytes,
+    mut query: Query,
+    preconditions: &Preconditions,
+) -> Result<HttpResponse, Error> {
+    let (consistency, revision) = (query.consistency()?, query.revision("revision")?);
+    query.finish()?;
+    let range = Range { revision, ..Range::new(KeyRange::Key(key)) };
+    let item = read_range(store, range, consistency).await?.items.pop().ok_or(Error::NotFound)?;
+    let revision = Some(item.mod_revision);
+    if preconditions.if_match.as_ref().is_some_and(|tags| !tags.matches(revision)) {
+        return Err(Error::ConditionFailed { revision });
+    }
+    let mut response = content("application/octet-stream", item.value.unwrap_or_default().to_vec());
+    if preconditions.if_none_match.as_ref().is_some_and(|tags| tags.matches(revision)) {
+        *response.status_mut() = StatusCode::NOT_MODIFIED;
+        *response.body_mut() = Body::empty();
+    }
+    let headers = response.headers_mut();
+    headers.insert(header::ETAG, entity_tag(item.mod_revision));
+    headers.insert(HeaderName::from_static("raft-revision"), item.mod_revision.0.into());
+    headers.insert(HeaderName::from_static("raft-created"), item.create_revision.0.into());
+    if let Some(lease) = item.lease.and_then(|lease| lease.to_string().try_into().ok()) {
+        headers.insert(HeaderName::from_static("raft-lease"), lease);
+    }
+    Ok(response)
+}
+
+async fn list(
+    api: &Api,
+    store: Store<'_>,
+    prefix: Bytes,
+    mut query: Query,
+) -> Result<HttpResponse, Error> {
+    let Limits { list_keys_max, list_bytes_max, .. } = *api.node.inbox.limits();
+    let (consistency, revision) = (query.consistency()?, query.revision("revision")?);
+    let limit = query.positive("limit")?.unwrap_or(u64::MAX).min(list_keys_max as u64);
+    let (after, keys_only) = (query.bytes("after")?, query.flag("keys_only")?);
+    query.finish()?;
+    let start = after.and_then(|after| KeyRange::Key(after).end()).unwrap_or_default();
+    let start = start.max(prefix.clone());
+    let keys = match KeyRange::Prefix(prefix).end() {
+        Some(end) => KeyRange::Between { start, end },
+        None => KeyRange::From(start),
+    };
+    let range = Range { revision, limit: Some(limit), keys_only, ..Range::new(keys) };
+    let RangeResult { revision: current, mut items, more, .. } =
+        read_range(store, range, consistency).await?;
+    let (found, mut bytes) = (items.len(), 0);
+    items.retain(|item| {
+        let has_room = bytes < list_bytes_max;
+        bytes += item.size();
+        has_room
+    });
+    let next = items.last().filter(|_| more || items.len() < found).map(|last| last.key.clone());
+    Ok(json(StatusCode::OK, &Page { revision: revision.unwrap_or(current), items, next }))
+}
+
+async fn put(
+    store: Store<'_>,
+    key: Bytes,
+    value: Bytes,
+    mut query: Query,
+    preconditions: &Preconditions,
+) -> Result<HttpResponse, Error> {
+    let (condition, ttl, lease) = (query.condition()?, query.positive("ttl")?, query.lease()?);
+    query.finish()?;
+    if ttl.is_some() && lease.is_some() {
+        return Err(invalid("ttl and lease exclude each other; give one of them"));
+    }
+    let granted = match ttl {
+        None => None,
+        Some(ttl) => match store.write(Write::Grant { id: None, ttl }).await? {
+            Reply::Lease(lease) => Some(lease.id),
+            reply => return Err(unexpected(&reply)),
+        },
+    };
+    let result = write(store, key, Some(value), granted.or(lease), condition, preconditions).await;
+    if let (Err(Error::ConditionFailed { .. }), Some(id)) = (&result, granted) {
+        // If this fails too, the unused lease expires by itself.
+        let _ = store.write(Write::Revoke { id }).await;
+    }
+    let written = result?;
+    let mut response = json(StatusCode::OK, &written);
+    response.headers_mut().insert(header::ETAG, entity_tag(written.revision));
+    Ok(response)
+}
+
+async fn delete_prefix(
+    store: Store<'_>,
+    prefix: Bytes,
+    query: Query,
+) -> Result<HttpResponse, Error> {
+    query.finish()?;
+    let delete = Op::Delete(Delete { keys: KeyRange::Prefix(prefix), previous: false });
+    let reply = store.write(Write::Txn(delete.into())).await?;
+    if let Reply::Txn(txn) = &reply
+        && let [OpResult::Delete { revision, deleted, .. }] = &txn.results[..]
+    {
+        let body = serde_json::json!({ "revision": revision, "deleted": deleted });
+        return Ok(json(StatusCode::OK, &body));
+    }
+    Err(unexpected(&reply))
+}
+
+/// Puts `value`, or deletes the key if there is none, provided that all conditions hold.
+async fn write(
+    store: Store<'_>,
+    key: Bytes,
+    value: Option<Bytes>,
+    lease: Option<LeaseId>,
+    condition: Condition,
+    preconditions: &Preconditions,
+) -> Result<Written, Error> {
+    let write = if lease.is_none() && preconditions.is_empty() {
+        match value {
+            Some(value) => Write::Set { key, value, condition },
+            None => Write::Delete { key, condition },
+        }
+    } else {
+        let keys = KeyRange::Key(key.clone());
+        let compare = comparisons(store, &keys, condition, preconditions).await?;
+        let read = Op::Range(without_value(&keys));
+        let change = match value {
+            Some(value) => Op::Put(Put { lease, ..Put::new(key, value) }),
+            None => Op::Delete(Delete { keys, previous: false }),
+        };
+        Write::Txn(Txn { compare, success: vec![read.clone(), change], failure: vec![read] })
+    };
+    let reply = store.write(write).await?;
+    match &reply {
+        &Reply::Written { revision, existed, .. } => Ok(Written { revision, existed, lease }),
+        Reply::Txn(txn) => match txn.results.first() {
+            Some(OpResult::Range(before)) if txn.succeeded => {
+                Ok(Written { revision: txn.revision, existed: before.count > 0, lease })
+            }
+            Some(OpResult::Range(current)) => {
+                Err(Error::ConditionFailed { revision: mod_revision(current) })
+            }
+            _ => Err(unexpected(&reply)),
+        },
+        _ => Err(unexpected(&reply)),
+    }
+}
+
+/// Translates the conditions of a write into comparisons, all of which must hold.
+async fn comparisons(
+    store: Store<'_>,
+    key: &KeyRange,
+    condition: Condition,
+    Preconditions { if_match, if_none_match }: &Preconditions,
+) -> Result<Vec<Compare>, Error> {
+    let exists = (Relation::Greater, Target::Version(0));
+    let is_absent = (Relation::Equal, Target::Version(0));
+    let modified_at = |revision: Revision| Target::ModRevision(revision.0.cast_signed());
+    let is_at = |revision| [exists.clone(), (Relation::Equal, modified_at(revision))];
+    let mut all = match condition {
+        Condition::Any => Vec::new(),
+        Condition::Absent => vec![is_absent.clone()],
+        Condition::Value(value) => vec![(Relation::Equal, Target::Value(value))],
+        Condition::Revision(revision) => is_at(revision).into(),
+    };
+    match if_match {
+        None => {}
+        Some(Tags::Any) => all.push(exists.clone()),
+        Some(Tags::Revisions(listed)) if listed.len() == 1 => all.extend(is_at(listed[0])),
+        // Comparisons have no "or". Revisions never return, so only the current one can match.
+        Some(tags) => {
+            let current = read_range(store, without_value(key), Consistency::Linearizable).await?;
+            match mod_revision(&current) {
+                Some(revision) if tags.matches(Some(revision)) => all.extend(is_at(revision)),
+                revision => return Err(Error::ConditionFailed { revision }),
+            }
+        }
+    }
+    match if_none_match {
+        None => {}
+        Some(Tags::Any) => all.push(is_absent),
+        Some(Tags::Revisions(listed)) => {
+            // A missing key compares as revision 0, but matches no tag.
+            let issued = listed.iter().filter(|revision| revision.0 > 0);
+            all.extend(issued.map(|revision| (Relation::NotEqual, modified_at(*revision))));
+        }
+    }
+    let compare = |(relation, target)| Compare { keys: key.clone(), relation, target };
+    Ok(all.into_iter().map(compare).collect())
+}
+
+fn without_value(key: &KeyRange) -> Range {
+    Range { keys_only: true, ..Range::new(key.clone()) }
+}
+
+fn mod_revision(result: &RangeResult) -> Option<Revision> {
+    result.items.first().map(|item| item.mod_revision)
+}

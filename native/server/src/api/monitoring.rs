@@ -1,0 +1,331 @@
+//! Serves what a node has measured: `/metrics` for Prometheus, and its diagnostics and history for
+//! WebSocket clients. None of them needs a quorum, or contains keys, values or user names.
+//!
+//! Label values come from fixed lists, except for the IDs of the current members.
+
+use crate::api::Api;
+use crate::metrics::Metrics;
+use crate::metrics::histogram::Histogram;
+use crate::metrics::requests::Outcome;
+use crate::storage::process;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{
+    DescriptorEncoder, EncodeGaugeValue, MetricEncoder, NoLabelSet, text,
+};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::registry::Registry;
+use raft_core::raft::event::RoleName;
+use raft_core::request::{Reply, Request, Status};
+use raft_core::store::auth::Caller;
+use raft_core::telemetry::bundle::{CertificateStatus, Diagnostics};
+use raft_core::telemetry::history::{Alarm, Cursor, UnixTime};
+use raft_core::wire::Frame;
+use raft_net::clock::{cpu_time, wall_time};
+use raft_net::tls::{Expiry, NodeTls, Validity};
+use raft_net::websocket::{self, Encoding};
+use rustix::process::{Resource, getrlimit};
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+use tokio_tungstenite::tungstenite::Message;
+
+/// Prometheus's text format, which more tools read than OpenMetrics.
+pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// How long a scrape waits for the driver. After that it leaves out what only the driver knows.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The body of `/metrics`.
+pub async fn metrics(api: Arc<Api>) -> String {
+    let status = status(&api).await;
+    render(api, status)
+}
+
+/// What a WebSocket client can ask about the node.
+#[derive(Clone, Copy, Debug)]
+pub enum Query {
+    /// The history since a cursor.
+    History(Option<Cursor>),
+    /// The settings and metrics.
+    Diagnostics,
+}
+
+/// Builds the response to `query` on another thread, because it can be large and the caller shares
+/// its thread with the driver. Returns `None` during shutdown.
+pub async fn answer(api: &Arc<Api>, query: Query, encoding: Encoding) -> Option<Message> {
+    let status = if matches!(query, Query::Diagnostics) { status(api).await } else { None };
+    let _permit = api.reporting.acquire().await.ok()?;
+    let api = api.clone();
+    let build = move || {
+        let frame = match query {
+            Query::History(since) => {
+                Frame::History(Box::new(api.node.metrics.history.since(since)))
+            }
+            Query::Diagnostics => Frame::Diagnostics(Box::new(diagnostics(api, status))),
+        };
+        websocket::encode(&frame, encoding)
+    };
+    spawn_blocking(build).await.ok()
+}
+
+/// The node's status, or `None` if the driver does not respond in time.
+async fn status(api: &Api) -> Option<Box<Status>> {
+    match timeout(STATUS_TIMEOUT, api.node.inbox.call(Caller::Node, Request::Status)).await {
+        Ok(Ok(Reply::Status(status))) => Some(status),
+        _ => None,
+    }
+}
+
+fn diagnostics(api: Arc<Api>, status: Option<Box<Status>>) -> Diagnostics {
+    let Metrics { settings, peers, .. } = &*api.node.metrics;
+    let (settings, peers) = (settings.clone(), peers.statuses());
+    let certificates = certificates(&api);
+    let is_auth_enabled = api.node.auth.borrow().is_enabled();
+    let metrics = render(api, status);
+    Diagnostics { now: wall_time(), settings, peers, certificates, is_auth_enabled, metrics }
+}
+
+fn certificates(api: &Api) -> Vec<CertificateStatus> {
+    let Some(Expiry { certificate, ca }) = api.node.tls.as_deref().map(NodeTls::expiry) else {
+        return Vec::new();
+    };
+    let status = |name: &str, validity: Validity| CertificateStatus {
+        name: name.to_owned(),
+        expires_at: UnixTime(u64::try_from(validity.not_after).unwrap_or(0) * 1_000_000),
+        is_due_for_renewal: validity.is_due_for_renewal(),
+    };
+    vec![status("node", certificate), status("ca", ca)]
+}
+
+fn render(api: Arc<Api>, status: Option<Box<Status>>) -> String {
+    let (mut registry, mut output) = (Registry::default(), String::new());
+    registry.register_collector(Box::new(Scrape { api, status }));
+    text::encode_registry(&mut output, &registry).expect("writing to a string cannot fail");
+    output
+}
+
+/// One reading of all metrics.
+#[derive(Debug)]
+struct Scrape {
+    api: Arc<Api>,
+    status: Option<Box<Status>>,
+}
+
+impl Collector for Scrape {
+    fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let out = &mut Output(encoder);
+        node(out, &self.api)?;
+        let is_ready = self.status.as_ref().is_some_and(|status| status.not_ready.is_empty());
+        out.gauge("raft_kv_ready", "Whether the node is ready.", u64::from(is_ready))?;
+        if let Some(status) = &self.status {
+            consensus(out, status)?;
+            store(out, status)?;
+        }
+        activity(out, &self.api.node.metrics)?;
+        requests(out, &self.api.node.metrics)?;
+        resources(out, &self.api)
+    }
+}
+
+fn node(out: &mut Output<'_>, api: &Api) -> fmt::Result {
+    let (identity, settings) = (&api.node.identity, &api.node.metrics.settings);
+    let version = vec![("version", settings.version.clone())];
+    out.gauges("raft_kv_build_info", "The version of raft-kv.", [(version, 1)])?;
+    let ids =
+        vec![("node_id", identity.node.to_string()), ("cluster_id", identity.cluster.to_string())];
+    out.gauges("raft_kv_node_info", "The IDs of the node and its cluster.", [(ids, 1)])?;
+    let expiries = certificates(api).into_iter();
+    let expiries = expiries.map(|it| (vec![("certificate", it.name)], it.expires_at.0 / 1_000_000));
+    let help = "When a certificate of the node or a CA expires, since 1970.";
+    out.gauges("raft_kv_certificate_expiry_timestamp_seconds", help, expiries)?;
+    let timeout = settings.election_timeout_ms as f64 / 1e3;
+    out.gauge("raft_kv_election_timeout_seconds", "The minimum election timeout.", timeout)
+}
+
+fn consensus(out: &mut Output<'_>, status: &Status) -> fmt::Result {
+    let Status { configuration, store, state_check, .. } = status;
+    let (verified, suspects) = (state_check.verified_index.0, state_check.suspects.len() as u64);
+    let is_voter = configuration.is_voter(status.node);
+    for (name, help, value) in [
+        ("raft_kv_has_leader", "Whether the node knows a leader.", status.leader.is_some().into()),
+        ("raft_kv_is_leader", "Whether the node leads.", (status.role == RoleName::Leader).into()),
+        ("raft_kv_is_voter", "Whether the node has a vote.", is_voter.into()),
+        ("raft_kv_voters", "The number of voters.", configuration.voters.len() as u64),
+        ("raft_kv_term", "The current term.", status.term.0),
+        ("raft_kv_last_index", "The index of the last log entry.", status.last_index.0),
+        ("raft_kv_commit_index", "The index of the last committed entry.", status.commit_index.0),
+        ("raft_kv_applied_index", "The index of the last applied entry.", status.applied_index.0),
+        ("raft_kv_verified_index", "The last entry at which a quorum had this state.", verified),
+        ("raft_kv_divergence_suspects", "The number of members whose state differs.", suspects),
+        ("raft_kv_cluster_version", "The cluster version.", store.cluster_version.into()),
+    ] {
+        out.gauge(name, help, value)?;
+    }
+    let lags = status.followers.iter().map(|follower| {
+        let lag = status.last_index.0.saturating_sub(follower.match_index.0);
+        (vec![("peer", follower.node.to_string())], lag)
+    });
+    let help = "On a leader, the entries that a follower has not stored yet.";
+    out.gauges("raft_kv_follower_lag_entries", help, lags)?;
+    let contacts = status.followers.iter().filter_map(|follower| {
+        Some((vec![("peer", follower.node.to_string())], follower.last_contact_ms? as f64 / 1e3))
+    });
+    let help = "On a leader, the time since a follower's last response.";
+    out.gauges("raft_kv_follower_last_contact_seconds", help, contacts)?;
+    let alarms = Alarm::ALL.map(|alarm| {
+        (vec![("alarm", alarm.code().to_owned())], u64::from(alarm.is_raised(status)))
+    });
+    out.gauges("raft_kv_alarm", "Whether a condition holds that needs an operator.", alarms)
+}
+
+fn store(out: &mut Output<'_>, status: &Status) -> fmt::Result {
+    let store = &status.store;
+    for (name, help, value) in [
+        ("raft_kv_keys", "The number of keys.", status.keys),
+        ("raft_kv_store_bytes", "The size of the store, with its history.", store.bytes),
+        ("raft_kv_store_used_bytes", "The size that counts against the quota.", store.used_bytes),
+        ("raft_kv_revision", "The current revision.", store.revision.0),
+        ("raft_kv_compact_revision", "The oldest readable revision.", store.compact_revision.0),
+        ("raft_kv_leases", "The number of leases.", store.leases),
+        ("raft_kv_watches", "The number of watches at this node.", store.watches),
+    ] {
+        out.gauge(name, help, value)?;
+    }
+    let quota = store.quota_bytes.map(|bytes| (Vec::new(), bytes as f64));
+    out.gauges("raft_kv_store_quota_bytes", "The cluster's quota.", quota)
+}
+
+fn activity(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
+    let mut counter = |name, help, counter: &AtomicU64| {
+        out.counters(name, help, [(Vec::new(), counter.load(Ordering::Relaxed))])
+    };
+    counter("raft_kv_elections_total", "Elections that the node started.", &metrics.elections)?;
+    counter("raft_kv_leader_changes_total", "New leaders seen.", &metrics.leader_changes)?;
+    counter("raft_kv_snapshots_taken_total", "Snapshots taken.", &metrics.snapshots_taken)?;
+    let help = "Snapshots received from a leader.";
+    counter("raft_kv_snapshots_installed_total", help, &metrics.snapshots_installed)?;
+    let help = "On a leader, the time from appending an entry to committing it.";
+    out.histograms("raft_kv_commit_duration_seconds", help, [(Vec::new(), &metrics.commits)])?;
+    let help = "The duration of an fsync of the log.";
+    out.histograms("raft_kv_fsync_duration_seconds", help, [(Vec::new(), &*metrics.fsyncs)])?;
+    let peers = metrics.peers.statuses();
+    let up = peers.iter().map(|it| (vec![("peer", it.node.to_string())], u64::from(it.is_up)));
+    out.gauges("raft_kv_peer_up", "Whether the node is in contact with a member.", up)?;
+    let round_trips = peers.iter().filter_map(|peer| {
+        Some((vec![("peer", peer.node.to_string())], peer.round_trip_us? as f64 / 1e6))
+    });
+    let help = "The median round trip of the last pings to a member.";
+    out.gauges("raft_kv_peer_round_trip_seconds", help, round_trips)
+}
+
+fn requests(out: &mut Output<'_>, metrics: &Metrics) -> fmt::Result {
+    let (mut counts, mut durations) = (Vec::new(), Vec::new());
+    let used = metrics.requests.used();
+    for series in &used {
+        let labels = vec![("api", series.api.to_owned()), ("method", series.method.clone())];
+        for outcome in Outcome::ALL {
+            let mut labels = labels.clone();
+            labels.push(("outcome", outcome.label().to_owned()));
+            counts.push((labels, series.count(outcome)));
+        }
+        durations.push((labels, &series.durations));
+    }
+    out.counters("raft_kv_requests_total", "Client requests that have ended.", counts)?;
+    let help = "The time from reading a request to the start of its response.";
+    out.histograms("raft_kv_request_duration_seconds", help, durations)?;
+    let slow = [(Vec::new(), metrics.requests.slow_count())];
+    out.counters("raft_kv_slow_requests_total", "Requests slower than --slow-request.", slow)
+}
+
+/// The process's resources. `process_*` are the names that Prometheus's client libraries use.
+fn resources(out: &mut Output<'_>, api: &Api) -> fmt::Result {
+    let used = api.resources();
+    for (name, help, value) in [
+        ("raft_kv_client_connections", "Open client connections.", used.connections),
+        ("raft_kv_client_connections_max", "The limit on clients.", used.connections_max),
+        ("raft_kv_pending_connections", "Connections not yet admitted.", used.pending_connections),
+        ("raft_kv_buffer_bytes", "Memory of large messages in transit.", used.buffer_bytes),
+        ("raft_kv_buffer_max_bytes", "The limit on that memory.", used.buffer_bytes_max),
+    ] {
+        out.gauge(name, help, value as f64)?;
+    }
+    let cpu = [(Vec::new(), cpu_time().as_secs_f64())];
+    out.counters("process_cpu_seconds_total", "User and system CPU time.", cpu)?;
+    let started = api.node.metrics.history.started_at().0 as f64 / 1e6;
+    out.gauge("process_start_time_seconds", "The time of the start, since 1970.", started)?;
+    for (name, help, value) in [
+        ("raft_kv_disk_free_bytes", "Free space for the data directory.", used.disk_free_bytes),
+        ("process_resident_memory_bytes", "Resident memory.", process::resident_bytes()),
+        ("process_open_fds", "Open file descriptors.", process::open_files()),
+        ("process_max_fds", "The limit on file descriptors.", getrlimit(Resource::Nofile).current),
+    ] {
+        out.gauges(name, help, value.map(|value| (Vec::new(), value as f64)))?;
+    }
+    Ok(())
+}
+
+type Labels = Vec<(&'static str, String)>;
+
+/// Encodes metrics, each with its description.
+struct Output<'a>(DescriptorEncoder<'a>);
+
+impl Output<'_> {
+    fn gauge(&mut self, name: &str, help: &str, value: impl EncodeGaugeValue) -> fmt::Result {
+        self.gauges(name, help, [(Vec::new(), value)])
+    }
+
+    fn gauges<V: EncodeGaugeValue>(
+        &mut self,
+        name: &str,
+        help: &str,
+        values: impl IntoIterator<Item = (Labels, V)>,
+    ) -> fmt::Result {
+        self.family(name, help, MetricType::Gauge, values, |out, value| out.encode_gauge(&value))
+    }
+
+    /// `name` includes `_total`. The values are encoded like gauges, because `encode_counter` adds
+    /// that suffix only to the samples, which is correct for OpenMetrics alone.
+    fn counters<V: EncodeGaugeValue>(
+        &mut self,
+        name: &str,
+        help: &str,
+        values: impl IntoIterator<Item = (Labels, V)>,
+    ) -> fmt::Result {
+        self.family(name, help, MetricType::Counter, values, |out, value| out.encode_gauge(&value))
+    }
+
+    fn histograms<'h>(
+        &mut self,
+        name: &str,
+        help: &str,
+        values: impl IntoIterator<Item = (Labels, &'h Histogram)>,
+    ) -> fmt::Result {
+        self.family(name, help, MetricType::Histogram, values, |out, histogram| {
+            let counts = histogram.counts();
+            let sum = counts.sum().as_secs_f64();
+            out.encode_histogram::<NoLabelSet>(sum, counts.total(), &counts.exported(), None)
+        })
+    }
+
+    fn family<V>(
+        &mut self,
+        name: &str,
+        help: &str,
+        kind: MetricType,
+        values: impl IntoIterator<Item = (Labels, V)>,
+        encode: impl Fn(&mut MetricEncoder<'_>, V) -> fmt::Result,
+    ) -> fmt::Result {
+        let mut family = self.0.encode_descriptor(name, help, None, kind)?;
+        for (labels, value) in values {
+            if labels.is_empty() {
+                encode(&mut family, value)?;
+            } else {
+                encode(&mut family.encode_family(&labels)?, value)?;
+            }
+        }
+        Ok(())
+    }
+}

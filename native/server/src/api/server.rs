@@ -1,0 +1,504 @@
+//! Serves HTTP/1.1 and HTTP/2 connections on the node's one port.
+//!
+//! They run on a runtime of their own, so that parsing and large responses never delay the replica.
+//! A connection that upgrades to WebSocket moves to the driver's thread, which saves peers and
+//! pipelining clients two thread switches per message.
+
+mod body;
+mod stream;
+
+use crate::api::admission::{self, Channel};
+use crate::api::auth::Remote;
+use crate::api::http::response::{HttpResponse, rejection};
+use crate::api::websocket::{CLIENT_READ_BUFFER_BYTES, serve_client};
+use crate::api::{Api, etcd, http};
+use crate::error::StartupError;
+use crate::net::limits::{Capacity, Charge, ConnectionPermit, InUse};
+use crate::net::listener::Listener;
+use crate::net::meter::{self, Meter};
+use crate::transport::{PEER_PATH, accept};
+use axum::Router;
+use axum::body::Body;
+use body::ChargedBody;
+use futures_util::FutureExt as _;
+use hyper::body::{Body as _, Incoming, SizeHint};
+use hyper::header::{self, HeaderValue};
+use hyper::service::service_fn;
+use hyper::{HeaderMap, Method, Request, StatusCode, Version};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use raft_client::CLIENT_PATH;
+use raft_core::error::Error;
+use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, PEER_FRAME_BYTES_MAX};
+use raft_net::tls::Stream;
+use raft_net::websocket::{self, HANDSHAKE_TIMEOUT, Socket, invalid};
+use std::convert::Infallible;
+use std::future::pending;
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread::available_parallelism;
+use std::time::Duration;
+use stream::SharedStream;
+use tokio::net::TcpStream;
+use tokio::runtime::{self, Runtime};
+use tokio::sync::{SetOnce, watch};
+use tokio::time::{sleep, timeout};
+use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
+use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
+use tower_service::Service;
+use tracing::debug;
+
+/// The name of the threads that serve HTTP.
+pub const THREAD_NAME: &str = "http";
+
+/// Maximum number of those threads. More could not be kept busy by one replica.
+const THREADS_MAX: usize = 4;
+
+/// Maximum size of a request head. It fits a long percent-encoded key and the headers.
+const HEAD_BYTES_MAX: usize = 32 << 10;
+
+/// Maximum number of headers in a request.
+const HEADERS_MAX: usize = 64;
+
+/// The largest HTTP/2 flow-control window of a stream. It fits the largest request.
+const STREAM_WINDOW_BYTES_MAX: usize = 2 << 20;
+
+/// How many streams with full windows fill the window of their connection.
+const WINDOWS_PER_CONNECTION: u32 = 8;
+
+/// How many bytes of an HTTP/2 stream may wait to be written before the next chunk is produced.
+const SEND_BUFFER_BYTES: usize = 64 << 10;
+
+/// A connection is closed once this many of its requests in a row were one too many.
+const REFUSALS_MAX: usize = 1_024;
+
+/// The response to a request for which the node has no memory or connection left.
+const OVERLOADED: Error = Error::Overloaded { retry_after_ms: 1_000 };
+
+/// An HTTP/1.1 connection is closed after this time between requests. Proxies keep theirs for 60 s,
+/// and the node should not close first, because a request sent at that moment is lost.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
+
+/// An HTTP/1.1 connection older than this is closed after its next response. Together with
+/// [`CLOSE_TIMEOUT`], this bounds how long a slow reader can hold a connection without streams.
+const CONNECTION_AGE_MAX: Duration = Duration::from_secs(300);
+
+/// How long a closing connection may take to finish its last response.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long a connection stays open at shutdown for a request or response that may be in transit.
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(100);
+
+/// The first byte that a TLS client sends: the type of a handshake record.
+const TLS_HANDSHAKE: u8 = 22;
+
+/// The HTTP threads of a node. Dropping the server stops them.
+#[derive(Debug)]
+pub struct Server {
+    /// `None` only while the server is dropped.
+    runtime: Option<Runtime>,
+}
+
+impl Server {
+    /// Starts serving `api` on `listener`. WebSocket connections move to the current runtime.
+    ///
+    /// # Errors
+    /// The port cannot be listened on, or no thread can be started.
+    pub fn start(api: &Arc<Api>, listener: &mut Listener) -> Result<Self, StartupError> {
+        let driver = runtime::Handle::current();
+        let runtime = new_runtime().map_err(|error| {
+            StartupError::other(format!("cannot start threads ({error}); free some resources"))
+        })?;
+        let http = runtime.handle().clone();
+        let server = Self { runtime: Some(runtime) };
+        let shared = Arc::new(Shared {
+            api: api.clone(),
+            router: api.router(),
+            driver,
+            builder: builder(api.limits.capacity()),
+        });
+        let _context = http.enter();
+        listener.serve(&api.limits, move |stream, permit| {
+            let (shared, permit) = (shared.clone(), Arc::new(permit));
+            async move {
+                let serving = Box::pin(serve_connection(shared, stream, permit.clone()));
+                permit.unless_evicted(serving).await;
+            }
+        })?;
+        Ok(server)
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        // A plain drop would block, which is not allowed in the driver's runtime.
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+/// Leaves at least half of the cores to the driver, the writer and other processes.
+fn new_runtime() -> io::Result<Runtime> {
+    let threads = available_parallelism().map_or(1, |cores| cores.get() / 2).clamp(1, THREADS_MAX);
+    let mut builder = runtime::Builder::new_multi_thread();
+    builder.worker_threads(threads).thread_name(THREAD_NAME).enable_all().build()
+}
+
+fn builder(capacity: Capacity) -> auto::Builder<TokioExecutor> {
+    // A client would wait forever for a stream beyond this limit, so `Usage` refuses them sooner.
+    let streams_max = capacity.streams_max;
+    let window = (capacity.buffer_bytes_max / 256).min(STREAM_WINDOW_BYTES_MAX) as u32;
+    let mut builder = auto::Builder::new(TokioExecutor::new());
+    builder
+        .http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(IDLE_TIMEOUT)
+        .max_buf_size(HEAD_BYTES_MAX)
+        .max_headers(HEADERS_MAX)
+        // Some clients shut down their write side right after sending a request.
+        .half_close(true);
+    builder
+        .http2()
+        .auto_date_header(false)
+        .max_header_list_size(HEAD_BYTES_MAX as u32)
+        .max_concurrent_streams(u32::try_from(streams_max).unwrap_or(u32::MAX))
+        .max_send_buf_size(SEND_BUFFER_BYTES)
+        // The defaults would close the connection of a client that cancels many calls at once.
+        .max_pending_accept_reset_streams(streams_max)
+        .max_local_error_reset_streams(streams_max)
+        .initial_stream_window_size(window)
+        .initial_connection_window_size(window * WINDOWS_PER_CONNECTION);
+    builder
+}
+
+/// What all connections share.
+struct Shared {
+    api: Arc<Api>,
+    router: Router,
+    /// The driver's runtime.
+    driver: runtime::Handle,
+    builder: auto::Builder<TokioExecutor>,
+}
+
+/// What the requests of one connection share.
+struct Connection {
+    shared: Arc<Shared>,
+    permit: Arc<ConnectionPermit>,
+    /// How many requests in a row were refused because too many were in flight.
+    refusals: AtomicUsize,
+    channel: Channel,
+    remote: Remote,
+    /// Set once the connection may carry a response that takes unlimited time, such as a watch.
+    has_streams: SetOnce<()>,
+    /// Each request holds a receiver until its response has begun.
+    unanswered: watch::Sender<()>,
+}
+
+/// Performs the TLS handshake if both sides use TLS, and finds out whether HTTP/2 follows.
+///
+/// A plaintext client of a node with TLS gets this far, so that it can be told what is wrong.
+async fn negotiate(api: &Api, tcp: TcpStream) -> io::Result<(Stream, bool)> {
+    let mut start = [0; 3];
+    tcp.peek(&mut start).await?;
+    let Some(tls) = api.node.tls.as_ref().filter(|_| start[0] == TLS_HANDSHAKE) else {
+        return Ok((Stream::plain(tcp), start == *b"PRI"));
+    };
+    // Nagle's algorithm would delay the handshake.
+    tcp.set_nodelay(true)?;
+    // A removed node refuses HTTP/2, but must stay reachable for probes and browsers.
+    let prefers_http1 = *api.node.is_removed.borrow();
+    let stream = tls
+        .accept(tcp, prefers_http1)
+        .await
+        .inspect_err(|error| debug!(%error, "TLS handshake failed"))?;
+    let is_http2 = stream.negotiated_http2();
+    Ok((stream, is_http2))
+}
+
+/// Serves an accepted connection until it closes or is upgraded to WebSocket.
+async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: Arc<ConnectionPermit>) {
+    let limits = &shared.api.limits;
+    let Ok(address) = stream.peer_addr() else { return };
+    let negotiated = timeout(HANDSHAKE_TIMEOUT, negotiate(&shared.api, stream)).await;
+    let Ok(Ok((stream, is_http2))) = negotiated else { return };
+    // A gRPC client keeps using a node for as long as it can connect, whatever errors it gets.
+    if is_http2 && *shared.api.node.is_removed.borrow() {
+        return;
+    }
+    let channel = Channel::of(&stream);
+    // gRPC clients send the HTTP/2 preface at once, but may make their first call much later.
+    let is_grpc_client = is_http2 && admission::check(&shared.api, &channel, CLIENT_PATH).is_ok();
+    if is_grpc_client {
+        permit.admit_as_client();
+    }
+    let Ok(stream) = SharedStream::new(stream) else { return };
+    let client_closed = stream.closed();
+    let connection = Arc::new(Connection {
+        shared: shared.clone(),
+        permit,
+        remote: channel.remote(&shared.api, address.ip()),
+        channel,
+        refusals: AtomicUsize::new(0),
+        has_streams: SetOnce::new_with(is_http2.then_some(())),
+        unanswered: watch::Sender::default(),
+    });
+    let Connection { permit, has_streams, unanswered, .. } = &*connection;
+    let service = service_fn(|request| connection.clone().handle(request));
+    let mut serving =
+        pin!(shared.builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
+    let never_admitted = async {
+        sleep(HANDSHAKE_TIMEOUT.saturating_sub(permit.age())).await;
+        pending_unless(!(permit.is_client() || is_grpc_client && permit.admit_as_client())).await;
+    };
+    let too_old = async {
+        sleep(CONNECTION_AGE_MAX + IDLE_TIMEOUT).await;
+        pending_unless(!has_streams.initialized()).await;
+    };
+    // Because of `half_close`, hyper would not notice that the client of a quiet watch has left.
+    let abandoned = async {
+        pending_unless(!is_http2).await;
+        has_streams.wait().await;
+        client_closed.await;
+    };
+    tokio::select! {
+        _ = serving.as_mut() => return,
+        () = never_admitted => if !is_http2 && unanswered.is_closed() { return },
+        () = abandoned => return,
+        () = too_old => {}
+        () = shared.api.node.removed(), if is_http2 => {}
+        () = async { limits.shutting_down().await; sleep(SHUTDOWN_GRACE).await } => {}
+    }
+    serving.as_mut().graceful_shutdown();
+    // Streams never finish by themselves. Their clients resume at another node.
+    let only_streams_remain = async {
+        has_streams.wait().await;
+        unanswered.closed().await;
+        sleep(SHUTDOWN_GRACE).await;
+    };
+    tokio::select! {
+        _ = timeout(CLOSE_TIMEOUT, serving) => {}
+        () = only_streams_remain => {}
+    }
+}
+
+async fn pending_unless(condition: bool) {
+    if !condition {
+        pending::<()>().await;
+    }
+}
+
+/// Whether a request can take long or have a large body, so that its limits depend on its caller.
+/// The others include the health probes, which must not wait for a check of credentials.
+fn needs_caller(path: &str, is_grpc: bool) -> bool {
+    is_grpc && path != "/grpc.health.v1.Health/Check"
+        || ["/v1/kv/", "/v1/watch/", "/v3/", "/v3beta/"].iter().any(|it| path.starts_with(it))
+}
+
+impl Connection {
+    /// Handles one request, and adds the common headers.
+    async fn handle(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+    ) -> Result<HttpResponse, Infallible> {
+        let _unanswered = self.unanswered.subscribe();
+        let (is_http2, is_grpc) = (request.version() == Version::HTTP_2, http::is_grpc(&request));
+        let timer = self.shared.api.methods.start(&request);
+        let mut request = request.map(Body::new);
+        let usage = self.permit.usage().clone();
+        request.extensions_mut().insert(usage.clone());
+        let (admitted, size) = (self.admit(&request), request.body().size_hint());
+        let needs_caller = admitted.is_ok() && needs_caller(request.uri().path(), is_grpc);
+        let remote = self.identify(needs_caller.then(|| request.headers())).await;
+        let is_anonymous = remote.login_error.is_some();
+        request.extensions_mut().insert(remote);
+        if size.exact().is_none() && !is_grpc && !is_anonymous {
+            request = request.map(|body| body::charge_when_large(body, usage.clone()));
+        }
+        let reserved = async {
+            admitted?;
+            if is_anonymous {
+                // The routes read too little of such a request to charge for it.
+                return Ok((usage.start_anonymous(), Charge::default()));
+            }
+            usage.set_logged_in();
+            self.reserve(size, is_grpc, is_http2).await
+        };
+        let (in_use, _charge, admitted) = match reserved.await {
+            Ok((in_use, charge)) => (in_use, charge, Ok(())),
+            Err(error) => (usage.start(), Charge::default(), Err(error)),
+        };
+        let response = match admitted.and_then(|()| self.upgrade(&mut request)) {
+            Ok(Some(switching)) => switching,
+            Ok(None) => self.shared.router.clone().call(request).await?,
+            // gRPC clients show only a gRPC status, not the body of an HTTP error.
+            Err(error @ Error::Denied { .. }) if is_grpc => {
+                tonic::Status::unauthenticated(error.to_string()).into_http()
+            }
+            Err(error) if is_grpc => etcd::rejection(error),
+            Err(error) => {
+                if self.permit.is_client() || is_http2 {
+                    http::discard_request(request).await;
+                }
+                rejection(&error)
+            }
+        };
+        if let Some(timer) = timer {
+            timer.finish(&response);
+        }
+        let in_use = Arc::new(in_use);
+        let mut response = response.map(|body| Body::new(ChargedBody { body, usage, in_use }));
+        if is_grpc {
+            return Ok(response);
+        }
+        if response.body().size_hint().exact().is_none() {
+            let _ = self.has_streams.set(());
+        }
+        let status = response.status();
+        // A connection outside the client pool must close: it holds a permit that peers need.
+        let must_close = !self.permit.is_client()
+            || self.shared.api.limits.is_shutting_down()
+            || self.permit.age() > CONNECTION_AGE_MAX
+            || status == StatusCode::FORBIDDEN;
+        let headers = response.headers_mut();
+        if must_close && !is_http2 && status != StatusCode::SWITCHING_PROTOCOLS {
+            headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        // Stored values must not run as a page, should a browser display one.
+        let deny_all = || HeaderValue::from_static("default-src 'none'; frame-ancestors 'none'");
+        headers.entry(header::CONTENT_SECURITY_POLICY).or_insert_with(deny_all);
+        headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
+        Ok(response)
+    }
+
+    /// Describes the sender of a request with these `headers`. Without them, only the connection's
+    /// certificate counts.
+    async fn identify(&self, headers: Option<&HeaderMap>) -> Remote {
+        let (auth, mut remote) = (&self.shared.api.auth, self.remote.clone());
+        if let Some(headers) = headers {
+            let mut identifying = pin!(auth.identify(headers, &self.remote));
+            // Credentials that this node knows to be valid need no waiting.
+            remote.identity = identifying.as_mut().now_or_never();
+            if remote.identity.is_none() {
+                let _in_use = self.permit.usage().start_anonymous();
+                remote.identity = Some(identifying.await);
+            }
+        }
+        remote.login_error = match &remote.identity {
+            Some(Ok(caller)) => auth.require_login(caller).err(),
+            Some(Err(error)) => Some(error.clone()),
+            None => auth.require_login(&remote.caller()).err(),
+        };
+        remote
+    }
+
+    /// Checks the client's certificate, the request's host and origin, and the limit on clients.
+    fn admit(&self, request: &Request<Body>) -> Result<(), Error> {
+        let hosts = &self.shared.api.hosts;
+        let path = request.uri().path();
+        admission::check(&self.shared.api, &self.channel, path)?;
+        // A prober may not know the node's host name, and a node at its client limit is healthy.
+        if matches!(path, "/livez" | "/readyz" | "/health" | "/version" | "/metrics") {
+            return Ok(());
+        }
+        let allowed = match self.channel {
+            Channel::Plaintext => hosts.check_request(request),
+            Channel::Tls(_) => hosts.check_tls_request(request),
+        };
+        let is_peer = path == PEER_PATH && allowed.is_ok();
+        let is_admitted = is_peer || self.permit.admit_as_client();
+        // A call of etcd's API may wait for a lock before it responds at all.
+        if request.method() == Method::POST && !self.has_streams.initialized() {
+            let _ = self.has_streams.set(());
+        }
+        allowed?;
+        // A connection that is not admitted is closed soon, so it serves only short requests.
+        let is_watch = path.starts_with("/v1/watch/")
+            || matches!(path, "/v3/watch" | "/v3beta/watch" | "/etcdserverpb.Watch/Watch");
+        if is_watch && !is_admitted { Err(OVERLOADED) } else { Ok(()) }
+    }
+
+    /// Reserves a stream, and the memory for a body of this size. gRPC charges for each message.
+    async fn reserve(
+        &self,
+        size: SizeHint,
+        is_grpc: bool,
+        is_http2: bool,
+    ) -> Result<(InUse, Charge), Error> {
+        let usage = self.permit.usage();
+        let Some(in_use) = usage.start_stream() else {
+            if self.refusals.fetch_add(1, Ordering::Relaxed) >= REFUSALS_MAX {
+                usage.evict();
+            }
+            return Err(OVERLOADED);
+        };
+        self.refusals.store(0, Ordering::Relaxed);
+        let bytes = size.exact().map_or(0, body::memory_bytes);
+        let charge = if is_grpc {
+            Some(Charge::default())
+        } else if is_http2 {
+            // The body of a waiting stream would collect in its flow-control window.
+            usage.try_charge(bytes)
+        } else {
+            timeout(HANDSHAKE_TIMEOUT, usage.charge(bytes)).await.ok()
+        };
+        Ok((in_use, charge.ok_or(OVERLOADED)?))
+    }
+
+    /// Upgrades the connection if the request is for a WebSocket endpoint.
+    fn upgrade(
+        self: &Arc<Self>,
+        request: &mut Request<Body>,
+    ) -> Result<Option<HttpResponse>, Error> {
+        let response = match request.uri().path() {
+            PEER_PATH => {
+                let config = websocket::config(PEER_FRAME_BYTES_MAX, accept::READ_BUFFER_BYTES);
+                let connection = self.clone();
+                self.switch_protocols(request, config, move |socket| {
+                    let node = connection.shared.api.node.clone();
+                    accept::serve_peer(node, socket, move || connection.permit.admit_as_peer())
+                })
+            }
+            CLIENT_PATH => {
+                let config = websocket::config(CLIENT_FRAME_BYTES_MAX, CLIENT_READ_BUFFER_BYTES);
+                let connection = self.clone();
+                self.switch_protocols(request, config, move |socket| async move {
+                    let api = &connection.shared.api;
+                    let client = serve_client(api, &connection.permit, &connection.remote, socket);
+                    api.turns.run(Box::pin(client)).await;
+                })
+            }
+            _ => return Ok(None),
+        };
+        response.map(Some)
+    }
+
+    /// Responds with `101 Switching Protocols`, and runs `serve` on the driver's thread.
+    fn switch_protocols<F: Future<Output = ()> + Send>(
+        &self,
+        request: &mut Request<Body>,
+        config: WebSocketConfig,
+        serve: impl FnOnce(Socket) -> F + Send + 'static,
+    ) -> Result<HttpResponse, Error> {
+        let response = create_response_with_body(request, Body::empty)
+            .map_err(|error| invalid(&format!("{error}; use the WebSocket protocol (RFC 6455)")))?;
+        let upgraded = hyper::upgrade::on(request);
+        let (permit, usage) = (self.permit.clone(), self.permit.usage().clone());
+        let serving = async move {
+            // The client may disconnect before the upgrade completes.
+            let Ok(upgraded) = upgraded.await else { return };
+            let Ok(parts) = auto::upgrade::downcast::<TokioIo<SharedStream>>(upgraded) else {
+                return;
+            };
+            let Ok(stream) = parts.io.into_inner().move_to_current_runtime() else { return };
+            let meter = Meter::new(usage, parts.read_buf.into());
+            serve(meter::accept(websocket::stream(stream), meter, config).await).await;
+        };
+        let serving = Box::pin(serving);
+        self.shared.driver.spawn(async move { permit.unless_evicted(serving).await });
+        Ok(response)
+    }
+}

@@ -1,0 +1,457 @@
+//! The `raft-kv` process: wires up the parts of a node, and shuts them down.
+//!
+//! Startup parses the [`options`], binds the port and runs the [`mod@bootstrap`]. The [`driver`]
+//! task then owns the replica, the [writer] thread owns the files, and every connection is a task
+//! that talks to the driver through the [inbox](crate::inbox). Peer and WebSocket connections
+//! share the driver's thread; HTTP and gRPC have the threads of the [`Server`].
+
+pub mod bootstrap;
+mod certificates;
+pub mod driver;
+mod init;
+pub mod loader;
+mod memory;
+mod monitor;
+pub mod offline;
+pub mod options;
+pub mod resources;
+mod restored;
+mod systemd;
+pub mod transcript;
+
+use crate::api::Api;
+use crate::api::server::Server;
+use crate::console::{Console, print_fatal};
+use crate::error::StartupError;
+use crate::inbox::Inbox;
+use crate::metrics::Metrics;
+use crate::net::listener::Listener;
+use crate::storage::bootstrap_marker;
+use crate::storage::capacity::memory_bytes;
+use crate::storage::identity::Identity;
+use crate::storage::recovery::Opened;
+use crate::storage::writer::{self, DiskState, WriterHandle};
+use crate::storage::{diverged, superseded};
+use crate::transport::LocalNode;
+use crate::transport::dial::REDIAL_DELAY_MAX;
+use bootstrap::{Bootstrapped, DataLoss, bootstrap, random};
+use driver::Driver;
+use loader::SnapshotLoader;
+use options::{NodeOptions, Parsed, Security};
+use raft_core::config::{Config, Limits};
+use raft_core::id::Incarnation;
+use raft_core::raft::membership::{Configuration, Member};
+use raft_core::replica::Replica;
+use raft_core::request::Request;
+use raft_core::store::auth::Caller;
+use raft_core::telemetry::bundle::NodeSettings;
+use raft_core::wal::{SEGMENT_BYTES, Wal};
+use raft_net::address::{host_and_port, is_loopback};
+use raft_net::clock::Clock;
+use raft_net::tls::NodeTls;
+use resources::MemoryPlan;
+use std::io::{self, Write as _};
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use tokio::runtime::{self, Runtime};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+use tracing::warn;
+
+/// The reason why an incarnation stopped running.
+enum Exit {
+    /// A signal arrived, and the node shut down gracefully.
+    Graceful,
+    /// A second signal arrived during shutdown, so the process exits without waiting.
+    Forced,
+    /// The data directory is stale or corrupt, so the node restarts as a new incarnation.
+    DataLoss(DataLoss),
+    /// `raft-kv init` has permitted a bootstrap, so the node restarts as an initial member.
+    Init,
+}
+
+/// Runs `raft-kv` with the arguments of the process.
+pub fn main() -> ExitCode {
+    ignore_signals();
+    let result = match options::parse_with_environment(std::env::args_os(), std::env::vars_os()) {
+        Ok(Parsed::Print(text)) => {
+            // The reader may have closed the pipe.
+            let _ = text.print();
+            Ok(())
+        }
+        Ok(Parsed::Run(options)) => run(&options),
+        Ok(Parsed::Offline(command)) => command.run(),
+        Ok(Parsed::Init(data_dir)) => init::run(&data_dir),
+        Ok(Parsed::Completions(script)) => {
+            // The reader may have closed the pipe.
+            let _ = io::stdout().write_all(&script);
+            Ok(())
+        }
+        Err(error) => Err(error),
+    };
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            print_fatal(format!("error: {error}"));
+            ExitCode::from(error.exit)
+        }
+    }
+}
+
+/// Runs a node until a signal stops it. The port is bound before the disk is touched, so that a
+/// port conflict changes nothing.
+fn run(options: &NodeOptions) -> Result<(), StartupError> {
+    let clock = Clock::start();
+    let console = Console::start(options.log_format).map_err(cannot_start)?;
+    let mut listener = Listener::bind(&options.bind)?;
+    let tls = secure(options, &listener)?;
+    let mut data_loss = None;
+    loop {
+        let runtime = new_runtime()?;
+        let mut writer_thread = None;
+        let exit = runtime.block_on(run_incarnation(
+            options,
+            &mut listener,
+            tls.as_ref(),
+            clock,
+            &console,
+            data_loss.as_ref(),
+            &mut writer_thread,
+        ));
+        // This drops the driver, which tells the writer to finish its queue and exit. It does not
+        // wait for DNS lookups in progress.
+        runtime.shutdown_background();
+        let is_interrupted =
+            matches!(exit, Ok(Exit::Forced)) || writer_thread.is_some_and(join_or_interrupt);
+        console.flush();
+        match exit? {
+            Exit::DataLoss(loss) if !is_interrupted => data_loss = Some(loss),
+            Exit::Init if !is_interrupted => data_loss = None,
+            _ => return Ok(()),
+        }
+    }
+}
+
+/// Loads the node's certificates if it has any, and otherwise checks that it may do without.
+fn secure(
+    options: &NodeOptions,
+    listener: &Listener,
+) -> Result<Option<Arc<NodeTls>>, StartupError> {
+    match &options.security {
+        Security::Tls { paths, .. } => certificates::start(paths, &options.address).map(Some),
+        Security::LoopbackOnly if !listener.is_loopback_only() => {
+            Err(StartupError::usage(format!(
+                "refusing to listen on {} without TLS, since anyone who reaches the port could \
+             read and change all data; run raft-cli certs init DIR HOST... and add \
+             --certs-dir DIR, or add --insecure",
+                options.bind
+            )))
+        }
+        Security::LoopbackOnly | Security::Insecure => Ok(None),
+    }
+}
+
+/// Runs one incarnation, from bootstrap to shutdown.
+///
+/// `data_loss` is set if the previous incarnation in this process ended with [`Exit::DataLoss`].
+/// The writer thread is left in `writer_thread` for the caller to join.
+async fn run_incarnation(
+    options: &NodeOptions,
+    listener: &mut Listener,
+    tls: Option<&Arc<NodeTls>>,
+    clock: Clock,
+    console: &Console,
+    data_loss: Option<&DataLoss>,
+    writer_thread: &mut Option<JoinHandle<()>>,
+) -> Result<Exit, StartupError> {
+    let mut signals = Signals::new().map_err(cannot_start)?;
+    let is_marked = bootstrap_marker::exists(&options.data_dir);
+    let connect = tls.map(|tls| tls.connector()).into();
+    let Bootstrapped { mut opened, start, peers, addresses, warning } = tokio::select! {
+        () = signals.received() => return Ok(Exit::Graceful),
+        bootstrapped = bootstrap(options, &connect, data_loss, is_marked) => bootstrapped?,
+    };
+    let plan = MemoryPlan::new(memory_bytes());
+    let quota_bytes = options.quota_bytes.unwrap_or(plan.quota_bytes());
+    let (inbox, inbound) = Inbox::new(options.timing.clone(), limits(options, plan));
+    let identity = opened.identity.clone();
+    let node = Arc::new(LocalNode {
+        metrics: Arc::new(Metrics::new(settings(options, listener, quota_bytes))),
+        quota_bytes: Some(quota_bytes),
+        versions: options.versions,
+        tls: tls.cloned(),
+        startup_members: peers,
+        startup_addresses: addresses.clone(),
+        ..LocalNode::new(identity, start, options.address.clone(), inbox)
+    });
+    let mut api =
+        Api::new(node.clone(), &addresses, random()?, plan.capacity(options.connections_max));
+    api.allow_anonymous = matches!(options.security, Security::Tls { allow_anonymous: true, .. });
+    api.hosts.set_names(options.allowed_hosts.clone());
+    let api = Arc::new(api);
+    let has_quarantined_files = opened.has_quarantined_files;
+    let snapshot = opened.snapshot.take();
+    let (mut replica, writer, disk_state, thread) =
+        restore(options, node.inbox.limits().clone(), opened, clock, is_marked, &node.metrics)?;
+    replica.set_quota(options.id, quota_bytes);
+    *writer_thread = Some(thread);
+
+    if data_loss.is_none() {
+        transcript::banner(options.id, &addresses).into_iter().for_each(|line| console.print(line));
+    }
+    if let Some(warning) = warning {
+        warn!("{warning}");
+    }
+    if data_loss.is_none() {
+        warn_if_unreachable(options, listener);
+        warn_if_overcommitted(options, plan, &api);
+    }
+    warn_if_moved(options, replica.raft().configuration());
+
+    let load = |snapshot| SnapshotLoader::start(snapshot, node.inbox.clone());
+    let loader = snapshot.map(load).transpose().map_err(cannot_start)?;
+    let _server = Server::start(&api, listener)?;
+    tokio::spawn(resources::measure_disk(options.data_dir.clone(), node.disk_free_bytes.clone()));
+    tokio::spawn(memory::release_periodically());
+    tokio::spawn(mark_if_diverged(node.clone(), options.data_dir.clone()));
+    let driver = Driver::new(
+        api.clone(),
+        replica,
+        clock,
+        writer,
+        console.clone(),
+        has_quarantined_files,
+        random()?,
+    );
+    // As a spawned task, the driver is scheduled after the connection tasks that are ready, and
+    // so sees their input as one batch.
+    let driver = tokio::spawn(driver.with_loader(loader).run(inbound, disk_state));
+    tokio::select! {
+        () = signals.received() => {}
+        reason = node.data_loss.wait() => {
+            return Ok(Exit::DataLoss(DataLoss { reason: reason.clone(), restored: None }));
+        }
+        cluster = restored::dialed_by(&node, &options.mode) => {
+            let reason = restored::REASON.to_owned();
+            return Ok(Exit::DataLoss(DataLoss { reason, restored: Some(cluster) }));
+        }
+        by = node.superseded_by.wait() => return Err(superseded::mark(&options.data_dir, *by)),
+        () = init::requested(options, &node, is_marked) => return Ok(Exit::Init),
+        never = systemd::report(&node) => match never {},
+        // A panic in the driver or the writer has already printed its cause.
+        _ = driver => {
+            return Err(StartupError::other("the node has stopped; see the lines above".to_owned()));
+        }
+    }
+
+    let shut_down = async {
+        tokio::join!(systemd::report_stopping(), transfer_leadership(&node));
+        listener.close(&api.limits).await;
+    };
+    tokio::select! {
+        () = shut_down => Ok(Exit::Graceful),
+        () = signals.received() => Ok(Exit::Forced),
+    }
+}
+
+/// The settings that the node reports to clients. They must not include secrets.
+fn settings(options: &NodeOptions, listener: &Listener, quota_bytes: u64) -> NodeSettings {
+    let NodeOptions { timing, history_retention, .. } = options;
+    NodeSettings {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        cluster_version_max: options.versions.cluster,
+        bind: options.bind.clone(),
+        is_loopback_only: listener.is_loopback_only(),
+        has_tls: matches!(options.security, Security::Tls { .. }),
+        allow_anonymous: matches!(options.security, Security::Tls { allow_anonymous: true, .. }),
+        quota_bytes,
+        data_dir: options.data_dir.display().to_string(),
+        no_bootstrap: options.no_bootstrap,
+        election_timeout_ms: timing.election_timeout_min.as_millis() as u64,
+        heartbeat_interval_ms: timing.heartbeat_interval.as_millis() as u64,
+        read_lease_drift_percent: timing.read_lease_drift_percent,
+        history_retention_ms: history_retention.age.map(|age| age.as_millis() as u64),
+        history_retention_bytes: history_retention.bytes,
+        slow_request_ms: options.slow_request_ms,
+    }
+}
+
+/// Marks the data directory once the node has diverged. The process stays up to report its status.
+async fn mark_if_diverged(node: Arc<LocalNode>, dir: PathBuf) {
+    node.diverged.wait().await;
+    spawn_blocking(move || diverged::mark(&dir));
+}
+
+/// Warns if a host name that looks public resolves only to loopback addresses.
+fn warn_if_unreachable(options: &NodeOptions, listener: &Listener) {
+    let (host, port) = host_and_port(&options.bind);
+    if listener.is_loopback_only() && !is_loopback(host) {
+        warn!(
+            "{host} resolves only to loopback addresses (see /etc/hosts); for other machines to \
+             reach this node, add --bind 0.0.0.0:{port}"
+        );
+    }
+}
+
+/// Warns if the flags ask for more memory or file descriptors than the process may use.
+fn warn_if_overcommitted(options: &NodeOptions, plan: MemoryPlan, api: &Api) {
+    let (quota, clients) = (plan.quota_bytes(), api.limits.capacity().clients_max);
+    if options.quota_bytes.is_some_and(|bytes| bytes > quota) {
+        warn!(
+            "the node may run out of memory before it reaches its quota; give it more memory, or \
+             set --quota to at most {}MiB",
+            quota >> 20
+        );
+    }
+    if options.connections_max.is_some_and(|count| count > clients) {
+        warn!(
+            "the limit on open files allows only {clients} client connections; raise it, or lower \
+             --max-connections"
+        );
+    }
+}
+
+/// Warns if the stored configuration lists this node at another address.
+fn warn_if_moved(options: &NodeOptions, configuration: &Configuration) {
+    let NodeOptions { id, address, .. } = options;
+    if let Some(member) = configuration.members.get(id)
+        && member.address != *address
+    {
+        warn!(
+            "the last known configuration lists node {id} at {}, not at {address}, and clients are \
+             sent there; listen there or, if the node has been removed since, add it at its new \
+             address",
+            member.address
+        );
+    }
+}
+
+/// Waits for the writer thread, which may still be saving a large snapshot. Returns `true` if a
+/// signal cut the wait short, which is safe because everything acknowledged is already durable.
+fn join_or_interrupt(writer: JoinHandle<()>) -> bool {
+    let Ok(runtime) = new_runtime() else { return writer.join().is_err() };
+    let is_interrupted = runtime.block_on(async {
+        let Ok(mut signals) = Signals::new() else { return false };
+        tokio::select! {
+            _ = spawn_blocking(|| writer.join()) => false,
+            () = signals.received() => true,
+        }
+    });
+    runtime.shutdown_background();
+    is_interrupted
+}
+
+/// Transfers leadership before shutdown (thesis §3.10), which spares the cluster an election
+/// timeout.
+async fn transfer_leadership(node: &LocalNode) {
+    let transfer = node.inbox.call(Caller::Node, Request::Transfer { to: None });
+    let _ = timeout(node.inbox.timing().election_timeout_max, transfer).await;
+}
+
+/// The number of distinct snapshot thresholds in a cluster. With 5 consecutive node ids, two nodes
+/// share one. More thresholds would lie closer together.
+const SNAPSHOT_SLOTS: u64 = 4;
+
+/// The node's limits, with the snapshot thresholds staggered by node id.
+///
+/// All nodes apply the same log, so with equal thresholds they would all take a snapshot at the
+/// same moment. Every threshold stays above half of the default, so that no node takes twice as
+/// many snapshots as another.
+fn limits(options: &NodeOptions, plan: MemoryPlan) -> Limits {
+    let Limits { snapshot_log_bytes: bytes, snapshot_log_entries: entries, .. } = plan.limits();
+    let (slot, steps) = (options.id.0 % SNAPSHOT_SLOTS, 2 * SNAPSHOT_SLOTS);
+    Limits {
+        snapshot_log_bytes: bytes - bytes / steps as usize * slot as usize,
+        snapshot_log_entries: entries - entries / steps * slot,
+        history_retention: options.history_retention,
+        ..plan.limits()
+    }
+}
+
+/// Restores the replica from the recovered state, and starts its writer thread. `is_marked` is
+/// whether `raft-kv init` has permitted a bootstrap.
+#[allow(clippy::type_complexity)]
+fn restore(
+    options: &NodeOptions,
+    limits: Limits,
+    opened: Opened,
+    clock: Clock,
+    is_marked: bool,
+    metrics: &Metrics,
+) -> Result<(Replica, WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>), StartupError> {
+    let Opened { dir, identity, durable, replayed, spares, .. } = opened;
+    let Identity { node, incarnation, .. } = identity;
+    let wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &replayed);
+    let current = replayed.tail.segments.last().map(|(number, _)| *number);
+    let (writer, disk_state, thread) =
+        writer::start(dir, wal, current, spares, limits.writes_max, metrics.fsyncs.clone())
+            .map_err(cannot_start)?;
+    // An earlier start without --no-bootstrap may have stored the initial members.
+    let must_wait = options.no_bootstrap
+        && !is_marked
+        && durable.entries.is_empty()
+        && durable.snapshot.is_none();
+    let initial_members = identity.initial_members().filter(|_| !must_wait).map(|(id, address)| {
+        Member { id, address: address.to_owned(), incarnation: Incarnation::UNKNOWN }
+    });
+    let config = Config {
+        id: node,
+        incarnation,
+        initial_members: initial_members.collect(),
+        no_duplicates: true,
+        seed: random()?,
+        timing: options.timing.clone(),
+        limits,
+    };
+    let timer_start = config.timing.election_timer_start(durable.hard_state.term, clock.now());
+    let mut replica = Replica::restore(config, durable, timer_start);
+    replica.set_supported_version(node, options.versions.cluster);
+    replica.delay_bootstrap(REDIAL_DELAY_MAX);
+    Ok((replica, writer, disk_state, thread))
+}
+
+fn new_runtime() -> Result<Runtime, StartupError> {
+    runtime::Builder::new_current_thread().enable_all().build().map_err(cannot_start)
+}
+
+/// Keeps a closed terminal, log rotation or a request to reload from killing the process. The Rust
+/// runtime already ignores SIGPIPE.
+fn ignore_signals() {
+    // Without a runtime the node cannot start either, and reports that later.
+    let Ok(runtime) = new_runtime() else { return };
+    let _context = runtime.enter();
+    for kind in [SignalKind::hangup(), SignalKind::user_defined1(), SignalKind::user_defined2()] {
+        // Tokio's handler stays installed for the life of the process.
+        let _ = signal(kind);
+    }
+}
+
+/// SIGINT and SIGTERM.
+struct Signals {
+    interrupt: Signal,
+    terminate: Signal,
+}
+
+impl Signals {
+    fn new() -> io::Result<Self> {
+        Ok(Self {
+            interrupt: signal(SignalKind::interrupt())?,
+            terminate: signal(SignalKind::terminate())?,
+        })
+    }
+
+    async fn received(&mut self) {
+        tokio::select! {
+            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => {}
+        }
+    }
+}
+
+fn cannot_start(error: io::Error) -> StartupError {
+    StartupError::other(format!("cannot start threads and timers ({error}); free some resources"))
+}

@@ -1,0 +1,378 @@
+//! Bootstrap: decides at startup which cluster and incarnation this process runs as.
+//!
+//! | data directory | result |
+//! |---|---|
+//! | empty, with `--cluster` | an initial member of that cluster |
+//! | empty, with `--join` or `--no-bootstrap` | a new incarnation that waits to be added |
+//! | without a log, after `raft-kv init` | an initial member, even with `--no-bootstrap` |
+//! | without a log, among restored members | a new incarnation that waits to be admitted |
+//! | marked as [superseded] or [diverged] | the start is refused |
+//! | intact | the stored incarnation continues |
+//! | corrupt or stale | its files are quarantined, and a new incarnation waits to be admitted |
+//!
+//! Nothing is written until all checks have passed, including a [probe](crate::transport::probe) of
+//! the peers.
+
+use crate::error::StartupError;
+use crate::node::options::{BootstrapMode, NodeOptions};
+use crate::node::restored;
+use crate::storage::identity::{Identity, Origin};
+use crate::storage::recovery::{self, Content, Inspected, Opened};
+use crate::storage::{diverged, superseded};
+use crate::transport::SILENCE_TIMEOUT;
+use crate::transport::handshake::hello;
+use crate::transport::probe::{PROBE_TIMEOUT, probe_peers};
+use futures_util::future::join_all;
+use raft_client::ConnectOptions;
+use raft_core::error::{ConfChangeError, Error};
+use raft_core::id::{ClusterId, Incarnation, NodeId, Process, StartId};
+use raft_core::raft::membership::{Configuration, Member};
+use raft_core::wire::Welcome;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The timeout for each `--join` address when discovering the cluster.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The delay before probing again if a peer reports that this node's id is in use. The previous
+/// process may have been killed a moment ago.
+const PROBE_RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// The result of a successful bootstrap.
+#[derive(Debug)]
+pub struct Bootstrapped {
+    /// The data directory and the recovered state.
+    pub opened: Opened,
+    /// Identifies this process in its hellos.
+    pub start: StartId,
+    /// The known members, other than this node.
+    pub peers: Vec<(NodeId, String)>,
+    /// The known addresses of the cluster.
+    pub addresses: Vec<String>,
+    /// A message for the operator if the directory was repaired or quarantined.
+    pub warning: Option<String>,
+}
+
+/// Why a running node gives up its data directory and restarts as a new incarnation.
+#[derive(Debug)]
+pub struct DataLoss {
+    /// A human-readable reason.
+    pub reason: String,
+    /// The restored cluster to join instead of the directory's own, if any.
+    pub restored: Option<ClusterId>,
+}
+
+/// What is known about the cluster before the node starts.
+struct KnownCluster {
+    cluster: ClusterId,
+    members: Vec<(NodeId, String)>,
+    /// The addresses to print and to allow as origins.
+    addresses: Vec<String>,
+}
+
+/// Checks the data directory against the flags and the peers, and opens it.
+///
+/// `data_loss` is the reason to quarantine a directory even though it looks intact. `is_marked` is
+/// whether `raft-kv init` has permitted a bootstrap.
+///
+/// # Errors
+/// The directory is unusable or belongs to another node or cluster, the node's id or address is in
+/// use, or no `--join` address responds.
+pub async fn bootstrap(
+    options: &NodeOptions,
+    connect: &ConnectOptions,
+    data_loss: Option<&DataLoss>,
+    is_marked: bool,
+) -> Result<Bootstrapped, StartupError> {
+    superseded::check(&options.data_dir)?;
+    diverged::check(&options.data_dir)?;
+    let inspected = recovery::inspect(&options.data_dir)?;
+    inspected.check_cluster_version(options.versions.cluster)?;
+    inspected.check_commands()?;
+    let expected_cluster = match &options.mode {
+        BootstrapMode::InitialMember(addresses) => Some(cluster_at(addresses, &inspected)),
+        BootstrapMode::Join(_) => None,
+    };
+    inspected.check_owner(options.id, expected_cluster)?;
+    let known = KnownCluster::discover(options, connect, &inspected).await?;
+    inspected.check_owner(options.id, Some(known.cluster))?;
+    if let (Content::Intact(_), BootstrapMode::Join(addresses)) =
+        (&inspected.content, &options.mode)
+    {
+        // Reject a --join for another cluster, or the node would silently rejoin its old one.
+        let responding = cluster_ids(addresses, connect).await;
+        if !responding.contains(&known.cluster) {
+            inspected.check_owner(options.id, responding.first().copied())?;
+        }
+    }
+
+    let mut peers = known.members;
+    peers.retain(|(id, address)| *id != options.id && *address != options.address);
+    let mut restored = data_loss.and_then(|loss| loss.restored);
+    let mut data_loss = match &inspected.content {
+        Content::Corrupt { reason, .. } => Some(reason.clone()),
+        Content::Intact(_) => data_loss.map(|loss| loss.reason.clone()),
+        Content::Empty => None,
+    };
+    let random_start = random()? as u32;
+    let deadline = Instant::now() + SILENCE_TIMEOUT;
+    let (identity, start) = loop {
+        let cluster = restored.unwrap_or(known.cluster);
+        let identity = identity(options, cluster, &inspected, data_loss.as_deref(), is_marked)?;
+        let start = StartId::new(identity.starts, random_start);
+        // The recipient is a placeholder, which the probe replaces for each peer.
+        let hello = hello(&identity, start, &options.address, options.id, false, options.versions);
+        let responses = probe_peers(&hello, &peers, connect).await;
+        if restored.is_none() && inspected.has_no_log() {
+            restored = restored::among_peers(cluster, &options.mode, &responses);
+            if restored.is_some() {
+                data_loss = inspected.cluster().map(|_| restored::REASON.to_owned());
+                continue;
+            }
+        }
+        let is_welcome = responses.iter().any(Result::is_ok);
+        let rejections: Vec<Error> = responses.into_iter().filter_map(Result::err).collect();
+        let is_stale = |error: &Error| matches!(error, Error::OlderCopy { .. });
+        let is_taken = |error: &&Error| matches!(error, Error::NodeTaken { .. });
+        // A peer of another version cannot tell us whether a cluster already exists.
+        let is_foreign = |error: &&Error| {
+            matches!(error, Error::ClusterMismatch { .. } | Error::VersionMismatch { .. })
+        };
+        let is_too_old = |error: &&Error| {
+            matches!(error, Error::Refused { reason: ConfChangeError::TooOld { .. } })
+        };
+        if let Some(too_old) = rejections.iter().find(is_too_old) {
+            return Err(StartupError::identity(too_old.to_string()));
+        } else if data_loss.is_none() && rejections.iter().any(is_stale) {
+            data_loss = Some(Process::OLDER_COPY.to_owned());
+        } else if let Some(taken) = rejections.iter().find(is_taken) {
+            if Instant::now() >= deadline {
+                return Err(StartupError::identity(taken.to_string()));
+            }
+            sleep(PROBE_RETRY_DELAY).await;
+        } else if let (Content::Empty, BootstrapMode::InitialMember(_), Some(foreign)) =
+            (&inspected.content, &options.mode, rejections.iter().find(is_foreign))
+            // One welcome is enough: another cluster may have taken over a dead member's address.
+            && !is_welcome
+        {
+            return Err(StartupError::identity(foreign.to_string()));
+        } else {
+            break (identity, start);
+        }
+    };
+    let path = options.data_dir.display().to_string();
+    let (opened, warning) = match data_loss {
+        None => {
+            let warning = restored.map(|cluster| {
+                format!(
+                    "data directory {path} is empty, and the other members were restored from a \
+                     backup; joining cluster {cluster} without a vote until the node has caught up"
+                )
+            });
+            (inspected.open(identity)?, warning)
+        }
+        Some(reason) => {
+            let warning = format!(
+                "data directory {path} is unusable: {reason}; its files are quarantined as \
+                 damaged-*, and the node will catch up from the leader"
+            );
+            (inspected.quarantine_and_open(identity)?, Some(warning))
+        }
+    };
+    let warning = warning.or_else(|| opened.repair.clone());
+    Ok(Bootstrapped { opened, start, peers, addresses: known.addresses, warning })
+}
+
+impl KnownCluster {
+    /// Takes the members from the data directory if it is intact, and otherwise from the flags or
+    /// from a `--join` address.
+    async fn discover(
+        options: &NodeOptions,
+        connect: &ConnectOptions,
+        inspected: &Inspected,
+    ) -> Result<Self, StartupError> {
+        if let Content::Intact(recovered) = &inspected.content {
+            let cluster = recovered.identity.cluster;
+            let configuration = recovered.configuration().filter(|last| !last.members.is_empty());
+            let members: Vec<(NodeId, String)> = match (configuration, &options.mode) {
+                (Some(configuration), _) => members_of(configuration),
+                // The identity of a node that waits to be admitted names no members.
+                (None, BootstrapMode::InitialMember(addresses)) => {
+                    (1..).map(NodeId).zip(addresses.iter().cloned()).collect()
+                }
+                (None, BootstrapMode::Join(_)) => recovered
+                    .identity
+                    .initial_members()
+                    .map(|(id, address)| (id, address.to_owned()))
+                    .collect(),
+            };
+            let mut addresses = addresses_of(&members);
+            if addresses.is_empty()
+                && let BootstrapMode::Join(join) = &options.mode
+            {
+                addresses.clone_from(join);
+            }
+            return Ok(Self { cluster, members, addresses });
+        }
+        match &options.mode {
+            BootstrapMode::InitialMember(addresses) => Ok(Self {
+                cluster: cluster_at(addresses, inspected),
+                members: (1..).map(NodeId).zip(addresses.iter().cloned()).collect(),
+                addresses: addresses.clone(),
+            }),
+            BootstrapMode::Join(addresses) => {
+                let (cluster, configuration) = fetch_configuration(addresses, connect).await?;
+                check_id_and_address(options, &configuration)?;
+                let members = members_of(&configuration);
+                let mut addresses = addresses_of(&members);
+                addresses.retain(|address| *address != options.address);
+                Ok(Self { cluster, members, addresses })
+            }
+        }
+    }
+}
+
+/// The cluster that `--cluster` names: the directory's, if that was bootstrapped or restored at
+/// `addresses`, and otherwise a new one.
+fn cluster_at(addresses: &[String], inspected: &Inspected) -> ClusterId {
+    let new = ClusterId::of(addresses);
+    inspected.cluster().filter(|own| own.has_same_addresses(new)).unwrap_or(new)
+}
+
+/// The cluster ids of the nodes at `addresses` that respond within the probe timeout.
+async fn cluster_ids(addresses: &[String], connect: &ConnectOptions) -> Vec<ClusterId> {
+    let welcomes =
+        addresses.iter().map(|address| raft_client::welcome(address, connect, PROBE_TIMEOUT));
+    join_all(welcomes).await.into_iter().flatten().map(|welcome| welcome.cluster).collect()
+}
+
+/// Fetches the cluster id and configuration from the first address that responds.
+async fn fetch_configuration(
+    addresses: &[String],
+    connect: &ConnectOptions,
+) -> Result<(ClusterId, Configuration), StartupError> {
+    let mut reason = "no address is given".to_owned();
+    let (mut mismatch, mut denial) = (None, None);
+    for address in addresses {
+        match raft_client::status(address, connect, JOIN_TIMEOUT).await {
+            Ok((welcome, status)) => return Ok((welcome.cluster, status.configuration)),
+            Err(raft_client::ClientError::Unreachable { reason: cause, .. }) => reason = cause,
+            Err(raft_client::ClientError::Api(error @ Error::VersionMismatch { .. })) => {
+                mismatch = Some(error);
+            }
+            Err(raft_client::ClientError::Api(error @ Error::Denied { .. })) => {
+                denial = Some(format!("cannot join at {address}: {error}"));
+            }
+            // Without TLS, a node cannot prove that it is one. It learns the other members from
+            // the leader that admits it.
+            Err(raft_client::ClientError::Api(Error::Auth { .. })) => {
+                match raft_client::welcome(address, connect, JOIN_TIMEOUT).await {
+                    Ok(Welcome { cluster, node: id, incarnation, .. }) => {
+                        let member = Member { id, address: address.clone(), incarnation };
+                        let mut configuration = Configuration::default();
+                        configuration.members.insert(id, member);
+                        return Ok((cluster, configuration));
+                    }
+                    Err(error) => reason = error.to_string(),
+                }
+            }
+            Err(raft_client::ClientError::Api(error)) => reason = error.to_string(),
+        }
+    }
+    if let Some(error) = mismatch {
+        return Err(StartupError::identity(error.to_string()));
+    }
+    if let Some(denial) = denial {
+        return Err(StartupError::other(denial));
+    }
+    Err(StartupError::other(format!(
+        "no node answers at --join {} ({reason}); start one of them or check the addresses",
+        addresses.join(",")
+    )))
+}
+
+/// Rejects a node id or an address that belongs to another member.
+fn check_id_and_address(
+    options: &NodeOptions,
+    configuration: &Configuration,
+) -> Result<(), StartupError> {
+    let NodeOptions { id, address, .. } = options;
+    for member in configuration.members.values() {
+        if member.id == *id && member.address != *address {
+            return Err(StartupError::identity(format!(
+                "node {id} of this cluster is at {}; choose another --id, or listen there",
+                member.address
+            )));
+        }
+        if member.id != *id && member.address == *address {
+            return Err(StartupError::identity(format!(
+                "{address} is the address of node {} of this cluster; choose another --listen",
+                member.id
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// The identity to run as: the stored one with this start counted, or a new incarnation.
+fn identity(
+    options: &NodeOptions,
+    cluster: ClusterId,
+    inspected: &Inspected,
+    data_loss: Option<&str>,
+    is_marked: bool,
+) -> Result<Identity, StartupError> {
+    let origin = match (&inspected.content, &options.mode, data_loss) {
+        // The node joins a restored cluster, which it must not bootstrap again.
+        (_, BootstrapMode::InitialMember(addresses), _)
+            if cluster != cluster_at(addresses, inspected) =>
+        {
+            Origin::Joined
+        }
+        (Content::Intact(recovered), BootstrapMode::InitialMember(addresses), None)
+            if is_marked
+                && recovered.identity.segment == 0
+                && cluster == ClusterId::of(addresses) =>
+        {
+            let origin = Origin::Bootstrapped(addresses.clone());
+            return Ok(Identity { origin, ..recovered.identity.clone().started() });
+        }
+        (Content::Intact(recovered), _, None) => return Ok(recovered.identity.clone().started()),
+        (_, BootstrapMode::InitialMember(addresses), Some(reason)) if addresses.len() == 1 => {
+            return Err(inspected.sole_member_error(reason));
+        }
+        (Content::Empty, BootstrapMode::InitialMember(addresses), _)
+            if is_marked || !options.no_bootstrap =>
+        {
+            Origin::Bootstrapped(addresses.clone())
+        }
+        _ => Origin::Joined,
+    };
+    Ok(Identity {
+        cluster,
+        node: options.id,
+        incarnation: Incarnation(random()?.max(1)),
+        salt: random()? as u32,
+        starts: 1,
+        segment: 0,
+        origin,
+    })
+}
+
+fn members_of(configuration: &Configuration) -> Vec<(NodeId, String)> {
+    configuration.members.values().map(|member| (member.id, member.address.clone())).collect()
+}
+
+fn addresses_of(members: &[(NodeId, String)]) -> Vec<String> {
+    members.iter().map(|(_, address)| address.clone()).collect()
+}
+
+/// A random number from the operating system.
+///
+/// # Errors
+/// The operating system provides none.
+pub fn random() -> Result<u64, StartupError> {
+    getrandom::u64().map_err(|error| {
+        StartupError::other(format!("cannot get random numbers ({error}); see getrandom(2)"))
+    })
+}

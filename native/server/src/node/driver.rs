@@ -1,0 +1,426 @@
+//! The driver: the event loop around the sans-I/O replica.
+//!
+//! One task owns the replica, so it needs no lock. Each iteration steps all queued inputs and then
+//! takes the effects once. That batches log writes and messages, so throughput grows with load.
+
+mod audit;
+mod batching;
+
+use crate::api::Api;
+use crate::api::observers::PendingReport;
+use crate::background;
+use crate::console::{Console, exit_with};
+use crate::error::StartupError;
+use crate::inbox::{INBOX_CAPACITY, Inbound, Inputs, Replies};
+use crate::node::loader::SnapshotLoader;
+use crate::node::monitor::{Monitor, RequestKind};
+use crate::node::resources::QuotaLog;
+use crate::node::transcript::Transcript;
+use crate::storage::identity::Identity;
+use crate::storage::recovery::{RecoveryError, unsupported_error};
+use crate::storage::writer::{DiskState, WriterHandle, exit_on_disk_error};
+use crate::transport::links::Links;
+use crate::transport::{Leadership, LocalNode};
+use audit::Audit;
+use batching::Batcher;
+use hashbrown::HashMap;
+use raft_core::error::{ConfChangeError, Error};
+use raft_core::id::{Index, Ticket};
+use raft_core::raft::event::Event;
+use raft_core::raft::membership::{Configuration, Member};
+use raft_core::replica::{Effects, Input, Job, Replica};
+use raft_core::request::Reply;
+use raft_core::request::Request;
+use raft_core::store::auth::{AuthChange, Caller, ROOT, Secret};
+use raft_core::store::command::Write;
+use raft_core::store::watch::{WatchRequest, WatchResponse};
+use raft_core::telemetry::Collector;
+use raft_net::clock::Clock;
+use raft_net::password::random_bytes;
+use std::future::{poll_fn, ready};
+use std::mem::replace;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+use tokio::sync::{mpsc, watch};
+use tokio::task::yield_now;
+
+/// Owns the replica, feeds it inputs and executes its effects.
+#[derive(Debug)]
+pub struct Driver {
+    node: Arc<LocalNode>,
+    api: Arc<Api>,
+    replica: Replica,
+    clock: Clock,
+    writer: WriterHandle,
+    links: Links,
+    console: Console,
+    transcript: Transcript,
+    monitor: Monitor,
+    quota_log: QuotaLog,
+    /// The disk state that the replica was last told about.
+    reported: DiskState,
+    /// Set if the node started with a snapshot, which is loaded in the background.
+    loader: Option<SnapshotLoader>,
+    /// Whether there are quarantined files to delete once this incarnation is a voter.
+    has_quarantined_files: bool,
+    /// Starts at a random value, so that a late response to a request forwarded by the previous
+    /// process does not match a ticket of this one.
+    next_ticket: u64,
+    next_report: PendingReport,
+    batcher: Batcher,
+    audit: Audit,
+    /// The request id and reply channel of each request in flight. The replica bounds their number
+    /// and responds to every one.
+    in_flight: HashMap<Ticket, (u64, Replies, RequestKind)>,
+    /// The response channel of each open watch stream.
+    watch_streams: HashMap<Ticket, mpsc::UnboundedSender<WatchResponse>>,
+}
+
+impl Driver {
+    /// Creates the driver and starts dialing the peers. `first_ticket` must be random.
+    pub fn new(
+        api: Arc<Api>,
+        replica: Replica,
+        clock: Clock,
+        writer: WriterHandle,
+        console: Console,
+        has_quarantined_files: bool,
+        first_ticket: u64,
+    ) -> Self {
+        let node = api.node.clone();
+        let configuration = replica.raft().configuration().clone();
+        let timeout = node.inbox.timing().election_timeout_min;
+        let mut driver = Self {
+            monitor: Monitor::new(node.metrics.clone(), replica.raft(), timeout, clock.now()),
+            links: Links::new(&node),
+            transcript: Transcript::new(&node.identity, &configuration),
+            node,
+            api,
+            replica,
+            clock,
+            writer,
+            console,
+            quota_log: QuotaLog::default(),
+            reported: DiskState::default(),
+            loader: None,
+            has_quarantined_files,
+            next_ticket: first_ticket,
+            next_report: PendingReport::default(),
+            batcher: Batcher::default(),
+            audit: Audit::default(),
+            in_flight: HashMap::new(),
+            watch_streams: HashMap::new(),
+        };
+        driver.adopt_configuration(&configuration);
+        driver
+    }
+
+    /// Attaches the loader, whose priority the driver lowers once another node is the leader.
+    pub fn with_loader(self, loader: Option<SnapshotLoader>) -> Self {
+        Self { loader, ..self }
+    }
+
+    /// Runs until the writer thread has exited or all senders of the inbox are dropped.
+    ///
+    /// The port must already be listening: scripts take the first line printed here as the signal
+    /// that they can connect.
+    pub async fn run(mut self, mut inbound: Inputs, mut disk: watch::Receiver<DiskState>) {
+        self.console.print(self.transcript.waiting_line());
+        let mut batch = Vec::with_capacity(INBOX_CAPACITY);
+        let timer = tokio::time::sleep_until(self.clock.timer(self.replica.deadline()));
+        tokio::pin!(timer);
+        loop {
+            // Send to the peers before starting the local write, since their path takes longer.
+            let mut urgent = self.replica.urgent_effects();
+            let write = urgent.write.take();
+            let has_messages = !urgent.send.is_empty();
+            self.execute(urgent);
+            if has_messages {
+                yield_to_ready_tasks().await;
+            }
+            if let Some(write) = write {
+                self.writer.write(write);
+            }
+            let effects = self.replica.effects();
+            self.exit_if_outdated();
+            self.execute(effects);
+            if self.replica.has_complete_state() {
+                self.quota_log.update(self.replica.store(), self.node.quota_bytes);
+            }
+            let raft = self.replica.raft();
+            self.writer.set_commit(raft.durable_commit());
+            self.node.known_commit.store(raft.known_commit().0, Ordering::Relaxed);
+            let deadline = self.replica.deadline();
+            // Inputs from other threads can keep this loop busy indefinitely. The connection tasks
+            // on this thread must still get their turn.
+            if !inbound.clients.is_empty() {
+                yield_now().await;
+            }
+            let wake_at = deadline
+                .min(self.api.observers.deadline(&self.next_report))
+                .min(self.monitor.deadline())
+                .min(self.batcher.deadline());
+            timer.as_mut().reset(self.clock.timer(wake_at));
+            tokio::select! {
+                biased;
+                change = disk.changed() => if change.is_err() { return },
+                is_open = inbound.wait(&mut batch) => if !is_open { return },
+                // Even an expired timer can take 1 ms to fire.
+                () = ready(()), if deadline <= self.clock.now() => {}
+                () = &mut timer => {}
+            }
+            self.step_inputs(&mut batch, &mut inbound, &mut disk);
+            if self.clock.now() >= deadline {
+                // Let the connection tasks read before a timeout fires. If the process was paused,
+                // the leader's heartbeats are waiting in the sockets.
+                yield_now().await;
+                self.step_inputs(&mut batch, &mut inbound, &mut disk);
+                let now = self.clock.now();
+                if now >= self.replica.deadline() {
+                    self.replica.step(now, Input::Wake);
+                }
+            }
+        }
+    }
+
+    /// Steps the replica with the disk's progress and all queued inputs.
+    fn step_inputs(
+        &mut self,
+        batch: &mut Vec<Inbound>,
+        inbound: &mut Inputs,
+        disk: &mut watch::Receiver<DiskState>,
+    ) {
+        let now = self.clock.now();
+        let DiskState { durable, is_full } = *disk.borrow_and_update();
+        if durable > self.reported.durable {
+            self.replica.step(now, Input::Persisted(durable));
+        }
+        if is_full != self.reported.is_full {
+            self.replica.step(now, Input::DiskFull(is_full));
+        }
+        self.reported = DiskState { durable, is_full };
+        inbound.take_ready(batch);
+        for input in batch.drain(..) {
+            match input {
+                Inbound::PeerConnected { node, address, cluster_version_max, quota_bytes } => {
+                    if let Some(bytes) = quota_bytes {
+                        self.replica.set_quota(node, bytes);
+                    }
+                    self.replica.set_supported_version(node, cluster_version_max);
+                    self.links.peer_connected(node, &address);
+                }
+                Inbound::Peer(envelopes) => {
+                    for envelope in envelopes {
+                        self.replica.step(now, Input::Peer(envelope));
+                    }
+                }
+                Inbound::Client { caller, requests, replies } => {
+                    self.batcher.add(now, (requests, replies, caller));
+                }
+                Inbound::OpenWatchStream { stream, responses } => {
+                    self.watch_streams.insert(stream, responses);
+                }
+                Inbound::Watch(stream, caller, request) => {
+                    if request == WatchRequest::Close {
+                        self.watch_streams.remove(&stream);
+                    }
+                    self.replica.step(now, Input::Watch { stream, caller, request });
+                }
+                Inbound::CloneState(reply) => drop(reply.send(self.replica.clone_state())),
+                Inbound::JobDone(result) => self.replica.step(now, Input::JobDone(result)),
+                Inbound::SnapshotLoaded(Ok(snapshot)) => self.replica.load_snapshot(*snapshot),
+                Inbound::SnapshotLoaded(Err(error)) if self.replica.raft().is_loading() => {
+                    match error {
+                        RecoveryError::Corrupt(reason) => drop(self.node.data_loss.set(reason)),
+                        RecoveryError::Unsupported(file, format) => {
+                            exit_with(&unsupported_error(&file, format))
+                        }
+                        RecoveryError::Unreadable(file, error) => {
+                            exit_on_disk_error("read", &file, &error)
+                        }
+                    }
+                }
+                // A snapshot from the leader has already replaced the unreadable one.
+                Inbound::SnapshotLoaded(Err(_)) => {}
+            }
+        }
+        for (requests, replies, caller) in self.batcher.take(now) {
+            for (id, mut request) in requests {
+                if let Err(error) = self.admit(&caller, &mut request) {
+                    self.batcher.on_responses(now, 1);
+                    let _ = replies.try_send((id, Err(error)));
+                    continue;
+                }
+                let ticket = Ticket(self.next_ticket);
+                self.next_ticket = self.next_ticket.wrapping_add(1);
+                self.in_flight.insert(ticket, (id, replies.clone(), RequestKind::of(&request)));
+                self.audit.on_request(ticket, &caller, &request);
+                self.replica.step(now, Input::Client { ticket, caller: caller.clone(), request });
+            }
+        }
+    }
+
+    /// Refuses a write whose caller is not logged in, because the store would refuse it only after
+    /// it had taken space in the log and a session. Also chooses the key for tokens, so that no
+    /// client knows it, and keeps authentication off while root would have no way to log in.
+    fn admit(&self, caller: &Caller, request: &mut Request) -> Result<(), Error> {
+        let Request::Write { write, .. } = request else { return Ok(()) };
+        if let Write::Auth(AuthChange::Enable { token_key }) = write {
+            let auth = self.replica.store().auth();
+            let lacks_password = auth.user(ROOT).is_some_and(|root| root.password_hash.is_none());
+            if lacks_password && self.node.tls.is_none() && !auth.is_enabled() {
+                let reason = "root could not log in, because it has no password and the node has \
+                              no TLS; run raft-cli user passwd root first";
+                return Err(Error::Invalid { reason: reason.to_owned() });
+            }
+            *token_key = Secret::new(random_bytes::<32>());
+        }
+        // A node that is replaying its log may not know the user yet.
+        if caller.name().is_some() && !self.replica.has_complete_state() {
+            return Ok(());
+        }
+        let Err(reason) = self.replica.store().auth().require_login(caller) else { return Ok(()) };
+        // As in the replica and in etcd, a malformed request is reported first.
+        request.validate(self.node.inbox.limits()).and(Err(reason.into()))
+    }
+
+    /// Executes the replica's effects. Never blocks.
+    fn execute(&mut self, effects: Effects) {
+        let now = self.clock.now();
+        let build_report = |collector: &mut Collector| collector.take(now, &self.replica);
+        self.api.observers.publish(&mut self.next_report, &effects, now, build_report);
+        let Effects { write, send, reply, watch, jobs, events, dropped } = effects;
+        self.publish_state();
+        if now >= self.monitor.deadline() {
+            self.monitor.poll(now, &self.replica.status());
+        }
+        self.monitor.on_effects(now, &events, self.replica.raft());
+        jobs.into_iter().for_each(|job| self.start_job(job));
+        if !dropped.is_empty() {
+            // Freeing a large state is slow. It happens here only if no thread can be spawned.
+            let _ = background::spawn("drop", move || drop(dropped));
+        }
+        if let Some(write) = write {
+            self.writer.write(write);
+        }
+        self.links.send(send);
+        if !reply.is_empty() {
+            self.batcher.on_responses(now, reply.len());
+        }
+        for (ticket, mut response) in reply {
+            self.audit.on_response(ticket, &response);
+            if let Ok(Reply::Status(status)) = &mut response {
+                status.resources = self.api.resources();
+            }
+            // Sending fails if the client has disconnected.
+            if let Some((id, replies, kind)) = self.in_flight.remove(&ticket) {
+                self.monitor.on_response(kind, &response);
+                let _ = replies.try_send((id, response));
+            }
+        }
+        for (stream, response) in watch {
+            // Sending fails if the stream was dropped and its `Close` is still in the inbox.
+            let _ = self.watch_streams.get(&stream).map(|responses| responses.send(response));
+        }
+        for event in &events {
+            match (event, &self.loader) {
+                (Event::ConfigurationAdopted { configuration, .. }, _) => {
+                    self.adopt_configuration(configuration);
+                }
+                (Event::Superseded { by }, _) => {
+                    let _ = self.node.superseded_by.set(*by);
+                }
+                (Event::Diverged { .. }, _) => {
+                    // The clients resume their watches at other nodes.
+                    self.watch_streams.clear();
+                    let _ = self.node.diverged.set(());
+                }
+                (Event::LeaderKnown { .. }, Some(loader)) => loader.lower_priority(),
+                _ => {}
+            }
+        }
+        self.transcript.record(&events, |line| self.console.print(line));
+        self.publish_removal();
+    }
+
+    /// Tells the connections whether the node has been removed. A node with an empty log does not
+    /// count, because its clients can wait until a leader admits it.
+    fn publish_removal(&self) {
+        let raft = self.replica.raft();
+        let is_removed = !self.transcript.is_member()
+            && raft.leader().is_none()
+            && raft.log().last_index() > Index(0);
+        if *self.node.is_removed.borrow() != is_removed {
+            self.node.is_removed.send_replace(is_removed);
+        }
+    }
+
+    /// Ends the process if the cluster may use commands that this build does not know.
+    fn exit_if_outdated(&self) {
+        if self.replica.is_outdated() {
+            let reason = ConfChangeError::TooOld {
+                node: self.node.identity.node,
+                supported: self.node.versions.cluster,
+                required: self.replica.cluster_version(),
+            };
+            exit_with(&StartupError::identity(format!("{reason}, and keep its data directory")));
+        }
+    }
+
+    /// Shares the revisions, cluster version, users, term and leader with the connections.
+    fn publish_state(&self) {
+        let store = self.replica.store();
+        self.node.revision.store(store.revision().0, Ordering::Relaxed);
+        self.node.compact_revision.store(store.compact_revision().0, Ordering::Relaxed);
+        self.node.cluster_version.store(self.replica.cluster_version(), Ordering::Relaxed);
+        if self.node.auth.borrow().generation() != store.auth().generation() {
+            self.node.auth.send_replace(store.auth().clone());
+        }
+        let raft = self.replica.raft();
+        let leadership = Leadership { term: raft.term(), leader: raft.leader() };
+        if *self.node.leadership.borrow() != leadership {
+            self.node.leadership.send_replace(leadership);
+        }
+    }
+
+    /// Runs a large read or command on another thread. The replica bounds the number of jobs.
+    fn start_job(&self, job: Job) {
+        let inbox = self.node.inbox.clone();
+        tokio::task::spawn_blocking(move || inbox.blocking_send(Inbound::JobDone(job.run())));
+    }
+
+    /// Updates the links and the allowed origins for a new configuration, and deletes the
+    /// quarantined files once this incarnation is a voter.
+    fn adopt_configuration(&mut self, configuration: &Configuration) {
+        let Identity { node, incarnation, .. } = self.node.identity;
+        self.links.set_members(configuration);
+        let addresses = configuration.members.values().map(|member| &member.address);
+        if !configuration.members.is_empty() {
+            self.api.hosts.set_members(addresses);
+        }
+        let is_admitted = |member: &Member| member.incarnation == incarnation;
+        let is_voter = configuration.is_voter(node)
+            && configuration.members.get(&node).is_some_and(is_admitted);
+        if self.has_quarantined_files && is_voter {
+            self.has_quarantined_files = false;
+            self.writer.remove_quarantined();
+        }
+    }
+}
+
+/// Yields to the tasks that are already runnable, in particular those that send to peers. Unlike
+/// tokio's `yield_now`, it does not poll the sockets first, which would let new client requests
+/// delay the write.
+async fn yield_to_ready_tasks() {
+    let mut has_yielded = false;
+    poll_fn(|context| {
+        if replace(&mut has_yielded, true) {
+            Poll::Ready(())
+        } else {
+            context.waker().wake_by_ref();
+            Poll::Pending
+        }
+    })
+    .await;
+}

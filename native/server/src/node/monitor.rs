@@ -1,0 +1,278 @@
+//! Derives the node's [metrics](crate::metrics) and history from what the driver sees.
+
+use crate::metrics::Metrics;
+use crate::metrics::histogram::Counts;
+use raft_core::error::Error;
+use raft_core::id::{Index, NodeId, Term};
+use raft_core::raft::Raft;
+use raft_core::raft::event::{Event, RoleName};
+use raft_core::request::{Request, Response, Status};
+use raft_core::telemetry::history::{Alarm, HistoryEvent, Sample, UnixTime};
+use raft_core::time::Instant;
+use raft_net::clock::wall_time;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// How often peers and alarms are polled. It is below the default election timeout, so that a lost
+/// connection is recorded before the election that it causes.
+const POLL_INTERVAL_US: u64 = 100_000;
+
+const SECOND_US: u64 = 1_000_000;
+
+/// What a request counts as in the history's samples.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum RequestKind {
+    Write,
+    Read,
+    Other,
+}
+
+impl RequestKind {
+    pub(super) fn of(request: &Request) -> Self {
+        match request {
+            Request::Write { .. } => Self::Write,
+            Request::Read { .. } => Self::Read,
+            _ => Self::Other,
+        }
+    }
+}
+
+/// The driver's side of the measurements.
+#[derive(Debug)]
+pub(super) struct Monitor {
+    metrics: Arc<Metrics>,
+    /// The minimum election timeout. Shorter silences and stalls are not recorded.
+    election_timeout: Duration,
+    next_poll: Instant,
+    /// The number of requests served, by [`RequestKind`].
+    served: [u64; 3],
+    second: Interval,
+    minute: Interval,
+    alarms: [bool; Alarm::ALL.len()],
+    /// A leader's uncommitted batches: the index before each, its last index, and when it was
+    /// appended. The replica bounds the uncommitted entries.
+    uncommitted: VecDeque<(Index, Index, Instant)>,
+    last_index: Index,
+    /// The latest term in which a leader was known.
+    leader_term: Option<Term>,
+    /// The leader that this node follows, and its term.
+    following: Option<(NodeId, Term)>,
+    /// The start of the last silence of a leader that has been recorded.
+    lost_since: Option<Instant>,
+    /// The latest term that was seen to commit, and when its leader was last seen at work.
+    progress: Option<(Term, Instant)>,
+}
+
+/// The totals at the start of a sample's interval.
+#[derive(Debug)]
+struct Interval {
+    length_us: u64,
+    /// The wall time divided by the length. All nodes therefore end their intervals together.
+    number: u64,
+    started_at: Instant,
+    served: [u64; 3],
+    commits: Counts,
+    fsyncs: Counts,
+}
+
+impl Monitor {
+    /// Creates the monitor of a node that starts now, and records the start.
+    pub(super) fn new(
+        metrics: Arc<Metrics>,
+        raft: &Raft,
+        election_timeout: Duration,
+        now: Instant,
+    ) -> Self {
+        let (wall, version) = (wall_time(), metrics.settings.version.clone());
+        metrics.history.add_event(wall, HistoryEvent::Started { version, term: raft.term() });
+        Self {
+            election_timeout,
+            next_poll: now,
+            served: [0; 3],
+            second: Interval::start(SECOND_US, wall, now, [0; 3], &metrics),
+            minute: Interval::start(60 * SECOND_US, wall, now, [0; 3], &metrics),
+            alarms: Default::default(),
+            uncommitted: VecDeque::new(),
+            last_index: raft.log().last_index(),
+            leader_term: None,
+            following: None,
+            lost_since: None,
+            progress: None,
+            metrics,
+        }
+    }
+
+    /// When [`Self::poll`] is due.
+    pub(super) fn deadline(&self) -> Instant {
+        self.next_poll
+    }
+
+    /// Counts a response to a client.
+    pub(super) fn on_response(&mut self, kind: RequestKind, response: &Response) {
+        let was_executed =
+            matches!(response, Ok(_) | Err(Error::NotFound | Error::ConditionFailed { .. }));
+        self.served[kind as usize] += u64::from(was_executed);
+    }
+
+    /// Records the events of one batch of effects, and the state after them.
+    pub(super) fn on_effects(&mut self, now: Instant, events: &[Event], raft: &Raft) {
+        events.iter().for_each(|event| self.on_event(now, event, raft));
+        let is_leader = raft.role_name() == RoleName::Leader;
+        self.time_commits(now, is_leader, raft);
+        if let Some((term, at)) = &mut self.progress
+            && *term == raft.term()
+            && raft.leader().is_some()
+        {
+            if !is_leader {
+                *at = raft.leader_heard_at();
+            } else if self.uncommitted.is_empty() {
+                *at = now;
+            }
+        }
+    }
+
+    fn on_event(&mut self, now: Instant, event: &Event, raft: &Raft) {
+        let count = |counter: &AtomicU64| counter.fetch_add(1, Ordering::Relaxed);
+        match *event {
+            // The commits of earlier terms say nothing about the current leader.
+            Event::Committed { to } if to.term != raft.term() => return,
+            Event::Committed { to } => {
+                if let Some((term, at)) = self.progress.replace((to.term, now))
+                    && term < to.term
+                {
+                    let paused_ms = (now - at).as_millis() as u64;
+                    self.record(HistoryEvent::CommitsResumed { term: to.term, paused_ms });
+                }
+                return;
+            }
+            // Recorded as an alarm.
+            Event::DiskFull { .. } => return,
+            Event::PreVoteStarted { .. } | Event::VoteGranted { pre_vote: true, .. } => {
+                let heard_at = raft.leader_heard_at();
+                if let Some((leader, term)) = self.following
+                    && self.lost_since.replace(heard_at) != Some(heard_at)
+                {
+                    let silent_ms = (now - heard_at).as_millis() as u64;
+                    self.record(HistoryEvent::LeaderLost { leader, term, silent_ms });
+                }
+            }
+            Event::ElectionStarted { .. } => {
+                self.following = None;
+                count(&self.metrics.elections);
+            }
+            Event::BecameLeader { term } => self.on_leader_known(term),
+            Event::LeaderKnown { leader, term, .. } => {
+                self.following = Some((leader, term));
+                self.on_leader_known(term);
+            }
+            Event::SnapshotTaken { .. } => _ = count(&self.metrics.snapshots_taken),
+            Event::SnapshotInstalled { .. } => _ = count(&self.metrics.snapshots_installed),
+            _ => {}
+        }
+        self.record(HistoryEvent::Raft(event.clone()));
+    }
+
+    fn on_leader_known(&mut self, term: Term) {
+        if self.leader_term.replace(term).is_some_and(|earlier| earlier < term) {
+            self.metrics.leader_changes.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Measures the commit latency per batch of entries, so that an entry costs nothing.
+    fn time_commits(&mut self, now: Instant, is_leader: bool, raft: &Raft) {
+        let (last, commit) = (raft.log().last_index(), raft.commit_index());
+        let before = std::mem::replace(&mut self.last_index, last);
+        if !is_leader {
+            self.uncommitted.clear();
+            return;
+        }
+        if last > before {
+            self.uncommitted.push_back((before, last, now));
+        }
+        while let Some((before, last, appended_at)) = self.uncommitted.front_mut()
+            && *before < commit
+        {
+            let committed = commit.min(*last);
+            self.metrics.commits.record(now - *appended_at, committed.0 - before.0);
+            *before = committed;
+            if committed == *last {
+                self.uncommitted.pop_front();
+            }
+        }
+    }
+
+    /// Records the changes of peers and alarms, and the samples whose intervals have ended.
+    pub(super) fn poll(&mut self, now: Instant, status: &Status) {
+        let late = now - self.next_poll;
+        if late >= self.election_timeout {
+            self.record(HistoryEvent::Stalled { duration_ms: late.as_millis() as u64 });
+        }
+        let wall = wall_time();
+        self.next_poll = now + Duration::from_micros(POLL_INTERVAL_US - wall.0 % POLL_INTERVAL_US);
+        let Metrics { peers, history, .. } = &*self.metrics;
+        for change in peers.poll(status, self.election_timeout, std::time::Instant::now()) {
+            history.add_event(wall, change);
+        }
+        for (alarm, was_raised) in Alarm::ALL.into_iter().zip(&mut self.alarms) {
+            let is_raised = alarm.is_raised(status);
+            if std::mem::replace(was_raised, is_raised) != is_raised {
+                history.add_event(wall, HistoryEvent::Alarm { alarm, is_raised });
+            }
+        }
+        if let Some(sample) = self.second.end(wall, now, self.served, &self.metrics, status) {
+            history.add_second(sample);
+        }
+        if let Some(sample) = self.minute.end(wall, now, self.served, &self.metrics, status) {
+            history.add_minute(sample);
+        }
+    }
+
+    fn record(&self, event: HistoryEvent) {
+        self.metrics.history.add_event(wall_time(), event);
+    }
+}
+
+impl Interval {
+    fn start(
+        length_us: u64,
+        wall: UnixTime,
+        now: Instant,
+        served: [u64; 3],
+        metrics: &Metrics,
+    ) -> Self {
+        let (commits, fsyncs) = (metrics.commits.counts(), metrics.fsyncs.counts());
+        Self { length_us, number: wall.0 / length_us, started_at: now, served, commits, fsyncs }
+    }
+
+    /// If the interval is over, returns its sample and starts the next one.
+    fn end(
+        &mut self,
+        wall: UnixTime,
+        now: Instant,
+        served: [u64; 3],
+        metrics: &Metrics,
+        status: &Status,
+    ) -> Option<Sample> {
+        if wall.0 / self.length_us == self.number {
+            return None;
+        }
+        let next = Self::start(self.length_us, wall, now, served, metrics);
+        let ended = std::mem::replace(self, next);
+        let count = |kind: RequestKind| served[kind as usize] - ended.served[kind as usize];
+        Some(Sample {
+            at: UnixTime(self.number * self.length_us),
+            duration_ms: (now - ended.started_at).as_millis() as u64,
+            writes: count(RequestKind::Write),
+            reads: count(RequestKind::Read),
+            commit: self.commits.latency_since(&ended.commits),
+            fsync: self.fsyncs.latency_since(&ended.fsyncs),
+            commit_index: status.commit_index,
+            keys: status.keys,
+            store_bytes: status.store.bytes,
+            used_bytes: status.store.used_bytes,
+            quota_bytes: status.store.quota_bytes,
+        })
+    }
+}

@@ -1,0 +1,261 @@
+//! The subcommands of `raft-kv` that work on files while no node runs: `export`, `restore` and
+//! `inspect`.
+
+use crate::backup::{REVISION_BUMP, Source, Summary};
+use crate::error::StartupError;
+use crate::node::bootstrap::random;
+use crate::progress::{Progress, Size};
+use crate::storage::backup::{self, PartialBackup, Verified};
+use crate::storage::identity::{Identity, Origin};
+use crate::storage::{export, restore};
+use clap::{Args, Subcommand};
+use raft_core::id::{Incarnation, NodeId};
+use raft_net::address::Addresses;
+use serde_json::{Value, json};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+const EXPORT_EXAMPLES: &str = "\
+Examples:
+  raft-kv export --data-dir raft-data/node-1 rescue.backup
+Use this when the cluster has lost its quorum; otherwise use raft-cli backup. Of several survivors,
+export the one whose last entry has the highest term, and then the highest index (raft-kv inspect
+DIR). The directory is not changed.";
+
+const RESTORE_EXAMPLES: &str = "\
+Examples:
+  On each machine, with the same file and list, and its own --id:
+    raft-kv restore monday.backup --id 1 --cluster db1:8001,db2:8001,db3:8001 --data-dir data
+    raft-kv --id 1 --cluster db1:8001,db2:8001,db3:8001 --data-dir data --no-bootstrap
+The result is a new cluster, which never exchanges data with the old one. Stop the old one first.
+To replace one node of a working cluster, do not restore: start it with an empty directory.";
+
+const INSPECT_EXAMPLES: &str = "\
+Examples:
+  raft-kv inspect monday.backup
+  raft-kv inspect raft-data/node-1 --json
+Reads and checks everything that a restore or a start would. Exits with 0 only if it is intact.";
+
+/// A subcommand of `raft-kv`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum Command {
+    /// Write a backup file from the data directory of a stopped node
+    #[command(after_help = EXPORT_EXAMPLES)]
+    Export {
+        /// The node's data directory
+        #[arg(long, value_name = "DIR")]
+        data_dir: PathBuf,
+        /// The backup file to write, which must not exist
+        file: PathBuf,
+        /// Print the result as JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Create one node's data directory for a new cluster from a backup file
+    #[command(after_help = RESTORE_EXAMPLES)]
+    Restore(Restore),
+    /// Verify and summarise a backup file, or the data directory of a stopped node
+    #[command(after_help = INSPECT_EXAMPLES)]
+    Inspect {
+        /// The file or directory
+        #[arg(value_name = "FILE|DIR")]
+        path: PathBuf,
+        /// Print the result as JSON
+        #[arg(long)]
+        json: bool,
+    },
+}
+
+/// The arguments of `raft-kv restore`.
+#[derive(Clone, Debug, Args)]
+pub struct Restore {
+    /// The backup file, the same on every node
+    file: PathBuf,
+    /// This node's id: its 1-based position in --cluster
+    #[arg(long, value_name = "N")]
+    id: u64,
+    /// The members of the new cluster, the same list on every node
+    #[arg(long, value_name = "HOST:PORT,...")]
+    cluster: Addresses,
+    /// The directory to create, which must be missing or empty [default: ./raft-data/node-N]
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    /// Add N to the revision and compact the history, so that clients never see the revision go
+    /// back; the same on every node. Double it each time that you restore the same file or an older
+    /// one again. 0 keeps the revision and the history, and is safe only if nothing was written
+    /// after the backup
+    #[arg(long, value_name = "N", default_value_t = REVISION_BUMP)]
+    bump_revision: u64,
+    /// Turn authentication off in the new cluster, to replace a lost root password; the same on
+    /// every node. Users and roles are kept
+    #[arg(long)]
+    disable_auth: bool,
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+/// The result of a subcommand, for scripts and for people.
+struct Report {
+    json: Value,
+    lines: Vec<String>,
+}
+
+impl Command {
+    /// Runs the subcommand and prints its result.
+    ///
+    /// # Errors
+    /// A file or directory is unusable. No backup or data directory has then been completed.
+    pub fn run(self) -> Result<(), StartupError> {
+        let (Self::Export { json, .. }
+        | Self::Restore(Restore { json, .. })
+        | Self::Inspect { json, .. }) = self;
+        let progress = Progress::new(!json);
+        let report = match self {
+            Self::Export { data_dir, file, .. } => export(&data_dir, &file, &progress),
+            Self::Restore(restore) => restore.run(&progress),
+            Self::Inspect { path, .. } => inspect(&path, &progress),
+        }?;
+        drop(progress);
+        let text = if json { report.json.to_string() } else { report.lines.join("\n") };
+        // The reader may have closed the pipe.
+        let _ = writeln!(io::stdout(), "{text}");
+        Ok(())
+    }
+}
+
+fn export(data_dir: &Path, file: &Path, progress: &Progress) -> Result<Report, StartupError> {
+    if export::is_inside(file, data_dir) {
+        return Err(StartupError::usage(format!(
+            "{} is inside the data directory; write the backup elsewhere",
+            file.display()
+        )));
+    }
+    // The file may be the only backup of a cluster that is lost.
+    if file.symlink_metadata().is_ok() {
+        return Err(StartupError::usage(format!(
+            "{} already exists; choose another name, or move that file away",
+            file.display()
+        )));
+    }
+    let (node, backup) = export::read(data_dir, progress)?;
+    let summary = backup.summary();
+    let verified = PartialBackup::create(file)?.save(backup, progress)?;
+    let title = format!("Exported node {node} to {}", file.display());
+    let mut report = describe(title, &summary, Some(verified));
+    report.lines.extend(summary.uncommitted.map(|entries| {
+        format!(
+            "Included, but not known to be committed: {entries}. Their clients were told either \
+             that the writes succeeded or that the outcome is unknown."
+        )
+    }));
+    report.lines.push("Writes that never reached this node are not included.".to_owned());
+    report.json["node"] = json!(node);
+    Ok(report)
+}
+
+fn inspect(path: &Path, progress: &Progress) -> Result<Report, StartupError> {
+    let name = path.display();
+    if !path.is_dir() {
+        let (backup, verified) = backup::read(path, progress)?;
+        let title = format!("Backup {name} is intact");
+        return Ok(describe(title, &backup.summary(), Some(verified)));
+    }
+    let (node, backup) = export::read(path, progress)?;
+    let title = format!("Data directory {name} of node {node} is intact");
+    let mut report = describe(title, &Summary { created_at: None, ..backup.summary() }, None);
+    report.json["node"] = json!(node);
+    Ok(report)
+}
+
+/// Describes a backup `file`, or a data directory if there is none.
+fn describe(title: String, summary: &Summary, file: Option<Verified>) -> Report {
+    let mut report = Report { json: json!(summary), lines: vec![title] };
+    let mut row = |name: &str, value: String| report.lines.push(format!("  {name:<13}{value}"));
+    if let Some(Verified { bytes, checksum }) = file {
+        let source = match summary.source {
+            Source::Cluster => "a running cluster",
+            Source::DataDirectory => "a stopped node",
+            Source::Etcd => "etcd",
+        };
+        let time = summary.created_at.as_deref().unwrap_or("unknown");
+        row("Created:", format!("{time}, from {source}"));
+        row("File:", format!("{}, checksum {checksum}", Size(bytes)));
+        report.json["bytes"] = json!(bytes);
+        report.json["checksum"] = json!(checksum.to_string());
+    }
+    let Summary { cluster, members, last_term, last_index, revision, keys, leases, .. } = summary;
+    if summary.source == Source::Etcd {
+        row("Cluster:", cluster.to_string());
+    } else {
+        row("Cluster:", format!("{cluster} [{}]", members.join(", ")));
+        row("Last entry:", format!("term {last_term}, index {last_index}"));
+        let unknown = summary.uncommitted.map(|entries| format!("not known for {entries}"));
+        row("Committed:", unknown.unwrap_or_else(|| "all entries".to_owned()));
+    }
+    let oldest = summary.compact_revision.0.max(1);
+    row("Revision:", format!("{revision}, with history from {oldest}"));
+    row("Keys:", format!("{keys}, {} in memory with history", Size(summary.store_bytes)));
+    row("Leases:", leases.to_string());
+    report
+}
+
+impl Restore {
+    fn run(self, progress: &Progress) -> Result<Report, StartupError> {
+        let Self { file, id, cluster: Addresses(addresses), data_dir, bump_revision, .. } = self;
+        let (nodes, list) = (addresses.len(), addresses.join(","));
+        if !(1..=nodes as u64).contains(&id) {
+            return Err(StartupError::usage(format!(
+                "--id {id} is outside the list of {nodes} addresses; give a number from 1 to \
+                 {nodes}"
+            )));
+        }
+        let data_dir = data_dir.unwrap_or_else(|| format!("raft-data/node-{id}").into());
+        restore::check_target(&data_dir)?;
+        let (mut backup, verified) = backup::read(&file, progress)?;
+        if self.disable_auth {
+            backup.disable_auth();
+        }
+        let Summary { revision: backup_revision, keys, leases, .. } = backup.summary();
+        let restored = backup.restore(verified.checksum, &addresses, bump_revision);
+        let (cluster, snapshot) = restored.ok_or_else(|| {
+            StartupError::usage(format!(
+                "revision {backup_revision} cannot be raised by {bump_revision}; give a smaller \
+                 --bump-revision"
+            ))
+        })?;
+        let revision = snapshot.store.revision();
+        let identity = Identity {
+            cluster,
+            node: NodeId(id),
+            incarnation: Incarnation(random()?.max(1)),
+            salt: random()? as u32,
+            starts: 0,
+            segment: 1,
+            origin: Origin::Bootstrapped(addresses),
+        };
+        restore::create(&data_dir, &identity, snapshot, progress)?;
+
+        let dir = data_dir.display();
+        let mut lines = vec![
+            format!("Restored {keys} keys and {leases} leases into {dir}"),
+            format!("  Cluster:     {cluster}, which must be the same on every node"),
+            format!("  Revision:    {revision} ({backup_revision} in the backup)"),
+            "Stop the old cluster, then start this node with its usual options and:".to_owned(),
+            format!("  raft-kv --id {id} --cluster {list} --data-dir {dir} --no-bootstrap"),
+        ];
+        lines.push(format!(
+            "If you restore this file or an older one later, give a --bump-revision above the \
+             highest revision that clients have seen by then (now {revision})."
+        ));
+        let json = json!({
+            "node": id,
+            "cluster": cluster,
+            "revision": revision,
+            "backup_revision": backup_revision,
+            "keys": keys,
+            "leases": leases,
+        });
+        Ok(Report { json, lines })
+    }
+}

@@ -1,0 +1,502 @@
+//! The command-line flags of `raft-kv`.
+
+mod retention;
+mod sources;
+mod tls;
+
+pub use tls::Security;
+
+use crate::api::hosts::HostPattern;
+use crate::console::LogFormat;
+use crate::error::StartupError;
+use crate::node::offline;
+use crate::transport::SupportedVersions;
+use clap::error::ErrorKind;
+use clap::{ArgGroup, CommandFactory, Parser, Subcommand};
+use clap_complete::Shell;
+use raft_core::config::{Retention, Timing};
+use raft_core::id::NodeId;
+use raft_core::store::command::CLUSTER_VERSION_MAX;
+use raft_core::wire::{VERSION, VERSION_MIN};
+use raft_net::address::{Address, Addresses, parse_bind_address};
+use retention::Bound;
+use sources::Settings;
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The address of a node that is started without `--cluster` or `--join`.
+const DEFAULT_ADDRESS: &str = "localhost:8001";
+
+const EXAMPLES: &str = "\
+Examples:
+  A one-node cluster on localhost:8001:
+    raft-kv
+  Three nodes on one machine, each in its own terminal:
+    raft-kv --id 1 --cluster localhost:8001,localhost:8002,localhost:8003
+    raft-kv --id 2 --cluster localhost:8001,localhost:8002,localhost:8003
+    raft-kv --id 3 --cluster localhost:8001,localhost:8002,localhost:8003
+  Then:
+    raft-cli set name Alice
+    Open http://localhost:8001/ for the cluster's console and lessons on Raft
+  On several machines, create certificates once and copy them. Then, with each node's --id:
+    raft-cli certs init certs db1 db2 db3
+    raft-kv --id 1 --cluster db1:8001,db2:8001,db3:8001 --bind 0.0.0.0:8001 --certs-dir certs
+  Start a fourth node, then add it to the cluster:
+    raft-kv --id 4 --join localhost:8001 --listen localhost:8004
+    raft-cli member add localhost:8004
+
+Restart a node with the same flags. If its data directory is lost or corrupt, the node
+rejoins empty and catches up from the leader before it votes again.
+
+Every flag is also an environment variable and a key of the --config file: --data-dir is
+RAFT_KV_DATA_DIR and data-dir. A flag overrides a variable, which overrides the file.
+
+Diagnostics go to standard error. RUST_LOG sets their level (default: info).
+
+Exit codes:
+  0  stopped by SIGINT or SIGTERM; a leader transfers leadership first (SIGHUP only
+     reloads the certificates)
+  1  other errors: port in use, disk failure, directory locked, unwritable or unrecoverable
+  2  usage: unknown flag, bad value, id outside the list
+  9  data directory of another node, cluster or version, node id already in use, or an
+     older cluster at the same addresses";
+
+/// One node of a raft-kv cluster: a replicated key-value store.
+#[derive(Clone, Debug, Parser)]
+#[command(name = "raft-kv", version, after_help = EXAMPLES, args_conflicts_with_subcommands = true)]
+#[command(group = ArgGroup::new("mode").args(["cluster", "join"]).requires("id"))]
+struct Args {
+    #[command(subcommand)]
+    command: Option<Command>,
+
+    /// A TOML file whose keys are the names of these flags. A relative path in it starts at the
+    /// file's directory
+    #[arg(long, value_name = "FILE", global = true)]
+    config: Option<PathBuf>,
+
+    /// This node's id: its 1-based position in --cluster, or any unused id with --join
+    #[arg(long, value_name = "N", requires = "mode")]
+    id: Option<u64>,
+
+    /// The initial members, the same list on every node; the N-th address is node N's
+    /// [default: a one-node cluster on localhost:8001]
+    #[arg(long, value_name = "HOST:PORT,...")]
+    #[arg(conflicts_with_all = ["join", "listen"])]
+    cluster: Option<Addresses>,
+
+    /// Instead of --cluster: some nodes of a running cluster. This node then waits to be added
+    #[arg(long, value_name = "HOST:PORT,...", requires = "listen")]
+    join: Option<Addresses>,
+
+    /// With --join: the address at which other nodes reach this one
+    #[arg(long, value_name = "HOST:PORT", requires = "join")]
+    listen: Option<Address>,
+
+    /// Never create a new cluster: with an empty data directory, wait to be refilled by the
+    /// existing one. Use it in production, and create the cluster once with `raft-kv init`
+    #[arg(long)]
+    no_bootstrap: bool,
+
+    /// The address to listen on, if not the node's own; 0.0.0.0:8001 means all interfaces
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_bind_address)]
+    bind: Option<String>,
+
+    /// The directory for the log and snapshots [default: ./raft-data/node-N]
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+
+    /// Let the leader serve reads under a read lease, without contacting a quorum. Safe only if no
+    /// node's clock drifts from real time by more than PERCENT (1 to 50, including time spent
+    /// suspended). Takes effect once the followers have the flag too. Without this flag, reads do
+    /// not rely on clocks
+    #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u32).range(1..=50))]
+    lease_reads: Option<u32>,
+
+    /// A follower that hears no leader for between MS and twice MS milliseconds starts an election
+    /// (50 to 60000). Use about 10 times the round-trip time between nodes. Slow disks need no
+    /// change [default: 300]
+    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(50..=60_000))]
+    election_timeout: Option<u64>,
+
+    /// Milliseconds between a leader's heartbeats, at least 5 and at most a third of the election
+    /// timeout of every node [default: 50]
+    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(5..=20_000))]
+    heartbeat_interval: Option<u64>,
+
+    /// How much history to keep for watches and reads at earlier revisions: a duration (30s, 10m,
+    /// 2h, 7d), a size (256MiB, 1GB), or one of each. `off` keeps it until a client compacts it.
+    /// The leader's value applies [default: 1h,256MiB]
+    #[arg(long, value_name = "DURATION|SIZE", value_delimiter = ',')]
+    history_retention: Vec<Bound>,
+
+    /// The size of the keys and leases, such as 2GiB, at which writes that add to them are
+    /// rejected. History is compacted to fit too. The smallest value among the members applies
+    /// [default: about a quarter of the memory that the process may use]
+    #[arg(long, value_name = "SIZE", value_parser = retention::parse_size)]
+    quota: Option<u64>,
+
+    /// The number of client connections beyond which idle ones are closed, and new ones are served
+    /// only briefly [default: as many as the limits on open files and memory allow]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    max_connections: Option<u32>,
+
+    /// A further name under which clients and browsers reach this node, such as that of a service
+    /// or a proxy: NAME on any port, NAME:PORT or *.DOMAIN. May be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    allow_host: Vec<HostPattern>,
+
+    /// With `json`, every line of output is a JSON object with a timestamp, on standard error
+    #[arg(long, value_name = "FORMAT", value_enum, default_value = "text")]
+    log_format: LogFormat,
+
+    /// Log requests that take at least MS milliseconds, at most one per second and without their
+    /// keys or values. 0 turns this off
+    #[arg(long, value_name = "MS", default_value_t = 500)]
+    slow_request: u64,
+
+    /// Seconds between comparisons of the nodes' states; a node that differs from the majority
+    /// stops serving. A large store is checked less often, to use about 1% of a core. 0 turns the
+    /// checks off. The leader's value applies
+    #[arg(long, value_name = "SECS", default_value_t = 300)]
+    state_check_interval: u32,
+
+    /// For tests of upgrades: act as a build that speaks protocol versions up to this one
+    #[arg(long, hide = true, default_value_t = VERSION)]
+    #[arg(value_parser = clap::value_parser!(u8).range(VERSION_MIN as i64..=VERSION as i64))]
+    test_protocol_version: u8,
+
+    /// For tests of upgrades: act as a build that supports cluster versions up to this one
+    #[arg(long, hide = true, default_value_t = CLUSTER_VERSION_MAX)]
+    test_cluster_version: u32,
+
+    #[command(flatten)]
+    tls: tls::TlsArgs,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum Command {
+    /// Permit a node with --no-bootstrap to create a new cluster, this one time
+    ///
+    /// Run it on every initial member, before the node starts or while it waits. The permission is
+    /// stored in the data directory, so a node that loses its data also loses the permission.
+    Init {
+        /// The node's data directory
+        #[arg(long, value_name = "DIR")]
+        data_dir: PathBuf,
+    },
+    #[command(flatten)]
+    Offline(offline::Command),
+    /// Print a shell completion script
+    Completions {
+        /// The shell
+        shell: Shell,
+    },
+}
+
+/// The minimum number of heartbeats per election timeout. With fewer, one late heartbeat could
+/// start an election.
+const HEARTBEATS_PER_TIMEOUT_MIN: u32 = 3;
+
+impl Args {
+    /// Validates the timing flags against each other, and derives the other timeouts from them.
+    fn timing(&self) -> Result<Timing, StartupError> {
+        let default = Timing::default();
+        let election =
+            self.election_timeout.map_or(default.election_timeout_min, Duration::from_millis);
+        let heartbeat =
+            self.heartbeat_interval.map_or(default.heartbeat_interval, Duration::from_millis);
+        if heartbeat * HEARTBEATS_PER_TIMEOUT_MIN > election {
+            return Err(StartupError::usage(format!(
+                "an election timeout of {} ms is too short for a heartbeat interval of {} ms; set \
+                 --election-timeout to at least {} or --heartbeat-interval to at most {}",
+                election.as_millis(),
+                heartbeat.as_millis(),
+                (heartbeat * HEARTBEATS_PER_TIMEOUT_MIN).as_millis(),
+                (election / HEARTBEATS_PER_TIMEOUT_MIN).as_millis(),
+            )));
+        }
+        Ok(Timing {
+            read_lease_drift_percent: self.lease_reads,
+            state_check_interval: Some(Duration::from_secs(self.state_check_interval.into()))
+                .filter(|interval| !interval.is_zero()),
+            ..Timing::new(election, heartbeat)
+        })
+    }
+}
+
+/// A parsed command line.
+#[derive(Debug)]
+pub enum Parsed {
+    /// Run a node.
+    Run(Box<NodeOptions>),
+    /// Permit a bootstrap in this data directory.
+    Init(PathBuf),
+    /// Export, restore or inspect.
+    Offline(offline::Command),
+    /// Print this completion script.
+    Completions(Vec<u8>),
+    /// Print the help text or the version.
+    Print(clap::Error),
+}
+
+/// The validated settings of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeOptions {
+    /// The node's id.
+    pub id: NodeId,
+    /// The address at which other nodes reach this one.
+    pub address: String,
+    /// The address to listen on.
+    pub bind: String,
+    /// Whether the node uses TLS.
+    pub security: Security,
+    /// How the node finds its cluster.
+    pub mode: BootstrapMode,
+    /// Whether the node must not create a new cluster.
+    pub no_bootstrap: bool,
+    /// The data directory.
+    pub data_dir: PathBuf,
+    /// The timeouts, and whether read leases are enabled.
+    pub timing: Timing,
+    /// How much history this node keeps while it is the leader.
+    pub history_retention: Retention,
+    /// The format of the node's output.
+    pub log_format: LogFormat,
+    /// Requests that take at least this long are logged, unless it is 0.
+    pub slow_request_ms: u64,
+    /// This node's quota in bytes, unless it follows the memory.
+    pub quota_bytes: Option<u64>,
+    /// The limit on client connections, unless it follows the limits on open files and memory.
+    pub connections_max: Option<usize>,
+    /// Further names of this node.
+    pub allowed_hosts: Vec<HostPattern>,
+    /// The highest versions that the node supports.
+    pub versions: SupportedVersions,
+}
+
+/// How a node finds its cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BootstrapMode {
+    /// `--cluster`: the node is one of the initial members, which have these addresses.
+    InitialMember(Vec<String>),
+    /// `--join`: the node discovers a running cluster through these addresses.
+    Join(Vec<String>),
+}
+
+/// Parses a command line, and takes the flags that it lacks from the `RAFT_KV_*` variables of
+/// `environment` and from the `--config` file.
+///
+/// # Errors
+/// A one-line usage error, which names the variable or the file that is at fault.
+pub fn parse_with_environment(
+    command_line: impl IntoIterator<Item = OsString>,
+    environment: impl IntoIterator<Item = (OsString, OsString)>,
+) -> Result<Parsed, StartupError> {
+    let command_line: Vec<OsString> = command_line.into_iter().collect();
+    let settings = Settings::collect(&Args::command(), &command_line, environment)?;
+    parse(settings.apply(command_line)).map_err(|error| settings.attribute(error))
+}
+
+/// Parses a command line that starts with the program name. Uses no other source of settings.
+///
+/// # Errors
+/// A one-line usage error.
+pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed, StartupError> {
+    let args = match Args::try_parse_from(command_line) {
+        Ok(args) => args,
+        Err(error)
+            if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) =>
+        {
+            return Ok(Parsed::Print(error));
+        }
+        Err(error) => return Err(StartupError::from_clap(&error, "raft-kv")),
+    };
+    match args.command {
+        Some(Command::Init { data_dir }) => return Ok(Parsed::Init(data_dir)),
+        Some(Command::Offline(command)) => return Ok(Parsed::Offline(command)),
+        Some(Command::Completions { shell }) => {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Args::command(), "raft-kv", &mut script);
+            return Ok(Parsed::Completions(script));
+        }
+        None => {}
+    }
+    let timing = args.timing()?;
+    let security = args.tls.security()?;
+    let history_retention = retention::combine(&args.history_retention).ok_or_else(|| {
+        let advice = "give at most one duration and one size, or only off";
+        StartupError::usage(format!("conflicting values for --history-retention; {advice}"))
+    })?;
+    let Args { id, cluster, join, listen, no_bootstrap, bind, data_dir, .. } = args;
+    let id = id.unwrap_or(1);
+    let default = || join.is_none().then(|| Addresses(vec![DEFAULT_ADDRESS.to_owned()]));
+    let cluster = cluster.or_else(default);
+    let (mode, address) = match (cluster, join, listen) {
+        (Some(Addresses(addresses)), ..) => {
+            let nodes = addresses.len();
+            let Some(own) = id.checked_sub(1).and_then(|index| addresses.get(index as usize))
+            else {
+                return Err(StartupError::usage(format!(
+                    "--id {id} is outside the list of {nodes} addresses; give a number from 1 to \
+                     {nodes}"
+                )));
+            };
+            let own = own.clone();
+            (BootstrapMode::InitialMember(addresses), own)
+        }
+        (None, Some(Addresses(join)), Some(Address(own))) if id > 0 => {
+            (BootstrapMode::Join(join), own)
+        }
+        _ => return Err(StartupError::usage("--id 0 is invalid; node ids start at 1".to_owned())),
+    };
+    let data_dir = data_dir.unwrap_or_else(|| format!("raft-data/node-{id}").into());
+    let bind = bind.unwrap_or_else(|| address.clone());
+    let id = NodeId(id);
+    Ok(Parsed::Run(Box::new(NodeOptions {
+        id,
+        address,
+        bind,
+        security,
+        mode,
+        no_bootstrap,
+        data_dir,
+        timing,
+        history_retention,
+        log_format: args.log_format,
+        slow_request_ms: args.slow_request,
+        quota_bytes: args.quota,
+        connections_max: args.max_connections.map(|count| count as usize),
+        allowed_hosts: args.allow_host,
+        versions: SupportedVersions {
+            protocol: args.test_protocol_version,
+            cluster: args.test_cluster_version,
+        },
+    })))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::EXIT_USAGE;
+
+    const THREE: &str = "localhost:8001,localhost:8002,localhost:8003";
+    const ONE: &str = "localhost:8001";
+
+    fn parse_args(args: &[&str]) -> Result<Parsed, StartupError> {
+        parse(std::iter::once("raft-kv").chain(args.iter().copied()).map(OsString::from))
+    }
+
+    fn options(args: &[&str]) -> NodeOptions {
+        let Ok(Parsed::Run(options)) = parse_args(args) else { panic!("{args:?}") };
+        *options
+    }
+
+    #[test]
+    fn default_data_directory_contains_the_node_id() {
+        for (args, expected) in [
+            (vec!["--id", "2", "--cluster", THREE], "raft-data/node-2"),
+            (vec!["--id", "2", "--cluster", THREE, "--data-dir", "/x"], "/x"),
+            (vec!["--id", "2", "--join", ONE, "--listen", "localhost:8002"], "raft-data/node-2"),
+        ] {
+            let options = options(&args);
+            assert_eq!((options.id, options.data_dir), (NodeId(2), PathBuf::from(expected)));
+            assert_eq!(options.address, "localhost:8002");
+        }
+    }
+
+    #[test]
+    fn no_flags_mean_a_one_node_cluster() {
+        assert_eq!(options(&[]), options(&["--id", "1", "--cluster", ONE]));
+    }
+
+    #[test]
+    fn history_retention_replaces_both_default_bounds() {
+        let flag = "--history-retention";
+        for (args, seconds, bytes) in [
+            (vec![], Some(3_600), Some(256 << 20)),
+            (vec![flag, "10m"], Some(600), None),
+            (vec![flag, "2GB"], None, Some(2_000_000_000)),
+            (vec![flag, "1MiB,7d"], Some(604_800), Some(1 << 20)),
+            (vec![flag, "30s", flag, "4kib"], Some(30), Some(4_096)),
+            (vec![flag, "off"], None, None),
+        ] {
+            let expected = Retention { age: seconds.map(Duration::from_secs), bytes };
+            assert_eq!(options(&args).history_retention, expected, "{args:?}");
+        }
+    }
+
+    #[test]
+    fn read_leases_are_off_by_default() {
+        assert_eq!(options(&["--id", "1", "--cluster", ONE]).timing.read_lease_drift_percent, None);
+        let enabled = options(&["--id", "1", "--cluster", ONE, "--lease-reads", "5"]);
+        assert_eq!(enabled.timing.read_lease_drift_percent, Some(5));
+    }
+
+    #[test]
+    fn timeouts_follow_the_timing_flags() {
+        let node = ["--id", "1", "--cluster", ONE];
+        let state_check_interval = Some(Duration::from_secs(300));
+        assert_eq!(options(&node).timing, Timing { state_check_interval, ..Timing::default() });
+        let flags = ["--election-timeout", "3000", "--heartbeat-interval", "1000"];
+        let timing = options(&[node, flags].concat()).timing;
+        let Timing { heartbeat_interval, election_timeout_max, request_timeout, .. } = timing;
+        let seconds = [heartbeat_interval, election_timeout_max, request_timeout];
+        assert_eq!(seconds, [1, 6, 24].map(Duration::from_secs));
+    }
+
+    #[test]
+    fn bad_command_lines_give_a_one_line_usage_error() {
+        for args in [
+            vec!["--quota", "0"],
+            vec!["--quota", "1h"],
+            vec!["--max-connections", "0"],
+            vec!["--allow-host", "https://kv.example"],
+            vec!["--history-retention", "5"],
+            vec!["--history-retention", "5M"],
+            vec!["--history-retention", "1h,2h"],
+            vec!["--history-retention", "off,1h"],
+            vec!["--history-retention", "99999999999999999d"],
+            vec!["--join", ONE, "--listen", "localhost:8004"],
+            vec!["--allow-anonymous"],
+            vec!["--certs-dir", "certs", "--insecure"],
+            vec!["--ca-file", "ca.crt"],
+            vec!["--certs-dir", "certs", "--cert-file", "node.crt"],
+            vec!["--cert-file", "node.crt", "--key-file", "node.key"],
+            vec!["--id", "1"],
+            vec!["--cluster", THREE],
+            vec!["--id", "0", "--cluster", THREE],
+            vec!["--id", "4", "--cluster", THREE],
+            vec!["--id", "x", "--cluster", THREE],
+            vec!["--id", "1", "--cluster", "localhost"],
+            vec!["--id", "1", "--cluster", "a:1,a:1"],
+            vec!["--id", "1", "--cluster", THREE, "--verbose"],
+            vec!["--id", "4", "--join", ONE],
+            vec!["--id", "4", "--listen", ONE],
+            vec!["--id", "0", "--join", ONE, "--listen", "localhost:8004"],
+            vec!["--id", "4", "--join", ONE, "--listen", "localhost"],
+            vec!["--id", "1", "--cluster", THREE, "--listen", ONE],
+            vec!["--id", "1", "--cluster", THREE, "--join", ONE],
+            vec!["--id", "1", "--cluster", THREE, "--lease-reads", "0"],
+            vec!["--id", "1", "--cluster", THREE, "--lease-reads", "51"],
+            vec!["--id", "1", "--cluster", THREE, "--election-timeout", "149"],
+            vec!["--id", "1", "--cluster", THREE, "--election-timeout", "60001"],
+            vec!["--id", "1", "--cluster", THREE, "--heartbeat-interval", "0"],
+            vec!["--id", "1", "--cluster", THREE, "--heartbeat-interval", "101"],
+        ] {
+            let error = parse_args(&args).unwrap_err();
+            assert_eq!(error.exit, EXIT_USAGE, "{args:?}");
+            assert!(!error.message.contains('\n'), "{error}");
+            assert!(error.message.contains("; "), "{error}");
+            assert!(!error.message.starts_with("error"), "{error}");
+        }
+    }
+
+    #[test]
+    fn help_and_version_do_not_start_a_node() {
+        let Ok(Parsed::Print(help)) = parse_args(&["--help"]) else { panic!() };
+        assert!(help.to_string().contains("Examples:"));
+        let Ok(Parsed::Print(version)) = parse_args(&["--version"]) else { panic!() };
+        assert!(version.to_string().starts_with("raft-kv "));
+    }
+}

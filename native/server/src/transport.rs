@@ -1,0 +1,178 @@
+//! Connections between nodes.
+//!
+//! Each node dials its peers and sends over the connections that it dialed. It receives over the
+//! connections that they dialed. A connection therefore carries messages in one direction, and
+//! only the dialing side has to reconnect.
+//!
+//! Snapshots and large forwarded writes use a second, *bulk* connection to avoid head-of-line
+//! blocking. A leader also sends heartbeats over it to overtake large entries.
+//!
+//! - Outbound: [`links`] keeps a queue per peer, and [`dial`] connects and sends.
+//! - Inbound: [`accept`] receives, and [`registry`] tracks which peer processes are connected.
+//! - With TLS, [`authenticate`] checks the certificate of an inbound peer.
+//! - [`handshake`] opens every connection, and [`probe`] contacts the peers before startup.
+
+pub mod accept;
+pub mod authenticate;
+pub mod dial;
+pub mod handshake;
+pub mod links;
+pub mod probe;
+pub mod registry;
+
+use crate::inbox::Inbox;
+use crate::metrics::Metrics;
+use crate::storage::identity::Identity;
+use raft_client::ConnectOptions;
+use raft_core::id::{ClusterId, NodeId, StartId, Term};
+use raft_core::store::auth::Auth;
+use raft_core::store::command::CLUSTER_VERSION_MAX;
+use raft_core::telemetry::bundle::NodeSettings;
+use raft_core::wire::VERSION;
+use raft_net::tls::NodeTls;
+use registry::PeerRegistry;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::time::Duration;
+use tokio::sync::{SetOnce, watch};
+use tokio::time::timeout;
+
+/// The HTTP path at which a node accepts peer connections.
+pub const PEER_PATH: &str = "/v1/peer";
+
+/// How often the dialing side pings, so that both sides detect a dead connection.
+pub const PING_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A peer connection is closed after this long without traffic: 3 missed pings.
+pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// For how many election timeouts a stream that needs a leader continues without one, as in etcd.
+const LEADERLESS_TIMEOUTS: u32 = 3;
+
+/// A node's current term, and the leader of that term if it is known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Leadership {
+    /// The term.
+    pub term: Term,
+    /// The leader.
+    pub leader: Option<NodeId>,
+}
+
+/// The highest versions that a node supports. Tests lower them to act as an older build.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SupportedVersions {
+    /// The version of the [wire protocol](raft_core::wire).
+    pub protocol: u8,
+    /// The cluster version.
+    pub cluster: u32,
+}
+
+/// The state of this node that its connections share with the driver.
+#[derive(Debug)]
+pub struct LocalNode {
+    /// The cluster, node id and incarnation.
+    pub identity: Identity,
+    /// Distinguishes this process from other starts of the same data directory.
+    pub start: StartId,
+    /// The address that this node advertises, as `host:port`.
+    pub address: String,
+    /// The node's certificates, if it uses TLS.
+    pub tls: Option<Arc<NodeTls>>,
+    /// The other members as known at startup, from the data directory, the flags or `--join`.
+    pub startup_members: Vec<(NodeId, String)>,
+    /// The addresses of the cluster as known at startup.
+    pub startup_addresses: Vec<String>,
+    /// The driver's input queue.
+    pub inbox: Inbox,
+    /// The peers that are connected to this node.
+    pub peers: PeerRegistry,
+    /// What the node measures about itself.
+    pub metrics: Arc<Metrics>,
+    /// The highest index known to be committed, which may be beyond the local log. Clients start
+    /// their sessions at this index.
+    pub known_commit: AtomicU64,
+    /// The store's revision. It is at least that of every response sent so far.
+    pub revision: AtomicU64,
+    /// The store's lowest readable revision, or 0 if it has never been compacted.
+    pub compact_revision: AtomicU64,
+    /// The highest versions that this node supports.
+    pub versions: SupportedVersions,
+    /// This node's quota in bytes. The smallest among the members applies.
+    pub quota_bytes: Option<u64>,
+    /// The free space for the data directory in bytes, as last measured.
+    pub disk_free_bytes: watch::Sender<Option<u64>>,
+    /// The cluster version as of the last applied entry. Peers must support it.
+    pub cluster_version: AtomicU32,
+    /// The users and roles as of the last applied entry.
+    pub auth: watch::Sender<Auth>,
+    /// The current term and leader.
+    pub leadership: watch::Sender<Leadership>,
+    /// Whether the node has data, but is not a member and has no leader. Its state then stays stale
+    /// until an operator adds it again.
+    pub is_removed: watch::Sender<bool>,
+    /// Set, with the reason, if the data directory turns out to be stale or corrupt. The node then
+    /// restarts as a new incarnation.
+    pub data_loss: SetOnce<String>,
+    /// Set if this node's cluster was bootstrapped at the addresses of an older one, to the member
+    /// of that cluster that made contact. The node then exits.
+    pub superseded_by: SetOnce<NodeId>,
+    /// The cluster of the last peer that was rejected for belonging to another one.
+    pub rejected_cluster: watch::Sender<ClusterId>,
+    /// Set if this node has stopped serving, because its state differs from the majority's.
+    pub diverged: SetOnce<()>,
+}
+
+impl LocalNode {
+    /// Creates the state of a node with no connections.
+    pub fn new(identity: Identity, start: StartId, address: String, inbox: Inbox) -> Self {
+        Self {
+            identity,
+            start,
+            address,
+            tls: None,
+            startup_members: Vec::new(),
+            startup_addresses: Vec::new(),
+            inbox,
+            peers: PeerRegistry::default(),
+            metrics: Arc::new(Metrics::new(NodeSettings::default())),
+            known_commit: AtomicU64::new(0),
+            revision: AtomicU64::new(1),
+            compact_revision: AtomicU64::new(0),
+            versions: SupportedVersions { protocol: VERSION, cluster: CLUSTER_VERSION_MAX },
+            quota_bytes: None,
+            disk_free_bytes: watch::Sender::default(),
+            cluster_version: AtomicU32::new(0),
+            auth: watch::Sender::default(),
+            leadership: watch::Sender::default(),
+            is_removed: watch::Sender::default(),
+            data_loss: SetOnce::new(),
+            superseded_by: SetOnce::new(),
+            rejected_cluster: watch::Sender::default(),
+            diverged: SetOnce::new(),
+        }
+    }
+
+    /// Resolves once the node is [removed](Self::is_removed).
+    pub async fn removed(&self) {
+        let _ = self.is_removed.subscribe().wait_for(|is_removed| *is_removed).await;
+    }
+
+    /// Resolves once the node has had no leader for longer than an election normally takes. It has
+    /// then lost contact with the quorum, and its watches receive no changes.
+    pub async fn isolated(&self) {
+        let grace = LEADERLESS_TIMEOUTS * self.inbox.timing().election_timeout_max;
+        let mut leadership = self.leadership.subscribe();
+        loop {
+            let _ = leadership.wait_for(|current| current.leader.is_none()).await;
+            let elected = leadership.wait_for(|current| current.leader.is_some());
+            if timeout(grace, elected).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// The options for connecting to other nodes, with this node's current certificate.
+    pub fn connect_options(&self) -> ConnectOptions {
+        self.tls.as_deref().map(NodeTls::connector).into()
+    }
+}

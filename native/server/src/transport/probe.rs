@@ -1,0 +1,55 @@
+//! The startup probe: a node sends its hello to its peers before it writes anything to disk.
+//!
+//! A peer rejects the hello if another process with the same id is running, if the data directory
+//! is a stale copy, or if the peer belongs to another cluster.
+
+use crate::transport::dial::send_hello;
+use futures_util::future::join_all;
+use raft_client::ConnectOptions;
+use raft_core::error::Error;
+use raft_core::id::NodeId;
+use raft_core::wire::{Frame, Hello, PeerId};
+use raft_net::websocket::ConnectionError;
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::timeout;
+
+/// How long a peer has to respond. Running peers need milliseconds, and startup must not wait
+/// long for those that are down.
+pub const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Sends `hello` concurrently to every resolved address of every peer.
+///
+/// Returns one item per response: `Ok` for a welcome, or the rejection. Unreachable addresses are
+/// left out. A probe leaves no trace in the peer's registry.
+pub async fn probe_peers(
+    hello: &Hello,
+    peers: &[(NodeId, String)],
+    options: &ConnectOptions,
+) -> Vec<Result<(), Error>> {
+    let per_peer = peers.iter().map(|(to, address)| async move {
+        let peer = hello.peer.clone().map(|peer| PeerId { to: *to, ..peer });
+        let hello = Hello { peer, ..hello.clone() };
+        let resolved = timeout(PROBE_TIMEOUT, lookup_host(address)).await;
+        let resolved = resolved.into_iter().flatten().flatten();
+        let probes = resolved.map(|target| probe(target, address, options, hello.clone()));
+        join_all(probes.map(|probe| timeout(PROBE_TIMEOUT, probe))).await
+    });
+    join_all(per_peer).await.into_iter().flatten().filter_map(|response| response.ok()?).collect()
+}
+
+/// Probes one socket address. Returns `None` if there is no response.
+async fn probe(
+    target: SocketAddr,
+    address: &str,
+    options: &ConnectOptions,
+    hello: Hello,
+) -> Option<Result<(), Error>> {
+    let stream = TcpStream::connect(target).await.ok()?;
+    match send_hello(hello, address, options, stream).await {
+        Ok((_, Frame::Goodbye(error))) | Err(ConnectionError::Protocol(error)) => Some(Err(error)),
+        Ok(_) => Some(Ok(())),
+        Err(ConnectionError::Closed(_)) => None,
+    }
+}
