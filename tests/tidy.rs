@@ -93,6 +93,13 @@ fn only_the_network_modules_of_a_node_touch_sockets() {
 }
 
 #[test]
+fn the_server_leaves_the_process_to_its_program() {
+    let global = ["process::exit", "process::abort", "tokio::signal", "set_hook", "set_global"];
+    let found = code_lines("native/server/src", |line| global.iter().any(|it| line.contains(it)));
+    assert_none(&found, "a node can be embedded; set its `Fatal`, or move this to the binary");
+}
+
+#[test]
 fn only_the_driver_owns_the_replica() {
     let naming = code_lines("native/server/src", |line| words(line).any(|word| word == "Replica"));
     assert_none(

@@ -2,8 +2,7 @@
 
 use crate::cluster::{Cluster, System};
 use crate::grpc::GrpcConnection;
-use raft_cli::load::connection::NodeConnection;
-use raft_cli::load::{CLIENTS_PER_CONNECTION, Load, Operation, Report};
+use raft_cli::load::{CLIENTS_PER_CONNECTION, Load, NodeConnection, Operation, Report};
 use raft_client::ConnectOptions;
 use raft_net::websocket::Encoding;
 use serde::Serialize;

@@ -15,7 +15,7 @@ use raft_core::request::{Consistency, Reply, Request};
 use raft_core::store::Store;
 use raft_core::store::command::{Command, Read};
 use raft_core::store::range::Item;
-use raft_server::storage::recovery::{self, Content};
+use raft_server::testing::{self, Content};
 use raft_sim::linearizability::{self, Call, Operation};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -176,7 +176,7 @@ fn last_read(key: &Bytes, found: KeyState) -> Operation {
 
 /// Rebuilds the store from a stopped node's data directory, up to and including entry `commit`.
 fn read_store_from_disk(cluster: &Cluster, id: usize, commit: Index) -> Result<Store, String> {
-    let found = recovery::inspect(&cluster.data_dir(id)).map_err(|error| error.to_string())?;
+    let found = testing::inspect(&cluster.data_dir(id)).map_err(|error| error.to_string())?;
     let (durable, snapshot) = match found.content {
         Content::Intact(memory) => (memory.durable, memory.snapshot),
         Content::Empty => return Err(format!("the disk of node {id} is empty")),

@@ -5,8 +5,7 @@ use crate::directory::{Directory, Name};
 use crate::recording::{OWNER, SALT};
 use raft_core::raft::disk::Durable;
 use raft_core::wal::SEGMENT_BYTES;
-use raft_server::storage::identity::{Identity, Origin};
-use raft_server::storage::recovery::{self, Content, RecoveryError, StoredSnapshot};
+use raft_server::testing::{self, Content, Identity, Origin, RecoveryError, StoredSnapshot};
 use std::fs::{self, File};
 use std::path::Path;
 use tempfile::TempDir;
@@ -73,7 +72,7 @@ fn snapshot(term: u64, index: u64) -> String {
 
 /// Returns what a starting node would find in `directory`, without modifying it.
 pub(crate) fn inspect(directory: &Path) -> Outcome {
-    let found = match recovery::inspect(directory) {
+    let found = match testing::inspect(directory) {
         Ok(found) => found,
         Err(error) => return Outcome::Rejected(error.to_string()),
     };
@@ -90,7 +89,7 @@ pub(crate) fn inspect(directory: &Path) -> Outcome {
 /// Opens `directory` as a starting node does. Returns the recovered state, and whether a torn tail
 /// was repaired.
 pub(crate) fn open(directory: &Path) -> (cluster::DurableState, bool) {
-    let found = recovery::inspect(directory).expect("the directory is readable");
+    let found = testing::inspect(directory).expect("the directory is readable");
     let opened = found.open(identity()).expect("the directory is intact");
     let was_torn = opened.repair.is_some();
     (read(opened.durable, opened.snapshot).expect("the snapshot is intact"), was_torn)

@@ -183,7 +183,7 @@ fn try_http(address: &str, intruder: &Intruder) {
 fn try_gateway(address: &str, intruder: &Intruder) {
     // `dG9w` is `top` in base64.
     let leader = r#"{"leader":{"name":"dG9w","key":"dG9w","rev":2,"lease":7}}"#;
-    let calls = raft_server::api::etcd::calls();
+    let calls = raft_server::testing::calls();
     let paths: Vec<&str> = calls.iter().filter_map(|it| it.0.strip_prefix("/v3/")).collect();
     assert!(paths.contains(&"kv/put"));
     for path in paths {

@@ -6,7 +6,7 @@ use raft_client::Client;
 use raft_core::store::auth::Secret;
 use raft_etcd_api::etcdserverpb::SnapshotRequest;
 use raft_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
-use raft_server::backup::REVISION_BUMP;
+use raft_server::testing::REVISION_BUMP;
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

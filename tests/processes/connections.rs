@@ -12,7 +12,7 @@ use raft_core::replica::{Envelope, PeerBody};
 use raft_core::request::Request;
 use raft_core::store::command::CLUSTER_VERSION_MAX;
 use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Frame, Hello, PeerId, VERSION, VERSION_MIN};
-use raft_server::transport::PEER_PATH;
+use raft_server::testing::PEER_PATH;
 use std::future::ready;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

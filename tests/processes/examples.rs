@@ -1,7 +1,7 @@
 //! The Rust programs in `examples/`.
 
 use crate::coordination::txn;
-use crate::harness::{Cluster, Node, binary, wait_until};
+use crate::harness::{Cluster, CommandOutput, Node, binary, wait_until};
 use rustix::process::Signal;
 use std::process::Command;
 
@@ -52,4 +52,15 @@ fn live_config_applies_a_transaction_as_a_whole() {
     assert_eq!(txn(&cluster, change).code, 0);
     expect(&config, states[1]);
     assert_eq!(config.lines.all(), states);
+}
+
+#[test]
+fn embedded_cluster_restarts_a_node_and_prints_only_its_own_lines() {
+    let cluster = Cluster::prepare();
+    let mut command = Command::new(binary("examples/embedded_cluster"));
+    let output = CommandOutput::run(command.arg(cluster.dir()).arg(cluster.list()));
+    let expected = "node 1 wrote blue\n\
+                    without node 1, node 2 reads blue\n\
+                    after a restart, node 1 reads green\n";
+    assert_eq!(output.all(), (0, expected, ""));
 }

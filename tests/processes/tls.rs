@@ -14,7 +14,7 @@ use raft_etcd_api::etcdserverpb::kv_client::KvClient;
 use raft_net::certificates::{self, CA, NODE};
 use raft_net::tls::issue::{Authority, Issued};
 use raft_net::tls::{Connector, KeyPairPem, Pem, PemFiles, Stream};
-use raft_server::transport::PEER_PATH;
+use raft_server::testing::PEER_PATH;
 use rcgen::ExtendedKeyUsagePurpose::{self, ClientAuth, ServerAuth};
 use rcgen::{CertificateParams, date_time_ymd};
 use rustix::process::Signal;

@@ -3,8 +3,8 @@
 
 use crate::edit::edit;
 use crate::tape::Tape;
-use raft_server::error::{EXIT_USAGE, StartupError};
-use raft_server::node::options::{self as args, BootstrapMode};
+use raft_server::command_line as args;
+use raft_server::{BootstrapMode, EXIT_USAGE, StartupError};
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 
@@ -92,7 +92,7 @@ fn line(program: &str, own: &[&str], tape: &mut Tape) -> Vec<OsString> {
 
 fn node(line: &[OsString]) {
     match args::parse(line.to_vec()) {
-        Ok(args::Parsed::Run(options)) => {
+        Ok(args::Parsed::Run(options, _)) => {
             assert!(options.id.0 > 0, "{line:?}");
             if let BootstrapMode::InitialMember(addresses) = options.mode {
                 assert_eq!(
@@ -102,16 +102,16 @@ fn node(line: &[OsString]) {
                 );
             }
         }
-        Ok(args::Parsed::Init(_) | args::Parsed::Offline(_) | args::Parsed::Completions(_)) => {}
+        Ok(args::Parsed::Task(_)) => {}
         Ok(args::Parsed::Print(text)) => assert!(!text.to_string().is_empty(), "{line:?}"),
         Err(error) => assert_usage_error(&error, line),
     }
 }
 
 fn client(line: &[OsString]) {
-    match raft_cli::args::parse(line.to_vec()) {
-        Ok(raft_cli::args::Parsed::Command(_)) => {}
-        Ok(raft_cli::args::Parsed::Print(text)) => {
+    match raft_cli::testing::parse(line.to_vec()) {
+        Ok(raft_cli::testing::Parsed::Command(_)) => {}
+        Ok(raft_cli::testing::Parsed::Print(text)) => {
             assert!(!text.to_string().is_empty(), "{line:?}")
         }
         Err(error) => assert_usage_error(&error, line),

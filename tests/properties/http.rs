@@ -11,12 +11,9 @@ use raft_core::raft::membership::Member;
 use raft_core::replica::{Input, Replica};
 use raft_core::time::Instant;
 use raft_core::wire::{Frame, Hello, VERSION};
-use raft_server::api::Api;
-use raft_server::api::server::{Server, THREAD_NAME};
-use raft_server::inbox::{Inbound, Inbox, Replies};
-use raft_server::net::listener::Listener;
-use raft_server::storage::identity::{Identity, Origin};
-use raft_server::transport::LocalNode;
+use raft_server::testing::{
+    Api, Identity, Inbound, Inbox, Listener, LocalNode, Origin, Replies, Server, THREAD_NAME,
+};
 use std::collections::HashMap;
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};

@@ -10,7 +10,7 @@ use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 use raft_core::id::{LeaseId, NodeId, Revision};
 use raft_net::address::Addresses;
-use raft_server::error::StartupError;
+use raft_server::StartupError;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -8,7 +8,7 @@ use raft_client::{Client, ClientError, Login};
 use raft_core::error::{AuthError, Error};
 use raft_core::store::auth::{Access, AuthChange, AuthInfo, AuthQuery, Permission, ROOT, Secret};
 use raft_core::store::range::KeyRange;
-use raft_server::error::EXIT_USAGE;
+use raft_server::EXIT_USAGE;
 use serde_json::json;
 use std::convert::Infallible;
 use std::ffi::OsString;

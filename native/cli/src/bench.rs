@@ -3,9 +3,8 @@
 use super::error::{CliError, exit_code};
 use super::output::{Output, print};
 use super::values::seconds;
-use crate::load::connection::NodeConnection;
 use crate::load::leader::Leader;
-use crate::load::{self, CLIENTS_PER_CONNECTION, Load, Operation, Report};
+use crate::load::{self, CLIENTS_PER_CONNECTION, Load, NodeConnection, Operation, Report};
 use clap::Args;
 use raft_client::{Client, ClientError, ConnectOptions};
 use raft_core::error::Error;

@@ -4,7 +4,7 @@ use raft_client::ClientError;
 use raft_core::error::{AuthError, Error};
 use raft_core::request::Reply;
 use raft_net::tls::TlsError;
-use raft_server::error::EXIT_USAGE;
+use raft_server::EXIT_USAGE;
 use std::io;
 
 /// Why a command failed.

@@ -1,7 +1,7 @@
 //! The `raft-cli` command. Results go to standard output and everything else to standard error. The
 //! exit code identifies the kind of failure.
 
-pub mod args;
+mod args;
 mod auth;
 mod backup;
 mod bench;
@@ -36,11 +36,17 @@ use raft_core::request::Consistency;
 use raft_core::store::command::{Condition, Write};
 use raft_core::store::range::KeyRange;
 use raft_core::store::txn::Put;
-use raft_server::error::{EXIT_USAGE, StartupError};
+use raft_server::{EXIT_USAGE, StartupError};
 use std::ffi::OsString;
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 use values::{bytes, read_stdin};
+
+/// What this repository's tests and fuzz targets need. It may change in any release.
+#[doc(hidden)]
+pub mod testing {
+    pub use crate::args::{Parsed, parse};
+}
 
 /// Runs `raft-cli` with the process's arguments.
 pub fn main() -> ExitCode {

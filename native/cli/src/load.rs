@@ -2,12 +2,13 @@
 //! next request as soon as the previous one completes. Everything runs on the caller's thread, to
 //! take as little CPU as possible from a cluster on the same machine.
 
-pub mod connection;
-pub mod leader;
+mod connection;
+pub(crate) mod leader;
 mod worker;
 
+pub use connection::{LoadConnection, LoadRequest, LoadResponse, NodeConnection};
+
 use clap::ValueEnum;
-use connection::LoadConnection;
 use hdrhistogram::Histogram;
 use leader::Leader;
 use raft_client::{ClientError, ConnectOptions};

@@ -7,7 +7,7 @@ use raft_client::Client;
 use raft_core::store::range::Item;
 use raft_core::store::txn::{OpResult, Txn, TxnResult};
 use raft_core::wire::CLIENT_FRAME_BYTES_MAX;
-use raft_server::error::EXIT_USAGE;
+use raft_server::EXIT_USAGE;
 use std::io::{self, Write};
 
 pub(super) const EXAMPLES: &str = r#"Example:

@@ -1,6 +1,6 @@
-//! Startup errors and their exit codes.
+//! The errors that stop a node or a command, and their exit codes.
 
-use std::fmt;
+use std::{fmt, io};
 
 /// Exit code for errors without a more specific code.
 pub const EXIT_OTHER: u8 = 1;
@@ -15,7 +15,7 @@ pub const EXIT_IDENTITY: u8 = 9;
 /// on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StartupError {
-    /// The exit code of the process.
+    /// The code with which `raft-kv` exits after this error.
     pub exit: u8,
     /// One line of the form `what happened; what to do`.
     pub message: String,
@@ -25,6 +25,11 @@ impl StartupError {
     /// An error with exit code [`EXIT_OTHER`].
     pub fn other(message: String) -> Self {
         Self { exit: EXIT_OTHER, message }
+    }
+
+    /// The error for a thread or a runtime that cannot be created.
+    pub fn cannot_start(error: io::Error) -> Self {
+        Self::other(format!("cannot start threads and timers ({error}); free some resources"))
     }
 
     /// An error with exit code [`EXIT_USAGE`].

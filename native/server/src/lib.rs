@@ -1,34 +1,64 @@
-//! Runs the Raft core on a real machine.
+//! A raft-kv node as a library.
 //!
-//! The node, `raft-kv`. No module depends on one listed above it:
+//! [`Node::start`] runs a node with the given [`NodeOptions`], and [`Node::shutdown`] stops it. One
+//! process can run several nodes:
 //!
-//! | module | purpose |
-//! |---|---|
-//! | [`node`] | flags, bootstrap, the driver loop around the replica, shutdown |
-//! | [`api`] | the client-facing HTTP and WebSocket API, and the web page |
-//! | [`transport`] | connections between nodes |
-//! | [`inbox`] | the driver's input queue |
-//! | [`storage`] | the data directory: recovery and the writer thread |
-//! | [`backup`], [`progress`] | the backup format; progress lines |
-//! | [`metrics`] | counters, histograms, and the history of events and load |
-//! | [`net`] | the listener, and the limits on connections and their memory |
-//! | [`descriptors`], [`throttle`] | the limit on open files; a rate limit for diagnostics |
-//! | [`console`], [`background`], [`error`] | output, low-priority threads, startup errors |
+//! ```no_run
+#![doc = include_str!("../../../examples/embedded_cluster.rs")]
+//! ```
+//!
+//! A node installs no signal handler, `tracing` subscriber or allocator, prints nothing, and never
+//! exits the process. Its one change to the process is to raise the soft limit on open files.
+//! [`Hooks`] and [`command_line`] have what the `raft-kv` binary needs in addition.
+
+#![allow(unreachable_pub)]
 
 #[cfg(injected_bugs)]
 compile_error!("a real node must not be built with `--cfg injected_bugs`");
 
-pub mod api;
-pub mod background;
-pub mod backup;
-pub mod console;
-pub mod descriptors;
-pub mod error;
-pub mod inbox;
-pub mod metrics;
-pub mod net;
-pub mod node;
-pub mod progress;
-pub mod storage;
-pub mod throttle;
-pub mod transport;
+mod api;
+mod background;
+mod backup;
+pub mod command_line;
+mod descriptors;
+mod embed;
+mod error;
+mod fatal;
+mod inbox;
+mod metrics;
+mod net;
+mod node;
+mod options;
+mod progress;
+mod storage;
+mod throttle;
+mod transport;
+
+pub use api::hosts::HostPattern;
+pub use embed::Node;
+pub use error::{EXIT_IDENTITY, EXIT_OTHER, EXIT_USAGE, StartupError};
+pub use node::control::{Console, Hooks};
+pub use options::{BootstrapMode, NodeOptions, Security};
+pub use raft_core::config::{Retention, Timing};
+pub use raft_net::certificates::CertificatePaths;
+
+/// Writing a backup file, from a cluster's stream or from another store's keys.
+pub mod backup_file {
+    pub use crate::backup::{Backup, Source};
+    pub use crate::progress::{Progress, Size};
+    pub use crate::storage::backup::{PartialBackup, Verified};
+}
+
+/// What this repository's tests and fuzz targets need. It may change in any release.
+#[doc(hidden)]
+pub mod testing {
+    pub use crate::api::Api;
+    pub use crate::api::etcd::calls;
+    pub use crate::api::server::{Server, THREAD_NAME};
+    pub use crate::backup::REVISION_BUMP;
+    pub use crate::inbox::{Inbound, Inbox, Replies};
+    pub use crate::net::listener::Listener;
+    pub use crate::storage::identity::{Identity, Origin};
+    pub use crate::storage::recovery::{Content, RecoveryError, StoredSnapshot, inspect};
+    pub use crate::transport::{LocalNode, PEER_PATH};
+}

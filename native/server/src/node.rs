@@ -1,19 +1,18 @@
-//! The `raft-kv` process: wires up the parts of a node, and shuts them down.
+//! Wires up the parts of a node, and shuts them down.
 //!
-//! Startup parses the [`options`], binds the port and runs the [`mod@bootstrap`]. The [`driver`]
+//! Startup binds the port and runs the [`mod@bootstrap`]. The [`driver`]
 //! task then owns the replica, the [writer] thread owns the files, and every connection is a task
 //! that talks to the driver through the [inbox](crate::inbox). Peer and WebSocket connections
 //! share the driver's thread; HTTP and gRPC have the threads of the [`Server`].
 
 pub mod bootstrap;
 mod certificates;
+pub mod control;
 pub mod driver;
 mod init;
 pub mod loader;
 mod memory;
 mod monitor;
-pub mod offline;
-pub mod options;
 pub mod resources;
 mod restored;
 mod systemd;
@@ -21,11 +20,11 @@ pub mod transcript;
 
 use crate::api::Api;
 use crate::api::server::Server;
-use crate::console::{Console, print_fatal};
 use crate::error::StartupError;
 use crate::inbox::Inbox;
 use crate::metrics::Metrics;
 use crate::net::listener::Listener;
+use crate::options::{NodeOptions, Security};
 use crate::storage::bootstrap_marker;
 use crate::storage::capacity::memory_bytes;
 use crate::storage::identity::Identity;
@@ -35,9 +34,11 @@ use crate::storage::{diverged, superseded};
 use crate::transport::LocalNode;
 use crate::transport::dial::REDIAL_DELAY_MAX;
 use bootstrap::{Bootstrapped, DataLoss, bootstrap, random};
+use certificates::Certificates;
+use control::{BLOCKING_TIMEOUT, Control};
 use driver::Driver;
+use futures_util::future::OptionFuture;
 use loader::SnapshotLoader;
-use options::{NodeOptions, Parsed, Security};
 use raft_core::config::{Config, Limits};
 use raft_core::id::Incarnation;
 use raft_core::raft::membership::{Configuration, Member};
@@ -50,13 +51,10 @@ use raft_net::address::{host_and_port, is_loopback};
 use raft_net::clock::Clock;
 use raft_net::tls::NodeTls;
 use resources::MemoryPlan;
-use std::io::{self, Write as _};
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use tokio::runtime::{self, Runtime};
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::runtime;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -64,75 +62,51 @@ use tracing::warn;
 
 /// The reason why an incarnation stopped running.
 enum Exit {
-    /// A signal arrived, and the node shut down gracefully.
-    Graceful,
-    /// A second signal arrived during shutdown, so the process exits without waiting.
-    Forced,
+    /// The node was shut down, or its [fatal error](Control::fatal) is set.
+    Stopped,
     /// The data directory is stale or corrupt, so the node restarts as a new incarnation.
     DataLoss(DataLoss),
     /// `raft-kv init` has permitted a bootstrap, so the node restarts as an initial member.
     Init,
 }
 
-/// Runs `raft-kv` with the arguments of the process.
-pub fn main() -> ExitCode {
-    ignore_signals();
-    let result = match options::parse_with_environment(std::env::args_os(), std::env::vars_os()) {
-        Ok(Parsed::Print(text)) => {
-            // The reader may have closed the pipe.
-            let _ = text.print();
-            Ok(())
-        }
-        Ok(Parsed::Run(options)) => run(&options),
-        Ok(Parsed::Offline(command)) => command.run(),
-        Ok(Parsed::Init(data_dir)) => init::run(&data_dir),
-        Ok(Parsed::Completions(script)) => {
-            // The reader may have closed the pipe.
-            let _ = io::stdout().write_all(&script);
-            Ok(())
-        }
-        Err(error) => Err(error),
-    };
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            print_fatal(format!("error: {error}"));
-            ExitCode::from(error.exit)
-        }
-    }
+/// The threads of an incarnation. They are joined outside its runtime, because that blocks.
+#[derive(Default)]
+struct Threads {
+    server: Option<Server>,
+    writer: Option<JoinHandle<()>>,
 }
 
-/// Runs a node until a signal stops it. The port is bound before the disk is touched, so that a
-/// port conflict changes nothing.
-fn run(options: &NodeOptions) -> Result<(), StartupError> {
+/// Runs a node on this thread until `control` stops it. The port is bound before the disk is
+/// touched, so that a port conflict changes nothing.
+pub(crate) fn run(options: &NodeOptions, control: &Control) -> Result<(), StartupError> {
     let clock = Clock::start();
-    let console = Console::start(options.log_format).map_err(cannot_start)?;
     let mut listener = Listener::bind(&options.bind)?;
-    let tls = secure(options, &listener)?;
+    let certificates = secure(options, &listener, control)?;
+    let tls = certificates.as_ref().map(|certificates| &certificates.tls);
     let mut data_loss = None;
     loop {
-        let runtime = new_runtime()?;
-        let mut writer_thread = None;
-        let exit = runtime.block_on(run_incarnation(
-            options,
-            &mut listener,
-            tls.as_ref(),
-            clock,
-            &console,
-            data_loss.as_ref(),
-            &mut writer_thread,
-        ));
-        // This drops the driver, which tells the writer to finish its queue and exit. It does not
-        // wait for DNS lookups in progress.
-        runtime.shutdown_background();
-        let is_interrupted =
-            matches!(exit, Ok(Exit::Forced)) || writer_thread.is_some_and(join_or_interrupt);
-        console.flush();
-        match exit? {
-            Exit::DataLoss(loss) if !is_interrupted => data_loss = Some(loss),
-            Exit::Init if !is_interrupted => data_loss = None,
-            _ => return Ok(()),
+        let runtime = runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(StartupError::cannot_start)?;
+        let (mut threads, loss) = (Threads::default(), data_loss.as_ref());
+        let run = run_incarnation(options, &mut listener, tls, clock, control, loss, &mut threads);
+        let exit = control.fatal.catch_panic(|| runtime.block_on(run)).unwrap_or(Ok(Exit::Stopped));
+        if matches!(exit, Ok(Exit::Stopped) | Err(_)) {
+            // Clients must fail over even if a failed disk keeps the writer from exiting.
+            listener.stop_listening();
         }
+        if let Some(server) = threads.server {
+            server.stop(BLOCKING_TIMEOUT);
+        }
+        // This drops the driver, which tells the writer to finish its queue and exit.
+        runtime.shutdown_timeout(BLOCKING_TIMEOUT);
+        let _ = threads.writer.map(JoinHandle::join);
+        control.fatal.check()?;
+        data_loss = match exit? {
+            Exit::DataLoss(loss) => Some(loss),
+            Exit::Init => None,
+            Exit::Stopped => return Ok(()),
+        };
     }
 }
 
@@ -140,9 +114,12 @@ fn run(options: &NodeOptions) -> Result<(), StartupError> {
 fn secure(
     options: &NodeOptions,
     listener: &Listener,
-) -> Result<Option<Arc<NodeTls>>, StartupError> {
+    control: &Control,
+) -> Result<Option<Certificates>, StartupError> {
     match &options.security {
-        Security::Tls { paths, .. } => certificates::start(paths, &options.address).map(Some),
+        Security::Tls { paths, .. } => {
+            Certificates::start(paths, &options.address, control.reload.clone()).map(Some)
+        }
         Security::LoopbackOnly if !listener.is_loopback_only() => {
             Err(StartupError::usage(format!(
                 "refusing to listen on {} without TLS, since anyone who reaches the port could \
@@ -158,24 +135,25 @@ fn secure(
 /// Runs one incarnation, from bootstrap to shutdown.
 ///
 /// `data_loss` is set if the previous incarnation in this process ended with [`Exit::DataLoss`].
-/// The writer thread is left in `writer_thread` for the caller to join.
+/// The caller must join `threads`.
 async fn run_incarnation(
     options: &NodeOptions,
     listener: &mut Listener,
     tls: Option<&Arc<NodeTls>>,
     clock: Clock,
-    console: &Console,
+    control: &Control,
     data_loss: Option<&DataLoss>,
-    writer_thread: &mut Option<JoinHandle<()>>,
+    threads: &mut Threads,
 ) -> Result<Exit, StartupError> {
-    let mut signals = Signals::new().map_err(cannot_start)?;
+    let console = &control.hooks.console;
     let is_marked = bootstrap_marker::exists(&options.data_dir);
     let connect = tls.map(|tls| tls.connector()).into();
     let Bootstrapped { mut opened, start, peers, addresses, warning } = tokio::select! {
-        () = signals.received() => return Ok(Exit::Graceful),
+        biased;
+        () = control.stop.wait() => return Ok(Exit::Stopped),
         bootstrapped = bootstrap(options, &connect, data_loss, is_marked) => bootstrapped?,
     };
-    let plan = MemoryPlan::new(memory_bytes());
+    let plan = MemoryPlan::new(options.memory_bytes.unwrap_or_else(memory_bytes));
     let quota_bytes = options.quota_bytes.unwrap_or(plan.quota_bytes());
     let (inbox, inbound) = Inbox::new(options.timing.clone(), limits(options, plan));
     let identity = opened.identity.clone();
@@ -184,6 +162,7 @@ async fn run_incarnation(
         quota_bytes: Some(quota_bytes),
         versions: options.versions,
         tls: tls.cloned(),
+        fatal: control.fatal.clone(),
         startup_members: peers,
         startup_addresses: addresses.clone(),
         ..LocalNode::new(identity, start, options.address.clone(), inbox)
@@ -196,9 +175,9 @@ async fn run_incarnation(
     let has_quarantined_files = opened.has_quarantined_files;
     let snapshot = opened.snapshot.take();
     let (mut replica, writer, disk_state, thread) =
-        restore(options, node.inbox.limits().clone(), opened, clock, is_marked, &node.metrics)?;
+        restore(options, &node, opened, clock, is_marked)?;
     replica.set_quota(options.id, quota_bytes);
-    *writer_thread = Some(thread);
+    threads.writer = Some(thread);
 
     if data_loss.is_none() {
         transcript::banner(options.id, &addresses).into_iter().for_each(|line| console.print(line));
@@ -212,11 +191,13 @@ async fn run_incarnation(
     }
     warn_if_moved(options, replica.raft().configuration());
 
-    let load = |snapshot| SnapshotLoader::start(snapshot, node.inbox.clone());
-    let loader = snapshot.map(load).transpose().map_err(cannot_start)?;
-    let _server = Server::start(&api, listener)?;
+    let load = |snapshot| SnapshotLoader::start(snapshot, node.inbox.clone(), node.fatal.clone());
+    let loader = snapshot.map(load).transpose().map_err(StartupError::cannot_start)?;
+    threads.server = Some(Server::start(&api, listener)?);
     tokio::spawn(resources::measure_disk(options.data_dir.clone(), node.disk_free_bytes.clone()));
-    tokio::spawn(memory::release_periodically());
+    if let Some(release) = control.hooks.release_memory {
+        tokio::spawn(memory::release_periodically(release));
+    }
     tokio::spawn(mark_if_diverged(node.clone(), options.data_dir.clone()));
     let driver = Driver::new(
         api.clone(),
@@ -230,8 +211,16 @@ async fn run_incarnation(
     // As a spawned task, the driver is scheduled after the connection tasks that are ready, and
     // so sees their input as one batch.
     let driver = tokio::spawn(driver.with_loader(loader).run(inbound, disk_state));
+    let fatal = control.fatal.clone();
+    tokio::spawn(async move {
+        if driver.await.is_err_and(|error| error.is_panic()) {
+            fatal.set_panicked();
+        }
+    });
+    let _ = control.listening.set(());
+    let notifies_systemd = control.hooks.notifies_systemd && systemd::is_enabled();
     tokio::select! {
-        () = signals.received() => {}
+        () = control.stop.wait() => {}
         reason = node.data_loss.wait() => {
             return Ok(Exit::DataLoss(DataLoss { reason: reason.clone(), restored: None }));
         }
@@ -241,21 +230,20 @@ async fn run_incarnation(
         }
         by = node.superseded_by.wait() => return Err(superseded::mark(&options.data_dir, *by)),
         () = init::requested(options, &node, is_marked) => return Ok(Exit::Init),
-        never = systemd::report(&node) => match never {},
-        // A panic in the driver or the writer has already printed its cause.
-        _ = driver => {
-            return Err(StartupError::other("the node has stopped; see the lines above".to_owned()));
-        }
+        never = systemd::report(&node), if notifies_systemd => match never {},
+        _ = control.fatal.wait() => return Ok(Exit::Stopped),
     }
 
+    let report_stopping = OptionFuture::from(notifies_systemd.then(systemd::report_stopping));
     let shut_down = async {
-        tokio::join!(systemd::report_stopping(), transfer_leadership(&node));
+        tokio::join!(report_stopping, transfer_leadership(&node));
         listener.close(&api.limits).await;
     };
     tokio::select! {
-        () = shut_down => Ok(Exit::Graceful),
-        () = signals.received() => Ok(Exit::Forced),
+        () = shut_down => {}
+        _ = control.fatal.wait() => {}
     }
+    Ok(Exit::Stopped)
 }
 
 /// The settings that the node reports to clients. They must not include secrets.
@@ -330,21 +318,6 @@ fn warn_if_moved(options: &NodeOptions, configuration: &Configuration) {
     }
 }
 
-/// Waits for the writer thread, which may still be saving a large snapshot. Returns `true` if a
-/// signal cut the wait short, which is safe because everything acknowledged is already durable.
-fn join_or_interrupt(writer: JoinHandle<()>) -> bool {
-    let Ok(runtime) = new_runtime() else { return writer.join().is_err() };
-    let is_interrupted = runtime.block_on(async {
-        let Ok(mut signals) = Signals::new() else { return false };
-        tokio::select! {
-            _ = spawn_blocking(|| writer.join()) => false,
-            () = signals.received() => true,
-        }
-    });
-    runtime.shutdown_background();
-    is_interrupted
-}
-
 /// Transfers leadership before shutdown (thesis §3.10), which spares the cluster an election
 /// timeout.
 async fn transfer_leadership(node: &LocalNode) {
@@ -377,19 +350,19 @@ fn limits(options: &NodeOptions, plan: MemoryPlan) -> Limits {
 #[allow(clippy::type_complexity)]
 fn restore(
     options: &NodeOptions,
-    limits: Limits,
+    local: &LocalNode,
     opened: Opened,
     clock: Clock,
     is_marked: bool,
-    metrics: &Metrics,
 ) -> Result<(Replica, WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>), StartupError> {
     let Opened { dir, identity, durable, replayed, spares, .. } = opened;
     let Identity { node, incarnation, .. } = identity;
     let wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &replayed);
     let current = replayed.tail.segments.last().map(|(number, _)| *number);
+    let (limits, fsyncs) = (local.inbox.limits().clone(), local.metrics.fsyncs.clone());
     let (writer, disk_state, thread) =
-        writer::start(dir, wal, current, spares, limits.writes_max, metrics.fsyncs.clone())
-            .map_err(cannot_start)?;
+        writer::start(dir, wal, current, spares, limits.writes_max, fsyncs, local.fatal.clone())
+            .map_err(StartupError::cannot_start)?;
     // An earlier start without --no-bootstrap may have stored the initial members.
     let must_wait = options.no_bootstrap
         && !is_marked
@@ -412,46 +385,4 @@ fn restore(
     replica.set_supported_version(node, options.versions.cluster);
     replica.delay_bootstrap(REDIAL_DELAY_MAX);
     Ok((replica, writer, disk_state, thread))
-}
-
-fn new_runtime() -> Result<Runtime, StartupError> {
-    runtime::Builder::new_current_thread().enable_all().build().map_err(cannot_start)
-}
-
-/// Keeps a closed terminal, log rotation or a request to reload from killing the process. The Rust
-/// runtime already ignores SIGPIPE.
-fn ignore_signals() {
-    // Without a runtime the node cannot start either, and reports that later.
-    let Ok(runtime) = new_runtime() else { return };
-    let _context = runtime.enter();
-    for kind in [SignalKind::hangup(), SignalKind::user_defined1(), SignalKind::user_defined2()] {
-        // Tokio's handler stays installed for the life of the process.
-        let _ = signal(kind);
-    }
-}
-
-/// SIGINT and SIGTERM.
-struct Signals {
-    interrupt: Signal,
-    terminate: Signal,
-}
-
-impl Signals {
-    fn new() -> io::Result<Self> {
-        Ok(Self {
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
-        })
-    }
-
-    async fn received(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-        }
-    }
-}
-
-fn cannot_start(error: io::Error) -> StartupError {
-    StartupError::other(format!("cannot start threads and timers ({error}); free some resources"))
 }

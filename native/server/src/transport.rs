@@ -20,6 +20,7 @@ pub mod links;
 pub mod probe;
 pub mod registry;
 
+use crate::fatal::Fatal;
 use crate::inbox::Inbox;
 use crate::metrics::Metrics;
 use crate::storage::identity::Identity;
@@ -88,6 +89,8 @@ pub struct LocalNode {
     pub peers: PeerRegistry,
     /// What the node measures about itself.
     pub metrics: Arc<Metrics>,
+    /// Stops the node.
+    pub fatal: Fatal,
     /// The highest index known to be committed, which may be beyond the local log. Clients start
     /// their sessions at this index.
     pub known_commit: AtomicU64,
@@ -135,6 +138,7 @@ impl LocalNode {
             inbox,
             peers: PeerRegistry::default(),
             metrics: Arc::new(Metrics::new(NodeSettings::default())),
+            fatal: Fatal::default(),
             known_commit: AtomicU64::new(0),
             revision: AtomicU64::new(1),
             compact_revision: AtomicU64::new(0),

@@ -9,7 +9,7 @@ use raft_etcd_api::etcdserverpb::kv_client::KvClient;
 use raft_etcd_api::etcdserverpb::lease_client::LeaseClient;
 use raft_etcd_api::etcdserverpb::{self as pb, RangeRequest, RangeResponse};
 use raft_net::address::Address;
-use raft_server::error::{EXIT_OTHER, EXIT_USAGE};
+use raft_server::{EXIT_OTHER, EXIT_USAGE};
 use std::cell::{Cell, RefCell};
 use std::error::Error;
 use std::iter::successors;

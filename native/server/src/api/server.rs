@@ -129,6 +129,13 @@ impl Server {
         })?;
         Ok(server)
     }
+
+    /// Closes the connections, and blocks for up to `timeout` until the threads have ended.
+    pub fn stop(mut self, timeout: Duration) {
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_timeout(timeout);
+        }
+    }
 }
 
 impl Drop for Server {

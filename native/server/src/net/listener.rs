@@ -98,10 +98,15 @@ impl Listener {
         Ok(())
     }
 
+    /// Lets the port close as soon as the tasks that accept connections have ended.
+    pub fn stop_listening(&mut self) {
+        self.listening.clear();
+    }
+
     /// Closes the port, so that new clients fail over at once, and waits up to 2 s for the
     /// requests in flight.
     pub async fn close(&mut self, limits: &ConnectionLimits) {
-        self.listening.clear();
+        self.stop_listening();
         let _ = timeout(DRAIN_TIMEOUT, limits.drain()).await;
     }
 }

@@ -14,8 +14,8 @@
 //! the peers.
 
 use crate::error::StartupError;
-use crate::node::options::{BootstrapMode, NodeOptions};
 use crate::node::restored;
+use crate::options::{BootstrapMode, NodeOptions};
 use crate::storage::identity::{Identity, Origin};
 use crate::storage::recovery::{self, Content, Inspected, Opened};
 use crate::storage::{diverged, superseded};

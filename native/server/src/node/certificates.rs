@@ -1,14 +1,15 @@
 //! Loads a node's certificates, reloads them when they change, and warns before they expire.
 
 use crate::error::StartupError;
+use crate::node::control::BLOCKING_TIMEOUT;
 use raft_net::certificates::CertificatePaths;
 use raft_net::tls::{Expiry, NodeTls, PemFiles, TlsError};
 use std::sync::Arc;
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
-use std::{io, thread};
 use tokio::runtime;
-use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::task::spawn_blocking;
+use tokio::sync::Notify;
+use tokio::task::{AbortHandle, spawn_blocking};
 use tokio::time::timeout;
 use tracing::{error, info, warn};
 
@@ -19,27 +20,46 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How often the warning about an expiry is repeated.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
-/// Loads the certificates of the node at `address`, and starts the thread that keeps them current
-/// until the process exits. That thread also runs the node's outbound handshakes.
-///
-/// # Errors
-/// The certificates are unusable, or no thread can be started.
-pub(super) fn start(paths: &CertificatePaths, address: &str) -> Result<Arc<NodeTls>, StartupError> {
-    let unusable = |TlsError(message)| StartupError::other(message);
-    let cannot_start = |error: io::Error| {
-        StartupError::other(format!("cannot start threads ({error}); free some resources"))
-    };
-    let runtime =
-        runtime::Builder::new_current_thread().enable_all().build().map_err(cannot_start)?;
-    let files = paths.read_for_node().map_err(unusable)?;
-    let tls = Arc::new(NodeTls::new(&files, address, runtime.handle().clone()).map_err(unusable)?);
-    let hangup = runtime.block_on(async { signal(SignalKind::hangup()) }).map_err(cannot_start)?;
-    let reloader = Reloader { paths: paths.clone(), tls: tls.clone(), files, logged: None };
-    thread::Builder::new()
-        .name("tls".to_owned())
-        .spawn(move || runtime.block_on(reloader.run(hangup)))
-        .map_err(cannot_start)?;
-    Ok(tls)
+/// A node's certificates, and the thread that keeps them current. That thread also runs the node's
+/// outbound handshakes. Dropping this stops it.
+pub(super) struct Certificates {
+    pub(super) tls: Arc<NodeTls>,
+    reloader: AbortHandle,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Certificates {
+    /// Loads the certificates of the node at `address`. `requests` asks for a reload at once.
+    ///
+    /// # Errors
+    /// The certificates are unusable, or no thread can be started.
+    pub(super) fn start(
+        paths: &CertificatePaths,
+        address: &str,
+        requests: Arc<Notify>,
+    ) -> Result<Self, StartupError> {
+        let unusable = |TlsError(message)| StartupError::other(message);
+        let runtime = runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(StartupError::cannot_start)?;
+        let files = paths.read_for_node().map_err(unusable)?;
+        let tls =
+            Arc::new(NodeTls::new(&files, address, runtime.handle().clone()).map_err(unusable)?);
+        let reloader = Reloader { paths: paths.clone(), tls: tls.clone(), files, logged: None };
+        let task = runtime.spawn(reloader.run(requests));
+        let reloader = task.abort_handle();
+        let thread = thread::Builder::new().name("tls".to_owned()).spawn(move || {
+            let _ = runtime.block_on(task);
+            runtime.shutdown_timeout(BLOCKING_TIMEOUT);
+        });
+        Ok(Self { tls, reloader, thread: Some(thread.map_err(StartupError::cannot_start)?) })
+    }
+}
+
+impl Drop for Certificates {
+    fn drop(&mut self) {
+        self.reloader.abort();
+        let _ = self.thread.take().map(JoinHandle::join);
+    }
 }
 
 struct Reloader {
@@ -52,11 +72,11 @@ struct Reloader {
 }
 
 impl Reloader {
-    async fn run(mut self, mut hangup: Signal) {
+    async fn run(mut self, requests: Arc<Notify>) {
         let mut warned_at: Option<Instant> = None;
         loop {
             // Waiting first also keeps warnings out of the output of a refused start.
-            let is_requested = timeout(POLL_INTERVAL, hangup.recv()).await.is_ok();
+            let is_requested = timeout(POLL_INTERVAL, requests.notified()).await.is_ok();
             match self.reload(is_requested).await {
                 Ok(()) => self.logged = None,
                 Err(reason) if !is_requested && self.logged.as_ref() == Some(&reason) => {}

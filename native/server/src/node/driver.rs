@@ -9,16 +9,16 @@ mod batching;
 use crate::api::Api;
 use crate::api::observers::PendingReport;
 use crate::background;
-use crate::console::{Console, exit_with};
 use crate::error::StartupError;
 use crate::inbox::{INBOX_CAPACITY, Inbound, Inputs, Replies};
+use crate::node::control::Console;
 use crate::node::loader::SnapshotLoader;
 use crate::node::monitor::{Monitor, RequestKind};
 use crate::node::resources::QuotaLog;
 use crate::node::transcript::Transcript;
 use crate::storage::identity::Identity;
 use crate::storage::recovery::{RecoveryError, unsupported_error};
-use crate::storage::writer::{DiskState, WriterHandle, exit_on_disk_error};
+use crate::storage::writer::{DiskState, WriterHandle, disk_error};
 use crate::transport::links::Links;
 use crate::transport::{Leadership, LocalNode};
 use audit::Audit;
@@ -121,7 +121,7 @@ impl Driver {
         Self { loader, ..self }
     }
 
-    /// Runs until the writer thread has exited or all senders of the inbox are dropped.
+    /// Runs until a fatal error, or until all senders of the inbox are dropped.
     ///
     /// The port must already be listening: scripts take the first line printed here as the signal
     /// that they can connect.
@@ -130,7 +130,7 @@ impl Driver {
         let mut batch = Vec::with_capacity(INBOX_CAPACITY);
         let timer = tokio::time::sleep_until(self.clock.timer(self.replica.deadline()));
         tokio::pin!(timer);
-        loop {
+        while self.node.fatal.check().is_ok() {
             // Send to the peers before starting the local write, since their path takes longer.
             let mut urgent = self.replica.urgent_effects();
             let write = urgent.write.take();
@@ -143,7 +143,10 @@ impl Driver {
                 self.writer.write(write);
             }
             let effects = self.replica.effects();
-            self.exit_if_outdated();
+            self.stop_if_outdated();
+            if self.node.fatal.check().is_err() {
+                return;
+            }
             self.execute(effects);
             if self.replica.has_complete_state() {
                 self.quota_log.update(self.replica.store(), self.node.quota_bytes);
@@ -234,10 +237,10 @@ impl Driver {
                     match error {
                         RecoveryError::Corrupt(reason) => drop(self.node.data_loss.set(reason)),
                         RecoveryError::Unsupported(file, format) => {
-                            exit_with(&unsupported_error(&file, format))
+                            self.node.fatal.set(unsupported_error(&file, format));
                         }
                         RecoveryError::Unreadable(file, error) => {
-                            exit_on_disk_error("read", &file, &error)
+                            self.node.fatal.set(disk_error("read", &file, &error));
                         }
                     }
                 }
@@ -356,15 +359,16 @@ impl Driver {
         }
     }
 
-    /// Ends the process if the cluster may use commands that this build does not know.
-    fn exit_if_outdated(&self) {
+    /// Stops the node if the cluster may use commands that this build does not know.
+    fn stop_if_outdated(&self) {
         if self.replica.is_outdated() {
             let reason = ConfChangeError::TooOld {
                 node: self.node.identity.node,
                 supported: self.node.versions.cluster,
                 required: self.replica.cluster_version(),
             };
-            exit_with(&StartupError::identity(format!("{reason}, and keep its data directory")));
+            let message = format!("{reason}, and keep its data directory");
+            self.node.fatal.set(StartupError::identity(message));
         }
     }
 
@@ -386,8 +390,9 @@ impl Driver {
 
     /// Runs a large read or command on another thread. The replica bounds the number of jobs.
     fn start_job(&self, job: Job) {
-        let inbox = self.node.inbox.clone();
-        tokio::task::spawn_blocking(move || inbox.blocking_send(Inbound::JobDone(job.run())));
+        let (inbox, fatal) = (self.node.inbox.clone(), self.node.fatal.clone());
+        let run = move || inbox.blocking_send(Inbound::JobDone(job.run()));
+        tokio::task::spawn_blocking(move || fatal.catch_panic(run));
     }
 
     /// Updates the links and the allowed origins for a new configuration, and deletes the

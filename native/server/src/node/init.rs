@@ -4,13 +4,10 @@
 //! the marker acts as an initial member, and a waiting node restarts when the marker appears. The
 //! node removes it as soon as the cluster has committed an entry.
 
-use crate::error::StartupError;
-use crate::node::options::{BootstrapMode, NodeOptions};
+use crate::options::{BootstrapMode, NodeOptions};
 use crate::storage::bootstrap_marker;
 use crate::transport::LocalNode;
 use std::future::pending;
-use std::io::{self, Write};
-use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
@@ -19,19 +16,6 @@ use tracing::{info, warn};
 
 /// How often a node without a cluster looks for the marker.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Runs the command on `data_dir`.
-pub(super) fn run(data_dir: &Path) -> Result<(), StartupError> {
-    let path = data_dir.display();
-    let line = if bootstrap_marker::create(data_dir)? {
-        format!("OK ({path} may take part in a new cluster; run init on every initial member)")
-    } else {
-        format!("OK ({path} already belongs to a cluster; nothing was changed)")
-    };
-    // The reader may have closed the pipe.
-    let _ = writeln!(io::stdout(), "{line}");
-    Ok(())
-}
 
 /// Resolves if the marker appears while the node waits for a cluster. `was_marked` is whether the
 /// node started with the marker.

@@ -4,10 +4,10 @@
 //! become the leader. Only clients have to wait.
 
 use crate::background;
+use crate::fatal::Fatal;
 use crate::inbox::{Inbound, Inbox};
 use crate::storage::recovery::StoredSnapshot;
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::Builder;
@@ -24,7 +24,7 @@ impl SnapshotLoader {
     ///
     /// # Errors
     /// The operating system cannot create another thread.
-    pub fn start(snapshot: StoredSnapshot, inbox: Inbox) -> io::Result<Self> {
+    pub fn start(snapshot: StoredSnapshot, inbox: Inbox, fatal: Fatal) -> io::Result<Self> {
         let is_low_priority = Arc::new(AtomicBool::new(false));
         let flag = is_low_priority.clone();
         let adjust_priority = move || {
@@ -37,16 +37,11 @@ impl SnapshotLoader {
             info!(size_mib, "loading the snapshot; client requests wait until it is loaded");
         }
         Builder::new().name("load".to_owned()).spawn(move || {
-            match catch_unwind(AssertUnwindSafe(|| snapshot.read(adjust_priority))) {
-                Ok(result) => {
-                    if size_mib > 0 && result.is_ok() {
-                        info!("snapshot loaded");
-                    }
-                    inbox.blocking_send(Inbound::SnapshotLoaded(result.map(Box::new)));
-                }
-                // The panic has been printed. Without its state, the node would hang its clients.
-                Err(_) => std::process::exit(1),
+            let Some(result) = fatal.catch_panic(|| snapshot.read(adjust_priority)) else { return };
+            if size_mib > 0 && result.is_ok() {
+                info!("snapshot loaded");
             }
+            inbox.blocking_send(Inbound::SnapshotLoaded(result.map(Box::new)));
         })?;
         Ok(Self { is_low_priority })
     }

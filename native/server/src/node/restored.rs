@@ -4,7 +4,7 @@
 //! data, or was not restored, learns the ID from its peers. It then waits to be admitted like any
 //! other new incarnation, and neither votes nor bootstraps a cluster of its own.
 
-use crate::node::options::BootstrapMode;
+use crate::options::BootstrapMode;
 use crate::transport::LocalNode;
 use raft_core::error::Error;
 use raft_core::id::{ClusterId, Index};

@@ -12,7 +12,6 @@ use raft_core::request::{Reply, Request, Status};
 use raft_core::store::auth::Caller;
 use sd_notify::NotifyState;
 use std::convert::Infallible;
-use std::future::pending;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
@@ -27,11 +26,8 @@ const STARTUP_TIMEOUTS: u32 = 8;
 /// How far each report of a recovering node postpones systemd's start timeout, in microseconds.
 const EXTENSION_US: u32 = 60_000_000;
 
-/// Reports on `node` for as long as it is polled. Does nothing unless systemd expects reports.
+/// Reports on `node` for as long as it is polled. Never resolves.
 pub(super) async fn report(node: &LocalNode) -> Infallible {
-    if !is_enabled() {
-        return pending().await;
-    }
     let watchdog = sd_notify::watchdog_enabled();
     let interval = watchdog.map_or(REPORT_INTERVAL, |timeout| REPORT_INTERVAL.min(timeout / 2));
     let grace = STARTUP_TIMEOUTS * node.inbox.timing().election_timeout_max;
@@ -54,13 +50,14 @@ pub(super) async fn report_stopping() {
     send(states.iter().map(ToString::to_string).collect()).await;
 }
 
-fn is_enabled() -> bool {
+/// Whether systemd expects reports from this process.
+pub(super) fn is_enabled() -> bool {
     std::env::var_os("NOTIFY_SOCKET").is_some()
 }
 
 /// Sends one notification from another thread, because a full socket blocks the sender.
 async fn send(lines: Vec<String>) {
-    if is_enabled() && !lines.is_empty() {
+    if !lines.is_empty() {
         let notify = move || sd_notify::notify(&[NotifyState::Custom(&lines.join("\n"))]);
         if let Ok(Err(error)) = spawn_blocking(notify).await {
             debug!(%error, "cannot notify systemd");

@@ -207,6 +207,11 @@ impl Preallocator {
         for path in &self.obsolete {
             let _ = fs::remove_file(path);
         }
+        self.abort();
+    }
+
+    /// Waits for the running task and stops the thread, without touching any other file.
+    pub(super) fn abort(self) {
         drop((self.tasks, self.done));
         let _ = self.thread.join();
     }

@@ -1,14 +1,14 @@
 //! The writer thread: executes writes in order, with one fsync for all that are queued (group
 //! commit), and reports how far the log is durable and whether the disk is full.
 //!
-//! On a full disk the writer retries until there is free space. Any other I/O error terminates the
-//! process: the state after a failed fsync is unknown, and a retry can falsely succeed. So
+//! On a full disk the writer retries until there is free space. Any other I/O error stops the
+//! node: the state after a failed fsync is unknown, and a retry can falsely succeed. So
 //! does the removal of a file that recovery needs, which is checked after every fsync.
 
 use crate::background;
-use crate::console::exit_with;
 use crate::descriptors;
 use crate::error::StartupError;
+use crate::fatal::Fatal;
 use crate::metrics::histogram::Histogram;
 use crate::storage::datadir::{DataDir, is_full};
 use crate::storage::live_files::{Fingerprint, LiveFiles};
@@ -25,7 +25,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
@@ -80,10 +80,9 @@ impl WriterHandle {
     /// from the leader holds new state, and is saved before the write is reported as durable.
     ///
     /// # Panics
-    /// If the writer thread has died, or the core exceeds its limit on writes in flight.
+    /// If the core exceeds its limit on writes in flight.
     pub fn write(&self, write: Write) {
-        let queued = self.queue.try_send(Job::Write(Box::new(write)));
-        queued.expect("the writer thread is running, and the core limits the writes in flight");
+        self.enqueue(Job::Write(Box::new(write)));
     }
 
     /// Sets the index up to which entries are committed and durable, for the next sync marker.
@@ -93,16 +92,21 @@ impl WriterHandle {
 
     /// Deletes the quarantined files in the background. Must be called at most once.
     pub fn remove_quarantined(&self) {
-        self.queue
-            .try_send(Job::RemoveQuarantined)
-            .expect("the queue has a slot reserved for this");
+        self.enqueue(Job::RemoveQuarantined);
+    }
+
+    fn enqueue(&self, job: Job) {
+        // If the thread has failed, the node is stopping, and the job never counts as durable.
+        let is_full = matches!(self.queue.try_send(job), Err(TrySendError::Full(_)));
+        assert!(!is_full, "the queue has a slot for each write in flight, and one more");
     }
 }
 
 /// Starts the writer thread, with `current` as the segment in which the log ends.
 ///
 /// At most `writes_max` writes may be in flight. After the returned [`WriterHandle`] is dropped,
-/// the thread finishes the queued writes and exits. It times the log's fsyncs in `fsyncs`.
+/// the thread finishes the queued writes and exits. It times the log's fsyncs in `fsyncs`. After a
+/// failure it sets `fatal`, and reports nothing more as durable.
 ///
 /// # Errors
 /// The current segment cannot be opened, or a thread cannot be spawned.
@@ -113,6 +117,7 @@ pub fn start(
     spares: Vec<PathBuf>,
     writes_max: usize,
     fsyncs: Arc<Histogram>,
+    fatal: Fatal,
 ) -> io::Result<(WriterHandle, watch::Receiver<DiskState>, JoinHandle<()>)> {
     let (queue, jobs) = sync_channel(writes_max + 1);
     let (report, state) = watch::channel(DiskState::default());
@@ -137,7 +142,8 @@ pub fn start(
         is_dir_dirty: false,
         retire: None,
     };
-    let thread = thread::Builder::new().name("disk".to_owned()).spawn(move || writer.run())?;
+    let thread =
+        thread::Builder::new().name("disk".to_owned()).spawn(move || writer.run(&fatal))?;
     Ok((WriterHandle { queue, commit }, state, thread))
 }
 
@@ -183,36 +189,54 @@ enum SnapshotSave {
 type SaveResult = Result<SnapshotMeta, Box<(Snapshot, Failure)>>;
 
 impl Writer {
-    fn run(mut self) {
+    fn run(mut self, fatal: &Fatal) {
+        match fatal.catch_panic(|| self.run_batches()) {
+            Some(Ok(())) => self.preallocator.stop(),
+            Some(Err(error)) => {
+                fatal.set(error);
+                self.preallocator.abort();
+            }
+            None => self.preallocator.abort(),
+        }
+        // That thread shares the lock on the directory.
+        if let SnapshotSave::Running(thread) = self.snapshot_save {
+            let _ = thread.join();
+        }
+    }
+
+    /// Runs until shutdown or the first failure.
+    fn run_batches(&mut self) -> Result<(), StartupError> {
         loop {
             match self.run_batch() {
                 Ok(true) => {}
-                Ok(false) | Err(Failure::Shutdown) => return self.preallocator.stop(),
+                Ok(false) | Err(Failure::Shutdown) => return Ok(()),
+                Err(Failure::Lost(error)) => return Err(error),
                 Err(Failure::Io { path, error }) => {
                     // A removed directory is the better explanation.
-                    self.exit_if_files_are_lost();
-                    exit_on_disk_error("write", &path, &error)
+                    self.check_files()?;
+                    return Err(disk_error("write", &path, &error));
                 }
             }
         }
     }
 
-    /// Ends the process if a restart would not find what the node has written.
-    fn exit_if_files_are_lost(&self) {
-        if let Some(path) = self.live_files.find_lost(&self.dir, self.last_synced) {
-            exit_with(&StartupError::other(format!(
-                "{} was removed, replaced or made unreadable while the node was running; put the \
-                 original back if it was moved, and start the node again",
-                path.display()
-            )));
-        }
+    /// Fails if a restart would not find what the node has written.
+    fn check_files(&self) -> Result<(), StartupError> {
+        let Some(path) = self.live_files.find_lost(&self.dir, self.last_synced) else {
+            return Ok(());
+        };
+        Err(StartupError::other(format!(
+            "{} was removed, replaced or made unreadable while the node was running; put the \
+             original back if it was moved, and start the node again",
+            path.display()
+        )))
     }
 
     /// Waits for jobs and executes them as one batch. Returns `false` on shutdown.
     fn run_batch(&mut self) -> Result<bool, Failure> {
         let (first, is_shutdown, is_idle) = self.next_job();
         if is_idle {
-            self.exit_if_files_are_lost();
+            self.check_files().map_err(Failure::Lost)?;
         }
         self.poll_preallocator()?;
         self.poll_snapshot_save(is_shutdown)?;
@@ -368,7 +392,7 @@ impl Writer {
             file.sync_data().map_err(|error| Failure::new(&self.dir.segment(*number), error))?;
             self.fsyncs.record(started_at.elapsed(), 1);
         }
-        self.exit_if_files_are_lost();
+        self.check_files().map_err(Failure::Lost)?;
         self.last_synced = self.last_written;
         let dir_error = |error| Failure::new(self.dir.path(), error);
         if std::mem::take(&mut self.is_dir_dirty) {
@@ -500,6 +524,8 @@ fn write_snapshot(snapshot: &Snapshot, file: &mut File) -> io::Result<()> {
 enum Failure {
     /// An I/O error.
     Io { path: PathBuf, error: io::Error },
+    /// A file that recovery needs is gone.
+    Lost(StartupError),
     /// The node shut down while a write was waiting for free space.
     Shutdown,
 }
@@ -518,11 +544,11 @@ impl Failure {
     }
 }
 
-/// Reports a disk error on standard error and exits the process with code 1.
-pub fn exit_on_disk_error(verb: &str, path: &Path, error: &io::Error) -> ! {
+/// The error for a failed attempt to `verb` the file at `path`.
+pub fn disk_error(verb: &str, path: &Path, error: &io::Error) -> StartupError {
     let path = path.display();
     let line = format!("cannot {verb} {path} ({error}); check the disk, then start the node again");
-    exit_with(&StartupError::other(line))
+    StartupError::other(line)
 }
 
 #[cfg(test)]

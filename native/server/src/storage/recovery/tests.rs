@@ -1,5 +1,6 @@
 use super::*;
 use crate::error::{EXIT_IDENTITY, EXIT_OTHER};
+use crate::fatal::Fatal;
 use crate::storage::identity::Origin;
 use crate::storage::writer;
 use raft_core::id::{EntryId, Incarnation, Index, Term, WriteSeq};
@@ -98,8 +99,10 @@ fn used_directory(with_snapshot: bool) -> TempDir {
 fn use_directory(directory: TempDir, with_snapshot: bool) -> TempDir {
     let opened = open(directory.path(), &identity(1));
     let wal = Wal::resume(identity(1).owner(), 7, SEGMENT_BYTES, &opened.replayed);
+    let fatal = Fatal::default();
     let (disk, mut state, thread) =
-        writer::start(opened.dir, wal, None, opened.spares, 4, Default::default()).unwrap();
+        writer::start(opened.dir, wal, None, opened.spares, 4, Default::default(), fatal.clone())
+            .unwrap();
     let hard_state = Some(HardState { term: Term(3), vote: None });
     let entries = vec![noop(3), noop(3)];
     let (seq, first) = (WriteSeq(1), Index(1));
@@ -115,6 +118,7 @@ fn use_directory(directory: TempDir, with_snapshot: bool) -> TempDir {
     }
     drop(disk);
     thread.join().unwrap();
+    fatal.check().unwrap();
     directory
 }
 

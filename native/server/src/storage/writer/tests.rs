@@ -27,6 +27,7 @@ struct Running {
     disk: WriterHandle,
     state: watch::Receiver<DiskState>,
     thread: JoinHandle<()>,
+    fatal: Fatal,
 }
 
 impl Running {
@@ -34,9 +35,10 @@ impl Running {
         let recovery::Opened { dir, identity, replayed, spares, .. } = open(path);
         let wal = Wal::resume(identity.owner(), identity.salt, SEGMENT_BYTES, &replayed);
         let current = replayed.tail.segments.last().map(|(number, _)| *number);
+        let fatal = Fatal::default();
         let (disk, state, thread) =
-            start(dir, wal, current, spares, 4, Default::default()).unwrap();
-        Self { disk, state, thread }
+            start(dir, wal, current, spares, 4, Default::default(), fatal.clone()).unwrap();
+        Self { disk, state, thread, fatal }
     }
 
     fn wait_for(&mut self, seq: u64) {
@@ -47,6 +49,7 @@ impl Running {
     fn stop(self) {
         drop(self.disk);
         self.thread.join().unwrap();
+        self.fatal.check().unwrap();
     }
 }
 

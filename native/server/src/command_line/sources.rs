@@ -235,8 +235,9 @@ fn argument(flag: &Arg, value: Option<&OsStr>) -> OsString {
 
 #[cfg(test)]
 mod tests {
+    use crate::command_line::{Parsed, parse_with_environment};
     use crate::error::{EXIT_USAGE, StartupError};
-    use crate::node::options::{NodeOptions, Parsed, parse_with_environment};
+    use crate::options::NodeOptions;
     use crate::storage::config_file::tests::temporary;
     use raft_core::id::NodeId;
     use std::ffi::OsString;
@@ -247,7 +248,7 @@ mod tests {
         let command_line = ["raft-kv"].iter().chain(flags).map(OsString::from);
         let variable = |(name, value): &(&str, &str)| (OsString::from(name), OsString::from(value));
         match parse_with_environment(command_line, variables.iter().map(variable))? {
-            Parsed::Run(options) => Ok(*options),
+            Parsed::Run(options, _) => Ok(*options),
             other => panic!("{other:?}"),
         }
     }

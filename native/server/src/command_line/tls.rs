@@ -1,6 +1,7 @@
 //! The TLS flags of `raft-kv`.
 
 use crate::error::StartupError;
+use crate::options::Security;
 use raft_net::certificates::CertificatePaths;
 use std::path::PathBuf;
 
@@ -32,22 +33,6 @@ pub(super) struct TlsArgs {
     /// all data
     #[arg(long, help_heading = "TLS")]
     insecure: bool,
-}
-
-/// How a node protects its port.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Security {
-    /// No TLS, and the node may listen only on loopback addresses.
-    LoopbackOnly,
-    /// No TLS, on any address.
-    Insecure,
-    /// TLS for all connections.
-    Tls {
-        /// The node's certificate, key and CAs.
-        paths: CertificatePaths,
-        /// Whether clients without a certificate are served.
-        allow_anonymous: bool,
-    },
 }
 
 impl TlsArgs {

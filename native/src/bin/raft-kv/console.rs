@@ -10,7 +10,7 @@
 //! `timestamp`, `level`, `message`, `target` and the event's fields. The transcript's lines have
 //! the target `transcript`, and `RUST_LOG` does not filter them.
 
-use crate::error::StartupError;
+use raft_server::command_line::LogFormat;
 use serde_json::json;
 use std::fmt;
 use std::io::{self, Write};
@@ -34,21 +34,12 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The `tracing` target of the transcript in JSON output.
 const TRANSCRIPT: &str = "transcript";
 
-/// Whether the output is JSON. A fatal error can occur on any thread, without a [`Console`].
+/// Whether the output is JSON. A panic can occur on any thread, without a [`Console`].
 static IS_JSON: AtomicBool = AtomicBool::new(false);
-
-/// The format of a node's output.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum LogFormat {
-    /// The transcript on standard output, and diagnostics on standard error
-    Text,
-    /// Both on standard error, as one JSON object per line
-    Json,
-}
 
 /// A handle to the printing thread.
 #[derive(Clone, Debug)]
-pub struct Console {
+pub(crate) struct Console {
     queue: SyncSender<Output>,
     format: LogFormat,
 }
@@ -69,7 +60,7 @@ impl Console {
     ///
     /// # Errors
     /// The thread cannot be spawned, or the process already has a subscriber.
-    pub fn start(format: LogFormat) -> io::Result<Self> {
+    pub(crate) fn start(format: LogFormat) -> io::Result<Self> {
         let (queue, outputs) = sync_channel(QUEUED_LINES_MAX);
         thread::Builder::new().name("console".to_owned()).spawn(move || print_all(&outputs))?;
         let console = Self { queue, format };
@@ -92,7 +83,7 @@ impl Console {
     }
 
     /// Queues a transcript line. Never blocks.
-    pub fn print(&self, line: String) {
+    pub(crate) fn print(&self, line: String) {
         match self.format {
             LogFormat::Text => self.enqueue(Output::Stdout(line)),
             LogFormat::Json => info!(target: TRANSCRIPT, "{line}"),
@@ -100,7 +91,7 @@ impl Console {
     }
 
     /// Waits up to 1 s for all queued output to be printed.
-    pub fn flush(&self) {
+    pub(crate) fn flush(&self) {
         let (flushed, done) = sync_channel(1);
         self.enqueue(Output::Flush(flushed));
         let _ = done.recv_timeout(FLUSH_TIMEOUT);
@@ -125,7 +116,7 @@ impl Console {
 /// Prints the process's final error line on standard error, whatever the log level.
 ///
 /// Waits at most 1 s, so that a paused terminal or a full pipe cannot keep the process alive.
-pub fn print_fatal(line: String) {
+pub(crate) fn print_fatal(line: String) {
     let line = if IS_JSON.load(Ordering::Relaxed) { fatal_json(&line) } else { line };
     let (printed, done) = sync_channel(1);
     let print = move || {
@@ -146,12 +137,6 @@ fn fatal_json(line: &str) -> String {
     let message = line.strip_prefix("error: ").unwrap_or(line);
     json!({ "timestamp": timestamp, "level": "ERROR", "message": message, "target": "fatal" })
         .to_string()
-}
-
-/// Prints `error` and ends the process at once, from any thread.
-pub fn exit_with(error: &StartupError) -> ! {
-    print_fatal(format!("error: {error}"));
-    std::process::exit(error.exit.into());
 }
 
 /// Parses the value of `RUST_LOG`. Modules that it does not cover log at level `info`.
@@ -238,7 +223,7 @@ mod tests {
         assert_eq!(diagnostics("", log), ["info: connected peer=2\n", "error: failed\n"]);
         assert_eq!(diagnostics("other=trace", log), diagnostics("", log));
         assert_eq!(diagnostics("warn", log), ["error: failed\n"]);
-        assert_eq!(diagnostics("raft_server=debug", log).len(), 3);
+        assert_eq!(diagnostics("raft_kv=debug", log).len(), 3);
 
         let flood = || (0..QUEUED_LINES_MAX).for_each(|_| log());
         assert_eq!(diagnostics("", flood).len(), QUEUED_LINES_MAX);

@@ -1,28 +1,27 @@
-//! The command-line flags of `raft-kv`.
+//! The flags and subcommands of `raft-kv`.
 
+mod offline;
 mod retention;
 mod sources;
 mod tls;
 
-pub use tls::Security;
-
 use crate::api::hosts::HostPattern;
-use crate::console::LogFormat;
 use crate::error::StartupError;
-use crate::node::offline;
+use crate::options::{NodeOptions, SLOW_REQUEST_MS, STATE_CHECK_SECONDS};
+use crate::storage::bootstrap_marker;
 use crate::transport::SupportedVersions;
 use clap::error::ErrorKind;
 use clap::{ArgGroup, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
-use raft_core::config::{Retention, Timing};
-use raft_core::id::NodeId;
+use raft_core::config::Timing;
 use raft_core::store::command::CLUSTER_VERSION_MAX;
 use raft_core::wire::{VERSION, VERSION_MIN};
 use raft_net::address::{Address, Addresses, parse_bind_address};
 use retention::Bound;
 use sources::Settings;
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The address of a node that is started without `--cluster` or `--join`.
@@ -152,13 +151,13 @@ struct Args {
 
     /// Log requests that take at least MS milliseconds, at most one per second and without their
     /// keys or values. 0 turns this off
-    #[arg(long, value_name = "MS", default_value_t = 500)]
+    #[arg(long, value_name = "MS", default_value_t = SLOW_REQUEST_MS)]
     slow_request: u64,
 
     /// Seconds between comparisons of the nodes' states; a node that differs from the majority
     /// stops serving. A large store is checked less often, to use about 1% of a core. 0 turns the
     /// checks off. The leader's value applies
-    #[arg(long, value_name = "SECS", default_value_t = 300)]
+    #[arg(long, value_name = "SECS", default_value_t = STATE_CHECK_SECONDS)]
     state_check_interval: u32,
 
     /// For tests of upgrades: act as a build that speaks protocol versions up to this one
@@ -194,34 +193,20 @@ enum Command {
     },
 }
 
-/// The minimum number of heartbeats per election timeout. With fewer, one late heartbeat could
-/// start an election.
-const HEARTBEATS_PER_TIMEOUT_MIN: u32 = 3;
-
 impl Args {
-    /// Validates the timing flags against each other, and derives the other timeouts from them.
-    fn timing(&self) -> Result<Timing, StartupError> {
+    /// Derives all timeouts from the timing flags.
+    fn timing(&self) -> Timing {
         let default = Timing::default();
         let election =
             self.election_timeout.map_or(default.election_timeout_min, Duration::from_millis);
         let heartbeat =
             self.heartbeat_interval.map_or(default.heartbeat_interval, Duration::from_millis);
-        if heartbeat * HEARTBEATS_PER_TIMEOUT_MIN > election {
-            return Err(StartupError::usage(format!(
-                "an election timeout of {} ms is too short for a heartbeat interval of {} ms; set \
-                 --election-timeout to at least {} or --heartbeat-interval to at most {}",
-                election.as_millis(),
-                heartbeat.as_millis(),
-                (heartbeat * HEARTBEATS_PER_TIMEOUT_MIN).as_millis(),
-                (election / HEARTBEATS_PER_TIMEOUT_MIN).as_millis(),
-            )));
-        }
-        Ok(Timing {
+        Timing {
             read_lease_drift_percent: self.lease_reads,
             state_check_interval: Some(Duration::from_secs(self.state_check_interval.into()))
                 .filter(|interval| !interval.is_zero()),
             ..Timing::new(election, heartbeat)
-        })
+        }
     }
 }
 
@@ -229,59 +214,57 @@ impl Args {
 #[derive(Debug)]
 pub enum Parsed {
     /// Run a node.
-    Run(Box<NodeOptions>),
-    /// Permit a bootstrap in this data directory.
-    Init(PathBuf),
-    /// Export, restore or inspect.
-    Offline(offline::Command),
-    /// Print this completion script.
-    Completions(Vec<u8>),
+    Run(Box<NodeOptions>, LogFormat),
+    /// Run a subcommand.
+    Task(Task),
     /// Print the help text or the version.
     Print(clap::Error),
 }
 
-/// The validated settings of a node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeOptions {
-    /// The node's id.
-    pub id: NodeId,
-    /// The address at which other nodes reach this one.
-    pub address: String,
-    /// The address to listen on.
-    pub bind: String,
-    /// Whether the node uses TLS.
-    pub security: Security,
-    /// How the node finds its cluster.
-    pub mode: BootstrapMode,
-    /// Whether the node must not create a new cluster.
-    pub no_bootstrap: bool,
-    /// The data directory.
-    pub data_dir: PathBuf,
-    /// The timeouts, and whether read leases are enabled.
-    pub timing: Timing,
-    /// How much history this node keeps while it is the leader.
-    pub history_retention: Retention,
-    /// The format of the node's output.
-    pub log_format: LogFormat,
-    /// Requests that take at least this long are logged, unless it is 0.
-    pub slow_request_ms: u64,
-    /// This node's quota in bytes, unless it follows the memory.
-    pub quota_bytes: Option<u64>,
-    /// The limit on client connections, unless it follows the limits on open files and memory.
-    pub connections_max: Option<usize>,
-    /// Further names of this node.
-    pub allowed_hosts: Vec<HostPattern>,
-    /// The highest versions that the node supports.
-    pub versions: SupportedVersions,
+/// A subcommand, which runs without a node.
+#[derive(Debug)]
+pub struct Task(Command);
+
+impl Task {
+    /// Runs the subcommand, and prints its result on standard output.
+    ///
+    /// # Errors
+    /// A file or directory is unusable.
+    pub fn run(self) -> Result<(), StartupError> {
+        match self.0 {
+            Command::Init { data_dir } => init(&data_dir),
+            Command::Offline(command) => command.run(),
+            Command::Completions { shell } => {
+                let mut script = Vec::new();
+                clap_complete::generate(shell, &mut Args::command(), "raft-kv", &mut script);
+                // The reader may have closed the pipe.
+                let _ = io::stdout().write_all(&script);
+                Ok(())
+            }
+        }
+    }
 }
 
-/// How a node finds its cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum BootstrapMode {
-    /// `--cluster`: the node is one of the initial members, which have these addresses.
-    InitialMember(Vec<String>),
-    /// `--join`: the node discovers a running cluster through these addresses.
-    Join(Vec<String>),
+/// Permits a bootstrap in `data_dir`.
+fn init(data_dir: &Path) -> Result<(), StartupError> {
+    let path = data_dir.display();
+    let line = if bootstrap_marker::create(data_dir)? {
+        format!("OK ({path} may take part in a new cluster; run init on every initial member)")
+    } else {
+        format!("OK ({path} already belongs to a cluster; nothing was changed)")
+    };
+    // The reader may have closed the pipe.
+    let _ = writeln!(io::stdout(), "{line}");
+    Ok(())
+}
+
+/// The format of a node's output.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum LogFormat {
+    /// The transcript on standard output, and diagnostics on standard error
+    Text,
+    /// Both on standard error, as one JSON object per line
+    Json,
 }
 
 /// Parses a command line, and takes the flags that it lacks from the `RAFT_KV_*` variables of
@@ -312,17 +295,10 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         }
         Err(error) => return Err(StartupError::from_clap(&error, "raft-kv")),
     };
-    match args.command {
-        Some(Command::Init { data_dir }) => return Ok(Parsed::Init(data_dir)),
-        Some(Command::Offline(command)) => return Ok(Parsed::Offline(command)),
-        Some(Command::Completions { shell }) => {
-            let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Args::command(), "raft-kv", &mut script);
-            return Ok(Parsed::Completions(script));
-        }
-        None => {}
+    if let Some(command) = args.command {
+        return Ok(Parsed::Task(Task(command)));
     }
-    let timing = args.timing()?;
+    let timing = args.timing();
     let security = args.tls.security()?;
     let history_retention = retention::combine(&args.history_retention).ok_or_else(|| {
         let advice = "give at most one duration and one size, or only off";
@@ -330,40 +306,18 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
     })?;
     let Args { id, cluster, join, listen, no_bootstrap, bind, data_dir, .. } = args;
     let id = id.unwrap_or(1);
-    let default = || join.is_none().then(|| Addresses(vec![DEFAULT_ADDRESS.to_owned()]));
-    let cluster = cluster.or_else(default);
-    let (mode, address) = match (cluster, join, listen) {
-        (Some(Addresses(addresses)), ..) => {
-            let nodes = addresses.len();
-            let Some(own) = id.checked_sub(1).and_then(|index| addresses.get(index as usize))
-            else {
-                return Err(StartupError::usage(format!(
-                    "--id {id} is outside the list of {nodes} addresses; give a number from 1 to \
-                     {nodes}"
-                )));
-            };
-            let own = own.clone();
-            (BootstrapMode::InitialMember(addresses), own)
-        }
-        (None, Some(Addresses(join)), Some(Address(own))) if id > 0 => {
-            (BootstrapMode::Join(join), own)
-        }
-        _ => return Err(StartupError::usage("--id 0 is invalid; node ids start at 1".to_owned())),
-    };
     let data_dir = data_dir.unwrap_or_else(|| format!("raft-data/node-{id}").into());
-    let bind = bind.unwrap_or_else(|| address.clone());
-    let id = NodeId(id);
-    Ok(Parsed::Run(Box::new(NodeOptions {
-        id,
-        address,
-        bind,
+    let default = match (cluster, join.zip(listen)) {
+        (Some(Addresses(cluster)), _) => NodeOptions::initial_member(id, &cluster, data_dir),
+        (None, Some((join, own))) => NodeOptions::joining(id, &own.0, &join.0, data_dir),
+        (None, None) => NodeOptions::initial_member(id, &[DEFAULT_ADDRESS], data_dir),
+    };
+    let options = NodeOptions {
+        bind: bind.unwrap_or(default.bind),
         security,
-        mode,
         no_bootstrap,
-        data_dir,
         timing,
         history_retention,
-        log_format: args.log_format,
         slow_request_ms: args.slow_request,
         quota_bytes: args.quota,
         connections_max: args.max_connections.map(|count| count as usize),
@@ -372,13 +326,18 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
             protocol: args.test_protocol_version,
             cluster: args.test_cluster_version,
         },
-    })))
+        ..default
+    };
+    options.validate()?;
+    Ok(Parsed::Run(Box::new(options), args.log_format))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::error::EXIT_USAGE;
+    use raft_core::config::Retention;
+    use raft_core::id::NodeId;
 
     const THREE: &str = "localhost:8001,localhost:8002,localhost:8003";
     const ONE: &str = "localhost:8001";
@@ -388,7 +347,7 @@ mod tests {
     }
 
     fn options(args: &[&str]) -> NodeOptions {
-        let Ok(Parsed::Run(options)) = parse_args(args) else { panic!("{args:?}") };
+        let Ok(Parsed::Run(options, _)) = parse_args(args) else { panic!("{args:?}") };
         *options
     }
 
@@ -408,6 +367,7 @@ mod tests {
     #[test]
     fn no_flags_mean_a_one_node_cluster() {
         assert_eq!(options(&[]), options(&["--id", "1", "--cluster", ONE]));
+        assert_eq!(options(&[]), NodeOptions::initial_member(1, &[ONE], "raft-data/node-1"));
     }
 
     #[test]

@@ -1,0 +1,187 @@
+//! The settings of a node, with their defaults and their validation.
+
+use crate::api::hosts::HostPattern;
+use crate::error::StartupError;
+use crate::transport::SupportedVersions;
+use raft_core::config::{Retention, Timing};
+use raft_core::id::NodeId;
+use raft_core::store::command::CLUSTER_VERSION_MAX;
+use raft_core::wire::VERSION;
+use raft_net::address::{Address, Addresses, parse_bind_address};
+use raft_net::certificates::CertificatePaths;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The default of [`NodeOptions::slow_request_ms`].
+pub(crate) const SLOW_REQUEST_MS: u64 = 500;
+
+/// The default time between comparisons of the nodes' states.
+pub(crate) const STATE_CHECK_SECONDS: u32 = 300;
+
+/// The minimum number of heartbeats per election timeout. With fewer, one late heartbeat could
+/// start an election.
+const HEARTBEATS_PER_TIMEOUT_MIN: u32 = 3;
+
+/// The settings of a node. Create them with [`initial_member`](Self::initial_member) or
+/// [`joining`](Self::joining), which have the defaults of `raft-kv`, and then change fields.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeOptions {
+    /// The node's id.
+    pub id: NodeId,
+    /// The address at which other nodes reach this one.
+    pub address: String,
+    /// The address to listen on.
+    pub bind: String,
+    /// Whether the node uses TLS.
+    pub security: Security,
+    /// How the node finds its cluster.
+    pub mode: BootstrapMode,
+    /// Whether the node must not create a new cluster.
+    pub no_bootstrap: bool,
+    /// The data directory.
+    pub data_dir: PathBuf,
+    /// The timeouts, and whether read leases are enabled.
+    pub timing: Timing,
+    /// How much history this node keeps while it is the leader.
+    pub history_retention: Retention,
+    /// The memory from which the node derives its default quota and limits, if not all that the
+    /// process may use. Set it if the node shares the process.
+    pub memory_bytes: Option<u64>,
+    /// Requests that take at least this long are logged, unless it is 0.
+    pub slow_request_ms: u64,
+    /// This node's quota in bytes, unless it follows the memory.
+    pub quota_bytes: Option<u64>,
+    /// The limit on client connections, unless it follows the limits on open files and memory.
+    pub connections_max: Option<usize>,
+    /// Further names of this node.
+    pub allowed_hosts: Vec<HostPattern>,
+    /// The highest versions that the node supports.
+    pub(crate) versions: SupportedVersions,
+}
+
+/// How a node finds its cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BootstrapMode {
+    /// `--cluster`: the node is one of the initial members, which have these addresses.
+    InitialMember(Vec<String>),
+    /// `--join`: the node discovers a running cluster through these addresses.
+    Join(Vec<String>),
+}
+
+/// How a node protects its port.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Security {
+    /// No TLS, and the node may listen only on loopback addresses.
+    LoopbackOnly,
+    /// No TLS, on any address.
+    Insecure,
+    /// TLS for all connections.
+    Tls {
+        /// The node's certificate, key and CAs.
+        paths: CertificatePaths,
+        /// Whether clients without a certificate are served.
+        allow_anonymous: bool,
+    },
+}
+
+impl NodeOptions {
+    /// The default options of an initial member. `cluster` has the `host:port` of all initial
+    /// members, in the same order on each, and `id` is this node's 1-based position in it.
+    pub fn initial_member(
+        id: u64,
+        cluster: &[impl AsRef<str>],
+        data_dir: impl Into<PathBuf>,
+    ) -> Self {
+        let cluster: Vec<String> = cluster.iter().map(normalize).collect();
+        // `validate` rejects an id outside the list.
+        let address = address_of(NodeId(id), &cluster).cloned().unwrap_or_default();
+        Self::new(id, address, BootstrapMode::InitialMember(cluster), data_dir.into())
+    }
+
+    /// The default options of a node at `address` that waits to be added to a running cluster.
+    /// `cluster` has the `host:port` of some members, and `id` is any unused id above 0.
+    pub fn joining(
+        id: u64,
+        address: &str,
+        cluster: &[impl AsRef<str>],
+        data_dir: impl Into<PathBuf>,
+    ) -> Self {
+        let mode = BootstrapMode::Join(cluster.iter().map(normalize).collect());
+        Self::new(id, normalize(address), mode, data_dir.into())
+    }
+
+    fn new(id: u64, address: String, mode: BootstrapMode, data_dir: PathBuf) -> Self {
+        let state_check_interval = Some(Duration::from_secs(STATE_CHECK_SECONDS.into()));
+        Self {
+            id: NodeId(id),
+            bind: address.clone(),
+            address,
+            security: Security::LoopbackOnly,
+            mode,
+            no_bootstrap: false,
+            data_dir,
+            timing: Timing { state_check_interval, ..Timing::default() },
+            history_retention: Retention::default(),
+            memory_bytes: None,
+            slow_request_ms: SLOW_REQUEST_MS,
+            quota_bytes: None,
+            connections_max: None,
+            allowed_hosts: Vec::new(),
+            versions: SupportedVersions { protocol: VERSION, cluster: CLUSTER_VERSION_MAX },
+        }
+    }
+
+    /// Checks the options against each other.
+    pub(crate) fn validate(&self) -> Result<(), StartupError> {
+        validate_timing(&self.timing).and(self.validate_addresses()).map_err(StartupError::usage)
+    }
+
+    fn validate_addresses(&self) -> Result<(), String> {
+        let Self { id, address, mode, .. } = self;
+        let (BootstrapMode::InitialMember(cluster) | BootstrapMode::Join(cluster)) = mode;
+        if cluster.join(",").parse::<Addresses>()?.0 != *cluster {
+            return Err(format!("{cluster:?} is malformed; give one lowercase host:port per item"));
+        }
+        match (mode, address_of(*id, cluster)) {
+            (BootstrapMode::InitialMember(_), None) => Err(format!(
+                "--id {id} is outside the list of {0} addresses; give a number from 1 to {0}",
+                cluster.len()
+            )),
+            (BootstrapMode::InitialMember(_), Some(listed)) if listed != address => {
+                Err(format!("node {id} is listed at {listed}, not at {address}; use one address"))
+            }
+            _ if id.0 == 0 => Err("--id 0 is invalid; node ids start at 1".to_owned()),
+            _ => address.parse::<Address>().and(parse_bind_address(&self.bind)).map(drop),
+        }
+    }
+}
+
+fn validate_timing(timing: &Timing) -> Result<(), String> {
+    let (election, heartbeat) = (timing.election_timeout_min, timing.heartbeat_interval);
+    if heartbeat * HEARTBEATS_PER_TIMEOUT_MIN > election {
+        return Err(format!(
+            "an election timeout of {} ms is too short for a heartbeat interval of {} ms; set \
+             --election-timeout to at least {} or --heartbeat-interval to at most {}",
+            election.as_millis(),
+            heartbeat.as_millis(),
+            (heartbeat * HEARTBEATS_PER_TIMEOUT_MIN).as_millis(),
+            (election / HEARTBEATS_PER_TIMEOUT_MIN).as_millis(),
+        ));
+    }
+    if heartbeat.is_zero() || timing.election_timeout_max <= election {
+        return Err("the timeouts are unusable; give Timing::new two durations above 0".to_owned());
+    }
+    if timing.read_lease_drift_percent.is_some_and(|percent| !(1..=50).contains(&percent)) {
+        return Err("the clock drift of read leases is out of range; give 1 to 50".to_owned());
+    }
+    Ok(())
+}
+
+fn address_of(id: NodeId, cluster: &[String]) -> Option<&String> {
+    cluster.get(usize::try_from(id.0).ok()?.checked_sub(1)?)
+}
+
+/// The cluster's ID is a hash of the addresses, so they must have the same form as those of flags.
+fn normalize(address: impl AsRef<str>) -> String {
+    address.as_ref().trim().to_ascii_lowercase()
+}

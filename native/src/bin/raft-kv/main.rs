@@ -1,0 +1,104 @@
+//! `raft-kv`: one node of a replicated key-value store.
+//!
+//! The node is in `raft-server`. This adds what belongs to a process: signals, output, the
+//! allocator and the exit code.
+
+mod console;
+
+use console::{Console, print_fatal};
+use raft_server::command_line::{self, Parsed};
+use raft_server::{Hooks, Node, NodeOptions, StartupError};
+use std::process::ExitCode;
+use std::{env, io};
+use tokio::runtime;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+// SAFETY: this is the signature in mimalloc.h, and the function has no preconditions.
+#[allow(unsafe_code)]
+unsafe extern "C" {
+    /// Frees the calling thread's empty pages. With `force`, also purges all free memory at once.
+    safe fn mi_collect(force: bool);
+}
+
+fn main() -> ExitCode {
+    let runtime = runtime::Builder::new_current_thread().enable_io().build();
+    match runtime.map_err(StartupError::cannot_start).and_then(|it| it.block_on(run())) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            print_fatal(format!("error: {error}"));
+            ExitCode::from(error.exit)
+        }
+    }
+}
+
+async fn run() -> Result<(), StartupError> {
+    // A closed terminal, log rotation or a request to reload must not kill the process. Tokio's
+    // handlers stay installed for its life, and the Rust runtime already ignores SIGPIPE.
+    for kind in [SignalKind::hangup(), SignalKind::user_defined1(), SignalKind::user_defined2()] {
+        let _ = signal(kind);
+    }
+    match command_line::parse_with_environment(env::args_os(), env::vars_os())? {
+        Parsed::Print(text) => {
+            // The reader may have closed the pipe.
+            let _ = text.print();
+            Ok(())
+        }
+        Parsed::Task(task) => task.run(),
+        Parsed::Run(options, format) => {
+            let console = Console::start(format).map_err(StartupError::cannot_start)?;
+            let result = serve(*options, console.clone()).await;
+            console.flush();
+            result
+        }
+    }
+}
+
+/// Runs a node until a signal or an error stops it.
+async fn serve(options: NodeOptions, console: Console) -> Result<(), StartupError> {
+    let mut stop = StopSignals::new().map_err(StartupError::cannot_start)?;
+    let mut hangup = signal(SignalKind::hangup()).map_err(StartupError::cannot_start)?;
+    let hooks = Hooks {
+        console: raft_server::Console::new(move |line| console.print(line)),
+        notifies_systemd: true,
+        release_memory: Some(|force| mi_collect(force)),
+    };
+    let node = Node::spawn(options, hooks)?;
+    loop {
+        tokio::select! {
+            () = stop.received() => break,
+            _ = hangup.recv() => node.reload_certificates(),
+            // Do not wait for the node's threads, which a failed disk may block.
+            error = node.failed() => return Err(error),
+        }
+    }
+    // The writer may be saving a large snapshot. A second signal ends the wait for it.
+    tokio::select! {
+        result = node.shutdown() => result,
+        () = stop.received() => Ok(()),
+    }
+}
+
+/// SIGINT and SIGTERM.
+struct StopSignals {
+    interrupt: Signal,
+    terminate: Signal,
+}
+
+impl StopSignals {
+    fn new() -> io::Result<Self> {
+        Ok(Self {
+            interrupt: signal(SignalKind::interrupt())?,
+            terminate: signal(SignalKind::terminate())?,
+        })
+    }
+
+    async fn received(&mut self) {
+        tokio::select! {
+            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => {}
+        }
+    }
+}
