@@ -7,9 +7,9 @@ FROM rust:1.95-bookworm AS build
 WORKDIR /source
 COPY . .
 # The page comes first, because raft-kv embeds it.
-RUN cargo xtask web \
- && cargo build --release --locked --package raft-native --bins \
- && strip --strip-debug target/release/raft-kv target/release/raft-cli
+RUN cargo xtask web --dist \
+ && cargo build --profile dist --locked --package raft-native --bins \
+ && strip --strip-debug target/dist/raft-kv target/dist/raft-cli
 
 FROM debian:bookworm-slim
 # curl runs the health check.
@@ -19,7 +19,7 @@ RUN apt-get update \
  && groupadd --gid 10001 raft-kv \
  && useradd --uid 10001 --gid 10001 --no-create-home --shell /usr/sbin/nologin raft-kv \
  && install --directory --owner 10001 --group 10001 --mode 700 /var/lib/raft-kv
-COPY --from=build /source/target/release/raft-kv /source/target/release/raft-cli /usr/local/bin/
+COPY --from=build /source/target/dist/raft-kv /source/target/dist/raft-cli /usr/local/bin/
 COPY LICENSE LICENSE-APACHE LICENSE-MIT /usr/share/doc/raft-kv/
 
 # The ID is numeric, so that Kubernetes can verify runAsNonRoot.

@@ -23,7 +23,7 @@ pub(crate) fn violations(browser: &Browser, target_dir: &Path) -> String {
     if browser.script("return typeof axe") == "undefined" {
         let file = target_dir.join("tools/axe.min.js");
         let axe = fs::read_to_string(&file).unwrap_or_else(|error| {
-            panic!("{}: {error}; `cargo xtask test tools` downloads axe-core", file.display())
+            panic!("{}: {error}; `cargo xtask test journeys` downloads axe-core", file.display())
         });
         browser.script(&format!("{axe}; return ''"));
     }

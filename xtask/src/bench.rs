@@ -34,7 +34,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
     }
     let etcd = tools::etcd()?;
     let packages = ["--package", "raft-native", "--package", "raft-bench"];
-    run::run(cargo(["build", "--release"]).args(packages).args([
+    run::run(cargo(["build", "--profile=dist"]).args(packages).args([
         "--bin",
         "raft-kv",
         "--bin",
@@ -42,9 +42,9 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
     ]))?;
     let target = run::target_dir()?;
     run::run(
-        Command::new(target.join("release/raft-bench"))
+        Command::new(target.join("dist/raft-bench"))
             .arg("--ours")
-            .arg(target.join("release/raft-kv"))
+            .arg(target.join("dist/raft-kv"))
             .arg("--etcd")
             .arg(etcd)
             .arg("--dir")

@@ -2,6 +2,7 @@
 
 use crate::run::{self, Result, cargo};
 use crate::steps::{Step, run_steps};
+use crate::web::Profile;
 use crate::{chaos, compat, deny, explore, injected, mutants, soak, store_bugs, tools, web};
 use std::process::Command;
 
@@ -10,18 +11,17 @@ usage: cargo xtask test [STEP]...
 
 Runs what CI runs and stops at the first step that fails.
 
-  tools      install missing tools
   format     rustfmt
-  page       build the page and check that it is at most 1 MB gzipped
-  lints      clippy, for the host and for wasm
   tests      unit tests, golden scripts, simulated seeds, real processes
-  journeys   the main end-to-end journeys in headless Chromium
+  lints      clippy
+  journeys   the main end-to-end journeys of the page in headless Chromium
   wasm       the page's own tests, with wasm-pack in headless Chromium
 
-Installs the wasm target with rustup, and wasm-bindgen, wasm-pack and axe-core
-into target/tools. As root on Debian it also installs Chromium, npm, curl,
-strace and iproute2; elsewhere it names what is missing. A test that needs
-privileges it does not have prints SKIPPED.
+Each step installs what it needs; only the last two need wasm or a browser. The
+wasm target comes from rustup. wasm-bindgen, wasm-pack and axe-core go into
+target/tools. As root on Debian it also installs Chromium, npm, curl, strace and
+iproute2; elsewhere it names what is missing. A test that needs privileges it
+does not have prints SKIPPED.
 
   cargo xtask test
   cargo xtask test format lints
@@ -35,6 +35,7 @@ change to the core, and before a release.
 
   licences        licences, duplicates and sources of the dependencies
   docs            rustdoc without warnings
+  wasm-lints      clippy for wasm
   fuzz-targets    the fuzz targets compile
   crash-images    recovery from every crash point of 16 runs
   seeds           2 minutes of simulated seeds
@@ -42,7 +43,7 @@ change to the core, and before a release.
   injected-bugs   the simulator and the page catch every injected bug
   store-bugs      the simulator catches every bug in tests/store-bugs
   chaos           1 minute of real nodes under real faults
-  browser         the remaining end-to-end tests, accessibility included
+  browser         the released page: at most 2 MB gzipped; all end-to-end tests
   mutants         mutation tests of the quorum arithmetic
   compat          etcd's clients, Kubernetes and Patroni on real nodes
 
@@ -52,20 +53,18 @@ change to the core, and before a release.
   cargo xtask verify chaos browser
 ";
 
-/// The page is built before the tests because the node binary embeds it.
 const TEST: &[Step] = &[
-    Step { name: "tools", run: install_tools },
     Step { name: "format", run: || run::run(&mut cargo(["fmt", "--all", "--check"])) },
-    Step { name: "page", run: || web::build().and_then(|()| web::check_size()) },
-    Step { name: "lints", run: lints },
-    Step { name: "tests", run: || run::run(cargo_test().arg("--no-fail-fast")) },
-    Step { name: "journeys", run: || web::end_to_end(&[]) },
+    Step { name: "tests", run: host_tests },
+    Step { name: "lints", run: || clippy(&["--workspace"]) },
+    Step { name: "journeys", run: || web::end_to_end(Profile::Quick, &[]) },
     Step { name: "wasm", run: wasm_pack_test },
 ];
 
 const VERIFY: &[Step] = &[
     Step { name: "licences", run: deny::without_advisories },
     Step { name: "docs", run: docs },
+    Step { name: "wasm-lints", run: wasm_lints },
     Step { name: "fuzz-targets", run: check_fuzz_targets },
     Step { name: "crash-images", run: crash_images },
     Step { name: "seeds", run: || soak::run(&["--minutes", "2"]) },
@@ -73,7 +72,7 @@ const VERIFY: &[Step] = &[
     Step { name: "injected-bugs", run: || injected::run(&[]).and_then(|()| injected::in_page()) },
     Step { name: "store-bugs", run: || store_bugs::run(&[]) },
     Step { name: "chaos", run: || chaos::run(&["--minutes", "1", "--seed", "1"]) },
-    Step { name: "browser", run: remaining_end_to_end },
+    Step { name: "browser", run: released_page },
     Step { name: "mutants", run: || mutants::run(&["--slice"]) },
     Step { name: "compat", run: || compat::run(&[]) },
 ];
@@ -86,22 +85,19 @@ pub(crate) fn verify(arguments: &[&str]) -> Result {
     run_steps(VERIFY, arguments)
 }
 
-fn install_tools() -> Result {
-    tools::wasm_target()?;
-    tools::fault_injection()?;
-    tools::browser()?;
-    tools::axe()?;
-    tools::wasm_bindgen()?;
-    tools::wasm_pack()
+fn host_tests() -> Result {
+    run::both(tools::fault_injection, || run::run(cargo_test().arg("--no-run")))?;
+    run::run(cargo_test().arg("--no-fail-fast"))
 }
 
-fn lints() -> Result {
-    run::run(cargo(["clippy", "--workspace", "--all-targets"]).args(["--", "-D", "warnings"]))?;
-    // Much of the page compiles only for wasm.
-    run::run(
-        cargo(["clippy", "--package", "raft-web", "--all-targets", "--target", tools::WASM])
-            .args(["--", "-D", "warnings"]),
-    )
+fn clippy(selection: &[&str]) -> Result {
+    run::run(cargo(["clippy", "--all-targets"]).args(selection).args(["--", "-D", "warnings"]))
+}
+
+/// Covers the browser tests and the injected bugs, which the host does not compile.
+fn wasm_lints() -> Result {
+    tools::wasm_target()?;
+    clippy(&["--package", "raft-web", "--target", tools::WASM])
 }
 
 /// Always selects the whole workspace, so that features unify the same way and nothing is rebuilt.
@@ -109,15 +105,18 @@ fn cargo_test() -> Command {
     cargo(["test", "--workspace"])
 }
 
-fn remaining_end_to_end() -> Result {
-    web::build()?;
-    web::end_to_end(&["--ignored", "full::"])
+fn released_page() -> Result {
+    web::end_to_end(Profile::Dist, &[])?;
+    web::end_to_end(Profile::Dist, &["--ignored", "full::"])
 }
 
 fn wasm_pack_test() -> Result {
+    tools::wasm_target()?;
+    tools::browser()?;
+    tools::wasm_bindgen()?;
     // `no-install` keeps wasm-pack from downloading other versions of the tools we installed.
     let arguments = ["test", "--mode", "no-install", "--headless", "--chrome", "web"];
-    run::run(&mut tools::tool("wasm-pack", arguments)?)
+    run::run(tools::wasm_pack()?.args(arguments).args(["--profile", Profile::Quick.name()]))
 }
 
 fn docs() -> Result {

@@ -1,7 +1,7 @@
 //! `cargo xtask demo`: builds everything and runs a three-node cluster on localhost.
 
 use crate::run::{self, Result, cargo};
-use crate::web;
+use crate::web::{self, Profile};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use std::env;
 use std::fs;
@@ -45,10 +45,16 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         other => return Err(run::bad_arguments(other)),
     };
     check_ports_are_free()?;
-    println!("[1/3] Building the page");
-    web::build()?;
-    println!("[2/3] Building raft-kv and raft-cli");
-    run::run(&mut cargo(["build", "--release", "--package", "raft-native", "--bins"]))?;
+    let binaries = || cargo(["build", "--release", "--package", "raft-native", "--bins"]);
+    println!("[1/3] Building raft-kv, raft-cli and the page");
+    run::both(
+        // Two progress bars would overwrite each other.
+        || run::run(binaries().env("CARGO_TERM_PROGRESS_WHEN", "never")),
+        || web::compile(Profile::Quick),
+    )?;
+    println!("[2/3] Embedding the page");
+    web::bundle(Profile::Quick)?;
+    run::run(&mut binaries())?;
     println!("[3/3] Starting three nodes");
 
     let target = run::target_dir()?;

@@ -10,8 +10,8 @@ use std::process::Command;
 pub(crate) const HELP: &str = "\
 usage: cargo xtask dist
 
-Builds target/dist/raft-kv-VERSION-PLATFORM.tar.gz for this machine's platform,
-and SHA256SUMS next to it. The archive holds:
+Builds target/archive/raft-kv-VERSION-PLATFORM.tar.gz for this machine's
+platform, fully optimized, and SHA256SUMS next to it. The archive holds:
 
   bin/           raft-kv, with the page inside, and raft-cli
   completions/   for bash, zsh and fish
@@ -47,20 +47,26 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
     }
     let platform = stdout(Command::new("rustc").args(["--print", "host-tuple"]))?.trim().to_owned();
     // raft-kv embeds the page, so the page comes first.
-    web::build()?;
-    web::check_size()?;
-    run::run(&mut cargo(["build", "--release", "--locked", "--package", "raft-native", "--bins"]))?;
+    web::build(web::Profile::Dist)?;
+    run::run(&mut cargo([
+        "build",
+        "--profile=dist",
+        "--locked",
+        "--package",
+        "raft-native",
+        "--bins",
+    ]))?;
 
     let target = run::target_dir()?;
     let name = format!("raft-kv-{}-{platform}", env!("CARGO_PKG_VERSION"));
-    let (dist, archive) = (target.join("dist"), format!("{name}.tar.gz"));
+    let (dist, archive) = (target.join("archive"), format!("{name}.tar.gz"));
     let root = dist.join(&name);
     if dist.exists() {
         fs::remove_dir_all(&dist).map_err(file_error(&dist))?;
     }
     for binary in BINARIES {
         let path = root.join("bin").join(binary);
-        copy(&target.join("release").join(binary), &path)?;
+        copy(&target.join("dist").join(binary), &path)?;
         // This removes the debug information but keeps the symbols, which backtraces need.
         run::run(Command::new("strip").arg("-S").arg(&path))?;
         write_completions(&path, binary, &root.join("completions"))?;

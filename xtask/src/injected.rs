@@ -31,8 +31,6 @@ fn run_with_bugs(command: &mut Command) -> run::Result {
     run::run(
         command
             .env("RUSTFLAGS", "--cfg injected_bugs")
-            .env("CARGO_TARGET_DIR", run::target_dir()?.join("injected"))
-            // Link-time optimization would take longer than it saves.
-            .env("CARGO_PROFILE_RELEASE_LTO", "off"),
+            .env("CARGO_TARGET_DIR", run::target_dir()?.join("injected")),
     )
 }

@@ -21,8 +21,8 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
         return Err(run::bad_arguments(arguments));
     }
     tools::valgrind()?;
-    run::run(&mut cargo(["build", "--release", "--package", "raft-core-bench"]))?;
-    let program = run::target_dir()?.join("release/raft-core-bench");
+    run::run(&mut cargo(["build", "--profile=dist", "--package", "raft-core-bench"]))?;
+    let program = run::target_dir()?.join("dist/raft-core-bench");
     for workload in ["puts", "gets"] {
         let [short, long] = REQUESTS.map(|requests| count(&program, workload, requests));
         let per_request = (long? - short?) / (REQUESTS[1] - REQUESTS[0]);

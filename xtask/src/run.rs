@@ -2,8 +2,10 @@
 
 use std::env;
 use std::io::{self, ErrorKind};
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::thread;
 
 /// Errors are messages for the user.
 pub(crate) type Result<T = ()> = std::result::Result<T, String>;
@@ -14,7 +16,27 @@ pub(crate) fn cargo<const N: usize>(arguments: [&str; N]) -> Command {
     command.args(arguments);
     // These variables would override the per-target flags in .cargo/config.toml.
     command.env_remove("RUSTFLAGS").env_remove("CARGO_ENCODED_RUSTFLAGS");
+    // `cargo run` sets these for xtask. The build script of ring watches them, so passing them on
+    // would rebuild the node whenever xtask and plain cargo take turns.
+    for name in env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
+        if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(name);
+        }
+    }
     command
+}
+
+/// Runs two tasks at the same time and waits for both. One build alone leaves cores idle while it
+/// compiles its last crates, which depend on each other.
+pub(crate) fn both(
+    first: impl FnOnce() -> Result + Send,
+    second: impl FnOnce() -> Result,
+) -> Result {
+    thread::scope(|scope| {
+        let first = scope.spawn(first);
+        let second = second();
+        first.join().unwrap_or_else(|panic| resume_unwind(panic)).and(second)
+    })
 }
 
 /// Runs a command to completion, with its output going to the terminal.

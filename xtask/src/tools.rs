@@ -2,7 +2,7 @@
 
 use crate::run::{self, Result, cargo, output};
 use std::env;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::path::{self, Path, PathBuf};
 use std::process::Command;
@@ -10,6 +10,8 @@ use std::process::Command;
 /// The page's compilation target.
 pub(crate) const WASM: &str = "wasm32-unknown-unknown";
 const WASM_PACK_VERSION: &str = "0.15.1";
+/// The prebuilt package lags behind the source release. Both run the tests in the same way.
+const WASM_PACK_PACKAGE: &str = "wasm-pack=0.14.0";
 const CARGO_DENY_VERSION: &str = "0.20.2";
 const CARGO_FUZZ_VERSION: &str = "0.13.2";
 const CARGO_MUTANTS_VERSION: &str = "27.1.0";
@@ -19,7 +21,10 @@ const KUBERNETES_VERSION: &str = "1.34";
 const ETCD_VERSION_MIN: [u32; 3] = [3, 5, 13];
 
 /// Returns a command that searches target/tools before the rest of `PATH`.
-pub(crate) fn tool<const N: usize>(name: &str, arguments: [&str; N]) -> Result<Command> {
+pub(crate) fn tool<const N: usize>(
+    name: impl AsRef<OsStr>,
+    arguments: [&str; N],
+) -> Result<Command> {
     let mut command = Command::new(name);
     command.args(arguments).env("PATH", search_path()?);
     command.env_remove("RUSTFLAGS").env_remove("CARGO_ENCODED_RUSTFLAGS");
@@ -40,11 +45,20 @@ pub(crate) fn wasm_bindgen() -> Result {
     let version = wasm_bindgen_version()?;
     // No --locked, because its published lock file names a yanked version. The default feature,
     // TLS, takes minutes to build and is not needed for a local browser.
-    cargo_tool("wasm-bindgen", "wasm-bindgen-cli", &version, &["--no-default-features"])
+    let options = ["--no-default-features", "--bin=wasm-bindgen", "--bin=wasm-bindgen-test-runner"];
+    cargo_tool("wasm-bindgen", "wasm-bindgen-cli", &version, &options)
 }
 
-pub(crate) fn wasm_pack() -> Result {
-    cargo_tool("wasm-pack", "wasm-pack", WASM_PACK_VERSION, &["--locked"])
+/// Returns a command for wasm-pack. Compiles it only if it is neither installed nor available
+/// through micromamba.
+pub(crate) fn wasm_pack() -> Result<Command> {
+    match from_conda("WASM_PACK", "wasm-pack", WASM_PACK_PACKAGE) {
+        Err(_) if env::var_os("WASM_PACK").is_none() => {
+            cargo_tool("wasm-pack", "wasm-pack", WASM_PACK_VERSION, &["--locked"])?;
+            tool("wasm-pack", [])
+        }
+        found => tool(found?, []),
+    }
 }
 
 pub(crate) fn cargo_deny() -> Result {
@@ -356,7 +370,7 @@ fn cargo_tool(program: &str, package: &str, version: &str, options: &[&str]) -> 
         return Ok(());
     }
     let dir = run::target_dir()?.join("tools");
-    println!("Installing {program} {version} into {} (once; a few minutes)", dir.display());
+    println!("Installing {program} {version} into {} (once)", dir.display());
     run::run(
         cargo(["install", "--quiet", "--force", "--version", version, "--root"])
             .arg(&dir)
@@ -367,14 +381,10 @@ fn cargo_tool(program: &str, package: &str, version: &str, options: &[&str]) -> 
             // Without a lock file, avoid dependency versions that need a newer compiler.
             .env("CARGO_RESOLVER_INCOMPATIBLE_RUST_VERSIONS", "fallback")
             // These tools run for seconds, so optimizing them costs more time than it saves.
-            // The exception is wasm-bindgen, which processes megabytes of code.
             .envs([
                 ("CARGO_PROFILE_RELEASE_LTO", "off"),
                 ("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "16"),
-                (
-                    "CARGO_PROFILE_RELEASE_OPT_LEVEL",
-                    if program == "wasm-bindgen" { "1" } else { "0" },
-                ),
+                ("CARGO_PROFILE_RELEASE_OPT_LEVEL", "0"),
             ]),
     )?;
     if has()? { Ok(()) } else { Err(format!("`{program}` was installed but does not run")) }

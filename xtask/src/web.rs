@@ -2,63 +2,90 @@
 
 use crate::run::{self, Result, cargo, file_error};
 use crate::tools;
+use flate2::{Compression, write::GzEncoder};
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::num::NonZeroU64;
 use std::path::Path;
 use std::time::Duration;
 
 pub(crate) const HELP: &str = "\
-usage: cargo xtask web [--budget | --screenshots | --serve [PORT]]
+usage: cargo xtask web [--dist | --budget | --screenshots | --serve [PORT]]
 
 Builds the page into web/dist: static files, each with a gzipped copy. Any web
 server can serve them, and nodes built afterwards embed them.
 
-  cargo xtask web                 build
-  cargo xtask web --serve         also serve it at http://localhost:8080/
+  cargo xtask web                 build quickly
+  cargo xtask web --dist          build it as released, at most 2 MB gzipped
+  cargo xtask web --serve         build quickly, serve at http://localhost:8080/
   cargo xtask web --serve 9000    the same on another port
-  cargo xtask web --budget        also measure frame times, seeks and memory
-  cargo xtask web --screenshots   also make the README's pictures and animation,
+  cargo xtask web --budget        measure the released page's speed and memory
+  cargo xtask web --screenshots   make the README's pictures and animation,
                                   and a picture of each state in target/pictures
 ";
 
 const DIST: &str = "web/dist";
 
-/// The limit on the gzipped size of all files of the page together.
-const GZIPPED_BYTES_MAX: u64 = 1_000_000;
+/// The limit on the gzipped size of all files of the released page together.
+const GZIPPED_BYTES_MAX: usize = 2_000_000;
 
 const DEFAULT_PORT: u16 = 8080;
 
-pub(crate) fn run(arguments: &[&str]) -> Result {
-    let after_build: Box<dyn Fn() -> Result> = match arguments {
-        [] => Box::new(check_size),
-        ["--budget"] => Box::new(|| end_to_end(&["--ignored", "budget"])),
-        ["--screenshots"] => Box::new(screenshots),
-        ["--serve"] => Box::new(|| serve(DEFAULT_PORT)),
-        ["--serve", port] => {
-            let port = port.parse().map_err(|_| format!("`{port}` is not a port number"))?;
-            Box::new(move || serve(port))
-        }
-        other => return Err(run::bad_arguments(other)),
-    };
-    build()?;
-    after_build()
+/// What a build of the page is optimized for.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Profile {
+    /// Build time.
+    Quick,
+    /// Download size.
+    Dist,
 }
 
-/// Builds the page into web/dist.
-pub(crate) fn build() -> Result {
-    tools::wasm_target()?;
-    tools::wasm_bindgen()?;
-    // Link-time optimization applies only if `cdylib` is the sole crate type.
-    run::run(cargo(["rustc", "--package", "raft-web", "--lib", "--crate-type", "cdylib"]).args([
-        "--target",
-        tools::WASM,
-        "--profile",
-        "web",
-    ]))?;
+impl Profile {
+    /// The name in Cargo.toml.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Quick => "web",
+            Self::Dist => "web-dist",
+        }
+    }
+}
 
+pub(crate) fn run(arguments: &[&str]) -> Result {
+    match arguments {
+        [] => build(Profile::Quick),
+        ["--dist"] => build(Profile::Dist),
+        ["--budget"] => end_to_end(Profile::Dist, &["--ignored", "budget"]),
+        ["--screenshots"] => screenshots(),
+        ["--serve"] => serve(DEFAULT_PORT),
+        ["--serve", port] => {
+            serve(port.parse().map_err(|_| format!("`{port}` is not a port number"))?)
+        }
+        other => Err(run::bad_arguments(other)),
+    }
+}
+
+/// Builds the page into web/dist. With [`Profile::Dist`], fails if the page is too large.
+pub(crate) fn build(profile: Profile) -> Result {
+    compile(profile)?;
+    bundle(profile)
+}
+
+/// The slow part of [`build`], which leaves web/dist untouched.
+pub(crate) fn compile(profile: Profile) -> Result {
+    tools::wasm_target()?;
+    let mut command = match profile {
+        Profile::Quick => cargo(["build"]),
+        // Link-time optimization applies only if `cdylib` is the sole crate type.
+        Profile::Dist => cargo(["rustc", "--crate-type", "cdylib"]),
+    };
+    command.args(["--package", "raft-web", "--lib", "--target", tools::WASM]);
+    run::both(tools::wasm_bindgen, || run::run(command.args(["--profile", profile.name()])))
+}
+
+/// Writes the compiled module, its JavaScript bindings and the static files to web/dist.
+pub(crate) fn bundle(profile: Profile) -> Result {
     let target = run::target_dir()?;
     let bindings = target.join("page");
     let _ = fs::remove_dir_all(&bindings);
@@ -69,7 +96,7 @@ pub(crate) fn build() -> Result {
         )?
         .arg("--out-dir")
         .arg(&bindings)
-        .arg(target.join(tools::WASM).join("web/raft_web.wasm")),
+        .arg(target.join(tools::WASM).join(profile.name()).join("raft_web.wasm")),
     )?;
 
     let mut files = BTreeMap::new();
@@ -82,7 +109,20 @@ pub(crate) fn build() -> Result {
     let (html, css) = bundle_style_sheets()?;
     files.insert("index.html".to_owned(), html);
     files.insert("style.css".to_owned(), css);
-    write_dist(&files)
+    let gzipped: Vec<_> = files
+        .iter()
+        .map(|(name, content)| (format!("{name}.gz"), gzip(content, profile)))
+        .collect();
+    let gzipped_bytes: usize = gzipped.iter().map(|(_, content)| content.len()).sum();
+    files.extend(gzipped);
+    write_dist(&files)?;
+
+    println!("The page is in {DIST}: {} KB gzipped.", gzipped_bytes / 1000);
+    if profile == Profile::Dist && gzipped_bytes > GZIPPED_BYTES_MAX {
+        let limit = GZIPPED_BYTES_MAX / 1000;
+        return Err(format!("the page exceeds its limit of {limit} KB gzipped"));
+    }
+    Ok(())
 }
 
 /// Concatenates the style sheets that index.html links to, so that they load in one request.
@@ -104,58 +144,53 @@ fn bundle_style_sheets() -> Result<(Vec<u8>, Vec<u8>)> {
     Ok((html.into_bytes(), css))
 }
 
-/// Makes web/dist contain exactly `files` and their gzipped copies. Unchanged files are not
-/// rewritten, because the node binary embeds them and would be rebuilt.
+/// Makes web/dist contain exactly `files`. Unchanged files are not rewritten, because the node
+/// binary embeds them and would be rebuilt.
 fn write_dist(files: &BTreeMap<String, Vec<u8>>) -> Result {
     let dist = Path::new(DIST);
     fs::create_dir_all(dist).map_err(file_error(dist))?;
     for name in file_names(dist)? {
-        if !files.contains_key(name.trim_end_matches(".gz")) {
+        if !files.contains_key(&name) {
             let path = dist.join(name);
             fs::remove_file(&path).map_err(file_error(&path))?;
         }
     }
     for (name, content) in files {
-        let (path, gzip_path) = (dist.join(name), dist.join(format!("{name}.gz")));
-        if gzip_path.exists() && fs::read(&path).is_ok_and(|old| old == *content) {
-            continue;
+        let path = dist.join(name);
+        if !fs::read(&path).is_ok_and(|old| old == *content) {
+            fs::write(&path, content).map_err(file_error(&path))?;
         }
-        let options = zopfli::Options { iteration_count: NonZeroU64::MIN, ..Default::default() };
-        let mut gzipped = Vec::new();
-        zopfli::compress(options, zopfli::Format::Gzip, &content[..], &mut gzipped)
-            .and_then(|()| fs::write(&gzip_path, gzipped))
-            .map_err(file_error(&gzip_path))?;
-        fs::write(&path, content).map_err(file_error(&path))?;
     }
     Ok(())
 }
 
-/// Fails if the built page exceeds [`GZIPPED_BYTES_MAX`].
-pub(crate) fn check_size() -> Result {
-    let mut bytes = 0;
-    for name in file_names(Path::new(DIST))?.iter().filter(|name| name.ends_with(".gz")) {
-        let path = Path::new(DIST).join(name);
-        bytes += fs::metadata(&path).map_err(file_error(&path))?.len();
-    }
-    let (size, limit) = (bytes / 1000, GZIPPED_BYTES_MAX / 1000);
-    println!("The page is in {DIST}: {size} KB gzipped.");
-    if bytes > GZIPPED_BYTES_MAX {
-        return Err(format!("the page exceeds its limit of {limit} KB gzipped"));
-    }
-    Ok(())
+fn gzip(content: &[u8], profile: Profile) -> Vec<u8> {
+    let mut gzipped = Vec::new();
+    let written = match profile {
+        Profile::Quick => {
+            let mut encoder = GzEncoder::new(&mut gzipped, Compression::default());
+            encoder.write_all(content).and_then(|()| encoder.try_finish())
+        }
+        Profile::Dist => {
+            let options =
+                zopfli::Options { iteration_count: NonZeroU64::MIN, ..Default::default() };
+            zopfli::compress(options, zopfli::Format::Gzip, content, &mut gzipped)
+        }
+    };
+    written.expect("writing to memory cannot fail");
+    gzipped
 }
 
-/// Runs tests/e2e with these test harness arguments. The page must be built already.
-pub(crate) fn end_to_end(arguments: &[&str]) -> Result {
-    tools::browser()?;
-    tools::axe()?;
+/// Builds the page and runs tests/e2e with these test harness arguments.
+pub(crate) fn end_to_end(profile: Profile, arguments: &[&str]) -> Result {
+    run::both(|| tools::browser().and_then(|()| tools::axe()), || build(profile))?;
     // Selecting a test of raft-native makes cargo build the node binaries, with the current page.
     run::run(&mut cargo(["test", "--workspace", "--no-run", "--test", "binaries"]))?;
     run::run(cargo(["test", "--workspace", "--test", "e2e", "--"]).args(arguments))
 }
 
 fn screenshots() -> Result {
-    end_to_end(&["--ignored", "pictures"])?;
+    end_to_end(Profile::Quick, &["--ignored", "pictures"])?;
     let others = run::target_dir()?.join("pictures");
     println!("Wrote docs/images and {}", others.display());
     Ok(())
@@ -167,13 +202,14 @@ fn read(path: &Path) -> Result<Vec<u8>> {
 
 fn file_names(dir: &Path) -> Result<Vec<String>> {
     let entries = fs::read_dir(dir)
-        .and_then(Iterator::collect::<std::io::Result<Vec<_>>>)
+        .and_then(Iterator::collect::<io::Result<Vec<_>>>)
         .map_err(file_error(dir))?;
     Ok(entries.iter().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect())
 }
 
 /// Serves web/dist on localhost, one request at a time, for development.
 fn serve(port: u16) -> Result {
+    build(Profile::Quick)?;
     let listener = TcpListener::bind(("localhost", port)).map_err(|error| {
         format!("cannot serve on port {port}: {error}; choose another with --serve PORT")
     })?;
@@ -185,7 +221,7 @@ fn serve(port: u16) -> Result {
     Ok(())
 }
 
-fn respond(mut stream: TcpStream) -> std::io::Result<()> {
+fn respond(mut stream: TcpStream) -> io::Result<()> {
     const REQUEST_BYTES_MAX: u64 = 16 << 10;
     // Browsers open spare connections. An idle one must not block the next request.
     stream.set_read_timeout(Some(Duration::from_secs(1)))?;

@@ -1,7 +1,7 @@
 //! A fixed workload for counting instructions: puts or linearizable gets on three in-memory nodes.
 //! `cargo xtask instructions` runs it.
 //!
-//!     cargo run --release -p raft-core-bench -- puts 100000
+//!     cargo run --profile dist -p raft-core-bench -- puts 100000
 
 use raft_core_bench::{Cluster, gets, puts};
 use std::process::ExitCode;
