@@ -195,6 +195,22 @@ impl Error {
                 | Self::Diverged
         )
     }
+
+    /// Whether the cause may pass by itself. Unlike after a [retriable](Self::is_retriable) error,
+    /// the request may have been executed.
+    pub fn is_transient(&self) -> bool {
+        use ConfChangeError::{InProgress, TermNotCommitted, TransferInProgress};
+        match self {
+            Self::OutcomeUnknown
+            | Self::Refused { reason: InProgress | TermNotCommitted | TransferInProgress } => true,
+            error => error.is_retriable(),
+        }
+    }
+
+    /// Whether the request may succeed after a new log-in.
+    pub fn needs_login(&self) -> bool {
+        matches!(self, Self::Auth { reason } if reason.needs_login())
+    }
 }
 
 impl fmt::Display for Error {

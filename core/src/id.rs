@@ -124,6 +124,10 @@ hex_id! {
     ClusterId
 }
 hex_id! {
+    /// Identifies the call that has [claimed](crate::store::txn::Op::Claim) a key. 0 is no claim.
+    ClaimId
+}
+hex_id! {
     /// The random ID of a client session. See [`crate::store::session`].
     ClientId
 }

@@ -44,6 +44,7 @@
 mod binary;
 pub mod bytes;
 mod checksum;
+pub mod client;
 pub mod collections;
 pub mod config;
 pub mod error;

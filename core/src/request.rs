@@ -13,7 +13,7 @@ use crate::store::auth::AuthInfo;
 use crate::store::command::{Found, History, LeaseList, Outcome, Read, Session, StoreHash, Write};
 use crate::store::lease::LeaseInfo;
 use crate::store::range::{Item, RangeResult};
-use crate::store::txn::TxnResult;
+use crate::store::txn::{Txn, TxnResult};
 use crate::text;
 use serde::{Deserialize, Serialize};
 
@@ -316,6 +316,60 @@ impl Request {
             Self::Change { .. } | Self::Transfer { .. } | Self::Status => Ok(()),
         }
     }
+}
+
+impl From<Write> for Request {
+    /// A write without a session of its own.
+    fn from(write: Write) -> Self {
+        Self::Write { session: None, write, count_replicas: false }
+    }
+}
+
+impl From<Read> for Request {
+    /// A linearizable read.
+    fn from(read: Read) -> Self {
+        Self::Read { read, consistency: Consistency::Linearizable }
+    }
+}
+
+impl From<Txn> for Request {
+    /// A transaction that cannot write becomes a linearizable read, which bypasses the log.
+    fn from(txn: Txn) -> Self {
+        if txn.is_read_only() { Read::Txn(txn).into() } else { Write::Txn(txn).into() }
+    }
+}
+
+/// Converts a [`Reply`] to the type that its request yields.
+macro_rules! typed_replies {
+    ($($type:ty: $pattern:pat => $value:expr,)*) => {$(
+        impl TryFrom<Reply> for $type {
+            type Error = Error;
+
+            /// Fails with [`Error::Invalid`] if the reply belongs to another kind of request.
+            fn try_from(reply: Reply) -> Result<Self, Error> {
+                let $pattern = reply else {
+                    let reason = "the reply does not match the request; use the same version of \
+                                  the client and raft-kv";
+                    return Err(Error::Invalid { reason: reason.to_owned() });
+                };
+                Ok($value)
+            }
+        }
+    )*};
+}
+
+typed_replies! {
+    TxnResult: Reply::Txn(result) => result,
+    RangeResult: Reply::Range(result) => result,
+    History: Reply::History(history) => history,
+    LeaseInfo: Reply::Lease(lease) => lease,
+    LeaseList: Reply::Leases(leases) => leases,
+    StoreHash: Reply::Hash(hash) => hash,
+    AuthInfo: Reply::Auth(info) => info,
+    Status: Reply::Status(status) => *status,
+    Changed: Reply::Changed(changed) => *changed,
+    NodeId: Reply::Transferred { leader } => leader,
+    Revision: Reply::Done { revision } => revision,
 }
 
 impl From<Found> for Reply {

@@ -33,9 +33,10 @@ pub mod watch;
 pub use mvcc::{Budget, ReadError};
 
 use crate::bytes::Bytes;
+use crate::collections::cow_map::CowMap;
 use crate::config::Retention;
 use crate::error::Error;
-use crate::id::{Index, LeaseId, Revision};
+use crate::id::{ClaimId, Index, LeaseId, Revision};
 use crate::time::{ClusterTime, micros};
 use auth::Auth;
 use command::{Command, Condition, Outcome, Settings, Write};
@@ -66,6 +67,8 @@ const PREFETCH_BYTES: usize = 512;
 pub struct Store {
     mvcc: Mvcc,
     leases: Leases,
+    /// See [`txn::Op::Claim`]. Only existing keys have an entry.
+    claims: CowMap<Key, ClaimId>,
     sessions: Sessions,
     settings: Settings,
     auth: Auth,
@@ -217,7 +220,14 @@ impl Store {
     fn write_key(&mut self, key: Key, value: Option<Bytes>, lease: LeaseId) -> bool {
         let replaced = self.mvcc.write(key.clone(), value, lease, self.leases.clock.last_command);
         self.leases.move_key(&key, replaced.as_ref().map_or(LeaseId::NONE, |old| old.lease), lease);
+        self.end_claim(&key);
         replaced.is_some()
+    }
+
+    fn end_claim(&mut self, key: &Key) {
+        if !self.claims.is_empty() {
+            self.claims.remove(key);
+        }
     }
 
     fn start_lease(&mut self, id: LeaseId, ttl: u64) -> Outcome {

@@ -11,7 +11,7 @@ mod sessions;
 pub(crate) use keys::contains;
 
 use crate::model::access::Rules;
-use crate::model::keys::{Draft, Keys};
+use crate::model::keys::{Claims, Draft, Keys};
 use crate::model::sessions::Sessions;
 use raft_core::bytes::Bytes;
 use raft_core::collections::chunked_vec::ChunkedVec;
@@ -21,8 +21,8 @@ use raft_core::request::{Reply, Response};
 use raft_core::store::auth::Caller;
 use raft_core::store::command::{Command, Condition, History, LeaseList, Read, Write};
 use raft_core::store::lease::LeaseInfo;
-use raft_core::store::range::Item;
-use raft_core::store::txn::{Op, OpResult, Txn, TxnResult};
+use raft_core::store::range::{Item, KeyRange};
+use raft_core::store::txn::{Op, OpResult, Target, Txn, TxnResult};
 use raft_core::store::watch::KeyChange;
 use raft_core::time::ClusterTime;
 use std::collections::BTreeMap;
@@ -59,6 +59,7 @@ pub(crate) struct State {
     pub(crate) revision: Revision,
     pub(crate) compacted: Revision,
     quota: Option<u64>,
+    claims: Arc<Claims>,
     pub(crate) leases: Arc<BTreeMap<LeaseId, Lease>>,
     pub(crate) rules: Arc<Rules>,
     /// The entry's command, if it has one, and the correct response to it.
@@ -235,11 +236,13 @@ impl Model {
     }
 
     fn draft(&self, state: &State) -> Draft {
-        Draft { base: state.revision, keys: self.keys(state.revision).clone(), changes: Vec::new() }
+        let (keys, claims) = (self.keys(state.revision).clone(), state.claims.clone());
+        Draft { base: state.revision, keys, claims, changes: Vec::new() }
     }
 
     fn commit(&mut self, state: &mut State, draft: Draft) {
         state.revision = draft.revision();
+        state.claims = draft.claims;
         if !draft.changes.is_empty() {
             self.revisions.push(Arc::new((draft.keys, draft.changes.into())));
         }
@@ -249,6 +252,11 @@ impl Model {
     /// a range, as in etcd.
     fn transact(&self, state: &State, txn: &Txn) -> Result<(TxnResult, Draft), Error> {
         let (mut draft, mut range_error) = (self.draft(state), None);
+        for compare in txn.compare.iter().filter(|it| it.target == Target::CreateRevision(0)) {
+            if let KeyRange::Key(key) = &compare.keys {
+                draft.end_claim(key);
+            }
+        }
         let result = self.run(state, txn, &mut draft, &mut range_error)?;
         range_error.map_or_else(|| self.check_growth(state, &draft), Err)?;
         Ok((result, draft))
@@ -276,7 +284,8 @@ impl Model {
         range_error: &mut Option<Error>,
     ) -> Result<TxnResult, Error> {
         let before = self.keys(state.revision);
-        let succeeded = txn.compare.iter().all(|compare| keys::holds(before, compare));
+        let succeeded =
+            txn.compare.iter().all(|compare| keys::holds(before, &state.claims, compare));
         let mut results = Vec::new();
         for op in if succeeded { &txn.success } else { &txn.failure } {
             results.push(match op {
@@ -307,6 +316,12 @@ impl Model {
                     let deleted = items.len() as u64;
                     let previous = if delete.previous { items } else { Vec::new() };
                     OpResult::Delete { revision: draft.revision(), deleted, previous }
+                }
+                Op::Claim { key, id } => {
+                    if draft.keys.contains_key(key) {
+                        Arc::make_mut(&mut draft.claims).insert(key.clone(), *id);
+                    }
+                    OpResult::Claim
                 }
                 Op::Txn(nested) => OpResult::Txn(self.run(state, nested, draft, range_error)?),
             });

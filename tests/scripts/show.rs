@@ -194,6 +194,7 @@ fn txn(Txn { compare, success, failure }: &Txn) -> String {
             display(&put.key),
             display(put.value.as_deref().unwrap_or_default())
         ),
+        Op::Claim { key, .. } => format!("claim {}", String::from_utf8_lossy(key)),
         Op::Delete(delete) => format!("delete {}", keys(&delete.keys)),
         Op::Txn(nested) => txn(nested),
     };
@@ -253,6 +254,7 @@ fn txn_result(txn: &TxnResult) -> String {
     let result = |result: &OpResult| match result {
         OpResult::Range(range) => items(&range.items),
         OpResult::Put { .. } => "put".to_owned(),
+        OpResult::Claim => "claimed".to_owned(),
         OpResult::Delete { deleted, .. } => format!("deleted {deleted}"),
         OpResult::Txn(nested) => txn_result(nested),
     };

@@ -71,6 +71,12 @@ impl AuthError {
         }
     }
 
+    /// Whether a node gives this reason to a caller that it does not know. A certificate that names
+    /// no user is denied permission, as in etcd.
+    pub(crate) fn may_mean_unknown_caller(self) -> bool {
+        self.needs_login() || self == Self::PermissionDenied
+    }
+
     /// Whether the caller is unknown, so that the request may succeed after a new log-in.
     pub fn needs_login(self) -> bool {
         matches!(self, Self::LoginRequired | Self::InvalidToken)

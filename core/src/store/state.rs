@@ -5,7 +5,7 @@
 
 use crate::binary;
 use crate::checksum::crc32;
-use crate::id::{ClientId, Index, LeaseId, Revision};
+use crate::id::{ClaimId, ClientId, Index, LeaseId, Revision};
 use crate::store::Store;
 use crate::store::auth::Auth;
 use crate::store::command::Settings;
@@ -55,6 +55,8 @@ pub(crate) enum Part {
     Auth(Auth),
     /// The quota in bytes, if there is one. It precedes all other parts.
     Quota(u64),
+    /// In key order.
+    Claim(Key, ClaimId),
 }
 
 /// The last element visited, after which the sequence can be resumed.
@@ -68,6 +70,7 @@ pub(crate) enum Cursor {
     Lease(LeaseId),
     Session(ClientId),
     Auth,
+    Claim(Key),
 }
 
 impl Store {
@@ -120,7 +123,7 @@ impl Store {
 
         let leases = match cursor {
             Cursor::Lease(last) => Some(self.leases.by_id().iter_after(Some(last))),
-            Cursor::Session(_) | Cursor::Auth => None,
+            Cursor::Session(_) | Cursor::Auth | Cursor::Claim(_) => None,
             _ => Some(self.leases.by_id().iter()),
         };
         let leases = leases.into_iter().flatten();
@@ -128,7 +131,7 @@ impl Store {
 
         let sessions = match cursor {
             Cursor::Session(last) => Some(self.sessions.after(Some(*last))),
-            Cursor::Auth => None,
+            Cursor::Auth | Cursor::Claim(_) => None,
             _ => Some(self.sessions.after(None)),
         };
         let sessions = sessions.into_iter().flatten().map(|(client, cached)| {
@@ -137,7 +140,14 @@ impl Store {
 
         let has_auth = *cursor < Cursor::Auth && self.auth.generation() > 0;
         let auth = has_auth.then(|| (Cursor::Auth, Some(Part::Auth(self.auth.clone()))));
-        quota.into_iter().chain(keys).chain(changes).chain(leases).chain(sessions).chain(auth)
+
+        let last_claim = if let Cursor::Claim(last) = cursor { Some(last) } else { None };
+        let claims = self
+            .claims
+            .iter_after(last_claim)
+            .map(|(key, id)| (Cursor::Claim(key.clone()), Some(Part::Claim(key.clone(), *id))));
+        let data = quota.into_iter().chain(keys).chain(changes).chain(leases);
+        data.chain(sessions).chain(auth).chain(claims)
     }
 
     /// The CRC-32 of the encoded header and parts. All builds that support the current cluster
@@ -191,7 +201,7 @@ impl Builder {
         let (mvcc, sessions) =
             (Mvcc::restore(revision, compact_revision), Sessions::new(evicted_up_to));
         is_valid.then_some(Self {
-            store: Store { mvcc, leases, sessions, settings, auth: Auth::default(), quota: None },
+            store: Store { mvcc, leases, sessions, settings, ..Store::default() },
             last: Cursor::Start,
         })
     }
@@ -205,6 +215,7 @@ impl Builder {
             Part::Lease(id, _) => Cursor::Lease(*id),
             Part::Session(client, _) => Cursor::Session(*client),
             Part::Auth(_) => Cursor::Auth,
+            Part::Claim(key, _) => Cursor::Claim(key.clone()),
         };
         if cursor <= self.last {
             return false;
@@ -224,6 +235,10 @@ impl Builder {
                 id != LeaseId::NONE
             }
             Part::Session(client, cached) => self.store.sessions.push(client, cached),
+            Part::Claim(key, id) => {
+                let key = self.store.mvcc.get(key.as_bytes()).map(|current| current.key.clone());
+                key.map(|key| self.store.claims.insert(key, id)).is_some()
+            }
             Part::Auth(auth) => {
                 self.store.auth = auth;
                 self.store.auth.generation() > 0

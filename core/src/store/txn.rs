@@ -9,7 +9,7 @@
 
 use crate::bytes::Bytes;
 use crate::error::Error;
-use crate::id::{LeaseId, Revision};
+use crate::id::{ClaimId, LeaseId, Revision};
 use crate::store::Store;
 use crate::store::key::Key;
 use crate::store::mvcc::{Budget, Position, ReadError, Version};
@@ -104,6 +104,8 @@ pub enum Target {
     Value(#[serde(with = "text")] Bytes),
     /// [`Item::lease`].
     Lease(LeaseId),
+    /// The key's [claim](Op::Claim), or 0 if it has none. It is compared as an unsigned number.
+    Claim(ClaimId),
 }
 
 /// An operation in a transaction.
@@ -118,6 +120,19 @@ pub enum Op {
     Delete(Delete),
     /// A nested transaction.
     Txn(#[serde(deserialize_with = "deserialize_nested")] Txn),
+    /// Records which call is responsible for a key, if the key exists. [Locks](crate::client::lock)
+    /// use it to tell a call from its retry. It adds no revision, so etcd's clients cannot see it.
+    ///
+    /// A claim lasts until the key is claimed again, put or deleted. It also ends when the outer
+    /// transaction of a write compares the key's `create_revision` with 0, because that is how
+    /// etcd's own lock recipe adopts a key.
+    Claim {
+        /// The key.
+        #[serde(with = "text")]
+        key: Bytes,
+        /// The call.
+        id: ClaimId,
+    },
 }
 
 /// Creates or overwrites a key.
@@ -206,6 +221,8 @@ pub enum OpResult {
     },
     /// The result of [`Op::Txn`].
     Txn(#[serde(deserialize_with = "deserialize_nested")] TxnResult),
+    /// The result of [`Op::Claim`].
+    Claim,
 }
 
 thread_local! {
@@ -286,7 +303,7 @@ impl Txn {
     pub fn is_read_only(&self) -> bool {
         self.operations().all(|op| match op {
             Op::Range(_) => true,
-            Op::Put(_) | Op::Delete(_) => false,
+            Op::Put(_) | Op::Delete(_) | Op::Claim { .. } => false,
             Op::Txn(nested) => nested.is_read_only(),
         })
     }
@@ -295,7 +312,7 @@ impl Txn {
     pub(super) fn can_put(&self) -> bool {
         self.operations().any(|op| match op {
             Op::Put(_) => true,
-            Op::Range(_) | Op::Delete(_) => false,
+            Op::Range(_) | Op::Delete(_) | Op::Claim { .. } => false,
             Op::Txn(nested) => nested.can_put(),
         })
     }
@@ -310,6 +327,7 @@ impl Txn {
             Op::Range(Range { keys, .. }) | Op::Delete(Delete { keys, .. }) => keys.size(),
             Op::Put(put) => put.key.len() + put.value.as_ref().map_or(0, |value| value.len()),
             Op::Txn(nested) => nested.size(),
+            Op::Claim { key, .. } => key.len(),
         });
         compares.chain(operations).sum()
     }
@@ -342,7 +360,7 @@ impl Txn {
             match op {
                 Op::Delete(delete) if is_scan(&delete.keys) => scans.push(&delete.keys),
                 Op::Txn(nested) => nested.collect_scans(scans),
-                Op::Range(_) | Op::Put(_) | Op::Delete(_) => {}
+                Op::Range(_) | Op::Put(_) | Op::Delete(_) | Op::Claim { .. } => {}
             }
         }
     }
@@ -360,7 +378,7 @@ impl Txn {
         self.compare.iter().try_for_each(|compare| check_keys(&compare.keys))?;
         self.operations().try_for_each(|op| match op {
             Op::Range(Range { keys, .. }) | Op::Delete(Delete { keys, .. }) => check_keys(keys),
-            Op::Put(put) => check_key(&put.key),
+            Op::Put(Put { key, .. }) | Op::Claim { key, .. } => check_key(key),
             Op::Txn(nested) => nested.check_shape(limit - longest, depth + 1, txns),
         })
     }
@@ -403,7 +421,7 @@ fn collect_writes<'a>(branch: &'a [Op], all: &mut Writes<'a>) -> Result<(), Erro
     let (mut puts, mut deletes) = (Vec::new(), Vec::new());
     for (owner, op) in branch.iter().enumerate() {
         match op {
-            Op::Range(_) => {}
+            Op::Range(_) | Op::Claim { .. } => {}
             Op::Put(put) => puts.push((&put.key[..], owner)),
             Op::Delete(delete) => deletes.push((&delete.keys, owner)),
             Op::Txn(nested) => {
@@ -437,7 +455,7 @@ fn collect_writes<'a>(branch: &'a [Op], all: &mut Writes<'a>) -> Result<(), Erro
 }
 
 impl Compare {
-    fn holds_for(&self, version: Option<&Version>) -> bool {
+    fn holds_for(&self, store: &Store, version: Option<&Version>) -> bool {
         let number = |field: fn(&Version) -> u64, operand: i64| {
             version.map_or(0, field).cast_signed().cmp(&operand)
         };
@@ -446,6 +464,10 @@ impl Compare {
             Target::CreateRevision(operand) => number(|key| key.create_revision.0, *operand),
             Target::ModRevision(operand) => number(|key| key.position.revision.0, *operand),
             Target::Lease(operand) => number(|key| key.lease.0, operand.0.cast_signed()),
+            Target::Claim(operand) => {
+                let claim = version.and_then(|version| store.claims.get(&version.key));
+                claim.copied().unwrap_or_default().cmp(operand)
+            }
             Target::Value(operand) => match version.and_then(|key| key.value.as_ref()) {
                 Some(value) => value.cmp(operand),
                 None => return false,
@@ -521,9 +543,9 @@ impl Store {
             let mut is_empty = true;
             self.mvcc.scan(&compare.keys, self.mvcc.head(), budget, |version| {
                 is_empty = false;
-                succeeded &= compare.holds_for(Some(version));
+                succeeded &= compare.holds_for(self, Some(version));
             })?;
-            succeeded &= !is_empty || compare.holds_for(None);
+            succeeded &= !is_empty || compare.holds_for(self, None);
         }
         plan.path |= u128::from(succeeded).unbounded_shl(plan.txns);
         plan.txns += 1;
@@ -539,8 +561,20 @@ impl Store {
     /// Executes a transaction's writes. An error leaves the store unchanged.
     pub(super) fn apply_txn(&mut self, txn: &Txn) -> Result<TxnOutcome, Error> {
         let plan = Budget::unlimited(|budget| self.plan(txn, budget))?;
+        for compare in &txn.compare {
+            if let (KeyRange::Key(key), Target::CreateRevision(0)) =
+                (&compare.keys, &compare.target)
+            {
+                self.end_claim(&Key::new(key));
+            }
+        }
         for op in plan.operations {
             match op {
+                Op::Claim { key, id } => {
+                    if let Some(current) = self.mvcc.get(key) {
+                        self.claims.insert(current.key.clone(), *id);
+                    }
+                }
                 Op::Put(put) => {
                     let needs_current = put.value.is_none() || put.keep_lease;
                     let current = needs_current.then(|| self.mvcc.get(&put.key)).flatten();
@@ -574,7 +608,7 @@ impl Store {
         };
         txn.compare.iter().try_for_each(|compare| charge(&compare.keys, budget))?;
         txn.operations().try_for_each(|op| match op {
-            Op::Range(_) | Op::Put(_) => budget.spend(1),
+            Op::Range(_) | Op::Put(_) | Op::Claim { .. } => budget.spend(1),
             Op::Delete(delete) => charge(&delete.keys, budget),
             Op::Txn(nested) => self.charge_txn(nested, budget),
         })
@@ -651,6 +685,7 @@ impl Store {
                     }
                     self.replay_delete(delete, replay, budget)?
                 }
+                Op::Claim { .. } => OpResult::Claim,
                 Op::Txn(nested) => OpResult::Txn(self.replay(nested, replay, budget)?),
             });
         }

@@ -63,6 +63,7 @@ fn describe(result: &TxnResult, indent: usize, out: &mut impl Write) -> io::Resu
             OpResult::Delete { deleted, previous, .. } => {
                 (format!("delete: {deleted} deleted"), previous)
             }
+            OpResult::Claim => ("claim".to_owned(), &[]),
             OpResult::Txn(nested) => {
                 describe(nested, indent, out)?;
                 continue;

@@ -238,6 +238,7 @@ fn txn_needs(txn: &Txn, keys: &Keys) -> Vec<Need> {
                 needs.push(Need::Write(delete.keys.clone()));
                 needs.extend(delete.previous.then(|| Need::Read(delete.keys.clone())));
             }
+            Op::Claim { key, .. } => needs.push(Need::Write(only(key))),
             Op::Txn(nested) => needs.extend(txn_needs(nested, keys)),
         }
     }

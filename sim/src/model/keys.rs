@@ -1,24 +1,34 @@
 //! The model's keys at one revision: ranges, comparisons and changes.
 
 use raft_core::bytes::Bytes;
-use raft_core::id::{LeaseId, Revision};
+use raft_core::id::{ClaimId, LeaseId, Revision};
 use raft_core::store::range::{Item, KeyRange, Range, RangeResult, RevisionBounds, SortBy};
 use raft_core::store::txn::{Compare, Relation, Target};
 use raft_core::store::watch::KeyChange;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 pub(crate) type Keys = BTreeMap<Bytes, Item>;
+
+pub(super) type Claims = BTreeMap<Bytes, ClaimId>;
 
 /// A copy of the keys at revision `base`, on its way to becoming the next revision.
 pub(super) struct Draft {
     pub(super) base: Revision,
     pub(super) keys: Keys,
+    pub(super) claims: Arc<Claims>,
     pub(super) changes: Vec<KeyChange>,
 }
 
 impl Draft {
     pub(super) fn revision(&self) -> Revision {
         if self.changes.is_empty() { self.base } else { self.base.next() }
+    }
+
+    pub(super) fn end_claim(&mut self, key: &Bytes) {
+        if self.claims.contains_key(key) {
+            Arc::make_mut(&mut self.claims).remove(key);
+        }
     }
 
     /// Returns the replaced item.
@@ -37,6 +47,7 @@ impl Draft {
             version: old.map_or(0, |old| old.version) + 1,
             lease,
         };
+        self.end_claim(key);
         let previous = self.keys.insert(key.clone(), item.clone());
         self.changes.push(KeyChange { item, previous: previous.clone() });
         previous
@@ -46,6 +57,7 @@ impl Draft {
     pub(super) fn delete(&mut self, is_selected: impl Fn(&Item) -> bool) -> Vec<Item> {
         let items: Vec<Item> = self.keys.values().filter(|it| is_selected(it)).cloned().collect();
         for item in &items {
+            self.end_claim(&item.key);
             let previous = self.keys.remove(&item.key);
             let item = Item { mod_revision: self.base.next(), ..missing(item.key.clone()) };
             self.changes.push(KeyChange { item, previous });
@@ -103,7 +115,7 @@ pub(super) fn range(keys: &Keys, range: &Range, revision: Revision) -> RangeResu
 }
 
 /// Whether `compare` holds for every key in its range, or for a missing key if there is none.
-pub(super) fn holds(keys: &Keys, compare: &Compare) -> bool {
+pub(super) fn holds(keys: &Keys, claims: &Claims, compare: &Compare) -> bool {
     let holds_for = |item: &Item| {
         let lease = item.lease.map_or(0, |id| id.0);
         let order = match (&compare.target, &item.value) {
@@ -111,6 +123,7 @@ pub(super) fn holds(keys: &Keys, compare: &Compare) -> bool {
             (Target::CreateRevision(it), _) => item.create_revision.0.cast_signed().cmp(it),
             (Target::ModRevision(it), _) => item.mod_revision.0.cast_signed().cmp(it),
             (Target::Lease(it), _) => lease.cast_signed().cmp(&it.0.cast_signed()),
+            (Target::Claim(it), _) => claims.get(&item.key).unwrap_or(&ClaimId(0)).cmp(it),
             (Target::Value(it), Some(value)) => value.cmp(it),
             (Target::Value(_), None) => return false,
         };

@@ -131,6 +131,7 @@ impl Restricted<'_> {
                 self.range(WRITE, &delete.keys)?;
                 if delete.previous { self.range(READ, &delete.keys) } else { Ok(()) }
             }
+            Op::Claim { key, .. } => self.key(WRITE, key),
             Op::Txn(nested) => self.txn(nested, leases),
         })
     }

@@ -150,7 +150,7 @@ fn is_cut_off(reply: &Reply, limit: u64) -> bool {
         txn.results.iter().any(|result| match result {
             OpResult::Range(range) => test(range),
             OpResult::Txn(nested) => any_range(nested, test),
-            OpResult::Put { .. } | OpResult::Delete { .. } => false,
+            OpResult::Put { .. } | OpResult::Delete { .. } | OpResult::Claim => false,
         })
     }
     let test = |range: &RangeResult| range.more && range.items.len() as u64 == limit;

@@ -50,6 +50,7 @@ fn measure_txn(txn: &TxnResult, add: &mut impl FnMut(usize) -> bool) -> bool {
             OpResult::Range(range) => &range.items[..],
             OpResult::Put { previous, .. } => previous.as_slice(),
             OpResult::Delete { previous, .. } => &previous[..],
+            OpResult::Claim => &[],
             OpResult::Txn(nested) => return measure_txn(nested, add),
         };
         add(RESULT_BYTES) && items.iter().all(|item| add(item.size()))

@@ -234,6 +234,8 @@ fn operation_response(result: OpResult) -> pb::ResponseOp {
         OpResult::Delete { revision, deleted, previous } => {
             ResponseDeleteRange(delete_response(header(revision), deleted, previous))
         }
+        // etcd's API has no such operation.
+        OpResult::Claim => return pb::ResponseOp::default(),
         OpResult::Txn(result) => ResponseTxn(txn_response(header(Revision(0)), result)),
     };
     pb::ResponseOp { response: Some(response) }

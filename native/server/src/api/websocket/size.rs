@@ -32,7 +32,7 @@ fn returns_many_keys(txn: &Txn) -> bool {
     txn.success.iter().chain(&txn.failure).any(|op| match op {
         Op::Range(range) => !matches!(range.keys, KeyRange::Key(_)),
         Op::Delete(Delete { keys, previous }) => *previous && !matches!(keys, KeyRange::Key(_)),
-        Op::Put(_) => false,
+        Op::Put(_) | Op::Claim { .. } => false,
         Op::Txn(nested) => returns_many_keys(nested),
     })
 }

@@ -1,0 +1,102 @@
+//! A holder's view of its lease.
+//!
+//! The cluster counts a lease's time to live from when the leader receives a renewal. The holder
+//! counts from when it started that call, and gives up the lease a fifth of the time early. It
+//! therefore knows of the loss before the cluster deletes its keys, even if it can reach no node.
+
+use crate::client::{Backoff, Call};
+use crate::error::Error;
+use crate::id::LeaseId;
+use crate::request::Response;
+use crate::store::command::Write;
+use crate::store::lease::{LeaseInfo, TTL_MAX, TTL_MIN};
+use crate::time::Instant;
+use std::time::Duration;
+
+/// Schedules a renewal every third of the time to live. Its clock must count suspended time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LeaseTimer {
+    id: LeaseId,
+    ttl: Duration,
+    /// When the latest renewal started.
+    started_at: Instant,
+    renew_at: Instant,
+    lost_at: Instant,
+}
+
+impl LeaseTimer {
+    /// Tracks a lease that was granted or renewed by a call that started at `started_at`.
+    pub fn new(lease: &LeaseInfo, started_at: Instant) -> Self {
+        let ttl = Duration::from_secs(lease.ttl.clamp(TTL_MIN, TTL_MAX));
+        Self::renewed(lease.id, ttl, started_at)
+    }
+
+    fn renewed(id: LeaseId, ttl: Duration, started_at: Instant) -> Self {
+        let (renew_at, lost_at) = (started_at + ttl / 3, started_at + (ttl - ttl / 5));
+        Self { id, ttl, started_at, renew_at, lost_at }
+    }
+
+    /// Starts a renewal, if one is due and the lease is not lost. Its result goes to
+    /// [`LeaseTimer::on_response`].
+    pub fn renew(&mut self, now: Instant) -> Option<Call> {
+        (now >= self.renew_at && !self.is_lost(now)).then(|| {
+            (self.started_at, self.renew_at) = (now, Instant::MAX);
+            Call::new(Write::KeepAlive { id: self.id }.into(), self.lost_at)
+        })
+    }
+
+    /// Handles the result of a renewal. A lost lease stays lost.
+    pub fn on_response(&mut self, now: Instant, response: &Response) {
+        match response {
+            _ if self.is_lost(now) => {}
+            Ok(_) => *self = Self::renewed(self.id, self.ttl, self.started_at),
+            Err(Error::LeaseNotFound) => self.lost_at = now,
+            Err(_) => self.renew_at = self.started_at + Backoff::MAX,
+        }
+    }
+
+    /// Whether the lease may have expired, or is about to.
+    pub fn is_lost(&self, now: Instant) -> bool {
+        now >= self.lost_at
+    }
+
+    /// When the lease counts as lost, unless a renewal succeeds first.
+    pub fn lost_at(&self) -> Instant {
+        self.lost_at
+    }
+
+    /// When the next renewal is due or the lease is lost, whichever comes first.
+    pub fn deadline(&self) -> Instant {
+        self.renew_at.min(self.lost_at)
+    }
+
+    /// The lease.
+    pub fn id(&self) -> LeaseId {
+        self.id
+    }
+
+    /// The granted time to live.
+    pub fn ttl(&self) -> Duration {
+        self.ttl
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::Revision;
+    use crate::request::Reply;
+
+    #[test]
+    fn renewal_counts_from_its_start_and_does_not_revive_a_lost_lease() {
+        let at = |seconds| Instant(0) + Duration::from_secs(seconds);
+        let success = Ok(Reply::Done { revision: Revision(1) });
+        let mut timer = LeaseTimer::renewed(LeaseId(1), Duration::from_secs(15), at(0));
+        assert!(timer.renew(at(4)).is_none() && timer.renew(at(5)).is_some());
+        timer.on_response(at(11), &success);
+        assert_eq!(timer.lost_at(), at(17));
+        assert!(timer.renew(at(11)).is_some());
+        timer.on_response(at(17), &success);
+        assert!(timer.is_lost(at(17)) && timer.renew(at(17)).is_none());
+    }
+}

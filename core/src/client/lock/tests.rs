@@ -1,0 +1,113 @@
+use super::*;
+use crate::id::Index;
+use crate::store::command::{Command, Outcome};
+use crate::store::{Budget, Store};
+use crate::time::ClusterTime;
+
+/// A store with the leases 1 and 2.
+fn store() -> Store {
+    let mut store = Store::default();
+    for id in [1, 2] {
+        apply(&mut store, Write::Grant { id: Some(LeaseId(id)), ttl: 60 });
+    }
+    store
+}
+
+fn apply(store: &mut Store, write: Write) -> Outcome {
+    store.apply(Index(1), ClusterTime(0), &Command::new(None, write)).1.unwrap()
+}
+
+fn execute(store: &mut Store, request: Request) -> Reply {
+    let (Request::Write { write: Write::Txn(txn), .. }
+    | Request::Read { read: Read::Txn(txn), .. }) = request
+    else {
+        panic!("recipes send only transactions");
+    };
+    txn.validate().unwrap();
+    let Outcome::Txn(outcome) = apply(store, Write::Txn(txn.clone())) else { unreachable!() };
+    Reply::Txn(Budget::unlimited(|budget| store.txn_result(&txn, outcome, budget)).unwrap())
+}
+
+/// Executes up to `calls` of the recipe's calls, and returns the step after them.
+fn run<R: Recipe>(store: &mut Store, recipe: &mut R, calls: usize) -> Step<R::Output> {
+    let mut step = recipe.advance(None).unwrap();
+    for _ in 0..calls {
+        let Step::Call(request) = step else { break };
+        step = recipe.advance(Some(execute(store, request))).unwrap();
+    }
+    step
+}
+
+/// Runs a call until it holds the lock or waits, and checks which of the two it does.
+fn lock(store: &mut Store, lease: u64, unique: u64, is_held: bool) -> Acquire {
+    let mut call = Acquire::new(b"lock", LeaseId(lease), None, unique);
+    assert_eq!(matches!(run(store, &mut call, 9), Step::Done(_)), is_held);
+    call
+}
+
+#[test]
+fn withdrawal_frees_a_lock_that_nobody_was_told_about() {
+    let store = &mut store();
+    let abandoned = lock(store, 1, 1, true);
+    execute(store, abandoned.withdrawal());
+    lock(store, 2, 2, true);
+}
+
+#[test]
+fn neither_of_two_calls_withdraws_the_key_that_the_other_holds() {
+    let store = &mut store();
+    let calls = [1, 2].map(|unique| lock(store, 1, unique, true));
+    assert_eq!(store.revision(), Revision(2), "as in etcd, the second call adds no revision");
+    for call in calls {
+        execute(store, call.withdrawal());
+    }
+    lock(store, 2, 3, false);
+}
+
+#[test]
+fn only_the_latest_call_withdraws_a_waiting_key() {
+    let store = &mut store();
+    lock(store, 1, 1, true);
+    let [earlier, later] = [2, 3].map(|unique| lock(store, 2, unique, false));
+    execute(store, earlier.withdrawal());
+    assert_eq!(store.len(), 2);
+    execute(store, later.withdrawal());
+    assert_eq!(store.len(), 1);
+}
+
+#[test]
+fn withdrawal_spares_a_key_that_etcds_own_recipe_has_adopted() {
+    let store = &mut store();
+    let abandoned = lock(store, 1, 1, true);
+    let recipe = when(equals(abandoned.key(), Target::CreateRevision(0)), abandoned.put());
+    execute(store, recipe.into());
+    execute(store, abandoned.withdrawal());
+    lock(store, 2, 2, false);
+}
+
+#[test]
+fn no_step_of_an_abandoned_release_undoes_a_later_lock() {
+    for calls in [0, 1] {
+        let store = &mut store();
+        let mut release = Release::new(lock(store, 1, 1, true).key, None, 2);
+        let Step::Call(delayed) = run(store, &mut release, calls) else { panic!() };
+        let key = lock(store, 1, 3, true).key;
+        execute(store, delayed);
+        let mut waiter = lock(store, 2, 4, false);
+        run(store, &mut Release::new(key, None, 5), 9);
+        assert!(matches!(run(store, &mut waiter, 9), Step::Done(_)));
+    }
+}
+
+#[test]
+fn no_step_of_an_abandoned_campaign_replaces_a_later_value() {
+    let campaign = |value: &str, id| Acquire::new(b"lock", LeaseId(1), Some(value.into()), id);
+    for calls in [0, 1] {
+        let store = &mut store();
+        lock(store, 1, 1, true);
+        let Step::Call(delayed) = run(store, &mut campaign("old", 2), calls) else { panic!() };
+        run(store, &mut campaign("new", 3), 9);
+        execute(store, delayed);
+        assert_eq!(store.get(b"lock/1").unwrap().value, Some("new".into()));
+    }
+}
