@@ -101,6 +101,12 @@ impl Timing {
         }
     }
 
+    /// How long a node retries a call: enough for one attempt that times out, and for the elections
+    /// that follow.
+    pub fn call_timeout(&self) -> Duration {
+        self.request_timeout + 3 * self.election_timeout_max
+    }
+
     /// For how many milliseconds after hearing from a leader this node neither votes nor campaigns.
     /// Zero without read leases, because the node then makes no such promise.
     pub fn lease_promise_ms(&self) -> u32 {
@@ -185,9 +191,18 @@ pub struct Limits {
     /// Maximum number of keys that one read or command may visit on the main loop. A larger one
     /// becomes a job for the driver.
     pub inline_work_max: usize,
+    /// Maximum number of results that jobs are building, or have built and not yet sent.
+    pub query_jobs_max: usize,
+    /// A reply that takes more memory than this many bytes is large.
+    pub small_reply_bytes_max: usize,
+    /// No further large reply is sent while the driver holds this many bytes of them.
+    pub reply_window_bytes: usize,
+    /// Maximum memory of one reply in bytes.
+    pub reply_bytes_max: usize,
     /// Maximum number of watches on one node.
     pub watches_max: usize,
-    /// A watch stream is sent no more changes while this many bytes are unacknowledged.
+    /// A watch stream is sent no more changes while this many bytes are unacknowledged. Together
+    /// with the largest change and its previous item, they must fit into a client frame.
     pub watch_window_bytes: usize,
     /// Maximum number of changes examined and delivered per call to `Replica::effects`, for synced
     /// and for lagging watches each.
@@ -237,8 +252,12 @@ impl Default for Limits {
             log_keep_bytes: 64 << 20,
             snapshot_chunk_bytes: 512 << 10,
             inline_work_max: 2_048,
+            query_jobs_max: 2,
+            small_reply_bytes_max: 16 << 10,
+            reply_window_bytes: 8 << 20,
+            reply_bytes_max: 2_047 << 20,
             watches_max: 200_000,
-            watch_window_bytes: 1 << 20,
+            watch_window_bytes: 960 << 10,
             watch_work_max: 16_384,
             history_retention: Retention::default(),
         }

@@ -41,8 +41,7 @@ pub enum Error {
         /// The actual size in bytes.
         actual: u64,
     },
-    /// Backpressure: too many requests are pending, or the node is still loading its snapshot. The
-    /// request was not executed.
+    /// Backpressure: too many requests are pending. The request was not executed.
     Overloaded {
         /// The suggested delay before a retry, in milliseconds.
         retry_after_ms: u64,
@@ -90,7 +89,7 @@ pub enum Error {
         /// The node with the stale directory.
         node: NodeId,
     },
-    /// The node does not have the cluster's state yet, so it cannot serve a local read.
+    /// The node does not have the cluster's state yet. The request was not executed.
     Incomplete,
     /// The requested revision has been compacted. Nothing was written.
     Compacted {
@@ -132,6 +131,8 @@ pub enum Error {
         /// The quota in bytes.
         quota: u64,
     },
+    /// The node cannot apply the cluster's writes. The request was not executed.
+    Unavailable,
 }
 
 impl From<AuthError> for Error {
@@ -180,6 +181,7 @@ impl Error {
             Self::ResultOmitted { .. } => "result_omitted",
             Self::Auth { reason } => reason.code(),
             Self::Diverged => "diverged",
+            Self::Unavailable => "unavailable",
         }
     }
 
@@ -193,6 +195,7 @@ impl Error {
                 | Self::Overloaded { .. }
                 | Self::Incomplete
                 | Self::Diverged
+                | Self::Unavailable
         )
     }
 
@@ -276,8 +279,13 @@ impl fmt::Display for Error {
             ),
             Self::Incomplete => write!(
                 f,
-                "this node does not have the cluster's data yet; read from another node, or retry \
+                "this node does not have the cluster's data yet; use another node, or retry \
                  when it has caught up"
+            ),
+            Self::Unavailable => write!(
+                f,
+                "this node is behind the cluster, cut off from its leader or removed; use another \
+                 node, and run raft-cli doctor"
             ),
             Self::Diverged => write!(
                 f,

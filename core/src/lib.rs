@@ -12,7 +12,7 @@
 //! Replica::restore(config, durable, now) -> Replica
 //! replica.load_snapshot(snapshot) // once, if the node has a snapshot
 //! replica.step(now, input)        // a message, a request, a completed write, or a timer
-//! replica.effects() -> Effects    // what to write, send and reply, and what happened
+//! replica.effects() -> Effects    // what to write, send, reply and run, and what happened
 //! replica.deadline() -> Instant   // the latest time to step Input::Wake
 //! ```
 //!
@@ -34,6 +34,9 @@
 //!    node's own leadership transfer.
 //! 6. Verify who sends each client request, and pass that as its [`Caller`](store::auth::Caller).
 //!    A client must never be able to choose it.
+//! 7. Deliver the `watch` responses of each stream in order, and acknowledge them. Run the `jobs`
+//!    on any thread. Step `Input::Release` for each [large reply](replica::Replica::large_reply).
+//! 8. Act on the node's [`availability`](replica::Replica::availability).
 //!
 //! The core, not the driver, ensures that no message promises more than is on disk. A message is
 //! released only after its term and the vote cast in that term are durable, and an acknowledgement

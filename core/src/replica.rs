@@ -3,18 +3,22 @@
 //!
 //! A node serves reads itself and forwards writes to the leader. When the leader changes, pending
 //! requests fail immediately instead of timing out. Clients can then retry reads, and also writes
-//! with a session, which are idempotent.
+//! with a session, which are idempotent. For clients that do not retry, the node does so itself.
 
 mod access;
 mod apply;
+mod availability;
+mod calls;
 mod jobs;
 mod maintenance;
 mod pending;
+mod queries;
 mod quota;
 mod requests;
 mod state_check;
 mod version;
 
+pub use availability::Availability;
 pub use jobs::{Job, JobResult};
 pub use state_check::{StateCheckId, StateCheckMessage};
 
@@ -28,9 +32,11 @@ use crate::raft::message::{Entry, Message, SnapshotMeta};
 use crate::raft::progress::Progress;
 use crate::raft::snapshot::{Chunk, ChunkRequest};
 use crate::raft::{Output, Raft};
-use crate::replica::jobs::QueryJobs;
+use crate::replica::availability::Monitor;
+use crate::replica::calls::Calls;
 use crate::replica::maintenance::{Maintenance, SUBSCRIPTION};
 use crate::replica::pending::{Origin, Pending};
+use crate::replica::queries::Queries;
 use crate::replica::state_check::StateChecks;
 use crate::replica::version::Versions;
 use crate::request::{FollowerStatus, Request, Resources, Response, Status, StoreStatus};
@@ -51,7 +57,8 @@ use std::time::Duration;
 pub enum Input {
     /// A message from another node.
     Peer(Envelope),
-    /// A client request. The response appears in [`Effects::reply`] with the same ticket.
+    /// One attempt of a client that retries by itself. The response appears in [`Effects::reply`]
+    /// with the same ticket.
     Client {
         /// The driver's ID for the request. Must not be reused.
         ticket: Ticket,
@@ -60,6 +67,21 @@ pub enum Input {
         /// The request.
         request: Request,
     },
+    /// Like [`Input::Client`], for a client that does not retry. The node retries a read or a write
+    /// for up to [`Timing::call_timeout`](crate::config::Timing::call_timeout), and the write takes
+    /// effect at most once.
+    Call {
+        /// The driver's ID for the request. Must not be reused.
+        ticket: Ticket,
+        /// Who sent the request, as verified by the driver.
+        caller: Caller,
+        /// The request.
+        request: Request,
+    },
+    /// The driver is done with a request: its client has gone, or its [large
+    /// reply](Replica::large_reply) is encoded. The node stops working on it, though a write may
+    /// still take effect. If a response follows, the driver must release that too.
+    Release(Ticket),
     /// All writes up to and including this one are durable.
     Persisted(WriteSeq),
     /// The [deadline](Replica::deadline) has passed. Early or spurious wakeups are harmless.
@@ -177,7 +199,9 @@ pub struct Replica {
     snapshot_bytes: usize,
     /// The keys visited since the start of the current call to `effects`.
     work_done: usize,
-    query_jobs: QueryJobs,
+    calls: Calls,
+    queries: Queries,
+    monitor: Monitor,
     watchers: Watchers,
     maintenance: Maintenance,
     versions: Versions,
@@ -193,7 +217,6 @@ pub struct Replica {
     /// The partially received snapshot from the leader.
     incoming: Decoder,
     pending: Pending,
-    rng: Pcg32,
     effects: Effects,
 }
 
@@ -215,7 +238,8 @@ impl Replica {
             applied_bytes: 0,
             snapshot_bytes: 0,
             work_done: 0,
-            query_jobs: QueryJobs::default(),
+            queries: Queries::default(),
+            monitor: Monitor::new(now),
             watchers: Watchers::default(),
             maintenance: Maintenance::default(),
             versions: Versions::default(),
@@ -226,7 +250,7 @@ impl Replica {
             wanted_chunks: BTreeMap::new(),
             incoming: Decoder::default(),
             pending: Pending::new(Ticket(rng.next_u64() >> 1)),
-            rng,
+            calls: Calls::new(rng.next_u64()),
             effects: Effects::default(),
         }
     }
@@ -259,8 +283,11 @@ impl Replica {
         self.now = self.now.max(now);
         match input {
             Input::Peer(envelope) => self.on_envelope(envelope),
-            Input::Client { ticket, caller, request } => {
-                self.on_request(Origin::Client(ticket), caller, request);
+            Input::Client { ticket, caller, request } => self.on_client(ticket, caller, request),
+            Input::Call { ticket, caller, request } => self.on_call(ticket, caller, request),
+            Input::Release(ticket) => {
+                self.calls.cancel(ticket, !self.queries.contains(ticket));
+                self.queries.release(ticket);
             }
             Input::Persisted(seq) => self.raft.persisted(now, seq),
             Input::Wake => self.raft.wake(now),
@@ -291,19 +318,25 @@ impl Replica {
         if self.raft.is_loading() {
             // Applying, reading and snapshotting all need the loaded state.
             self.raft.step_down_if_removed();
+            self.update_availability();
             self.expire_requests();
+            self.poll_calls();
             return self.urgent_effects();
         }
         if self.is_diverged() {
+            self.update_availability();
             self.abandon_requests();
+            self.poll_calls();
             return self.urgent_effects();
         }
         self.work_done = 0;
         self.hash_if_at_target();
         self.apply();
-        self.complete_forwards();
         self.raft.step_down_if_removed();
+        self.update_availability();
+        self.complete_forwards();
         self.expire_requests();
+        self.poll_calls();
         self.serve_watches();
         self.collect_garbage();
         self.maybe_snapshot();
@@ -313,6 +346,7 @@ impl Replica {
         self.handle_output(output);
         self.serve_reads();
         self.finish_replica_counts();
+        self.serve_queries();
         self.send_chunk();
         self.release_snapshot();
         std::mem::take(&mut self.effects)
@@ -325,11 +359,12 @@ impl Replica {
             || self.has_garbage()
             || self.pending.has_confirmed_forward(self.applied.index)
             || !self.wanted_chunks.is_empty()
+            || self.can_send_result()
             || self.pending.has_scans();
         if has_work && !self.raft.is_loading() && !self.is_diverged() {
             return self.now;
         }
-        self.raft.deadline().min(self.pending.deadline())
+        self.raft.deadline().min(self.pending.deadline()).min(self.calls.deadline())
     }
 
     fn on_envelope(&mut self, envelope: Envelope) {
@@ -339,6 +374,7 @@ impl Replica {
         }
         match body {
             PeerBody::Raft(message) => {
+                self.monitor.on_message(self.now, &message);
                 self.raft.step(self.now, from, incarnation, message);
                 self.receive_chunk();
             }
@@ -350,7 +386,9 @@ impl Replica {
             PeerBody::Forwarded { ticket, response } => {
                 let no_duplicates = self.config.no_duplicates;
                 let reply = self.pending.on_forward_response(ticket, response, no_duplicates);
-                self.effects.reply.extend(reply);
+                if let Some((ticket, response)) = reply {
+                    self.reply(ticket, response);
+                }
             }
             PeerBody::Subscribe => self.raft.announce_commits_to(from, self.now + SUBSCRIPTION),
             PeerBody::StateCheck(message) => {

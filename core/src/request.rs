@@ -1,5 +1,9 @@
 //! The client API: requests and responses.
 
+mod size;
+
+pub use size::ReplySize;
+
 use crate::bytes::Bytes;
 use crate::config::Limits;
 use crate::error::Error;

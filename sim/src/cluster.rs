@@ -386,6 +386,10 @@ impl Sim {
                 self.nodes[index].load();
                 self.run(index, false)
             }
+            Event::Release(id, ticket) if self.nodes[self.index_of(id)].is_up() => {
+                self.deliver(id, Input::Release(ticket))
+            }
+            Event::Release(..) => Ok(()),
             Event::JobDone(id, start, job) => {
                 let node = &self.nodes[self.index_of(id)];
                 let is_same_process = node.is_up() && node.starts == start;

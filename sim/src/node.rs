@@ -171,7 +171,11 @@ impl Node {
         let has_capacity = self.inbox.len() < INBOX_MAX
             || matches!(
                 input,
-                Input::Persisted(_) | Input::DiskFull(_) | Input::JobDone(_) | Input::Watch { .. }
+                Input::Persisted(_)
+                    | Input::DiskFull(_)
+                    | Input::JobDone(_)
+                    | Input::Release(_)
+                    | Input::Watch { .. }
             );
         if has_capacity {
             self.inbox.push(input);

@@ -371,6 +371,9 @@ impl Options {
             random.pick(&[None, None, Some(election_timeout_max * 2)]);
         self.limits.inline_work_max = random.pick(&[1, 2, 8, 2_048]);
         self.limits.watch_window_bytes = random.pick(&[1, 300, 2 << 10, 1 << 20]);
+        self.limits.query_jobs_max = random.pick(&[1, 2]);
+        self.limits.small_reply_bytes_max = random.pick(&[300, 1_000, 16 << 10]);
+        self.limits.reply_window_bytes = random.pick(&[1, 2_000, 8 << 20]);
         self.limits.watch_work_max = random.pick(&[1, 3, 16_384]);
         // The leases must have time to run out, even on a slow clock.
         faults.recovery_timeout += Duration::from_secs(2 * TTL_MAX);

@@ -3,7 +3,7 @@
 use crate::faults::Command;
 use crate::network::Flight;
 use crate::workload::lock_client::LockClientId;
-use raft_core::id::NodeId;
+use raft_core::id::{NodeId, Ticket};
 use raft_core::replica::Job;
 use raft_core::time::Instant;
 
@@ -22,6 +22,8 @@ pub(crate) enum Event {
     Loaded(NodeId),
     /// A job finishes that a node began in its start with this number.
     JobDone(NodeId, u64, Job),
+    /// A node has encoded a large reply.
+    Release(NodeId, Ticket),
     /// A client's think time, backoff or request timeout ends.
     Client(usize),
     /// The same for a client of the whole store.

@@ -84,6 +84,22 @@ impl Raft {
             && !self.defers_while_loading()
     }
 
+    /// Sends a pre-vote request without campaigning, if this node is not a voter. Only rejections
+    /// matter: they show that the node has been removed, or that a leader is alive.
+    pub fn poll_voters_as_learner(&mut self) {
+        if self.configuration().is_voter(self.id()) || self.can_campaign() || !self.outbox.is_open()
+        {
+            return;
+        }
+        let (election_term, last) = (self.term().next(), self.log.last());
+        for voter in self.configuration().all_voters().collect::<Vec<_>>() {
+            self.send(
+                voter,
+                Body::RequestVote { election_term, pre_vote: true, transfer: false, last },
+            );
+        }
+    }
+
     /// Whether to leave the election to others, because a leader that is still loading its snapshot
     /// cannot serve clients. A loading node does campaign if it has seen no leader since it started
     /// (all nodes may be loading), or if possibly no other node can win.

@@ -245,6 +245,16 @@ impl Raft {
         }
     }
 
+    /// Whether this node has data, but is not a member and has no leader. Its state then stays stale
+    /// until an operator adds it again.
+    pub fn is_removed(&self) -> bool {
+        self.leader().is_none()
+            && self.log.last_index() > Index(0)
+            && (self.incarnations.not_admitted
+                || !self.configuration().members.contains_key(&self.id())
+                || self.is_listed_as_other_incarnation())
+    }
+
     /// Whether this node has an empty log and only the initial configuration, so that it would
     /// bootstrap a new cluster. A wiped member of an existing cluster looks the same.
     pub(super) fn is_uninitialized(&self) -> bool {

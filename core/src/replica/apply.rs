@@ -10,7 +10,7 @@ use crate::request::Reply;
 use crate::store::command::{Command, Outcome, Write};
 use crate::store::lease::LeaseInfo;
 use crate::store::txn::Txn;
-use crate::store::{Budget, ReadError, Store};
+use crate::store::{Budget, Store};
 
 /// One call to `effects` stops applying and responding after this many times
 /// [`inline_work_max`](crate::config::Limits::inline_work_max).
@@ -81,7 +81,7 @@ impl Replica {
     }
 
     /// Runs `work` with the budget of the main loop, and accounts for what it used.
-    fn within_budget<T>(&mut self, work: impl FnOnce(&Self, &mut Budget) -> T) -> T {
+    pub(super) fn within_budget<T>(&mut self, work: impl FnOnce(&Self, &mut Budget) -> T) -> T {
         let mut budget = Budget(self.config.limits.inline_work_max);
         let result = work(self, &mut budget);
         self.work_done += self.config.limits.inline_work_max - budget.0;
@@ -99,10 +99,7 @@ impl Replica {
                 self.effects.dropped.push(Dropped::Store(Box::new(store)));
             }
             Done::Hashed(hash) => self.on_hashed(hash),
-            Done::Answered { ticket, response } => {
-                self.effects.reply.push((ticket, response));
-                self.effects.jobs.extend(self.query_jobs.finish());
-            }
+            Done::Answered { ticket, result } => self.on_query_done(ticket, result),
         }
     }
 
@@ -148,19 +145,6 @@ impl Replica {
             // The outcome is the cached one of a different kind of write.
             _ => Err(Error::SequencePassed),
         };
-        self.effects.reply.push((ticket, response));
-    }
-
-    /// Responds with the result of `query` on the current state: at once, or through a job.
-    pub(super) fn run_query(&mut self, ticket: Ticket, query: Query) {
-        match self.within_budget(|this, budget| query.run(&this.store, &this.config.limits, budget))
-        {
-            Ok(reply) => self.effects.reply.push((ticket, Ok(reply))),
-            Err(ReadError::Failed(error)) => self.effects.reply.push((ticket, Err(error))),
-            Err(ReadError::OverBudget) => {
-                let job = Job::query(self.store.clone(), ticket, query, self.config.limits.clone());
-                self.effects.jobs.extend(self.query_jobs.submit(job));
-            }
-        }
+        self.reply(ticket, response);
     }
 }

@@ -8,16 +8,12 @@
 use crate::config::Limits;
 use crate::error::Error;
 use crate::id::{EntryId, Index, Ticket};
-use crate::request::{Reply, Response};
+use crate::request::{Reply, ReplySize};
 use crate::store::auth::Caller;
 use crate::store::command::{Command, Outcome, Read};
 use crate::store::txn::{Txn, TxnOutcome};
 use crate::store::{Budget, ReadError, Store};
 use crate::time::ClusterTime;
-use std::collections::VecDeque;
-
-/// How many queries run as jobs at the same time. Others wait.
-const QUERY_JOBS_MAX: usize = 2;
 
 /// A computation for the driver to [run](Job::run) off the main loop.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +35,7 @@ pub struct JobResult(pub(super) Box<Done>);
 #[allow(clippy::large_enum_variant, reason = "it is only used inside a box")]
 pub(super) enum Done {
     Applied { id: EntryId, command: Command, result: Executed, store: Store },
-    Answered { ticket: Ticket, response: Response },
+    Answered { ticket: Ticket, result: Result<(Reply, ReplySize), Error> },
     Hashed(u32),
 }
 
@@ -55,7 +51,25 @@ pub(super) enum Query {
 }
 
 impl Query {
+    pub(super) fn is_of_write(&self) -> bool {
+        !matches!(self, Self::Read(..))
+    }
+
+    /// Builds and measures the reply.
     pub(super) fn run(
+        &self,
+        store: &Store,
+        limits: &Limits,
+        budget: &mut Budget,
+    ) -> Result<(Reply, ReplySize), ReadError> {
+        let reply = self.evaluate(store, limits, budget)?;
+        let size = reply.size();
+        let fits = Error::check_size(limits.reply_bytes_max, size.memory());
+        fits.map_err(|reason| reply.omitted(self.is_of_write(), reason))?;
+        Ok((reply, size))
+    }
+
+    fn evaluate(
         &self,
         store: &Store,
         limits: &Limits,
@@ -100,40 +114,9 @@ impl Job {
             }
             Task::Hash => Done::Hashed(store.state_hash()),
             Task::Query { ticket, query, limits } => {
-                let response = Budget::unlimited(|budget| query.run(&store, &limits, budget));
-                Done::Answered { ticket, response }
+                let result = Budget::unlimited(|budget| query.run(&store, &limits, budget));
+                Done::Answered { ticket, result }
             }
         }))
-    }
-}
-
-/// Limits how many query jobs run at once.
-#[derive(Clone, Debug, Default)]
-pub(super) struct QueryJobs {
-    waiting: VecDeque<Job>,
-    running: usize,
-}
-
-impl QueryJobs {
-    pub(super) fn len(&self) -> usize {
-        self.waiting.len() + self.running
-    }
-
-    /// Returns the job if it may start now, and queues it otherwise.
-    pub(super) fn submit(&mut self, job: Job) -> Option<Job> {
-        self.waiting.push_back(job);
-        self.start_next()
-    }
-
-    /// Records that a job has finished, and returns the next one to start.
-    pub(super) fn finish(&mut self) -> Option<Job> {
-        self.running = self.running.saturating_sub(1);
-        self.start_next()
-    }
-
-    fn start_next(&mut self) -> Option<Job> {
-        let job = self.waiting.pop_front_if(|_| self.running < QUERY_JOBS_MAX)?;
-        self.running += 1;
-        Some(job)
     }
 }

@@ -7,7 +7,7 @@ use crate::raft::change::ChangePreview;
 use crate::raft::reads::{ConfirmedRead, ReadToken};
 use crate::request::{Reply, Response};
 use crate::store::auth::Caller;
-use crate::store::command::{Read, Session};
+use crate::store::command::Read;
 use crate::store::txn::Txn;
 use crate::time::Instant;
 use std::collections::VecDeque;
@@ -28,8 +28,6 @@ pub(super) struct PendingForward {
     pub(super) ticket: Ticket,
     /// The leader it was sent to, and that leader's term.
     pub(super) leader: (NodeId, Term),
-    /// The session that this node supplied, if the client had none.
-    pub(super) lent_session: Option<Session>,
     /// The size of the keys and values.
     pub(super) bytes: usize,
     pub(super) deadline: Instant,
@@ -53,7 +51,8 @@ pub(super) struct ConfirmedForward {
 #[derive(Clone, Debug)]
 pub(super) struct ClientRead {
     pub(super) caller: Caller,
-    pub(super) read: Read,
+    /// `None` for a write whose caller this node does not know. Only that is checked.
+    pub(super) read: Option<Read>,
 }
 
 /// A linearizable read, waiting for its read index to be confirmed and then applied.
@@ -108,8 +107,6 @@ pub(super) struct Pending {
     /// The total size of the forwarded writes.
     forwarded_bytes: usize,
     last_forward_ticket: Ticket,
-    /// This node's own sessions that have no write in flight.
-    idle_sessions: Vec<Session>,
 }
 
 impl Pending {
@@ -259,16 +256,11 @@ impl Pending {
         self.forwarded_bytes
     }
 
-    pub(super) fn take_idle_session(&mut self) -> Option<Session> {
-        self.idle_sessions.pop()
-    }
-
     /// Matches the leader's response to a forwarded write, and returns the client's ticket and
     /// the error if it has failed. A successful write becomes a [`ConfirmedForward`].
     ///
     /// If the network can duplicate messages, a rejection becomes [`Error::OutcomeUnknown`],
-    /// because the leader may have accepted a duplicate. So does the expiry of a session that the
-    /// client does not know about.
+    /// because the leader may have accepted a duplicate.
     pub(super) fn on_forward_response(
         &mut self,
         ticket: Ticket,
@@ -276,17 +268,14 @@ impl Pending {
         no_duplicates: bool,
     ) -> Option<(Ticket, Response)> {
         let forward = self.forwarded.take(ticket)?;
-        let PendingForward { ticket, lent_session, bytes, .. } = forward;
+        let PendingForward { ticket, bytes, .. } = forward;
         self.forwarded_bytes -= bytes;
-        let not_executed = |error: &Error| error.is_retriable() || *error == Error::DiskFull;
-        let unknown = matches!(&response, Err(error) if !no_duplicates && not_executed(error))
-            || (lent_session.is_some() && response == Err(Error::SessionExpired));
-        if unknown {
+        let is_rejection = |error: &Error| {
+            error.is_retriable() || matches!(error, Error::DiskFull | Error::SessionExpired)
+        };
+        if !no_duplicates && response.as_ref().is_err_and(is_rejection) {
             return Some((ticket, Err(Error::OutcomeUnknown)));
         }
-        // The write is complete, so its session can be reused.
-        let next = |session: Session| Session { sequence: session.sequence.next(), ..session };
-        self.idle_sessions.extend(lent_session.map(next));
         match response {
             Ok(reply @ (Reply::Written { index, .. } | Reply::Applied { index, .. })) => {
                 self.confirmed_forwards.push_back(ConfirmedForward { forward, index, reply });

@@ -2,21 +2,17 @@
 //! leader. Also completes or fails the requests that are pending.
 
 use crate::error::{ConfChangeError, Error};
-use crate::id::{ClientId, NodeId, Sequence, Ticket};
+use crate::id::{NodeId, Ticket};
 use crate::raft::Role;
 use crate::raft::message::Payload;
 use crate::replica::jobs::Query;
 use crate::replica::pending::{ClientRead, Origin, PendingCount, PendingForward, PendingTransfer};
-use crate::replica::{PeerBody, Replica};
+use crate::replica::{Availability, PeerBody, Replica};
 use crate::request::{Consistency, ReplicaCount, Reply, Request, Response};
 use crate::store::Store;
 use crate::store::auth::Caller;
-use crate::store::command::{Command, Session, Write};
+use crate::store::command::{Command, Read, Write};
 use crate::store::watch::WatchRequest;
-use rand_core::Rng as _;
-
-/// The retry delay suggested while the snapshot is still loading, in milliseconds.
-const LOADING_RETRY_MS: u64 = 20;
 
 /// The backpressure response when too many requests are pending.
 const OVERLOADED: Error = Error::Overloaded { retry_after_ms: 50 };
@@ -32,6 +28,9 @@ const FORWARDED_BYTES_MAX: usize = 16 << 20;
 impl Replica {
     /// Handles a request from a client, or one forwarded by a peer.
     pub(super) fn on_request(&mut self, origin: Origin, caller: Caller, request: Request) {
+        if self.cannot_identify(&caller) {
+            return self.respond(origin, Err(Error::Incomplete));
+        }
         let valid = request.validate(&self.config.limits);
         let valid = valid.and_then(|()| self.authorize(&caller, &request));
         if let Err(error) = valid.and_then(|()| self.check_version(&request)) {
@@ -45,21 +44,21 @@ impl Replica {
             Request::Read { .. } | Request::Write { .. } | Request::Change { .. }
                 if self.raft.is_loading() =>
             {
-                self.respond(origin, Err(Error::Overloaded { retry_after_ms: LOADING_RETRY_MS }));
+                self.respond(origin, Err(Error::Incomplete));
             }
             // The users are part of the snapshot.
             Request::Transfer { .. } if self.raft.is_loading() && caller != Caller::Node => {
-                self.respond(origin, Err(Error::Overloaded { retry_after_ms: LOADING_RETRY_MS }));
+                self.respond(origin, Err(Error::Incomplete));
             }
             Request::Read { consistency: Consistency::Local, .. } if !self.has_complete_state() => {
                 self.respond(origin, Err(Error::Incomplete));
             }
             Request::Read { read, consistency: Consistency::Local } if read.is_point_read() => {
-                self.serve_read(origin, ClientRead { caller, read: read.clone() });
+                self.serve_read(origin, ClientRead { caller, read: Some(read.clone()) });
             }
-            // Receiving a snapshot can take long, so redirect the read to the leader.
+            // Catching up can take long, so redirect the read to the leader.
             Request::Read { consistency: Consistency::Linearizable, .. }
-                if self.raft.is_receiving_snapshot() =>
+                if self.is_apply_blocked() =>
             {
                 self.respond(origin, Err(Error::NotLeader { hint: self.raft.leader() }));
             }
@@ -75,20 +74,29 @@ impl Replica {
             | Request::Write { .. }
             | Request::Change { .. }
             | Request::Transfer { .. } => {
+                let is_stranger =
+                    matches!((&request, origin), (Request::Write { .. }, Origin::Client(_)))
+                        && self.store.auth().require_login(&caller).is_err();
                 let pending_count = match request {
+                    _ if is_stranger => self.pending.read_count(),
                     Request::Read { .. } => self.pending.read_count(),
                     _ => self.pending.non_read_count(),
                 };
-                if pending_count + self.query_jobs.len() >= self.config.limits.requests_max {
+                if pending_count + self.queries.len() >= self.config.limits.requests_max {
                     return self.respond(origin, Err(OVERLOADED));
                 }
                 let hint = self.raft.leader();
                 match (request, hint, origin) {
                     (Request::Read { read, consistency: Consistency::Local }, ..) => {
-                        self.pending.add_scan(origin, ClientRead { caller, read });
+                        self.pending.add_scan(origin, ClientRead { caller, read: Some(read) });
                     }
                     (Request::Read { read, .. }, Some(leader), _) => {
-                        self.start_read(leader, origin, ClientRead { caller, read });
+                        self.start_read(leader, origin, ClientRead { caller, read: Some(read) });
+                    }
+                    // The store would refuse this write only after it had taken space in the log.
+                    // This node may not know a new user yet, so it checks as for a read.
+                    (_, Some(leader), _) if is_stranger => {
+                        self.start_read(leader, origin, ClientRead { caller, read: None });
                     }
                     (request, Some(leader), _) if leader == self.config.id => {
                         self.handle_as_leader(origin, caller, request);
@@ -162,30 +170,20 @@ impl Replica {
         let Command { session, write, caller } = command;
         let bytes = write.size();
         if self.pending.forwarded_bytes() > FORWARDED_BYTES_MAX.saturating_sub(bytes) {
-            return self.effects.reply.push((ticket, Err(OVERLOADED)));
+            return self.reply(ticket, Err(OVERLOADED));
         }
-        // The network may duplicate the message, so a write without a session borrows one of this
-        // node's sessions.
-        let lent_session = session.is_none().then(|| self.lend_session());
         let deadline = self.now + self.config.timing.request_timeout;
         let forwarded = PendingForward {
             ticket,
             leader: (leader, self.raft.term()),
-            lent_session,
             bytes,
             deadline,
             txn: if let Write::Txn(txn) = &write { Some(txn.clone()) } else { None },
             compact_revision: self.store.compact_revision(),
         };
         let ticket = self.pending.add_forward(forwarded);
-        let request = Request::Write { session: session.or(lent_session), write, count_replicas };
+        let request = Request::Write { session, write, count_replicas };
         self.send(leader, PeerBody::Forward { ticket, caller, request: Box::new(request) });
-    }
-
-    /// Whether this is a follower that will not apply new entries soon.
-    fn is_apply_blocked(&self) -> bool {
-        let is_leader = matches!(self.raft.role(), Role::Leader(_));
-        !is_leader && (self.raft.is_receiving_snapshot() || self.raft.disk_is_full())
     }
 
     /// Responds to the forwarded writes that this node has now applied itself.
@@ -202,7 +200,7 @@ impl Replica {
             if is_applied || (is_blocked && txn.is_none()) {
                 self.complete_write(ticket, confirmed.reply, txn);
             } else {
-                self.effects.reply.push((ticket, Err(Error::OutcomeUnknown)));
+                self.reply(ticket, Err(Error::OutcomeUnknown));
             }
         }
     }
@@ -214,28 +212,18 @@ impl Replica {
         caller: Caller,
         request: WatchRequest,
     ) {
-        let available = if self.raft.is_loading() {
-            Err(Error::Overloaded { retry_after_ms: LOADING_RETRY_MS })
-        } else if self.is_diverged() {
-            Err(Error::Diverged)
-        } else if self.has_complete_state() {
-            Ok(())
-        } else {
-            Err(Error::Incomplete)
-        };
+        // A report would make a watch look alive although the node may be missing changes.
+        if matches!(request, WatchRequest::Progress { .. })
+            && self.availability() != Availability::Serving
+        {
+            return;
+        }
+        let can_serve = self.has_complete_state()
+            && !self.cannot_identify(&caller)
+            && self.availability() != Availability::Unavailable;
+        let available = if can_serve { Ok(()) } else { Err(self.unavailable_error()) };
         let (limits, out) = (&self.config.limits, &mut self.effects.watch);
         self.watchers.on_request((stream, caller), request, &self.store, available, limits, out);
-    }
-
-    /// Returns an idle session of this node, or a new one, for a single forwarded write.
-    fn lend_session(&mut self) -> Session {
-        // Use the highest commit index heard of. This node's log may lag so far that a session
-        // opened at its end would already count as evicted.
-        let opened = self.raft.known_commit();
-        let new = Session { client: ClientId(self.rng.next_u64()), opened, sequence: Sequence(1) };
-        // An idle session has no write in flight, so advancing `opened` is safe. It keeps the
-        // session usable even if it has been evicted.
-        Session { opened, ..self.pending.take_idle_session().unwrap_or(new) }
     }
 
     /// Resolves pending requests that have timed out, or that cannot complete because the leader
@@ -256,7 +244,7 @@ impl Replica {
                 self.respond(origin, Ok(reply));
             }
         }
-        let read_leader = current_leader.filter(|_| !self.raft.is_receiving_snapshot());
+        let read_leader = current_leader.filter(|_| !self.is_apply_blocked());
         for origin in self.pending.take_expired_reads(read_leader, self.now) {
             let error = if is_leader { Error::NoQuorum } else { Error::NotLeader { hint } };
             self.respond(origin, Err(error));
@@ -264,7 +252,7 @@ impl Replica {
         for PendingForward { ticket, .. } in
             self.pending.take_expired_forwards(current_leader, self.now)
         {
-            self.effects.reply.push((ticket, Err(Error::OutcomeUnknown)));
+            self.reply(ticket, Err(Error::OutcomeUnknown));
         }
         self.finish_transfers(hint);
     }
@@ -303,10 +291,10 @@ impl Replica {
         for count in 0.. {
             if count % Store::PREFETCH_BATCH == 0 {
                 let batch = ready.as_slice().iter().take(Store::PREFETCH_BATCH);
-                self.store.prefetch(batch.filter_map(|(_, it)| it.read.key()));
+                self.store.prefetch(batch.filter_map(|(_, it)| it.read.as_ref()?.key()));
             }
             let Some((origin, read)) = ready.next() else { break };
-            if read.read.is_point_read() {
+            if read.read.as_ref().is_none_or(Read::is_point_read) {
                 self.serve_read(origin, read);
             } else {
                 self.pending.add_scan(origin, read);
@@ -317,11 +305,15 @@ impl Replica {
         }
     }
 
-    fn serve_read(&mut self, origin: Origin, read: ClientRead) {
+    fn serve_read(&mut self, origin: Origin, ClientRead { caller, read }: ClientRead) {
         // Peers forward only writes.
-        if let Origin::Client(ticket) = origin {
-            self.run_query(ticket, Query::Read(read.caller, read.read));
+        let Origin::Client(ticket) = origin else { return };
+        if let Some(read) = read {
+            return self.run_query(ticket, Query::Read(caller, read));
         }
+        // If the caller is known after all, the next attempt of its write is accepted.
+        let refusal = self.store.auth().require_login(&caller).err();
+        self.reply(ticket, Err(refusal.map_or(Error::Incomplete, Error::from)));
     }
 
     /// Responds to writes with `count_replicas`, once every live voter has the entry on disk or the
@@ -358,7 +350,7 @@ impl Replica {
     /// Sends `response` to the client or to the forwarding peer.
     pub(super) fn respond(&mut self, origin: Origin, response: Response) {
         match origin {
-            Origin::Client(ticket) => self.effects.reply.push((ticket, response)),
+            Origin::Client(ticket) => self.reply(ticket, response),
             Origin::Peer { node, ticket } => {
                 self.send(node, PeerBody::Forwarded { ticket, response });
             }

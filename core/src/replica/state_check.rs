@@ -220,17 +220,17 @@ impl Replica {
     /// Fails the requests that wait for the store of a node that has diverged.
     pub(super) fn abandon_requests(&mut self) {
         self.expire_requests();
+        self.abandon_queries();
         for (origin, _) in self.pending.take_scans(usize::MAX) {
             self.respond(origin, Err(Error::Diverged));
         }
         while let Some(confirmed) = self.pending.take_confirmed_forward(|_| true) {
-            self.effects.reply.push((confirmed.forward.ticket, Err(Error::OutcomeUnknown)));
+            self.reply(confirmed.forward.ticket, Err(Error::OutcomeUnknown));
         }
     }
 
     /// Whether this node has stopped, because its state differs from that of a quorum. It then only
-    /// reports its status. The driver must end its watch streams, and must not restart it on the
-    /// same data.
+    /// reports its status. The driver must not restart it on the same data.
     pub fn is_diverged(&self) -> bool {
         self.raft.is_diverged()
     }

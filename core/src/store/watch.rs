@@ -165,7 +165,8 @@ pub enum WatchEvent {
         /// The watch.
         id: WatchId,
     },
-    /// The watch has ended, because its creator may no longer read its keys.
+    /// The watch has ended, because its creator may no longer read its keys or, if the error is
+    /// retriable, because the node cannot serve it.
     Denied {
         /// The watch.
         id: WatchId,
@@ -474,11 +475,28 @@ impl Watchers {
         if std::mem::replace(&mut self.auth_generation, generation) == generation {
             return;
         }
+        let reason = |it: &Watcher| store.auth().require_read(&it.caller, &it.watch.keys).err();
+        self.end_where(|watcher| reason(watcher).map(Error::from), store, out);
+    }
+
+    /// Ends all watches with `error`.
+    pub(crate) fn end_all(&mut self, error: &Error, store: &Store, out: &mut Responses) {
+        if self.count > 0 {
+            self.streams.values_mut().for_each(|stream| stream.lagging.clear());
+            self.end_where(|_| Some(error.clone()), store, out);
+        }
+    }
+
+    fn end_where(
+        &mut self,
+        reason: impl Fn(&Watcher) -> Option<Error>,
+        store: &Store,
+        out: &mut Responses,
+    ) {
         let mut denied = Vec::new();
         for (ticket, stream) in &self.streams {
-            for (id, Watcher { watch, caller, .. }) in &stream.watchers {
-                let reason = store.auth().require_read(caller, &watch.keys).err();
-                denied.extend(reason.map(|reason| (*ticket, *id, Error::from(reason))));
+            for (id, watcher) in &stream.watchers {
+                denied.extend(reason(watcher).map(|error| (*ticket, *id, error)));
             }
         }
         for (ticket, id, error) in denied {

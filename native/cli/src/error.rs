@@ -48,7 +48,11 @@ impl From<io::Error> for CliError {
 pub(super) fn exit_code(failure: &ClientError) -> u8 {
     let ClientError::Api(error) = failure else { return 5 };
     match error {
-        Error::NoQuorum | Error::NotLeader { .. } | Error::Incomplete | Error::Diverged => 5,
+        Error::NoQuorum
+        | Error::NotLeader { .. }
+        | Error::Incomplete
+        | Error::Diverged
+        | Error::Unavailable => 5,
         Error::Invalid { .. } | Error::DuplicateKey | Error::TooManyOperations => 2,
         Error::NotFound | Error::LeaseNotFound => 3,
         Error::ConditionFailed { .. } | Error::LeaseExists => 4,

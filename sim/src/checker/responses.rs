@@ -11,6 +11,8 @@ use raft_core::error::Error;
 use raft_core::id::{Index, NodeId, Ticket};
 use raft_core::request::{Consistency, Reply, Request, Response};
 use raft_core::store::auth::Caller;
+use raft_core::store::command::Read;
+use raft_core::store::txn::Txn;
 use std::collections::BTreeMap;
 
 /// The reads and writes that nodes have received and not yet answered.
@@ -95,6 +97,12 @@ impl Responses {
             }
             Request::Write { .. } if *response == Err(Error::OutcomeUnknown) => Ok(()),
             Request::Write { session, write, .. } => {
+                // A node refuses an unknown caller without an entry, as it would refuse a read.
+                let login = |at| model.read_as(&caller, Index(at), &Read::Txn(Txn::default()));
+                let mut states = earliest.prev().0..=view.applied.0;
+                if response.is_err() && states.any(|at| login(at) == *response) {
+                    return Ok(());
+                }
                 let mut response = response.clone();
                 if let Ok(Reply::Written { replicas, .. }) = &mut response {
                     *replicas = None;
@@ -119,7 +127,8 @@ impl Responses {
                 let is_old_txn = matches!(reply, Reply::Txn(_)) && revision < view.store.revision();
                 sometimes.hit_if(is_old_txn, Point::TxnResultFromHistory);
                 // Local reads are checked against the applied index, so this extends to them.
-                let is_blocked = view.disk_is_full || view.is_receiving_snapshot;
+                let is_blocked =
+                    view.disk_is_full || view.is_receiving_snapshot || view.is_unavailable;
                 let is_applied = revision <= model.state(view.applied).revision
                     || Exemption::FollowerCannotApply.applies_if(is_blocked);
                 ensure(is_applied, Property::Model, || {

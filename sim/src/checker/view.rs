@@ -5,7 +5,7 @@ use raft_core::raft::Role;
 use raft_core::raft::log::Log;
 use raft_core::raft::membership::Configuration;
 use raft_core::raft::progress::Progress;
-use raft_core::replica::Replica;
+use raft_core::replica::{Availability, Replica};
 use raft_core::store::Store;
 use raft_core::time::Instant;
 use std::collections::BTreeMap;
@@ -33,6 +33,8 @@ pub struct View<'a> {
     pub disk_is_full: bool,
     /// Whether it is receiving a leader's snapshot.
     pub is_receiving_snapshot: bool,
+    /// Whether it tells its clients that it is behind or isolated.
+    pub is_unavailable: bool,
     /// The configuration it currently uses.
     pub configuration: &'a Configuration,
     /// The in-memory log.
@@ -62,6 +64,7 @@ impl<'a> View<'a> {
             snapshot: raft.snapshot_last(),
             disk_is_full: raft.disk_is_full(),
             is_receiving_snapshot: raft.is_receiving_snapshot(),
+            is_unavailable: replica.availability() != Availability::Serving,
             configuration: raft.configuration(),
             log: raft.log(),
             store: replica.store(),

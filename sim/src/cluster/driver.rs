@@ -237,6 +237,10 @@ impl Sim {
             self.send(Endpoint::Node(id), to, Packet::Peer(envelope))?;
         }
         for (ticket, response) in effects.reply {
+            if self.nodes[index].replica().is_some_and(|it| it.large_reply(ticket).is_some()) {
+                let encoding = self.random.duration(Duration::ZERO, self.options.input_delay_max);
+                self.queue.at(self.now + encoding, Event::Release(id, ticket));
+            }
             let client = Endpoint::Client(self.workload.client_of(ticket));
             self.send(Endpoint::Node(id), client, Packet::Response { ticket, response })?;
         }

@@ -57,6 +57,7 @@ pub fn rejection(error: &Error) -> HttpResponse {
         Error::NoQuorum
         | Error::Incomplete
         | Error::Diverged
+        | Error::Unavailable
         | Error::NotLeader { .. }
         | Error::Overloaded { .. } => StatusCode::SERVICE_UNAVAILABLE,
         Error::OutcomeUnknown => StatusCode::GATEWAY_TIMEOUT,

@@ -1,0 +1,162 @@
+//! Decides whether a node keeps its clients.
+//!
+//! etcd's clients spread their calls over every node that accepts a connection, and trust a watch
+//! for as long as it is open. A node that falls behind a working cluster must therefore send them
+//! away (etcd #3068). A node that merely has no leader keeps them, because the others may be no
+//! better off, and its local reads still work.
+
+use crate::error::Error;
+use crate::id::Index;
+use crate::raft::message::{Body, Message, VoteRejection};
+use crate::replica::Replica;
+use crate::store::auth::Caller;
+use crate::time::Instant;
+use std::time::Duration;
+
+/// For how many election timeouts a node without a leader expects an election, as in etcd.
+const GRACE_TIMEOUTS: u32 = 3;
+
+/// What a node can do for its clients. It reports its status in every state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Availability {
+    /// The node serves requests, or expects to after an election or its start.
+    #[default]
+    Serving,
+    /// The node has had no leader for longer than an election takes, and knows of none elsewhere.
+    /// Its watches report no progress. The driver ends the streams that asked for a leader.
+    Isolated,
+    /// The node cannot apply the cluster's writes. It has ended its watches, and retries no calls.
+    /// The driver disconnects the clients that would not move to another node by themselves.
+    Unavailable,
+}
+
+/// The evidence for a node's [`Availability`].
+#[derive(Clone, Debug, Default)]
+pub(super) struct Monitor {
+    current: Availability,
+    /// When the node last had a leader, and a complete state. Both begin at its start.
+    leader_at: Instant,
+    complete_at: Instant,
+    /// Whether it has applied what a leader had committed, at any time since its start.
+    has_caught_up: bool,
+    /// A commit index that the node has to apply, and since when it has been free to.
+    target: Index,
+    target_at: Instant,
+    /// Set when a target is missed, until one is reached in time.
+    is_behind: bool,
+    /// When a peer last said that it has a leader, and when this node last asked.
+    peer_has_leader_at: Option<Instant>,
+    asked_at: Instant,
+}
+
+impl Monitor {
+    pub(super) fn new(now: Instant) -> Self {
+        Self { leader_at: now, complete_at: now, target_at: now, ..Self::default() }
+    }
+
+    /// Notes a rejected pre-vote that shows a leader which does not reach this node.
+    pub(super) fn on_message(&mut self, now: Instant, message: &Message) {
+        if let Body::RequestVoteReply { rejection, .. } = message.body
+            && matches!(rejection, Some(VoteRejection::LeaderAlive { .. }))
+        {
+            self.peer_has_leader_at = Some(now);
+        }
+    }
+}
+
+impl Replica {
+    /// What the node can do for its clients, as of the last call to [`Replica::effects`].
+    pub fn availability(&self) -> Availability {
+        self.monitor.current
+    }
+
+    /// Whether the node may still lack what the cluster did before its start, including new users.
+    /// It must not yet refuse anyone's credentials.
+    pub fn is_starting(&self) -> bool {
+        let may_catch_up = self.availability() != Availability::Isolated;
+        !self.monitor.has_caught_up && (may_catch_up || !self.has_complete_state())
+    }
+
+    /// Whether the node is starting, and does not know `caller` so far.
+    pub(super) fn cannot_identify(&self, caller: &Caller) -> bool {
+        self.is_starting() && self.store.auth().require_login(caller).is_err()
+    }
+
+    /// For how long the node has had no leader.
+    pub(super) fn leaderless_for(&self) -> Duration {
+        self.raft.leader().map_or(self.now - self.monitor.leader_at, |_| Duration::ZERO)
+    }
+
+    /// The error that sends a client to another node.
+    pub(super) fn unavailable_error(&self) -> Error {
+        if self.is_diverged() {
+            Error::Diverged
+        } else if self.has_complete_state() && self.availability() == Availability::Unavailable {
+            Error::Unavailable
+        } else {
+            Error::Incomplete
+        }
+    }
+
+    /// Whether this is a follower that will not apply new entries soon.
+    pub(super) fn is_apply_blocked(&self) -> bool {
+        self.raft.leader() != Some(self.config.id)
+            && (self.raft.is_receiving_snapshot() || self.monitor.is_behind)
+    }
+
+    /// Updates the availability. Heartbeats and election timeouts wake a node often enough that
+    /// this needs no deadline of its own.
+    pub(super) fn update_availability(&mut self) {
+        let (now, timeout) = (self.now, self.config.timing.election_timeout_max);
+        let grace = timeout * GRACE_TIMEOUTS;
+        self.update_lag(grace.max(self.config.timing.request_timeout / 2));
+        if self.has_complete_state() {
+            self.monitor.complete_at = now;
+            self.monitor.has_caught_up |= self.raft.leader().is_some()
+                && self.applied.term == self.raft.term()
+                && self.applied.index >= self.monitor.target;
+        }
+        if self.raft.leader().is_some() {
+            (self.monitor.leader_at, self.monitor.peer_has_leader_at) = (now, None);
+        }
+        let Monitor { complete_at, is_behind, peer_has_leader_at, asked_at, .. } = self.monitor;
+        let is_out = self.is_diverged() || self.raft.is_removed() || now - complete_at > grace;
+        let is_leaderless = self.leaderless_for() > grace;
+        // Only a campaign tells a node that it was removed or is cut off, and a learner has none.
+        if is_leaderless && !is_out && now - asked_at >= timeout {
+            self.monitor.asked_at = now;
+            self.raft.poll_voters_as_learner();
+        }
+        let is_cut_off = peer_has_leader_at.is_some_and(|at| now - at <= grace);
+        let is_left_behind = if is_leaderless { is_cut_off } else { is_behind };
+        self.monitor.current = if is_out || is_left_behind {
+            Availability::Unavailable
+        } else if is_leaderless {
+            Availability::Isolated
+        } else {
+            Availability::Serving
+        };
+        if self.monitor.current == Availability::Unavailable {
+            self.watchers.end_all(&self.unavailable_error(), &self.store, &mut self.effects.watch);
+        }
+    }
+
+    /// Tracks whether the node applies committed entries within `limit`. Measuring the effect
+    /// covers every cause: a hung or slow disk, a slow link, a snapshot.
+    fn update_lag(&mut self, limit: Duration) {
+        let (now, commit, monitor) = (self.now, self.raft.known_commit(), &mut self.monitor);
+        let is_leader = self.raft.leader() == Some(self.config.id);
+        // No other node is ahead of the leader, and a large command delays all nodes alike.
+        if is_leader || self.applying.is_some() {
+            monitor.target_at = now;
+        }
+        let is_late = now - monitor.target_at > limit;
+        if is_leader || self.applied.index >= monitor.target {
+            monitor.is_behind &= is_late && self.applied.index < commit;
+            (monitor.target, monitor.target_at) = (commit, now);
+        } else {
+            monitor.is_behind |= is_late;
+        }
+        monitor.is_behind |= self.raft.disk_is_full() && commit > self.raft.log().last_index();
+    }
+}

@@ -1,0 +1,77 @@
+//! The size of a reply before it is encoded.
+
+use crate::error::Error;
+use crate::request::Reply;
+use crate::store::range::Item;
+use crate::store::txn::{OpResult, TxnResult};
+
+/// An upper bound on the encoded size of an operation's result, without its items.
+const RESULT_BYTES: usize = 40;
+
+/// The memory of an item or another element of a reply, without its key and value.
+const ELEMENT_BYTES: usize = 128;
+
+/// The approximate size of a reply.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ReplySize {
+    /// The size of its keys, values and lists in a binary encoding.
+    pub encoded_bytes: usize,
+    /// The memory of the reply itself, which shares its values with the store.
+    pub own_bytes: usize,
+}
+
+impl ReplySize {
+    /// The memory that the reply takes before or after it is encoded, whichever is more.
+    pub fn memory(self) -> usize {
+        self.encoded_bytes.max(self.own_bytes)
+    }
+
+    fn add(&mut self, bytes: usize) {
+        self.encoded_bytes = self.encoded_bytes.saturating_add(bytes);
+        self.own_bytes += ELEMENT_BYTES;
+    }
+
+    fn add_items(&mut self, items: &[Item]) {
+        items.iter().for_each(|item| self.add(item.size()));
+    }
+
+    fn add_txn(&mut self, txn: &TxnResult) {
+        for result in &txn.results {
+            self.add(RESULT_BYTES);
+            match result {
+                OpResult::Range(range) => self.add_items(&range.items),
+                OpResult::Put { previous, .. } => self.add_items(previous.as_slice()),
+                OpResult::Delete { previous, .. } => self.add_items(previous),
+                OpResult::Txn(nested) => self.add_txn(nested),
+                OpResult::Claim => {}
+            }
+        }
+    }
+}
+
+impl Reply {
+    /// Measures the reply, in time proportional to the number of its items.
+    pub fn size(&self) -> ReplySize {
+        let mut size = ReplySize::default();
+        match self {
+            Self::History(history) => size.add_items(&history.items),
+            Self::Range(range) => size.add_items(&range.items),
+            Self::Txn(txn) => size.add_txn(txn),
+            Self::Lease(lease) => lease.keys.iter().for_each(|key| size.add(key.len() + 4)),
+            Self::Leases(leases) => size.add(leases.ids.len() * 10),
+            _ => {}
+        }
+        size
+    }
+
+    /// The error that replaces this reply if it cannot be sent. For a read that is the `reason`. A
+    /// write has been executed, and its client must not conclude otherwise.
+    pub fn omitted(&self, is_write: bool, reason: Error) -> Error {
+        match *self {
+            Self::Txn(TxnResult { revision, succeeded, .. }) if is_write => {
+                Error::ResultOmitted { revision, succeeded }
+            }
+            _ => reason,
+        }
+    }
+}
