@@ -12,7 +12,7 @@ use raft_core::replica::{Input, Replica};
 use raft_core::time::Instant;
 use raft_core::wire::{Frame, Hello, VERSION};
 use raft_server::testing::{
-    Api, Identity, Inbound, Inbox, Listener, LocalNode, Origin, Replies, Server, THREAD_NAME,
+    Api, Identity, Inbound, Inbox, Listener, LocalNode, Origin, Responder, Server, THREAD_NAME,
 };
 use std::collections::HashMap;
 use std::io::{Read as _, Write as _};
@@ -191,7 +191,7 @@ fn run(started: &mpsc::Sender<u16>) {
             origin: Origin::Bootstrapped(vec![ADDRESS.to_owned()]),
         };
         let node = LocalNode::new(identity, StartId::new(1, 1), ADDRESS.to_owned(), inbox);
-        let api = Arc::new(Api::new(Arc::new(node), &[ADDRESS.to_owned()], 1, Default::default()));
+        let api = Arc::new(Api::new(Arc::new(node), &[ADDRESS.to_owned()], Default::default()));
         let free = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
         let port = free.expect("a port is free").port();
         let mut listening =
@@ -206,7 +206,7 @@ fn run(started: &mpsc::Sender<u16>) {
 
 /// A minimal driver loop, in which writes are durable immediately.
 async fn drive(mut replica: Replica, inbound: &mut tokio::sync::mpsc::Receiver<Inbound>) {
-    let mut pending: HashMap<Ticket, (u64, Replies)> = HashMap::new();
+    let mut pending: HashMap<Ticket, Responder> = HashMap::new();
     let mut now = Instant(0);
     for next in 1..REQUESTS_MAX {
         now = now.max(replica.deadline());
@@ -214,18 +214,18 @@ async fn drive(mut replica: Replica, inbound: &mut tokio::sync::mpsc::Receiver<I
         loop {
             let effects = replica.effects();
             for (ticket, response) in effects.reply {
-                if let Some((id, replies)) = pending.remove(&ticket) {
-                    // The client may have disconnected.
-                    let _ = replies.try_send((id, response));
+                replica.step(now, Input::Release(ticket));
+                if let Some(responder) = pending.remove(&ticket) {
+                    responder.send(response, None);
                 }
             }
             let Some(write) = effects.write else { break };
             replica.step(now, Input::Persisted(write.seq));
         }
-        if let Some(Inbound::Client { caller, requests, replies }) = inbound.recv().await {
-            for (number, (id, request)) in (0..).zip(requests) {
+        if let Some(Inbound::Client(caller, requests)) = inbound.recv().await {
+            for (number, (request, responder)) in (0..).zip(requests) {
                 let ticket = Ticket(next << 32 | number);
-                pending.insert(ticket, (id, replies.clone()));
+                pending.insert(ticket, responder);
                 replica.step(now, Input::Client { ticket, caller: caller.clone(), request });
             }
         }

@@ -11,30 +11,32 @@ pub mod admission;
 pub mod auth;
 pub mod backup;
 pub mod etcd;
-pub mod handle;
 pub mod hosts;
 pub mod http;
-mod large_replies;
 pub mod methods;
 pub mod monitoring;
 pub mod observers;
 pub mod page;
-mod reply_size;
 pub mod server;
 pub mod websocket;
 
+use crate::inbox::{Hold, Responder, WatchStream};
 use crate::net::limits::{Capacity, ConnectionLimits};
 use crate::transport::LocalNode;
 use auth::Authenticator;
 use axum::Router;
 use backup::Backups;
-use handle::Handle;
 use hosts::AllowedHosts;
 use methods::Methods;
 use observers::Observers;
-use raft_core::request::Resources;
+use raft_core::error::Error;
+use raft_core::request::{Consistency, Reply, Request, Resources};
+use raft_core::store::auth::Caller;
+use raft_core::store::command::Read;
+use raft_core::store::txn::Txn;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
 use websocket::Turns;
 
 /// The state that all API connections share.
@@ -42,8 +44,6 @@ use websocket::Turns;
 pub struct Api {
     /// The node's identity and its inbox.
     pub node: Arc<LocalNode>,
-    /// Executes reads and writes for the stateless APIs.
-    pub handle: Handle,
     /// Finds out who a client is.
     pub auth: Authenticator,
     /// The accepted values of the `Host` and `Origin` headers.
@@ -60,35 +60,24 @@ pub struct Api {
     pub methods: Methods,
     /// Held while a history or diagnostics are built, so that they occupy at most one thread.
     reporting: Semaphore,
-    /// The one permit to build a large reply.
-    large_reply: Arc<Semaphore>,
+    /// Bounds the abandoned Lock and Campaign calls that are still leaving their queues.
+    withdrawals: Arc<Semaphore>,
     /// The WebSocket clients' share of the driver's thread.
     pub turns: Turns,
 }
 
 impl Api {
-    /// Creates the API of `node`, in a cluster whose members are at `addresses`. `first_client`
-    /// must be random; see [`Handle::new`].
-    pub fn new(
-        node: Arc<LocalNode>,
-        addresses: &[String],
-        first_client: u64,
-        capacity: Capacity,
-    ) -> Self {
+    /// Creates the API of `node`, in a cluster whose members are at `addresses`.
+    pub fn new(node: Arc<LocalNode>, addresses: &[String], capacity: Capacity) -> Self {
         let hosts = AllowedHosts::new(&node.address, addresses);
-        let timing = node.inbox.timing();
-        // Enough for one attempt that times out, and for the elections that follow.
-        let retry_timeout = timing.request_timeout + 3 * timing.election_timeout_max;
-        let handle = Handle::new(node.clone(), retry_timeout, first_client);
         let methods = Methods::new(&node.metrics.requests);
         let limits = Arc::new(ConnectionLimits::new(capacity));
         Self {
             auth: Authenticator::new(node.clone()),
             methods,
             reporting: Semaphore::new(1),
-            large_reply: Arc::new(Semaphore::new(1)),
+            withdrawals: Arc::new(Semaphore::new(capacity.streams_max)),
             node,
-            handle,
             hosts,
             allow_anonymous: false,
             limits,
@@ -96,6 +85,37 @@ impl Api {
             turns: Turns::default(),
             backups: Backups::default(),
         }
+    }
+
+    /// Executes the request of a client that does not retry: one of gRPC, the gateway or HTTP. A
+    /// large reply comes with a hold, which must last until the reply is encoded.
+    ///
+    /// # Errors
+    /// The replica's error, or that of [`Reply::omitted`] if slow clients keep all buffers in use.
+    pub async fn call(
+        &self,
+        caller: &Caller,
+        request: Request,
+    ) -> Result<(Reply, Option<Hold>), Error> {
+        let (inbox, is_write) = (&self.node.inbox, matches!(request, Request::Write { .. }));
+        let (response, hold) = inbox.submit(caller.clone(), request, Responder::Call).await;
+        let reply = response?;
+        if let Some(Hold { size, .. }) = &hold {
+            let room = self.limits.wait_for_room(size.encoded_bytes);
+            if timeout(inbox.timing().request_timeout, room).await.is_err() {
+                return Err(reply.omitted(is_write, Error::Overloaded { retry_after_ms: 1_000 }));
+            }
+        }
+        Ok((reply, hold))
+    }
+
+    /// Opens a watch stream. Like a call, it waits for a node that is starting.
+    pub async fn watch(&self, caller: &Caller) -> WatchStream {
+        // A node accepts watches as soon as it serves local reads. If the wait fails, the stream's
+        // first watch is rejected with the reason.
+        let (read, consistency) = (Read::Txn(Txn::default()), Consistency::Local);
+        let _ = self.call(caller, Request::Read { read, consistency }).await;
+        self.node.inbox.open_watch_stream(caller.clone()).await
     }
 
     /// The node's connections, buffers and free disk space.

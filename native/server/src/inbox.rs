@@ -1,16 +1,21 @@
 //! The driver's input queue: the only way for connections and threads to reach the replica.
 
+mod responder;
+
+pub use responder::{Answer, Hold, Ready, Replies, Responder};
+
 use crate::storage::recovery::RecoveryError;
 use raft_core::config::{Limits, Timing};
 use raft_core::error::Error;
 use raft_core::id::{NodeId, Ticket};
 use raft_core::replica::{Envelope, JobResult};
-use raft_core::request::{Request, Response};
+use raft_core::request::{ReplySize, Request, Response};
 use raft_core::store::auth::Caller;
 use raft_core::store::watch::{WatchRequest, WatchResponse};
 use raft_core::wal::Snapshot;
+use responder::Release;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::{mpsc, oneshot};
 
 /// Capacity of each queue. Each item is at most one peer frame or one batch of client requests.
@@ -39,15 +44,10 @@ pub enum Inbound {
     },
     /// Messages from a peer. Their sender and recipient have been validated.
     Peer(Vec<Envelope>),
-    /// Requests from one client.
-    Client {
-        /// Who sent them.
-        caller: Caller,
-        /// Each request with the id that the client chose for it.
-        requests: Vec<(u64, Request)>,
-        /// Receives the responses.
-        replies: Replies,
-    },
+    /// Requests from one caller.
+    Client(Caller, Vec<(Request, Responder)>),
+    /// A [`Hold`] has ended.
+    Release(Ticket),
     /// Registers a watch stream.
     OpenWatchStream {
         /// The stream's ID.
@@ -65,28 +65,27 @@ pub enum Inbound {
     SnapshotLoaded(Result<Box<Snapshot>, RecoveryError>),
 }
 
-/// A channel for responses, each tagged with its request id.
-///
-/// Its capacity must cover all requests in flight: the driver never waits, and drops a response
-/// if the channel is full.
-pub type Replies = mpsc::Sender<(u64, Response)>;
-
 /// The sending half of the driver's input queues.
 #[derive(Clone, Debug)]
 pub struct Inbox {
     internal: mpsc::Sender<Inbound>,
     clients: mpsc::Sender<Inbound>,
+    /// The reply window bounds this queue.
+    releases: mpsc::UnboundedSender<Ticket>,
+    /// Set when a client stops waiting for a response.
+    has_abandoned: Arc<AtomicBool>,
     settings: Arc<(Timing, Limits)>,
 }
 
-/// The receiving half of the driver's input queues. There are two, so that a heartbeat never waits
-/// behind thousands of clients.
+/// The receiving half of the driver's input queues. They are separate, so that a heartbeat never
+/// waits behind thousands of clients.
 #[derive(Debug)]
 pub struct Inputs {
     /// The inputs from peers and from the node's own threads.
     pub internal: mpsc::Receiver<Inbound>,
     /// The inputs from clients.
     pub clients: mpsc::Receiver<Inbound>,
+    releases: mpsc::UnboundedReceiver<Ticket>,
 }
 
 impl Inputs {
@@ -96,6 +95,7 @@ impl Inputs {
         let input = tokio::select! {
             biased;
             input = self.internal.recv() => input,
+            ticket = self.releases.recv() => ticket.map(Inbound::Release),
             input = self.clients.recv() => input,
         };
         input.map(|input| batch.push(input)).is_some()
@@ -103,6 +103,7 @@ impl Inputs {
 
     /// Adds the queued inputs to `batch`, up to one queue's capacity from each.
     pub fn take_ready(&mut self, batch: &mut Vec<Inbound>) {
+        batch.extend(std::iter::from_fn(|| self.releases.try_recv().ok()).map(Inbound::Release));
         for queue in [&mut self.internal, &mut self.clients] {
             batch.extend(std::iter::from_fn(|| queue.try_recv().ok()).take(INBOX_CAPACITY));
         }
@@ -113,9 +114,13 @@ impl Inbox {
     /// Creates the queues of a replica with these settings. The receiving half is for the driver.
     pub fn new(timing: Timing, limits: Limits) -> (Self, Inputs) {
         let (internal, clients) = (mpsc::channel(INBOX_CAPACITY), mpsc::channel(INBOX_CAPACITY));
-        let inputs = Inputs { internal: internal.1, clients: clients.1 };
-        let settings = Arc::new((timing, limits));
-        (Self { internal: internal.0, clients: clients.0, settings }, inputs)
+        let (releases, released) = mpsc::unbounded_channel();
+        let inputs = Inputs { internal: internal.1, clients: clients.1, releases: released };
+        let (settings, has_abandoned) = (Arc::new((timing, limits)), Arc::default());
+        (
+            Self { internal: internal.0, clients: clients.0, releases, has_abandoned, settings },
+            inputs,
+        )
     }
 
     /// The replica's timeouts.
@@ -141,7 +146,7 @@ impl Inbox {
 
     fn queue(&self, inbound: &Inbound) -> &mpsc::Sender<Inbound> {
         match inbound {
-            Inbound::Client { .. }
+            Inbound::Client(..)
             | Inbound::OpenWatchStream { .. }
             | Inbound::Watch(..)
             | Inbound::CloneState(_) => &self.clients,
@@ -158,14 +163,54 @@ impl Inbox {
         WatchStream { inbox: self.clone(), stream, caller, responses, consumed_bytes: 0 }
     }
 
-    /// Sends one request and waits for its response.
+    /// Makes one attempt of the node's own request, whose reply is small.
     ///
     /// # Errors
     /// The replica's error, or [`Error::OutcomeUnknown`] if the driver stops before it responds.
     pub async fn call(&self, caller: Caller, request: Request) -> Response {
-        let (replies, mut responses) = mpsc::channel(1);
-        self.send(Inbound::Client { caller, requests: vec![(0, request)], replies }).await;
-        responses.recv().await.map_or(Err(Error::OutcomeUnknown), |(_, response)| response)
+        self.submit(caller, request, Responder::Attempt).await.0
+    }
+
+    /// Sends one request with the given kind of responder, and waits for the answer. Dropping the
+    /// future cancels the request.
+    pub async fn submit(
+        &self,
+        caller: Caller,
+        request: Request,
+        kind: fn(oneshot::Sender<Answer>) -> Responder,
+    ) -> Answer {
+        let waiting = self.start_waiting();
+        let (sender, answer) = oneshot::channel();
+        self.send(Inbound::Client(caller, vec![(request, kind(sender))])).await;
+        let answer = answer.await.unwrap_or((Err(Error::OutcomeUnknown), None));
+        std::mem::forget(waiting);
+        answer
+    }
+
+    /// Returns a guard that makes the driver look for [abandoned](Responder::is_abandoned) requests
+    /// when it is dropped. It must outlive the receiver of the responses.
+    pub fn start_waiting(&self) -> Waiting<'_> {
+        Waiting(&self.has_abandoned)
+    }
+
+    /// Whether any request may have been abandoned since the last call.
+    pub fn take_abandoned(&self) -> bool {
+        self.has_abandoned.swap(false, Ordering::Acquire)
+    }
+
+    /// Creates the hold for the large reply to `ticket`.
+    pub fn hold(&self, ticket: Ticket, size: ReplySize) -> Hold {
+        Hold { size, _release: Arc::new(Release(ticket, self.releases.clone())) }
+    }
+}
+
+/// See [`Inbox::start_waiting`].
+#[derive(Debug)]
+pub struct Waiting<'a>(&'a AtomicBool);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Release);
     }
 }
 
@@ -195,8 +240,7 @@ impl WatchStream {
         self.responses.len()
     }
 
-    /// Receives the next response, or `None` if the node is shutting down or has diverged. Cancel
-    /// safe.
+    /// Receives the next response, or `None` if the node is shutting down. Cancel safe.
     pub async fn receive(&mut self) -> Option<WatchResponse> {
         if self.consumed_bytes >= ACKNOWLEDGE_BYTES {
             self.send(WatchRequest::Acknowledge { bytes: self.consumed_bytes }).await;

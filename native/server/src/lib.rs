@@ -56,7 +56,7 @@ pub mod testing {
     pub use crate::api::etcd::calls;
     pub use crate::api::server::{Server, THREAD_NAME};
     pub use crate::backup::REVISION_BUMP;
-    pub use crate::inbox::{Inbound, Inbox, Replies};
+    pub use crate::inbox::{Inbound, Inbox, Responder};
     pub use crate::net::listener::Listener;
     pub use crate::storage::identity::{Identity, Origin};
     pub use crate::storage::recovery::{Content, RecoveryError, StoredSnapshot, inspect};

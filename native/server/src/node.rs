@@ -167,8 +167,7 @@ async fn run_incarnation(
         startup_addresses: addresses.clone(),
         ..LocalNode::new(identity, start, options.address.clone(), inbox)
     });
-    let mut api =
-        Api::new(node.clone(), &addresses, random()?, plan.capacity(options.connections_max));
+    let mut api = Api::new(node.clone(), &addresses, plan.capacity(options.connections_max));
     api.allow_anonymous = matches!(options.security, Security::Tls { allow_anonymous: true, .. });
     api.hosts.set_names(options.allowed_hosts.clone());
     let api = Arc::new(api);
@@ -199,15 +198,8 @@ async fn run_incarnation(
         tokio::spawn(memory::release_periodically(release));
     }
     tokio::spawn(mark_if_diverged(node.clone(), options.data_dir.clone()));
-    let driver = Driver::new(
-        api.clone(),
-        replica,
-        clock,
-        writer,
-        console.clone(),
-        has_quarantined_files,
-        random()?,
-    );
+    let driver =
+        Driver::new(api.clone(), replica, clock, writer, console.clone(), has_quarantined_files);
     // As a spawned task, the driver is scheduled after the connection tasks that are ready, and
     // so sees their input as one batch.
     let driver = tokio::spawn(driver.with_loader(loader).run(inbound, disk_state));

@@ -26,6 +26,7 @@ use crate::metrics::Metrics;
 use crate::storage::identity::Identity;
 use raft_client::ConnectOptions;
 use raft_core::id::{ClusterId, NodeId, StartId, Term};
+use raft_core::replica::Availability;
 use raft_core::store::auth::Auth;
 use raft_core::store::command::CLUSTER_VERSION_MAX;
 use raft_core::telemetry::bundle::NodeSettings;
@@ -33,10 +34,9 @@ use raft_core::wire::VERSION;
 use raft_net::tls::NodeTls;
 use registry::PeerRegistry;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::time::Duration;
 use tokio::sync::{SetOnce, watch};
-use tokio::time::timeout;
 
 /// The HTTP path at which a node accepts peer connections.
 pub const PEER_PATH: &str = "/v1/peer";
@@ -46,9 +46,6 @@ pub const PING_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A peer connection is closed after this long without traffic: 3 missed pings.
 pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(6);
-
-/// For how many election timeouts a stream that needs a leader continues without one, as in etcd.
-const LEADERLESS_TIMEOUTS: u32 = 3;
 
 /// A node's current term, and the leader of that term if it is known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -110,9 +107,10 @@ pub struct LocalNode {
     pub auth: watch::Sender<Auth>,
     /// The current term and leader.
     pub leadership: watch::Sender<Leadership>,
-    /// Whether the node has data, but is not a member and has no leader. Its state then stays stale
-    /// until an operator adds it again.
-    pub is_removed: watch::Sender<bool>,
+    /// What the node can do for its clients.
+    pub availability: watch::Sender<Availability>,
+    /// See [`Replica::is_starting`](raft_core::replica::Replica::is_starting).
+    pub is_starting: AtomicBool,
     /// Set, with the reason, if the data directory turns out to be stale or corrupt. The node then
     /// restarts as a new incarnation.
     pub data_loss: SetOnce<String>,
@@ -148,7 +146,8 @@ impl LocalNode {
             cluster_version: AtomicU32::new(0),
             auth: watch::Sender::default(),
             leadership: watch::Sender::default(),
-            is_removed: watch::Sender::default(),
+            availability: watch::Sender::default(),
+            is_starting: AtomicBool::new(true),
             data_loss: SetOnce::new(),
             superseded_by: SetOnce::new(),
             rejected_cluster: watch::Sender::default(),
@@ -156,23 +155,14 @@ impl LocalNode {
         }
     }
 
-    /// Resolves once the node is [removed](Self::is_removed).
-    pub async fn removed(&self) {
-        let _ = self.is_removed.subscribe().wait_for(|is_removed| *is_removed).await;
+    /// Whether the node must send its clients to other nodes.
+    pub fn is_unavailable(&self) -> bool {
+        *self.availability.borrow() == Availability::Unavailable
     }
 
-    /// Resolves once the node has had no leader for longer than an election normally takes. It has
-    /// then lost contact with the quorum, and its watches receive no changes.
-    pub async fn isolated(&self) {
-        let grace = LEADERLESS_TIMEOUTS * self.inbox.timing().election_timeout_max;
-        let mut leadership = self.leadership.subscribe();
-        loop {
-            let _ = leadership.wait_for(|current| current.leader.is_none()).await;
-            let elected = leadership.wait_for(|current| current.leader.is_some());
-            if timeout(grace, elected).await.is_err() {
-                return;
-            }
-        }
+    /// Resolves once the node has this availability.
+    pub async fn becomes(&self, availability: Availability) {
+        let _ = self.availability.subscribe().wait_for(|current| *current == availability).await;
     }
 
     /// The options for connecting to other nodes, with this node's current certificate.

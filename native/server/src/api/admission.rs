@@ -6,6 +6,7 @@ use crate::transport::PEER_PATH;
 use raft_core::error::Error;
 use raft_net::tls::{RemoteCertificate, Stream};
 use std::net::IpAddr;
+use std::sync::atomic::Ordering;
 
 /// What the handshake of a connection has established.
 #[derive(Clone, Debug)]
@@ -48,8 +49,10 @@ impl Channel {
 ///
 /// # Errors
 /// [`Error::Denied`] if the node uses TLS and the connection does not, or lacks the certificate
-/// that the path requires.
+/// that the path requires. [`Error::Incomplete`] if a starting node cannot tell yet.
 pub fn check(api: &Api, channel: &Channel, path: &str) -> Result<(), Error> {
+    // This is read before the users, which the driver publishes first.
+    let is_starting = api.node.is_starting.load(Ordering::Acquire);
     let reason = match channel {
         Channel::Plaintext if api.node.tls.is_none() => return Ok(()),
         Channel::Plaintext => {
@@ -64,6 +67,8 @@ pub fn check(api: &Api, channel: &Channel, path: &str) -> Result<(), Error> {
         Channel::Tls(_) if serves_clients_without_certificate(api) || is_public(path) => {
             return Ok(());
         }
+        // Authentication may turn out to be on.
+        Channel::Tls(_) if is_starting => return Err(Error::Incomplete),
         Channel::Tls(_) => {
             "a client certificate is required; present one from raft-cli certs client \
              (--certs-dir, or --cert-file and --key-file), or start the node with \

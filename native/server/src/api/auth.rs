@@ -6,7 +6,7 @@
 mod passwords;
 mod token;
 
-use crate::api::handle::Handle;
+use crate::inbox::Responder;
 use crate::transport::LocalNode;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -21,6 +21,7 @@ use raft_core::store::command::Read;
 use raft_core::wire::Credentials;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use token::{Claims, Tokens};
 
 /// The header in which etcd's gRPC clients send their token. Others use `Authorization`.
@@ -84,8 +85,6 @@ impl Remote {
 #[derive(Debug)]
 pub struct Authenticator {
     node: Arc<LocalNode>,
-    /// Only reads, so it needs no sessions of its own.
-    handle: Handle,
     passwords: Passwords,
     tokens: Tokens,
 }
@@ -93,12 +92,7 @@ pub struct Authenticator {
 impl Authenticator {
     /// Creates the authenticator of `node`.
     pub fn new(node: Arc<LocalNode>) -> Self {
-        Self {
-            handle: Handle::new(node.clone(), node.inbox.timing().request_timeout, 0),
-            passwords: Passwords::default(),
-            tokens: Tokens::new(node.identity.cluster),
-            node,
-        }
+        Self { passwords: Passwords::default(), tokens: Tokens::new(node.identity.cluster), node }
     }
 
     /// The caller of an HTTP or gRPC request. A header takes precedence over the certificate.
@@ -115,7 +109,7 @@ impl Authenticator {
             Some(Credentials::Token(token)) => {
                 let (mut caller, is_behind) = self.identify_token(&token).await;
                 if is_behind {
-                    self.handle.read(&Caller::Node, PROBE, Consistency::Linearizable).await?;
+                    self.node.inbox.submit(Caller::Node, PROBE.into(), Responder::Call).await.0?;
                     (caller, _) = self.identify_token(&token).await;
                 }
                 return Ok(if caller.name().is_some() { caller } else { remote.unverified() });
@@ -170,7 +164,10 @@ impl Authenticator {
     ) -> Result<(Caller, Secret), Error> {
         match credentials {
             Credentials::Token(token) => {
-                let (caller, _) = self.identify_token(token).await;
+                let (caller, is_behind) = self.identify_token(token).await;
+                if is_behind && (caller.name().is_none() || self.require_login(&caller).is_err()) {
+                    return Err(Error::Incomplete);
+                }
                 self.require_login(&caller)?;
                 caller.name().ok_or(AuthError::NotEnabled)?;
                 Ok((caller, token.clone()))
@@ -190,9 +187,24 @@ impl Authenticator {
         password: &Secret,
         is_counted: bool,
     ) -> Result<Caller, Error> {
-        let users = self.latest_users().await?;
-        users.token_key().ok_or(AuthError::NotEnabled)?;
-        self.passwords.verify(&users, ip, user, password, is_counted).await
+        let (users, is_current) = self.latest_users().await?;
+        if users.token_key().is_none() {
+            return Err(self.unless_starting(AuthError::NotEnabled));
+        }
+        match self.passwords.verify(&users, ip, user, password, is_counted).await {
+            // The user or the password may be newer than this node's state.
+            Err(Error::Auth { .. }) if !is_current => Err(Error::NoQuorum),
+            result => result,
+        }
+    }
+
+    /// A starting node may not have the latest users, so its refusals are not final.
+    fn unless_starting(&self, reason: AuthError) -> Error {
+        if self.node.is_starting.load(Ordering::Acquire) {
+            Error::Incomplete
+        } else {
+            reason.into()
+        }
     }
 
     /// A token with which this node can act as `caller` at another node. Unless the caller is a
@@ -220,7 +232,7 @@ impl Authenticator {
     /// # Errors
     /// As [`Auth::require_login`].
     pub fn require_login(&self, caller: &Caller) -> Result<(), Error> {
-        Ok(self.node.auth.borrow().require_login(caller)?)
+        self.node.auth.borrow().require_login(caller).map_err(|it| self.unless_starting(it))
     }
 
     /// Checks that `caller` is an administrator, for a request that does not reach the replica.
@@ -228,7 +240,7 @@ impl Authenticator {
     /// # Errors
     /// As [`Auth::require_root`], or [`Error::Incomplete`].
     pub async fn require_root(&self, caller: &Caller) -> Result<(), Error> {
-        Ok(self.latest_users().await?.require_root(caller)?)
+        self.latest_users().await?.0.require_root(caller).map_err(|it| self.unless_starting(it))
     }
 
     /// This node's copy of the users and roles.
@@ -236,10 +248,11 @@ impl Authenticator {
         self.node.auth.borrow().clone()
     }
 
-    /// The current users, or without a quorum those that this node knows.
-    async fn latest_users(&self) -> Result<Auth, Error> {
-        let is_known = self.catch_up().await || self.probe(Consistency::Local).await;
-        if is_known { Ok(self.users()) } else { Err(Error::Incomplete) }
+    /// The current users and `true`, or without a quorum those that this node knows and `false`.
+    async fn latest_users(&self) -> Result<(Auth, bool), Error> {
+        let is_current = self.catch_up().await;
+        let is_known = is_current || self.probe(Consistency::Local).await;
+        if is_known { Ok((self.users(), is_current)) } else { Err(Error::Incomplete) }
     }
 
     /// Waits until this node has applied every acknowledged change. Returns `false` as soon as it

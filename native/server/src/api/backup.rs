@@ -11,7 +11,6 @@ use crate::inbox::Inbound;
 use futures_util::SinkExt;
 use raft_core::error::Error;
 use raft_core::id::Revision;
-use raft_core::request::Consistency;
 use raft_core::store::auth::Caller;
 use raft_core::store::command::Read;
 use raft_core::store::range::{KeyRange, Range};
@@ -62,7 +61,7 @@ impl BackupStream {
     /// [`Error::Overloaded`] if too many backups are running.
     pub async fn start(api: &Api, caller: &Caller) -> Result<Self, Error> {
         let range = Range { count_only: true, ..Range::new(KeyRange::Key("\0".into())) };
-        api.handle.read(caller, Read::Range(range), Consistency::Linearizable).await?;
+        api.call(caller, Read::Range(range).into()).await?;
         let (sender, snapshot) = oneshot::channel();
         api.node.inbox.send(Inbound::CloneState(sender)).await;
         let snapshot = snapshot.await.map_err(|_| Error::NoQuorum)?;

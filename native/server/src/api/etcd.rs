@@ -33,11 +33,12 @@ pub use gateway::calls;
 
 use crate::api::Api;
 use crate::api::auth::Remote;
-use crate::api::large_replies::Turn;
+use crate::inbox::Hold;
 use crate::net::limits::Usage;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
+use axum::http::HeaderMap;
 use axum::response::Response;
 use axum::routing::post;
 use backend::{Backend, requires_leader};
@@ -55,6 +56,8 @@ use raft_etcd_api::v3electionpb::election_server::ElectionServer;
 use raft_etcd_api::v3lockpb::lock_server::LockServer;
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
 use tonic::server::NamedService;
 use tonic::{Code, Status};
 use tower_service::Service;
@@ -100,8 +103,11 @@ where
     S::Future: Send,
 {
     let call = move |request: Request| async move {
-        if *backend.api.node.is_removed.borrow() {
-            return errors::stopped().into_http();
+        // Operators can still log in and get the status, through the gateway.
+        let is_for_operators =
+            [MaintenanceServer::<Backend>::NAME, AuthServer::<Backend>::NAME].contains(&S::NAME);
+        if backend.api.node.is_unavailable() && !is_for_operators {
+            return rejection(Error::Unavailable);
         }
         if requires_leader(request.headers()) && backend.leader().is_none() {
             return errors::no_leader().into_http();
@@ -119,8 +125,16 @@ where
         };
         let is_gateway = request.extensions().get::<Usage>().is_none();
         let (request, _charge) = framing::check_request(request);
+        let time_limit = time_limit(request.headers());
         // A generated server is always ready.
-        let Ok(mut response) = server.call(request).await;
+        let calling = server.call(request);
+        let Ok(mut response) = match time_limit {
+            None => calling.await,
+            // The client's cancellation may be stuck in the network.
+            Some(limit) => timeout(limit, calling).await.unwrap_or_else(|_| {
+                Ok(Status::deadline_exceeded("context deadline exceeded").into_http())
+            }),
+        };
         // A call that fails before its first response has its status in the headers.
         match Status::from_header_map(response.headers()) {
             Some(status) if status.code() == Code::Unimplemented && status.message().is_empty() => {
@@ -128,12 +142,12 @@ where
             }
             Some(status) => errors::from_transport(status).into_http(),
             None => {
-                if let Some(turn) = response.extensions_mut().remove::<Turn>() {
-                    // The gateway needs the turn until it has converted the response.
+                if let Some(hold) = response.extensions_mut().remove::<Hold>() {
+                    // The gateway needs the hold until it has converted the response.
                     if is_gateway {
-                        response.extensions_mut().insert(turn.clone());
+                        response.extensions_mut().insert(hold.clone());
                     }
-                    return framing::encode_large(response, turn).await;
+                    return framing::encode_large(response, hold).await;
                 }
                 let encoded = response.extensions().get().and_then(EncodedStream::take);
                 response.map(|body| encoded.unwrap_or_else(|| Body::new(body)))
@@ -141,4 +155,19 @@ where
         }
     };
     Router::new().route(&format!("/{}/{{method}}", S::NAME), post(call))
+}
+
+/// How long the client waits for the response, from the header `grpc-timeout`.
+fn time_limit(headers: &HeaderMap) -> Option<Duration> {
+    let (unit, digits) = headers.get("grpc-timeout")?.as_bytes().split_last()?;
+    let unit = match unit {
+        b'H' => Duration::from_hours(1),
+        b'M' => Duration::from_mins(1),
+        b'S' => Duration::from_secs(1),
+        b'm' => Duration::from_millis(1),
+        b'u' => Duration::from_micros(1),
+        b'n' => Duration::from_nanos(1),
+        _ => return None,
+    };
+    unit.checked_mul(str::from_utf8(digits).ok()?.parse().ok()?)
 }

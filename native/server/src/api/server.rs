@@ -29,6 +29,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use raft_client::CLIENT_PATH;
 use raft_core::error::Error;
+use raft_core::replica::Availability;
 use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, PEER_FRAME_BYTES_MAX};
 use raft_net::tls::Stream;
 use raft_net::websocket::{self, HANDSHAKE_TIMEOUT, Socket, invalid};
@@ -215,8 +216,8 @@ async fn negotiate(api: &Api, tcp: TcpStream) -> io::Result<(Stream, bool)> {
     };
     // Nagle's algorithm would delay the handshake.
     tcp.set_nodelay(true)?;
-    // A removed node refuses HTTP/2, but must stay reachable for probes and browsers.
-    let prefers_http1 = *api.node.is_removed.borrow();
+    // An unavailable node refuses HTTP/2, but must stay reachable for probes and browsers.
+    let prefers_http1 = api.node.is_unavailable();
     let stream = tls
         .accept(tcp, prefers_http1)
         .await
@@ -232,7 +233,7 @@ async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: Arc<Co
     let negotiated = timeout(HANDSHAKE_TIMEOUT, negotiate(&shared.api, stream)).await;
     let Ok(Ok((stream, is_http2))) = negotiated else { return };
     // A gRPC client keeps using a node for as long as it can connect, whatever errors it gets.
-    if is_http2 && *shared.api.node.is_removed.borrow() {
+    if is_http2 && shared.api.node.is_unavailable() {
         return;
     }
     let channel = Channel::of(&stream);
@@ -275,7 +276,7 @@ async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: Arc<Co
         () = never_admitted => if !is_http2 && unanswered.is_closed() { return },
         () = abandoned => return,
         () = too_old => {}
-        () = shared.api.node.removed(), if is_http2 => {}
+        () = shared.api.node.becomes(Availability::Unavailable), if is_http2 => {}
         () = async { limits.shutting_down().await; sleep(SHUTDOWN_GRACE).await } => {}
     }
     serving.as_mut().graceful_shutdown();

@@ -5,7 +5,6 @@
 //! until responses have been sent.
 
 mod large;
-mod size;
 mod turns;
 
 pub use turns::Turns;
@@ -15,7 +14,7 @@ use crate::api::methods::Batch;
 use crate::api::monitoring::{self, Query};
 use crate::api::observers::{Subscription, next_report};
 use crate::api::{Api, backup};
-use crate::inbox::{Inbound, Replies, WatchStream};
+use crate::inbox::{Inbound, Ready, Replies, Responder, WatchStream};
 use crate::metrics::requests::{Outcome, Series};
 use crate::net::limits::{ConnectionPermit, InUse, UNCHARGED_BYTES_MAX};
 use crate::net::meter;
@@ -24,7 +23,7 @@ use futures_util::{FutureExt, SinkExt, StreamExt};
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 use raft_core::error::Error;
-use raft_core::request::{Request, Response};
+use raft_core::request::Request;
 use raft_core::store::auth::Caller;
 use raft_core::store::watch::{WatchRequest, WatchResponse};
 use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Credentials, Frame};
@@ -33,6 +32,7 @@ use raft_net::websocket::{
     with_send_timeout,
 };
 use std::future::pending;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -102,10 +102,20 @@ pub async fn serve_client(
 ) {
     let (error, encoding) = match handshake(api, &mut socket).await {
         Ok(encoding) => {
-            let mut connection = Connection::new(api, permit, remote, encoding);
+            let _waiting = api.node.inbox.start_waiting();
+            let (large, uncharged) = mpsc::channel(IN_FLIGHT_MAX);
+            let (ready, responses) = mpsc::channel(IN_FLIGHT_MAX);
+            let mut charging = pin!(large::charge(uncharged, ready.clone(), permit.usage()));
+            let queues = (Arc::new(Replies { ready, large }), responses);
+            let mut connection = Connection::new(api, permit, remote, encoding, queues);
             connection.renew_read_limit(&mut socket);
             loop {
-                match connection.run(&mut socket).await {
+                let result = tokio::select! {
+                    biased;
+                    never = &mut charging => match never {},
+                    result = connection.run(&mut socket) => result,
+                };
+                match result {
                     Ok(()) => socket = meter::shrink(socket).await,
                     Err(error) => break (error, encoding),
                 }
@@ -148,8 +158,8 @@ struct Connection<'a> {
     /// When the current batch of requests was read. One clock reading serves them all.
     read_at: std::time::Instant,
     in_flight_bytes: usize,
-    replies: Replies,
-    responses: mpsc::Receiver<(u64, Response)>,
+    replies: Arc<Replies>,
+    responses: mpsc::Receiver<Ready>,
     /// Set once the client has become an observer.
     subscription: Option<Subscription>,
     /// Opened by the client's first watch request.
@@ -163,8 +173,7 @@ struct InFlight<'a> {
     is_write: bool,
     series: &'a Series,
     read_at: std::time::Instant,
-    /// Set if the reply may be large.
-    reservation: Option<large::Reservation>,
+    may_return_many_keys: bool,
 }
 
 /// What a client has sent.
@@ -183,10 +192,10 @@ impl<'a> Connection<'a> {
         permit: &'a ConnectionPermit,
         remote: &'a Remote,
         encoding: Encoding,
+        (replies, responses): (Arc<Replies>, mpsc::Receiver<Ready>),
     ) -> Self {
         let mut keepalive = interval_at(Instant::now() + PING_INTERVAL, PING_INTERVAL);
         keepalive.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (replies, responses) = mpsc::channel(IN_FLIGHT_MAX);
         Self {
             api,
             permit,
@@ -216,8 +225,9 @@ impl<'a> Connection<'a> {
                 self.in_use = None;
             }
             // A connection that kept its buffers while it waits for large replies would be evicted.
-            let only_waits = || self.in_flight.values().all(|it| it.reservation.is_some());
-            let meter = meter::of(socket).filter(|it| it.has_large_buffers() && only_waits());
+            let only_waits = || self.in_flight.values().all(|it| it.may_return_many_keys);
+            let meter =
+                meter::of(socket).filter(|it| it.has_large_buffers() && only_waits());
             let should_shrink = meter.is_some();
             if meter.is_some_and(|meter| meter.is_between_messages()) {
                 return with_send_timeout(self.send_timeout(), socket.flush()).await;
@@ -290,9 +300,9 @@ impl<'a> Connection<'a> {
             match self.read_request(socket, received) {
                 // Nodes ask each other for the configuration, and are not users.
                 Ok(Received::Request(id, Request::Status)) if self.remote.is_server => {
-                    self.submit(Caller::Node, vec![(id, Request::Status)]).await;
+                    self.submit(Caller::Node, vec![(Request::Status, self.responder(id))]).await;
                 }
-                Ok(Received::Request(id, request)) => requests.push((id, request)),
+                Ok(Received::Request(id, request)) => requests.push((request, self.responder(id))),
                 Ok(Received::Watch(request)) => {
                     if self.watch.is_none() {
                         self.watch =
@@ -349,9 +359,12 @@ impl<'a> Connection<'a> {
         result
     }
 
-    async fn submit(&self, caller: Caller, requests: Vec<(u64, Request)>) {
-        let replies = self.replies.clone();
-        self.api.node.inbox.send(Inbound::Client { caller, requests, replies }).await;
+    fn responder(&self, id: u64) -> Responder {
+        Responder::Socket(id, self.replies.clone())
+    }
+
+    async fn submit(&self, caller: Caller, requests: Vec<(Request, Responder)>) {
+        self.api.node.inbox.send(Inbound::Client(caller, requests)).await;
     }
 
     /// No further frame is read meanwhile, so a client need not wait for the response.
@@ -414,26 +427,17 @@ impl<'a> Connection<'a> {
             ))),
             Some((Frame::Request { id, request }, _)) => {
                 websocket::refund(socket, bytes);
-                let bytes = bytes + size::reserved_bytes(&request, self.api.node.inbox.limits());
+                let reserved = large::reserved_bytes(&request, self.api.node.inbox.limits());
+                let (bytes, may_return_many_keys) = (bytes + reserved, reserved > 0);
                 let is_write = matches!(request, Request::Write { .. });
                 let (series, read_at) = (self.api.methods.websocket(&request), self.read_at);
                 let Entry::Vacant(entry) = self.in_flight.entry(id) else {
                     let reason = format!("request id {id} is already in flight; use unique ids");
                     return Err(ConnectionError::Protocol(Error::Invalid { reason }));
                 };
-                let (received, reservation) = if large::may_be_large(&request) {
-                    let (api, usage) = (self.api.clone(), self.permit.usage().clone());
-                    let caller = self.caller.clone().unwrap_or_else(|| self.remote.caller());
-                    let replies = self.replies.clone();
-                    let reservation =
-                        large::start(api, usage, caller, (id, request), replies, self.encoding);
-                    (Received::Nothing, Some(reservation))
-                } else {
-                    (Received::Request(id, request), None)
-                };
-                entry.insert(InFlight { bytes, is_write, series, read_at, reservation });
+                entry.insert(InFlight { bytes, is_write, series, read_at, may_return_many_keys });
                 self.in_flight_bytes += bytes;
-                Ok(received)
+                Ok(Received::Request(id, request))
             }
             Some((Frame::Watch(WatchRequest::Acknowledge { .. } | WatchRequest::Close), _)) => {
                 Err(ConnectionError::Protocol(invalid(
@@ -477,37 +481,33 @@ impl<'a> Connection<'a> {
     async fn send_ready(
         &mut self,
         socket: &mut Socket,
-        ready: &mut Vec<(u64, Response)>,
+        ready: &mut Vec<Ready>,
         mut watched: Option<WatchResponse>,
     ) -> Result<(), ConnectionError> {
         let limit = self.send_timeout();
         let mut measured = Batch::new(std::time::Instant::now());
-        for (count, (id, mut response)) in (1_usize..).zip(ready.drain(..)) {
+        for (count, (id, mut response, large)) in (1_usize..).zip(ready.drain(..)) {
             if count.is_multiple_of(PAUSE_CHECK_INTERVAL) {
                 self.api.turns.pause_if_due().await;
             }
-            let Some(InFlight { bytes, is_write, series, read_at, reservation }) =
+            let Some(InFlight { bytes, is_write, series, read_at, .. }) =
                 self.in_flight.remove(&id)
             else {
                 continue;
             };
             measured.add(series, read_at, Outcome::of(&response));
             self.in_flight_bytes -= bytes;
-            if let Some((Some(message), charge)) = reservation.and_then(|mut it| it.try_recv().ok())
-            {
-                // Sending charges for the message again.
-                drop(charge);
-                with_send_timeout(limit, feed(socket, message)).await?;
-                continue;
-            }
-            match size::within_frame(&response) {
-                None => response = Err(size::replace(response, is_write).await),
-                Some(bytes) if !is_write && !self.api.limits.has_room(bytes) => {
+            let frame = if let Some(large) = large {
+                // The frame's charge replaces the reply's.
+                let (size, _charge) = *large;
+                let bytes = size.encoded_bytes.min(CLIENT_FRAME_BYTES_MAX);
+                if !is_write && !self.api.limits.has_room(bytes.saturating_sub(size.own_bytes)) {
                     response = Err(OVERLOADED);
                 }
-                Some(_) => {}
-            }
-            let frame = websocket::encode(&Frame::Response { id, response }, self.encoding);
+                large::encode((id, response), size, is_write, self.encoding).await
+            } else {
+                websocket::encode(&Frame::Response { id, response }, self.encoding)
+            };
             with_send_timeout(limit, feed(socket, frame)).await?;
         }
         drop(measured);
@@ -517,8 +517,7 @@ impl<'a> Connection<'a> {
         let (encoding, mut queued) = (self.encoding, watch.backlog());
         let sending = async {
             loop {
-                while let Some(mut response) = watched.take() {
-                    watched = size::split_off(&mut response);
+                if let Some(response) = watched.take() {
                     self.api.limits.wait_for_room(response.size()).await;
                     feed(socket, websocket::encode(&Frame::Watched(response), encoding)).await?;
                 }

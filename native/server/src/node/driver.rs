@@ -10,7 +10,7 @@ use crate::api::Api;
 use crate::api::observers::PendingReport;
 use crate::background;
 use crate::error::StartupError;
-use crate::inbox::{INBOX_CAPACITY, Inbound, Inputs, Replies};
+use crate::inbox::{INBOX_CAPACITY, Inbound, Inputs, Responder};
 use crate::node::control::Console;
 use crate::node::loader::SnapshotLoader;
 use crate::node::monitor::{Monitor, RequestKind};
@@ -25,13 +25,13 @@ use audit::Audit;
 use batching::Batcher;
 use hashbrown::HashMap;
 use raft_core::error::{ConfChangeError, Error};
-use raft_core::id::{Index, Ticket};
+use raft_core::id::Ticket;
 use raft_core::raft::event::Event;
 use raft_core::raft::membership::{Configuration, Member};
-use raft_core::replica::{Effects, Input, Job, Replica};
+use raft_core::replica::{Availability, Effects, Input, Job, Replica};
 use raft_core::request::Reply;
 use raft_core::request::Request;
-use raft_core::store::auth::{AuthChange, Caller, ROOT, Secret};
+use raft_core::store::auth::{AuthChange, ROOT, Secret};
 use raft_core::store::command::Write;
 use raft_core::store::watch::{WatchRequest, WatchResponse};
 use raft_core::telemetry::Collector;
@@ -44,6 +44,7 @@ use std::sync::atomic::Ordering;
 use std::task::Poll;
 use tokio::sync::{mpsc, watch};
 use tokio::task::yield_now;
+use tracing::{info, warn};
 
 /// Owns the replica, feeds it inputs and executes its effects.
 #[derive(Debug)]
@@ -64,21 +65,18 @@ pub struct Driver {
     loader: Option<SnapshotLoader>,
     /// Whether there are quarantined files to delete once this incarnation is a voter.
     has_quarantined_files: bool,
-    /// Starts at a random value, so that a late response to a request forwarded by the previous
-    /// process does not match a ticket of this one.
-    next_ticket: u64,
+    last_ticket: Ticket,
     next_report: PendingReport,
     batcher: Batcher,
     audit: Audit,
-    /// The request id and reply channel of each request in flight. The replica bounds their number
-    /// and responds to every one.
-    in_flight: HashMap<Ticket, (u64, Replies, RequestKind)>,
+    /// The requests in flight. The replica bounds their number and responds to every one.
+    in_flight: HashMap<Ticket, (Responder, RequestKind)>,
     /// The response channel of each open watch stream.
     watch_streams: HashMap<Ticket, mpsc::UnboundedSender<WatchResponse>>,
 }
 
 impl Driver {
-    /// Creates the driver and starts dialing the peers. `first_ticket` must be random.
+    /// Creates the driver and starts dialing the peers.
     pub fn new(
         api: Arc<Api>,
         replica: Replica,
@@ -86,7 +84,6 @@ impl Driver {
         writer: WriterHandle,
         console: Console,
         has_quarantined_files: bool,
-        first_ticket: u64,
     ) -> Self {
         let node = api.node.clone();
         let configuration = replica.raft().configuration().clone();
@@ -105,7 +102,7 @@ impl Driver {
             reported: DiskState::default(),
             loader: None,
             has_quarantined_files,
-            next_ticket: first_ticket,
+            last_ticket: Ticket(0),
             next_report: PendingReport::default(),
             batcher: Batcher::default(),
             audit: Audit::default(),
@@ -218,9 +215,8 @@ impl Driver {
                         self.replica.step(now, Input::Peer(envelope));
                     }
                 }
-                Inbound::Client { caller, requests, replies } => {
-                    self.batcher.add(now, (requests, replies, caller));
-                }
+                Inbound::Client(caller, requests) => self.batcher.add(now, (requests, caller)),
+                Inbound::Release(ticket) => self.replica.step(now, Input::Release(ticket)),
                 Inbound::OpenWatchStream { stream, responses } => {
                     self.watch_streams.insert(stream, responses);
                 }
@@ -248,28 +244,36 @@ impl Driver {
                 Inbound::SnapshotLoaded(Err(_)) => {}
             }
         }
-        for (requests, replies, caller) in self.batcher.take(now) {
-            for (id, mut request) in requests {
-                if let Err(error) = self.admit(&caller, &mut request) {
-                    self.batcher.on_responses(now, 1);
-                    let _ = replies.try_send((id, Err(error)));
+        if self.node.inbox.take_abandoned() {
+            // An administrative change runs to its end, so that the audit log gets its outcome.
+            let abandoned = self.in_flight.extract_if(|ticket, (responder, _)| {
+                responder.is_abandoned() && !self.audit.contains(*ticket)
+            });
+            abandoned.for_each(|(ticket, _)| self.replica.step(now, Input::Release(ticket)));
+        }
+        for (requests, caller) in self.batcher.take(now) {
+            for (mut request, responder) in requests {
+                if responder.is_abandoned() {
                     continue;
                 }
-                let ticket = Ticket(self.next_ticket);
-                self.next_ticket = self.next_ticket.wrapping_add(1);
-                self.in_flight.insert(ticket, (id, replies.clone(), RequestKind::of(&request)));
+                if let Err(error) = self.prepare_auth(&mut request) {
+                    responder.send(Err(error), None);
+                    continue;
+                }
+                self.last_ticket = self.last_ticket.next();
+                let (ticket, kind) = (self.last_ticket, RequestKind::of(&request));
                 self.audit.on_request(ticket, &caller, &request);
-                self.replica.step(now, Input::Client { ticket, caller: caller.clone(), request });
+                self.replica.step(now, responder.input(ticket, caller.clone(), request));
+                self.in_flight.insert(ticket, (responder, kind));
             }
         }
     }
 
-    /// Refuses a write whose caller is not logged in, because the store would refuse it only after
-    /// it had taken space in the log and a session. Also chooses the key for tokens, so that no
-    /// client knows it, and keeps authentication off while root would have no way to log in.
-    fn admit(&self, caller: &Caller, request: &mut Request) -> Result<(), Error> {
-        let Request::Write { write, .. } = request else { return Ok(()) };
-        if let Write::Auth(AuthChange::Enable { token_key }) = write {
+    /// Chooses the key for tokens, so that no client knows it, and keeps authentication off while
+    /// root would have no way to log in.
+    fn prepare_auth(&self, request: &mut Request) -> Result<(), Error> {
+        if let Request::Write { write: Write::Auth(AuthChange::Enable { token_key }), .. } = request
+        {
             let auth = self.replica.store().auth();
             let lacks_password = auth.user(ROOT).is_some_and(|root| root.password_hash.is_none());
             if lacks_password && self.node.tls.is_none() && !auth.is_enabled() {
@@ -279,13 +283,7 @@ impl Driver {
             }
             *token_key = Secret::new(random_bytes::<32>());
         }
-        // A node that is replaying its log may not know the user yet.
-        if caller.name().is_some() && !self.replica.has_complete_state() {
-            return Ok(());
-        }
-        let Err(reason) = self.replica.store().auth().require_login(caller) else { return Ok(()) };
-        // As in the replica and in etcd, a malformed request is reported first.
-        request.validate(self.node.inbox.limits()).and(Err(reason.into()))
+        Ok(())
     }
 
     /// Executes the replica's effects. Never blocks.
@@ -316,10 +314,11 @@ impl Driver {
             if let Ok(Reply::Status(status)) = &mut response {
                 status.resources = self.api.resources();
             }
-            // Sending fails if the client has disconnected.
-            if let Some((id, replies, kind)) = self.in_flight.remove(&ticket) {
+            let hold =
+                self.replica.large_reply(ticket).map(|size| self.node.inbox.hold(ticket, size));
+            if let Some((responder, kind)) = self.in_flight.remove(&ticket) {
                 self.monitor.on_response(kind, &response);
-                let _ = replies.try_send((id, response));
+                responder.send(response, hold);
             }
         }
         for (stream, response) in watch {
@@ -335,8 +334,6 @@ impl Driver {
                     let _ = self.node.superseded_by.set(*by);
                 }
                 (Event::Diverged { .. }, _) => {
-                    // The clients resume their watches at other nodes.
-                    self.watch_streams.clear();
                     let _ = self.node.diverged.set(());
                 }
                 (Event::LeaderKnown { .. }, Some(loader)) => loader.lower_priority(),
@@ -344,19 +341,6 @@ impl Driver {
             }
         }
         self.transcript.record(&events, |line| self.console.print(line));
-        self.publish_removal();
-    }
-
-    /// Tells the connections whether the node has been removed. A node with an empty log does not
-    /// count, because its clients can wait until a leader admits it.
-    fn publish_removal(&self) {
-        let raft = self.replica.raft();
-        let is_removed = !self.transcript.is_member()
-            && raft.leader().is_none()
-            && raft.log().last_index() > Index(0);
-        if *self.node.is_removed.borrow() != is_removed {
-            self.node.is_removed.send_replace(is_removed);
-        }
     }
 
     /// Stops the node if the cluster may use commands that this build does not know.
@@ -372,7 +356,7 @@ impl Driver {
         }
     }
 
-    /// Shares the revisions, cluster version, users, term and leader with the connections.
+    /// Shares the revisions, cluster version, users, leader and availability with the connections.
     fn publish_state(&self) {
         let store = self.replica.store();
         self.node.revision.store(store.revision().0, Ordering::Relaxed);
@@ -385,6 +369,16 @@ impl Driver {
         let leadership = Leadership { term: raft.term(), leader: raft.leader() };
         if *self.node.leadership.borrow() != leadership {
             self.node.leadership.send_replace(leadership);
+        }
+        self.node.is_starting.store(self.replica.is_starting(), Ordering::Release);
+        let availability = self.replica.availability();
+        if *self.node.availability.borrow() != availability {
+            let previous = self.node.availability.send_replace(availability);
+            if availability == Availability::Unavailable && self.replica.has_complete_state() {
+                warn!("ending watches and refusing gRPC connections: {}", Error::Unavailable);
+            } else if previous == Availability::Unavailable {
+                info!("accepting watches and gRPC connections");
+            }
         }
     }
 

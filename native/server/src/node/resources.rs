@@ -56,6 +56,8 @@ impl MemoryPlan {
             log_keep_bytes: default.log_keep_bytes.min(queue_bytes),
             uncommitted_bytes_max: default.uncommitted_bytes_max.min(queue_bytes),
             requests_max: default.requests_max.min(queue_bytes >> 12),
+            reply_window_bytes: default.reply_window_bytes.min(queue_bytes),
+            reply_bytes_max: default.reply_bytes_max.min(self.capacity(None).buffer_bytes_max),
             watches_max: default.watches_max.min(log_bytes >> 10),
             ..default
         }

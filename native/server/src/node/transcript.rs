@@ -57,11 +57,6 @@ impl Transcript {
         }
     }
 
-    /// Whether this incarnation is a voter or a learner, as far as the events have shown.
-    pub fn is_member(&self) -> bool {
-        self.membership != Membership::NonMember
-    }
-
     /// The line for a node that knows no leader.
     pub fn waiting_line(&self) -> String {
         match self.membership {

@@ -5,7 +5,6 @@ use super::{convert, errors};
 use crate::api::auth::Remote;
 use raft_core::bytes::Bytes;
 use raft_core::error::{AuthError, Error};
-use raft_core::request::{Consistency, Reply};
 use raft_core::store::auth::{Access, AuthChange, AuthInfo, AuthQuery, Permission, Secret};
 use raft_core::store::command::{Read, Write};
 use raft_core::store::range::KeyRange;
@@ -207,17 +206,11 @@ impl Auth for Backend {
 
 impl Backend {
     async fn change_auth(&self, change: AuthChange) -> Result<Option<pb::ResponseHeader>, Status> {
-        match self.write(Write::Auth(change)).await? {
-            Reply::Done { revision } => Ok(self.header(revision)),
-            _ => Err(errors::unexpected_reply()),
-        }
+        Ok(self.header(self.call(Write::Auth(change)).await?))
     }
 
     async fn query(&self, query: AuthQuery) -> Result<AuthInfo, Status> {
-        match self.read(Read::Auth(query), Consistency::Linearizable).await? {
-            Reply::Auth(info) => Ok(info),
-            _ => Err(errors::unexpected_reply()),
-        }
+        self.call(Read::Auth(query)).await
     }
 
     async fn names(&self, query: AuthQuery) -> Result<Vec<String>, Status> {

@@ -2,19 +2,16 @@
 
 use super::{errors, framing};
 use crate::api::Api;
-use crate::api::large_replies::{self, Admitted, Turn};
-use crate::inbox::WatchStream;
+use raft_client::{Client, ClientError, ConnectOptions, Login};
+use crate::inbox::Hold;
 use crate::net::limits::Usage;
 use axum::http::HeaderMap;
 use futures_util::stream;
-use raft_client::{Client, ClientError, ConnectOptions, Login};
-use raft_core::error::{ConfChangeError, Error};
+use raft_core::error::Error;
 use raft_core::id::{NodeId, Revision};
-use raft_core::request::{self, Consistency, Reply, Request};
+use raft_core::replica::Availability;
+use raft_core::request::{self, Reply, Request};
 use raft_core::store::auth::Caller;
-use raft_core::store::command::{Read, Write};
-use raft_core::store::range::{Range, RangeResult};
-use raft_core::store::txn::{Txn, TxnResult};
 use raft_etcd_api::etcdserverpb::ResponseHeader;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -68,11 +65,11 @@ impl<T> Outbox<T> {
     }
 }
 
-/// Responds with `message`. The `turn` of a large reply lasts until the message is encoded.
-pub(super) fn respond<T>(message: T, turn: Option<Turn>) -> Response<T> {
+/// Responds with `message`. The `hold` of a large reply lasts until the message is encoded.
+pub(super) fn respond<T>(message: T, hold: Option<Hold>) -> Response<T> {
     let mut response = Response::new(message);
-    if let Some(turn) = turn {
-        response.extensions_mut().insert(turn);
+    if let Some(hold) = hold {
+        response.extensions_mut().insert(hold);
     }
     response
 }
@@ -108,78 +105,33 @@ impl Backend {
         self.header(Revision(self.api.node.revision.load(Ordering::Relaxed)))
     }
 
-    /// Executes a read whose reply is small.
-    pub(super) async fn read(&self, read: Read, consistency: Consistency) -> Result<Reply, Status> {
-        Ok(self.try_read(read, consistency).await.map_err(|error| self.read_status(error))?.0)
+    /// Executes a request whose reply is small.
+    pub(super) async fn call<T>(&self, request: impl Into<Request>) -> Result<T, Status>
+    where
+        T: TryFrom<Reply, Error = Error>,
+    {
+        Ok(self.try_call(request).await.map_err(errors::status)?.0)
     }
 
-    /// Executes a read whose reply may be [large](large_replies).
-    pub(super) async fn try_read(
+    /// Executes a request whose reply may be large. Pass the hold on to [`respond`].
+    pub(super) async fn try_call<T>(
         &self,
-        read: Read,
-        consistency: Consistency,
-    ) -> Result<Admitted, Error> {
-        let call = |read| self.api.handle.read(&self.caller, read, consistency);
-        large_replies::read(&self.api, read, call).await
+        request: impl Into<Request>,
+    ) -> Result<(T, Option<Hold>), Error>
+    where
+        T: TryFrom<Reply, Error = Error>,
+    {
+        let (reply, hold) = self.api.call(&self.caller, request.into()).await?;
+        Ok((reply.try_into()?, hold))
     }
 
     /// Translates the error of a read. etcd's error for a large request does not fit a large reply.
     pub(super) fn read_status(&self, error: Error) -> Status {
-        let bytes_max = self.api.limits.capacity().buffer_bytes_max as u64;
+        let bytes_max = self.api.node.inbox.limits().reply_bytes_max as u64;
         if matches!(error, Error::TooLarge { limit, .. } if limit == bytes_max) {
             return Status::resource_exhausted(error.to_string());
         }
         errors::status(error)
-    }
-
-    /// Executes a write whose reply is small.
-    pub(super) async fn write(&self, write: Write) -> Result<Reply, Status> {
-        Ok(self.try_write(write).await.map_err(errors::status)?.0)
-    }
-
-    /// Executes a write whose reply may be [large](large_replies).
-    pub(super) async fn try_write(&self, write: Write) -> Result<Admitted, Error> {
-        let call = |write| self.api.handle.write(&self.caller, write);
-        large_replies::write(&self.api, write, call).await
-    }
-
-    pub(super) async fn read_range(
-        &self,
-        range: Range,
-        consistency: Consistency,
-    ) -> Result<RangeResult, Status> {
-        match self.read(Read::Range(range), consistency).await? {
-            Reply::Range(result) => Ok(result),
-            _ => Err(errors::unexpected_reply()),
-        }
-    }
-
-    /// Executes a transaction. One that cannot write bypasses the log, and has this `consistency`.
-    pub(super) async fn execute(
-        &self,
-        txn: Txn,
-        consistency: Consistency,
-    ) -> Result<TxnResult, Status> {
-        Ok(self.execute_large(txn, consistency).await?.0)
-    }
-
-    /// Like [`Backend::execute`], for a result that may be [large](large_replies).
-    pub(super) async fn execute_large(
-        &self,
-        txn: Txn,
-        consistency: Consistency,
-    ) -> Result<(TxnResult, Option<Turn>), Status> {
-        let (reply, turn) = if txn.is_read_only() {
-            self.try_read(Read::Txn(txn), consistency).await.map_err(|it| self.read_status(it))?
-        } else {
-            self.try_write(Write::Txn(txn)).await.map_err(errors::status)?
-        };
-        let Reply::Txn(result) = reply else { return Err(errors::unexpected_reply()) };
-        Ok((result, turn))
-    }
-
-    pub(super) async fn open_watch_stream(&self) -> WatchStream {
-        self.api.handle.watch(&self.caller).await
     }
 
     /// Checks that the caller is an administrator, for a call that the replica does not check.
@@ -189,22 +141,15 @@ impl Backend {
 
     /// This node's status, which needs no quorum.
     pub(super) async fn node_status(&self) -> Result<request::Status, Status> {
-        match self.api.node.inbox.call(self.caller.clone(), Request::Status).await {
-            Ok(Reply::Status(status)) => Ok(*status),
-            Ok(_) => Err(errors::unexpected_reply()),
-            Err(error @ Error::Auth { .. }) => Err(errors::status(error)),
-            Err(_) => Err(errors::stopped()),
-        }
+        self.call(Request::Status).await
     }
 
     /// Executes a membership change or leadership transfer at the leader, at most once.
     pub(super) async fn call_leader(&self, request: Request) -> request::Response {
-        use ConfChangeError::{InProgress, TermNotCommitted, TransferInProgress};
         self.api.auth.require_root(&self.caller).await?;
         let inbox = &self.api.node.inbox;
         match inbox.call(self.caller.clone(), request.clone()).await {
-            Err(error) if error.is_retriable() => {}
-            Err(Error::Refused { reason: InProgress | TermNotCommitted | TransferInProgress }) => {}
+            Err(error) if error.is_transient() && error != Error::OutcomeUnknown => {}
             response => return response,
         }
         // The request was not executed. The client library finds the leader and waits for its turn.
@@ -225,13 +170,15 @@ impl Backend {
         }
     }
 
-    /// Resolves when a long-running call must end: at shutdown, when the node is removed, or, if
-    /// the call `requires_leader`, when the node is isolated. The client then uses another node.
+    /// Resolves when a long-running call must end: at shutdown, when the node is unavailable, or,
+    /// if the call `requires_leader`, when it is isolated. The client then uses another node.
     pub(super) async fn interrupted(&self, requires_leader: bool) -> Status {
         tokio::select! {
             () = self.api.limits.shutting_down() => errors::stopped(),
-            () = self.api.node.removed() => errors::stopped(),
-            () = self.api.node.isolated(), if requires_leader => errors::no_leader(),
+            () = self.api.node.becomes(Availability::Unavailable) => errors::stopped(),
+            () = self.api.node.becomes(Availability::Isolated), if requires_leader => {
+                errors::no_leader()
+            }
         }
     }
 

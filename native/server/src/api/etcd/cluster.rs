@@ -6,7 +6,7 @@ use raft_client::ClientError;
 use raft_core::error::Error;
 use raft_core::id::{Incarnation, NodeId, Revision};
 use raft_core::raft::membership::{Change, Configuration, Goal, Member};
-use raft_core::request::{self, Consistency, Reply};
+use raft_core::request::{self, Changed};
 use raft_core::store::command::Read;
 use raft_core::store::txn::Txn;
 use raft_etcd_api::etcdserverpb::{self as pb, cluster_server::Cluster};
@@ -94,7 +94,7 @@ impl Backend {
     async fn configuration(&self, catch_up: bool) -> Result<Configuration, Status> {
         if catch_up && self.leader().is_some() {
             let any_read = Read::Txn(Txn::default());
-            let _ = timeout(CONTACT_TIMEOUT, self.read(any_read, Consistency::Linearizable)).await;
+            let _ = timeout(CONTACT_TIMEOUT, self.api.call(&self.caller, any_read.into())).await;
         }
         Ok(self.node_status().await?.configuration)
     }
@@ -124,10 +124,8 @@ impl Backend {
     /// Commits a membership change, and returns the resulting members.
     async fn change(&self, change: Change) -> Result<Vec<pb::Member>, Status> {
         let request = request::Request::Change { change, dry_run: false };
-        match self.call_leader(request).await.map_err(errors::status)? {
-            Reply::Changed(changed) => Ok(members(self.scheme(), &changed.after)),
-            _ => Err(errors::unexpected_reply()),
-        }
+        let changed = self.call_leader(request).await.and_then(Changed::try_from);
+        Ok(members(self.scheme(), &changed.map_err(errors::status)?.after))
     }
 }
 

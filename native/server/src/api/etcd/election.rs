@@ -1,12 +1,11 @@
-//! The Election service. The leader of an election is the contender at the front of its [`queue`].
+//! The Election service.
 
 use super::backend::{Answer, Backend, Outbox, requires_leader};
-use super::queue::{self, Contender};
-use super::{convert, errors};
+use super::{convert, errors, queue};
+use raft_core::client::lock::{Held, Observation, Place, Tenure};
 use raft_core::id::Revision;
-use raft_core::request::Consistency::Linearizable;
-use raft_core::store::range::{Item, KeyRange};
-use raft_core::store::txn::{Op, Put};
+use raft_core::store::range::{Item, RangeResult};
+use raft_core::store::txn::TxnResult;
 use raft_etcd_api::v3electionpb::{self as pb, election_server::Election};
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status};
@@ -20,11 +19,11 @@ impl Election for Backend {
         let requires_leader = requires_leader(request.metadata().as_ref());
         let pb::CampaignRequest { name, lease, value } = request.into_inner();
         let value = Some(convert::copied(&value));
-        let contender = Contender { name: convert::copied(&name), lease, value, requires_leader };
-        let (place, _) = queue::acquire(self, contender).await?;
-        let (key, rev) = (convert::shared(place.key), place.create_revision.0.cast_signed());
-        let leader = Some(pb::LeaderKey { name, key, rev, lease: place.lease });
-        Ok(Response::new(pb::CampaignResponse { header: self.header(place.joined_at), leader }))
+        let (Held { place, joined_at, .. }, lease) =
+            self.acquire(&name, lease, value, requires_leader).await?;
+        let (key, rev) = (convert::shared(place.key), place.token.0.cast_signed());
+        let leader = Some(pb::LeaderKey { name, key, rev, lease: lease.0.cast_signed() });
+        Ok(Response::new(pb::CampaignResponse { header: self.header(joined_at), leader }))
     }
 
     async fn proclaim(
@@ -34,10 +33,9 @@ impl Election for Backend {
         let pb::ProclaimRequest { leader, value } = request.into_inner();
         let leader = leader.ok_or_else(missing_leader)?;
         let key = convert::key(&leader.key).map_err(errors::as_unknown)?;
-        let put = Put::new(key.clone(), convert::copied(&value));
-        let put = Op::Put(Put { lease: convert::optional_lease(leader.lease), ..put });
-        let txn = queue::if_created_at(key, leader.rev, put);
-        let result = self.execute(txn, Linearizable).await.map_err(errors::as_unknown)?;
+        let place = Place { key, token: Revision(leader.rev.cast_unsigned()) };
+        let txn = place.proclaim(convert::copied(&value), convert::optional_lease(leader.lease));
+        let result: TxnResult = self.call(txn).await.map_err(errors::as_unknown)?;
         if !result.succeeded {
             return Err(Status::unknown("election: not leader"));
         }
@@ -45,8 +43,9 @@ impl Election for Backend {
     }
 
     async fn leader(&self, request: Request<pb::LeaderRequest>) -> Answer<pb::LeaderResponse> {
-        let (leader, revision) = read_leader(self, &request.get_ref().name).await?;
-        let leader = leader.ok_or_else(|| Status::unknown("election: no leader"))?;
+        let RangeResult { mut items, revision, .. } =
+            read_leader(self, &request.get_ref().name).await?;
+        let leader = items.pop().ok_or_else(|| Status::unknown("election: no leader"))?;
         Ok(Response::new(leader_response(self, leader, revision)))
     }
 
@@ -62,9 +61,8 @@ impl Election for Backend {
 
     async fn resign(&self, request: Request<pb::ResignRequest>) -> Answer<pb::ResignResponse> {
         let leader = request.into_inner().leader.ok_or_else(missing_leader)?;
-        let key = convert::key(&leader.key).map_err(errors::as_unknown)?;
-        let result = self.execute(queue::leave(key, leader.rev), Linearizable).await;
-        let revision = result.map_err(errors::as_unknown)?.revision;
+        let revision =
+            self.release(&leader.key, Some(Revision(leader.rev.cast_unsigned()))).await?;
         Ok(Response::new(pb::ResignResponse { header: self.header(revision) }))
     }
 }
@@ -75,33 +73,28 @@ async fn observe_tenure(
     name: &[u8],
     outbox: &Outbox<pb::LeaderResponse>,
 ) -> Result<(), Status> {
-    let (leader, revision) = read_leader(backend, name).await?;
-    let mut key = leader.as_ref().map(|leader| leader.key.clone());
-    if let Some(leader) = leader {
-        outbox.send(leader_response(backend, leader, revision)).await?;
+    let mut result = read_leader(backend, name).await?;
+    let (mut tenure, watch) = Tenure::new(name, &result);
+    if let Some(leader) = result.items.pop() {
+        outbox.send(leader_response(backend, leader, result.revision)).await?;
     }
-    let keys = key.clone().map_or_else(|| queue::keys(name), KeyRange::Key);
-    let mut stream = queue::open_watches(backend, [queue::watch_after(keys, revision)]).await;
-    while let Some(changes) = queue::next_changes(&mut stream).await? {
+    let mut stream = backend.open_watches(vec![watch]).await;
+    while let Some(changes) = queue::next_changes(&mut stream).await.map_err(errors::status)? {
         for change in changes {
-            let item = &change.item;
-            // The first key in an empty queue is the leader.
-            if *key.get_or_insert_with(|| item.key.clone()) != item.key {
-                continue;
+            match tenure.on_change(&change) {
+                Some(Observation::Leader(item)) => {
+                    outbox.send(leader_response(backend, item, change.item.mod_revision)).await?;
+                }
+                Some(Observation::Ended) => return Ok(()),
+                None => {}
             }
-            if item.value.is_none() {
-                return Ok(());
-            }
-            outbox.send(leader_response(backend, item.clone(), item.mod_revision)).await?;
         }
     }
     Ok(())
 }
 
-async fn read_leader(backend: &Backend, name: &[u8]) -> Result<(Option<Item>, Revision), Status> {
-    let result = backend.read_range(queue::front(name), Linearizable).await;
-    let mut result = result.map_err(errors::as_unknown)?;
-    Ok((result.items.pop(), result.revision))
+async fn read_leader(backend: &Backend, name: &[u8]) -> Result<RangeResult, Status> {
+    backend.call(Tenure::read(name)).await.map_err(errors::as_unknown)
 }
 
 fn leader_response(backend: &Backend, leader: Item, revision: Revision) -> pb::LeaderResponse {

@@ -6,7 +6,7 @@
 
 use super::errors;
 use crate::api::auth::{ANONYMOUS_BYTES_MAX, Remote};
-use crate::api::large_replies::Turn;
+use crate::inbox::Hold;
 use crate::net::limits::{Charge, ConnectionLimits, Usage};
 use axum::body::{Body, BodyDataStream, Bytes};
 use axum::extract::Request;
@@ -35,6 +35,9 @@ const COPIES: usize = 3;
 
 /// Responses that are ready are sent together until they reach this size, in bytes.
 const BATCH_BYTES: usize = 8 << 10;
+
+/// A larger response is encoded off the HTTP threads.
+const INLINE_BYTES_MAX: usize = 1 << 20;
 
 /// How deeply protobuf messages may nest before prost rejects them.
 const NESTING_MAX: usize = 100;
@@ -159,15 +162,17 @@ fn fields(mut message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
     })
 }
 
-/// Encodes a large unary response off the HTTP threads, and without waiting for the client.
-pub(super) async fn encode_large(response: Response<tonic::body::Body>, turn: Turn) -> Response {
+/// Encodes a large unary response without waiting for the client.
+pub(super) async fn encode_large(response: Response<tonic::body::Body>, hold: Hold) -> Response {
     let (head, body) = response.into_parts();
-    let encoding = spawn_blocking(move || {
-        let _turn = turn;
+    let is_quick = hold.size.memory() <= INLINE_BYTES_MAX;
+    let encode = move || {
+        let _hold = hold;
         // The body has its only message already, so it is never pending.
         body.collect().now_or_never()
-    });
-    match encoding.await {
+    };
+    let encoded = if is_quick { Ok(encode()) } else { spawn_blocking(encode).await };
+    match encoded {
         Ok(Some(Ok(encoded))) => Response::from_parts(head, Body::new(encoded)),
         Ok(Some(Err(status))) => status.into_http(),
         Ok(None) | Err(_) => errors::unexpected_reply().into_http(),

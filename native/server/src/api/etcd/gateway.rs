@@ -227,8 +227,8 @@ async fn call(
     // A router is always ready.
     let mut client = Grpc::new(services).max_decoding_message_size(bytes_max);
     let mut response = client.streaming(request, path, BytesCodec).await?;
-    let (mut turn, output) = (response.extensions_mut().remove(), method.output());
-    let to_json = move |message| convert(output.clone(), message, usage.clone(), turn.take());
+    let (mut hold, output) = (response.extensions_mut().remove(), method.output());
+    let to_json = move |message| convert(output.clone(), message, usage.clone(), hold.take());
     let mut responses = response.into_inner().and_then(to_json).boxed();
     Ok((responses.try_next().await?, responses))
 }

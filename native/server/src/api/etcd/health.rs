@@ -7,8 +7,9 @@ use axum::Router;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::routing::get;
-use raft_core::request::Consistency;
-use raft_core::store::range::{KeyRange, Range};
+use raft_core::request::{self, Consistency};
+use raft_core::store::command::Read;
+use raft_core::store::range::{KeyRange, Range, RangeResult};
 use raft_etcd_api::health::health_check_response::ServingStatus;
 use raft_etcd_api::health::{HealthCheckRequest, HealthCheckResponse, health_server::Health};
 use serde_json::json;
@@ -19,16 +20,15 @@ use tonic::{Request, Response, Status};
 /// The minor version of [`ETCD_VERSION`], which etcd reports for the cluster as a whole.
 const ETCD_CLUSTER_VERSION: &str = "3.5.0";
 
-/// As in etcd, a node is serving even without a leader, because it still answers local reads.
+/// As in etcd, a node is serving even without a leader, because it still answers local reads. One
+/// that is unavailable refuses the connection.
 #[tonic::async_trait]
 impl Health for Backend {
     async fn check(&self, request: Request<HealthCheckRequest>) -> Answer<HealthCheckResponse> {
         if !request.get_ref().service.is_empty() {
             return Err(Status::not_found("unknown service"));
         }
-        let is_diverged = self.api.node.diverged.initialized();
-        let status = if is_diverged { ServingStatus::NotServing } else { ServingStatus::Serving };
-        Ok(Response::new(HealthCheckResponse { status: status.into() }))
+        Ok(Response::new(HealthCheckResponse { status: ServingStatus::Serving.into() }))
     }
 
     type WatchStream = BoxStream<HealthCheckResponse>;
@@ -80,6 +80,10 @@ async fn check_health(backend: &Backend, query: &str) -> Result<(), String> {
         Some(_) => Consistency::Linearizable,
         None => return Err("RAFT NO LEADER".to_owned()),
     };
-    let any_read = Range::new(KeyRange::Key("health".into()));
-    backend.read_range(any_read, consistency).await.map(drop).map_err(failed)
+    let read = Read::Range(Range::new(KeyRange::Key("health".into())));
+    backend
+        .call::<RangeResult>(request::Request::Read { read, consistency })
+        .await
+        .map(drop)
+        .map_err(failed)
 }

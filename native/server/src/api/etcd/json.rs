@@ -3,7 +3,7 @@
 //! A [`DynamicMessage`] takes about a kilobyte for each key, so a large response is converted piece
 //! by piece, and off the HTTP threads.
 
-use crate::api::large_replies::Turn;
+use crate::inbox::Hold;
 use crate::net::limits::Usage;
 use prost::bytes::Bytes;
 use prost::encoding::{DecodeContext, decode_key, decode_varint, skip_field};
@@ -20,7 +20,7 @@ const PIECE_BYTES_MAX: usize = 32 << 10;
 /// How long a large response waits for room. After that, sending it evicts slow clients.
 const ROOM_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Held while a response without a [`Turn`] is converted, so that those occupy at most one thread.
+/// Held while a response without a [`Hold`] is converted, so that those occupy at most one thread.
 static CONVERTING: Semaphore = Semaphore::const_new(1);
 
 /// Converts a `message` of the type `descriptor` for the connection with this `usage`.
@@ -28,7 +28,7 @@ pub(super) async fn convert(
     descriptor: MessageDescriptor,
     message: Bytes,
     usage: Option<Usage>,
-    turn: Option<Turn>,
+    hold: Option<Hold>,
 ) -> Result<String, Status> {
     let length = message.len();
     let to_json = move || {
@@ -39,7 +39,7 @@ pub(super) async fn convert(
     if length <= PIECE_BYTES_MAX {
         return to_json();
     }
-    let (permit, charge) = if turn.is_some() {
+    let (permit, charge) = if hold.is_some() {
         (None, None)
     } else {
         let charge = usage.as_ref().map(|usage| usage.force_charge(length));
@@ -48,10 +48,10 @@ pub(super) async fn convert(
     // The thread holds the guards, because it continues if the client goes away.
     let converting = spawn_blocking(move || {
         let _guards = (permit, charge);
-        to_json().map(|json| (json, turn))
+        to_json().map(|json| (json, hold))
     });
-    let (json, turn) = converting.await.map_err(internal)??;
-    if let Some(usage) = usage.filter(|_| turn.is_some()) {
+    let (json, hold) = converting.await.map_err(internal)??;
+    if let Some(usage) = usage.filter(|_| hold.is_some()) {
         let _ = timeout(ROOM_TIMEOUT, usage.limits().wait_for_room(json.len())).await;
     }
     Ok(json)

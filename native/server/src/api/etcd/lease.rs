@@ -4,8 +4,7 @@ use super::backend::{Answer, Backend, respond};
 use super::{convert, errors};
 use futures_util::StreamExt as _;
 use raft_core::error::Error;
-use raft_core::request::{Consistency, Reply};
-use raft_core::store::command::{Read, Write};
+use raft_core::store::command::{LeaseList, Read, Write};
 use raft_core::store::lease::{LeaseInfo, TTL_MAX};
 use raft_etcd_api::etcdserverpb::{self as pb, lease_server::Lease};
 use tonic::codegen::BoxStream;
@@ -36,9 +35,7 @@ impl Lease for Backend {
         request: Request<pb::LeaseRevokeRequest>,
     ) -> Answer<pb::LeaseRevokeResponse> {
         let id = convert::lease_id(request.get_ref().id);
-        let Reply::Done { revision } = self.write(Write::Revoke { id }).await? else {
-            return Err(errors::unexpected_reply());
-        };
+        let revision = self.call(Write::Revoke { id }).await?;
         Ok(Response::new(pb::LeaseRevokeResponse { header: self.header(revision) }))
     }
 
@@ -65,8 +62,8 @@ impl Lease for Backend {
     ) -> Answer<pb::LeaseTimeToLiveResponse> {
         let pb::LeaseTimeToLiveRequest { id, keys } = request.into_inner();
         let read = Read::Lease { id: convert::lease_id(id), keys };
-        match self.try_read(read, Consistency::Linearizable).await {
-            Ok((Reply::Lease(lease), turn)) => {
+        match self.try_call::<LeaseInfo>(read).await {
+            Ok((lease, hold)) => {
                 let response = pb::LeaseTimeToLiveResponse {
                     header: self.header(lease.revision),
                     id,
@@ -74,7 +71,7 @@ impl Lease for Backend {
                     granted_ttl: lease.ttl.cast_signed(),
                     keys: lease.keys.into_iter().map(convert::shared).collect(),
                 };
-                Ok(respond(response, turn))
+                Ok(respond(response, hold))
             }
             Err(Error::LeaseNotFound) => Ok(Response::new(pb::LeaseTimeToLiveResponse {
                 header: self.current_header(),
@@ -82,7 +79,6 @@ impl Lease for Backend {
                 ttl: -1,
                 ..Default::default()
             })),
-            Ok(_) => Err(errors::unexpected_reply()),
             Err(error) => Err(self.read_status(error)),
         }
     }
@@ -91,12 +87,10 @@ impl Lease for Backend {
         &self,
         _: Request<pb::LeaseLeasesRequest>,
     ) -> Answer<pb::LeaseLeasesResponse> {
-        let read = self.try_read(Read::Leases, Consistency::Linearizable).await;
-        let (Reply::Leases(list), turn) = read.map_err(|error| self.read_status(error))? else {
-            return Err(errors::unexpected_reply());
-        };
+        let answer = self.try_call::<LeaseList>(Read::Leases).await;
+        let (list, hold) = answer.map_err(|error| self.read_status(error))?;
         let leases = list.ids.iter().map(|id| pb::LeaseStatus { id: id.0.cast_signed() }).collect();
-        Ok(respond(pb::LeaseLeasesResponse { header: self.header(list.revision), leases }, turn))
+        Ok(respond(pb::LeaseLeasesResponse { header: self.header(list.revision), leases }, hold))
     }
 }
 
@@ -107,10 +101,7 @@ impl Backend {
             self.api.auth.require_login(&self.caller).map_err(errors::status)?;
             return Err(errors::etcd(Code::OutOfRange, "too large lease TTL"));
         }
-        match self.write(Write::Grant { id: convert::optional_lease(id), ttl }).await? {
-            Reply::Lease(lease) => Ok(lease),
-            _ => Err(errors::unexpected_reply()),
-        }
+        self.call(Write::Grant { id: convert::optional_lease(id), ttl }).await
     }
 }
 
@@ -120,10 +111,9 @@ async fn renew(
 ) -> Result<pb::LeaseKeepAliveResponse, Status> {
     let id = request?.id;
     let renewal = Write::KeepAlive { id: convert::lease_id(id) };
-    let (header, ttl) = match backend.api.handle.write(&backend.caller, renewal).await {
-        Ok(Reply::Lease(lease)) => (backend.header(lease.revision), lease.ttl.cast_signed()),
+    let (header, ttl) = match backend.try_call::<LeaseInfo>(renewal).await {
+        Ok((lease, _)) => (backend.header(lease.revision), lease.ttl.cast_signed()),
         Err(Error::LeaseNotFound) => (backend.current_header(), 0),
-        Ok(_) => return Err(errors::unexpected_reply()),
         Err(error) => return Err(errors::status(error)),
     };
     Ok(pb::LeaseKeepAliveResponse { header, id, ttl })

@@ -7,7 +7,7 @@ use raft_core::error::{ConfChangeError, Error};
 use raft_core::id::NodeId;
 use raft_core::raft::disk::DiskHealth;
 use raft_core::request::{self, Consistency, Reply};
-use raft_core::store::command::Read;
+use raft_core::store::command::{Read, StoreHash};
 use raft_etcd_api::etcdserverpb::alarm_request::AlarmAction;
 use raft_etcd_api::etcdserverpb::{self as pb, maintenance_server::Maintenance};
 use tokio::time::timeout;
@@ -90,9 +90,8 @@ impl Maintenance for Backend {
 
     async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> Answer<pb::HashKvResponse> {
         let read = Read::Hash { revision: convert::revision(request.get_ref().revision) };
-        let Reply::Hash(hash) = self.read(read, Consistency::Local).await? else {
-            return Err(errors::unexpected_reply());
-        };
+        let hash: StoreHash =
+            self.call(request::Request::Read { read, consistency: Consistency::Local }).await?;
         let compacted = hash.compact_revision.0.cast_signed();
         Ok(Response::new(pb::HashKvResponse {
             header: self.header(hash.revision),

@@ -2,7 +2,7 @@
 //!
 //! The store sends changes only as fast as they are taken from it, and they are taken only as fast
 //! as the client reads. The store may split a revision over responses, which etcd's clients do not
-//! expect, so the pieces are joined here.
+//! expect, so a [`WatchCursor`] joins the pieces.
 
 use super::backend::{Answer, Backend, Outbox};
 use super::framing::MESSAGE_BYTES_MAX;
@@ -10,16 +10,16 @@ use super::{convert, errors};
 use crate::inbox::WatchStream;
 use futures_util::FutureExt as _;
 use prost::Message as _;
+use raft_core::client::WatchCursor;
 use raft_core::error::Error;
 use raft_core::id::Revision;
-use raft_core::store::watch::{KeyChange, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
+use raft_core::store::watch::{Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
 use raft_etcd_api::etcdserverpb::watch_create_request::FilterType;
 use raft_etcd_api::etcdserverpb::watch_request::RequestUnion;
 use raft_etcd_api::etcdserverpb::{self as pb, watch_server};
 use raft_etcd_api::mvccpb::Event;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tonic::codegen::BoxStream;
@@ -47,7 +47,7 @@ impl watch_server::Watch for Backend {
         request: Request<Streaming<pb::WatchRequest>>,
     ) -> Answer<Self::WatchStream> {
         self.respond_with_stream(request, |backend, requests, outbox| async move {
-            let store = backend.open_watch_stream().await;
+            let store = backend.api.watch(&backend.caller).await;
             let (watches, compacted) = (BTreeMap::new(), BTreeSet::new());
             let pending = None;
             let session =
@@ -77,7 +77,6 @@ enum Pending {
     Cancel,
 }
 
-#[derive(Default)]
 struct WatchState {
     wants_progress: bool,
     allows_fragments: bool,
@@ -85,8 +84,7 @@ struct WatchState {
     is_active: bool,
     /// Whether a progress report has been requested and has not arrived.
     awaits_progress: bool,
-    /// The changes of a revision that is not complete yet.
-    held: Vec<Arc<KeyChange>>,
+    cursor: WatchCursor,
 }
 
 impl Session {
@@ -154,7 +152,9 @@ impl Session {
         let state = WatchState {
             wants_progress: request.progress_notify,
             allows_fragments: request.fragment,
-            ..WatchState::default()
+            is_active: false,
+            awaits_progress: false,
+            cursor: WatchCursor::new(watch.clone()),
         };
         self.pending = Some(Pending::Create { state, is_range_empty });
         self.store.send(WatchRequest::Create { id, watch }).await;
@@ -191,8 +191,12 @@ impl Session {
     async fn on_response(&mut self, response: Option<WatchResponse>) -> Result<(), Status> {
         let WatchResponse { revision, event } = response.ok_or_else(errors::stopped)?;
         let response = match event {
-            WatchEvent::Changes { id, changes, partial } => {
-                return self.on_changes(id, revision, changes, partial).await;
+            WatchEvent::Changes { id, .. } => {
+                return self.on_changes(id, WatchResponse { revision, event }).await;
+            }
+            // Clients treat a cancellation as final, but reopen a failed stream at another node.
+            WatchEvent::Denied { error, .. } if error.is_retriable() => {
+                return Err(Status::unavailable(error.to_string()));
             }
             WatchEvent::Rejected { error, .. } => return self.on_rejected(error).await,
             WatchEvent::Created { id } => {
@@ -243,7 +247,10 @@ impl Session {
                 self.refuse("mvcc: duplicate watch ID provided on the WatchStream").await
             }
             // Clients treat a refusal as final, but reopen a stream that failed, at another node.
-            (_, error) if error.is_retriable() && self.watches.is_empty() => {
+            (_, error)
+                if error.is_retriable()
+                    && (self.watches.is_empty() || !matches!(error, Error::Overloaded { .. })) =>
+            {
                 Err(Status::unavailable(error.to_string()))
             }
             (_, error) => self.refuse(errors::status(error).message()).await,
@@ -262,16 +269,13 @@ impl Session {
         self.outbox.send(refusal).await
     }
 
-    async fn on_changes(
-        &mut self,
-        id: WatchId,
-        revision: Revision,
-        changes: Vec<Arc<KeyChange>>,
-        partial: bool,
-    ) -> Result<(), Status> {
+    async fn on_changes(&mut self, id: WatchId, response: WatchResponse) -> Result<(), Status> {
         let Some(state) = self.watches.get_mut(&id) else { return Ok(()) };
         state.is_active = true;
-        let mut events = state.complete_events(changes, partial);
+        let revision = response.revision;
+        let changes = state.cursor.accept(response).map_err(errors::status)?;
+        let mut events: Vec<_> =
+            changes.into_iter().map(|change| convert::event(&change)).collect();
         // A client expects the fragments of one response without other responses in between.
         let sizes = if state.allows_fragments { fragment_sizes(&events) } else { Vec::new() };
         for size in sizes {
@@ -288,21 +292,6 @@ impl Session {
     fn response(&self, id: WatchId, revision: Revision) -> pb::WatchResponse {
         let header = self.backend.header(revision);
         pb::WatchResponse { header, watch_id: id.cast_signed(), ..pb::WatchResponse::default() }
-    }
-}
-
-impl WatchState {
-    /// Returns the events of the revisions that are now complete, and holds back the rest.
-    fn complete_events(&mut self, changes: Vec<Arc<KeyChange>>, partial: bool) -> Vec<Event> {
-        let mut all = mem::take(&mut self.held);
-        all.extend(changes);
-        let open = all.last().filter(|_| partial).map(|last| last.item.mod_revision);
-        let complete = all.partition_point(|change| Some(change.item.mod_revision) != open);
-        let events = all.drain(..complete).map(|change| convert::event(&change)).collect();
-        if !all.is_empty() {
-            self.held = all;
-        }
-        events
     }
 }
 
@@ -326,8 +315,9 @@ fn fragment_sizes(events: &[Event]) -> Vec<usize> {
 mod tests {
     use super::*;
     use raft_core::store::range::Item;
+    use raft_core::store::watch::KeyChange;
 
-    fn change(revision: u64, value_bytes: usize) -> Arc<KeyChange> {
+    fn change(revision: u64, value_bytes: usize) -> KeyChange {
         let item = Item {
             key: "key".into(),
             value: Some(vec![0; value_bytes].into()),
@@ -336,22 +326,7 @@ mod tests {
             version: 1,
             lease: None,
         };
-        Arc::new(KeyChange { item, previous: None })
-    }
-
-    #[test]
-    fn a_partial_revision_is_held_back_until_it_is_complete() {
-        let mut state = WatchState::default();
-        let mut deliver = |revisions: &[u64], partial| -> Vec<i64> {
-            let changes = revisions.iter().map(|revision| change(*revision, 0)).collect();
-            let events = state.complete_events(changes, partial);
-            events.into_iter().map(|event| event.kv.unwrap().mod_revision).collect()
-        };
-        assert_eq!(deliver(&[2, 3, 3], true), [2]);
-        assert!(deliver(&[3], true).is_empty());
-        assert_eq!(deliver(&[3, 4], true), [3, 3, 3, 3]);
-        assert_eq!(deliver(&[], false), [4]);
-        assert_eq!(deliver(&[5], false), [5]);
+        KeyChange { item, previous: None }
     }
 
     #[test]

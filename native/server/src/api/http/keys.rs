@@ -1,7 +1,6 @@
 //! `/v1/kv/{key}`: reads, lists, writes and deletes keys.
 
 use crate::api::Api;
-use crate::api::handle::Handle;
 use crate::api::http::preconditions::{Preconditions, Tags, entity_tag};
 use crate::api::http::query::Query;
 use crate::api::http::response::{HttpResponse, content, json, not_allowed, unexpected};
@@ -13,7 +12,7 @@ use raft_core::bytes::Bytes;
 use raft_core::config::Limits;
 use raft_core::error::Error;
 use raft_core::id::{LeaseId, Revision};
-use raft_core::request::{Consistency, Reply, Response};
+use raft_core::request::{Consistency, Reply, Request, Response};
 use raft_core::store::auth::Caller;
 use raft_core::store::command::{Condition, Read, Write};
 use raft_core::store::range::{Item, KeyRange, Range, RangeResult};
@@ -25,17 +24,17 @@ use serde::Serialize;
 /// The store, as one caller may use it.
 #[derive(Clone, Copy)]
 struct Store<'a> {
-    handle: &'a Handle,
+    api: &'a Api,
     caller: &'a Caller,
 }
 
 impl Store<'_> {
     async fn read(self, read: Read, consistency: Consistency) -> Response {
-        self.handle.read(self.caller, read, consistency).await
+        Ok(self.api.call(self.caller, Request::Read { read, consistency }).await?.0)
     }
 
     async fn write(self, write: Write) -> Response {
-        self.handle.write(self.caller, write).await
+        Ok(self.api.call(self.caller, write.into()).await?.0)
     }
 }
 
@@ -67,7 +66,7 @@ pub(super) async fn serve(
     head: &Parts,
     body: Bytes,
 ) -> Result<HttpResponse, Error> {
-    let (store, mut query) = (Store { handle: &api.handle, caller }, Query::parse(&head.uri)?);
+    let (store, mut query) = (Store { api, caller }, Query::parse(&head.uri)?);
     let preconditions = Preconditions::parse(&head.headers)?;
     let is_read = matches!(head.method, Method::GET | Method::HEAD);
     let is_prefix = head.method != Method::PUT && query.flag("prefix")?;

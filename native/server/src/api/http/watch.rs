@@ -17,7 +17,8 @@ use hyper::http::request::Parts;
 use raft_core::bytes::Bytes;
 use raft_core::error::Error;
 use raft_core::id::Revision;
-use raft_core::request::Consistency;
+use raft_core::replica::Availability;
+use raft_core::request::{Consistency, Request};
 use raft_core::store::auth::Caller;
 use raft_core::store::command::Read;
 use raft_core::store::range::{KeyRange, Range};
@@ -49,7 +50,7 @@ pub(super) async fn serve(
     let from_revision = last_event_id(head)?.map(Revision::next).or(requested);
     check_retained(api, caller, &keys, from_revision).await?;
 
-    let mut watch = api.handle.watch(caller).await;
+    let mut watch = api.watch(caller).await;
     let settings = Watch { from_revision, previous, ..Watch::new(keys) };
     watch.send(WatchRequest::Create { id: ID, watch: settings }).await;
     let start = match watch.receive().await {
@@ -61,7 +62,7 @@ pub(super) async fn serve(
     };
     let first = stream::iter([progress(start)]);
     let node = api.node.clone();
-    let isolated = Box::pin(async move { node.isolated().await });
+    let isolated = Box::pin(async move { node.becomes(Availability::Isolated).await });
     let state = (watch, Encoder::default(), isolated, api.limits.clone());
     let rest = stream::unfold(state, |(mut watch, mut encoder, mut isolated, limits)| async move {
         let text = next_text(&mut watch, &mut encoder, &mut isolated, &limits).await?;
@@ -89,7 +90,8 @@ async fn check_retained(
     // The caller may be allowed to read only the keys that it watches.
     let key = if keys.start().is_empty() { "\0".into() } else { keys.start().clone() };
     let range = Range { revision, count_only: true, ..Range::new(KeyRange::Key(key)) };
-    match api.handle.read(caller, Read::Range(range), Consistency::Local).await {
+    let (read, consistency) = (Read::Range(range), Consistency::Local);
+    match api.call(caller, Request::Read { read, consistency }).await {
         Ok(_) | Err(Error::FutureRevision { .. }) => Ok(()),
         Err(error) => Err(error),
     }
@@ -166,7 +168,7 @@ impl Encoder {
             WatchEvent::Denied { error, .. } => {
                 let data =
                     serde_json::json!({ "code": error.code(), "message": error.to_string() });
-                text = self.end("denied", &data);
+                text = self.end(if error.is_retriable() { "unavailable" } else { "denied" }, &data);
             }
             WatchEvent::Compacted { compact_revision, .. } => {
                 let message = Error::Compacted { compact_revision }.to_string();

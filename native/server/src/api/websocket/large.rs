@@ -1,82 +1,83 @@
-//! Executes the requests whose replies may be [large](large_replies), beside the connection.
+//! Large replies on a WebSocket connection.
 
-use super::size;
-use crate::api::{Api, large_replies, reply_size};
-use crate::inbox::Replies;
-use crate::net::limits::{Charge, Usage};
+use crate::inbox::{Hold, Ready};
+use crate::net::limits::Usage;
+use raft_net::websocket::{self, Encoding};
+use raft_core::config::Limits;
 use raft_core::error::Error;
-use raft_core::id::Revision;
-use raft_core::request::{Reply, Request};
-use raft_core::store::auth::Caller;
-use raft_core::wire::Frame;
-use raft_net::websocket::{Encoding, encode};
-use std::sync::Arc;
-use tokio::sync::oneshot;
+use raft_core::request::{ReplySize, Request, Response};
+use raft_core::store::command::{Read, Write};
+use raft_core::store::range::KeyRange;
+use raft_core::store::txn::{Delete, Op, Txn};
+use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Frame};
+use std::convert::Infallible;
+use std::future::pending;
+use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio_tungstenite::tungstenite::Message;
 
-/// Keeps a reply charged while it waits to be sent. Dropping it also cancels the request.
-///
-/// A large reply arrives here, already encoded. The connection then sends that message in place of
-/// the response, which only tells it that the request has succeeded.
-pub(super) type Reservation = oneshot::Receiver<(Option<Message>, Charge)>;
+/// The limit on the keys and values in a frame. The rest of the frame is for its other fields.
+const CONTENT_BYTES_MAX: usize = CLIENT_FRAME_BYTES_MAX - (64 << 10);
 
-/// Whether the reply to `request` can have many keys.
-pub(super) fn may_be_large(request: &Request) -> bool {
-    match request {
-        Request::Read { read, .. } => large_replies::read_may_be_large(read),
-        Request::Write { write, .. } => large_replies::write_may_be_large(write),
-        _ => false,
+/// A reply whose items take more memory than this is encoded and freed off the driver's thread.
+const INLINE_BYTES_MAX: usize = 256 << 10;
+
+/// Moves large replies from the node's reply window to the connection's own account, so that a
+/// client that reads slowly delays nobody else. It runs beside the connection.
+pub(super) async fn charge(
+    mut large: mpsc::Receiver<Box<(u64, Response, Hold)>>,
+    ready: mpsc::Sender<Ready>,
+    usage: &Usage,
+) -> Infallible {
+    while let Some(answer) = large.recv().await {
+        let (id, response, hold) = *answer;
+        let charge = usage.charge(hold.size.own_bytes).await;
+        let _ = ready.try_send((id, response, Some(Box::new((hold.size, charge)))));
     }
+    pending().await
 }
 
-/// Starts a task that executes the request with this `id`, and sends the response to `replies`.
-pub(super) fn start(
-    api: Arc<Api>,
-    usage: Usage,
-    caller: Caller,
-    (id, request): (u64, Request),
-    replies: Replies,
+/// Encodes a large response, or the error that replaces it if it does not fit into a frame.
+pub(super) async fn encode(
+    (id, mut response): (u64, Response),
+    size: ReplySize,
+    is_write: bool,
     encoding: Encoding,
-) -> Reservation {
-    let (mut charges, reservation) = oneshot::channel();
-    tokio::spawn(async move {
-        let is_write = matches!(request, Request::Write { .. });
-        let call = |request| api.node.inbox.call(caller.clone(), request);
-        let executing = async {
-            match request {
-                Request::Read { read, consistency } => {
-                    let call = |read| call(Request::Read { read, consistency });
-                    large_replies::read(&api, read, call).await
-                }
-                Request::Write { session, write, count_replicas } => {
-                    let call = |write| call(Request::Write { session, write, count_replicas });
-                    large_replies::write(&api, write, call).await
-                }
-                request => call(request).await.map(|reply| (reply, None)),
-            }
-        };
-        let (mut response, turn) = tokio::select! {
-            result = executing => match result {
-                Ok((reply, turn)) => (Ok(reply), turn),
-                Err(error) => (Err(error), None),
-            },
-            () = charges.closed() => return,
-        };
-        if size::within_frame(&response).is_none() {
-            response = Err(size::replace(response, is_write).await);
+) -> Message {
+    let frame = move |response| websocket::encode(&Frame::Response { id, response }, encoding);
+    let encode = move || {
+        if size.encoded_bytes > CONTENT_BYTES_MAX {
+            let (limit, actual) = (CONTENT_BYTES_MAX as u64, size.encoded_bytes as u64);
+            let reason = Error::TooLarge { limit, actual };
+            response = response.and_then(|reply| Err(reply.omitted(is_write, reason)));
         }
-        let mut bytes = response.as_ref().map_or(0, reply_size::memory);
-        let mut message = None;
-        if turn.is_some() && response.is_ok() {
-            let frame = Frame::Response { id, response };
-            message = spawn_blocking(move || encode(&frame, encoding)).await.ok();
-            bytes = message.as_ref().map_or(0, Message::len);
-            let done = Reply::Done { revision: Revision::default() };
-            response = message.is_some().then_some(done).ok_or(Error::OutcomeUnknown);
-        }
-        let _ = charges.send((message, usage.charge(bytes).await));
-        let _ = replies.try_send((id, response));
-    });
-    reservation
+        frame(response)
+    };
+    if size.own_bytes <= INLINE_BYTES_MAX {
+        return encode();
+    }
+    spawn_blocking(encode).await.unwrap_or_else(|_| frame(Err(Error::OutcomeUnknown)))
+}
+
+/// What a request counts for in the connection's flow control, in addition to its own size: a page
+/// if it can return many keys.
+pub(super) fn reserved_bytes(request: &Request, limits: &Limits) -> usize {
+    let is_large = match request {
+        Request::Read { read: Read::Txn(txn), .. }
+        | Request::Write { write: Write::Txn(txn), .. } => returns_many_keys(txn),
+        Request::Read { read: Read::Range(range), .. } => !matches!(range.keys, KeyRange::Key(_)),
+        Request::Read { read: Read::Get { .. } | Read::Lease { keys: false, .. }, .. } => false,
+        Request::Read { .. } => true,
+        _ => false,
+    };
+    if is_large { limits.list_bytes_max } else { 0 }
+}
+
+fn returns_many_keys(txn: &Txn) -> bool {
+    txn.success.iter().chain(&txn.failure).any(|op| match op {
+        Op::Range(range) => !matches!(range.keys, KeyRange::Key(_)),
+        Op::Delete(Delete { keys, previous }) => *previous && !matches!(keys, KeyRange::Key(_)),
+        Op::Put(_) | Op::Claim { .. } => false,
+        Op::Txn(nested) => returns_many_keys(nested),
+    })
 }

@@ -20,6 +20,10 @@ impl Audit {
         }
     }
 
+    pub(super) fn contains(&self, ticket: Ticket) -> bool {
+        self.0.contains_key(&ticket)
+    }
+
     /// Logs a change that took effect or may have. Logging refusals too would let anyone flood the
     /// log.
     pub(super) fn on_response(&mut self, ticket: Ticket, response: &Response) {

@@ -3,7 +3,7 @@
 //! Without it, closed-loop clients split into alternating groups: one sends its next requests while
 //! the other's are in flight. Each group then pays for its own round of messages and its own fsync.
 
-use crate::inbox::Replies;
+use crate::inbox::Responder;
 use raft_core::request::{Consistency, Request};
 use raft_core::store::auth::Caller;
 use raft_core::time::Instant;
@@ -21,8 +21,8 @@ const BATCH_SIZE: usize = 512;
 /// backpressure by rejecting requests when it is overloaded.
 const BACKLOG_MAX: usize = 4_096;
 
-/// Requests from one client, each with its id, the channel for their responses, and the caller.
-type ClientRequests = (Vec<(u64, Request)>, Replies, Caller);
+/// Requests from one caller.
+type ClientRequests = (Vec<(Request, Responder)>, Caller);
 
 /// Holds requests back until those in flight have completed and their clients have sent the next
 /// ones. A request that needs no quorum is delayed only if it is queued with one that does.
@@ -49,7 +49,7 @@ impl Batcher {
             self.queued_at = now;
         }
         self.count += requests.0.len();
-        self.needs_quorum |= requests.0.iter().any(|(_, request)| needs_quorum(request));
+        self.needs_quorum |= requests.0.iter().any(|(request, _)| needs_quorum(request));
         self.expected = if now <= self.last_response_at + BATCH_DELAY_MAX {
             self.expected.saturating_sub(requests.0.len())
         } else {
@@ -120,16 +120,17 @@ fn needs_quorum(request: &Request) -> bool {
 mod tests {
     use super::*;
     use raft_core::store::command::{Condition, Write};
-    use tokio::sync::mpsc;
+    use tokio::sync::oneshot;
+
+    fn repeat(request: &Request, count: u64) -> ClientRequests {
+        let copy = |_| (request.clone(), Responder::Call(oneshot::channel().0));
+        ((0..count).map(copy).collect(), Caller::Anonymous)
+    }
 
     fn writes(count: u64) -> ClientRequests {
         let write = Write::Delete { key: "k".into(), condition: Condition::default() };
         let request = Request::Write { session: None, write, count_replicas: false };
-        (
-            (0..count).map(|id| (id, request.clone())).collect(),
-            mpsc::channel(1).0,
-            Caller::Anonymous,
-        )
+        repeat(&request, count)
     }
 
     /// A batcher with `count` requests in flight.
@@ -184,7 +185,7 @@ mod tests {
     #[test]
     fn local_request_is_delayed_only_behind_others() {
         let (mut batcher, now) = with_in_flight(1);
-        let status = || (vec![(0, Request::Status)], mpsc::channel(1).0, Caller::Anonymous);
+        let status = || repeat(&Request::Status, 1);
         batcher.add(now, status());
         assert_eq!(released(&mut batcher, now), 1);
         batcher.add(now, writes(1));
