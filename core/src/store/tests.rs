@@ -114,6 +114,7 @@ fn operations_see_earlier_operations_but_comparisons_do_not() {
         count(),
     ];
     let summary = |result: &OpResult| match result {
+        OpResult::Claim => unreachable!(),
         OpResult::Range(range) => (range.revision.0, range.count),
         OpResult::Put { revision, .. } => (revision.0, 0),
         OpResult::Delete { revision, previous, .. } => (revision.0, previous.len() as u64),

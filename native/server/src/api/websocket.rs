@@ -226,8 +226,7 @@ impl<'a> Connection<'a> {
             }
             // A connection that kept its buffers while it waits for large replies would be evicted.
             let only_waits = || self.in_flight.values().all(|it| it.may_return_many_keys);
-            let meter =
-                meter::of(socket).filter(|it| it.has_large_buffers() && only_waits());
+            let meter = meter::of(socket).filter(|it| it.has_large_buffers() && only_waits());
             let should_shrink = meter.is_some();
             if meter.is_some_and(|meter| meter.is_between_messages()) {
                 return with_send_timeout(self.send_timeout(), socket.flush()).await;

@@ -2,11 +2,11 @@
 
 use super::{errors, framing};
 use crate::api::Api;
-use raft_client::{Client, ClientError, ConnectOptions, Login};
 use crate::inbox::Hold;
 use crate::net::limits::Usage;
 use axum::http::HeaderMap;
 use futures_util::stream;
+use raft_client::{Client, ClientError, ConnectOptions, Login};
 use raft_core::error::Error;
 use raft_core::id::{NodeId, Revision};
 use raft_core::replica::Availability;

@@ -5,13 +5,13 @@
 use super::backend::Backend;
 use super::{convert, errors};
 use crate::inbox::WatchStream;
-use raft_net::password::random_bytes;
 use raft_core::bytes::Bytes;
 use raft_core::client::Backoff;
 use raft_core::client::lock::{Acquire, Held, Recipe, Release, Step};
 use raft_core::error::Error;
 use raft_core::id::{LeaseId, Revision};
 use raft_core::store::watch::{KeyChange, Watch, WatchEvent, WatchRequest};
+use raft_net::password::random_bytes;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};

@@ -2,7 +2,6 @@
 
 use crate::inbox::{Hold, Ready};
 use crate::net::limits::Usage;
-use raft_net::websocket::{self, Encoding};
 use raft_core::config::Limits;
 use raft_core::error::Error;
 use raft_core::request::{ReplySize, Request, Response};
@@ -10,6 +9,7 @@ use raft_core::store::command::{Read, Write};
 use raft_core::store::range::KeyRange;
 use raft_core::store::txn::{Delete, Op, Txn};
 use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Frame};
+use raft_net::websocket::{self, Encoding};
 use std::convert::Infallible;
 use std::future::pending;
 use tokio::sync::mpsc;
