@@ -32,7 +32,8 @@ pub enum Error {
     OutcomeUnknown,
     /// The session was evicted, so the store cannot tell whether this write was already applied.
     SessionExpired,
-    /// A later write of the same session has been applied, so this one is a delayed duplicate.
+    /// A later write of the same session has been applied, so this one is a delayed duplicate; or
+    /// another write has used this sequence number.
     SequencePassed,
     /// The request, or the result of a read, exceeds a size limit. Nothing was written.
     TooLarge {
@@ -247,7 +248,7 @@ impl fmt::Display for Error {
             ),
             Self::SequencePassed => write!(
                 f,
-                "stale sequence number: a later write of this session was already applied; use a \
+                "stale sequence number: another write of this session was already applied; use a \
                  higher sequence number"
             ),
             Self::TooLarge { limit, actual } => {

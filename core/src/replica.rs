@@ -24,6 +24,7 @@ pub use state_check::{StateCheckId, StateCheckMessage};
 
 use crate::collections::chunked_vec::ChunkedVec;
 use crate::config::Config;
+use crate::error::Error;
 use crate::id::{EntryId, Incarnation, Index, NodeId, Ticket, WriteSeq};
 use crate::injected::{Bug, injected};
 use crate::raft::disk::{Durable, WriteBatch};
@@ -39,7 +40,7 @@ use crate::replica::pending::{Origin, Pending};
 use crate::replica::queries::Queries;
 use crate::replica::state_check::StateChecks;
 use crate::replica::version::Versions;
-use crate::request::{FollowerStatus, Request, Resources, Response, Status, StoreStatus};
+use crate::request::{Applied, FollowerStatus, Request, Resources, Response, Status, StoreStatus};
 use crate::store::Store;
 use crate::store::auth::Caller;
 use crate::store::watch::{WatchRequest, WatchResponse, Watchers};
@@ -140,7 +141,7 @@ pub enum PeerBody {
         /// The ticket of the [`PeerBody::Forward`] message.
         ticket: Ticket,
         /// The response.
-        response: Response,
+        response: Result<Applied, Error>,
     },
     /// A follower with watches asks its leader to announce commits without delay, for a few
     /// seconds.

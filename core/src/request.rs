@@ -1,10 +1,10 @@
 //! The client API: requests and responses.
 
+mod shorthand;
 mod size;
 
 pub use size::ReplySize;
 
-use crate::bytes::Bytes;
 use crate::config::Limits;
 use crate::error::Error;
 use crate::id::{Index, NodeId, Revision, Term};
@@ -14,11 +14,11 @@ use crate::raft::event::RoleName;
 use crate::raft::membership::{Change, Configuration};
 use crate::raft::readiness::NotReady;
 use crate::store::auth::AuthInfo;
-use crate::store::command::{Found, History, LeaseList, Outcome, Read, Session, StoreHash, Write};
+use crate::store::command::{History, LeaseList, Outcome, Read, Session, StoreHash, Write};
 use crate::store::lease::LeaseInfo;
-use crate::store::range::{Item, RangeResult};
-use crate::store::txn::{Txn, TxnResult};
-use crate::text;
+use crate::store::range::RangeResult;
+use crate::store::txn::{Receipt, ReplicaCount, Txn, TxnResult};
+use crate::store::{Budget, ReadError, Store};
 use serde::{Deserialize, Serialize};
 
 /// A client's request.
@@ -31,15 +31,17 @@ pub enum Request {
         #[serde(default)]
         session: Option<Session>,
         /// The operation.
+        #[serde(deserialize_with = "shorthand::deserialize")]
         write: Write,
         /// Whether to wait briefly for slower voters and report how many have the write on disk.
-        /// Applies to [`Write::Set`] and [`Write::Delete`].
+        /// Applies to a transaction that does not [need the history](Write::needs_history).
         #[serde(default)]
         count_replicas: bool,
     },
     /// Reads the store.
     Read {
         /// What to read.
+        #[serde(deserialize_with = "shorthand::deserialize")]
         read: Read,
         /// The required consistency.
         #[serde(default)]
@@ -84,27 +86,6 @@ pub type Response = Result<Reply, Error>;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Reply {
-    /// A [`Write::Set`] or [`Write::Delete`] is committed and applied.
-    Written {
-        /// The store's revision after the write.
-        revision: Revision,
-        /// The log entry that executed the write.
-        index: Index,
-        /// Whether the key existed before.
-        existed: bool,
-        /// How many voters have the write on disk, if the request set `count_replicas`.
-        replicas: Option<ReplicaCount>,
-    },
-    /// The requested key.
-    Item(Item),
-    /// A page of items.
-    Page {
-        /// The items in key order.
-        items: Vec<Item>,
-        /// The cursor for the next page, if any.
-        #[serde(with = "text::option")]
-        next: Option<Bytes>,
-    },
     /// The node's status.
     Status(Box<Status>),
     /// The membership change is committed or, in a dry run, would be accepted.
@@ -116,7 +97,7 @@ pub enum Reply {
     },
     /// The result of [`Write::Txn`] or [`Read::Txn`].
     Txn(TxnResult),
-    /// The result of [`Read::Range`] or [`Read::Scan`].
+    /// The result of [`Read::Range`].
     Range(RangeResult),
     /// The result of [`Read::History`].
     History(History),
@@ -130,14 +111,6 @@ pub enum Reply {
     Done {
         /// The store's revision after the write.
         revision: Revision,
-    },
-    /// The leader's compact reply to a forwarded write. Clients never see it: the forwarding node
-    /// expands it into one of the other replies.
-    Applied {
-        /// The log entry that executed the write.
-        index: Index,
-        /// What the write did.
-        outcome: Outcome,
     },
     /// The result of [`Read::Auth`].
     Auth(AuthInfo),
@@ -156,13 +129,15 @@ pub struct Changed {
     pub index: Option<Index>,
 }
 
-/// How widely a write is replicated.
+/// The leader's reply to a forwarded write. The forwarding node expands it into a [`Reply`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReplicaCount {
-    /// The number of voters that have the write on disk.
-    pub durable: u32,
-    /// The total number of voters.
-    pub voters: u32,
+pub struct Applied {
+    /// The log entry that executed the write.
+    pub index: Index,
+    /// What the write did.
+    pub outcome: Outcome,
+    /// How many voters have the write on disk, if the request set `count_replicas`.
+    pub replicas: Option<ReplicaCount>,
 }
 
 /// A node's view of itself and the cluster.
@@ -376,31 +351,39 @@ typed_replies! {
     Revision: Reply::Done { revision } => revision,
 }
 
-impl From<Found> for Reply {
-    fn from(found: Found) -> Self {
-        match found {
-            Found::Item(item) => Self::Item(item),
-            Found::Page { items, next } => Self::Page { items, next },
-            Found::Range(range) => Self::Range(range),
-            Found::Txn(txn) => Self::Txn(txn),
-            Found::History(history) => Self::History(history),
-            Found::Lease(lease) => Self::Lease(lease),
-            Found::Leases(leases) => Self::Leases(leases),
-            Found::Hash(hash) => Self::Hash(hash),
-            Found::Auth(info) => Self::Auth(info),
-        }
+impl Store {
+    /// Serves a read from the current state.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::LeaseNotFound`], [`Error::Compacted`], [`Error::FutureRevision`], [`Error::Auth`]
+    /// for an unknown user or role, or [`ReadError::OverBudget`].
+    pub fn read(
+        &self,
+        read: &Read,
+        limits: &Limits,
+        budget: &mut Budget,
+    ) -> Result<Reply, ReadError> {
+        Ok(match read {
+            Read::Range(range) => Reply::Range(self.read_range(range, budget)?),
+            Read::Txn(txn) => Reply::Txn(self.read_txn(txn, budget)?),
+            Read::History { key, before } => {
+                Reply::History(self.history(key, *before, limits, budget)?)
+            }
+            Read::Lease { id, keys } => Reply::Lease(self.lease_info(*id, *keys, budget)?),
+            Read::Leases => Reply::Leases(self.lease_list(budget)?),
+            Read::Hash { revision } => {
+                Reply::Hash(self.checksum(revision.unwrap_or(self.revision()), budget)?)
+            }
+            Read::Auth(query) => Reply::Auth(self.auth().query(query).map_err(Error::from)?),
+        })
     }
 }
 
 impl Reply {
-    /// Builds the leader's reply to a write that was executed at `index`.
-    pub fn applied(index: Index, outcome: Outcome) -> Self {
-        match outcome {
-            Outcome::Written { revision, existed } => {
-                Self::Written { revision, index, existed, replicas: None }
-            }
-            outcome => Self::Applied { index, outcome },
-        }
+    /// The receipt, if this is the reply to a [`Write::Txn`].
+    pub fn receipt(&self) -> Option<Receipt> {
+        if let Self::Txn(result) = self { result.receipt } else { None }
     }
 
     /// Builds the reply to a membership change. `index` is `None` for a dry run.

@@ -10,7 +10,7 @@
 //! | [`lease`] | Leases and their clock |
 //! | [`watch`] | Streams of changes, which are local to a node and not replicated |
 //! | [`auth`] | Users, roles and permissions |
-//! | [`session`] | Deduplication of retried writes |
+//! | [`session`], `digest`, `failure` | Deduplication of retried writes, and what it stores |
 //! | `quota` | The bound on the store's memory |
 //! | [`restore`] | Prepares a store for a new cluster |
 //! | `mvcc` | The versions of keys, and compaction |
@@ -18,6 +18,8 @@
 
 pub mod auth;
 pub mod command;
+mod digest;
+mod failure;
 mod key;
 pub mod lease;
 mod mvcc;
@@ -39,7 +41,9 @@ use crate::error::Error;
 use crate::id::{ClaimId, Index, LeaseId, Revision};
 use crate::time::{ClusterTime, micros};
 use auth::Auth;
-use command::{Command, Condition, Outcome, Settings, Write};
+use command::{Command, Outcome, Settings, Write};
+use digest::Digest;
+use failure::Failure;
 use key::Key;
 use lease::{Leases, TTL_MIN};
 use mvcc::{Mvcc, Position};
@@ -89,13 +93,17 @@ impl Store {
     ) -> (Index, Result<Outcome, Error>) {
         self.leases.clock = self.leases.clock.advanced_to(time);
         let Command { session, write, caller } = command;
-        let permitted = self.authorize_write(caller, write).map_err(Error::from);
+        let permitted = self.authorize_write(caller, write).map_err(Failure::Auth);
         let Some(session) = session else {
-            return (index, permitted.and_then(|()| self.execute(index, write)));
+            return (
+                index,
+                permitted.and_then(|()| self.execute(index, write)).map_err(Error::from),
+            );
         };
-        match self.sessions.cached(session, caller.name(), index) {
-            // A transaction's result is derived from the retry, which may ask for other keys.
-            Some((_, Ok(Outcome::Txn(_)))) if permitted.is_err() => {
+        let digest = Digest::of(write);
+        match self.sessions.cached(session, caller.name(), digest, index) {
+            // The result is derived from the retry, which may forge the digest to read other keys.
+            Some((_, Ok(_))) if permitted.is_err() && write.needs_history() => {
                 return (index, Err(Error::OutcomeUnknown));
             }
             Some(cached) => return cached,
@@ -105,11 +113,12 @@ impl Store {
         let response = CachedResponse {
             last_used: index,
             sequence: session.sequence,
-            result: result.clone(),
+            digest,
+            result,
             user: caller.name().cloned(),
         };
         self.sessions.record(session.client, response, self.settings.sessions_max as usize);
-        (index, result)
+        (index, result.map_err(Error::from))
     }
 
     /// The index and outcome of the write that `session` identifies, if it has succeeded.
@@ -118,8 +127,10 @@ impl Store {
         &self,
         session: &command::Session,
         caller: &auth::Caller,
+        write: &Write,
     ) -> Option<(Index, Outcome)> {
-        let (index, result) = self.sessions.cached(session, caller.name(), Index(0))?;
+        let (index, result) =
+            self.sessions.cached(session, caller.name(), Digest::of(write), Index(0))?;
         Some((index, result.ok()?))
     }
 
@@ -146,12 +157,8 @@ impl Store {
         }
     }
 
-    fn execute(&mut self, index: Index, write: &Write) -> Result<Outcome, Error> {
+    fn execute(&mut self, index: Index, write: &Write) -> Result<Outcome, Failure> {
         match write {
-            Write::Set { key, value, condition } => {
-                return self.write_if(key, Some(value.clone()), condition);
-            }
-            Write::Delete { key, condition } => return self.write_if(key, None, condition),
             Write::Txn(txn) => return self.apply_txn(txn).map(Outcome::Txn),
             Write::Grant { id, ttl } => {
                 // The timestamp makes IDs differ between clusters.
@@ -159,17 +166,17 @@ impl Store {
                 let chosen = id.filter(|id| *id != LeaseId::NONE);
                 let id = chosen.unwrap_or_else(|| self.leases.unused_id(seed));
                 if self.leases.get(id).is_some() {
-                    return Err(Error::LeaseExists);
+                    return Err(Failure::LeaseExists);
                 }
                 self.check_space()?;
                 return Ok(self.start_lease(id, TTL_MIN.max(*ttl)));
             }
             Write::KeepAlive { id } => {
-                let lease = self.leases.get(*id).ok_or(Error::LeaseNotFound)?;
+                let lease = self.leases.get(*id).ok_or(Failure::LeaseNotFound)?;
                 return Ok(self.start_lease(*id, lease.ttl));
             }
             Write::Revoke { id } => {
-                self.leases.get(*id).ok_or(Error::LeaseNotFound)?;
+                self.leases.get(*id).ok_or(Failure::LeaseNotFound)?;
                 self.revoke(*id);
             }
             Write::Tick => {
@@ -178,42 +185,10 @@ impl Store {
             }
             Write::Compact { revision } => self.mvcc.compact(*revision)?,
             Write::Configure(settings) => self.settings = *settings,
-            Write::Auth(change) => self.auth.apply(change)?,
+            Write::Auth(change) => self.auth.apply(change).map_err(Failure::Auth)?,
             Write::SetQuota { bytes } => self.quota = Some(*bytes),
         }
         Ok(Outcome::Done { revision: self.revision() })
-    }
-
-    /// Sets `key`, or deletes it if `value` is `None`, provided that `condition` holds.
-    fn write_if(
-        &mut self,
-        key: &[u8],
-        value: Option<Bytes>,
-        condition: &Condition,
-    ) -> Result<Outcome, Error> {
-        // An unconditional set needs no lookup of its own.
-        if value.is_none() || *condition != Condition::Any {
-            let current = self.mvcc.get(key);
-            let revision = current.map(|current| current.position.revision);
-            let holds = match condition {
-                Condition::Any => true,
-                Condition::Absent => current.is_none(),
-                Condition::Value(value) => {
-                    current.is_some_and(|it| it.value.as_ref() == Some(value))
-                }
-                Condition::Revision(expected) => revision == Some(*expected),
-            };
-            if !holds {
-                return Err(Error::ConditionFailed { revision });
-            }
-            if value.is_none() && current.is_none() {
-                return Ok(Outcome::Written { revision: self.revision(), existed: false });
-            }
-        }
-        value.as_ref().map_or(Ok(()), |value| self.check_space_for(key, value))?;
-        let existed = self.write_key(Key::new(key), value, LeaseId::NONE);
-        self.mvcc.commit();
-        Ok(Outcome::Written { revision: self.revision(), existed })
     }
 
     /// Puts or deletes one key and updates its lease. Returns whether the key existed.

@@ -22,16 +22,23 @@ use crate::{binary, text};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The highest protocol version that this build speaks. Version 5 adds the messages of state
-/// checks.
+/// The highest protocol version that this build speaks.
 ///
 /// All later versions must keep the encoding of [`Hello`], [`Welcome`] and
-/// [`Error::VersionMismatch`], and send those frames with the first byte 4, so that any two builds
-/// can [`negotiate`].
-pub const VERSION: u8 = 5;
+/// [`Error::VersionMismatch`], and send those frames as [`HANDSHAKE_VERSION`], so that any two
+/// builds can [`negotiate`].
+pub const VERSION: u8 = 6;
 
 /// The lowest protocol version that this build speaks.
-pub const VERSION_MIN: u8 = 4;
+pub const VERSION_MIN: u8 = 6;
+
+/// The first byte of a hello, a welcome and a goodbye, and the oldest version with this handshake.
+pub const HANDSHAKE_VERSION: u8 = 4;
+
+/// Whether a binary message of any version is a hello, a welcome or a goodbye.
+pub fn is_handshake(message: &[u8]) -> bool {
+    matches!(message, [_] | [_, 0..=2, ..])
+}
 
 /// The protocol version for a connection whose other side speaks up to `theirs`, or `None` if that
 /// is too old. The accepting node applies this to the hello and the dialling side to the welcome,
@@ -200,7 +207,7 @@ impl fmt::Display for DecodeError {
         match self {
             Self::Empty => write!(f, "an empty frame"),
             Self::Version(have) => {
-                write!(f, "a frame of version {have} (expected {VERSION_MIN} to {VERSION})")
+                write!(f, "an unexpected frame of version {have} instead of {VERSION}")
             }
             Self::Malformed => write!(f, "a malformed frame"),
             Self::Trailing => write!(f, "a frame with trailing bytes"),
@@ -215,8 +222,11 @@ impl PeerBody {
     /// lower version.
     pub fn version(&self) -> u8 {
         match self {
-            Self::Raft(_) | Self::Forward { .. } | Self::Forwarded { .. } | Self::Subscribe => 4,
-            Self::StateCheck(_) => 5,
+            Self::Raft(_)
+            | Self::Forward { .. }
+            | Self::Forwarded { .. }
+            | Self::Subscribe
+            | Self::StateCheck(_) => 6,
         }
     }
 }
@@ -224,8 +234,13 @@ impl PeerBody {
 impl Frame {
     /// The lowest protocol version that has this frame, and the first byte of its binary encoding.
     pub fn version(&self) -> u8 {
-        let Self::Peer(envelopes) = self else { return VERSION_MIN };
-        envelopes.iter().map(|envelope| envelope.body.version()).fold(VERSION_MIN, u8::max)
+        match self {
+            Self::Hello(_) | Self::Welcome(_) | Self::Goodbye(_) => HANDSHAKE_VERSION,
+            Self::Peer(batch) => {
+                batch.iter().map(|it| it.body.version()).fold(VERSION_MIN, u8::max)
+            }
+            _ => VERSION_MIN,
+        }
     }
 
     /// Encodes the frame as a binary message.
@@ -248,7 +263,8 @@ impl Frame {
     /// If `bytes` are not exactly one frame of a version that this build speaks.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let (version, body) = bytes.split_first().ok_or(DecodeError::Empty)?;
-        if !(VERSION_MIN..=VERSION).contains(version) {
+        let is_common = *version == HANDSHAKE_VERSION && is_handshake(bytes);
+        if !is_common && !(VERSION_MIN..=VERSION).contains(version) {
             return Err(DecodeError::Version(*version));
         }
         match postcard::take_from_bytes::<Self>(body) {

@@ -224,11 +224,11 @@ impl Checker {
     /// Records that a message has reached its recipient.
     pub fn on_deliver(&mut self, envelope: &Envelope, stamp: Stamp) {
         self.evidence.on_deliver(envelope, stamp);
-        if let PeerBody::Forwarded { response: Ok(reply), .. } = &envelope.body
-            && let Reply::Written { index, replicas: Some(_), .. } = reply
+        if let PeerBody::Forwarded { response: Ok(applied), .. } = &envelope.body
+            && applied.replicas.is_some()
         {
             let highest = self.relayed_counts.entry(envelope.to).or_default();
-            *highest = (*highest).max(*index);
+            *highest = (*highest).max(applied.index);
         }
     }
 
@@ -284,12 +284,14 @@ impl Checker {
                 PeerBody::Raft(message) => self.check_message(view, *to, message)?,
                 PeerBody::Forward { .. } | PeerBody::Subscribe | PeerBody::StateCheck(_) => {}
                 PeerBody::Forwarded { response, .. } => {
-                    promises::check_response(view, response, self.committed())?;
+                    let index = response.as_ref().ok().map(|applied| applied.index);
+                    promises::check_response(view, index, self.committed())?;
                 }
             }
         }
         for (ticket, response) in &effects.reply {
-            promises::check_response(view, response, self.committed())?;
+            let receipt = response.as_ref().ok().and_then(Reply::receipt);
+            promises::check_response(view, receipt.map(|it| it.index), self.committed())?;
             let has = |voter, index| {
                 let voter = (voter, Incarnation::UNKNOWN);
                 self.disk(voter).is_some_and(|disk| disk.last() >= index)
@@ -300,7 +302,7 @@ impl Checker {
                     )
             };
             let relayed = self.relayed_counts.get(&view.node).copied().unwrap_or_default();
-            promises::check_replica_count(view, response, relayed, has)?;
+            promises::check_replica_count(view, receipt, relayed, has)?;
             if let Some(PendingRead { arrived, committed }) = self.reads.remove(ticket) {
                 let is_confirmed = self.evidence.is_confirmed(view.node, arrived)
                     || Exemption::UnconfirmedReadInPlayground

@@ -1,7 +1,7 @@
 //! Short, human-readable formatting of keys, values, requests and responses.
 
 use raft_core::request::{Reply, Request, Response};
-use raft_core::store::command::{Condition, Read, Write};
+use raft_core::store::command::{Condition, KeyWrite, Read, Write};
 use raft_core::store::range::Item;
 use raft_core::text;
 use std::fmt;
@@ -47,14 +47,16 @@ impl fmt::Display for DisplayRequest<'_> {
         match self.0 {
             Request::Write { session, write, .. } => {
                 match write {
-                    Write::Set { key, value, condition } => {
-                        let (key, value) = (Abbreviated(key), Abbreviated(value));
-                        write!(f, "set {key}={value}{}", DisplayCondition(condition))
-                    }
-                    Write::Delete { key, condition } => {
-                        write!(f, "delete {}{}", Abbreviated(key), DisplayCondition(condition))
-                    }
-                    Write::Txn(_) => write!(f, "transaction"),
+                    Write::Txn(_) => match write.as_key_write() {
+                        Some(KeyWrite { key, value: Some(value), condition }) => {
+                            let (key, value) = (Abbreviated(key), Abbreviated(value));
+                            write!(f, "set {key}={value}{}", DisplayCondition(&condition))
+                        }
+                        Some(KeyWrite { key, value: None, condition }) => {
+                            write!(f, "delete {}{}", Abbreviated(key), DisplayCondition(&condition))
+                        }
+                        None => write!(f, "transaction"),
+                    },
                     Write::Compact { revision } => write!(f, "compact to revision {revision}"),
                     Write::Grant { ttl, .. } => write!(f, "grant a lease of {ttl} s"),
                     Write::KeepAlive { id } => write!(f, "renew lease {id}"),
@@ -69,17 +71,16 @@ impl fmt::Display for DisplayRequest<'_> {
                     None => Ok(()),
                 }
             }
-            Request::Read { read: Read::Get { key }, .. } => write!(f, "get {}", Abbreviated(key)),
-            Request::Read { read: Read::List { prefix, .. }, .. } => {
-                write!(f, "list {}", Abbreviated(prefix))
-            }
             Request::Read { read, .. } => f.write_str(match read {
                 Read::Txn(_) => "read-only transaction",
                 Read::History { .. } => "history",
                 Read::Lease { .. } | Read::Leases => "lease query",
                 Read::Hash { .. } => "hash",
                 Read::Auth(_) => "auth query",
-                _ => "range",
+                Read::Range(_) => match read.as_get() {
+                    Some(key) => return write!(f, "get {}", Abbreviated(key)),
+                    None => "range",
+                },
             }),
             Request::Status => write!(f, "status"),
             Request::Change { .. } => write!(f, "membership change"),
@@ -94,21 +95,22 @@ pub struct DisplayResponse<'a>(pub &'a Response);
 impl fmt::Display for DisplayResponse<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            Ok(Reply::Written { revision, .. }) => write!(f, "written at revision {revision}"),
-            Ok(Reply::Item(Item { value, mod_revision, .. })) => {
-                write!(
-                    f,
-                    "{} of revision {mod_revision}",
-                    Abbreviated(value.as_deref().unwrap_or_default())
-                )
-            }
-            Ok(Reply::Page { items, .. }) => write!(f, "{} keys", items.len()),
             Ok(Reply::Status(status)) => write!(f, "status of node {}", status.node),
             Ok(Reply::Changed(changed)) => write!(f, "{}", changed.after),
             Ok(Reply::Transferred { leader }) => write!(f, "node {leader} leads"),
-            Ok(Reply::Applied { index, .. }) => write!(f, "applied as entry {index}"),
+            Ok(Reply::Txn(txn)) if !txn.succeeded => {
+                write!(f, "comparison failed at revision {}", txn.revision)
+            }
+            Ok(Reply::Txn(txn)) if txn.receipt.is_some() => {
+                write!(f, "written at revision {}", txn.revision)
+            }
             Ok(Reply::Txn(txn)) => write!(f, "transaction at revision {}", txn.revision),
-            Ok(Reply::Range(range)) => write!(f, "{} of {} keys", range.items.len(), range.count),
+            Ok(Reply::Range(range)) => match &range.items[..] {
+                [Item { value: Some(value), mod_revision, .. }] if range.count == 1 => {
+                    write!(f, "{} of revision {mod_revision}", Abbreviated(value))
+                }
+                items => write!(f, "{} of {} keys", items.len(), range.count),
+            },
             Ok(Reply::History(history)) => write!(f, "{} versions", history.items.len()),
             Ok(Reply::Lease(lease)) => write!(f, "lease {}", lease.id),
             Ok(Reply::Leases(leases)) => write!(f, "{} leases", leases.ids.len()),

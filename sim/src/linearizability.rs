@@ -10,8 +10,10 @@ mod search;
 use crate::display::{Abbreviated, DisplayCondition};
 use crate::linearizability::search::Search;
 use raft_core::bytes::Bytes;
+use raft_core::error::Error;
 use raft_core::id::Revision;
-use raft_core::store::command::{Condition, Write};
+use raft_core::request::Reply;
+use raft_core::store::command::{Condition, KeyWrite, Write, Written};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -56,11 +58,12 @@ pub enum Call {
 impl Call {
     /// The key and call that correspond to `write`, if it is a set or a delete.
     pub fn of(write: &Write) -> Option<(Bytes, Self)> {
-        match write.clone() {
-            Write::Set { key, value, condition } => Some((key, Self::Set { value, condition })),
-            Write::Delete { key, condition } => Some((key, Self::Delete { condition })),
-            _ => None,
-        }
+        let KeyWrite { key, value, condition } = write.as_key_write()?;
+        let call = match value.cloned() {
+            Some(value) => Self::Set { value, condition },
+            None => Self::Delete { condition },
+        };
+        Some((key.clone(), call))
     }
 }
 
@@ -88,6 +91,29 @@ pub enum Outcome {
     },
     /// The read did not find the key.
     NotFound,
+}
+
+impl Outcome {
+    /// Interprets the reply to a [`Call`]. Returns `None` if no call has such a reply.
+    pub fn of(reply: &Reply) -> Option<Self> {
+        match reply {
+            Reply::Txn(result) => match result.written() {
+                Ok(Written { revision, existed }) => Some(Self::Written { revision, existed }),
+                Err(Error::ConditionFailed { revision }) => {
+                    Some(Self::ConditionFailed { revision })
+                }
+                Err(_) => None,
+            },
+            Reply::Range(range) => match &range.items[..] {
+                [] => Some(Self::NotFound),
+                [item] => {
+                    Some(Self::Value { value: item.value.clone()?, revision: item.mod_revision })
+                }
+                _ => None,
+            },
+            _ => None,
+        }
+    }
 }
 
 /// The reason why a history could not be shown to be linearizable.

@@ -13,16 +13,15 @@ pub(crate) use keys::contains;
 use crate::model::access::Rules;
 use crate::model::keys::{Claims, Draft, Keys};
 use crate::model::sessions::Sessions;
-use raft_core::bytes::Bytes;
 use raft_core::collections::chunked_vec::ChunkedVec;
 use raft_core::error::Error;
 use raft_core::id::{Index, LeaseId, Revision};
 use raft_core::request::{Reply, Response};
 use raft_core::store::auth::Caller;
-use raft_core::store::command::{Command, Condition, History, LeaseList, Read, Write};
+use raft_core::store::command::{Command, History, LeaseList, Read, Write};
 use raft_core::store::lease::LeaseInfo;
 use raft_core::store::range::{Item, KeyRange};
-use raft_core::store::txn::{Op, OpResult, Target, Txn, TxnResult};
+use raft_core::store::txn::{Op, OpResult, Receipt, Target, Txn, TxnResult};
 use raft_core::store::watch::KeyChange;
 use raft_core::time::ClusterTime;
 use std::collections::BTreeMap;
@@ -131,17 +130,17 @@ impl Model {
         }
         let Command { session, write, caller } = command;
         let verdict = state.rules.may_write(caller, write, self.keys(state.revision));
-        let known = session.and_then(|it| self.sessions.known_response(it, caller.name()));
+        let known = session.and_then(|it| self.sessions.known_response(it, write, caller.name()));
         let is_executed = known.is_none();
         let response = match (known, verdict) {
-            // The result of a transaction shows keys, so a retry needs the permission too.
-            (Some(Ok(Reply::Txn(_))), Err(_)) => Err(Error::OutcomeUnknown),
+            // A result that is read from the keys needs the permission in a retry too.
+            (Some(Ok(_)), Err(_)) if write.needs_history() => Err(Error::OutcomeUnknown),
             (Some(known), _) => known,
             (None, Err(reason)) => Err(reason.into()),
             (None, Ok(())) => self.execute(index, &mut state, write, unused_id),
         };
         if let Some(session) = session.filter(|_| is_executed) {
-            self.sessions.record(session, caller.name(), index, response.clone());
+            self.sessions.record(session, write, caller.name(), index, response.clone());
         }
         state.command = Some(Arc::new((command.clone(), response.clone())));
         self.states.push(state);
@@ -156,16 +155,17 @@ impl Model {
         unused_id: LeaseId,
     ) -> Response {
         match write {
-            Write::Set { key, value, condition } => {
-                return self.write_if(index, state, key, Some(value), condition);
-            }
-            Write::Delete { key, condition } => {
-                return self.write_if(index, state, key, None, condition);
-            }
             Write::Txn(txn) => {
                 let (result, draft) = self.transact(state, txn)?;
+                let replaced =
+                    draft.changes.iter().filter(|it| it.previous.is_some()).count() as u64;
+                let conflict = txn
+                    .compare
+                    .iter()
+                    .find_map(|it| keys::conflict(self.keys(state.revision), &state.claims, it));
+                let receipt = Some(Receipt { index, replicas: None, replaced, conflict });
                 self.commit(state, draft);
-                return Ok(Reply::Txn(result));
+                return Ok(Reply::Txn(TxnResult { receipt, ..result }));
             }
             Write::Grant { id, ttl } => {
                 let id = id.unwrap_or(unused_id);
@@ -196,36 +196,6 @@ impl Model {
             Write::Auth(change) => state.rules = Arc::new(state.rules.after(change)?),
         }
         Ok(Reply::Done { revision: state.revision })
-    }
-
-    fn write_if(
-        &mut self,
-        index: Index,
-        state: &mut State,
-        key: &Bytes,
-        value: Option<&Bytes>,
-        condition: &Condition,
-    ) -> Response {
-        let mut draft = self.draft(state);
-        let current = draft.keys.get(key);
-        let revision = current.map(|item| item.mod_revision);
-        let holds = match condition {
-            Condition::Any => true,
-            Condition::Absent => current.is_none(),
-            Condition::Value(wanted) => current.is_some_and(|it| it.value.as_ref() == Some(wanted)),
-            Condition::Revision(wanted) => revision == Some(*wanted),
-        };
-        if !holds {
-            return Err(Error::ConditionFailed { revision });
-        }
-        match value {
-            Some(value) => _ = draft.put(key, value.clone(), None),
-            None => _ = draft.delete(|item| item.key == *key),
-        }
-        self.check_growth(state, &draft)?;
-        self.commit(state, draft);
-        let existed = revision.is_some();
-        Ok(Reply::Written { revision: state.revision, index, existed, replicas: None })
     }
 
     fn end_lease(&mut self, state: &mut State, id: LeaseId) {
@@ -326,7 +296,7 @@ impl Model {
                 Op::Txn(nested) => OpResult::Txn(self.run(state, nested, draft, range_error)?),
             });
         }
-        Ok(TxnResult { revision: draft.revision(), succeeded, results })
+        Ok(TxnResult { revision: draft.revision(), succeeded, results, receipt: None })
     }
 
     /// The correct response to the `read` of `caller` after entry `index`.
@@ -339,12 +309,11 @@ impl Model {
     /// The correct response to a permitted `read` after entry `index`.
     ///
     /// # Panics
-    /// For a list or a hash, which simulated clients do not request.
+    /// For a hash, which simulated clients do not request.
     pub(crate) fn read(&self, index: Index, read: &Read) -> Response {
         let state = self.state(index);
         let (revision, current) = (state.revision, self.keys(state.revision));
         Ok(match read {
-            Read::Get { key } => Reply::Item(current.get(key).cloned().ok_or(Error::NotFound)?),
             Read::Range(range) => {
                 let at = state.readable(range.revision.unwrap_or(revision))?;
                 Reply::Range(keys::range(self.keys(at), range, revision))
@@ -371,7 +340,7 @@ impl Model {
                 Reply::Leases(LeaseList { revision, ids: state.leases.keys().copied().collect() })
             }
             Read::Auth(query) => Reply::Auth(state.rules.describe(query)?),
-            Read::List { .. } | Read::Hash { .. } | Read::Scan { .. } => {
+            Read::Hash { .. } => {
                 unreachable!("no client requests {read:?}")
             }
         })

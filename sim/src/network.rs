@@ -365,7 +365,12 @@ impl fmt::Display for Packet {
                 write!(f, "Forward #{ticket} {}", DisplayRequest(request))
             }
             Self::Peer(Envelope { body: PeerBody::Forwarded { ticket, response }, .. }) => {
-                write!(f, "Forwarded #{ticket} {}", DisplayResponse(response))
+                match response {
+                    Ok(applied) => {
+                        write!(f, "Forwarded #{ticket} applied as entry {}", applied.index)
+                    }
+                    Err(error) => write!(f, "Forwarded #{ticket} {}", error.code()),
+                }
             }
             Self::Request { ticket, request } => {
                 write!(f, "Request #{ticket} {}", DisplayRequest(request))

@@ -312,16 +312,13 @@ impl Workload {
         let is_rejected = matches!(response, Err(error) if is_rejection(error));
         in_flight.rejections += u32::from(is_rejected);
         let (returned, result) = match response {
-            Ok(Reply::Written { revision, existed, .. }) => {
-                known(Outcome::Written { revision: *revision, existed: *existed })
-            }
-            Ok(Reply::Item(item @ Item { value: Some(value), mod_revision, .. })) => {
-                self.clients[client].seen = Some(item.clone());
-                known(Outcome::Value { value: value.clone(), revision: *mod_revision })
-            }
-            Err(Error::NotFound) => known(Outcome::NotFound),
-            Err(Error::ConditionFailed { revision }) => {
-                known(Outcome::ConditionFailed { revision: *revision })
+            Ok(reply) => {
+                if let Reply::Range(range) = reply
+                    && let [item] = &range.items[..]
+                {
+                    self.clients[client].seen = Some(item.clone());
+                }
+                known(Outcome::of(reply).ok_or_else(|| format!("client {client} gets {reply:?}"))?)
             }
             // The write had no effect, and a retry in its session would get the same result.
             Err(Error::QuotaExceeded { .. }) => (Some(now), None),
@@ -370,18 +367,14 @@ impl Workload {
         let Some((key, call)) = scripted.or_else(|| self.random_operation(client)) else {
             return false;
         };
-        let read = Request::Read {
-            read: Read::Get { key: key.clone() },
-            consistency: Consistency::Linearizable,
-        };
+        let read =
+            Request::Read { read: Read::get(key.clone()), consistency: Consistency::Linearizable };
         let count_copies = self.random.chance(self.options.count_replicas_ppm);
         let write = |write| Request::Write { session: None, write, count_replicas: count_copies };
         let mut request = match call.clone() {
             Call::Get => read,
-            Call::Set { value, condition } => {
-                write(Write::Set { key: key.clone(), value, condition })
-            }
-            Call::Delete { condition } => write(Write::Delete { key: key.clone(), condition }),
+            Call::Set { value, condition } => write(Write::set(key.clone(), value, condition)),
+            Call::Delete { condition } => write(Write::delete(key.clone(), condition)),
         };
         if let Request::Write { session, .. } = &mut request
             && (client == 0 || !self.random.chance(self.options.sessionless_ppm))

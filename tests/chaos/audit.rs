@@ -9,12 +9,13 @@ use crate::random::Random;
 use crate::value;
 use raft_client::Client;
 use raft_core::bytes::Bytes;
+use raft_core::config::Limits;
 use raft_core::id::{Index, Revision};
 use raft_core::raft::message::Payload;
 use raft_core::request::{Consistency, Reply, Request};
 use raft_core::store::Store;
 use raft_core::store::command::{Command, Read};
-use raft_core::store::range::Item;
+use raft_core::store::range::{Item, KeyRange, Range};
 use raft_server::testing::{self, Content};
 use raft_sim::linearizability::{self, Call, Operation};
 use std::collections::BTreeMap;
@@ -103,14 +104,14 @@ async fn await_convergence(cluster: &Cluster) -> Result<Index, String> {
 }
 
 async fn list(client: &mut Client, consistency: Consistency) -> Result<Vec<Item>, String> {
-    let (mut all, mut after) = (Vec::new(), None);
+    let (mut all, mut keys) = (Vec::new(), KeyRange::Prefix(Bytes::new()));
     loop {
-        let read = Read::List { prefix: Bytes::new(), after, limit: 1_000, keys_only: false };
+        let read = Read::Range(Range::page(keys.clone(), u64::MAX, &Limits::default()));
         match client.request(Request::Read { read, consistency }).await {
-            Ok(Reply::Page { items, next }) => {
-                all.extend(items);
-                match next {
-                    Some(next) => after = Some(next),
+            Ok(Reply::Range(page)) => {
+                all.extend(page.items);
+                match all.last().filter(|_| page.more) {
+                    Some(last) => keys = keys.after(&last.key),
                     None => return Ok(all),
                 }
             }

@@ -347,19 +347,15 @@ impl Worker {
     /// Classifies a response as executed, not executed or unknown.
     fn classify(&self, response: Result<Reply, ClientError>) -> Classified {
         match response {
-            Ok(Reply::Written { revision, existed, .. }) => {
-                Ok(Some(Outcome::Written { revision, existed }))
-            }
-            Ok(Reply::Item(item)) => match item.value.as_ref().and_then(value::short) {
-                Some(value) => Ok(Some(Outcome::Value { value, revision: item.mod_revision })),
-                None => {
-                    self.report_anomaly(&format!("read a value that no client wrote: {item:?}"))
-                }
+            Ok(reply) => match Outcome::of(&reply) {
+                Some(Outcome::Value { value, revision }) => match value::short(&value) {
+                    Some(value) => Ok(Some(Outcome::Value { value, revision })),
+                    None => self
+                        .report_anomaly(&format!("read a value that no client wrote: {reply:?}")),
+                },
+                Some(outcome) => Ok(Some(outcome)),
+                None => self.report_anomaly(&format!("unexpected reply: {reply:?}")),
             },
-            Err(ClientError::Api(Error::NotFound)) => Ok(Some(Outcome::NotFound)),
-            Err(ClientError::Api(Error::ConditionFailed { revision })) => {
-                Ok(Some(Outcome::ConditionFailed { revision }))
-            }
             Err(ClientError::Api(Error::OutcomeUnknown)) => Err(()),
             Err(ClientError::Unreachable { .. } | ClientError::Api(Error::DiskFull)) => Ok(None),
             Err(ClientError::Api(error)) if error.is_retriable() => Ok(None),
@@ -398,11 +394,11 @@ fn is_revision((_, revision): (Bytes, Revision)) -> Condition {
 fn request(key: &Bytes, call: &Call, session: Option<Session>) -> Request {
     let key = key.clone();
     let write = match call.clone() {
-        Call::Set { value, condition } => Write::Set { key, value: value::full(&value), condition },
-        Call::Delete { condition } => Write::Delete { key, condition },
+        Call::Set { value, condition } => Write::set(key, value::full(&value), condition),
+        Call::Delete { condition } => Write::delete(key, condition),
         Call::Get => {
             let consistency = Consistency::Linearizable;
-            return Request::Read { read: Read::Get { key }, consistency };
+            return Request::Read { read: Read::get(key), consistency };
         }
     };
     Request::Write { session, write, count_replicas: false }

@@ -262,14 +262,10 @@ fn random_request(tape: &mut Tape) -> Request {
     let key = vec![b'a' + tape.below(4) as u8];
     let value = vec![b'v'; tape.below(32)];
     let condition = Condition::Any;
-    let set = command::Write::Set {
-        key: key.clone().into(),
-        value: value.into(),
-        condition: condition.clone(),
-    };
-    let delete = command::Write::Delete { key: key.clone().into(), condition };
+    let set = command::Write::set(key.clone().into(), value.into(), condition.clone());
+    let delete = command::Write::delete(key.clone().into(), condition);
     let write = |write| Request::Write { session: None, write, count_replicas: false };
-    let read = Read::Get { key: key.into() };
+    let read = Read::get(key.into());
     match tape.below(8) {
         0 => Request::Read { read, consistency: Consistency::Linearizable },
         1 => write(delete),

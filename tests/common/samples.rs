@@ -14,7 +14,7 @@ use raft_core::raft::message::{
 use raft_core::raft::readiness::NotReady;
 use raft_core::replica::{Envelope, PeerBody, StateCheckId, StateCheckMessage};
 use raft_core::request::{
-    Changed, Consistency, FollowerStatus, ReplicaCount, Reply, Request, Resources, Response,
+    Applied, Changed, Consistency, FollowerStatus, Reply, Request, Resources, Response,
     StateCheckResult, StateCheckStatus, Status, StoreStatus,
 };
 use raft_core::store::auth::{Access, AuthChange, AuthInfo, AuthQuery, Caller, Permission, Secret};
@@ -24,7 +24,8 @@ use raft_core::store::command::{
 use raft_core::store::lease::LeaseInfo;
 use raft_core::store::range::{Item, KeyRange, Range, RangeResult, RevisionBounds, SortBy};
 use raft_core::store::txn::{
-    Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnOutcome, TxnResult,
+    Compare, Delete, Op, OpResult, Put, Receipt, Relation, ReplicaCount, Target, Txn, TxnOutcome,
+    TxnResult,
 };
 use raft_core::store::watch::{KeyChange, Watch, WatchEvent, WatchRequest, WatchResponse};
 use raft_core::telemetry::bundle::{CertificateStatus, Diagnostics, NodeSettings, PeerStatus};
@@ -243,6 +244,19 @@ fn peer_bodies() -> Vec<(String, PeerBody)> {
     bodies.push(("forward".to_owned(), forward));
     let forwarded = PeerBody::Forwarded { ticket: Ticket(12), response: Err(Error::NoQuorum) };
     bodies.push(("forwarded".to_owned(), forwarded));
+    let (revision, conflict) = (Revision(701), Some(Revision(700)));
+    let txn = TxnOutcome { revision, changed: true, path: u128::MAX - 1, replaced: 2, conflict };
+    for (name, outcome, replicas) in [
+        ("txn", Outcome::Txn(txn), Some(ReplicaCount { durable: 2, voters: 3 })),
+        ("grant", Outcome::Lease { revision, id: LEASE, ttl: 60 }, None),
+        ("revoke", Outcome::Done { revision }, None),
+    ] {
+        let response = Ok(Applied { index: Index(901), outcome, replicas });
+        bodies.push((
+            format!("forwarded {name}"),
+            PeerBody::Forwarded { ticket: Ticket(12), response },
+        ));
+    }
     bodies.push(("subscribe".to_owned(), PeerBody::Subscribe));
     let check = StateCheckId { index: Index(901), time: ClusterTime(7) };
     for (name, message) in [
@@ -345,10 +359,9 @@ fn messages() -> Vec<(&'static str, Body)> {
 pub(crate) fn entries() -> Vec<Entry> {
     let entry = |payload| Entry { term: Term(5), time: ClusterTime(1_000_000), payload };
     let command = Command::new(Some(session()), set(Condition::Absent));
-    let command = postcard::to_allocvec(&command).expect("commands encode");
     vec![
         entry(Payload::Noop),
-        entry(Payload::Command(command.into())),
+        entry(Payload::Command(command.encode())),
         entry(Payload::Configuration(Box::new(configuration()))),
     ]
 }
@@ -382,7 +395,7 @@ fn session() -> Session {
 }
 
 fn set(condition: Condition) -> Write {
-    Write::Set { key: "name".into(), value: "Alice".into(), condition }
+    Write::set("name".into(), "Alice".into(), condition)
 }
 
 fn write(write: Write, session: Option<Session>) -> Request {
@@ -392,8 +405,7 @@ fn write(write: Write, session: Option<Session>) -> Request {
 /// Returns a request of every kind.
 pub(crate) fn requests() -> Vec<(&'static str, Request)> {
     let read = |read| Request::Read { read, consistency: Consistency::Linearizable };
-    let list = |after, keys_only| Read::List { prefix: "n".into(), after, limit: 10, keys_only };
-    let delete = Write::Delete { key: vec![0xff, 0].into(), condition: Condition::Any };
+    let delete = Write::delete(vec![0xff, 0].into(), Condition::Any);
     let change = |change| Request::Change { change, dry_run: false };
     let node = NodeId(4);
     let sorted = [SortBy::Version, SortBy::CreateRevision, SortBy::ModRevision]
@@ -407,16 +419,11 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
             "delete, and count replicas",
             Request::Write { session: None, write: delete, count_replicas: true },
         ),
-        ("get", read(Read::Get { key: "name".into() })),
+        ("get", read(Read::get("name".into()))),
         (
             "get locally",
-            Request::Read {
-                read: Read::Get { key: "name".into() },
-                consistency: Consistency::Local,
-            },
+            Request::Read { read: Read::get("name".into()), consistency: Consistency::Local },
         ),
-        ("list", read(list(None, false))),
-        ("list after a key, keys only", read(list(Some("name".into()), true))),
         ("status", Request::Status),
         ("add", change(Change::Add { member: member(4), goal: Goal::Vote })),
         ("add a learner", change(Change::Add { member: member(4), goal: Goal::Stay })),
@@ -446,15 +453,6 @@ pub(crate) fn requests() -> Vec<(&'static str, Request)> {
         ("lease", read(Read::Lease { id: LEASE, keys: true })),
         ("leases", read(Read::Leases)),
         ("hash", read(Read::Hash { revision: Some(Revision(600)) })),
-        (
-            "scan",
-            read(Read::Scan {
-                keys: KeyRange::From("n".into()),
-                revision: Some(Revision(600)),
-                limit: 10,
-                keys_only: true,
-            }),
-        ),
     ]
 }
 
@@ -467,6 +465,8 @@ fn range(sort_by: SortBy) -> Range {
         descending: true,
         keys_only: false,
         count_only: true,
+        bytes_max: Some(4_096),
+        skip_count: true,
         mod_revision: RevisionBounds { min: Revision(2), max: Some(Revision(3)) },
         create_revision: RevisionBounds { min: Revision(4), max: None },
     }
@@ -531,37 +531,24 @@ fn item(value: Option<&'static str>) -> Item {
 
 /// Returns a response of every kind.
 pub(crate) fn responses() -> Vec<(&'static str, Response)> {
-    let (revision, index, existed) = (Revision(701), Index(901), true);
+    let (revision, index) = (Revision(701), Index(901));
     let (compact_revision, items) = (Revision(500), vec![item(Some("Alice"))]);
     let range = RangeResult { revision, items: items.clone(), count: 2, more: true };
     let results = vec![
         OpResult::Range(range.clone()),
         OpResult::Put { revision, previous: Some(item(Some("Bob"))) },
         OpResult::Delete { revision, deleted: 1, previous: items.clone() },
-        OpResult::Txn(TxnResult { revision, succeeded: false, results: Vec::new() }),
+        OpResult::Txn(TxnResult { revision, succeeded: false, results: Vec::new(), receipt: None }),
     ];
-    let applied = |outcome| Ok(Reply::Applied { index, outcome });
-    let page = |items, next| Ok(Reply::Page { items, next });
+    let replicas = Some(ReplicaCount { durable: 2, voters: 3 });
+    let receipt = Some(Receipt { index, replicas, replaced: 2, conflict: None });
     vec![
-        ("written", Ok(Reply::Written { revision, index, existed, replicas: None })),
-        (
-            "written, with replicas",
-            Ok(Reply::Written {
-                revision,
-                index,
-                existed,
-                replicas: Some(ReplicaCount { durable: 2, voters: 3 }),
-            }),
-        ),
-        ("item", Ok(Reply::Item(item(Some("Alice"))))),
-        ("page", page(vec![item(Some("Alice"))], None)),
-        ("page of keys", page(vec![item(None)], Some("name".into()))),
         ("status", Ok(Reply::Status(Box::new(status())))),
         ("changed", Ok(Reply::Changed(Box::new(changed(Some(Index(904))))))),
         ("changed, dry run", Ok(Reply::Changed(Box::new(changed(None))))),
         ("transferred", Ok(Reply::Transferred { leader: NodeId(2) })),
         ("error", Err(Error::NotFound)),
-        ("txn", Ok(Reply::Txn(TxnResult { revision, succeeded: true, results }))),
+        ("txn", Ok(Reply::Txn(TxnResult { revision, succeeded: true, results, receipt }))),
         ("range", Ok(Reply::Range(range))),
         ("history", Ok(Reply::History(History { items, next: Some(revision), compact_revision }))),
         (
@@ -585,13 +572,6 @@ pub(crate) fn responses() -> Vec<(&'static str, Response)> {
             })),
         ),
         ("done", Ok(Reply::Done { revision })),
-        ("applied set", applied(Outcome::Written { revision, existed })),
-        (
-            "applied txn",
-            applied(Outcome::Txn(TxnOutcome { revision, changed: true, path: u128::MAX - 2 })),
-        ),
-        ("applied grant", applied(Outcome::Lease { revision, id: LEASE, ttl: 60 })),
-        ("applied revoke", applied(Outcome::Done { revision })),
     ]
 }
 

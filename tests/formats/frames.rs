@@ -4,8 +4,9 @@ use crate::heap::peak_of;
 use crate::samples::{configuration, frames, requests, responses};
 use crate::{flip_every_bit, golden, hex};
 use raft_core::raft::membership::Configuration;
+use raft_core::request::Request;
 use raft_core::store::txn::{DEPTH_MAX, ELEMENTS_MAX};
-use raft_core::wire::{DecodeError, Frame, VERSION, VERSION_MIN};
+use raft_core::wire::{DecodeError, Frame, HANDSHAKE_VERSION, VERSION, VERSION_MIN, is_handshake};
 use rand_core::{Rng as _, SeedableRng as _};
 use rand_pcg::Pcg32;
 
@@ -86,7 +87,9 @@ fn truncated_frames_and_trailing_bytes_are_rejected() {
 fn other_versions_are_rejected_with_a_version_error() {
     for (_, frame) in frames() {
         let mut bytes = frame.encode();
-        for version in (0..=u8::MAX).filter(|version| !(VERSION_MIN..=VERSION).contains(version)) {
+        for version in (0..=u8::MAX).filter(|version| {
+            *version != frame.version() && !(VERSION_MIN..=VERSION).contains(version)
+        }) {
             bytes[0] = version;
             assert_eq!(Frame::decode(&bytes), Err(DecodeError::Version(version)));
         }
@@ -142,7 +145,7 @@ fn random_mutations_are_decoded_in_bounded_memory() {
                 _ => bytes[offset] = rng.next_u32() as u8,
             }
         }
-        bytes[0] = VERSION_MIN;
+        bytes[0] = if is_handshake(&bytes) { HANDSHAKE_VERSION } else { VERSION_MIN };
         let _ = decode_within_bounds(&format!("round {round}"), &bytes);
     }
 }
@@ -156,20 +159,18 @@ fn many_tiny_elements_are_decoded_in_bounded_memory() {
     // An AppendEntries with term 1, cluster incarnation 1 and all other numbers 0, up to its
     // entries.
     let append = peer(&[0, 1, 1, 0, 2, 0, 0, 0, 0, 0]);
-    let page: &[u8] = &[VERSION_MIN, 5, 7, 0, 2];
+    let page: &[u8] = &[VERSION_MIN, 5, 7, 0, 4, 1];
     for (name, head, small) in [
         ("envelopes", vec![VERSION_MIN, 3], &[1, 1, 2, 2, 1, 1, 2][..]),
         ("entries", append, &[1, 0, 0][..]),
         ("items", page.to_vec(), &[0; 6][..]),
         // A write without a session, of a transaction without comparisons.
-        ("operations", vec![VERSION_MIN, 4, 7, 0, 0, 2, 0], &[3, 0, 0, 0][..]),
+        ("operations", vec![VERSION_MIN, 4, 7, 0, 0, 0, 0], &[3, 0, 0, 0][..]),
     ] {
         let many = if name == "operations" { ELEMENTS_MAX } else { MANY };
         let mut bytes = [head, count(many), small.repeat(many)].concat();
-        match name {
-            "items" => bytes.push(0),
-            "operations" => bytes.extend([0, 0]),
-            _ => {}
+        if matches!(name, "items" | "operations") {
+            bytes.extend([0, 0]);
         }
         let frame = decode_within_bounds(name, &bytes);
         assert!(frame.is_ok(), "{name}: the test frame must be valid: {frame:?}");
@@ -188,13 +189,56 @@ fn truncated_or_deeply_nested_json_is_rejected() {
     assert!(serde_json::from_str::<Frame>(&deep).is_err());
 }
 
+#[test]
+fn json_shorthands_decode_to_transactions_and_ranges() {
+    let decode = |kind: &str, json: &str| {
+        serde_json::from_str::<Request>(&format!(r#"{{"{kind}": {{"{kind}": {json}}}}}"#))
+    };
+    for (kind, short, full) in [
+        ("read", r#"{"get": {"key": "k"}}"#, r#"{"range": {"keys": {"key": "k"}}}"#),
+        (
+            "read",
+            r#"{"list": {"prefix": "a", "after": "ab", "limit": 5000}}"#,
+            r#"{"range": {"keys": {"between": {"start": "ab\u0000", "end": "b"}},
+                "limit": 1000, "bytes_max": 1048576, "skip_count": true}}"#,
+        ),
+        (
+            "read",
+            r#"{"scan": {"keys": {"from": "a"}, "revision": 3, "limit": 2, "keys_only": true}}"#,
+            r#"{"range": {"keys": {"from": "a"}, "revision": 3, "keys_only": true,
+                "limit": 2, "bytes_max": 1048576, "skip_count": true}}"#,
+        ),
+        (
+            "write",
+            r#"{"set": {"key": "k", "value": "v", "condition": "absent"}}"#,
+            r#"{"txn": {"compare": [{"keys": {"key": "k"}, "target": {"mod_revision": 0}}],
+                "success": [{"put": {"key": "k", "value": "v"}}]}}"#,
+        ),
+        (
+            "write",
+            r#"{"delete": {"key": "k"}}"#,
+            r#"{"txn": {"success": [{"delete": {"keys": {"key": "k"}}}]}}"#,
+        ),
+    ] {
+        assert_eq!(decode(kind, short).unwrap(), decode(kind, full).unwrap());
+    }
+    for wrong in ["{}", r#"{"get": {}}"#, r#"{"get": {"key": "k"}, "hash": {}}"#] {
+        assert!(decode("read", wrong).is_err(), "{wrong}");
+    }
+}
+
 /// Postcard has no recursion limit of its own.
 #[test]
 fn deeply_nested_transactions_and_results_are_rejected() {
     for (depth, is_valid) in [(DEPTH_MAX, true), (DEPTH_MAX + 1, false), (100_000, false)] {
         let request =
-            [vec![VERSION_MIN, 4, 7, 0, 0, 2], [0, 1, 3].repeat(depth), vec![0; depth + 4]];
-        let response = [vec![VERSION_MIN, 5, 7, 0, 6], [1, 1, 1, 3].repeat(depth), vec![1, 1, 0]];
+            [vec![VERSION_MIN, 4, 7, 0, 0, 0], [0, 1, 3].repeat(depth), vec![0; depth + 4]];
+        let response = [
+            vec![VERSION_MIN, 5, 7, 0, 3],
+            [1, 1, 1, 3].repeat(depth),
+            vec![1, 1, 0],
+            vec![0; depth + 1],
+        ];
         for bytes in [request.concat(), response.concat()] {
             assert_eq!(decode_within_bounds("nested", &bytes).is_ok(), is_valid, "{depth} levels");
         }

@@ -3,7 +3,7 @@
 use crate::samples::meta;
 use raft_core::error::Error;
 use raft_core::id::{ClientId, Index, LeaseId, Revision, Sequence};
-use raft_core::store::command::{Command, Condition, Outcome, Session, Write};
+use raft_core::store::command::{Command, Condition, KeyWrite, Outcome, Session, Write};
 use raft_core::store::txn::{Op, Put, TxnOutcome};
 use rand_core::Rng as _;
 use rand_pcg::Pcg32;
@@ -21,12 +21,12 @@ pub(super) fn random_command(rng: &mut Pcg32, index: u64) -> Command {
         _ => Condition::Any,
     };
     let write = match below(12) {
-        0 | 1 => Write::Delete { key, condition },
+        0 | 1 => Write::delete(key, condition),
         2 => Write::Compact { revision: Revision(below(30)) },
         3 => Write::Grant { id: Some(id), ttl: 2 + below(200) },
         4 => Write::Revoke { id },
         5..=7 => Write::Txn(Op::Put(Put { lease: Some(id), ..Put::new(key, value) }).into()),
-        _ => Write::Set { key, value, condition },
+        _ => Write::set(key, value, condition),
     };
     let session = Session {
         client: ClientId(below(6) << below(60)),
@@ -59,8 +59,8 @@ pub(super) struct Model {
     time: u64,
     /// Each lease's time to live and expiry.
     leases: BTreeMap<u64, (u64, u64)>,
-    /// Each session's last-used index, sequence number and cached result.
-    sessions: BTreeMap<u64, (u64, u64, Result<Outcome, Error>)>,
+    /// Each session's last-used index, sequence number, write and cached result.
+    sessions: BTreeMap<u64, (u64, u64, Write, Result<Outcome, Error>)>,
     pub(super) evicted_up_to: u64,
 }
 
@@ -75,8 +75,12 @@ impl Model {
         let Some(session) = command.session else { return self.write(&command.write) };
         let client = session.client.0;
         match self.sessions.get(&client) {
-            Some((_, known, result)) if session.sequence.0 == *known => return result.clone(),
-            Some((_, known, _)) if session.sequence.0 < *known => {
+            Some((_, known, write, result))
+                if session.sequence.0 == *known && *write == command.write =>
+            {
+                return result.clone();
+            }
+            Some((_, known, ..)) if session.sequence.0 <= *known => {
                 return Err(Error::SequencePassed);
             }
             Some(_) => {}
@@ -84,11 +88,12 @@ impl Model {
             None => {}
         }
         let result = self.write(&command.write);
-        self.sessions.insert(client, (index, session.sequence.0, result.clone()));
+        self.sessions
+            .insert(client, (index, session.sequence.0, command.write.clone(), result.clone()));
         if self.sessions.len() > SESSIONS_MAX as usize {
-            let oldest = self.sessions.iter().min_by_key(|(_, (last_used, _, _))| *last_used);
+            let oldest = self.sessions.iter().min_by_key(|(_, (last_used, ..))| *last_used);
             let (client, last_used) =
-                oldest.map(|(client, (last_used, _, _))| (*client, *last_used)).expect("not empty");
+                oldest.map(|(client, (last_used, ..))| (*client, *last_used)).expect("not empty");
             self.sessions.remove(&client);
             self.evicted_up_to = last_used;
         }
@@ -115,15 +120,15 @@ impl Model {
     fn write(&mut self, write: &Write) -> Result<Outcome, Error> {
         let revision = self.revision();
         match write {
-            Write::Set { key, value, condition } => self.write_if(key, Some(value), condition),
-            Write::Delete { key, condition } => self.write_if(key, None, condition),
             Write::Txn(txn) => {
+                if let Some(KeyWrite { key, value, condition }) = write.as_key_write() {
+                    return Ok(self.write_if(key, value.map(|it| &it[..]), 0, &condition));
+                }
                 let [Op::Put(Put { key, value, lease: Some(lease), .. })] = &txn.success[..] else {
                     unreachable!("random_command never generates this")
                 };
                 self.leases.get(&lease.0).ok_or(Error::LeaseNotFound)?;
-                self.push(key, value.as_deref(), lease.0, (revision.0 + 1, 0));
-                Ok(Outcome::Txn(TxnOutcome { revision: self.revision(), changed: true, path: 1 }))
+                Ok(self.write_if(key, value.as_deref(), lease.0, &Condition::Any))
             }
             Write::Compact { revision: to } if to.0 <= self.compacted => {
                 Err(Error::Compacted { compact_revision: Revision(self.compacted) })
@@ -158,8 +163,9 @@ impl Model {
         &mut self,
         key: &[u8],
         value: Option<&[u8]>,
+        lease: u64,
         condition: &Condition,
-    ) -> Result<Outcome, Error> {
+    ) -> Outcome {
         let revision = self.keys().get(key).map(|current| Revision(current.revision));
         let holds = match condition {
             Condition::Any => true,
@@ -167,13 +173,17 @@ impl Model {
             Condition::Revision(expected) => revision == Some(*expected),
             Condition::Value(_) => unreachable!("random_command never generates this"),
         };
-        if !holds {
-            return Err(Error::ConditionFailed { revision });
+        let changed = holds && (value.is_some() || revision.is_some());
+        if changed {
+            self.push(key, value, lease, (self.revision().0 + 1, 0));
         }
-        if value.is_some() || revision.is_some() {
-            self.push(key, value, 0, (self.revision().0 + 1, 0));
-        }
-        Ok(Outcome::Written { revision: self.revision(), existed: revision.is_some() })
+        Outcome::Txn(TxnOutcome {
+            revision: self.revision(),
+            changed,
+            path: holds.into(),
+            replaced: (holds && revision.is_some()).into(),
+            conflict: revision.filter(|_| !holds),
+        })
     }
 
     fn push(&mut self, key: &[u8], value: Option<&[u8]>, lease: u64, (revision, sub): (u64, u64)) {
@@ -202,8 +212,8 @@ impl Model {
         for (id, (ttl, expires_at)) in &self.leases {
             parts.push(lease_part(*id, *ttl, *expires_at));
         }
-        for (client, (last_used, sequence, result)) in &self.sessions {
-            parts.push(session_part(*client, *last_used, *sequence, result));
+        for (client, (last_used, sequence, write, result)) in &self.sessions {
+            parts.push(session_part(*client, *last_used, *sequence, write, result));
         }
         snapshot_of(&parts.iter().map(Vec::as_slice).collect::<Vec<_>>())
     }
@@ -240,11 +250,33 @@ pub(super) fn session_part(
     client: u64,
     last_used: u64,
     sequence: u64,
+    write: &Write,
     result: &Result<Outcome, Error>,
 ) -> Vec<u8> {
-    let result = postcard::to_allocvec(result).expect("it encodes");
+    let result = match result {
+        Ok(outcome) => postcard::to_allocvec(&(0_u8, outcome)).expect("it encodes"),
+        Err(Error::Compacted { compact_revision }) => {
+            [1, 1, compact_revision.0].map(varint).concat()
+        }
+        Err(Error::FutureRevision { revision }) => [1, 2, revision.0].map(varint).concat(),
+        Err(Error::LeaseNotFound) => vec![1, 3],
+        Err(Error::LeaseExists) => vec![1, 4],
+        Err(error) => unreachable!("random_command never causes {error:?}"),
+    };
     let user = option(None);
-    [vec![3], varint(client), varint(last_used), varint(sequence), result, user].concat()
+    [vec![3], varint(client), varint(last_used), varint(sequence), digest(write), result, user]
+        .concat()
+}
+
+fn digest(write: &Write) -> Vec<u8> {
+    let encoded = postcard::to_allocvec(write).expect("it encodes");
+    let mut hash = 0x811c_9dc5;
+    // Each key and value repeats one byte, so the long ones are the long runs.
+    for run in encoded.chunk_by(|a, b| a == b) {
+        let fnv = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
+        hash = if run.len() < 64 { run.iter().fold(hash, fnv) } else { extend_crc32(hash, run) };
+    }
+    [matches!(write, Write::Compact { .. }).into(), hash.into()].map(varint).concat()
 }
 
 fn option(encoded: Option<Vec<u8>>) -> Vec<u8> {
@@ -252,7 +284,7 @@ fn option(encoded: Option<Vec<u8>>) -> Vec<u8> {
 }
 
 pub(super) fn snapshot_of(parts: &[&[u8]]) -> Vec<u8> {
-    let mut bytes = b"RAFTKVS\x03".to_vec();
+    let mut bytes = b"RAFTKVS\x04".to_vec();
     for part in parts {
         bytes.extend((part.len() as u32).to_le_bytes());
         bytes.extend(*part);
@@ -274,7 +306,11 @@ fn varint(mut number: u64) -> Vec<u8> {
 
 /// A bitwise reference CRC-32: reflected, polynomial 0xedb88320.
 pub(super) fn crc32(bytes: &[u8]) -> u32 {
-    !bytes.iter().fold(!0, |crc, byte| {
+    extend_crc32(0, bytes)
+}
+
+fn extend_crc32(before: u32, bytes: &[u8]) -> u32 {
+    !bytes.iter().fold(!before, |crc, byte| {
         (0..8).fold(crc ^ u32::from(*byte), |crc, _| (crc >> 1) ^ (0xedb8_8320 * (crc & 1)))
     })
 }

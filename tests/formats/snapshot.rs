@@ -164,7 +164,7 @@ fn chunk_holds_a_bounded_number_of_small_keys() {
     let mut store = Store::default();
     for index in 0..20_000_u32 {
         let (key, value) = (index.to_be_bytes().to_vec().into(), Bytes::new());
-        let write = Write::Set { key, value, condition: Condition::Any };
+        let write = Write::set(key, value, Condition::Any);
         apply(&mut store, 1, &Command::new(None, write));
     }
     let whole = encode(&meta(), &store);
@@ -248,7 +248,8 @@ fn invalid_part_sequences_are_rejected_despite_a_valid_checksum() {
     let (c, d) = (change_part(&put(3, 5), 0, None), change_part(&put(4, 6), 0, Some(&put(4, 4))));
     let lease = lease_part(7, 60, 0);
     let done = Ok(Outcome::Done { revision: Revision(4) });
-    let (first, second) = (session_part(1, 4, 1, &done), session_part(2, 5, 1, &done));
+    let (first, second) =
+        (session_part(1, 4, 1, &Write::Tick, &done), session_part(2, 5, 1, &Write::Tick, &done));
     let whole: &[&[u8]] = &[&start, &a, &b, &c, &d, &lease, &first, &second];
     assert!(decode(&snapshot_of(whole)).is_ok());
     let too_long: &[u8] = &[&a[..], &[0]].concat();
@@ -276,7 +277,7 @@ fn invalid_part_sequences_are_rejected_despite_a_valid_checksum() {
         ("lease 0", &[&start, &lease_part(0, 60, 0)]),
         ("descending sessions", &[&start, &second, &first]),
         ("a duplicate session", &[&start, &first, &first]),
-        ("an evicted session", &[&start, &session_part(1, 3, 1, &done)]),
+        ("an evicted session", &[&start, &session_part(1, 3, 1, &Write::Tick, &done)]),
         ("a part with trailing bytes", &[&start, too_long]),
     ];
     for (what, parts) in wrong {
@@ -307,18 +308,16 @@ fn random_mutations_are_decoded_in_bounded_memory() {
 
 /// Every kind of part, a session with a cached error, and compacted history that is not freed yet.
 fn store() -> Store {
-    let set = |key: &'static str, value: &'static str, condition| Write::Set {
-        key: key.into(),
-        value: value.into(),
-        condition,
+    let set = |key: &'static str, value: &'static str, condition| {
+        Write::set(key.into(), value.into(), condition)
     };
     let put = Put { lease: Some(LeaseId(7)), ..Put::new("name".into(), "Bob".into()) };
     let commands = [
         (set("name", "Alice", Condition::Absent), Some(1)),
         (set("city", "Oslo", Condition::Any), None),
-        (set("name", "Bob", Condition::Absent), Some(2)),
+        (Write::Revoke { id: LeaseId(7) }, Some(2)),
         (set("z", "1", Condition::Any), None),
-        (Write::Delete { key: "z".into(), condition: Condition::Any }, None),
+        (Write::delete("z".into(), Condition::Any), None),
         (Write::Grant { id: Some(LeaseId(7)), ttl: 60 }, None),
         (Write::Txn(Op::Put(put).into()), None),
         (Write::Compact { revision: Revision(5) }, None),
@@ -352,11 +351,11 @@ fn large_store() -> Store {
             opened: Index(0),
             sequence: Sequence(index),
         };
-        let write = Write::Set {
-            key: format!("key-{:08}", rng.next_u32()).into(),
-            value: vec![rng.next_u32() as u8; value_bytes].into(),
-            condition: Condition::Any,
-        };
+        let write = Write::set(
+            format!("key-{:08}", rng.next_u32()).into(),
+            vec![rng.next_u32() as u8; value_bytes].into(),
+            Condition::Any,
+        );
         let command = Command::new((index % 3 == 0).then_some(session), write);
         apply(&mut store, index, &command);
     }

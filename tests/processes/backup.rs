@@ -102,6 +102,24 @@ fn contents(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     paths.into_iter().map(|path| (path.clone(), fs::read(path).unwrap())).collect()
 }
 
+/// raft-kv 0.2 wrote the file. It has compacted history, a lease, a user, and sessions with cached
+/// results and errors.
+#[test]
+fn backup_of_the_previous_format_is_restored() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("backup");
+    fs::write(&file, include_bytes!("raft-kv-0.2.backup")).unwrap();
+    let cluster = restored(1, &file);
+    let root = |arguments: &[&str]| {
+        parse(&cli(&cluster, &[&["--user", "root:secret"], arguments].concat()))
+    };
+    assert_eq!(root(&["get", "twice"])["value"], "2");
+    let leased = root(&["get", "leased"]);
+    assert_eq!(root(&["lease", "show", leased["lease"].as_str().unwrap()])["ttl"], 9000);
+    assert_eq!(root(&["set", "twice", "3", "--if-revision", "5"])["revision"], 7 + REVISION_BUMP);
+    assert_ne!(cli(&cluster, &["get", "twice"]).code, 0, "authentication is off");
+}
+
 #[test]
 fn restored_cluster_has_the_keys_and_its_revisions_never_go_back() {
     let (old, lease) = filled();

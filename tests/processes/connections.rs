@@ -66,8 +66,9 @@ fn malformed_or_unexpected_frames_close_the_connection_with_a_reason() {
                 response: Err(Error::NotFound),
             },
         };
-        let second: [(&str, Vec<u8>, &str); 4] = [
+        let second: [(&str, Vec<u8>, &str); 5] = [
             ("garbage", vec![VERSION, 0xff, 0xff, 0xff], "invalid"),
+            ("an older version's frame", vec![VERSION_MIN - 1, 6], "invalid"),
             ("a second hello", hello(VERSION, None, None), "invalid"),
             ("a peer's message", Frame::Peer(vec![envelope]).encode(), "invalid"),
             ("an oversized frame", vec![0; CLIENT_FRAME_BYTES_MAX + 1], "too_large"),

@@ -51,7 +51,7 @@ fn leader_with_an_altered_snapshot_stops_until_its_data_is_replaced() {
     cluster.terminate(3);
     let file = files(&cluster.data_dir(3), "snapshot-").pop().unwrap();
     let Snapshot { meta, mut store } = snapshot::decode(&fs::read(&file).unwrap()).unwrap();
-    let write = Write::Set { key: "key".into(), value: "forged".into(), condition: Condition::Any };
+    let write = Write::set("key".into(), "forged".into(), Condition::Any);
     store.apply(Index(1), ClusterTime(0), &Command::new(None, write)).1.unwrap();
     fs::write(&file, snapshot::encode(&meta, &store)).unwrap();
 

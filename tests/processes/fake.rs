@@ -3,6 +3,7 @@
 use raft_core::error::Error;
 use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Revision, Term};
 use raft_core::request::{Reply, Request, Response};
+use raft_core::store::txn::{OpResult, Receipt, TxnResult};
 use raft_core::wire::{Frame, Hello, VERSION, Welcome};
 use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -35,12 +36,21 @@ pub(crate) struct FakeNode {
 
 /// Responds that a write succeeded at `revision`.
 pub(crate) fn written(revision: u64) -> Action {
-    Action::Respond(Ok(Reply::Written {
+    Action::Respond(Ok(put_reply(revision)))
+}
+
+pub(crate) fn put_reply(revision: u64) -> Reply {
+    Reply::Txn(TxnResult {
         revision: Revision(revision),
-        index: Index(revision),
-        existed: false,
-        replicas: None,
-    }))
+        succeeded: true,
+        results: vec![OpResult::Put { revision: Revision(revision), previous: None }],
+        receipt: Some(Receipt {
+            index: Index(revision),
+            replicas: None,
+            replaced: 0,
+            conflict: None,
+        }),
+    })
 }
 
 /// Responds with `error`.

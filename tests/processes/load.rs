@@ -37,12 +37,12 @@ pub(crate) async fn set(client: &mut Client, key: &str, value: &str) -> Result<R
 
 pub(crate) fn set_request(key: &str, value: &str, condition: Condition) -> Request {
     let (key, value) = (Bytes::from(key.to_owned()), Bytes::from(value.to_owned()));
-    let write = Write::Set { key, value, condition };
+    let write = Write::set(key, value, condition);
     Request::Write { session: None, write, count_replicas: false }
 }
 
 pub(crate) fn get_request(key: &str) -> Request {
-    let read = Read::Get { key: key.to_owned().into() };
+    let read = Read::get(key.to_owned().into());
     Request::Read { read, consistency: Consistency::Linearizable }
 }
 
@@ -124,13 +124,14 @@ impl Load {
                 reader.perform(shared_key(number), Call::Get).await.expect("final read failed");
             }
             for (key, value) in unique_writes {
-                let read = Read::Get { key: key.clone() };
+                let read = Read::get(key.clone());
                 let consistency = Consistency::Linearizable;
                 let reply = reader.client.request(Request::Read { read, consistency }).await;
-                let Ok(Reply::Item(item)) = reply else {
+                let Ok(Some(Outcome::Value { value: found, .. })) = reply.as_ref().map(Outcome::of)
+                else {
                     panic!("the acknowledged write of {key:?} is lost: {reply:?}");
                 };
-                assert_eq!(item.value, Some(value), "{key:?}");
+                assert_eq!(found, value, "{key:?}");
             }
         });
         let history = std::mem::take(&mut *shared.history.lock().unwrap());
@@ -194,8 +195,7 @@ impl<'a> LoadClient<'a> {
     async fn write_unique(&mut self) {
         let value = self.new_value();
         let key = Bytes::from(format!("kept-{}-{}", self.id, self.writes));
-        let write =
-            Write::Set { key: key.clone(), value: value.clone(), condition: Condition::Absent };
+        let write = Write::set(key.clone(), value.clone(), Condition::Absent);
         let request = Request::Write { session: None, write, count_replicas: false };
         if self.client.request(request).await.is_ok() {
             self.shared.acknowledged.fetch_add(1, Ordering::Relaxed);
@@ -256,11 +256,11 @@ fn shared_key(number: u64) -> Bytes {
 fn request(key: &Bytes, call: &Call) -> Request {
     let key = key.clone();
     let write = match call.clone() {
-        Call::Set { value, condition } => Write::Set { key, value, condition },
-        Call::Delete { condition } => Write::Delete { key, condition },
+        Call::Set { value, condition } => Write::set(key, value, condition),
+        Call::Delete { condition } => Write::delete(key, condition),
         Call::Get => {
             let consistency = Consistency::Linearizable;
-            return Request::Read { read: Read::Get { key }, consistency };
+            return Request::Read { read: Read::get(key), consistency };
         }
     };
     Request::Write { session: None, write, count_replicas: false }
@@ -269,17 +269,7 @@ fn request(key: &Bytes, call: &Call) -> Request {
 /// Classifies a response: `Ok(None)` if not executed, `Err` if the outcome is unknown.
 fn outcome(response: Result<Reply, ClientError>) -> Result<Option<Outcome>, ()> {
     match response {
-        Ok(Reply::Written { revision, existed, .. }) => {
-            Ok(Some(Outcome::Written { revision, existed }))
-        }
-        Ok(Reply::Item(item)) => {
-            let value = item.value.expect("get returned no value");
-            Ok(Some(Outcome::Value { value, revision: item.mod_revision }))
-        }
-        Err(ClientError::Api(Error::NotFound)) => Ok(Some(Outcome::NotFound)),
-        Err(ClientError::Api(Error::ConditionFailed { revision })) => {
-            Ok(Some(Outcome::ConditionFailed { revision }))
-        }
+        Ok(reply) => Ok(Some(Outcome::of(&reply).expect("unexpected reply"))),
         Err(ClientError::Api(Error::OutcomeUnknown)) => Err(()),
         Err(ClientError::Unreachable { .. }) => Ok(None),
         Err(ClientError::Api(error)) if error.is_retriable() => Ok(None),

@@ -1,6 +1,6 @@
 //! Retries in the client library, first against fake nodes and then against a real cluster.
 
-use crate::fake::{Action, CLUSTER, COMMIT_INDEX, FakeNode, reject, written};
+use crate::fake::{Action, CLUSTER, COMMIT_INDEX, FakeNode, put_reply, reject, written};
 use crate::harness::Cluster;
 use crate::load::{block_on, get_request, set, set_request};
 use raft_client::{Client, ClientError};
@@ -26,9 +26,14 @@ fn session_of(request: &Request) -> Session {
     }
 }
 
+fn item(result: Result<Reply, ClientError>) -> Item {
+    let Ok(Reply::Range(mut range)) = result else { panic!("not read: {result:?}") };
+    range.items.pop().expect("the key is missing")
+}
+
 fn revision(result: &Result<Reply, ClientError>) -> Revision {
     match result {
-        Ok(Reply::Written { revision, .. }) => *revision,
+        Ok(Reply::Txn(result)) if result.succeeded => result.revision,
         other => panic!("not written: {other:?}"),
     }
 }
@@ -63,8 +68,7 @@ fn rejected_handshake_is_skipped_and_reported_only_if_all_nodes_reject() {
 
 #[test]
 fn at_most_once_request_is_not_sent_on_a_closed_connection() {
-    let reply =
-        Reply::Written { revision: Revision(5), index: Index(5), existed: false, replicas: None };
+    let reply = put_reply(5);
     let transferred = Reply::Transferred { leader: NodeId(2) };
     let script = vec![Action::RespondAndClose(Ok(reply)), Action::Respond(Ok(transferred.clone()))];
     let node = FakeNode::start(1, script);
@@ -200,12 +204,10 @@ fn write_retried_on_the_next_leader_applies_once() {
     // In a different session the same write is not a duplicate, so its condition fails.
     let fresh = Session { client: ClientId(2), ..session };
     let failed = Error::ConditionFailed { revision: Some(revision(&other)) };
-    assert_eq!(request_at(&cluster, next, request(fresh)), Err(ClientError::Api(failed)));
-    let Ok(Reply::Item(Item { value, create_revision, mod_revision, .. })) =
-        request_at(&cluster, next, get_request("counter"))
-    else {
-        panic!("the key is missing");
-    };
+    let Ok(Reply::Txn(result)) = request_at(&cluster, next, request(fresh)) else { panic!() };
+    assert_eq!(result.written(), Err(failed));
+    let Item { value, create_revision, mod_revision, .. } =
+        item(request_at(&cluster, next, get_request("counter")));
     assert_eq!(value.as_deref(), Some(b"2".as_slice()));
     assert_eq!((create_revision, mod_revision), (revision(&first), revision(&other)));
 }
@@ -227,9 +229,7 @@ fn write_buffered_at_a_paused_leader_applies_once() {
         assert!(revision(&moved) < revision(&last));
         // Once the old leader is a follower, it has read the buffered request.
         cluster.leader();
-        let Ok(Reply::Item(item)) = client.request(get_request("counter")).await else {
-            panic!("the key is missing");
-        };
+        let item = item(client.request(get_request("counter")).await);
         assert_eq!(
             (item.value.as_deref(), item.mod_revision),
             (Some(b"2".as_slice()), revision(&last))

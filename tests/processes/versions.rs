@@ -1,18 +1,16 @@
-//! Rolling upgrades. Hidden flags make a process act as the build before state checks, which speaks
-//! protocol version 4 and supports cluster version 1.
+//! Rolling upgrades. A hidden flag makes a process act as a build without state checks, which
+//! supports cluster version 1.
 
 use crate::files::contents;
 use crate::harness::{Cluster, CommandOutput, wait_until};
 use crate::http::call_json;
-use crate::load::{Load, block_on};
-use raft_core::wire::VERSION;
+use crate::load::Load;
 use serde_json::Value;
 use std::process::Command;
-use std::time::Duration;
 
 fn old_build(cluster: &Cluster, id: u64) -> Command {
     let mut command = cluster.command(id);
-    command.args(["--test-protocol-version", "4", "--test-cluster-version", "1"]);
+    command.args(["--test-cluster-version", "1"]);
     command
 }
 
@@ -35,12 +33,6 @@ fn status(cluster: &Cluster, id: u64) -> Value {
 
 fn cluster_version(cluster: &Cluster, id: u64) -> u64 {
     status(cluster, id)["store"]["cluster_version"].as_u64().unwrap()
-}
-
-fn protocol_version(cluster: &Cluster, id: u64) -> u8 {
-    let options = raft_client::ConnectOptions::default();
-    let status = raft_client::status(cluster.address(id), &options, Duration::from_secs(60));
-    block_on(status).unwrap().0.version
 }
 
 fn assert_too_old(output: &CommandOutput) {
@@ -73,11 +65,8 @@ fn cluster_is_upgraded_node_by_node_under_load_and_then_keeps_old_builds_out() {
             load.wait_for_requests(100);
         }
         for node in 1..=3 {
-            assert_eq!(protocol_version(&cluster, node), if node < id { VERSION } else { 4 });
             assert_eq!(cluster_version(&cluster, node), 1, "before node {id} is upgraded");
         }
-        // An old node closes a connection on which it receives a message of the new protocol.
-        assert!(!cluster.transcript().contains("wrong protocol version"));
         cluster.terminate(id);
         start_new(&mut cluster, id);
         wait_until("the node is ready", || {

@@ -99,7 +99,7 @@ fn valid_command(tape: &mut Tape) -> Option<Command> {
 
 /// Encodes a transaction with `depth` levels inside it, each the only operation of its parent.
 fn nested(depth: usize) -> Vec<u8> {
-    [vec![0, 2], [0, 1, 3].repeat(depth), vec![0; 3 + depth]].concat()
+    [vec![0, 3, 0], [0, 1, 3].repeat(depth), vec![0; 3 + depth]].concat()
 }
 
 /// The timestamp of entry `index`. A short lease lasts for a few entries.
@@ -111,8 +111,8 @@ pub(crate) fn time(index: Index) -> ClusterTime {
 pub(crate) fn command(tape: &mut Tape) -> Command {
     let condition = tape.pick(&[Condition::Any, Condition::Any, Condition::Absent]).clone();
     let write = match tape.below(16) {
-        0..=2 => Write::Set { key: key(tape), value: key(tape), condition },
-        3 => Write::Delete { key: key(tape), condition },
+        0..=2 => Write::set(key(tape), key(tape), condition),
+        3 => Write::delete(key(tape), condition),
         4 | 5 => Write::Compact { revision: revision(tape) },
         6 | 7 => Write::Grant { id: Some(lease(tape)), ttl: tape.below(4) as u64 },
         8 => {
@@ -174,7 +174,7 @@ fn read(tape: &mut Tape) -> Read {
         1 => Read::Lease { id: lease(tape), keys: true },
         2 => Read::Hash { revision },
         3 => Read::Txn(txn(tape, 0)),
-        4 => Read::Scan { keys: keys(tape), revision, limit: 1, keys_only: false },
+        4 => Read::Range(Range { bytes_max: Some(3), skip_count: true, ..range(tape) }),
         _ => Read::Range(range(tape)),
     }
 }

@@ -109,7 +109,7 @@ impl<'a> Args<'a> {
         match name {
             "get" => {
                 let key = self.word("a key")?.to_owned().into();
-                Ok(self.read(Read::Get { key }))
+                Ok(self.read(Read::get(key)))
             }
             "range" => {
                 let revision = self.named("revision")?.map(Revision);
@@ -139,21 +139,24 @@ impl<'a> Args<'a> {
             }
             "list" => {
                 let prefix = self.words.pop_front().unwrap_or_default().to_owned().into();
-                let after = self.text("after").map(|key| key.to_owned().into());
-                let limit = self.named("limit")?.unwrap_or(100);
-                let read = Read::List { prefix, after, limit, keys_only: false };
+                let keys = KeyRange::Prefix(prefix);
+                let keys =
+                    self.text("after").map(|last| keys.after(last.as_bytes())).unwrap_or(keys);
+                let page =
+                    Range::page(keys, self.named("limit")?.unwrap_or(100), &Limits::default());
+                let read = Read::Range(Range { bytes_max: self.named("bytes_max")?, ..page });
                 Ok(Request::Read { read, consistency: Consistency::Linearizable })
             }
             "set" => {
                 let key = self.word("a key")?.to_owned().into();
                 let value = self.word("a value")?.repeat(self.named("times")?.unwrap_or(1)).into();
                 let condition = self.condition()?;
-                self.write(Write::Set { key, value, condition })
+                self.write(Write::set(key, value, condition))
             }
             "delete" => {
                 let key = self.word("a key")?.to_owned().into();
                 let condition = self.condition()?;
-                self.write(Write::Delete { key, condition })
+                self.write(Write::delete(key, condition))
             }
             "transfer" => {
                 let to = self.words.pop_front().map(parse).transpose()?;
@@ -259,8 +262,6 @@ impl<'a> Args<'a> {
             ("request_bytes_max", &mut limits.request_bytes_max),
             ("requests_max", &mut limits.requests_max),
             ("members_max", &mut limits.members_max),
-            ("list_keys_max", &mut limits.list_keys_max),
-            ("list_bytes_max", &mut limits.list_bytes_max),
             ("append_bytes_max", &mut limits.append_bytes_max),
             ("apply_entries_max", &mut limits.apply_entries_max),
             ("inflight_bytes_max", &mut limits.inflight_bytes_max),

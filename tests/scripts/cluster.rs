@@ -32,8 +32,8 @@ pub(crate) struct Cluster {
     pub(crate) cut: BTreeSet<(NodeId, NodeId)>,
     /// Nodes that have received input and whose effects have not been collected yet.
     stepped: BTreeSet<NodeId>,
-    /// The text of each client request, for printing with its response.
-    requests: BTreeMap<Ticket, String>,
+    /// Each client request, for printing with its response.
+    requests: BTreeMap<Ticket, Request>,
     timing: Timing,
     limits: Limits,
     /// Whether the nodes may assume that the network never duplicates a message.
@@ -152,7 +152,7 @@ impl Cluster {
     /// Sends a client request to a node.
     pub(crate) fn request(&mut self, id: NodeId, request: Request) -> Result<(), String> {
         let ticket = Ticket(self.requests.len() as u64 + 1);
-        self.requests.insert(ticket, show::request(&request));
+        self.requests.insert(ticket, request.clone());
         // A transfer is sent as at shutdown, when it must work even while the snapshot is loading.
         let is_transfer = matches!(request, Request::Transfer { .. });
         let caller = if is_transfer { Caller::Node } else { Caller::Anonymous };
@@ -200,7 +200,8 @@ impl Cluster {
             self.send(id, send);
             for (ticket, response) in reply {
                 let request = &self.requests[&ticket];
-                let line = format!("n{id} replies to {request}: {}", show::response(&response));
+                let response = show::response(request, &response);
+                let line = format!("n{id} replies to {}: {response}", show::request(request));
                 self.record(line);
             }
             for (stream, response) in watch {

@@ -1,5 +1,6 @@
 //! Formats values for script output, using the core's `Display` implementations where they exist.
 
+use raft_core::error::Error;
 use raft_core::id::{EntryId, Incarnation, Index, Term};
 use raft_core::raft::disk::DiskHealth;
 use raft_core::raft::disk::Durable;
@@ -7,10 +8,10 @@ use raft_core::raft::log::Log;
 use raft_core::raft::membership::{Change, Member};
 use raft_core::raft::message::{Entry, Payload};
 use raft_core::replica::{PeerBody, Replica};
-use raft_core::request::{Consistency, Reply, Request, Response};
-use raft_core::store::command::{Command, Condition, Read, Write};
+use raft_core::request::{Applied, Consistency, Reply, Request, Response};
+use raft_core::store::command::{Command, Condition, KeyWrite, Outcome, Read, Write, Written};
 use raft_core::store::range::{Item, KeyRange};
-use raft_core::store::txn::{Op, OpResult, Target, Txn, TxnResult};
+use raft_core::store::txn::{Op, OpResult, Receipt, ReplicaCount, Target, Txn, TxnResult};
 use raft_core::store::watch::{WatchEvent, WatchResponse};
 use raft_core::text::display;
 use raft_core::time::Instant;
@@ -113,7 +114,12 @@ pub(crate) fn body(body: &PeerBody) -> String {
     match body {
         PeerBody::Raft(message) => message.to_string(),
         PeerBody::Forward { request: inner, .. } => format!("Forward {}", request(inner)),
-        PeerBody::Forwarded { response: inner, .. } => format!("Forwarded {}", response(inner)),
+        PeerBody::Forwarded { response: Err(error), .. } => format!("Forwarded error: {error}"),
+        PeerBody::Forwarded { response: Ok(Applied { index, outcome, replicas }), .. } => {
+            let has_failed = matches!(outcome, Outcome::Txn(txn) if txn.path & 1 == 0);
+            let failed = if has_failed { ", comparison failed" } else { "" };
+            format!("Forwarded applied at index {index}{failed}{}", replica_count(*replicas))
+        }
         PeerBody::Subscribe => "Subscribe".to_owned(),
         PeerBody::StateCheck(message) => format!("StateCheck {message:?}"),
     }
@@ -123,17 +129,15 @@ pub(crate) fn body(body: &PeerBody) -> String {
 pub(crate) fn request(request: &Request) -> String {
     match request {
         Request::Status => "status".to_owned(),
-        Request::Read { read: Read::Get { key }, consistency } => {
-            let local = if *consistency == Consistency::Local { " locally" } else { "" };
-            format!("get {}{local}", display(key))
-        }
-        Request::Read { read: Read::List { prefix, .. }, .. } => {
-            format!("list {}", display(prefix)).trim_end().to_owned()
-        }
-        Request::Read { read: Read::Range(range), consistency } => {
+        Request::Read { read: Read::Range(range), .. } if range.skip_count => match &range.keys {
+            KeyRange::Prefix(prefix) => format!("list {}", display(prefix)).trim_end().to_owned(),
+            keys => format!("list from {}", keys.start().escape_ascii()),
+        },
+        Request::Read { read: read @ Read::Range(range), consistency } => {
+            let name = if read.as_get().is_some() { "get" } else { "range" };
             let at = range.revision.map(|revision| format!(" at revision {revision}"));
             let local = if *consistency == Consistency::Local { " locally" } else { "" };
-            format!("range {}{}{local}", keys(&range.keys), at.unwrap_or_default())
+            format!("{name} {}{}{local}", keys(&range.keys), at.unwrap_or_default())
         }
         Request::Read { read: Read::Lease { id, .. }, .. } => format!("lease {}", id.0),
         Request::Read { read, .. } => format!("{read:?}"),
@@ -167,14 +171,19 @@ fn change(write: &Write) -> String {
         Condition::Revision(revision) => format!(" if at revision {revision}"),
     };
     match write {
-        Write::Set { key, value, condition } if value.len() > 10_000 => {
-            format!("set {} to {} bytes{}", display(key), value.len(), only(condition))
+        Write::Txn(inner) => {
+            let Some(KeyWrite { key, value, condition }) = write.as_key_write() else {
+                return txn(inner);
+            };
+            let (key, only) = (display(key), only(&condition));
+            match value {
+                Some(value) if value.len() > 10_000 => {
+                    format!("set {key} to {} bytes{only}", value.len())
+                }
+                Some(value) => format!("set {key}={}{only}", display(value)),
+                None => format!("delete {key}{only}"),
+            }
         }
-        Write::Set { key, value, condition } => {
-            format!("set {}={}{}", display(key), display(value), only(condition))
-        }
-        Write::Delete { key, condition } => format!("delete {}{}", display(key), only(condition)),
-        Write::Txn(inner) => txn(inner),
         Write::Compact { revision } => format!("compact to revision {revision}"),
         Write::Grant { id, ttl } => format!("grant lease {} for {ttl} s", id.map_or(0, |id| id.0)),
         Write::KeepAlive { id } => format!("renew lease {}", id.0),
@@ -214,7 +223,10 @@ fn keys(keys: &KeyRange) -> String {
 }
 
 /// Formats a response to a client.
-pub(crate) fn response(response: &Response) -> String {
+pub(crate) fn response(request: &Request, response: &Response) -> String {
+    let is_get = matches!(request, Request::Read { read, .. } if read.as_get().is_some());
+    let is_key_write =
+        matches!(request, Request::Write { write, .. } if write.as_key_write().is_some());
     match response {
         Err(error) => format!("error: {error}"),
         Ok(Reply::Status(status)) => format!("{} in term {}", status.role, status.term),
@@ -223,22 +235,25 @@ pub(crate) fn response(response: &Response) -> String {
             format!("{} to {}{at}", changed.before, changed.after)
         }
         Ok(Reply::Transferred { leader }) => format!("n{leader} leads"),
-        Ok(Reply::Item(one)) => item(one),
-        Ok(Reply::Page { items, next }) => {
-            let mut parts: Vec<String> = items.iter().map(item).collect();
-            parts.extend(next.as_ref().map(|after| format!("more after {}", display(after))));
-            if parts.is_empty() { "nothing".to_owned() } else { parts.join(", ") }
+        Ok(Reply::Range(range)) if is_get && range.items.is_empty() => {
+            format!("error: {}", Error::NotFound)
         }
-        Ok(Reply::Written { revision, index, existed, replicas }) => {
-            let key = if *existed { "the key existed" } else { "the key did not exist" };
-            let replicas =
-                replicas.map(|count| format!(", on {}/{} replicas", count.durable, count.voters));
-            format!(
-                "done at index {index}, revision {revision}, {key}{}",
-                replicas.unwrap_or_default()
-            )
+        Ok(Reply::Range(range)) if range.more => {
+            let last = range.items.last().expect("a page has an item");
+            format!("{}, more after {}", items(&range.items), display(&last.key))
         }
-        Ok(Reply::Applied { index, .. }) => format!("applied at index {index}"),
+        Ok(Reply::Txn(result)) if is_key_write => match result.written() {
+            Err(error) => format!("error: {error}"),
+            Ok(Written { revision, existed }) => {
+                let Receipt { index, replicas, .. } =
+                    result.receipt.expect("a write has a receipt");
+                let key = if existed { "the key existed" } else { "the key did not exist" };
+                format!(
+                    "done at index {index}, revision {revision}, {key}{}",
+                    replica_count(replicas)
+                )
+            }
+        },
         Ok(Reply::Done { revision }) => format!("done at revision {revision}"),
         Ok(Reply::Txn(result)) => txn_result(result),
         Ok(Reply::Range(range)) => items(&range.items),
@@ -248,6 +263,10 @@ pub(crate) fn response(response: &Response) -> String {
         }
         Ok(reply) => format!("{reply:?}"),
     }
+}
+
+fn replica_count(count: Option<ReplicaCount>) -> String {
+    count.map(|it| format!(", on {}/{} replicas", it.durable, it.voters)).unwrap_or_default()
 }
 
 fn txn_result(txn: &TxnResult) -> String {

@@ -95,7 +95,7 @@ fn a_diverging_store_is_detected() {
     let applied = Node { commit: 1, applied: 1, ..Node::new(2, 2, &[2]) };
     cluster.show(applied.clone()).unwrap();
     let mut store = Store::default();
-    let write = StoreWrite::Set { key: "k".into(), value: "v".into(), condition: Condition::Any };
+    let write = StoreWrite::set("k".into(), "v".into(), Condition::Any);
     let _ = store.apply(Index(1), ClusterTime(0), &Command::new(None, write));
     let other = Node { id: 3, vote: 3, store, ..applied };
     assert_eq!(violated(cluster.show(other)), Property::StateMachineSafety);

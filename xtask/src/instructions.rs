@@ -8,9 +8,10 @@ use std::process::Command;
 pub(crate) const HELP: &str = "\
 usage: cargo xtask instructions
 
-Counts the CPU instructions that one put and one linearizable get cost three
-in-memory nodes: the core, frame encoding and log encoding, without sockets or
-disks. Needs valgrind, which it installs if it runs as root on Debian.
+Counts the CPU instructions that one put, one update as Kubernetes sends it and
+one linearizable get cost three in-memory nodes: the core, frame encoding and
+log encoding, without sockets or disks.
+Needs valgrind, which it installs if it runs as root on Debian.
 ";
 
 /// Two run lengths. Taking the difference of their counts removes the start-up cost.
@@ -23,7 +24,7 @@ pub(crate) fn run(arguments: &[&str]) -> Result {
     tools::valgrind()?;
     run::run(&mut cargo(["build", "--profile=dist", "--package", "raft-core-bench"]))?;
     let program = run::target_dir()?.join("dist/raft-core-bench");
-    for workload in ["puts", "gets"] {
+    for workload in ["puts", "updates", "gets"] {
         let [short, long] = REQUESTS.map(|requests| count(&program, workload, requests));
         let per_request = (long? - short?) / (REQUESTS[1] - REQUESTS[0]);
         println!("{workload}: {per_request} instructions per request, summed over three nodes");

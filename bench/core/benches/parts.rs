@@ -64,7 +64,7 @@ fn decode_request(bencher: Bencher) {
 fn command(number: u64) -> Command {
     let key = format!("key-{:012}", number * 7_919 % KEYS).into();
     let value = Bytes::from(vec![1; VALUE_BYTES]);
-    let write = raft_core::store::command::Write::Set { key, value, condition: Condition::Any };
+    let write = raft_core::store::command::Write::set(key, value, Condition::Any);
     Command::new(None, write)
 }
 
@@ -140,7 +140,7 @@ fn store_apply(bencher: Bencher) {
 #[divan::bench]
 fn store_read(bencher: Bencher) {
     let (store, limits) = (store(), Limits::default());
-    let read = Read::Get { key: format!("key-{:012}", 4_711).into() };
+    let read = Read::get(format!("key-{:012}", 4_711).into());
     bencher
         .counter(ItemsCount::new(1_u32))
         .bench(|| store.read(black_box(&read), &limits, &mut Budget(1)));

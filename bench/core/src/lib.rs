@@ -3,14 +3,16 @@
 
 use raft_core::bytes::Bytes;
 use raft_core::config::{Config, Limits, Timing};
-use raft_core::id::{ClientId, ClusterId, Incarnation, Index, NodeId, Sequence, Ticket};
+use raft_core::id::{ClientId, ClusterId, Incarnation, Index, NodeId, Revision, Sequence, Ticket};
 use raft_core::raft::disk::Durable;
 use raft_core::raft::event::RoleName;
 use raft_core::raft::membership::Member;
 use raft_core::replica::{Effects, Input, Replica};
-use raft_core::request::{Consistency, Request};
+use raft_core::request::{Consistency, Reply, Request};
 use raft_core::store::auth::Caller;
 use raft_core::store::command::{Condition, Read, Session, Write};
+use raft_core::store::range::{KeyRange, Range};
+use raft_core::store::txn::{Op, Put, Txn};
 use raft_core::time::Instant;
 use raft_core::wal::{Owner, Replayed, SEGMENT_BYTES, Wal};
 use raft_core::wire::Frame;
@@ -97,7 +99,11 @@ impl Cluster {
                 node.write(self.now, write);
             }
             for (Ticket(id), response) in reply {
-                succeeded += usize::from(response.is_ok());
+                succeeded += usize::from(match &response {
+                    Ok(Reply::Txn(txn)) => txn.succeeded,
+                    Ok(Reply::Range(range)) => range.count > 0,
+                    _ => false,
+                });
                 std::hint::black_box(Frame::Response { id, response }.encode());
             }
             // One frame per peer, as on a real connection.
@@ -161,6 +167,26 @@ impl Node {
 
 /// One encoded put per client, on scattered keys.
 pub fn puts(clients: u64, round: u64, keys: u64, value_bytes: usize) -> Vec<Vec<u8>> {
+    writes(clients, round, keys, value_bytes, |_, put| Condition::Any.put(put))
+}
+
+/// Like [`puts`], but as Kubernetes updates an object: `if mod_revision == R then put else get`.
+/// The earlier rounds must have written every key.
+pub fn updates(clients: u64, round: u64, keys: u64, value_bytes: usize) -> Vec<Vec<u8>> {
+    writes(clients, round, keys, value_bytes, |number, put| {
+        let failure = vec![Op::Range(Range::new(KeyRange::Key(put.key.clone())))];
+        // Write 0 creates revision 2, and the keys repeat in the same order.
+        Txn { failure, ..Condition::Revision(Revision(number - keys + 2)).put(put) }
+    })
+}
+
+fn writes(
+    clients: u64,
+    round: u64,
+    keys: u64,
+    value_bytes: usize,
+    txn: impl Fn(u64, Put) -> Txn,
+) -> Vec<Vec<u8>> {
     (0..clients)
         .map(|client| {
             let session = Session {
@@ -168,11 +194,8 @@ pub fn puts(clients: u64, round: u64, keys: u64, value_bytes: usize) -> Vec<Vec<
                 opened: Index(0),
                 sequence: Sequence(round + 1),
             };
-            let write = Write::Set {
-                key: key(round * clients + client, keys),
-                value: Bytes::from(vec![client as u8; value_bytes]),
-                condition: Condition::Any,
-            };
+            let (number, value) = (round * clients + client, vec![client as u8; value_bytes]);
+            let write = Write::Txn(txn(number, Put::new(key(number, keys), value.into())));
             let request = Request::Write { session: Some(session), write, count_replicas: false };
             Frame::Request { id: round, request }.encode()
         })
@@ -183,7 +206,7 @@ pub fn puts(clients: u64, round: u64, keys: u64, value_bytes: usize) -> Vec<Vec<
 pub fn gets(clients: u64, round: u64, keys: u64) -> Vec<Vec<u8>> {
     (0..clients)
         .map(|client| {
-            let read = Read::Get { key: key(round * clients + client, keys) };
+            let read = Read::get(key(round * clients + client, keys));
             let request = Request::Read { read, consistency: Consistency::Linearizable };
             Frame::Request { id: round, request }.encode()
         })

@@ -1,9 +1,9 @@
-//! A fixed workload for counting instructions: puts or linearizable gets on three in-memory nodes.
+//! A fixed workload for counting instructions: puts, updates or gets on three in-memory nodes.
 //! `cargo xtask instructions` runs it.
 //!
 //!     cargo run --profile dist -p raft-core-bench -- puts 100000
 
-use raft_core_bench::{Cluster, gets, puts};
+use raft_core_bench::{Cluster, gets, puts, updates};
 use std::process::ExitCode;
 
 /// Requests per batch.
@@ -23,8 +23,8 @@ fn main() -> ExitCode {
         }
         _ => None,
     };
-    let Some((workload @ ("puts" | "gets"), rounds)) = parsed else {
-        eprintln!("usage: raft-core-bench puts|gets COUNT");
+    let Some((workload @ ("puts" | "updates" | "gets"), rounds)) = parsed else {
+        eprintln!("usage: raft-core-bench puts|updates|gets COUNT");
         return ExitCode::from(2);
     };
     let mut cluster = Cluster::new();
@@ -36,6 +36,7 @@ fn main() -> ExitCode {
     let succeeded: usize = (fill..fill + rounds)
         .map(|round| match workload {
             "puts" => cluster.execute(&puts(CLIENTS, round, KEYS, VALUE_BYTES)),
+            "updates" => cluster.execute(&updates(CLIENTS, round, KEYS, VALUE_BYTES)),
             _ => cluster.execute(&gets(CLIENTS, round, KEYS)),
         })
         .sum();

@@ -225,7 +225,6 @@ fn holds_for_all_attempts(error: &Error) -> bool {
         | Error::TooManyOperations => true,
         // These come from applying the write, so its session repeats them for every attempt.
         Error::NotFound
-        | Error::ConditionFailed { .. }
         | Error::Compacted { .. }
         | Error::FutureRevision { .. }
         | Error::LeaseNotFound

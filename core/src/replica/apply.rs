@@ -5,8 +5,8 @@ use crate::id::{EntryId, Index, Ticket};
 use crate::raft::message::{Entry, Payload};
 use crate::replica::jobs::{Done, Job, JobResult, Query};
 use crate::replica::pending::{Origin, PendingCount};
-use crate::replica::{Dropped, Replica};
-use crate::request::Reply;
+use crate::replica::{Dropped, PeerBody, Replica};
+use crate::request::{Applied, Reply};
 use crate::store::command::{Command, Outcome, Write};
 use crate::store::lease::LeaseInfo;
 use crate::store::txn::Txn;
@@ -112,37 +112,40 @@ impl Replica {
     ) {
         self.advance_applied(id);
         let Some((origin, count_replicas)) = self.pending.take_write(id) else { return };
-        let reply = match result {
-            Ok(outcome) => Reply::applied(executed_at, outcome),
+        let applied = match result {
+            Ok(outcome) => Applied { index: executed_at, outcome, replicas: None },
             Err(error) => return self.respond(origin, Err(error)),
         };
-        match (origin, reply) {
-            (_, reply @ Reply::Written { .. }) if count_replicas => {
-                let deadline = self.now + self.config.timing.replica_count_timeout;
-                self.pending.add_count(PendingCount { origin, index: id.index, reply, deadline });
+        match command.write {
+            // Any other result could be compacted while the response waits.
+            Write::Txn(txn) if count_replicas && !txn.needs_history() => {
+                let (index, deadline) =
+                    (id.index, self.now + self.config.timing.replica_count_timeout);
+                self.pending.add_count(PendingCount { origin, index, applied, txn, deadline });
             }
-            (Origin::Client(ticket), reply) => {
-                let txn = if let Write::Txn(txn) = command.write { Some(txn) } else { None };
-                self.complete_write(ticket, reply, txn);
-            }
-            (Origin::Peer { .. }, reply) => self.respond(origin, Ok(reply)),
+            Write::Txn(txn) => self.complete_write(origin, applied, Some(txn)),
+            _ => self.complete_write(origin, applied, None),
         }
     }
 
-    /// Responds to a client whose write has been applied, expanding a [`Reply::Applied`].
-    pub(super) fn complete_write(&mut self, ticket: Ticket, reply: Reply, txn: Option<Txn>) {
-        let response = match (reply, txn) {
-            (Reply::Applied { outcome: Outcome::Txn(outcome), .. }, Some(txn)) => {
-                return self.run_query(ticket, Query::TxnResult(txn, outcome));
+    /// Responds to a write that has been applied. A client gets the full reply.
+    pub(super) fn complete_write(&mut self, origin: Origin, applied: Applied, txn: Option<Txn>) {
+        let ticket = match origin {
+            Origin::Client(ticket) => ticket,
+            Origin::Peer { node, ticket } => {
+                return self.send(node, PeerBody::Forwarded { ticket, response: Ok(applied) });
             }
-            (Reply::Applied { outcome: Outcome::Lease { revision, id, ttl }, .. }, None) => {
+        };
+        let response = match (applied.outcome, txn) {
+            (Outcome::Txn(outcome), Some(txn)) => {
+                let receipt = outcome.receipt(applied.index, applied.replicas);
+                return self.run_query(ticket, Query::TxnResult(txn, outcome, receipt));
+            }
+            (Outcome::Lease { revision, id, ttl }, None) => {
                 Ok(Reply::Lease(LeaseInfo { revision, id, ttl, remaining: ttl, keys: Vec::new() }))
             }
-            (Reply::Applied { outcome: Outcome::Done { revision }, .. }, None) => {
-                Ok(Reply::Done { revision })
-            }
-            (reply @ Reply::Written { .. }, None) => Ok(reply),
-            // The outcome is the cached one of a different kind of write.
+            (Outcome::Done { revision }, None) => Ok(Reply::Done { revision }),
+            // The outcome is the cached one of a different kind of write with the same digest.
             _ => Err(Error::SequencePassed),
         };
         self.reply(ticket, response);

@@ -11,7 +11,7 @@ use crate::id::{EntryId, Index, Ticket};
 use crate::request::{Reply, ReplySize};
 use crate::store::auth::Caller;
 use crate::store::command::{Command, Outcome, Read};
-use crate::store::txn::{Txn, TxnOutcome};
+use crate::store::txn::{Receipt, Txn, TxnOutcome};
 use crate::store::{Budget, ReadError, Store};
 use crate::time::ClusterTime;
 
@@ -47,7 +47,7 @@ type Executed = (Index, Result<Outcome, Error>);
 pub(super) enum Query {
     Read(Caller, Read),
     /// The result of a transaction that has been applied.
-    TxnResult(Txn, TxnOutcome),
+    TxnResult(Txn, TxnOutcome, Receipt),
 }
 
 impl Query {
@@ -82,10 +82,12 @@ impl Query {
                     budget.spend(store.lease_count())?;
                 }
                 store.authorize_read(caller, read).map_err(Error::from)?;
-                store.read(read, limits, budget).map(Reply::from)
+                store.read(read, limits, budget)
             }
-            Self::TxnResult(txn, outcome) => {
-                store.txn_result(txn, *outcome, budget).map(Reply::Txn)
+            Self::TxnResult(txn, outcome, receipt) => {
+                let mut result = store.txn_result(txn, *outcome, budget)?;
+                result.receipt = Some(*receipt);
+                Ok(Reply::Txn(result))
             }
         }
     }

@@ -5,7 +5,7 @@ use crate::error::Error;
 use crate::id::{EntryId, Index, NodeId, Revision, Term, Ticket};
 use crate::raft::change::ChangePreview;
 use crate::raft::reads::{ConfirmedRead, ReadToken};
-use crate::request::{Reply, Response};
+use crate::request::{Applied, Response};
 use crate::store::auth::Caller;
 use crate::store::command::Read;
 use crate::store::txn::Txn;
@@ -42,9 +42,7 @@ pub(super) struct PendingForward {
 #[derive(Clone, Debug)]
 pub(super) struct ConfirmedForward {
     pub(super) forward: PendingForward,
-    /// The index at which the write was executed.
-    index: Index,
-    pub(super) reply: Reply,
+    pub(super) applied: Applied,
 }
 
 /// A read and its caller, whose permissions are checked when the read is served.
@@ -71,7 +69,8 @@ struct PendingRead {
 pub(super) struct PendingCount {
     pub(super) origin: Origin,
     pub(super) index: Index,
-    pub(super) reply: Reply,
+    pub(super) applied: Applied,
+    pub(super) txn: Txn,
     pub(super) deadline: Instant,
 }
 
@@ -264,7 +263,7 @@ impl Pending {
     pub(super) fn on_forward_response(
         &mut self,
         ticket: Ticket,
-        response: Response,
+        response: Result<Applied, Error>,
         no_duplicates: bool,
     ) -> Option<(Ticket, Response)> {
         let forward = self.forwarded.take(ticket)?;
@@ -277,18 +276,17 @@ impl Pending {
             return Some((ticket, Err(Error::OutcomeUnknown)));
         }
         match response {
-            Ok(reply @ (Reply::Written { index, .. } | Reply::Applied { index, .. })) => {
-                self.confirmed_forwards.push_back(ConfirmedForward { forward, index, reply });
+            Ok(applied) => {
+                self.confirmed_forwards.push_back(ConfirmedForward { forward, applied });
                 None
             }
-            Ok(_) => Some((ticket, Err(Error::OutcomeUnknown))),
             Err(error) => Some((ticket, Err(error))),
         }
     }
 
     /// Whether the oldest confirmed write is applied once `applied` is.
     pub(super) fn has_confirmed_forward(&self, applied: Index) -> bool {
-        self.confirmed_forwards.front().is_some_and(|confirmed| confirmed.index <= applied)
+        self.confirmed_forwards.front().is_some_and(|it| it.applied.index <= applied)
     }
 
     /// Removes the oldest confirmed write, if `should_take` accepts it.

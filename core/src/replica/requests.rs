@@ -8,10 +8,11 @@ use crate::raft::message::Payload;
 use crate::replica::jobs::Query;
 use crate::replica::pending::{ClientRead, Origin, PendingCount, PendingForward, PendingTransfer};
 use crate::replica::{Availability, PeerBody, Replica};
-use crate::request::{Consistency, ReplicaCount, Reply, Request, Response};
+use crate::request::{Consistency, Reply, Request, Response};
 use crate::store::Store;
 use crate::store::auth::Caller;
 use crate::store::command::{Command, Read, Write};
+use crate::store::txn::ReplicaCount;
 use crate::store::watch::WatchRequest;
 
 /// The backpressure response when too many requests are pending.
@@ -62,8 +63,8 @@ impl Replica {
             {
                 self.respond(origin, Err(Error::NotLeader { hint: self.raft.leader() }));
             }
-            // The same goes for a transaction, whose result this node would have to derive.
-            Request::Write { write: Write::Txn(_), .. } if self.is_apply_blocked() => {
+            // The same goes for a result that this node would have to derive from its history.
+            Request::Write { write, .. } if self.is_apply_blocked() && write.needs_history() => {
                 self.respond(origin, Err(Error::NotLeader { hint: self.raft.leader() }));
             }
             Request::Change { change, dry_run: true } => {
@@ -131,11 +132,13 @@ impl Replica {
     fn handle_as_leader(&mut self, origin: Origin, caller: Caller, request: Request) {
         #[cfg(injected_bugs)]
         if self.raft.has_committed_by_counting()
-            && let Request::Write { session: Some(session), write: Write::Set { .. }, .. } =
+            && let Request::Write { session: Some(session), write: write @ Write::Txn(txn), .. } =
                 &request
-            && let Some((index, outcome)) = self.store.cached_outcome(session, &caller)
+            && write.as_key_write().is_some_and(|it| it.value.is_some())
+            && let Some((index, outcome)) = self.store.cached_outcome(session, &caller, write)
         {
-            return self.respond(origin, Ok(Reply::applied(index, outcome)));
+            let applied = crate::request::Applied { index, outcome, replicas: None };
+            return self.complete_write(origin, applied, Some(txn.clone()));
         }
         match request {
             Request::Write { write, .. }
@@ -189,7 +192,7 @@ impl Replica {
     /// Responds to the forwarded writes that this node has now applied itself.
     ///
     /// If it cannot apply them, it does not keep the clients waiting: a write whose response needs
-    /// no local state is reported as successful, and a transaction as unknown.
+    /// none of the missing history is reported as successful, and any other as unknown.
     pub(super) fn complete_forwards(&mut self) {
         let (is_blocked, now) = (self.is_apply_blocked(), self.now);
         while !self.is_out_of_work() {
@@ -197,8 +200,8 @@ impl Replica {
             let is_due = |it: &PendingForward| is_applied || is_blocked || it.deadline <= now;
             let Some(confirmed) = self.pending.take_confirmed_forward(is_due) else { return };
             let PendingForward { ticket, txn, .. } = confirmed.forward;
-            if is_applied || (is_blocked && txn.is_none()) {
-                self.complete_write(ticket, confirmed.reply, txn);
+            if is_applied || is_blocked {
+                self.complete_write(Origin::Client(ticket), confirmed.applied, txn);
             } else {
                 self.reply(ticket, Err(Error::OutcomeUnknown));
             }
@@ -239,9 +242,9 @@ impl Replica {
             for origin in self.pending.take_proposed() {
                 self.respond(origin, Err(Error::OutcomeUnknown));
             }
-            for PendingCount { origin, reply, .. } in self.pending.take_counts() {
+            for PendingCount { origin, applied, txn, .. } in self.pending.take_counts() {
                 // The write succeeded, but only a leader can count its replicas.
-                self.respond(origin, Ok(reply));
+                self.complete_write(origin, applied, Some(txn));
             }
         }
         let read_leader = current_leader.filter(|_| !self.is_apply_blocked());
@@ -340,10 +343,8 @@ impl Replica {
                 self.pending.add_count(count);
                 continue;
             }
-            if let Reply::Written { replicas: counted, .. } = &mut count.reply {
-                *counted = Some(ReplicaCount { durable: replicas, voters });
-            }
-            self.respond(count.origin, Ok(count.reply));
+            count.applied.replicas = Some(ReplicaCount { durable: replicas, voters });
+            self.complete_write(count.origin, count.applied, Some(count.txn));
         }
     }
 
@@ -352,6 +353,8 @@ impl Replica {
         match origin {
             Origin::Client(ticket) => self.reply(ticket, response),
             Origin::Peer { node, ticket } => {
+                // Peers forward only writes, whose success `complete_write` reports.
+                let response = response.and(Err(Error::OutcomeUnknown));
                 self.send(node, PeerBody::Forwarded { ticket, response });
             }
         }

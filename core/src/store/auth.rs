@@ -431,7 +431,7 @@ impl Auth {
     }
 
     /// Answers a query whose caller has been checked.
-    pub(super) fn query(&self, query: &AuthQuery) -> Result<AuthInfo, AuthError> {
+    pub(crate) fn query(&self, query: &AuthQuery) -> Result<AuthInfo, AuthError> {
         Ok(match query {
             AuthQuery::Status => {
                 AuthInfo::Status { enabled: self.is_enabled(), revision: self.revision() }

@@ -1,13 +1,18 @@
 //! The store's reads and writes, their results, and their encoding in the log.
 
+mod condition;
+mod encoding;
+
+pub use condition::{Condition, KeyWrite, Written};
+
 use crate::bytes::Bytes;
 use crate::error::Error;
 use crate::id::{ClientId, Index, LeaseId, Revision, Sequence};
-use crate::store::auth::{AuthChange, AuthInfo, AuthQuery, Caller};
-use crate::store::lease::{LeaseInfo, TTL_MAX};
-use crate::store::range::{Item, KeyRange, Range, RangeResult};
-use crate::store::txn::{Txn, TxnOutcome, TxnResult, check_key, check_keys};
-use crate::{binary, text};
+use crate::store::auth::{AuthChange, AuthQuery, Caller};
+use crate::store::lease::TTL_MAX;
+use crate::store::range::{Item, KeyRange, Range};
+use crate::store::txn::{Txn, TxnOutcome, check_key, check_keys};
+use crate::text;
 use serde::{Deserialize, Serialize};
 
 /// The highest cluster version that this build supports. Version 1 has all current
@@ -26,33 +31,10 @@ pub struct Session {
 }
 
 /// An operation that modifies the store. Variant order is part of the log format: only append.
-///
-/// `Set` and `Delete` are compact forms of the most common transactions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Write {
-    /// Creates or overwrites a key, and detaches it from its lease.
-    Set {
-        /// The key.
-        #[serde(with = "text")]
-        key: Bytes,
-        /// Its new value.
-        #[serde(with = "text")]
-        value: Bytes,
-        /// The precondition.
-        #[serde(default)]
-        condition: Condition,
-    },
-    /// Removes a key.
-    Delete {
-        /// The key.
-        #[serde(with = "text")]
-        key: Bytes,
-        /// The precondition.
-        #[serde(default)]
-        condition: Condition,
-    },
-    /// Executes a transaction.
+    /// Executes a transaction. [`Write::set`] and [`Write::delete`] build the most common ones.
     Txn(Txn),
     /// Discards the history before `revision`, which itself stays readable.
     Compact {
@@ -108,46 +90,11 @@ impl Default for Settings {
     }
 }
 
-/// A precondition on a write's key (compare-and-swap), checked when the write is applied.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Condition {
-    /// Always holds.
-    #[default]
-    Any,
-    /// The key does not exist.
-    Absent,
-    /// The key has this value.
-    Value(#[serde(with = "text")] Bytes),
-    /// The key was last modified at this revision.
-    Revision(Revision),
-}
-
 /// A read-only query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Read {
-    /// Reads one key.
-    Get {
-        /// The key.
-        #[serde(with = "text")]
-        key: Bytes,
-    },
-    /// Lists one page of the keys with a given prefix, in order.
-    List {
-        /// The prefix; empty for all keys.
-        #[serde(with = "text")]
-        prefix: Bytes,
-        /// Resume after this key: the `next` cursor of the previous page.
-        #[serde(default, with = "text::option")]
-        after: Option<Bytes>,
-        /// The maximum number of items. The node's own limit also applies.
-        limit: u32,
-        /// Whether to omit the values.
-        #[serde(default)]
-        keys_only: bool,
-    },
-    /// Reads a range of keys, at the current or an earlier revision.
+    /// Reads a key or a range of keys, at the current or an earlier revision.
     Range(Range),
     /// Evaluates a transaction that has no puts or deletes.
     Txn(Txn),
@@ -176,20 +123,6 @@ pub enum Read {
         #[serde(default)]
         revision: Option<Revision>,
     },
-    /// Reads the first page of a range in key order. Unlike [`Read::Range`], it obeys the node's
-    /// limits on a page, and its `count` covers only that page, so its cost is bounded.
-    Scan {
-        /// The keys to read.
-        keys: KeyRange,
-        /// Read the store as it was at this revision. The default is the current state.
-        #[serde(default)]
-        revision: Option<Revision>,
-        /// The maximum number of items. The node's own limit also applies.
-        limit: u32,
-        /// Whether to omit the values.
-        #[serde(default)]
-        keys_only: bool,
-    },
     /// Describes users or roles.
     Auth(AuthQuery),
 }
@@ -198,13 +131,6 @@ pub enum Read {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// The outcome of [`Write::Set`] and [`Write::Delete`].
-    Written {
-        /// The store's revision after the write.
-        revision: Revision,
-        /// Whether the key existed before.
-        existed: bool,
-    },
     /// The outcome of [`Write::Txn`].
     Txn(TxnOutcome),
     /// The outcome of [`Write::Grant`] and [`Write::KeepAlive`].
@@ -221,34 +147,6 @@ pub enum Outcome {
         /// The store's revision after the write.
         revision: Revision,
     },
-}
-
-/// The result of a successful [`Read`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Found {
-    /// The requested key.
-    Item(Item),
-    /// A page of items.
-    Page {
-        /// The items in key order.
-        items: Vec<Item>,
-        /// The cursor for the next page, if any.
-        next: Option<Bytes>,
-    },
-    /// The result of [`Read::Range`] or [`Read::Scan`].
-    Range(RangeResult),
-    /// The result of [`Read::Txn`].
-    Txn(TxnResult),
-    /// The result of [`Read::History`].
-    History(History),
-    /// The result of [`Read::Lease`].
-    Lease(LeaseInfo),
-    /// The result of [`Read::Leases`].
-    Leases(LeaseList),
-    /// The result of [`Read::Hash`].
-    Hash(StoreHash),
-    /// The result of [`Read::Auth`].
-    Auth(AuthInfo),
 }
 
 /// A page of a key's versions.
@@ -285,14 +183,13 @@ pub struct StoreHash {
 }
 
 /// The payload of a log entry: a write, its session and its caller.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command {
     /// The session that deduplicates retries, if any.
     pub session: Option<Session>,
     /// The operation.
     pub write: Write,
-    /// Who sent the write. An anonymous caller takes no space in the log.
-    #[serde(skip_serializing_if = "Caller::is_anonymous")]
+    /// Who sent the write.
     pub caller: Caller,
 }
 
@@ -301,66 +198,13 @@ impl Command {
     pub fn new(session: Option<Session>, write: Write) -> Self {
         Self { session, write, caller: Caller::Anonymous }
     }
-
-    /// Encodes the command for the log.
-    pub fn encode(&self) -> Bytes {
-        binary::encode_shared(self)
-    }
-
-    /// The key of an encoded `Set`, for prefetching. Allocates nothing.
-    pub(crate) fn peek_key(bytes: &[u8]) -> Option<&[u8]> {
-        let (BorrowedSet { variant: 0, key, .. }, _) = postcard::take_from_bytes(bytes).ok()?
-        else {
-            return None;
-        };
-        Some(key)
-    }
-
-    /// Decodes a command from the log, or returns `None` if `bytes` are malformed.
-    ///
-    /// The value of an unconditional `Set` shares `bytes` if it makes up most of them, so that the
-    /// log and the store hold one copy.
-    pub fn decode(bytes: &Bytes) -> Option<Self> {
-        if let Ok((BorrowedSet { session, variant: 0, key, value, condition: 0 }, rest)) =
-            postcard::take_from_bytes(bytes)
-        {
-            let is_most = value.len() > bytes.len() / 2;
-            let value =
-                if is_most { bytes.slice_ref(value) } else { Bytes::copy_from_slice(value) };
-            let write = Write::Set { key: bytes.slice_ref(key), value, condition: Condition::Any };
-            return Some(Self { session, write, caller: decode_caller(rest)? });
-        }
-        let ((session, write), rest) = postcard::take_from_bytes(bytes).ok()?;
-        Some(Self { session, write, caller: decode_caller(rest)? })
-    }
-}
-
-/// Decodes what follows the write in a [`Command`].
-fn decode_caller(bytes: &[u8]) -> Option<Caller> {
-    if bytes.is_empty() {
-        return Some(Caller::Anonymous);
-    }
-    let (caller, rest) = postcard::take_from_bytes::<Caller>(bytes).ok()?;
-    (rest.is_empty() && !caller.is_anonymous()).then_some(caller)
-}
-
-/// A zero-copy view with the same encoding as a [`Command`] with an unconditional `Set`.
-#[derive(Deserialize)]
-struct BorrowedSet<'a> {
-    session: Option<Session>,
-    variant: u32,
-    key: &'a [u8],
-    value: &'a [u8],
-    condition: u32,
 }
 
 impl Write {
     /// The cluster version that introduced this write.
     pub fn version(&self) -> u32 {
         match self {
-            Self::Set { .. }
-            | Self::Delete { .. }
-            | Self::Txn(_)
+            Self::Txn(_)
             | Self::Compact { .. }
             | Self::Grant { .. }
             | Self::KeepAlive { .. }
@@ -374,24 +218,21 @@ impl Write {
 
     /// The total length of all keys and values in bytes.
     pub fn size(&self) -> usize {
-        let condition_size = |condition: &Condition| match condition {
-            Condition::Value(value) => value.len(),
-            _ => 0,
-        };
         match self {
-            Self::Set { key, value, condition } => {
-                key.len() + value.len() + condition_size(condition)
-            }
-            Self::Delete { key, condition } => key.len() + condition_size(condition),
             Self::Txn(txn) => txn.size(),
             Self::Auth(change) => change.size(),
             _ => 0,
         }
     }
 
+    /// Whether this is a transaction that [needs the history](Txn::needs_history).
+    pub fn needs_history(&self) -> bool {
+        matches!(self, Self::Txn(txn) if txn.needs_history())
+    }
+
     /// Whether this write can put a key.
     pub(crate) fn can_put(&self) -> bool {
-        matches!(self, Self::Set { .. }) || matches!(self, Self::Txn(txn) if txn.can_put())
+        matches!(self, Self::Txn(txn) if txn.can_put())
     }
 
     /// Checks the form of a client's write, independently of any state.
@@ -402,7 +243,6 @@ impl Write {
     pub fn validate(&self) -> Result<(), Error> {
         let invalid = |reason: &str| Err(Error::Invalid { reason: reason.to_owned() });
         match self {
-            Self::Set { key, .. } | Self::Delete { key, .. } => check_key(key),
             Self::Txn(txn) => txn.validate(),
             Self::Auth(change) => change.validate(),
             Self::Grant { ttl, .. } if *ttl > TTL_MAX => {
@@ -418,14 +258,22 @@ impl Write {
 }
 
 impl Read {
+    /// Reads the current item of `key`. The result has no item if the key does not exist.
+    pub fn get(key: Bytes) -> Self {
+        Self::Range(Range::new(KeyRange::Key(key)))
+    }
+
+    /// The inverse of [`Read::get`], or `None` for any other read.
+    pub fn as_get(&self) -> Option<&Bytes> {
+        let Self::Range(Range { keys: KeyRange::Key(key), .. }) = self else { return None };
+        (*self == Self::get(key.clone())).then_some(key)
+    }
+
     /// The total length of all keys and values in bytes.
     pub fn size(&self) -> usize {
         match self {
-            Self::Get { key } | Self::History { key, .. } => key.len(),
-            Self::List { prefix, after, .. } => {
-                prefix.len().max(after.as_ref().map_or(0, |after| after.len()))
-            }
-            Self::Range(Range { keys, .. }) | Self::Scan { keys, .. } => keys.size(),
+            Self::History { key, .. } => key.len(),
+            Self::Range(Range { keys, .. }) => keys.size(),
             Self::Txn(txn) => txn.size(),
             Self::Auth(AuthQuery::User(name) | AuthQuery::Role(name)) => name.len(),
             Self::Lease { .. } | Self::Leases | Self::Hash { .. } | Self::Auth(_) => 0,
@@ -439,13 +287,13 @@ impl Read {
     /// [`Error::Invalid`], or an error of [`Txn::validate`].
     pub fn validate(&self) -> Result<(), Error> {
         match self {
-            Self::Get { key } | Self::History { key, .. } => check_key(key),
-            Self::Range(Range { keys, .. }) | Self::Scan { keys, .. } => check_keys(keys),
+            Self::History { key, .. } => check_key(key),
+            Self::Range(Range { keys, .. }) => check_keys(keys),
             Self::Txn(txn) if txn.is_read_only() => txn.validate(),
             Self::Txn(_) => Err(Error::Invalid {
                 reason: "the transaction has puts or deletes; send it as a write".to_owned(),
             }),
-            Self::List { .. } | Self::Lease { .. } | Self::Leases | Self::Hash { .. } => Ok(()),
+            Self::Lease { .. } | Self::Leases | Self::Hash { .. } => Ok(()),
             Self::Auth(_) => Ok(()),
         }
     }
@@ -453,56 +301,13 @@ impl Read {
     /// The key, if this reads exactly one.
     pub(crate) fn key(&self) -> Option<&[u8]> {
         match self {
-            Self::Get { key } | Self::Range(Range { keys: KeyRange::Key(key), .. }) => Some(key),
+            Self::Range(Range { keys: KeyRange::Key(key), .. }) => Some(key),
             _ => None,
         }
     }
 
     /// Whether this reads one key, which takes so little time that it need not be queued.
     pub(crate) fn is_point_read(&self) -> bool {
-        match self {
-            Self::Range(range) => {
-                matches!(range.keys, KeyRange::Key(_)) && range.revision.is_none()
-            }
-            read => matches!(read, Self::Get { .. }),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn commands_round_trip_and_share_long_values() {
-        let session = Session { client: ClientId(7), opened: Index(1), sequence: Sequence(300) };
-        let set = |value: &str, condition| Write::Set {
-            key: "key".into(),
-            value: value.into(),
-            condition,
-        };
-        let long = "x".repeat(1_000);
-        let writes = [
-            (set(&long, Condition::Any), true),
-            (set("", Condition::Any), false),
-            (set(&long, Condition::Absent), false),
-            (set("new", Condition::Value(long.as_str().into())), false),
-            (Write::Delete { key: "key".into(), condition: Condition::Any }, false),
-            (Write::Grant { id: None, ttl: 0 }, false),
-        ];
-        for (write, is_shared) in writes {
-            for session in [None, Some(session)] {
-                let command = Command::new(session, write.clone());
-                let bytes = command.encode();
-                let decoded = Command::decode(&bytes).unwrap();
-                assert_eq!(decoded, command);
-                let shares = |value: &Bytes| bytes.as_ptr_range().contains(&value.as_ptr());
-                assert_eq!(
-                    matches!(&decoded.write, Write::Set { value, .. } if shares(value)),
-                    is_shared
-                );
-                assert_eq!(Command::decode(&bytes.slice(0..bytes.len() - 1)), None);
-            }
-        }
+        matches!(self, Self::Range(Range { keys: KeyRange::Key(_), revision: None, .. }))
     }
 }

@@ -11,8 +11,9 @@ use crate::bytes::Bytes;
 use crate::collections::cow_map::CowMap;
 use crate::error::Error;
 use crate::id::{LeaseId, Revision};
+use crate::store::failure::Failure;
 use crate::store::key::Key;
-use crate::store::range::{Item, KeyRange, Range, RangeResult, SortBy};
+use crate::store::range::{Item, KeyRange, Page, Range, RangeResult, SortBy};
 use crate::time::ClusterTime;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -133,6 +134,12 @@ impl From<Error> for ReadError {
     }
 }
 
+impl From<Failure> for ReadError {
+    fn from(failure: Failure) -> Self {
+        Self::Failed(failure.into())
+    }
+}
+
 impl Budget {
     /// Runs `read` without a limit on its work.
     ///
@@ -232,11 +239,11 @@ impl Mvcc {
     }
 
     /// Checks that clients may read `revision`.
-    pub(crate) fn check_readable(&self, revision: Revision) -> Result<(), Error> {
+    pub(crate) fn check_readable(&self, revision: Revision) -> Result<(), Failure> {
         if revision > self.revision() {
-            Err(Error::FutureRevision { revision: self.revision() })
+            Err(Failure::FutureRevision { revision: self.revision() })
         } else if revision < self.compacted {
-            Err(Error::Compacted { compact_revision: self.compacted })
+            Err(Failure::Compacted { compact_revision: self.compacted })
         } else {
             Ok(())
         }
@@ -278,17 +285,33 @@ impl Mvcc {
         budget: &mut Budget,
         mut visit: impl FnMut(&'a Arc<Version>),
     ) -> Result<(), ReadError> {
+        self.scan_while(keys, at, budget, |version| {
+            visit(version);
+            true
+        })
+    }
+
+    /// Like [`Mvcc::scan`], but stops once `visit` returns `false`.
+    fn scan_while<'a>(
+        &'a self,
+        keys: &KeyRange,
+        at: Position,
+        budget: &mut Budget,
+        mut visit: impl FnMut(&'a Arc<Version>) -> bool,
+    ) -> Result<(), ReadError> {
         let start = Key::new(keys.start());
         let mut visit_key = |newest| {
-            self.version_at(newest, at, budget).map(|version| version.map_or((), &mut visit))
+            self.version_at(newest, at, budget).map(|version| version.is_none_or(&mut visit))
         };
         if let KeyRange::Key(_) = keys {
-            return self.index.get(&start).map_or(Ok(()), visit_key);
+            return self.index.get(&start).map_or(Ok(true), visit_key).map(drop);
         }
-        let entries = self.index.iter_from(&start);
-        entries
-            .take_while(|(key, _)| keys.contains(key.as_bytes()))
-            .try_for_each(|(_, newest)| visit_key(newest))
+        for (key, newest) in self.index.iter_from(&start) {
+            if !keys.contains(key.as_bytes()) || !visit_key(newest)? {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Evaluates `range` as of `now`, or as of its own revision. That revision must be intact.
@@ -299,19 +322,24 @@ impl Mvcc {
         budget: &mut Budget,
     ) -> Result<RangeResult, ReadError> {
         let at = range.revision.map_or(now, Position::after);
-        let limit = range.limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
+        let mut page =
+            Page::new(range.limit.unwrap_or(u64::MAX), range.bytes_max.unwrap_or(u64::MAX));
         let is_key_order = range.sort_by == SortBy::Key && !range.descending;
         let (mut count, mut selected) = (0, Vec::new());
-        self.scan(&range.keys, at, budget, |version| {
+        self.scan_while(&range.keys, at, budget, |version| {
             count += 1;
-            // In key order, one version beyond the limit is enough to know that there are more.
-            let is_needed = !range.count_only && (!is_key_order || selected.len() <= limit);
-            if is_needed
+            if !range.count_only
+                && !page.is_cut
                 && range.mod_revision.admits(version.position.revision)
                 && range.create_revision.admits(version.create_revision)
             {
-                selected.push(version);
+                if is_key_order {
+                    page.push(version.item(range.keys_only));
+                } else {
+                    selected.push(version);
+                }
             }
+            !(page.is_cut && range.skip_count)
         })?;
         if !is_key_order {
             selected.sort_by(|a, b| {
@@ -324,10 +352,13 @@ impl Mvcc {
                 };
                 if range.descending { order.reverse() } else { order }
             });
+            selected.iter().all(|version| page.push(version.item(range.keys_only)));
         }
-        let more = selected.len() > limit;
-        let items = selected.iter().take(limit).map(|version| version.item(range.keys_only));
-        Ok(RangeResult { revision: now.last_revision(), items: items.collect(), count, more })
+        let (items, more) = (page.items, page.is_cut);
+        if range.skip_count {
+            count = items.len() as u64;
+        }
+        Ok(RangeResult { revision: now.last_revision(), items, count, more })
     }
 
     /// Writes a version of `key`, or a tombstone if `value` is `None`, as part of the next
@@ -382,9 +413,9 @@ impl Mvcc {
     }
 
     /// Makes the revisions below `revision` unreadable.
-    pub(crate) fn compact(&mut self, revision: Revision) -> Result<(), Error> {
+    pub(crate) fn compact(&mut self, revision: Revision) -> Result<(), Failure> {
         if revision <= self.compacted {
-            return Err(Error::Compacted { compact_revision: self.compacted });
+            return Err(Failure::Compacted { compact_revision: self.compacted });
         }
         self.check_readable(revision)?;
         self.compacted = revision;

@@ -9,8 +9,8 @@
 //! delete therefore frees space at once.
 
 use crate::bytes::Bytes;
-use crate::error::Error;
 use crate::store::Store;
+use crate::store::failure::Failure;
 
 /// What a key counts for in addition to its version, in bytes: the unused slots of index nodes, the
 /// headers of allocations, and an entry in the index of leases.
@@ -49,15 +49,15 @@ impl Store {
     }
 
     /// Fails if the store is full.
-    pub(super) fn check_space(&self) -> Result<(), Error> {
+    pub(super) fn check_space(&self) -> Result<(), Failure> {
         match self.quota {
-            Some(quota) if self.used_bytes() >= quota => Err(Error::QuotaExceeded { quota }),
+            Some(quota) if self.used_bytes() >= quota => Err(Failure::QuotaExceeded { quota }),
             _ => Ok(()),
         }
     }
 
     /// Fails if the store is full, unless `key` already has a value at least as long as `value`.
-    pub(super) fn check_space_for(&self, key: &[u8], value: &Bytes) -> Result<(), Error> {
+    pub(super) fn check_space_for(&self, key: &[u8], value: &Bytes) -> Result<(), Failure> {
         self.check_space().or_else(|error| {
             let current = self.mvcc.get(key).and_then(|current| current.value.as_ref());
             current.filter(|current| current.len() >= value.len()).map(drop).ok_or(error)

@@ -1,6 +1,7 @@
 //! Key ranges, and range reads with etcd's filters, sorting and limits.
 
 use crate::bytes::Bytes;
+use crate::config::Limits;
 use crate::id::{LeaseId, Revision};
 use crate::text;
 use serde::{Deserialize, Serialize};
@@ -45,6 +46,15 @@ impl KeyRange {
             }
             Self::From(_) => None,
             Self::Between { end, .. } => Some(end.clone()),
+        }
+    }
+
+    /// The part of the range that follows `last`, such as the last key of a page.
+    pub fn after(&self, last: &[u8]) -> Self {
+        let start = Bytes::from([last, &[0]].concat()).max(self.start().clone());
+        match self.end() {
+            Some(end) => Self::Between { start, end },
+            None => Self::From(start),
         }
     }
 
@@ -132,6 +142,14 @@ pub struct Range {
     /// Return only the items whose `create_revision` is within these bounds.
     #[serde(default)]
     pub create_revision: RevisionBounds,
+    /// The maximum total length of the returned keys and values in bytes. It applies like `limit`,
+    /// except that the first item always fits.
+    #[serde(default)]
+    pub bytes_max: Option<u64>,
+    /// Whether to count only the returned items. A read in ascending key order then stops at its
+    /// limit, so its cost does not depend on the size of the range.
+    #[serde(default)]
+    pub skip_count: bool,
 }
 
 impl Range {
@@ -147,7 +165,17 @@ impl Range {
             count_only: false,
             mod_revision: RevisionBounds::default(),
             create_revision: RevisionBounds::default(),
+            bytes_max: None,
+            skip_count: false,
         }
+    }
+
+    /// Reads the first page of `keys`: up to `limit` items, within the size of a page in `limits`.
+    /// A page is empty only if the range is. [`KeyRange::after`] gives the keys of the next one.
+    pub fn page(keys: KeyRange, limit: u64, limits: &Limits) -> Self {
+        let limit = Some(limit.min(limits.list_keys_max as u64).max(1));
+        let bytes_max = Some(limits.list_bytes_max as u64);
+        Self { limit, bytes_max, skip_count: true, ..Self::new(keys) }
     }
 }
 
@@ -191,8 +219,43 @@ pub struct RangeResult {
     pub revision: Revision,
     /// The selected items.
     pub items: Vec<Item>,
-    /// The number of keys in the whole range, before the revision bounds and the limit.
+    /// The number of keys in the whole range, before the revision bounds and the limits. With
+    /// [`Range::skip_count`], the number of items.
     pub count: u64,
-    /// Whether the limit cut off any items.
+    /// Whether a limit cut off any items.
     pub more: bool,
+}
+
+/// Collects items up to a limit on their number, and one on their bytes that spares the first item.
+pub(super) struct Page {
+    pub(super) items: Vec<Item>,
+    /// Whether an item did not fit.
+    pub(super) is_cut: bool,
+    items_max: u64,
+    bytes: u64,
+    bytes_max: u64,
+}
+
+impl Page {
+    pub(super) fn new(items_max: u64, bytes_max: u64) -> Self {
+        Self { items: Vec::new(), is_cut: false, items_max, bytes: 0, bytes_max }
+    }
+
+    /// Adds `item`, or returns `false` if the page is full.
+    #[inline]
+    pub(super) fn push(&mut self, item: Item) -> bool {
+        self.bytes += (item.key.len() + item.value.as_ref().map_or(0, |value| value.len())) as u64;
+        self.is_cut = self.items.len() as u64 >= self.items_max
+            || (self.bytes > self.bytes_max && !self.items.is_empty());
+        if self.is_cut {
+            return false;
+        }
+        // Most reads have one item, for which `Vec::push` would allocate four.
+        if self.items.is_empty() {
+            self.items = vec![item];
+        } else {
+            self.items.push(item);
+        }
+        true
+    }
 }

@@ -170,7 +170,7 @@ mod tests {
         (5..=8).for_each(|second| apply(&mut restored, second, Write::Tick));
         assert!(restored.get(b"b").is_some());
         let condition = Condition::Revision(Revision(9));
-        apply(&mut restored, 9, Write::Set { key: "a".into(), value: "new".into(), condition });
+        apply(&mut restored, 9, Write::set("a".into(), "new".into(), condition));
         assert_eq!(restored.get(b"a").unwrap().mod_revision, revision.next());
         apply(&mut restored, 10, Write::Tick);
         assert_eq!(restored.get(b"b"), None);

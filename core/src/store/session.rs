@@ -4,7 +4,8 @@
 //! A client opens a session by choosing a random [`ClientId`] and setting `opened` to the commit
 //! index from the node's `Welcome` frame. It numbers its writes and has one in flight at a time.
 //! The session table caches each session's latest sequence number and response, and answers a retry
-//! from that cache.
+//! from that cache. It also keeps a digest of the write, and rejects another write that reuses the
+//! sequence number.
 //!
 //! The table is bounded. When it is full, a batch of the least recently used sessions (by log
 //! index) is evicted. A write from an unknown session is accepted only if the session was opened no
@@ -18,6 +19,8 @@ use crate::id::{ClientId, Index, Sequence};
 use crate::injected::{Bug, injected};
 use crate::store::auth::Name;
 use crate::store::command::{Outcome, Session};
+use crate::store::digest::Digest;
+use crate::store::failure::Failure;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 
@@ -38,7 +41,8 @@ pub(crate) struct CachedResponse {
     /// The write's log index.
     pub(crate) last_used: Index,
     pub(crate) sequence: Sequence,
-    pub(crate) result: Result<Outcome, Error>,
+    pub(crate) digest: Digest,
+    pub(crate) result: Result<Outcome, Failure>,
     /// The user who sent the write. Nobody else gets its result.
     pub(crate) user: Option<Name>,
 }
@@ -50,12 +54,13 @@ impl Sessions {
         &self,
         session: &Session,
         user: Option<&Name>,
+        digest: Digest,
         index: Index,
     ) -> Option<(Index, Result<Outcome, Error>)> {
         let cached = match self.by_client.get(&session.client) {
             Some(known) => match session.sequence.cmp(&known.sequence) {
-                Ordering::Equal if known.user.as_ref() == user => {
-                    Some((known.last_used, known.result.clone()))
+                Ordering::Equal if known.user.as_ref() == user && known.digest == digest => {
+                    Some((known.last_used, known.result.map_err(Error::from)))
                 }
                 Ordering::Equal | Ordering::Less => Some((index, Err(Error::SequencePassed))),
                 Ordering::Greater => None,
@@ -120,6 +125,11 @@ impl Sessions {
     /// The highest `last_used` of any evicted session.
     pub(crate) fn evicted_up_to(&self) -> Index {
         self.evicted_up_to
+    }
+
+    /// Records that a session that was last used at `index` is not in the table.
+    pub(crate) fn mark_evicted(&mut self, index: Index) {
+        self.evicted_up_to = self.evicted_up_to.max(index);
     }
 
     /// Iterates over the sessions after `client` (all if `None`), in client ID order.

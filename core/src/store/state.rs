@@ -246,6 +246,18 @@ impl Builder {
         }
     }
 
+    /// Adds the next encoded part of a snapshot of raft-kv 0.2. Its sessions have no digests, so
+    /// they count as evicted: a retry is rejected, and never applied twice.
+    pub(crate) fn push_legacy(&mut self, part: &[u8]) -> bool {
+        const SESSION_TAG: u8 = 3;
+        if let [SESSION_TAG, session @ ..] = part {
+            let start = postcard::from_bytes::<(ClientId, Index)>(session);
+            return start.map(|(_, last_used)| self.store.sessions.mark_evicted(last_used)).is_ok();
+        }
+        let Ok((part, [])) = postcard::take_from_bytes(part) else { return false };
+        self.push(part)
+    }
+
     fn push_base(&mut self, version: Arc<Version>) -> bool {
         self.store.leases.move_key(&version.key, LeaseId::NONE, version.lease);
         self.store.mvcc.restore_base(version)

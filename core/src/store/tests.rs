@@ -1,8 +1,9 @@
-use super::command::{Found, Read};
+use super::command::Condition;
 use super::range::{KeyRange, Range};
 use super::txn::{Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnResult};
 use super::*;
 use crate::config::Limits;
+use crate::id::{ClientId, Sequence};
 use std::time::Duration;
 
 /// A store with a log position and a clock.
@@ -28,9 +29,8 @@ impl Fixture {
 
     /// The keys and values at `revision`, as `key=value`.
     fn at(&self, revision: u64) -> Result<String, Error> {
-        let read = Read::Range(Range { revision: Some(Revision(revision)), ..Range::new(all()) });
-        let found = Budget::unlimited(|budget| self.store.read(&read, &Limits::default(), budget))?;
-        let Found::Range(range) = found else { panic!() };
+        let range = Range { revision: Some(Revision(revision)), ..Range::new(all()) };
+        let range = Budget::unlimited(|budget| self.store.read_range(&range, budget))?;
         let show = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let items = range.items.iter();
         let items =
@@ -261,4 +261,68 @@ fn transaction_cannot_scan_the_same_keys_without_bound() {
     };
     assert_eq!(with_compares(txn::OVERLAP_MAX - 1).validate(), Ok(()));
     assert_eq!(with_compares(txn::OVERLAP_MAX).validate(), Err(Error::TooManyOperations));
+}
+
+#[test]
+fn single_key_results_need_neither_the_history_nor_an_up_to_date_store() {
+    let mut it = Fixture::default();
+    let set = |condition: Condition| condition.put(Put::new("k".into(), "v".into()));
+    let at = |revision| Condition::Revision(Revision(revision));
+    let update = Txn { failure: vec![Op::Range(Range::new(key("k")))], ..set(at(2)) };
+    let failed = |at: Option<u64>| Err(Error::ConditionFailed { revision: at.map(Revision) });
+    let cases = [
+        (set(at(0)), failed(None)),
+        (set(Condition::Absent), Ok((2, false))),
+        (set(Condition::Absent), failed(Some(2))),
+        (update.clone(), Ok((3, true))),
+        (update, Err(Error::OutcomeUnknown)),
+        (at(2).delete("k".into()), failed(Some(3))),
+        (Condition::Value("v".into()).delete("k".into()), Ok((4, true))),
+        (Condition::Any.delete("k".into()), Ok((4, false))),
+        (set(Condition::Any), Ok((5, false))),
+    ];
+    let outcomes = cases.clone().map(|(txn, _)| it.write(Write::Txn(txn)));
+    it.write(Write::Compact { revision: Revision(5) }).unwrap();
+    it.collect_all();
+    for ((txn, expected), outcome) in cases.into_iter().zip(outcomes) {
+        let Ok(Outcome::Txn(outcome)) = outcome else { panic!() };
+        let receipt = Some(outcome.receipt(Index(1), None));
+        for store in [&it.store, &Store::default()] {
+            let result = Budget::unlimited(|budget| store.txn_result(&txn, outcome, budget));
+            let written = result.and_then(|result| TxnResult { receipt, ..result }.written());
+            assert_eq!(written.map(|it| (it.revision.0, it.existed)), expected, "{txn:?}");
+        }
+    }
+}
+
+#[test]
+fn a_page_stops_at_its_limits_without_visiting_the_rest() {
+    let mut it = Fixture::default();
+    (10..99).for_each(|number| _ = it.txn(put(&number.to_string(), "abc")).unwrap());
+    for (limit, list_bytes_max, items) in [(3, 99, 3), (9, 10, 2), (9, 9, 1), (9, 0, 1)] {
+        let range = Range::page(all(), limit, &Limits { list_bytes_max, ..Limits::default() });
+        let page = it.store.read_range(&range, &mut Budget(items + 1)).unwrap();
+        assert_eq!((page.items.len(), page.count, page.more), (items, items as u64, true));
+    }
+}
+
+#[test]
+fn only_the_same_write_counts_as_a_retry() {
+    let set = |value: &str| Write::set("k".into(), value.into(), Condition::Any);
+    let enable =
+        |key: &str| Write::Auth(auth::AuthChange::Enable { token_key: auth::Secret::new(key) });
+    let session = command::Session { client: ClientId(1), opened: Index(0), sequence: Sequence(1) };
+    for (first, second, is_retry) in [
+        (set("a"), set("a"), true),
+        (set("a"), set("b"), false),
+        (set(&"a".repeat(99)), set(&"b".repeat(99)), false),
+        (Write::Compact { revision: Revision(1) }, Write::Auth(auth::AuthChange::Disable), false),
+        (enable("one key"), enable("another key"), true),
+    ] {
+        let mut store = Store::default();
+        let [first, second] = [(1, first), (2, second)].map(|(index, write)| {
+            store.apply(Index(index), ClusterTime(0), &Command::new(Some(session), write))
+        });
+        assert_eq!(second, if is_retry { first } else { (Index(2), Err(Error::SequencePassed)) });
+    }
 }

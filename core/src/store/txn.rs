@@ -9,14 +9,16 @@
 
 use crate::bytes::Bytes;
 use crate::error::Error;
-use crate::id::{ClaimId, LeaseId, Revision};
+use crate::id::{ClaimId, Index, LeaseId, Revision};
 use crate::store::Store;
+use crate::store::failure::Failure;
 use crate::store::key::Key;
 use crate::store::mvcc::{Budget, Position, ReadError, Version};
 use crate::store::range::{Item, KeyRange, Range, RangeResult};
 use crate::text;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
+use std::borrow::Cow;
 use std::cell::Cell;
 use std::cmp::Ordering;
 use std::fmt;
@@ -183,6 +185,40 @@ pub struct TxnOutcome {
     pub changed: bool,
     /// Bit `n` is set if the `n`-th transaction on the executed path took its `success` branch.
     pub path: u128,
+    /// See [`Receipt::replaced`].
+    pub replaced: u64,
+    /// See [`Receipt::conflict`].
+    pub conflict: Option<Revision>,
+}
+
+impl TxnOutcome {
+    /// The receipt of a transaction that the entry at `index` has executed.
+    pub fn receipt(&self, index: Index, replicas: Option<ReplicaCount>) -> Receipt {
+        Receipt { index, replicas, replaced: self.replaced, conflict: self.conflict }
+    }
+}
+
+/// What a client learns about every transaction in the log, whatever its operations.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Receipt {
+    /// The log entry that executed the transaction.
+    pub index: Index,
+    /// How many voters have that entry on disk, if the request set `count_replicas`.
+    pub replicas: Option<ReplicaCount>,
+    /// The number of existing keys that it overwrote or deleted.
+    pub replaced: u64,
+    /// The `mod_revision` of the first existing key that failed a comparison, if any did. Nested
+    /// transactions do not count.
+    pub conflict: Option<Revision>,
+}
+
+/// How widely a write is replicated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaCount {
+    /// The number of voters that have the write on disk.
+    pub durable: u32,
+    /// The total number of voters.
+    pub voters: u32,
 }
 
 /// The result of a [`Txn`].
@@ -194,6 +230,8 @@ pub struct TxnResult {
     pub succeeded: bool,
     /// One result for each operation of the executed branch.
     pub results: Vec<OpResult>,
+    /// Set in the reply to a write. `None` for a read, and for a nested transaction.
+    pub receipt: Option<Receipt>,
 }
 
 /// The result of an [`Op`]. Its revision is the transaction's new one from the first change on, and
@@ -308,6 +346,14 @@ impl Txn {
         })
     }
 
+    /// Whether the result may depend on more than the [`TxnOutcome`]. It does not if each branch
+    /// has only puts, or a single delete, and asks for no previous items.
+    pub fn needs_history(&self) -> bool {
+        let is_plain_put = |op: &Op| matches!(op, Op::Put(Put { previous: false, .. }));
+        let is_plain = |branch: &[Op]| branch.iter().all(is_plain_put) || is_plain_delete(branch);
+        !is_plain(&self.success) || !is_plain(&self.failure)
+    }
+
     /// Whether any branch has a put.
     pub(super) fn can_put(&self) -> bool {
         self.operations().any(|op| match op {
@@ -382,6 +428,11 @@ impl Txn {
             Op::Txn(nested) => nested.check_shape(limit - longest, depth + 1, txns),
         })
     }
+}
+
+/// Whether `branch` is a single delete that returns only its count.
+fn is_plain_delete(branch: &[Op]) -> bool {
+    matches!(branch, [Op::Delete(Delete { previous: false, .. })])
 }
 
 /// The largest number of `ranges` that cover one key. None of them may be empty.
@@ -488,7 +539,10 @@ struct Plan<'a> {
     /// See [`TxnOutcome::path`].
     path: u128,
     txns: u32,
-    operations: Vec<&'a Op>,
+    /// See [`Receipt::conflict`].
+    conflict: Option<Revision>,
+    /// Only nested transactions need a copy.
+    operations: Cow<'a, [Op]>,
 }
 
 /// Replays a [`TxnOutcome`] against the history.
@@ -498,40 +552,40 @@ struct Replay {
     /// The transaction's next change.
     position: Position,
     changed: bool,
+    /// Whether the store has yet to apply the transaction.
+    is_ahead: bool,
     /// How many more items the ranges may return.
     items_left: usize,
-    /// The error if they return more.
-    too_large: Error,
+    outcome: TxnOutcome,
 }
 
 impl Store {
-    /// Evaluates the comparisons, and checks that the chosen operations will succeed.
-    fn plan<'a>(&self, txn: &'a Txn, budget: &mut Budget) -> Result<Plan<'a>, ReadError> {
-        let mut plan = Plan::default();
-        self.choose_branches(txn, &mut plan, budget)?;
+    /// Checks that the chosen operations will succeed.
+    fn check_plan(&self, plan: &Plan<'_>) -> Result<(), Failure> {
         // Puts are checked before ranges, which decides the error if both fail, as in etcd.
-        for op in &plan.operations {
+        for op in &*plan.operations {
             let Op::Put(put) = op else { continue };
             if (put.value.is_none() || put.keep_lease) && self.mvcc.get(&put.key).is_none() {
-                return Err(Error::NotFound.into());
+                return Err(Failure::NotFound);
             }
             if put.lease.is_some_and(|lease| self.leases.get(lease).is_none()) {
-                return Err(Error::LeaseNotFound.into());
+                return Err(Failure::LeaseNotFound);
             }
         }
-        for op in &plan.operations {
+        for op in &*plan.operations {
             if let Op::Range(Range { revision: Some(revision), .. }) = op {
                 self.mvcc.check_readable(*revision)?;
             }
         }
-        for op in &plan.operations {
+        for op in &*plan.operations {
             if let Op::Put(Put { key, value: Some(value), .. }) = op {
                 self.check_space_for(key, value)?;
             }
         }
-        Ok(plan)
+        Ok(())
     }
 
+    /// Evaluates the comparisons, and adds the operations that they select to `plan`.
     fn choose_branches<'a>(
         &self,
         txn: &'a Txn,
@@ -543,24 +597,35 @@ impl Store {
             let mut is_empty = true;
             self.mvcc.scan(&compare.keys, self.mvcc.head(), budget, |version| {
                 is_empty = false;
-                succeeded &= compare.holds_for(self, Some(version));
+                if !compare.holds_for(self, Some(version)) {
+                    succeeded = false;
+                    if plan.txns == 0 {
+                        plan.conflict.get_or_insert(version.position.revision);
+                    }
+                }
             })?;
             succeeded &= !is_empty || compare.holds_for(self, None);
         }
         plan.path |= u128::from(succeeded).unbounded_shl(plan.txns);
         plan.txns += 1;
+        if plan.txns == 1 && !txn.has_nested() {
+            plan.operations = Cow::Borrowed(txn.branch(succeeded));
+            return Ok(());
+        }
         for op in txn.branch(succeeded) {
             match op {
                 Op::Txn(nested) => self.choose_branches(nested, plan, budget)?,
-                op => plan.operations.push(op),
+                op => plan.operations.to_mut().push(op.clone()),
             }
         }
         Ok(())
     }
 
     /// Executes a transaction's writes. An error leaves the store unchanged.
-    pub(super) fn apply_txn(&mut self, txn: &Txn) -> Result<TxnOutcome, Error> {
-        let plan = Budget::unlimited(|budget| self.plan(txn, budget))?;
+    pub(super) fn apply_txn(&mut self, txn: &Txn) -> Result<TxnOutcome, Failure> {
+        let (mut plan, mut replaced, unlimited) = (Plan::default(), 0, &mut Budget(usize::MAX));
+        self.choose_branches(txn, &mut plan, unlimited).expect("the budget is unlimited");
+        self.check_plan(&plan)?;
         for compare in &txn.compare {
             if let (KeyRange::Key(key), Target::CreateRevision(0)) =
                 (&compare.keys, &compare.target)
@@ -568,7 +633,7 @@ impl Store {
                 self.end_claim(&Key::new(key));
             }
         }
-        for op in plan.operations {
+        for op in &*plan.operations {
             match op {
                 Op::Claim { key, id } => {
                     if let Some(current) = self.mvcc.get(key) {
@@ -581,14 +646,15 @@ impl Store {
                     let value = put.value.clone().or_else(|| current?.value.clone());
                     let lease = if put.keep_lease { current.map(|it| it.lease) } else { put.lease };
                     let lease = lease.unwrap_or(LeaseId::NONE);
-                    self.write_key(Key::new(&put.key), Some(value.unwrap_or_default()), lease);
+                    let value = Some(value.unwrap_or_default());
+                    replaced += u64::from(self.write_key(Key::new(&put.key), value, lease));
                 }
                 Op::Delete(delete) => {
                     let mut keys = Vec::new();
                     let (mvcc, visit) = (&self.mvcc, |it: &Arc<Version>| keys.push(it.key.clone()));
-                    Budget::unlimited(|budget| {
-                        mvcc.scan(&delete.keys, mvcc.head(), budget, visit)
-                    })?;
+                    mvcc.scan(&delete.keys, mvcc.head(), unlimited, visit)
+                        .expect("the budget is unlimited");
+                    replaced += keys.len() as u64;
                     for key in keys {
                         self.write_key(key, None, LeaseId::NONE);
                     }
@@ -597,7 +663,13 @@ impl Store {
             }
         }
         let changed = self.mvcc.commit();
-        Ok(TxnOutcome { revision: self.revision(), changed, path: plan.path })
+        Ok(TxnOutcome {
+            revision: self.revision(),
+            changed,
+            path: plan.path,
+            replaced,
+            conflict: plan.conflict,
+        })
     }
 
     /// Charges `budget` for the most keys that applying `txn` can visit.
@@ -615,18 +687,23 @@ impl Store {
     }
 
     /// Evaluates a read-only transaction at the current revision.
-    pub(super) fn read_txn(&self, txn: &Txn, budget: &mut Budget) -> Result<TxnResult, ReadError> {
-        let path = self.plan(txn, budget)?.path;
-        let outcome = TxnOutcome { revision: self.revision(), changed: false, path };
+    pub(crate) fn read_txn(&self, txn: &Txn, budget: &mut Budget) -> Result<TxnResult, ReadError> {
+        let mut plan = Plan::default();
+        self.choose_branches(txn, &mut plan, budget)?;
+        self.check_plan(&plan)?;
+        let Plan { path, conflict, .. } = plan;
+        let outcome =
+            TxnOutcome { revision: self.revision(), changed: false, path, replaced: 0, conflict };
         self.txn_result(txn, outcome, budget)
     }
 
-    /// Derives the result of `txn`, which this store has applied with the given outcome.
+    /// Derives the result of `txn`, which was applied with the given outcome. The receipt is left
+    /// to the caller.
     ///
     /// # Errors
     ///
-    /// [`Error::OutcomeUnknown`] if the result needs history that has been freed since. That can
-    /// happen only to a retry, or on a node that caught up by a snapshot.
+    /// [`Error::OutcomeUnknown`] if the result needs history that this store has freed, or does not
+    /// have yet. That can happen only to a retry, or on a node that has fallen behind.
     /// [`Error::ResultOmitted`] if its ranges return far more items than the store has keys.
     pub fn txn_result(
         &self,
@@ -634,14 +711,16 @@ impl Store {
         outcome: TxnOutcome,
         budget: &mut Budget,
     ) -> Result<TxnResult, ReadError> {
-        let TxnOutcome { revision, changed, path } = outcome;
-        if revision > self.revision() {
-            return Err(Error::OutcomeUnknown.into());
+        let TxnOutcome { revision, changed, path, replaced, .. } = outcome;
+        let (succeeded, is_ahead) = (path & 1 == 1, revision > self.revision());
+        if is_plain_delete(txn.branch(succeeded)) {
+            let delete = OpResult::Delete { revision, deleted: replaced, previous: Vec::new() };
+            return Ok(TxnResult { revision, succeeded, results: vec![delete], receipt: None });
         }
         let position = Position::start_of(if changed { revision } else { revision.next() });
         let items_left = 2 * self.mvcc.index().len() + EXTRA_ITEMS_MAX;
-        let too_large = Error::ResultOmitted { revision, succeeded: path & 1 == 1 };
-        self.replay(txn, &mut Replay { path, position, changed, items_left, too_large }, budget)
+        let mut replay = Replay { path, position, changed, is_ahead, items_left, outcome };
+        self.replay(txn, &mut replay, budget)
     }
 
     fn replay(
@@ -652,9 +731,10 @@ impl Store {
     ) -> Result<TxnResult, ReadError> {
         let succeeded = replay.path & 1 == 1;
         replay.path >>= 1;
-        let before = replay.position.revision.prev();
+        let (before, is_ahead) = (replay.position.revision.prev(), replay.is_ahead);
         let check_intact = |revision: Revision| {
-            if revision < self.mvcc.floor() { Err(Error::OutcomeUnknown) } else { Ok(()) }
+            let is_missing = is_ahead || revision < self.mvcc.floor();
+            if is_missing { Err(Error::OutcomeUnknown) } else { Ok(()) }
         };
         let mut results = Vec::with_capacity(txn.branch(succeeded).len());
         for op in txn.branch(succeeded) {
@@ -664,7 +744,9 @@ impl Store {
                     check_intact(range.revision.unwrap_or(before))?;
                     let result = self.mvcc.range(range, replay.position, budget)?;
                     let left = replay.items_left.checked_sub(result.items.len());
-                    replay.items_left = left.ok_or_else(|| replay.too_large.clone())?;
+                    let TxnOutcome { revision, path, .. } = replay.outcome;
+                    replay.items_left =
+                        left.ok_or(Error::ResultOmitted { revision, succeeded: path & 1 == 1 })?;
                     OpResult::Range(result)
                 }
                 Op::Put(put) => {
@@ -672,7 +754,7 @@ impl Store {
                     if put.previous {
                         check_intact(before)?;
                         let change = self.mvcc.history().get(&replay.position);
-                        // A retry can differ from the transaction that was executed.
+                        // A retry with a forged digest can differ from what was executed.
                         let change = change.filter(|it| it.new.key.as_bytes() == &put.key[..]);
                         previous = change.and_then(|change| change.previous_item());
                     }
@@ -689,7 +771,12 @@ impl Store {
                 Op::Txn(nested) => OpResult::Txn(self.replay(nested, replay, budget)?),
             });
         }
-        Ok(TxnResult { revision: replay.position.last_revision(), succeeded, results })
+        Ok(TxnResult {
+            revision: replay.position.last_revision(),
+            succeeded,
+            results,
+            receipt: None,
+        })
     }
 
     /// The next changes belong to this delete for as long as they are tombstones within its range:

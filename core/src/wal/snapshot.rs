@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 
 const MAGIC: &[u8; 7] = b"RAFTKVS";
-const VERSION: u8 = 3;
+const VERSION: u8 = 4;
 const HEADER_BYTES: usize = MAGIC.len() + 1;
 
 /// A zero length, which terminates the sequence of parts.

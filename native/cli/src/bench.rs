@@ -6,8 +6,7 @@ use super::values::seconds;
 use crate::load::leader::Leader;
 use crate::load::{self, CLIENTS_PER_CONNECTION, Load, NodeConnection, Operation, Report};
 use clap::Args;
-use raft_client::{Client, ClientError, ConnectOptions};
-use raft_core::error::Error;
+use raft_client::{Client, ConnectOptions};
 use raft_core::request::{Consistency, Request};
 use raft_core::store::command::{self, Condition, Read};
 use raft_net::websocket::Encoding;
@@ -171,7 +170,7 @@ async fn require_success(
     let most_frequent = report.failed.iter().max_by_key(|(_, count)| **count);
     if most_frequent.is_some() {
         match client.request(probe(operation, load.value_bytes)).await {
-            Ok(_) | Err(ClientError::Api(Error::NotFound)) => {}
+            Ok(_) => {}
             Err(error) if report.latency_us.is_empty() => return Err(error.into()),
             Err(error) => {
                 let message =
@@ -201,14 +200,14 @@ fn probe(operation: Operation, value_bytes: usize) -> Request {
     match operation {
         Operation::Put | Operation::Mixed => {
             let value = vec![0; value_bytes].into();
-            let write = command::Write::Set { key, value, condition: Condition::Any };
+            let write = command::Write::set(key, value, Condition::Any);
             Request::Write { session: None, write, count_replicas: false }
         }
         Operation::Get => {
-            Request::Read { read: Read::Get { key }, consistency: Consistency::Linearizable }
+            Request::Read { read: Read::get(key), consistency: Consistency::Linearizable }
         }
         Operation::LocalGet => {
-            Request::Read { read: Read::Get { key }, consistency: Consistency::Local }
+            Request::Read { read: Read::get(key), consistency: Consistency::Local }
         }
     }
 }

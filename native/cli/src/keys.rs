@@ -7,7 +7,7 @@ use raft_core::bytes::Bytes;
 use raft_core::error::Error;
 use raft_core::id::Revision;
 use raft_core::request::{Consistency, Reply, Request};
-use raft_core::store::command::{Condition, Read, Write};
+use raft_core::store::command::{Condition, Write};
 use raft_core::store::range::KeyRange;
 use raft_core::store::txn::Put;
 use serde_json::json;
@@ -18,9 +18,11 @@ pub(super) async fn write(
     write: Write,
     output: &Output,
 ) -> Result<(), CliError> {
-    let is_delete = matches!(write, Write::Delete { .. });
+    let is_delete = write.as_key_write().is_some_and(|it| it.value.is_none());
     match client.request(Request::Write { session: None, write, count_replicas: true }).await? {
-        Reply::Written { revision, existed, replicas, .. } => {
+        Reply::Txn(result) => {
+            let Written { revision, existed } = result.written().map_err(ClientError::Api)?;
+            let replicas = result.receipt.and_then(|receipt| receipt.replicas);
             Ok(output.written(revision, existed, replicas, is_delete)?)
         }
         reply => Err(CliError::unexpected_reply(&reply)),
@@ -62,17 +64,10 @@ pub(super) async fn get(
     consistency: Consistency,
     output: &Output,
 ) -> Result<(), CliError> {
-    let item = if revision.is_some() {
-        let mut scan = Scan::new(KeyRange::Key(key));
-        (scan.revision, scan.consistency) = (revision, consistency);
-        let item = scan.next_page(client).await?.and_then(|mut items| items.pop());
-        item.ok_or(ClientError::Api(Error::NotFound))?
-    } else {
-        match client.request(Request::Read { read: Read::Get { key }, consistency }).await? {
-            Reply::Item(item) => item,
-            reply => return Err(CliError::unexpected_reply(&reply)),
-        }
-    };
+    let mut scan = Scan::new(KeyRange::Key(key));
+    (scan.revision, scan.consistency) = (revision, consistency);
+    let item = scan.next_page(client).await?.and_then(|mut items| items.pop());
+    let item = item.ok_or(ClientError::Api(Error::NotFound))?;
     Ok(output.item(&item, client.served_by())?)
 }
 

@@ -118,8 +118,7 @@ async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
                 value => bytes(value.unwrap_or_default()),
             };
             if ttl.is_none() && lease.is_none() {
-                return keys::write(&mut client, Write::Set { key, value, condition }, output)
-                    .await;
+                return keys::write(&mut client, Write::set(key, value, condition), output).await;
             }
             let put = Put { lease, ..Put::new(key, value) };
             keys::set_with_lease(&mut client, put, ttl, condition, output).await
@@ -132,7 +131,7 @@ async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
         }
         Command::Delete { key, prefix: false } => {
             let condition = Condition::Any;
-            keys::write(&mut client, Write::Delete { key: bytes(key), condition }, output).await
+            keys::write(&mut client, Write::delete(bytes(key), condition), output).await
         }
         Command::List { prefix, limit, keys_only, revision, local } => {
             let mut scan = Scan::new(KeyRange::Prefix(bytes(prefix)));

@@ -3,8 +3,9 @@
 use super::error::exit_code;
 use raft_client::ClientError;
 use raft_core::id::{NodeId, Revision};
-use raft_core::request::{ReplicaCount, StoreStatus};
+use raft_core::request::StoreStatus;
 use raft_core::store::range::Item;
+use raft_core::store::txn::ReplicaCount;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::fmt::Write as _;

@@ -3,21 +3,16 @@
 
 use super::{Client, ClientError};
 use raft_core::bytes::Bytes;
+use raft_core::config::Limits;
+#[cfg(doc)]
 use raft_core::error::Error;
 use raft_core::id::Revision;
 use raft_core::request::{Consistency, Reply, Request};
 use raft_core::store::command::{Condition, Read, Write};
 use raft_core::store::range::{Item, KeyRange, Range, RangeResult};
-use raft_core::store::txn::{Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnResult};
+use raft_core::store::txn::{Delete, Op, OpResult, Put, Txn, TxnResult};
 
-/// The result of writing one key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Written {
-    /// The store's revision after the write.
-    pub revision: Revision,
-    /// Whether the key existed before.
-    pub existed: bool,
-}
+pub use raft_core::store::command::Written;
 
 /// The result of deleting a range of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,8 +54,9 @@ impl Scan {
         client: &mut Client,
     ) -> Result<Option<Vec<Item>>, ClientError> {
         let Some(keys) = self.remaining.clone().filter(|_| self.limit > 0) else { return Ok(None) };
-        let (end, limit) = (keys.end(), u32::try_from(self.limit).unwrap_or(u32::MAX));
-        let read = Read::Scan { keys, revision: self.revision, limit, keys_only: self.keys_only };
+        let range = Range::page(keys.clone(), self.limit, &Limits::default());
+        let read =
+            Read::Range(Range { revision: self.revision, keys_only: self.keys_only, ..range });
         let page =
             match client.request(Request::Read { read, consistency: self.consistency }).await? {
                 Reply::Range(page) => page,
@@ -68,13 +64,7 @@ impl Scan {
             };
         self.revision.get_or_insert(page.revision);
         self.limit = self.limit.saturating_sub(page.items.len() as u64);
-        self.remaining = page.items.last().filter(|_| page.more).map(|last| {
-            let start = [&last.key[..], &[0]].concat().into();
-            match end {
-                Some(end) => KeyRange::Between { start, end },
-                None => KeyRange::From(start),
-            }
-        });
+        self.remaining = page.items.last().filter(|_| page.more).map(|last| keys.after(&last.key));
         Ok(Some(page.items))
     }
 }
@@ -139,11 +129,7 @@ impl Client {
         key: impl Into<Bytes>,
         value: impl Into<Bytes>,
     ) -> Result<Written, ClientError> {
-        let (key, value) = (key.into(), value.into());
-        match self.write(Write::Set { key, value, condition: Condition::Any }).await? {
-            Reply::Written { revision, existed, .. } => Ok(Written { revision, existed }),
-            reply => Err(ClientError::unexpected(&reply)),
-        }
+        self.put(Put::new(key.into(), value.into()), Condition::Any).await
     }
 
     /// Executes `put`, which may name a lease, provided that `condition` holds for its key.
@@ -151,29 +137,7 @@ impl Client {
     /// # Errors
     /// [`Error::ConditionFailed`] or [`Error::LeaseNotFound`].
     pub async fn put(&mut self, put: Put, condition: Condition) -> Result<Written, ClientError> {
-        let keys = KeyRange::Key(put.key.clone());
-        let equals = |target| Compare { keys: keys.clone(), relation: Relation::Equal, target };
-        let compare = match condition {
-            Condition::Any => Vec::new(),
-            Condition::Absent => vec![equals(Target::Version(0))],
-            Condition::Value(value) => vec![equals(Target::Value(value))],
-            Condition::Revision(Revision(revision)) => {
-                // A missing key compares as revision 0, but must fail this condition.
-                let revision = i64::try_from(revision).ok().filter(|revision| *revision > 0);
-                vec![equals(Target::ModRevision(revision.unwrap_or(-1)))]
-            }
-        };
-        let before = Op::Range(Range { keys_only: true, ..Range::new(keys) });
-        let (success, failure) = (vec![before.clone(), Op::Put(put)], vec![before]);
-        let result = self.txn(Txn { compare, success, failure }).await?;
-        let Some(OpResult::Range(before)) = result.results.first() else {
-            return Err(ClientError::unexpected(&result));
-        };
-        let revision = before.items.first().map(|item| item.mod_revision);
-        if !result.succeeded {
-            return Err(Error::ConditionFailed { revision }.into());
-        }
-        Ok(Written { revision: result.revision, existed: revision.is_some() })
+        Ok(self.txn(condition.put(put)).await?.written()?)
     }
 
     /// Deletes a key, a prefix or any other range, in one revision.

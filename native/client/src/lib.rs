@@ -415,7 +415,7 @@ fn is_transient(error: &Error) -> bool {
 /// Whether an error also settles earlier attempts that got no response. Duplicates of a write share
 /// one cached result, and every node rejects an invalid or oversized request.
 fn holds_for_all_attempts(error: &Error) -> bool {
-    matches!(error, Error::ConditionFailed { .. } | Error::Invalid { .. } | Error::TooLarge { .. })
+    matches!(error, Error::Invalid { .. } | Error::TooLarge { .. })
 }
 
 /// Fetches the handshake and the status of the node at `address`, without retries.

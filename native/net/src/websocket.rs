@@ -9,7 +9,7 @@ use crate::tls;
 use futures_util::future::poll_immediate;
 use futures_util::{SinkExt, StreamExt};
 use raft_core::error::Error;
-use raft_core::wire::{DecodeError, Frame, VERSION};
+use raft_core::wire::{DecodeError, Frame, VERSION, is_handshake};
 use reader::Reader;
 use std::pin::pin;
 use std::time::{Duration, Instant};
@@ -164,7 +164,7 @@ pub fn decode(
     match received {
         Some(Ok(Message::Binary(bytes))) => match Frame::decode(&bytes) {
             Ok(frame) => Ok(Some((frame, Encoding::Binary))),
-            Err(DecodeError::Version(want)) => {
+            Err(DecodeError::Version(want)) if is_handshake(&bytes) => {
                 Err(ConnectionError::Protocol(Error::VersionMismatch { have: VERSION, want }))
             }
             Err(error) => {

@@ -51,7 +51,7 @@ mod tests {
             let key = ["k", "k\0"][bit(3)].into();
             let value = ["one long value", "two long value"][bit(4)].into();
             let condition = [Condition::Any, Condition::Revision(Revision(9))][bit(5)].clone();
-            let command = Command::new(session, Write::Set { key, value, condition });
+            let command = Command::new(session, Write::set(key, value, condition));
             let mut store = Store::default();
             let _snapshot = (bit(7) == 1).then(|| store.clone());
             let _ = store.apply(Index(1 + bit(6) as u64), ClusterTime(0), &command);

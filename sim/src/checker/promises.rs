@@ -5,10 +5,10 @@ use crate::checker::disk_model::DiskModel;
 use crate::checker::exemption::Exemption;
 use crate::checker::view::View;
 use crate::checker::violation::{Check, Property, ensure};
-use raft_core::error::Error;
 use raft_core::id::{Index, NodeId};
 use raft_core::raft::message::{AppendResult, Body, Message};
-use raft_core::request::{Reply, Response};
+use raft_core::request::Response;
+use raft_core::store::txn::Receipt;
 
 /// Checks that the term, vote or entries that a message to `to` reports are on the sender's disk.
 pub(super) fn check_message(
@@ -55,13 +55,13 @@ pub(super) fn check_message(
 
 /// Checks the log index in a response to a client or to a forwarding node. A leader must have
 /// applied it. A follower that relays the response may lag, so there it need only be committed.
-pub(super) fn check_response(view: &View<'_>, response: &Response, committed: Index) -> Check {
-    let Ok(Reply::Written { index, .. } | Reply::Applied { index, .. }) = response else {
+pub(super) fn check_response(view: &View<'_>, index: Option<Index>, committed: Index) -> Check {
+    let Some(index) = index else {
         return Ok(());
     };
     let is_relayed = Exemption::RelayedResponse.applies_if(view.followers.is_none());
     let known = if is_relayed { committed } else { view.applied };
-    ensure(*index <= known, Property::DurablePromises, || {
+    ensure(index <= known, Property::DurablePromises, || {
         format!(
             "node {} responds with entry {index}, which is not yet committed and applied",
             view.node
@@ -78,7 +78,7 @@ pub(super) fn check_read(
     committed: Index,
     is_confirmed: bool,
 ) -> Check {
-    let is_served = matches!(response, Ok(_) | Err(Error::NotFound));
+    let is_served = response.is_ok();
     ensure(!is_served || view.applied >= committed, Property::FreshReads, || {
         let View { node, applied, .. } = view;
         format!(
@@ -100,11 +100,11 @@ pub(super) fn check_read(
 /// come from an earlier leader, to which this node forwarded the write.
 pub(super) fn check_replica_count(
     view: &View<'_>,
-    response: &Response,
+    receipt: Option<Receipt>,
     relayed: Index,
     has: impl Fn(NodeId, Index) -> bool,
 ) -> Check {
-    let Ok(Reply::Written { index, replicas: Some(reported), .. }) = response else {
+    let Some(Receipt { index, replicas: Some(reported), .. }) = &receipt else {
         return Ok(());
     };
     let voters = || view.configuration.all_voters();

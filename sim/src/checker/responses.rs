@@ -12,7 +12,7 @@ use raft_core::id::{Index, NodeId, Ticket};
 use raft_core::request::{Consistency, Reply, Request, Response};
 use raft_core::store::auth::Caller;
 use raft_core::store::command::Read;
-use raft_core::store::txn::Txn;
+use raft_core::store::txn::{Txn, TxnResult};
 use std::collections::BTreeMap;
 
 /// The reads and writes that nodes have received and not yet answered.
@@ -104,8 +104,8 @@ impl Responses {
                     return Ok(());
                 }
                 let mut response = response.clone();
-                if let Ok(Reply::Written { replicas, .. }) = &mut response {
-                    *replicas = None;
+                if let Ok(Reply::Txn(TxnResult { receipt: Some(receipt), .. })) = &mut response {
+                    receipt.replicas = None;
                 }
                 // A node that forwards a write without a session lends it one.
                 let mut entries = positions(model.last()).filter_map(|at| {
@@ -119,12 +119,12 @@ impl Responses {
                 let (at, _) = found.ok_or_else(|| wrong(first.cloned()))?;
                 let Ok(reply) = &response else { return Ok(()) };
                 let revision = match reply {
-                    Reply::Written { revision, .. } | Reply::Done { revision } => *revision,
+                    Reply::Done { revision } => *revision,
                     Reply::Txn(txn) => txn.revision,
                     Reply::Lease(lease) => lease.revision,
                     _ => model.state(at).revision,
                 };
-                let is_old_txn = matches!(reply, Reply::Txn(_)) && revision < view.store.revision();
+                let is_old_txn = write.needs_history() && revision < view.store.revision();
                 sometimes.hit_if(is_old_txn, Point::TxnResultFromHistory);
                 // Local reads are checked against the applied index, so this extends to them.
                 let is_blocked =

@@ -108,8 +108,8 @@ impl Reference {
                 format!("entry {index} executes write {sequence} of an evicted session again")
             })?;
         }
-        if let (Some((key, call)), Ok(Reply::Written { existed, .. })) =
-            (Call::of(&command.write), expected)
+        if let (Some((key, call)), Ok(reply)) = (Call::of(&command.write), expected)
+            && let Some(Outcome::Written { existed, .. }) = Outcome::of(&reply)
             && revision > before
         {
             self.effects.push(Effect { index, revision, key, call, existed });
@@ -155,7 +155,7 @@ impl Reference {
         let leases = state.leases.keys().map(|id| Read::Lease { id: *id, keys: true });
         for read in ranges.into_iter().chain(leases).chain([Read::Leases]) {
             let found = Budget::unlimited(|budget| store.read(&read, &Limits::default(), budget));
-            let (found, expected) = (found.map(Reply::from), self.model.read(applied, &read));
+            let expected = self.model.read(applied, &read);
             ensure(found == expected, Property::Restore, || {
                 format!(
                     "after a snapshot, node {node} answers {read:?} at entry {applied} with \
@@ -245,10 +245,10 @@ impl Reference {
 fn agrees(result: &Result<Applied, Error>, expected: &Response) -> bool {
     match (result, expected) {
         (Err(error), Err(expected)) => error == expected,
-        (Ok(outcome), Ok(Reply::Written { revision, existed, .. })) => {
-            *outcome == Applied::Written { revision: *revision, existed: *existed }
+        (Ok(Applied::Txn(outcome)), Ok(Reply::Txn(txn))) => {
+            outcome.revision == txn.revision
+                && txn.receipt.is_some_and(|it| it == outcome.receipt(it.index, None))
         }
-        (Ok(Applied::Txn(outcome)), Ok(Reply::Txn(txn))) => outcome.revision == txn.revision,
         (Ok(outcome), Ok(Reply::Lease(it))) => {
             *outcome == Applied::Lease { revision: it.revision, id: it.id, ttl: it.ttl }
         }

@@ -12,6 +12,7 @@ use raft_core::raft::log::Log;
 use raft_core::raft::membership::{Goal, Member};
 use raft_core::replica::Replica;
 use raft_core::request::StateCheckResult;
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 /// Maximum number of recovery periods. Another period is granted while the slowest member is
@@ -138,7 +139,10 @@ impl Sim {
     /// of seeds, also runs a search that does not use the log and must agree.
     fn check_history(&mut self) -> Check {
         let history: Vec<Operation> = self.workload.history().iter().cloned().collect();
-        let effects: Vec<Effect> = self.checker.effects().iter().cloned().collect();
+        // The other clients have keys of their own, which the model checks.
+        let keys: BTreeSet<_> = history.iter().map(|operation| &operation.key).collect();
+        let effects = self.checker.effects().iter().filter(|effect| keys.contains(&effect.key));
+        let effects: Vec<Effect> = effects.cloned().collect();
         let certified = certify(&history, &effects);
         let mut searched = Ok(());
         self.counters.certified += 1;
@@ -224,7 +228,8 @@ mod tests {
     use raft_core::error::Error;
     use raft_core::id::{Index, Revision, Ticket};
     use raft_core::request::{Reply, Response};
-    use raft_core::store::range::Item;
+    use raft_core::store::range::{Item, RangeResult};
+    use raft_core::store::txn::{OpResult, Receipt, TxnResult};
 
     /// Returns a cluster in which the scripted client has sent the request for `command`, and its
     /// ticket.
@@ -262,9 +267,13 @@ mod tests {
             sim.workload.handle_response(0, sim.now, ticket, &response).expect("valid response");
             sim.check_history().map_err(|broken| broken.property)
         };
-        assert_eq!(check(Err(Error::NotFound)), Ok(()));
+        let found = |items: Vec<Item>| {
+            let count = items.len() as u64;
+            Ok(Reply::Range(RangeResult { revision: Revision(2), items, count, more: false }))
+        };
+        assert_eq!(check(found(Vec::new())), Ok(()));
         // The key was never written.
-        assert_eq!(check(Ok(Reply::Item(item("v")))), Err(Property::Linearizability));
+        assert_eq!(check(found(vec![item("v")])), Err(Property::Linearizability));
     }
 
     #[test]
@@ -281,8 +290,17 @@ mod tests {
     fn playground_checks_its_history_after_every_response() {
         let check = |existed: bool| {
             let (mut sim, ticket) = with_request_in_flight(write());
-            let reply =
-                Reply::Written { revision: Revision(2), index: Index(2), existed, replicas: None };
+            let reply = Reply::Txn(TxnResult {
+                revision: Revision(2),
+                succeeded: true,
+                results: vec![OpResult::Put { revision: Revision(2), previous: None }],
+                receipt: Some(Receipt {
+                    index: Index(2),
+                    replicas: None,
+                    replaced: existed.into(),
+                    conflict: None,
+                }),
+            });
             sim.workload.handle_response(0, sim.now, ticket, &Ok(reply)).expect("valid response");
             sim.check_history_so_far()
         };

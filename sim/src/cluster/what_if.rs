@@ -90,8 +90,10 @@ impl Sim {
             let acknowledged = what_if.acknowledged.get(&operation.key);
             let harm = Harm::of_response(operation, acknowledged, &logs);
             self.end_with_harm(harm);
-        } else if let Ok(Reply::Written { index, .. }) = response {
-            what_if.acknowledged.insert(operation.key.clone(), (operation.clone(), *index));
+        } else if let Ok(Reply::Txn(result)) = response
+            && let Some(receipt) = result.receipt.filter(|_| result.succeeded)
+        {
+            what_if.acknowledged.insert(operation.key.clone(), (operation.clone(), receipt.index));
         }
         Ok(())
     }

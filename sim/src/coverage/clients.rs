@@ -6,8 +6,9 @@ use raft_core::error::Error;
 use raft_core::id::{NodeId, Ticket};
 use raft_core::raft::Raft;
 use raft_core::raft::event::RoleName;
-use raft_core::replica::{Effects, PeerBody};
-use raft_core::request::{Consistency, ReplicaCount, Reply, Request, Response};
+use raft_core::replica::Effects;
+use raft_core::request::{Consistency, Reply, Request, Response};
+use raft_core::store::txn::{ReplicaCount, TxnResult};
 use std::collections::BTreeMap;
 
 /// The reads and writes that nodes have received and not yet responded to.
@@ -72,11 +73,13 @@ impl Coverage {
         let mut reads = 0;
         for (ticket, response) in &effects.reply {
             match response {
-                Ok(Reply::Written { replicas: Some(ReplicaCount { durable, voters }), .. }) => {
-                    s.hit_if(durable == voters, Point::ReplicatedOnAll);
-                    s.hit_if(durable < voters, Point::ReplicatedOnSome);
+                Ok(Reply::Txn(TxnResult { succeeded, receipt: Some(receipt), .. })) => {
+                    s.hit_if(!succeeded, Point::ConditionFailed);
+                    if let Some(ReplicaCount { durable, voters }) = receipt.replicas {
+                        s.hit_if(durable == voters, Point::ReplicatedOnAll);
+                        s.hit_if(durable < voters, Point::ReplicatedOnSome);
+                    }
                 }
-                Err(Error::ConditionFailed { .. }) => s.hit(Point::ConditionFailed),
                 Err(Error::Overloaded { .. }) => {
                     s.hit(Point::Overloaded);
                     s.hit_if(raft.transfer_target().is_some(), Point::WriteDuringTransfer);
@@ -108,14 +111,11 @@ impl Coverage {
                 s.hit_if(*response == Err(Error::OutcomeUnknown), Point::WriteLostLeader);
             }
         }
-        let forwarded = effects.send.iter().filter(|envelope| {
-            matches!(&envelope.body, PeerBody::Forwarded { response, .. } if is_served(response))
-        });
-        s.hit_if(reads > 0 && reads + forwarded.count() > 1, Point::ReadsShareRound);
+        s.hit_if(reads > 1, Point::ReadsShareRound);
     }
 }
 
 /// Whether a read was served, whether or not the key exists.
 fn is_served(response: &Response) -> bool {
-    matches!(response, Ok(Reply::Item(_)) | Err(Error::NotFound))
+    matches!(response, Ok(Reply::Range(_)))
 }

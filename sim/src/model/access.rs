@@ -8,7 +8,7 @@ use raft_core::bytes::Bytes;
 use raft_core::error::AuthError;
 use raft_core::id::LeaseId;
 use raft_core::store::auth::{Access, AuthChange, AuthInfo, AuthQuery, Caller, Name, Permission};
-use raft_core::store::command::{Condition, Read, Write};
+use raft_core::store::command::{Read, Write};
 use raft_core::store::range::KeyRange;
 use raft_core::store::txn::{Op, Txn};
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,10 +53,6 @@ impl Rules {
     /// Whether `caller` may execute `write` on a store with these `keys`.
     pub(super) fn may_write(&self, caller: &Caller, write: &Write, keys: &Keys) -> Verdict {
         let needs = match write {
-            Write::Set { key, condition, .. } | Write::Delete { key, condition } => {
-                let read = (*condition != Condition::Any).then(|| Need::Read(only(key)));
-                read.into_iter().chain([Need::Write(only(key))]).collect()
-            }
             Write::Txn(txn) => txn_needs(txn, keys),
             Write::Grant { .. } => Vec::new(),
             Write::KeepAlive { id } | Write::Revoke { id } => {
@@ -70,7 +66,7 @@ impl Rules {
     /// Whether `caller` may execute `read` on a store with these `keys`.
     pub(super) fn may_read(&self, caller: &Caller, read: &Read, keys: &Keys) -> Verdict {
         let needs = match read {
-            Read::Get { key } | Read::History { key, .. } => vec![Need::Read(only(key))],
+            Read::History { key, .. } => vec![Need::Read(only(key))],
             Read::Range(range) => vec![Need::Read(range.keys.clone())],
             Read::Txn(txn) => txn_needs(txn, keys),
             Read::Lease { keys: false, .. } => Vec::new(),

@@ -106,12 +106,18 @@ pub(super) fn range(keys: &Keys, range: &Range, revision: Revision) -> RangeResu
         items.sort_by_key(field);
     }
     let limit = range.limit.map_or(usize::MAX, |limit| limit as usize);
-    let more = items.len() > limit;
+    let selected = items.len();
     items.truncate(limit);
     if range.keys_only {
         items.iter_mut().for_each(|item| item.value = None);
     }
-    RangeResult { revision, items, count, more }
+    let size = |item: &Item| item.key.len() + item.value.as_ref().map_or(0, |value| value.len());
+    let mut bytes = items.iter().map(size).sum::<usize>();
+    while items.len() > 1 && range.bytes_max.is_some_and(|max| bytes as u64 > max) {
+        bytes -= items.pop().as_ref().map_or(0, size);
+    }
+    let count = if range.skip_count { items.len() as u64 } else { count };
+    RangeResult { revision, more: items.len() < selected, items, count }
 }
 
 /// Whether `compare` holds for every key in its range, or for a missing key if there is none.
@@ -136,4 +142,12 @@ pub(super) fn holds(keys: &Keys, claims: &Claims, compare: &Compare) -> bool {
     };
     let mut items = keys.values().filter(|item| contains(&compare.keys, &item.key)).peekable();
     if items.peek().is_some() { items.all(holds_for) } else { holds_for(&missing(Bytes::new())) }
+}
+
+/// The `mod_revision` of the first existing key for which `compare` does not hold.
+pub(super) fn conflict(keys: &Keys, claims: &Claims, compare: &Compare) -> Option<Revision> {
+    let fails =
+        |item: &&Item| !holds(&Keys::from([(item.key.clone(), (*item).clone())]), claims, compare);
+    let mut items = keys.values().filter(|item| contains(&compare.keys, &item.key));
+    items.find(fails).map(|item| item.mod_revision)
 }

@@ -3,15 +3,15 @@
 use raft_core::error::Error;
 use raft_core::id::Index;
 use raft_core::request::Response;
-use raft_core::store::auth::Name;
-use raft_core::store::command::Session;
+use raft_core::store::auth::{AuthChange, Name};
+use raft_core::store::command::{Session, Write};
 
 /// The sessions that the store must remember.
 #[derive(Clone, Debug)]
 pub(super) struct Sessions {
     pub(super) limit: usize,
     /// Each session's latest write with its log index, response and user, oldest first.
-    latest: Vec<(Session, Index, Response, Option<Name>)>,
+    latest: Vec<(Session, Index, Response, Option<Name>, Write)>,
     /// The index of the latest write of any evicted session.
     forgotten: Index,
 }
@@ -28,10 +28,15 @@ impl Sessions {
     }
 
     /// The response to a write that must not be executed, or `None` for a new write.
-    pub(super) fn known_response(&self, session: Session, user: Option<&Name>) -> Option<Response> {
+    pub(super) fn known_response(
+        &self,
+        session: Session,
+        write: &Write,
+        user: Option<&Name>,
+    ) -> Option<Response> {
         match self.latest.iter().find(|(known, ..)| known.client == session.client) {
-            Some((known, _, response, owner)) if known.sequence == session.sequence => {
-                Some(if owner.as_ref() == user {
+            Some((known, _, response, owner, first)) if known.sequence == session.sequence => {
+                Some(if owner.as_ref() == user && is_retry(first, write) {
                     response.clone()
                 } else {
                     Err(Error::SequencePassed)
@@ -48,17 +53,24 @@ impl Sessions {
     pub(super) fn record(
         &mut self,
         session: Session,
+        write: &Write,
         user: Option<&Name>,
         index: Index,
         response: Response,
     ) {
         let before = self.len();
         self.latest.retain(|(known, ..)| known.client != session.client);
-        self.latest.push((session, index, response, user.cloned()));
+        self.latest.push((session, index, response, user.cloned(), write.clone()));
         if self.len() > before && self.len() > self.limit.max(1) {
             for (_, index, ..) in self.latest.drain(..self.latest.len().div_ceil(16)) {
                 self.forgotten = index;
             }
         }
     }
+}
+
+/// Attempts to enable authentication differ in their token keys.
+fn is_retry(first: &Write, second: &Write) -> bool {
+    first == second
+        || [first, second].iter().all(|it| matches!(it, Write::Auth(AuthChange::Enable { .. })))
 }

@@ -85,6 +85,8 @@ impl Generator<'_> {
             count_only: self.one_in(10),
             mod_revision: self.bounds(),
             create_revision: self.bounds(),
+            bytes_max: self.one_in(4).then(|| self.random.below(12)),
+            skip_count: self.one_in(4),
         }
     }
 

@@ -1,11 +1,11 @@
 //! The checker detects wrong responses to clients.
 
-use crate::checker::fixture::{Fixture, Node, set, violated};
+use crate::checker::fixture::{Fixture, Node, set, violated, written};
 use raft_core::error::Error;
-use raft_core::id::{Index, Revision, Ticket};
+use raft_core::id::{Revision, Ticket};
 use raft_core::replica::Effects;
-use raft_core::request::{ReplicaCount, Reply};
 use raft_core::store::command::Condition;
+use raft_core::store::txn::ReplicaCount;
 use raft_sim::checker::Property;
 use raft_sim::linearizability::{Call, Operation, Outcome};
 
@@ -13,8 +13,7 @@ use raft_sim::linearizability::{Call, Operation, Outcome};
 fn a_response_before_its_entry_is_applied_is_detected() {
     let mut cluster = Fixture::new();
     cluster.commit(1, 2, &[2]).unwrap();
-    let reply =
-        Reply::Written { revision: Revision(2), index: Index(1), existed: false, replicas: None };
+    let reply = written(None);
     let effects = Effects { reply: vec![(Ticket(1), Ok(reply))], ..Effects::default() };
     let leader = Node { commit: 1, leads: true, ..Node::new(1, 2, &[2]) };
     assert_eq!(violated(cluster.step(leader.clone(), &effects)), Property::DurablePromises);
@@ -28,8 +27,7 @@ fn a_wrong_replica_count_is_detected() {
     [1, 2].into_iter().for_each(|id| cluster.sync(id, 2, &[2]));
     let reply_with = |durable, voters| {
         let replicas = Some(ReplicaCount { durable, voters });
-        let reply =
-            Reply::Written { revision: Revision(2), index: Index(1), existed: false, replicas };
+        let reply = written(replicas);
         Effects { reply: vec![(Ticket(1), Ok(reply))], ..Effects::default() }
     };
     let leader = Node { commit: 1, applied: 1, leads: true, ..Node::new(1, 2, &[2]) };

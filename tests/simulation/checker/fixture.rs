@@ -1,7 +1,7 @@
 //! A fake three-node cluster whose states a test builds by hand and shows to the checker.
 
 use raft_core::config::Limits;
-use raft_core::id::{EntryId, Incarnation, Index, NodeId, Term, WriteSeq};
+use raft_core::id::{EntryId, Incarnation, Index, NodeId, Revision, Term, WriteSeq};
 use raft_core::raft::HardState;
 use raft_core::raft::disk::Durable;
 use raft_core::raft::log::Log;
@@ -9,8 +9,10 @@ use raft_core::raft::membership::{Configuration, Member};
 use raft_core::raft::message::{Body, Entry, Message, Payload};
 use raft_core::raft::progress::Progress;
 use raft_core::replica::{Effects, Envelope, PeerBody};
+use raft_core::request::Reply;
 use raft_core::store::Store;
 use raft_core::store::command::{Command, Condition, Write as StoreWrite};
+use raft_core::store::txn::{OpResult, Receipt, ReplicaCount, TxnResult};
 use raft_core::time::ClusterTime;
 use raft_core::wal::Write;
 use raft_sim::Sometimes;
@@ -36,8 +38,18 @@ pub(crate) fn voters(ids: &[u64]) -> Configuration {
 }
 
 pub(crate) fn set(key: &'static str, value: &'static str) -> Payload {
-    let write = StoreWrite::Set { key: key.into(), value: value.into(), condition: Condition::Any };
-    Payload::Command(postcard::to_allocvec(&Command::new(None, write)).unwrap().into())
+    let write = StoreWrite::set(key.into(), value.into(), Condition::Any);
+    Payload::Command(Command::new(None, write).encode())
+}
+
+/// The reply to a set in the first entry.
+pub(crate) fn written(replicas: Option<ReplicaCount>) -> Reply {
+    Reply::Txn(TxnResult {
+        revision: Revision(2),
+        succeeded: true,
+        results: vec![OpResult::Put { revision: Revision(2), previous: None }],
+        receipt: Some(Receipt { index: Index(1), replicas, replaced: 0, conflict: None }),
+    })
 }
 
 /// The state of a fake node.

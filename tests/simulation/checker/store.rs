@@ -1,7 +1,6 @@
 //! The checker detects wrong behaviour of the store that the bugs in tests/store-bugs do not cause.
 
-use crate::checker::fixture::{Fixture, Node, entry, set, violated};
-use raft_core::error::Error;
+use crate::checker::fixture::{Fixture, Node, entry, set, violated, written};
 use raft_core::id::{Index, LeaseId, NodeId, Revision, Ticket};
 use raft_core::raft::message::{Entry, Payload};
 use raft_core::replica::Effects;
@@ -9,6 +8,7 @@ use raft_core::request::{Consistency, Reply, Request};
 use raft_core::store::Store;
 use raft_core::store::auth::Caller;
 use raft_core::store::command::{Command, Condition, Read, Settings, Write};
+use raft_core::store::range::RangeResult;
 use raft_core::time::{ClusterTime, Instant};
 use raft_sim::checker::{Check, Property};
 
@@ -52,7 +52,7 @@ fn stores_that_differ_only_in_their_settings_are_detected() {
 
 #[test]
 fn a_follower_must_apply_a_write_before_it_acknowledges_it_and_then_read_it() {
-    let write = Write::Set { key: "k".into(), value: "v".into(), condition: Condition::Any };
+    let write = Write::set("k".into(), "v".into(), Condition::Any);
     let mut cluster = Fixture::new();
     for ticket in [1, 2] {
         let request = Request::Write { session: None, write: write.clone(), count_replicas: false };
@@ -63,8 +63,7 @@ fn a_follower_must_apply_a_write_before_it_acknowledges_it_and_then_read_it() {
         reply: vec![(Ticket(ticket), response)],
         ..Effects::default()
     };
-    let written =
-        Reply::Written { revision: Revision(2), index: Index(1), existed: false, replicas: None };
+    let written = written(None);
     let entries = vec![Entry { payload: set("k", "v"), ..entry(2) }];
     let mut node = Node { commit: 1, entries, ..Node::new(2, 2, &[]) };
     let early = cluster.step(node.clone(), &respond(1, Ok(written.clone())));
@@ -73,8 +72,8 @@ fn a_follower_must_apply_a_write_before_it_acknowledges_it_and_then_read_it() {
     let _ = node.store.apply(Index(1), ClusterTime(0), &Command::new(None, write));
     node.applied = 1;
     cluster.step(node.clone(), &respond(2, Ok(written))).unwrap();
-    let read =
-        Request::Read { read: Read::Get { key: "k".into() }, consistency: Consistency::Local };
+    let read = Request::Read { read: Read::get("k".into()), consistency: Consistency::Local };
     cluster.checker.on_request(NodeId(2), Ticket(3), &Caller::Anonymous, &read);
-    assert_eq!(violated(cluster.step(node, &respond(3, Err(Error::NotFound)))), Property::Model);
+    let empty = RangeResult { revision: Revision(1), items: Vec::new(), count: 0, more: false };
+    assert_eq!(violated(cluster.step(node, &respond(3, Ok(Reply::Range(empty))))), Property::Model);
 }

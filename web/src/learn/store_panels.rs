@@ -1,7 +1,8 @@
 //! The panels of the lessons on watches and locks. Each compares a client's view with the store.
 
 use crate::render::vnode::VNode;
-use raft_core::store::command::{Found, Read};
+use raft_core::request::Reply;
+use raft_core::store::command::Read;
 use raft_core::store::range::Item;
 use raft_core::store::{Budget, Store};
 use raft_sim::display::Abbreviated;
@@ -22,7 +23,7 @@ pub(super) fn watch(sim: &Sim) -> VNode {
         None => "No events yet".to_owned(),
     };
     let changes = match read(sim, &Read::History { key: watcher.key.clone(), before: None }) {
-        Some(Found::History(history)) => history.items,
+        Some(Reply::History(history)) => history.items,
         _ => Vec::new(),
     };
     let tiles = changes.iter().rev().map(|change| change_tile(sim, change));
@@ -90,7 +91,7 @@ fn lock_tile(sim: &Sim, shows_tokens: bool) -> VNode {
 
 /// Renders the whole seconds that the lock's lease has left, as the store reports them.
 fn countdown(sim: &Sim, lock: &Item) -> Option<VNode> {
-    let Found::Lease(lease) = read(sim, &Read::Lease { id: lock.lease?, keys: false })? else {
+    let Reply::Lease(lease) = read(sim, &Read::Lease { id: lock.lease?, keys: false })? else {
         return None;
     };
     let text = match lease.remaining {
@@ -108,7 +109,7 @@ fn file_tile(sim: &Sim) -> VNode {
     let text = format!("“{}”", value(&file));
     let earlier = Read::History { key: file.key, before: Some(file.mod_revision) };
     let previous = match read(sim, &earlier) {
-        Some(Found::History(history)) => history.items.first().map(value),
+        Some(Reply::History(history)) => history.items.first().map(value),
         _ => None,
     };
     match previous {
@@ -145,7 +146,7 @@ fn get(sim: &Sim, key: &str) -> Option<Item> {
     newest_store(sim)?.get(key.as_bytes())
 }
 
-fn read(sim: &Sim, read: &Read) -> Option<Found> {
+fn read(sim: &Sim, read: &Read) -> Option<Reply> {
     newest_store(sim)?.read(read, &sim.options().limits, &mut Budget(usize::MAX)).ok()
 }
 

@@ -4,6 +4,7 @@ use raft_core::id::{Index, Term};
 use raft_core::raft::Role;
 use raft_core::raft::message::{AppendResult, Body, Message};
 use raft_core::replica::PeerBody;
+use raft_sim::linearizability::Outcome;
 use raft_sim::{Endpoint, Flight, Node, Packet, Sim};
 
 /// The kind of a request. A reply has the kind of its request.
@@ -45,7 +46,9 @@ impl MessageKind {
 pub fn classify(sim: &Sim, flight: &Flight) -> (MessageKind, Option<bool>, Term) {
     let reply = match &flight.packet {
         Packet::Request { .. } => None,
-        Packet::Response { response, .. } => Some(response.is_ok()),
+        Packet::Response { response, .. } => Some(response.as_ref().is_ok_and(|reply| {
+            !matches!(Outcome::of(reply), Some(Outcome::NotFound | Outcome::ConditionFailed { .. }))
+        })),
         Packet::Peer(envelope) => match &envelope.body {
             PeerBody::Raft(message) => return classify_raft(sim, flight, message),
             PeerBody::Forwarded { response, .. } => Some(response.is_ok()),

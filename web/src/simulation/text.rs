@@ -6,6 +6,7 @@
 use raft_core::id::{EntryId, NodeId};
 use raft_core::raft::message::VoteRejection;
 use raft_core::request::{Reply, Response};
+use raft_core::store::txn::TxnResult;
 use raft_core::time::micros;
 use raft_sim::display::{Abbreviated, DisplayCondition, DisplayResponse};
 use raft_sim::linearizability::{Call, Operation};
@@ -127,15 +128,16 @@ impl fmt::Display for Readable<'_, Response> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
             // The page shows logs, so the index means more to the reader than the revision.
-            Ok(Reply::Written { index, .. } | Reply::Applied { index, .. }) => {
-                write!(f, "written as entry {index}")
+            Ok(Reply::Txn(TxnResult { succeeded: true, receipt: Some(receipt), .. })) => {
+                write!(f, "written as entry {}", receipt.index)
             }
-            Ok(Reply::Item(item)) => {
+            Ok(Reply::Range(range)) if range.count <= 1 => {
+                let Some(item) = range.items.first() else { return f.write_str("not found") };
                 let value = Abbreviated(item.value.as_deref().unwrap_or_default());
                 write!(f, "{value}, from revision {}", item.mod_revision)
             }
             Ok(Reply::Lease(lease)) => write!(f, "lease {} lasts {} s", lease.id.0, lease.ttl),
-            Ok(Reply::Txn(txn)) if !txn.succeeded => f.write_str("the comparison failed"),
+            Ok(Reply::Txn(txn)) if !txn.succeeded => f.write_str("condition failed"),
             Ok(_) => DisplayResponse(self.0).fmt(f),
             Err(error) => f.write_str(&error.code().replace('_', " ")),
         }

@@ -6,10 +6,11 @@ use raft_core::id::{EntryId, Index, NodeId};
 use raft_core::raft::disk::Durable;
 use raft_core::raft::message::{Entry, Payload};
 use raft_core::replica::Replica;
-use raft_core::store::command::{Command, Condition, Write};
+use raft_core::store::command::{Command, Condition, KeyWrite, Write};
 use raft_core::store::txn::{Op, Put, Txn};
 use raft_sim::Node;
 use raft_sim::display::Abbreviated;
+use raft_sim::workload::lock_client::{LOCK_KEY, PROTECTED_KEY};
 
 /// A node's log. A crashed node has only the part that reached its disk.
 pub(super) enum Log<'a> {
@@ -81,11 +82,8 @@ impl<'a> Log<'a> {
 }
 
 /// The condition of a single-key write, if it can fail.
-pub(super) fn condition(write: &Write) -> Option<&Condition> {
-    let (Write::Set { condition, .. } | Write::Delete { condition, .. }) = write else {
-        return None;
-    };
-    Some(condition).filter(|condition| **condition != Condition::Any)
+pub(super) fn condition(write: &Write) -> Option<Condition> {
+    Some(write.as_key_write()?.condition).filter(|condition| *condition != Condition::Any)
 }
 
 /// An entry's content, abbreviated to fit a cell.
@@ -104,12 +102,15 @@ pub(super) fn entry_label(entry: &Entry) -> String {
 fn write_label(write: &Write) -> String {
     // A question mark flags a conditional write. It comes first, since a cell may clip the end.
     let flag = if condition(write).is_some() { "?" } else { "" };
+    let is_of_lock = |key: &[u8]| [LOCK_KEY, PROTECTED_KEY].map(str::as_bytes).contains(&key);
     match write {
-        Write::Set { key, value, .. } => {
-            format!("{flag}{}={}", Abbreviated(key), Abbreviated(value))
-        }
-        Write::Delete { key, .. } => format!("{flag}−{}", Abbreviated(key)),
-        Write::Txn(txn) => txn_label(txn),
+        Write::Txn(txn) => match write.as_key_write().filter(|it| !is_of_lock(it.key)) {
+            Some(KeyWrite { key, value: Some(value), .. }) => {
+                format!("{flag}{}={}", Abbreviated(key), Abbreviated(value))
+            }
+            Some(KeyWrite { key, value: None, .. }) => format!("{flag}−{}", Abbreviated(key)),
+            None => txn_label(txn),
+        },
         Write::Compact { .. } => "compact".to_owned(),
         Write::Grant { .. } => "grant".to_owned(),
         Write::KeepAlive { .. } => "renew".to_owned(),

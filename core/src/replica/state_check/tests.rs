@@ -86,7 +86,7 @@ impl Cluster {
     }
 
     fn read_locally(&mut self, node: usize) -> Response {
-        let read = Read::Get { key: "k".into() };
+        let read = Read::get("k".into());
         let request = Request::Read { read, consistency: Consistency::Local };
         self.nodes[node].step(
             self.now,
@@ -102,7 +102,7 @@ impl Cluster {
 }
 
 fn set(value: &str) -> Write {
-    Write::Set { key: "k".into(), value: value.into(), condition: Condition::Any }
+    Write::set("k".into(), value.into(), Condition::Any)
 }
 
 fn request(write: Write) -> Request {

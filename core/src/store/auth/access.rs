@@ -5,7 +5,7 @@ use crate::id::LeaseId;
 use crate::store::Store;
 use crate::store::auth::role::{End, FIRST_KEY, Intervals, Role};
 use crate::store::auth::{Auth, AuthQuery, Caller, ROOT, User};
-use crate::store::command::{Condition, Read, Write};
+use crate::store::command::{Read, Write};
 use crate::store::lease::Leases;
 use crate::store::range::{KeyRange, Range};
 use crate::store::txn::{Op, Txn};
@@ -147,11 +147,6 @@ impl Store {
     pub(in crate::store) fn authorize_write(&self, caller: &Caller, write: &Write) -> Verdict {
         let Some(user) = self.auth.restrictions(caller)? else { return Ok(()) };
         match write {
-            Write::Set { key, condition, .. } | Write::Delete { key, condition } => {
-                user.key(WRITE, key)?;
-                // The result of a condition reveals the key's value or revision.
-                if *condition == Condition::Any { Ok(()) } else { user.key(READ, key) }
-            }
             Write::Txn(txn) => user.txn(txn, &self.leases),
             Write::Grant { .. } => Ok(()),
             Write::KeepAlive { id } | Write::Revoke { id } => user.lease(WRITE, &self.leases, *id),
@@ -168,9 +163,8 @@ impl Store {
         let Some(user) = self.auth.restrictions(caller)? else { return Ok(()) };
         let leases = &self.leases;
         match read {
-            Read::Get { key } | Read::History { key, .. } => user.key(READ, key),
-            Read::List { prefix, .. } => user.range(READ, &KeyRange::Prefix(prefix.clone())),
-            Read::Range(Range { keys, .. }) | Read::Scan { keys, .. } => user.range(READ, keys),
+            Read::History { key, .. } => user.key(READ, key),
+            Read::Range(Range { keys, .. }) => user.range(READ, keys),
             Read::Txn(txn) => user.txn(txn, leases),
             Read::Lease { keys: false, .. } => Ok(()),
             Read::Lease { id, keys: true } => user.lease(READ, leases, *id),

@@ -19,7 +19,7 @@ fn between(start: &str, end: &str) -> KeyRange {
 }
 
 fn set(key: &str, condition: Condition) -> Write {
-    Write::Set { key: key.into(), value: "v".into(), condition }
+    Write::set(key.into(), "v".into(), condition)
 }
 
 fn put(key: &str, previous: bool, lease: Option<LeaseId>) -> Write {
@@ -124,12 +124,11 @@ fn cached_response_reveals_nothing_to_a_forged_retry() {
     apply(&mut store, &user(ROOT), Some(1), put("w", false, None)).unwrap();
     assert_eq!(apply(&mut store, &ann, Some(1), put("a", true, None)), Err(Error::SequencePassed));
 
-    apply(&mut store, &ann, Some(2), put("w", false, None)).unwrap();
-    assert_eq!(apply(&mut store, &ann, Some(2), put("w", true, None)), Err(Error::OutcomeUnknown));
-    let (Ok(Outcome::Txn(outcome)), Write::Txn(forged)) =
-        (apply(&mut store, &ann, Some(2), put("a", true, None)), put("a", true, None))
-    else {
-        panic!("the retry gets the cached outcome");
+    let executed = apply(&mut store, &ann, Some(2), put("w", false, None));
+    assert_eq!(apply(&mut store, &ann, Some(2), put("w", true, None)), Err(Error::SequencePassed));
+    // A write with the same digest would get the cached outcome.
+    let (Ok(Outcome::Txn(outcome)), Write::Txn(forged)) = (executed, put("a", true, None)) else {
+        panic!("the put has failed");
     };
     let result = store.txn_result(&forged, outcome, &mut Budget(9)).unwrap();
     assert!(matches!(result.results[..], [OpResult::Put { previous: None, .. }]));

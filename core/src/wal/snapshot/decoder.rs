@@ -10,6 +10,9 @@ use crate::wal::snapshot::{FirstPart, HEADER_BYTES, LENGTH_BYTES, MAGIC, Snapsho
 /// length could make the decoder buffer the rest of the input.
 const PART_BYTES_MAX: usize = 16 << 20;
 
+/// The version that raft-kv 0.2 wrote. It differs only in its sessions.
+const LEGACY_VERSION: u8 = 3;
+
 /// Builds a store incrementally from snapshot chunks. Apart from the store, it buffers only the
 /// current incomplete part.
 #[derive(Clone, Debug, Default)]
@@ -20,6 +23,8 @@ pub struct Decoder {
     /// The checksum of all decoded input.
     crc: u32,
     decoded: Option<Decoded>,
+    /// Whether the snapshot may be of [`LEGACY_VERSION`] or, after the header, whether it is.
+    is_legacy: bool,
 }
 
 /// The state decoded so far.
@@ -39,6 +44,12 @@ enum Next {
 }
 
 impl Decoder {
+    /// A decoder that also accepts a snapshot of raft-kv 0.2, without its sessions. No log entries
+    /// of that version may be applied to the result.
+    pub fn for_backup() -> Self {
+        Self { is_legacy: true, ..Self::default() }
+    }
+
     /// The store's cluster version, once the first part is decoded. No checksum has confirmed it.
     pub fn cluster_version(&self) -> Option<u32> {
         self.decoded.as_ref().map(|decoded| decoded.store.settings().cluster_version)
@@ -55,7 +66,10 @@ impl Decoder {
         let mut consumed = 0;
         if self.next == Next::Header {
             let Some(header) = self.rest.first_chunk() else { return Ok(()) };
-            check_header(header)?;
+            self.is_legacy &= header.strip_prefix(MAGIC) == Some(&[LEGACY_VERSION]);
+            if !self.is_legacy {
+                check_header(header)?;
+            }
             self.next = Next::Part;
             consumed = HEADER_BYTES;
         }
@@ -69,7 +83,7 @@ impl Decoder {
             let Some(part) = rest.get(..length) else { break };
             if length == 0 {
                 self.next = Next::Checksum;
-            } else if !add_part(part, &mut self.decoded) {
+            } else if !add_part(part, self.is_legacy, &mut self.decoded) {
                 return Err(SnapshotError::Corrupt);
             }
             consumed += LENGTH_BYTES + length;
@@ -108,8 +122,11 @@ fn check_header(header: &[u8; HEADER_BYTES]) -> Result<(), SnapshotError> {
 }
 
 /// Adds a part to the decoded state. Returns `false` if it is malformed or out of order.
-fn add_part(part: &[u8], to: &mut Option<Decoded>) -> bool {
+fn add_part(part: &[u8], is_legacy: bool, to: &mut Option<Decoded>) -> bool {
     if let Some(Decoded { store, .. }) = to {
+        if is_legacy {
+            return store.push_legacy(part);
+        }
         let Ok((part, [])) = postcard::take_from_bytes(part) else { return false };
         return store.push(part);
     }

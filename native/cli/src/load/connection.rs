@@ -92,14 +92,14 @@ impl LoadConnection for NodeConnection {
     }
 
     async fn send(&mut self, client: usize, request: LoadRequest) -> Result<(), String> {
-        let read = |key, consistency| Request::Read { read: Read::Get { key }, consistency };
+        let read = |key, consistency| Request::Read { read: Read::get(key), consistency };
         let request = match request {
             LoadRequest::Get(key) => read(key, Consistency::Linearizable),
             LoadRequest::LocalGet(key) => read(key, Consistency::Local),
             LoadRequest::Put { key, value } => {
                 let session = &mut self.sessions[client];
                 session.sequence = session.sequence.next();
-                let write = Write::Set { key, value, condition: Condition::Any };
+                let write = Write::set(key, value, Condition::Any);
                 Request::Write { session: Some(*session), write, count_replicas: false }
             }
         };
@@ -119,7 +119,7 @@ impl LoadConnection for NodeConnection {
                         self.sessions[client] = self.new_session();
                     }
                     let result = match response {
-                        Ok(_) | Err(Error::NotFound) => Ok(()),
+                        Ok(_) => Ok(()),
                         Err(error) => Err(error.code()),
                     };
                     responses.push(LoadResponse { client, result });

@@ -26,6 +26,7 @@ use raft_core::raft::readiness::NotReady;
 use raft_core::request::{self, Consistency, Reply};
 use raft_core::store::auth::Caller;
 use raft_core::store::command::Read;
+use raft_core::store::txn::Txn;
 use response::{
     HttpResponse, content, error_response, json, not_allowed, or_rejection, unexpected,
 };
@@ -210,7 +211,7 @@ async fn liveness(State(api): State<Arc<Api>>) -> HttpResponse {
 /// read. The read comes first, so that the status reflects all that was committed before the probe.
 async fn readiness(State(api): State<Arc<Api>>) -> HttpResponse {
     let inbox = &api.node.inbox;
-    let read = Read::List { prefix: Bytes::new(), after: None, limit: 1, keys_only: true };
+    let read = Read::Txn(Txn::default());
     let request = request::Request::Read { read, consistency: Consistency::Linearizable };
     let read = timeout(PROBE_TIMEOUT, inbox.call(Caller::Node, request)).await;
     let Ok(Ok(Reply::Status(status))) =

@@ -6,6 +6,7 @@ use hashbrown::HashMap;
 use hyper::{Method, StatusCode};
 use raft_core::request::Request;
 use raft_core::store::command::{Read, Write};
+use raft_core::store::range::{KeyRange, Range};
 use std::sync::Arc;
 use std::time::Instant;
 use tonic::Code;
@@ -64,9 +65,11 @@ impl Methods {
         let methods = &self.websocket;
         match request {
             Request::Write { write, .. } => match write {
-                Write::Set { .. } => &methods.set,
-                Write::Delete { .. } => &methods.delete,
-                Write::Txn(_) => &methods.txn,
+                Write::Txn(_) => match write.as_key_write().map(|it| it.value) {
+                    Some(Some(_)) => &methods.set,
+                    Some(None) => &methods.delete,
+                    None => &methods.txn,
+                },
                 Write::Compact { .. } => &methods.compact,
                 Write::Grant { .. } => &methods.lease_grant,
                 Write::KeepAlive { .. } => &methods.lease_keep_alive,
@@ -75,8 +78,8 @@ impl Methods {
                 _ => &methods.other,
             },
             Request::Read { read, .. } => match read {
-                Read::Get { .. } => &methods.get,
-                Read::List { .. } | Read::Range(_) | Read::Scan { .. } => &methods.range,
+                Read::Range(Range { keys: KeyRange::Key(_), .. }) => &methods.get,
+                Read::Range(_) => &methods.range,
                 Read::Txn(_) => &methods.txn,
                 Read::History { .. } => &methods.history,
                 Read::Lease { .. } | Read::Leases => &methods.lease_read,

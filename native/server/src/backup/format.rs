@@ -196,7 +196,7 @@ pub fn decode(
     let (Some(source), VERSION) = (source, header[MAGIC.len()]) else {
         return Err(FormatError::Unsupported);
     };
-    let mut decoder = Decoder::default();
+    let mut decoder = Decoder::for_backup();
     read_chunks(file, snapshot_bytes, "Loading", progress, |chunk| {
         decoder.push(chunk).map_err(|_| FormatError::Unsupported)
     })?;
@@ -266,7 +266,7 @@ mod tests {
     fn backup(value_bytes: usize) -> Backup {
         let (mut store, time) = (Store::default(), ClusterTime(5));
         let value = vec![7; value_bytes].into();
-        let write = Write::Set { key: "key".into(), value, condition: Condition::Any };
+        let write = Write::set("key".into(), value, Condition::Any);
         store
             .apply(Index(3), time, &Command { session: None, write, caller: Caller::Anonymous })
             .1

@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn entries_beyond_the_commit_index_are_applied_and_reported() {
         let set = |key: &str| {
-            let write = Write::Set { key: key.into(), value: "".into(), condition: Condition::Any };
+            let write = Write::set(key.into(), "".into(), Condition::Any);
             Payload::Command(Command { session: None, write, caller: Caller::Anonymous }.encode())
         };
         let entry = |payload| Entry { term: Term(1), time: ClusterTime(0), payload };

@@ -436,7 +436,7 @@ mod tests {
 
     fn forward(ticket: u64, value_bytes: usize) -> Envelope {
         let value = vec![0; value_bytes].into();
-        let write = Write::Set { key: "key".into(), value, condition: Condition::Any };
+        let write = Write::set("key".into(), value, Condition::Any);
         let request = Request::Write { session: None, write, count_replicas: false };
         let body = PeerBody::Forward {
             ticket: Ticket(ticket),

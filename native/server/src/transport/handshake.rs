@@ -8,7 +8,7 @@ use raft_core::error::Error;
 use raft_core::id::{Index, NodeId, StartId};
 use raft_core::request::{Reply, Request};
 use raft_core::store::auth::Caller;
-use raft_core::wire::{Frame, Hello, PeerId, Welcome, negotiate};
+use raft_core::wire::{Frame, HANDSHAKE_VERSION, Hello, PeerId, VERSION_MIN, Welcome, negotiate};
 use raft_net::websocket::{self, ConnectionError, Encoding, HANDSHAKE_TIMEOUT, Socket, invalid};
 use std::sync::atomic::Ordering;
 use tokio::time::timeout;
@@ -72,6 +72,12 @@ impl LocalNode {
                 return Err(ConnectionError::Protocol(invalid(reason)));
             }
         };
+        // Older JSON requests are still understood, and a probe ends with the handshake. The
+        // welcome tells both which version this node speaks.
+        let is_probe = hello.peer.as_ref().is_some_and(|peer| peer.quota_bytes.is_none());
+        if hello.version >= HANDSHAKE_VERSION && (is_probe || matches!(encoding, Encoding::Text)) {
+            hello.version = hello.version.max(VERSION_MIN);
+        }
         let have = self.versions.protocol;
         let mismatch = Error::VersionMismatch { have, want: hello.version };
         hello.version =

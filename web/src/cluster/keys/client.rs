@@ -4,7 +4,7 @@
 
 use raft_core::bytes::Bytes;
 use raft_core::error::{AuthError, Error};
-use raft_core::request::{Consistency, Reply, Request, Response};
+use raft_core::request::{Consistency, Request, Response};
 use raft_core::store::command::Read;
 use raft_core::store::range::{Item, RangeResult};
 use raft_core::store::watch::WatchRequest;
@@ -84,20 +84,14 @@ impl Client {
         self.call(Request::Read { read, consistency: Consistency::Local })
     }
 
-    /// Executes a [`Read::Scan`] or a [`Read::Range`].
+    /// Executes a [`Read::Range`].
     pub(super) async fn read_range(&self, read: Read) -> Result<RangeResult, Error> {
-        let Reply::Range(result) = self.read(read).await? else { return Err(unexpected_reply()) };
-        Ok(result)
+        self.read(read).await?.try_into()
     }
 
     /// Reads a key, which need not exist.
     pub(super) async fn get(&self, key: Bytes) -> Result<Option<Item>, Error> {
-        match self.read(Read::Get { key }).await {
-            Ok(Reply::Item(item)) => Ok(Some(item)),
-            Ok(_) => Err(unexpected_reply()),
-            Err(Error::NotFound) => Ok(None),
-            Err(error) => Err(error),
-        }
+        Ok(self.read_range(Read::get(key)).await?.items.pop())
     }
 
     pub(super) fn watch(&self, request: WatchRequest) {

@@ -7,9 +7,9 @@ use raft_core::config::Limits;
 use raft_core::error::Error;
 use raft_core::id::Revision;
 use raft_core::request::{Reply, Request};
-use raft_core::store::command::Write;
-use raft_core::store::range::{Item, KeyRange};
-use raft_core::store::txn::{Compare, Delete, Op, Put, Relation, Target, Txn};
+use raft_core::store::command::{Condition, Write};
+use raft_core::store::range::Item;
+use raft_core::store::txn::Put;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Operation {
@@ -122,17 +122,15 @@ impl Editor {
         if self.operation == Operation::Create {
             self.key = escape::parse_key(&draft.key)?.into();
         }
-        let keys = KeyRange::Key(self.key.clone());
-        let op = if self.operation == Operation::Delete {
-            Op::Delete(Delete { keys: keys.clone(), previous: false })
+        let condition = self.base.map_or(Condition::Absent, Condition::Revision);
+        let txn = if self.operation == Operation::Delete {
+            condition.delete(self.key.clone())
         } else {
             // A plain put would detach the key from its lease, so that it would never expire.
             let put = Put::new(self.key.clone(), draft.value_bytes()?.into());
-            Op::Put(Put { keep_lease: self.base.is_some(), ..put })
+            condition.put(Put { keep_lease: self.base.is_some(), ..put })
         };
-        let target = Target::ModRevision(self.base.unwrap_or_default().0 as i64);
-        let compare = vec![Compare { keys, relation: Relation::Equal, target }];
-        let write = Write::Txn(Txn { compare, success: vec![op], failure: Vec::new() });
+        let write = Write::Txn(txn);
         let request = Request::Write { session: None, write, count_replicas: false };
         // A node closes the connection on an oversized frame, which would hide the outcome.
         request.validate(&Limits::default()).map_err(|error| client::describe(&error))?;

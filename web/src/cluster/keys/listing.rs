@@ -8,11 +8,12 @@ use super::feed::Feed;
 use super::locks;
 use super::query::Query;
 use raft_core::bytes::Bytes;
+use raft_core::config::Limits;
 use raft_core::error::Error;
 use raft_core::request::Reply;
 use raft_core::store::auth::{Access, AuthInfo, AuthQuery, Name};
 use raft_core::store::command::Read;
-use raft_core::store::range::{Item, KeyRange};
+use raft_core::store::range::{Item, KeyRange, Range};
 
 const PAGE_ROWS: usize = 50;
 
@@ -133,8 +134,11 @@ async fn scan(
                 Some(end) => KeyRange::Between { start: cursor.clone(), end },
                 None => KeyRange::From(cursor.clone()),
             };
-            let limit = (PAGE_ROWS + 1 - page.rows.len()) as u32;
-            let read = Read::Scan { keys, revision: None, limit, keys_only: true };
+            let limit = (PAGE_ROWS + 1 - page.rows.len()) as u64;
+            let read = Read::Range(Range {
+                keys_only: true,
+                ..Range::page(keys, limit, &Limits::default())
+            });
             let result = client.read_range(read).await?;
             for item in result.items {
                 if item.key < cursor {

@@ -7,6 +7,8 @@ use raft_core::id::{EntryId, Index, NodeId};
 use raft_core::raft::message::{AppendResult, Body, Entry, VoteRejection};
 use raft_core::replica::PeerBody;
 use raft_core::request::{Reply, Response};
+use raft_core::store::command::Outcome;
+use raft_core::store::txn::TxnResult;
 use raft_sim::Packet;
 use raft_sim::display::{Abbreviated, DisplayRequest};
 
@@ -50,23 +52,38 @@ pub(super) fn content(packet: &Packet) -> String {
         Packet::Peer(envelope) => match &envelope.body {
             PeerBody::Raft(message) => raft_content(envelope.from, &message.body),
             PeerBody::Forward { request, .. } => DisplayRequest(request).to_string(),
-            PeerBody::Forwarded { response, .. } => response_content(response),
+            PeerBody::Forwarded { response: Ok(applied), .. } => {
+                let has_failed = matches!(applied.outcome, Outcome::Txn(txn) if txn.path & 1 == 0);
+                write_content(!has_failed, applied.index)
+            }
+            PeerBody::Forwarded { response: Err(error), .. } => {
+                response_content(&Err(error.clone()))
+            }
             PeerBody::Subscribe => "Notify me of each commit immediately.".to_owned(),
             PeerBody::StateCheck(_) => "Let us compare our state machines.".to_owned(),
         },
     }
 }
 
+fn write_content(succeeded: bool, index: Index) -> String {
+    if succeeded {
+        format!("The write is committed as entry {index}.")
+    } else {
+        "The condition failed. Nothing changed.".to_owned()
+    }
+}
+
 fn response_content(response: &Response) -> String {
     match response {
-        Ok(Reply::Written { index, .. }) => format!("The write is committed as entry {index}."),
-        Ok(Reply::Item(item)) => {
+        Ok(Reply::Txn(TxnResult { succeeded, receipt: Some(receipt), .. })) => {
+            write_content(*succeeded, receipt.index)
+        }
+        Ok(Reply::Range(range)) if range.count <= 1 => {
+            let Some(item) = range.items.first() else { return "There is no such key.".to_owned() };
             let value = Abbreviated(item.value.as_deref().unwrap_or_default());
             format!("{} is {value}, since revision {}.", Abbreviated(&item.key), item.mod_revision)
         }
         Ok(_) => Readable(response).to_string(),
-        Err(Error::NotFound) => "There is no such key.".to_owned(),
-        Err(Error::ConditionFailed { .. }) => "The condition failed. Nothing changed.".to_owned(),
         Err(Error::NotLeader { .. }) => "I am not the leader. Try another node.".to_owned(),
         Err(Error::OutcomeUnknown) => "The write may or may not be committed. Retry.".to_owned(),
         Err(error) => format!("Error: {}.", error.code().replace('_', " ")),

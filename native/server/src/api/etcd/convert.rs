@@ -87,6 +87,8 @@ pub(super) fn range(request: &pb::RangeRequest) -> Result<Range, Status> {
         descending: order == SortOrder::Descend,
         keys_only: request.keys_only,
         count_only: request.count_only,
+        bytes_max: None,
+        skip_count: false,
         mod_revision: bounds(request.min_mod_revision, request.max_mod_revision),
         create_revision: bounds(request.min_create_revision, request.max_create_revision),
     })

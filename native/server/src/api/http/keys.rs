@@ -3,20 +3,20 @@
 use crate::api::Api;
 use crate::api::http::preconditions::{Preconditions, Tags, entity_tag};
 use crate::api::http::query::Query;
-use crate::api::http::response::{HttpResponse, content, json, not_allowed, unexpected};
+use crate::api::http::response::{HttpResponse, content, json, not_allowed};
 use axum::body::Body;
 use hyper::header::{self, HeaderName};
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use raft_core::bytes::Bytes;
-use raft_core::config::Limits;
 use raft_core::error::Error;
 use raft_core::id::{LeaseId, Revision};
-use raft_core::request::{Consistency, Reply, Request, Response};
+use raft_core::request::{Consistency, Request, Response};
 use raft_core::store::auth::Caller;
 use raft_core::store::command::{Condition, Read, Write};
+use raft_core::store::lease::LeaseInfo;
 use raft_core::store::range::{Item, KeyRange, Range, RangeResult};
-use raft_core::store::txn::{Compare, Delete, Op, OpResult, Put, Relation, Target, Txn};
+use raft_core::store::txn::{Compare, Delete, Op, Put, Relation, TxnResult};
 use raft_core::text;
 use raft_net::websocket::invalid;
 use serde::Serialize;
@@ -100,10 +100,7 @@ async fn read_range(
     range: Range,
     consistency: Consistency,
 ) -> Result<RangeResult, Error> {
-    match store.read(Read::Range(range), consistency).await? {
-        Reply::Range(result) => Ok(result),
-        reply => Err(unexpected(&reply)),
-    }
+    store.read(Read::Range(range), consistency).await?.try_into()
 }
 
 async fn get(
@@ -141,27 +138,16 @@ async fn list(
     prefix: Bytes,
     mut query: Query,
 ) -> Result<HttpResponse, Error> {
-    let Limits { list_keys_max, list_bytes_max, .. } = *api.node.inbox.limits();
     let (consistency, revision) = (query.consistency()?, query.revision("revision")?);
-    let limit = query.positive("limit")?.unwrap_or(u64::MAX).min(list_keys_max as u64);
+    let limit = query.positive("limit")?.unwrap_or(u64::MAX);
     let (after, keys_only) = (query.bytes("after")?, query.flag("keys_only")?);
     query.finish()?;
-    let start = after.and_then(|after| KeyRange::Key(after).end()).unwrap_or_default();
-    let start = start.max(prefix.clone());
-    let keys = match KeyRange::Prefix(prefix).end() {
-        Some(end) => KeyRange::Between { start, end },
-        None => KeyRange::From(start),
-    };
-    let range = Range { revision, limit: Some(limit), keys_only, ..Range::new(keys) };
-    let RangeResult { revision: current, mut items, more, .. } =
+    let keys = KeyRange::Prefix(prefix);
+    let keys = after.map(|last| keys.after(&last)).unwrap_or(keys);
+    let range = Range { revision, keys_only, ..Range::page(keys, limit, api.node.inbox.limits()) };
+    let RangeResult { revision: current, items, more, .. } =
         read_range(store, range, consistency).await?;
-    let (found, mut bytes) = (items.len(), 0);
-    items.retain(|item| {
-        let has_room = bytes < list_bytes_max;
-        bytes += item.size();
-        has_room
-    });
-    let next = items.last().filter(|_| more || items.len() < found).map(|last| last.key.clone());
+    let next = items.last().filter(|_| more).map(|last| last.key.clone());
     Ok(json(StatusCode::OK, &Page { revision: revision.unwrap_or(current), items, next }))
 }
 
@@ -179,10 +165,9 @@ async fn put(
     }
     let granted = match ttl {
         None => None,
-        Some(ttl) => match store.write(Write::Grant { id: None, ttl }).await? {
-            Reply::Lease(lease) => Some(lease.id),
-            reply => return Err(unexpected(&reply)),
-        },
+        Some(ttl) => {
+            Some(LeaseInfo::try_from(store.write(Write::Grant { id: None, ttl }).await?)?.id)
+        }
     };
     let result = write(store, key, Some(value), granted.or(lease), condition, preconditions).await;
     if let (Err(Error::ConditionFailed { .. }), Some(id)) = (&result, granted) {
@@ -202,14 +187,10 @@ async fn delete_prefix(
 ) -> Result<HttpResponse, Error> {
     query.finish()?;
     let delete = Op::Delete(Delete { keys: KeyRange::Prefix(prefix), previous: false });
-    let reply = store.write(Write::Txn(delete.into())).await?;
-    if let Reply::Txn(txn) = &reply
-        && let [OpResult::Delete { revision, deleted, .. }] = &txn.results[..]
-    {
-        let body = serde_json::json!({ "revision": revision, "deleted": deleted });
-        return Ok(json(StatusCode::OK, &body));
-    }
-    Err(unexpected(&reply))
+    let TxnResult { revision, receipt, .. } =
+        store.write(Write::Txn(delete.into())).await?.try_into()?;
+    let deleted = receipt.unwrap_or_default().replaced;
+    Ok(json(StatusCode::OK, &serde_json::json!({ "revision": revision, "deleted": deleted })))
 }
 
 /// Puts `value`, or deletes the key if there is none, provided that all conditions hold.
@@ -221,84 +202,44 @@ async fn write(
     condition: Condition,
     preconditions: &Preconditions,
 ) -> Result<Written, Error> {
-    let write = if lease.is_none() && preconditions.is_empty() {
-        match value {
-            Some(value) => Write::Set { key, value, condition },
-            None => Write::Delete { key, condition },
-        }
-    } else {
-        let keys = KeyRange::Key(key.clone());
-        let compare = comparisons(store, &keys, condition, preconditions).await?;
-        let read = Op::Range(without_value(&keys));
-        let change = match value {
-            Some(value) => Op::Put(Put { lease, ..Put::new(key, value) }),
-            None => Op::Delete(Delete { keys, previous: false }),
-        };
-        Write::Txn(Txn { compare, success: vec![read.clone(), change], failure: vec![read] })
+    let comparisons = comparisons(store, &key, preconditions).await?;
+    let mut txn = match value {
+        Some(value) => condition.put(Put { lease, ..Put::new(key, value) }),
+        None => condition.delete(key),
     };
-    let reply = store.write(write).await?;
-    match &reply {
-        &Reply::Written { revision, existed, .. } => Ok(Written { revision, existed, lease }),
-        Reply::Txn(txn) => match txn.results.first() {
-            Some(OpResult::Range(before)) if txn.succeeded => {
-                Ok(Written { revision: txn.revision, existed: before.count > 0, lease })
-            }
-            Some(OpResult::Range(current)) => {
-                Err(Error::ConditionFailed { revision: mod_revision(current) })
-            }
-            _ => Err(unexpected(&reply)),
-        },
-        _ => Err(unexpected(&reply)),
-    }
+    txn.compare.extend(comparisons);
+    let written = TxnResult::try_from(store.write(Write::Txn(txn)).await?)?.written()?;
+    Ok(Written { revision: written.revision, existed: written.existed, lease })
 }
 
-/// Translates the conditions of a write into comparisons, all of which must hold.
+/// Translates the conditional headers of a write into comparisons, all of which must hold.
 async fn comparisons(
     store: Store<'_>,
-    key: &KeyRange,
-    condition: Condition,
+    key: &Bytes,
     Preconditions { if_match, if_none_match }: &Preconditions,
 ) -> Result<Vec<Compare>, Error> {
-    let exists = (Relation::Greater, Target::Version(0));
-    let is_absent = (Relation::Equal, Target::Version(0));
-    let modified_at = |revision: Revision| Target::ModRevision(revision.0.cast_signed());
-    let is_at = |revision| [exists.clone(), (Relation::Equal, modified_at(revision))];
-    let mut all = match condition {
-        Condition::Any => Vec::new(),
-        Condition::Absent => vec![is_absent.clone()],
-        Condition::Value(value) => vec![(Relation::Equal, Target::Value(value))],
-        Condition::Revision(revision) => is_at(revision).into(),
-    };
-    match if_match {
-        None => {}
-        Some(Tags::Any) => all.push(exists.clone()),
-        Some(Tags::Revisions(listed)) if listed.len() == 1 => all.extend(is_at(listed[0])),
+    let is_at = |revision| Condition::Revision(revision).compare(key);
+    let not = |compare| Compare { relation: Relation::NotEqual, ..compare };
+    let mut all = Vec::from_iter(match if_match {
+        None => None,
+        Some(Tags::Any) => Condition::Absent.compare(key).map(not),
+        Some(Tags::Revisions(listed)) if listed.len() == 1 => is_at(listed[0]),
         // Comparisons have no "or". Revisions never return, so only the current one can match.
         Some(tags) => {
-            let current = read_range(store, without_value(key), Consistency::Linearizable).await?;
-            match mod_revision(&current) {
-                Some(revision) if tags.matches(Some(revision)) => all.extend(is_at(revision)),
+            let range = Range { keys_only: true, ..Range::new(KeyRange::Key(key.clone())) };
+            let current = read_range(store, range, Consistency::Linearizable).await?;
+            match current.items.first().map(|item| item.mod_revision) {
+                Some(revision) if tags.matches(Some(revision)) => is_at(revision),
                 revision => return Err(Error::ConditionFailed { revision }),
             }
         }
-    }
+    });
     match if_none_match {
         None => {}
-        Some(Tags::Any) => all.push(is_absent),
+        Some(Tags::Any) => all.extend(Condition::Absent.compare(key)),
         Some(Tags::Revisions(listed)) => {
-            // A missing key compares as revision 0, but matches no tag.
-            let issued = listed.iter().filter(|revision| revision.0 > 0);
-            all.extend(issued.map(|revision| (Relation::NotEqual, modified_at(*revision))));
+            all.extend(listed.iter().copied().filter_map(is_at).map(not))
         }
     }
-    let compare = |(relation, target)| Compare { keys: key.clone(), relation, target };
-    Ok(all.into_iter().map(compare).collect())
-}
-
-fn without_value(key: &KeyRange) -> Range {
-    Range { keys_only: true, ..Range::new(key.clone()) }
-}
-
-fn mod_revision(result: &RangeResult) -> Option<Revision> {
-    result.items.first().map(|item| item.mod_revision)
+    Ok(all)
 }

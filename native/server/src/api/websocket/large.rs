@@ -66,7 +66,7 @@ pub(super) fn reserved_bytes(request: &Request, limits: &Limits) -> usize {
         Request::Read { read: Read::Txn(txn), .. }
         | Request::Write { write: Write::Txn(txn), .. } => returns_many_keys(txn),
         Request::Read { read: Read::Range(range), .. } => !matches!(range.keys, KeyRange::Key(_)),
-        Request::Read { read: Read::Get { .. } | Read::Lease { keys: false, .. }, .. } => false,
+        Request::Read { read: Read::Lease { keys: false, .. }, .. } => false,
         Request::Read { .. } => true,
         _ => false,
     };

@@ -9,13 +9,19 @@ use raft_core::store::auth::Caller;
 use raft_core::store::command::Write;
 use tracing::info;
 
+/// A longer description is truncated. Only the keys of a permission can make it so long.
+const ACTION_CHARS_MAX: usize = 1_024;
+
 /// The administrative requests in flight, each with its caller and a description.
 #[derive(Debug, Default)]
 pub(super) struct Audit(HashMap<Ticket, (Caller, String)>);
 
 impl Audit {
     pub(super) fn on_request(&mut self, ticket: Ticket, caller: &Caller, request: &Request) {
-        if let Some(action) = describe(request).filter(|_| *caller != Caller::Node) {
+        if let Some(mut action) = describe(request).filter(|_| *caller != Caller::Node) {
+            if let Some((end, _)) = action.char_indices().nth(ACTION_CHARS_MAX) {
+                action = format!("{}...", &action[..end]);
+            }
             self.0.insert(ticket, (caller.clone(), action));
         }
     }

@@ -128,7 +128,7 @@ mod tests {
     }
 
     fn writes(count: u64) -> ClientRequests {
-        let write = Write::Delete { key: "k".into(), condition: Condition::default() };
+        let write = Write::delete("k".into(), Condition::default());
         let request = Request::Write { session: None, write, count_replicas: false };
         repeat(&request, count)
     }

@@ -13,11 +13,10 @@ use std::path::Path;
 /// How much of a snapshot is decoded before the node starts. Decoding takes milliseconds.
 const SNAPSHOT_PREFIX_BYTES: u64 = 1 << 20;
 
-/// How to move the keys of an older version. docs/operations.md has the same commands.
-const MIGRATION: &str = "to move its keys, start raft-kv 0.1 on it and run that version's \
-    `raft-cli --json list > keys.json`, then start this version with an empty --data-dir and run \
-    `jq -c '{success: [{put: {key, value}}]}' keys.json | while read -r txn; do printf %s \"$txn\" \
-    | raft-cli txn || break; done`";
+/// How to move the data of an older version.
+const MIGRATION: &str = "to move its data, run `raft-cli backup` or `raft-kv export` of \
+    raft-kv 0.2, then this version's `raft-kv restore` with a new --data-dir; docs/operations.md \
+    has the steps, also for 0.1";
 
 /// The error for a file or directory of another version.
 pub fn unsupported_error(path: &Path, format: Unsupported) -> StartupError {

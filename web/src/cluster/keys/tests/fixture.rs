@@ -95,20 +95,25 @@ impl Fixture {
                 Err(Error::NoQuorum)
             }
             Request::Read { read, .. } => {
-                if let Read::Scan { keys, .. } = &read {
-                    self.store.auth().require_read(&self.caller, keys)?;
+                if let Read::Range(range) = &read {
+                    self.store.auth().require_read(&self.caller, &range.keys)?;
                 }
                 Budget::unlimited(|budget| {
                     let found = self.store.read(&read, &Limits::default(), budget);
                     self.work += usize::MAX - budget.0;
-                    found.map(Reply::from)
+                    found
                 })
             }
             Request::Write { write, .. } => {
                 let outcome = self.apply_as(self.caller.clone(), write)?;
                 let Outcome::Txn(outcome) = outcome else { panic!("unexpected {outcome:?}") };
                 let (revision, succeeded) = (outcome.revision, outcome.path == 1);
-                Ok(Reply::Txn(TxnResult { revision, succeeded, results: Vec::new() }))
+                Ok(Reply::Txn(TxnResult {
+                    revision,
+                    succeeded,
+                    results: Vec::new(),
+                    receipt: None,
+                }))
             }
             _ => panic!("unexpected {request:?}"),
         }

@@ -9,7 +9,6 @@ use crate::view::scene::inspector::{EVENTS_MAX, Fact, Inspector};
 use crate::view::scene::logs::Cell;
 use raft_core::id::{Index, NodeId};
 use raft_core::raft::event::Event;
-use raft_core::request::Reply;
 use raft_sim::display::DisplayCondition;
 use raft_sim::trace::TraceEvent;
 use raft_sim::{Node, Sim};
@@ -68,7 +67,7 @@ fn caveat(log: &Log<'_>, index: Index) -> Option<String> {
     if let Some(original) = command.session.and_then(|_| earlier.find(is_original)) {
         return Some(format!(", a retry of entry {original}"));
     }
-    Some(format!(", only{}", DisplayCondition(condition(&command.write)?)))
+    Some(format!(", only{}", DisplayCondition(&condition(&command.write)?)))
 }
 
 /// Whether the index is committed, and which nodes know that. Followers learn it after the leader.
@@ -114,9 +113,8 @@ fn effect(sim: &Sim, logs: &[NodeLog<'_>], index: Index) -> Option<Fact> {
 
 /// The single log entry that an event is about, if there is one.
 fn subject(event: &RunEvent) -> Option<Index> {
-    if let Some(Ok(Reply::Written { index, .. } | Reply::Applied { index, .. })) = event.response()
-    {
-        return Some(*index);
+    if let Some(receipt) = event.response().and_then(|it| it.as_ref().ok()?.receipt()) {
+        return Some(receipt.index);
     }
     match event.source.as_ref()? {
         TraceEvent::Started { last, .. }

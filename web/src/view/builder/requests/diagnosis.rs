@@ -121,8 +121,10 @@ impl Context<'_> {
                 format!("Sending to {to}"),
                 format!("The request is on its way to {to}."),
             ),
-            Packet::Response { response, .. }
-            | Packet::Peer(Envelope { body: PeerBody::Forwarded { response, .. }, .. }) => {
+            Packet::Response { response, .. } => {
+                self.response_in_flight(response.as_ref().err(), &from, contact)
+            }
+            Packet::Peer(Envelope { body: PeerBody::Forwarded { response, .. }, .. }) => {
                 self.response_in_flight(response.as_ref().err(), &from, contact)
             }
             Packet::Peer(_) => Diagnosis::normal(
@@ -135,7 +137,7 @@ impl Context<'_> {
     fn response_in_flight(&self, error: Option<&Error>, from: &str, contact: NodeId) -> Diagnosis {
         let knows_leader = self.scene.node(contact).is_some_and(|node| node.leader.is_some());
         match error {
-            None | Some(Error::NotFound | Error::ConditionFailed { .. }) => Diagnosis::normal(
+            None => Diagnosis::normal(
                 "Response on its way",
                 format!("The request was executed. The response is on its way from {from}."),
             ),

@@ -1,0 +1,67 @@
+//! The digest by which a session tells a retry from another write with the same sequence number.
+
+use crate::checksum::crc32;
+use crate::store::auth::{AuthChange, Secret};
+use crate::store::command::Write;
+use postcard::ser_flavors::Flavor;
+use serde::{Deserialize, Serialize};
+
+const FNV_OFFSET: u32 = 0x811c_9dc5;
+const FNV_PRIME: u32 = 0x0100_0193;
+
+/// From this length on, a byte string is hashed with CRC-32, which is slower to start but faster
+/// per byte.
+const LONG_BYTES_MIN: usize = 64;
+
+/// Identifies a write. It is part of the snapshot format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Digest {
+    /// A client can construct a collision of `hash`. This keeps it from passing off a write that it
+    /// was allowed to make as one that only administrators may make.
+    is_administrative: bool,
+    /// FNV-1a of the write's encoding on the wire.
+    hash: u32,
+}
+
+impl Digest {
+    pub(crate) fn of(write: &Write) -> Self {
+        let hash = |write: &Write| {
+            postcard::serialize_with_flavor(write, Hasher(FNV_OFFSET))
+                .expect("encoding is infallible")
+        };
+        let hash = match write {
+            // Each node that receives an attempt chooses another key.
+            Write::Auth(AuthChange::Enable { .. }) => {
+                hash(&Write::Auth(AuthChange::Enable { token_key: Secret::default() }))
+            }
+            write => hash(write),
+        };
+        Self { is_administrative: matches!(write, Write::Auth(_) | Write::Compact { .. }), hash }
+    }
+}
+
+/// A postcard output that keeps only a hash.
+struct Hasher(u32);
+
+impl Flavor for Hasher {
+    type Output = u32;
+
+    #[inline]
+    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+        self.0 = (self.0 ^ u32::from(byte)).wrapping_mul(FNV_PRIME);
+        Ok(())
+    }
+
+    #[inline]
+    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        if bytes.len() < LONG_BYTES_MIN {
+            return bytes.iter().try_for_each(|byte| self.try_push(*byte));
+        }
+        self.0 = crc32(self.0, bytes);
+        Ok(())
+    }
+
+    fn finalize(self) -> postcard::Result<u32> {
+        Ok(self.0)
+    }
+}

@@ -1,0 +1,32 @@
+//! Why the store rejects a command.
+
+use crate::error::{AuthError, Error};
+use crate::id::Revision;
+use serde::{Deserialize, Serialize};
+
+/// The errors that depend on the store's state, each named after its [`Error`]. Sessions cache
+/// them, so variant order is part of the snapshot format: only append.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) enum Failure {
+    NotFound,
+    Compacted { compact_revision: Revision },
+    FutureRevision { revision: Revision },
+    LeaseNotFound,
+    LeaseExists,
+    QuotaExceeded { quota: u64 },
+    Auth(AuthError),
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::NotFound => Self::NotFound,
+            Failure::Compacted { compact_revision } => Self::Compacted { compact_revision },
+            Failure::FutureRevision { revision } => Self::FutureRevision { revision },
+            Failure::LeaseNotFound => Self::LeaseNotFound,
+            Failure::LeaseExists => Self::LeaseExists,
+            Failure::QuotaExceeded { quota } => Self::QuotaExceeded { quota },
+            Failure::Auth(reason) => Self::Auth { reason },
+        }
+    }
+}
