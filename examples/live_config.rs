@@ -15,9 +15,9 @@ use std::{collections::BTreeMap, env, time::Duration};
 async fn main() -> Result<(), ClientError> {
     let cluster = env::var("RAFT_CLUSTER").unwrap_or_else(|_| "localhost:8001".to_owned());
     let addresses = cluster.split(',').map(str::to_owned).collect();
-    let mut client = Client::new(addresses, Duration::from_secs(5));
+    let client = Client::new(addresses, Duration::from_secs(5));
     loop {
-        match follow(&mut client).await {
+        match follow(&client).await {
             // The watch fell behind the retained history, so load everything again.
             Err(ClientError::Api(Compacted { .. })) => {}
             result => return result,
@@ -26,7 +26,7 @@ async fn main() -> Result<(), ClientError> {
 }
 
 /// Loads the configuration, then applies every change to it.
-async fn follow(client: &mut Client) -> Result<(), ClientError> {
+async fn follow(client: &Client) -> Result<(), ClientError> {
     let keys = KeyRange::Prefix("config/".into());
     let (mut items, revision) = client.list(keys.clone()).await?;
     let watch = Watch { from_revision: Some(revision.next()), ..Watch::new(keys) };

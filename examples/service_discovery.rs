@@ -16,7 +16,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let address = env::args().nth(1).ok_or("usage: service_discovery ADDRESS")?;
     let cluster = env::var("RAFT_CLUSTER").unwrap_or_else(|_| "localhost:8001".to_owned());
     let addresses = cluster.split(',').map(str::to_owned).collect();
-    let mut client = Client::new(addresses, Duration::from_secs(5));
+    let client = Client::new(addresses, Duration::from_secs(5));
 
     let lease = client.lease(10).await?;
     let put = Put::new(format!("{PREFIX}{address}").into(), address.into());
@@ -25,14 +25,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
         biased;
         _ = tokio::signal::ctrl_c() => {}
         () = lease.lost() => return Err("the registration has expired".into()),
-        result = print_instances(&mut client) => result?,
+        result = print_instances(&client) => result?,
     }
     client.revoke(lease.id()).await?;
     Ok(())
 }
 
 /// Lists the instances, and lists them again after each change.
-async fn print_instances(client: &mut Client) -> Result<(), ClientError> {
+async fn print_instances(client: &Client) -> Result<(), ClientError> {
     let keys = KeyRange::Prefix(PREFIX.into());
     loop {
         let (items, revision) = client.list(keys.clone()).await?;

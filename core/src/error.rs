@@ -144,7 +144,7 @@ impl From<AuthError> for Error {
 
 impl Error {
     /// Fails with [`Error::TooLarge`] if `actual` exceeds `limit`, both in bytes.
-    pub(crate) fn check_size(limit: usize, actual: usize) -> Result<(), Self> {
+    pub fn check_size(limit: usize, actual: usize) -> Result<(), Self> {
         if actual > limit {
             return Err(Self::TooLarge { limit: limit as u64, actual: actual as u64 });
         }

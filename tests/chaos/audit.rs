@@ -63,14 +63,14 @@ async fn compare(
     outcome: &mut Outcome,
 ) -> Result<(), String> {
     let commit = await_convergence(cluster).await?;
-    let mut client =
+    let client =
         Client::new(cluster.addresses.clone(), LONG_TIMEOUT).with_options(cluster.options.clone());
-    let items = list(&mut client, Consistency::Linearizable).await?;
+    let items = list(&client, Consistency::Linearizable).await?;
     check_contents(&items, expectations, outcome);
     for id in cluster.ids() {
-        let mut client = Client::new(vec![cluster.address(id).to_owned()], LONG_TIMEOUT)
+        let client = Client::new(vec![cluster.address(id).to_owned()], LONG_TIMEOUT)
             .with_options(cluster.options.clone());
-        if list(&mut client, Consistency::Local).await? != items {
+        if list(&client, Consistency::Local).await? != items {
             return Err(format!("node {id}'s local store differs from a linearizable listing"));
         }
     }
@@ -103,7 +103,7 @@ async fn await_convergence(cluster: &Cluster) -> Result<Index, String> {
     Err(format!("the nodes have not converged {CONVERGE_TIMEOUT:?} after the last request"))
 }
 
-async fn list(client: &mut Client, consistency: Consistency) -> Result<Vec<Item>, String> {
+async fn list(client: &Client, consistency: Consistency) -> Result<Vec<Item>, String> {
     let (mut all, mut keys) = (Vec::new(), KeyRange::Prefix(Bytes::new()));
     loop {
         let read = Read::Range(Range::page(keys.clone(), u64::MAX, &Limits::default()));

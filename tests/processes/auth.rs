@@ -357,9 +357,9 @@ fn watch_ends_with_its_permission_and_a_client_logs_in_again() {
     let watch = |key: &str| Watch::new(KeyRange::Key(key.into()));
     let denied = |reason: AuthError| Err(ClientError::Api(reason.into()));
     block_on(async {
-        let mut anonymous = Client::new(cluster.running_addresses(), WAIT_TIMEOUT);
+        let anonymous = Client::new(cluster.running_addresses(), WAIT_TIMEOUT);
         let mut unwatched = anonymous.watch(watch("ann/x")).await.unwrap();
-        let (mut ann, mut root) = (client(&cluster, "ann"), client(&cluster, "root"));
+        let (ann, root) = (client(&cluster, "ann"), client(&cluster, "root"));
         let mut watcher = ann.watch(watch("ann/x")).await.unwrap();
         root.set("ann/x", "open").await.unwrap();
         assert!(unwatched.next().await.is_ok() && watcher.next().await.is_ok());

@@ -149,11 +149,11 @@ fn backup_under_load_includes_every_acknowledged_write() {
     let file = cluster.dir().join("backup");
     let (before, saved) = std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
-            let mut client = Client::new(cluster.running_addresses(), WAIT_TIMEOUT);
+            let client = Client::new(cluster.running_addresses(), WAIT_TIMEOUT);
             block_on(async {
                 for count in (1..).take_while(|_| !is_done.load(Ordering::SeqCst)) {
                     let value = "x".repeat(if count <= 20 { 50_000 } else { 10 });
-                    set(&mut client, &format!("key-{count}"), &value).await.unwrap();
+                    set(&client, &format!("key-{count}"), &value).await.unwrap();
                     acknowledged.store(count, Ordering::SeqCst);
                 }
             });
@@ -196,7 +196,7 @@ fn snapshot_call_of_the_etcd_api_streams_a_backup() {
 fn backup_needs_root_and_carries_users_and_roles() {
     let (old, _) = filled();
     block_on(async {
-        let mut client = Client::new(old.running_addresses(), WAIT_TIMEOUT);
+        let client = Client::new(old.running_addresses(), WAIT_TIMEOUT);
         for user in ["root", "ann"] {
             client.add_user(user, Some(Secret::new("pw"))).await.unwrap();
         }
@@ -334,7 +334,7 @@ fn import_keeps_revisions_versions_and_leases() {
     let unused = parse(&cli(&etcd, &["lease", "grant", "7000"]));
     let put = |key| serde_json::json!({ "put": { "key": format!("key-{key}"), "value": "" } });
     let txn = serde_json::json!({ "success": (0..100).map(put).collect::<Vec<_>>() });
-    let mut client = Client::new(etcd.running_addresses(), WAIT_TIMEOUT);
+    let client = Client::new(etcd.running_addresses(), WAIT_TIMEOUT);
     block_on(client.txn(serde_json::from_value(txn).unwrap())).unwrap();
 
     let (file, dead) = (etcd.dir().join("backup"), Cluster::with_size(1, 0));

@@ -109,11 +109,11 @@ fn list_paginates_in_key_order() {
     crate::load::block_on(async {
         use raft_client::Client;
         let clients = (0..16).map(async |first| {
-            let mut client =
+            let client =
                 Client::new(cluster.addresses().to_vec(), std::time::Duration::from_secs(20));
             for number in (first..KEYS).step_by(16) {
                 let key = format!("user/{number:05}");
-                crate::load::set(&mut client, &key, &number.to_string()).await.unwrap();
+                crate::load::set(&client, &key, &number.to_string()).await.unwrap();
             }
         });
         futures_util::future::join_all(clients).await;

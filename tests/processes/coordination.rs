@@ -105,14 +105,14 @@ fn txn_from_the_help_text_takes_the_branch_that_its_comparison_selects() {
 fn scan_reads_all_pages_at_one_revision() {
     let cluster = Cluster::start_with_size(1, 0);
     block_on(async {
-        let mut client = client(&cluster);
+        let client = client(&cluster);
         // Two of these values do not fit in one page.
         let value = "x".repeat(600 << 10);
         for key in ["k/1", "k/2", "k/3", "l"] {
             client.set(key, value.as_str()).await.unwrap();
         }
         let (mut scan, mut pages) = (Scan::new(KeyRange::Prefix("k/".into())), Vec::new());
-        while let Some(page) = scan.next_page(&mut client).await.unwrap() {
+        while let Some(page) = scan.next_page(&client).await.unwrap() {
             pages.push(page.into_iter().map(|item| item.key).collect::<Vec<_>>());
             client.delete(KeyRange::Key("k/2".into())).await.unwrap();
             client.set("k/4", "new").await.unwrap();
@@ -158,7 +158,7 @@ fn watch_leaves_a_node_that_responds_but_has_no_leader() {
     let addresses = vec![cut_off.address.clone(), next.address.clone()];
     block_on(async {
         // With this timeout, only the rejected probe can make the watch move on.
-        let mut client = Client::new(addresses, 10 * WAIT_TIMEOUT);
+        let client = Client::new(addresses, 10 * WAIT_TIMEOUT);
         let from_revision = Some(Revision(1));
         let watch = Watch { from_revision, ..Watch::new(KeyRange::Key("k".into())) };
         let _watcher = client.watch(watch).await.unwrap();
@@ -172,7 +172,7 @@ fn watch_leaves_a_node_that_responds_but_has_no_leader() {
 fn watch_delivers_a_revision_larger_than_the_window_in_one_piece() {
     let cluster = Cluster::start_with_size(1, 0);
     block_on(async {
-        let mut client = client(&cluster);
+        let client = client(&cluster);
         for batch in 0..8 {
             let value = "x".repeat(64 << 10);
             let put =

@@ -26,12 +26,12 @@ fn start(cluster: &mut Cluster, id: u64, flags: &[&str]) {
 
 /// Makes node 3 take a snapshot, by compacting most of the data.
 fn take_snapshot(cluster: &Cluster) {
-    let mut client = Client::new(cluster.addresses().to_vec(), Duration::from_secs(60));
+    let client = Client::new(cluster.addresses().to_vec(), Duration::from_secs(60));
     block_on(async {
         for _ in 0..18 {
-            set(&mut client, "key", &"x".repeat(1 << 20)).await.unwrap();
+            set(&client, "key", &"x".repeat(1 << 20)).await.unwrap();
         }
-        set(&mut client, "key", "genuine").await.unwrap();
+        set(&client, "key", "genuine").await.unwrap();
     });
     // The outcome may be unknown on a busy machine, but the wait below needs only the effect.
     cluster.cli(["--timeout", "50", "compact"]);

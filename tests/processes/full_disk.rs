@@ -22,10 +22,10 @@ fn single_node_with_full_disk_is_read_only_until_space_is_freed() {
     cluster.start_node(1);
     cluster.leader();
     let written = block_on(async {
-        let mut client = Client::new(cluster.addresses().to_vec(), Duration::from_secs(20));
+        let client = Client::new(cluster.addresses().to_vec(), Duration::from_secs(20));
         let value = "x".repeat(VALUE_BYTES);
         for number in 0..200 {
-            match set(&mut client, &format!("key-{number}"), &value).await {
+            match set(&client, &format!("key-{number}"), &value).await {
                 Ok(_) => {}
                 Err(ClientError::Api(Error::DiskFull)) => return number,
                 Err(failure) => panic!("{failure}"),
@@ -77,12 +77,12 @@ fn leader_with_full_disk_transfers_leadership_and_catches_up_later() {
     }
     let load = Load::start(cluster.addresses());
     block_on(async {
-        let mut client = Client::new(cluster.addresses().to_vec(), Duration::from_secs(20));
+        let client = Client::new(cluster.addresses().to_vec(), Duration::from_secs(20));
         let value = "x".repeat(VALUE_BYTES);
         let is_full = |line: &String| line.contains("] Disk full: ");
         let mut number = 0;
         while !cluster.lines(1).all().iter().any(is_full) {
-            set(&mut client, &format!("large-{number}"), &value).await.unwrap();
+            set(&client, &format!("large-{number}"), &value).await.unwrap();
             number += 1;
             assert!(number * VALUE_BYTES < 200 << 20, "not full yet:\n{}", cluster.transcript());
         }

@@ -31,7 +31,7 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
 }
 
 /// An unconditional write.
-pub(crate) async fn set(client: &mut Client, key: &str, value: &str) -> Result<Reply, ClientError> {
+pub(crate) async fn set(client: &Client, key: &str, value: &str) -> Result<Reply, ClientError> {
     client.request(set_request(key, value, Condition::Any)).await
 }
 
@@ -51,10 +51,10 @@ pub(crate) fn get_request(key: &str) -> Request {
 pub(crate) fn write_enough_for_snapshot(addresses: &[String]) {
     block_on(async {
         let clients = (0..128).map(async |first| {
-            let mut client = Client::new(addresses.to_vec(), LONG_TIMEOUT);
+            let client = Client::new(addresses.to_vec(), LONG_TIMEOUT);
             let value = "x".repeat(3_600);
             for number in (first..44_000).step_by(128) {
-                set(&mut client, &format!("key-{number}"), &value).await.unwrap();
+                set(&client, &format!("key-{number}"), &value).await.unwrap();
             }
         });
         join_all(clients).await;

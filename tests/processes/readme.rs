@@ -49,9 +49,9 @@ fn three_nodes_elect_serve_survive_kill_9_and_catch_up() {
     assert!(status.stdout.contains(&down), "{status:?}");
 
     block_on(async {
-        let mut client = Client::new(cluster.running_addresses(), Duration::from_secs(10));
+        let client = Client::new(cluster.running_addresses(), Duration::from_secs(10));
         for number in 0..100 {
-            set(&mut client, &format!("key-{number}"), "value").await.unwrap();
+            set(&client, &format!("key-{number}"), "value").await.unwrap();
         }
     });
     cluster.start_node(first);

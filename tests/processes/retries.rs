@@ -42,8 +42,8 @@ fn revision(result: &Result<Reply, ClientError>) -> Revision {
 fn unanswered_write_is_retried_on_the_next_node_with_the_same_sequence_number() {
     let (first, second) =
         (FakeNode::start(1, vec![Action::Close]), FakeNode::start(2, vec![written(5)]));
-    let mut client = client_of(&[&first, &second], LONG_TIMEOUT);
-    let result = block_on(set(&mut client, "name", "Alice"));
+    let client = client_of(&[&first, &second], LONG_TIMEOUT);
+    let result = block_on(set(&client, "name", "Alice"));
     assert_eq!(revision(&result), Revision(5));
     let (once, again) = (first.requests.recv().unwrap(), second.requests.recv().unwrap());
     assert_eq!(once, again);
@@ -54,11 +54,11 @@ fn unanswered_write_is_retried_on_the_next_node_with_the_same_sequence_number() 
 fn rejected_handshake_is_skipped_and_reported_only_if_all_nodes_reject() {
     let foreign = || Error::ClusterMismatch { have: ClusterId(1), want: CLUSTER };
     let (first, second) = (FakeNode::rejecting(foreign()), FakeNode::start(2, vec![written(5)]));
-    let mut client = client_of(&[&first, &second], LONG_TIMEOUT);
-    assert_eq!(revision(&block_on(set(&mut client, "name", "Alice"))), Revision(5));
-    let mut client = client_of(&[&first, &FakeNode::rejecting(foreign())], LONG_TIMEOUT);
+    let client = client_of(&[&first, &second], LONG_TIMEOUT);
+    assert_eq!(revision(&block_on(set(&client, "name", "Alice"))), Revision(5));
+    let client = client_of(&[&first, &FakeNode::rejecting(foreign())], LONG_TIMEOUT);
     let since = Instant::now();
-    let result = block_on(set(&mut client, "name", "Alice"));
+    let result = block_on(set(&client, "name", "Alice"));
     assert_eq!(result, Err(ClientError::Api(foreign())));
     assert!(
         since.elapsed() < LONG_TIMEOUT,
@@ -72,9 +72,9 @@ fn at_most_once_request_is_not_sent_on_a_closed_connection() {
     let transferred = Reply::Transferred { leader: NodeId(2) };
     let script = vec![Action::RespondAndClose(Ok(reply)), Action::Respond(Ok(transferred.clone()))];
     let node = FakeNode::start(1, script);
-    let mut client = client_of(&[&node], LONG_TIMEOUT);
+    let client = client_of(&[&node], LONG_TIMEOUT);
     block_on(async {
-        set(&mut client, "name", "Alice").await.unwrap();
+        set(&client, "name", "Alice").await.unwrap();
         // The fake node serves one connection at a time, so this proves that the first is closed.
         raft_client::welcome(&node.address, &raft_client::ConnectOptions::default(), LONG_TIMEOUT)
             .await
@@ -87,8 +87,8 @@ fn at_most_once_request_is_not_sent_on_a_closed_connection() {
 fn unresponsive_node_leaves_time_to_try_the_next() {
     let (first, second) =
         (FakeNode::start(1, vec![Action::Ignore]), FakeNode::start(2, vec![written(5)]));
-    let mut client = client_of(&[&first, &second], Duration::from_secs(3));
-    let result = block_on(set(&mut client, "name", "Alice"));
+    let client = client_of(&[&first, &second], Duration::from_secs(3));
+    let result = block_on(set(&client, "name", "Alice"));
     assert_eq!(revision(&result), Revision(5));
 }
 
@@ -98,7 +98,7 @@ fn stalled_handshake_does_not_use_up_the_request_timeout() {
     let second = FakeNode::start(2, vec![written(5)]);
     let addresses = vec![silent.local_addr().unwrap().to_string(), second.address];
     let begin = Instant::now();
-    let result = block_on(set(&mut Client::new(addresses, LONG_TIMEOUT), "name", "Alice"));
+    let result = block_on(set(&Client::new(addresses, LONG_TIMEOUT), "name", "Alice"));
     assert_eq!(revision(&result), Revision(5));
     assert!(begin.elapsed() < LONG_TIMEOUT / 2, "{:?}", begin.elapsed());
 }
@@ -106,10 +106,10 @@ fn stalled_handshake_does_not_use_up_the_request_timeout() {
 #[test]
 fn writes_use_consecutive_sequence_numbers_in_one_session() {
     let node = FakeNode::start(1, vec![written(5)]);
-    let mut client = client_of(&[&node], LONG_TIMEOUT);
+    let client = client_of(&[&node], LONG_TIMEOUT);
     block_on(async {
         for _ in 0..3 {
-            set(&mut client, "name", "Alice").await.unwrap();
+            set(&client, "name", "Alice").await.unwrap();
         }
     });
     let sessions: Vec<Session> = node.requests.try_iter().map(|r| session_of(&r)).collect();
@@ -122,7 +122,7 @@ fn writes_use_consecutive_sequence_numbers_in_one_session() {
 fn write_rejected_on_every_attempt_is_reported_as_not_executed() {
     for error in [Error::NoQuorum, Error::Overloaded { retry_after_ms: 1 }] {
         let node = FakeNode::start(1, vec![reject(error.clone())]);
-        let result = block_on(set(&mut client_of(&[&node], SHORT_TIMEOUT), "name", "Alice"));
+        let result = block_on(set(&client_of(&[&node], SHORT_TIMEOUT), "name", "Alice"));
         assert_eq!(result, Err(ClientError::Api(error)));
         assert!(node.requests.try_iter().count() > 1, "the write should have been retried");
     }
@@ -132,7 +132,7 @@ fn write_rejected_on_every_attempt_is_reported_as_not_executed() {
 fn unanswered_attempt_makes_the_outcome_unknown_despite_later_errors() {
     for later in [Error::NoQuorum, Error::DiskFull, Error::SessionExpired] {
         let node = FakeNode::start(1, vec![Action::Close, reject(later.clone())]);
-        let result = block_on(set(&mut client_of(&[&node], SHORT_TIMEOUT), "name", "Alice"));
+        let result = block_on(set(&client_of(&[&node], SHORT_TIMEOUT), "name", "Alice"));
         assert_eq!(result, Err(ClientError::Api(Error::OutcomeUnknown)), "{later:?}");
     }
 }
@@ -144,7 +144,7 @@ fn deterministic_error_is_reported_even_after_an_unanswered_attempt() {
         Error::TooLarge { limit: 1, actual: 2 },
     ] {
         let node = FakeNode::start(1, vec![Action::Close, reject(response.clone())]);
-        let mut client = client_of(&[&node], LONG_TIMEOUT);
+        let client = client_of(&[&node], LONG_TIMEOUT);
         let result = block_on(client.request(set_request("name", "Alice", Condition::Absent)));
         assert_eq!(result, Err(ClientError::Api(response)));
     }
@@ -158,23 +158,22 @@ fn unanswered_read_does_not_make_the_outcome_unknown() {
 }
 
 #[test]
-fn expired_session_is_replaced_only_if_no_attempt_can_have_taken_effect() {
+fn expired_session_is_reopened_only_if_no_attempt_can_have_taken_effect() {
     let lost = FakeNode::start(1, vec![Action::Close, reject(Error::SessionExpired)]);
-    let result = block_on(set(&mut client_of(&[&lost], LONG_TIMEOUT), "name", "Alice"));
+    let result = block_on(set(&client_of(&[&lost], LONG_TIMEOUT), "name", "Alice"));
     assert_eq!(result, Err(ClientError::Api(Error::OutcomeUnknown)));
 
     let node = FakeNode::start(1, vec![reject(Error::SessionExpired), written(5)]);
-    let result = block_on(set(&mut client_of(&[&node], LONG_TIMEOUT), "name", "Alice"));
+    let result = block_on(set(&client_of(&[&node], LONG_TIMEOUT), "name", "Alice"));
     assert_eq!(revision(&result), Revision(5));
-    let clients: Vec<ClientId> = node.requests.try_iter().map(|r| session_of(&r).client).collect();
-    assert!(clients.len() == 2 && clients[0] != clients[1], "{clients:?}");
+    assert_eq!(node.hellos.try_iter().count(), 2, "the retry needs a recent commit index");
 }
 
 #[test]
 fn retry_requires_the_cluster_id_of_the_first_attempt() {
     let first = FakeNode::start(1, vec![reject(Error::NoQuorum)]);
     let second = FakeNode::start(2, vec![written(5)]);
-    let result = block_on(set(&mut client_of(&[&first, &second], LONG_TIMEOUT), "name", "Alice"));
+    let result = block_on(set(&client_of(&[&first, &second], LONG_TIMEOUT), "name", "Alice"));
     assert_eq!(revision(&result), Revision(5));
     assert_eq!(first.hellos.recv().unwrap().cluster, None);
     assert_eq!(second.hellos.recv().unwrap().cluster, Some(CLUSTER));
@@ -218,7 +217,7 @@ fn write_buffered_at_a_paused_leader_applies_once() {
     let leader = cluster.leader();
     let mut addresses = cluster.addresses().to_vec();
     addresses.rotate_left(leader as usize - 1);
-    let mut client = Client::new(addresses, LONG_TIMEOUT);
+    let client = Client::new(addresses, LONG_TIMEOUT);
     block_on(async {
         client.request(set_request("counter", "0", Condition::Any)).await.unwrap();
         // The next request waits in the paused leader's socket buffer.
@@ -239,7 +238,7 @@ fn write_buffered_at_a_paused_leader_applies_once() {
 
 /// Sends a request with a new client that knows only node `id`.
 fn request_at(cluster: &Cluster, id: u64, request: Request) -> Result<Reply, ClientError> {
-    let mut client = Client::new(vec![cluster.address(id).to_owned()], LONG_TIMEOUT);
+    let client = Client::new(vec![cluster.address(id).to_owned()], LONG_TIMEOUT);
     block_on(client.request(request))
 }
 
@@ -247,10 +246,10 @@ fn request_at(cluster: &Cluster, id: u64, request: Request) -> Result<Reply, Cli
 fn overloaded_node_is_not_retried_before_the_time_it_asks_for() {
     let error = Error::Overloaded { retry_after_ms: u64::MAX };
     let busy = FakeNode::start(1, vec![reject(error.clone())]);
-    let result = block_on(set(&mut client_of(&[&busy], LONG_TIMEOUT), "name", "Alice"));
+    let result = block_on(set(&client_of(&[&busy], LONG_TIMEOUT), "name", "Alice"));
     assert_eq!((result, busy.requests.try_iter().count()), (Err(ClientError::Api(error)), 1));
 
     let other = FakeNode::start(2, vec![reject(Error::NoQuorum), written(5)]);
-    let result = block_on(set(&mut client_of(&[&busy, &other], LONG_TIMEOUT), "name", "Alice"));
+    let result = block_on(set(&client_of(&[&busy, &other], LONG_TIMEOUT), "name", "Alice"));
     assert_eq!((result.is_ok(), busy.requests.try_iter().count()), (true, 1));
 }

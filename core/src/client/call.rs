@@ -155,6 +155,15 @@ impl Call {
             let is_certain = !self.in_doubt || holds_for_all_attempts(&error);
             return Next::Done(Err(if is_certain { error } else { Error::OutcomeUnknown }));
         }
+        self.retry_after(now, error)
+    }
+
+    /// Handles a node's refusal to accept a connection. It says nothing about earlier attempts.
+    pub fn on_refused_connection(&mut self, now: Instant, error: Error) -> Next {
+        self.retry_after(now, error)
+    }
+
+    fn retry_after(&mut self, now: Instant, error: Error) -> Next {
         let pause =
             if let Error::Overloaded { retry_after_ms } = error { retry_after_ms } else { 0 };
         self.last_error = Some(error);

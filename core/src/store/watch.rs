@@ -108,7 +108,8 @@ pub struct KeyChange {
 }
 
 impl KeyChange {
-    fn size(&self) -> usize {
+    /// The approximate size in bytes, in memory or encoded.
+    pub fn size(&self) -> usize {
         self.item.size() + self.previous.as_ref().map_or(0, Item::size)
     }
 }
@@ -173,6 +174,21 @@ pub enum WatchEvent {
         /// The reason.
         error: Error,
     },
+}
+
+impl WatchEvent {
+    /// The watch that the event is about, or `None` if it is about the whole stream.
+    pub fn id(&self) -> Option<WatchId> {
+        match *self {
+            Self::Created { id }
+            | Self::Rejected { id, .. }
+            | Self::Changes { id, .. }
+            | Self::Compacted { id, .. }
+            | Self::Canceled { id }
+            | Self::Denied { id, .. } => Some(id),
+            Self::Progress { id } => id,
+        }
+    }
 }
 
 impl WatchResponse {

@@ -205,7 +205,7 @@ pub(super) enum AuthCommand {
 
 pub(super) async fn user(
     command: UserCommand,
-    client: &mut Client,
+    client: &Client,
     output: &Output,
 ) -> Result<(), CliError> {
     match command {
@@ -233,7 +233,7 @@ pub(super) async fn user(
 
 pub(super) async fn role(
     command: RoleCommand,
-    client: &mut Client,
+    client: &Client,
     output: &Output,
 ) -> Result<(), CliError> {
     let change = match command {
@@ -262,7 +262,7 @@ pub(super) async fn role(
 
 pub(super) async fn auth(
     command: AuthCommand,
-    client: &mut Client,
+    client: &Client,
     output: &Output,
 ) -> Result<(), CliError> {
     let change = match command {
@@ -287,7 +287,7 @@ fn done(output: &Output) -> Result<(), CliError> {
     Ok(output.line(&json!({ "ok": true }), "OK")?)
 }
 
-async fn show(query: AuthQuery, client: &mut Client, output: &Output) -> Result<(), CliError> {
+async fn show(query: AuthQuery, client: &Client, output: &Output) -> Result<(), CliError> {
     let field = if query == AuthQuery::Users { "user" } else { "role" };
     match client.query_auth(query).await? {
         AuthInfo::Status { enabled, revision } => {

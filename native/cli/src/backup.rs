@@ -19,7 +19,7 @@ The backup shows the store at one revision, and includes every write acknowledge
 command started. An existing FILE is replaced only once the new backup is complete and verified.
 Restore it with raft-kv restore. Without a quorum, use raft-kv export.";
 
-pub(super) async fn run(path: &Path, client: &mut Client, output: &Output) -> Result<(), CliError> {
+pub(super) async fn run(path: &Path, client: &Client, output: &Output) -> Result<(), CliError> {
     let download = async {
         let mut file = PartialBackup::create(path).map_err(file_error)?;
         let progress = Progress::new(!output.json);

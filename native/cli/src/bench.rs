@@ -84,7 +84,7 @@ pub(super) async fn run(
         options: options.clone(),
         leader: (!bench.all_nodes).then(|| leader.clone().follow(options.clone())),
     };
-    let mut client = Client::new(leader.cluster, timeout).with_options(options.clone());
+    let client = Client::new(leader.cluster, timeout).with_options(options.clone());
     let addresses = if bench.all_nodes { cluster.to_vec() } else { vec![leader.address] };
     let to = if bench.all_nodes { "all nodes".to_owned() } else { format!("leader {}", leader.id) };
     let Load { connections, keys, value_bytes, .. } = load;
@@ -100,7 +100,7 @@ pub(super) async fn run(
             show_progress(&format!("filling: {filled} of {keys} keys"));
         });
         let fill = fill.await?;
-        require_success(&fill, Operation::Put, &load, &mut client).await?;
+        require_success(&fill, Operation::Put, &load, &client).await?;
         if let missing @ 1.. = keys.saturating_sub(fill.latency_us.len()) {
             output.info(&format!("{missing} keys may be missing, because their writes failed"));
         }
@@ -113,7 +113,7 @@ pub(super) async fn run(
     let report = report.await?;
     show_progress("");
     print_report(&report, &load, output)?;
-    require_success(&report, load.operation, &load, &mut client).await
+    require_success(&report, load.operation, &load, &client).await
 }
 
 fn print_report(report: &Report, load: &Load, output: &Output) -> io::Result<()> {
@@ -165,7 +165,7 @@ async fn require_success(
     report: &Report,
     operation: Operation,
     load: &Load,
-    client: &mut Client,
+    client: &Client,
 ) -> Result<(), CliError> {
     let most_frequent = report.failed.iter().max_by_key(|(_, count)| **count);
     if most_frequent.is_some() {

@@ -13,11 +13,7 @@ use raft_core::store::txn::Put;
 use serde_json::json;
 
 /// Sets or deletes one key, and reports how many nodes have the write.
-pub(super) async fn write(
-    client: &mut Client,
-    write: Write,
-    output: &Output,
-) -> Result<(), CliError> {
+pub(super) async fn write(client: &Client, write: Write, output: &Output) -> Result<(), CliError> {
     let is_delete = write.as_key_write().is_some_and(|it| it.value.is_none());
     match client.request(Request::Write { session: None, write, count_replicas: true }).await? {
         Reply::Txn(result) => {
@@ -31,7 +27,7 @@ pub(super) async fn write(
 
 /// Sets a key with the lease of `put`, or with a new lease of `ttl` seconds.
 pub(super) async fn set_with_lease(
-    client: &mut Client,
+    client: &Client,
     put: Put,
     ttl: Option<u64>,
     condition: Condition,
@@ -58,7 +54,7 @@ pub(super) async fn set_with_lease(
 }
 
 pub(super) async fn get(
-    client: &mut Client,
+    client: &Client,
     key: Bytes,
     revision: Option<Revision>,
     consistency: Consistency,
@@ -72,7 +68,7 @@ pub(super) async fn get(
 }
 
 pub(super) async fn delete_prefix(
-    client: &mut Client,
+    client: &Client,
     prefix: Bytes,
     output: &Output,
 ) -> Result<(), CliError> {
@@ -81,11 +77,7 @@ pub(super) async fn delete_prefix(
     Ok(output.line(&json!({ "revision": revision, "deleted": count }), &text)?)
 }
 
-pub(super) async fn history(
-    client: &mut Client,
-    key: Bytes,
-    output: &Output,
-) -> Result<(), CliError> {
+pub(super) async fn history(client: &Client, key: Bytes, output: &Output) -> Result<(), CliError> {
     let versions = client.history(key).await?;
     if versions.is_empty() {
         return Err(ClientError::Api(Error::NotFound).into());
@@ -94,7 +86,7 @@ pub(super) async fn history(
 }
 
 pub(super) async fn compact(
-    client: &mut Client,
+    client: &Client,
     requested: Option<Revision>,
     output: &Output,
 ) -> Result<(), CliError> {

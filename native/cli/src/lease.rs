@@ -52,7 +52,7 @@ pub(super) enum Command {
 
 pub(super) async fn run(
     command: Command,
-    client: &mut Client,
+    client: &Client,
     output: &Output,
 ) -> Result<(), CliError> {
     let renewed = |id: LeaseId, ttl: u64| {

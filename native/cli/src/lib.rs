@@ -109,7 +109,7 @@ async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
         }
         _ => ConnectOptions { login: cli.connect.login()?, ..cli.connect.options()? },
     };
-    let mut client = Client::new(cli.cluster.0.clone(), cli.timeout).with_options(options.clone());
+    let client = Client::new(cli.cluster.0.clone(), cli.timeout).with_options(options.clone());
     match cli.command {
         Command::Set { key, value, stdin, ttl, lease, condition } => {
             let (key, condition) = (bytes(key), condition.into_condition());
@@ -118,41 +118,41 @@ async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
                 value => bytes(value.unwrap_or_default()),
             };
             if ttl.is_none() && lease.is_none() {
-                return keys::write(&mut client, Write::set(key, value, condition), output).await;
+                return keys::write(&client, Write::set(key, value, condition), output).await;
             }
             let put = Put { lease, ..Put::new(key, value) };
-            keys::set_with_lease(&mut client, put, ttl, condition, output).await
+            keys::set_with_lease(&client, put, ttl, condition, output).await
         }
         Command::Get { key, revision, local } => {
-            keys::get(&mut client, bytes(key), revision, consistency(local), output).await
+            keys::get(&client, bytes(key), revision, consistency(local), output).await
         }
         Command::Delete { key, prefix: true } => {
-            keys::delete_prefix(&mut client, bytes(key), output).await
+            keys::delete_prefix(&client, bytes(key), output).await
         }
         Command::Delete { key, prefix: false } => {
             let condition = Condition::Any;
-            keys::write(&mut client, Write::delete(bytes(key), condition), output).await
+            keys::write(&client, Write::delete(bytes(key), condition), output).await
         }
         Command::List { prefix, limit, keys_only, revision, local } => {
             let mut scan = Scan::new(KeyRange::Prefix(bytes(prefix)));
             (scan.limit, scan.keys_only) = (limit.unwrap_or(u64::MAX), keys_only);
             (scan.revision, scan.consistency) = (revision, consistency(local));
-            while let Some(items) = scan.next_page(&mut client).await? {
+            while let Some(items) = scan.next_page(&client).await? {
                 output.page(&items)?;
             }
             Ok(())
         }
-        Command::History { key } => keys::history(&mut client, bytes(key), output).await,
-        Command::Compact { revision } => keys::compact(&mut client, revision, output).await,
-        Command::Backup { file } => backup::run(&file, &mut client, output).await,
+        Command::History { key } => keys::history(&client, bytes(key), output).await,
+        Command::Compact { revision } => keys::compact(&client, revision, output).await,
+        Command::Backup { file } => backup::run(&file, &client, output).await,
         Command::ImportEtcd(args) => {
             import::run(args, cli.connect.login()?, cli.timeout, output).await
         }
-        Command::Txn => txn::run(&mut client, output).await,
-        Command::Watch(args) => watch::run(args, &mut client, output).await,
-        Command::Lease(command) => lease::run(command, &mut client, output).await,
-        Command::Lock(args) => lock::lock(args, &mut client, output).await,
-        Command::Elect(args) => lock::elect(args, &mut client, output).await,
+        Command::Txn => txn::run(&client, output).await,
+        Command::Watch(args) => watch::run(args, &client, output).await,
+        Command::Lease(command) => lease::run(command, &client, output).await,
+        Command::Lock(args) => lock::lock(args, &client, output).await,
+        Command::Elect(args) => lock::elect(args, &client, output).await,
         Command::Status { verbose } => {
             status::run(&cli.cluster.0, &options, cli.timeout, verbose, output).await
         }
@@ -161,13 +161,13 @@ async fn run(cli: Cli, output: &Output) -> Result<(), CliError> {
             bundle::run(&file, &cli.cluster.0, &options, cli.timeout, output).await
         }
         Command::Member(command) => {
-            member::run(command, &cli.cluster.0, &mut client, cli.timeout, output).await
+            member::run(command, &cli.cluster.0, &client, cli.timeout, output).await
         }
-        Command::Transfer { id } => member::transfer(id, &mut client, output).await,
+        Command::Transfer { id } => member::transfer(id, &client, output).await,
         Command::Events { all } => events::run(&cli.cluster.0, &options, all, output).await,
-        Command::User(command) => auth::user(command, &mut client, output).await,
-        Command::Role(command) => auth::role(command, &mut client, output).await,
-        Command::Auth(command) => auth::auth(command, &mut client, output).await,
+        Command::User(command) => auth::user(command, &client, output).await,
+        Command::Role(command) => auth::role(command, &client, output).await,
+        Command::Auth(command) => auth::auth(command, &client, output).await,
         Command::Certs(command) => certs::run(command, output),
         Command::Bench(load) => {
             bench::run(load, &cli.cluster.0, &options, cli.timeout, output).await

@@ -71,17 +71,13 @@ fn name() -> impl TypedValueParser<Value = Bytes> {
     OsStringValueParser::new().try_map(parse)
 }
 
-pub(super) async fn lock(
-    args: LockArgs,
-    client: &mut Client,
-    output: &Output,
-) -> Result<(), CliError> {
+pub(super) async fn lock(args: LockArgs, client: &Client, output: &Output) -> Result<(), CliError> {
     contend(args.name, None, args.holder, client, output).await
 }
 
 pub(super) async fn elect(
     args: ElectArgs,
-    client: &mut Client,
+    client: &Client,
     output: &Output,
 ) -> Result<(), CliError> {
     if !args.observe {
@@ -106,7 +102,7 @@ async fn contend(
     name: Bytes,
     value: Option<Bytes>,
     holder: Holder,
-    client: &mut Client,
+    client: &Client,
     output: &Output,
 ) -> Result<(), CliError> {
     let lease = client.lease(holder.ttl).await?;
@@ -125,7 +121,7 @@ async fn hold(
     value: Option<Bytes>,
     command: &[OsString],
     lease: &Lease,
-    client: &mut Client,
+    client: &Client,
     output: &Output,
 ) -> Result<(), CliError> {
     let mut signals = Signals::install()?;
@@ -135,7 +131,7 @@ async fn hold(
         output.info(&format!("Waiting for {goal}, queued behind the key {}", escape(ahead)));
     };
     let acquire = client.campaign_with_progress(name, value.unwrap_or_default(), lease, on_wait);
-    let mut lock = tokio::select! {
+    let lock = tokio::select! {
         lock = acquire => match lock {
             Err(ClientError::Api(Error::LeaseNotFound | Error::NotFound)) => {
                 return Err(lost("while waiting"));

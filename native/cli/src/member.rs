@@ -115,7 +115,7 @@ pub(super) struct ChangeOptions {
 pub(super) async fn run(
     command: Command,
     addresses: &[String],
-    client: &mut Client,
+    client: &Client,
     timeout: Duration,
     output: &Output,
 ) -> Result<(), CliError> {
@@ -149,7 +149,7 @@ pub(super) async fn run(
 
 pub(super) async fn transfer(
     to: Option<NodeId>,
-    client: &mut Client,
+    client: &Client,
     output: &Output,
 ) -> Result<(), CliError> {
     match client.request(Request::Transfer { to }).await {
@@ -178,7 +178,7 @@ fn outcome_unknown(message: &str) -> CliError {
 /// Fetches a new node's ID and incarnation, and checks that it belongs to this cluster. Waits up
 /// to `timeout` for a node that is still starting.
 async fn identify_new_node(
-    client: &mut Client,
+    client: &Client,
     Address(address): Address,
     timeout: Duration,
 ) -> Result<Member, CliError> {

@@ -27,7 +27,7 @@ Executes "success" if all comparisons hold. Otherwise executes "failure" and exi
   range       keys, and optionally "revision", "limit", "keys_only" and "count_only"
   txn         a nested transaction"#;
 
-pub(super) async fn run(client: &mut Client, output: &Output) -> Result<(), CliError> {
+pub(super) async fn run(client: &Client, output: &Output) -> Result<(), CliError> {
     let input = read_stdin(CLIENT_FRAME_BYTES_MAX)?;
     if input.len() > CLIENT_FRAME_BYTES_MAX {
         let message = format!("the input exceeds {CLIENT_FRAME_BYTES_MAX} bytes; send less data");

@@ -46,11 +46,7 @@ pub(super) struct WatchArgs {
     command: Vec<OsString>,
 }
 
-pub(super) async fn run(
-    args: WatchArgs,
-    client: &mut Client,
-    output: &Output,
-) -> Result<(), CliError> {
+pub(super) async fn run(args: WatchArgs, client: &Client, output: &Output) -> Result<(), CliError> {
     let key = bytes(args.key);
     let keys = if args.prefix { KeyRange::Prefix(key) } else { KeyRange::Key(key) };
     // Always read the revision: a watch alone would wait forever for an unreachable cluster.

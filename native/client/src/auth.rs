@@ -1,8 +1,8 @@
 //! Users, roles and permissions.
 
-use super::{Client, ClientError};
+use crate::client::Client;
+use crate::error::ClientError;
 use raft_core::error::Error;
-use raft_core::request::{Consistency, Reply, Request};
 use raft_core::store::auth::{AuthChange, AuthInfo, AuthQuery, Secret};
 use raft_core::store::command::{Read, Write};
 use raft_net::password;
@@ -15,20 +15,15 @@ impl Client {
     /// # Errors
     /// [`Error::Auth`] if the change is impossible, or if authentication is on and the client is
     /// not an administrator.
-    pub async fn change_auth(&mut self, change: AuthChange) -> Result<(), ClientError> {
-        let write = Write::Auth(change);
-        self.request(Request::Write { session: None, write, count_replicas: false }).await.map(drop)
+    pub async fn change_auth(&self, change: AuthChange) -> Result<(), ClientError> {
+        self.request(Write::Auth(change).into()).await.map(drop)
     }
 
     /// Adds a user. One without a password can log in only by client certificate.
     ///
     /// # Errors
     /// As [`Client::change_auth`].
-    pub async fn add_user(
-        &mut self,
-        user: &str,
-        password: Option<Secret>,
-    ) -> Result<(), ClientError> {
+    pub async fn add_user(&self, user: &str, password: Option<Secret>) -> Result<(), ClientError> {
         let password_hash = hash(password).await?;
         self.change_auth(AuthChange::AddUser { user: user.into(), password_hash }).await
     }
@@ -38,7 +33,7 @@ impl Client {
     /// # Errors
     /// As [`Client::change_auth`].
     pub async fn set_password(
-        &mut self,
+        &self,
         user: &str,
         password: Option<Secret>,
     ) -> Result<(), ClientError> {
@@ -50,12 +45,8 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Auth`] if the user or role does not exist, or the client may not see it.
-    pub async fn query_auth(&mut self, query: AuthQuery) -> Result<AuthInfo, ClientError> {
-        let (read, consistency) = (Read::Auth(query), Consistency::Linearizable);
-        match self.request(Request::Read { read, consistency }).await? {
-            Reply::Auth(info) => Ok(info),
-            reply => Err(ClientError::unexpected(&reply)),
-        }
+    pub async fn query_auth(&self, query: AuthQuery) -> Result<AuthInfo, ClientError> {
+        self.call(Read::Auth(query)).await
     }
 }
 

@@ -1,6 +1,8 @@
 //! Downloads a backup.
 
-use super::{Client, ClientError, Connection, describe, unreachable};
+use crate::client::Client;
+use crate::connection::Connection;
+use crate::error::{ClientError, describe, unreachable};
 use futures_util::SinkExt;
 use raft_core::bytes::Bytes;
 use raft_core::id::Revision;
@@ -32,18 +34,17 @@ pub struct BackupChunk {
 }
 
 impl Client {
-    /// Requests a backup that includes every write acknowledged before this call.
+    /// Requests a backup that includes every write acknowledged before this call. It gets a
+    /// connection of its own, so that it delays no other call.
     ///
     /// # Errors
     /// If no node with a quorum can be reached.
-    pub async fn backup(&mut self) -> Result<Download, ClientError> {
+    pub async fn backup(&self) -> Result<Download, ClientError> {
         // A linearizable read leaves the client at a node that has a quorum.
         self.revision().await?;
-        let mut connection = match self.connection.take() {
-            Some(connection) => connection,
-            None => self.connect(Instant::now() + self.timeout).await?,
-        };
-        let address = self.addresses[self.current].clone();
+        let (visit, deadline) = (self.endpoints.visit(), Instant::now() + self.timeout);
+        let (address, mut connection) =
+            self.endpoints.connect(visit, deadline, self.timeout).await?;
         let request = websocket::encode(&Frame::Backup, Encoding::Binary);
         let sent = connection.socket.send(request).await;
         sent.map_err(|error| unreachable(&address, error.to_string()))?;

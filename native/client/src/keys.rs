@@ -1,14 +1,16 @@
 //! Typed reads and writes of keys. Reads are linearizable, and every method can fail as
 //! [`Client::request`] does.
 
-use super::{Client, ClientError};
+use crate::client::Client;
+use crate::error::ClientError;
 use raft_core::bytes::Bytes;
+use raft_core::client::Probe;
 use raft_core::config::Limits;
 #[cfg(doc)]
 use raft_core::error::Error;
 use raft_core::id::Revision;
-use raft_core::request::{Consistency, Reply, Request};
-use raft_core::store::command::{Condition, Read, Write};
+use raft_core::request::{Consistency, Request};
+use raft_core::store::command::{Condition, History, Read, Write};
 use raft_core::store::range::{Item, KeyRange, Range, RangeResult};
 use raft_core::store::txn::{Delete, Op, OpResult, Put, Txn, TxnResult};
 
@@ -49,19 +51,13 @@ impl Scan {
     ///
     /// # Errors
     /// [`Error::Compacted`] if the revision is compacted before the scan ends.
-    pub async fn next_page(
-        &mut self,
-        client: &mut Client,
-    ) -> Result<Option<Vec<Item>>, ClientError> {
+    pub async fn next_page(&mut self, client: &Client) -> Result<Option<Vec<Item>>, ClientError> {
         let Some(keys) = self.remaining.clone().filter(|_| self.limit > 0) else { return Ok(None) };
         let range = Range::page(keys.clone(), self.limit, &Limits::default());
         let read =
             Read::Range(Range { revision: self.revision, keys_only: self.keys_only, ..range });
-        let page =
-            match client.request(Request::Read { read, consistency: self.consistency }).await? {
-                Reply::Range(page) => page,
-                reply => return Err(ClientError::unexpected(&reply)),
-            };
+        let page: RangeResult =
+            client.call(Request::Read { read, consistency: self.consistency }).await?;
         self.revision.get_or_insert(page.revision);
         self.limit = self.limit.saturating_sub(page.items.len() as u64);
         self.remaining = page.items.last().filter(|_| page.more).map(|last| keys.after(&last.key));
@@ -71,7 +67,7 @@ impl Scan {
 
 impl Client {
     /// Reads a key, or returns `None` if it does not exist.
-    pub async fn get(&mut self, key: impl Into<Bytes>) -> Result<Option<Item>, ClientError> {
+    pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<Item>, ClientError> {
         Ok(self.range(Range::new(KeyRange::Key(key.into()))).await?.items.pop())
     }
 
@@ -80,16 +76,13 @@ impl Client {
     /// # Errors
     /// [`Error::Compacted`] or [`Error::FutureRevision`] if the range's revision is not readable,
     /// and [`Error::TooLarge`] if the result does not fit into one frame.
-    pub async fn range(&mut self, range: Range) -> Result<RangeResult, ClientError> {
-        match self.read(Read::Range(range)).await? {
-            Reply::Range(result) => Ok(result),
-            reply => Err(ClientError::unexpected(&reply)),
-        }
+    pub async fn range(&self, range: Range) -> Result<RangeResult, ClientError> {
+        self.call(Read::Range(range)).await
     }
 
     /// Reads all items in `keys` with a [`Scan`], and returns them with the revision that they were
     /// read at. A watch from the next revision reports exactly the changes since.
-    pub async fn list(&mut self, keys: KeyRange) -> Result<(Vec<Item>, Revision), ClientError> {
+    pub async fn list(&self, keys: KeyRange) -> Result<(Vec<Item>, Revision), ClientError> {
         let (mut scan, mut items) = (Scan::new(keys), Vec::new());
         while let Some(page) = scan.next_page(self).await? {
             items.extend(page);
@@ -98,13 +91,10 @@ impl Client {
     }
 
     /// Reads the retained versions of a key, oldest first. A delete has no value.
-    pub async fn history(&mut self, key: impl Into<Bytes>) -> Result<Vec<Item>, ClientError> {
+    pub async fn history(&self, key: impl Into<Bytes>) -> Result<Vec<Item>, ClientError> {
         let (key, mut before, mut items) = (key.into(), None, Vec::new());
         loop {
-            let page = match self.read(Read::History { key: key.clone(), before }).await? {
-                Reply::History(page) => page,
-                reply => return Err(ClientError::unexpected(&reply)),
-            };
+            let page: History = self.call(Read::History { key: key.clone(), before }).await?;
             items.extend(page.items);
             before = page.next;
             if before.is_none() {
@@ -115,17 +105,13 @@ impl Client {
     }
 
     /// Reads the store's current revision.
-    pub async fn revision(&mut self) -> Result<Revision, ClientError> {
-        let (read, consistency) = (revision_probe(), Consistency::Linearizable);
-        match self.request(Request::Read { read, consistency }).await? {
-            Reply::Txn(result) => Ok(result.revision),
-            reply => Err(ClientError::unexpected(&reply)),
-        }
+    pub async fn revision(&self) -> Result<Revision, ClientError> {
+        Ok(self.call::<TxnResult>(Probe::request()).await?.revision)
     }
 
     /// Sets a key, and detaches it from its lease.
     pub async fn set(
-        &mut self,
+        &self,
         key: impl Into<Bytes>,
         value: impl Into<Bytes>,
     ) -> Result<Written, ClientError> {
@@ -136,12 +122,12 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::ConditionFailed`] or [`Error::LeaseNotFound`].
-    pub async fn put(&mut self, put: Put, condition: Condition) -> Result<Written, ClientError> {
+    pub async fn put(&self, put: Put, condition: Condition) -> Result<Written, ClientError> {
         Ok(self.txn(condition.put(put)).await?.written()?)
     }
 
     /// Deletes a key, a prefix or any other range, in one revision.
-    pub async fn delete(&mut self, keys: KeyRange) -> Result<Deleted, ClientError> {
+    pub async fn delete(&self, keys: KeyRange) -> Result<Deleted, ClientError> {
         let result = self.txn(Op::Delete(Delete { keys, previous: false }).into()).await?;
         match result.results[..] {
             [OpResult::Delete { revision, deleted, .. }] => {
@@ -152,16 +138,8 @@ impl Client {
     }
 
     /// Executes a transaction. A failed comparison is not an error; see [`TxnResult::succeeded`].
-    pub async fn txn(&mut self, txn: Txn) -> Result<TxnResult, ClientError> {
-        let reply = if txn.is_read_only() {
-            self.read(Read::Txn(txn)).await?
-        } else {
-            self.write(Write::Txn(txn)).await?
-        };
-        match reply {
-            Reply::Txn(result) => Ok(result),
-            reply => Err(ClientError::unexpected(&reply)),
-        }
+    pub async fn txn(&self, txn: Txn) -> Result<TxnResult, ClientError> {
+        self.call(txn).await
     }
 
     /// Discards the history before `revision`, which itself stays readable.
@@ -169,20 +147,7 @@ impl Client {
     /// # Errors
     /// [`Error::Compacted`] if the store is already compacted that far, or
     /// [`Error::FutureRevision`].
-    pub async fn compact(&mut self, revision: Revision) -> Result<(), ClientError> {
-        self.write(Write::Compact { revision }).await.map(drop)
+    pub async fn compact(&self, revision: Revision) -> Result<(), ClientError> {
+        self.request(Write::Compact { revision }.into()).await.map(drop)
     }
-
-    pub(super) async fn read(&mut self, read: Read) -> Result<Reply, ClientError> {
-        self.request(Request::Read { read, consistency: Consistency::Linearizable }).await
-    }
-
-    pub(super) async fn write(&mut self, write: Write) -> Result<Reply, ClientError> {
-        self.request(Request::Write { session: None, write, count_replicas: false }).await
-    }
-}
-
-/// A read that returns the store's revision and needs no permission on any key.
-pub(super) fn revision_probe() -> Read {
-    Read::Txn(Txn::default())
 }

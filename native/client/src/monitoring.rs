@@ -1,15 +1,51 @@
-//! Fetches one node's diagnostics and history. Neither needs a quorum.
+//! Asks one node about itself, without retries. None of this needs a quorum.
 
-use super::{ClientError, ConnectOptions, Connection, describe, unreachable};
+use crate::connection::Connection;
+use crate::error::{ClientError, describe, unreachable};
+use crate::options::ConnectOptions;
 use futures_util::SinkExt as _;
+use raft_core::request::{Request, Status};
 use raft_core::telemetry::bundle::{ClockOffset, Diagnostics};
 use raft_core::telemetry::history::{Cursor, NodeHistory, UnixTime};
-use raft_core::wire::Frame;
+use raft_core::wire::{Frame, Welcome};
 use raft_net::clock::wall_time;
 use raft_net::websocket::{self, Encoding, next_frame};
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
+
+/// Fetches the handshake and the status of the node at `address`, without retries.
+///
+/// # Errors
+/// If the node rejects the connection or does not respond within `timeout`.
+pub async fn status(
+    address: &str,
+    options: &ConnectOptions,
+    timeout: Duration,
+) -> Result<(Welcome, Status), ClientError> {
+    match exchange(address, options, &Frame::Request { id: 0, request: Request::Status }, timeout)
+        .await?
+    {
+        (Frame::Response { response, .. }, _, welcome) => Ok((welcome, response?.try_into()?)),
+        _ => Err(unreachable(address, "unexpected response type")),
+    }
+}
+
+/// Identifies the node at `address` by performing a handshake.
+///
+/// # Errors
+/// If the node rejects the connection or does not respond within `timeout`.
+pub async fn welcome(
+    address: &str,
+    options: &ConnectOptions,
+    timeout: Duration,
+) -> Result<Welcome, ClientError> {
+    let deadline = Instant::now() + timeout;
+    let options = ConnectOptions { login: None, ..options.clone() };
+    Ok(Connection::open(address, &options, None, Encoding::Binary, deadline, timeout)
+        .await?
+        .welcome)
+}
 
 /// Fetches the settings and metrics of the node at `address`, and compares its clock with ours.
 ///
@@ -20,7 +56,7 @@ pub async fn diagnostics(
     options: &ConnectOptions,
     timeout: Duration,
 ) -> Result<(Diagnostics, ClockOffset), ClientError> {
-    let (Frame::Diagnostics(diagnostics), time) =
+    let (Frame::Diagnostics(diagnostics), time, _) =
         exchange(address, options, &Frame::GetDiagnostics, timeout).await?
     else {
         return Err(unreachable(address, "unexpected response type"));
@@ -42,21 +78,22 @@ pub async fn node_history(
     timeout: Duration,
 ) -> Result<NodeHistory, ClientError> {
     match exchange(address, options, &Frame::GetHistory { since }, timeout).await? {
-        (Frame::History(history), _) => Ok(*history),
+        (Frame::History(history), ..) => Ok(*history),
         _ => Err(unreachable(address, "unexpected response type")),
     }
 }
 
-/// Sends `frame` on a new connection. Returns the response, and the time from sending to receiving.
+/// Sends `frame` on a new connection. Returns the response, the time from sending to receiving, and
+/// the handshake.
 async fn exchange(
     address: &str,
     options: &ConnectOptions,
     frame: &Frame,
     timeout: Duration,
-) -> Result<(Frame, Range<UnixTime>), ClientError> {
+) -> Result<(Frame, Range<UnixTime>, Welcome), ClientError> {
     let deadline = Instant::now() + timeout;
-    let mut socket =
-        Connection::open(address, options, None, Encoding::Binary, deadline, timeout).await?.socket;
+    let Connection { mut socket, welcome } =
+        Connection::open(address, options, None, Encoding::Binary, deadline, timeout).await?;
     let sent_at = wall_time();
     let exchange = async {
         let sent = socket.send(websocket::encode(frame, Encoding::Binary)).await;
@@ -65,7 +102,7 @@ async fn exchange(
     };
     match timeout_at(deadline, exchange).await {
         Ok(Ok((Frame::Goodbye(error), _))) => Err(ClientError::Api(error)),
-        Ok(Ok((response, _))) => Ok((response, sent_at..wall_time())),
+        Ok(Ok((response, _))) => Ok((response, sent_at..wall_time(), welcome)),
         Ok(Err(reason)) => Err(unreachable(address, reason)),
         Err(_) => Err(unreachable(address, "timed out")),
     }

@@ -1,6 +1,6 @@
 //! The settings with which a client connects to nodes.
 
-use super::Login;
+use crate::login::Login;
 use raft_net::certificates::CertificatePaths;
 use raft_net::tls::{Connector, TlsError};
 

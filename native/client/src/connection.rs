@@ -1,0 +1,186 @@
+//! Opens a connection to one node: TCP, TLS, the WebSocket upgrade, the handshake and the log-in.
+
+use crate::error::{ClientError, describe, unreachable};
+use crate::login::Login;
+use crate::options::ConnectOptions;
+use futures_util::SinkExt as _;
+use raft_core::error::{AuthError, Error};
+use raft_core::id::ClusterId;
+use raft_core::store::auth::Secret;
+use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Credentials, Frame, Hello, VERSION, Welcome};
+use raft_net::tls::{self, Stream};
+use raft_net::websocket::{self, Encoding, Socket, next_frame};
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::{Instant, timeout};
+use tokio_tungstenite::client_async_with_config;
+use tokio_tungstenite::tungstenite::{
+    self,
+    http::{self, StatusCode},
+    protocol::WebSocketConfig,
+};
+
+/// The WebSocket path for client connections.
+pub const CLIENT_PATH: &str = "/v1/client";
+
+/// Size of a connection's read buffer. Most responses are small; large ones take several reads.
+const READ_BUFFER_BYTES: usize = 8 << 10;
+
+/// A connection after its handshake, for tools that exchange frames themselves.
+#[derive(Debug)]
+pub struct Connection {
+    /// The socket.
+    pub socket: Socket,
+    /// The node's half of the handshake.
+    pub welcome: Welcome,
+}
+
+impl Connection {
+    /// Connects and performs the handshake. Each IP address of the host gets at most
+    /// `connect_timeout`. Name resolution may take half of the time until `deadline`, in case the
+    /// resolver has to fall back to a second DNS server.
+    pub async fn open(
+        address: &str,
+        options: &ConnectOptions,
+        cluster: Option<ClusterId>,
+        form: Encoding,
+        deadline: Instant,
+        connect_timeout: Duration,
+    ) -> Result<Self, ClientError> {
+        let remaining = || deadline.saturating_duration_since(Instant::now());
+        let mut failure = unreachable(address, "timed out");
+        let lookup_timeout = connect_timeout.max(remaining() / 2).min(remaining());
+        let resolved: Vec<SocketAddr> = timeout(lookup_timeout, lookup_host(address))
+            .await
+            .map_err(|_| failure.clone())?
+            .map_err(|error| unreachable(address, error.to_string()))?
+            .collect();
+        for (untried, socket_addr) in (1..=resolved.len() as u32).rev().zip(&resolved) {
+            let dial_timeout = connect_timeout.min(remaining() / untried);
+            let dial = Self::dial(address, *socket_addr, options, cluster, form);
+            match timeout(dial_timeout, dial).await {
+                Ok(Ok((socket, Frame::Welcome(welcome)))) => {
+                    let mut connection = Self { socket, welcome };
+                    if let Some(login) = &options.login {
+                        // Password hashing is slow, but a hung node must leave time for the others.
+                        let login_timeout = connect_timeout.max(remaining() / 2).min(remaining());
+                        let logged_in =
+                            timeout(login_timeout, connection.log_in(address, login)).await;
+                        logged_in.map_err(|_| unreachable(address, "the log-in timed out"))??;
+                    }
+                    return Ok(connection);
+                }
+                Ok(Ok((_, Frame::Goodbye(error)))) => return Err(ClientError::Api(error)),
+                Ok(Ok(_)) => return Err(unreachable(address, "unexpected handshake response")),
+                Ok(Err(ClientError::Api(error))) => return Err(ClientError::Api(error)),
+                Ok(Err(error)) => failure = error,
+                Err(_) => failure = unreachable(address, "timed out"),
+            }
+        }
+        Err(failure)
+    }
+
+    /// Opens a WebSocket and sends `Hello`. Returns the socket and the node's first frame.
+    async fn dial(
+        address: &str,
+        socket_addr: SocketAddr,
+        options: &ConnectOptions,
+        cluster: Option<ClusterId>,
+        form: Encoding,
+    ) -> Result<(Socket, Frame), ClientError> {
+        let tcp = TcpStream::connect(socket_addr).await;
+        let tcp = tcp.map_err(|error| io_failure(address, &error))?;
+        let config = websocket::config(CLIENT_FRAME_BYTES_MAX, READ_BUFFER_BYTES);
+        let mut socket = open_websocket(tcp, address, CLIENT_PATH, options, config).await?;
+        let hello = Frame::Hello(Hello { version: VERSION, cluster, peer: None });
+        let sent = socket.send(websocket::encode(&hello, form)).await;
+        sent.map_err(|error| unreachable(address, error.to_string()))?;
+        let first = websocket::receive_hello_response(&mut socket).await;
+        let first = first.map_err(|error| unreachable(address, describe(error)))?;
+        Ok((socket, first))
+    }
+
+    /// Logs in, unless authentication is off or the node has no users yet. If such a node later
+    /// asks for a log-in, the caller must connect again.
+    async fn log_in(&mut self, address: &str, login: &Login) -> Result<(), ClientError> {
+        let token = login.token().clone().map(Credentials::Token);
+        let password = login.password().cloned();
+        let password = password.map(|(user, password)| Credentials::Password { user, password });
+        let mut result = Ok(());
+        for credentials in token.into_iter().chain(password) {
+            let response = self.present(credentials).await;
+            result = match response.map_err(|reason| unreachable(address, reason))? {
+                Ok(token) => {
+                    *login.token() = Some(token);
+                    return Ok(());
+                }
+                Err(Error::Auth { reason: AuthError::NotEnabled } | Error::Incomplete) => Ok(()),
+                Err(error) => Err(error.into()),
+            };
+        }
+        result
+    }
+
+    async fn present(&mut self, credentials: Credentials) -> Result<Result<Secret, Error>, String> {
+        let frame = websocket::encode(&Frame::LogIn(credentials), Encoding::Binary);
+        self.socket.send(frame).await.map_err(|error| error.to_string())?;
+        match next_frame(&mut self.socket).await.map_err(describe)?.0 {
+            Frame::LoggedIn(result) => Ok(result),
+            Frame::Goodbye(error) => Err(error.to_string()),
+            _ => Err("unexpected response to a log-in".to_owned()),
+        }
+    }
+}
+
+/// Performs the TLS handshake if `options` ask for one, and upgrades `tcp` to a WebSocket at
+/// `path`.
+pub async fn open_websocket(
+    tcp: TcpStream,
+    address: &str,
+    path: &str,
+    options: &ConnectOptions,
+    config: WebSocketConfig,
+) -> Result<Socket, ClientError> {
+    let failed = |error| io_failure(address, &error);
+    // Disable Nagle's algorithm: a small message must not wait for the previous one's ACK.
+    tcp.set_nodelay(true).map_err(failed)?;
+    let stream = match &options.tls {
+        Some(connector) => connector.connect(tcp, address).await.map_err(failed)?,
+        None => Stream::plain(tcp),
+    };
+    let url = format!("ws://{address}{path}");
+    match client_async_with_config(url, websocket::stream(stream), Some(config)).await {
+        Ok((socket, _)) => Ok(socket),
+        Err(tungstenite::Error::Http(response)) => Err(upgrade_error(address, &response)),
+        Err(tungstenite::Error::Io(error)) => Err(failed(error)),
+        Err(error) => Err(unreachable(address, error.to_string())),
+    }
+}
+
+/// Converts the error of a new connection. A TLS error is a rejection, since a retry cannot help.
+fn io_failure(address: &str, error: &io::Error) -> ClientError {
+    match tls::explain(error, address) {
+        Some(reason) => ClientError::Api(Error::Denied { reason }),
+        None => unreachable(address, error.to_string()),
+    }
+}
+
+/// Converts the HTTP response to a rejected WebSocket upgrade into an error.
+fn upgrade_error(address: &str, response: &http::Response<Option<Vec<u8>>>) -> ClientError {
+    let body = response.body().as_deref().unwrap_or_default();
+    let body: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+    let message =
+        body["error"]["message"].as_str().unwrap_or("no reason given; check the node's address");
+    match response.status() {
+        StatusCode::FORBIDDEN => {
+            let reason = message.trim_start_matches("denied: ").to_owned();
+            ClientError::Api(Error::Denied { reason })
+        }
+        StatusCode::SERVICE_UNAVAILABLE => {
+            ClientError::Api(Error::Overloaded { retry_after_ms: 1_000 })
+        }
+        status => unreachable(address, format!("HTTP status {status}")),
+    }
+}
