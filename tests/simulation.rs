@@ -89,6 +89,10 @@ fn swarm_seeds_pass() {
     ] {
         assert!(points.hits(point) > SEEDS / 60, "{point}: {} times", points.hits(point));
     }
+    // About 15 of the seeds are large.
+    for point in [Point::ManyKeys, Point::LongHistory, Point::ManyLeases, Point::ManyWatches] {
+        assert!(points.hits(point) > 0, "never: {point}");
+    }
     // A few hundred seeds reach most coverage points; the rare ones need thousands.
     let never: Vec<_> = points.unreached().collect();
     assert!(never.len() < Point::ALL.len() / 10, "{never:?}");

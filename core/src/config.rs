@@ -161,6 +161,14 @@ pub struct Limits {
     pub append_bytes_max: usize,
     /// Maximum number of entries in one AppendEntries.
     pub append_entries_max: usize,
+    /// A batch for a slow follower is sent before [`Timing::batch_delay`] has passed once it has
+    /// this many entries.
+    pub batch_entries_max: u64,
+    /// Maximum number of messages that wait for the term and vote to become durable. Further ones
+    /// are dropped, and peers retry. A campaign needs room for one to each voter.
+    pub held_messages_max: usize,
+    /// Maximum bytes of forwarded writes in flight. A larger write is forwarded on its own.
+    pub forwarded_bytes_max: usize,
     /// Maximum number of AppendEntries in flight to one follower.
     pub inflight_messages_max: usize,
     /// Maximum bytes of entries or snapshot data in flight to one follower, not counting the latest
@@ -199,6 +207,13 @@ pub struct Limits {
     pub reply_window_bytes: usize,
     /// Maximum memory of one reply in bytes.
     pub reply_bytes_max: usize,
+    /// Maximum number of scans (reads of more than one key) served per call to `Replica::effects`.
+    /// Each can take 1 ms to build and as long again to send, which delays heartbeats.
+    pub scans_max: usize,
+    /// The ranges of one transaction may return each key twice, and this many items more.
+    pub extra_items_max: usize,
+    /// A store with fewer keys fits into the CPU cache, so prefetching would only cost time.
+    pub prefetch_keys_min: usize,
     /// Maximum number of watches on one node.
     pub watches_max: usize,
     /// A watch stream is sent no more changes while this many bytes are unacknowledged. Together
@@ -209,6 +224,12 @@ pub struct Limits {
     pub watch_work_max: usize,
     /// How much history the leader keeps before it proposes a compaction.
     pub history_retention: Retention,
+    /// Maximum number of changes that one automatic compaction covers, which bounds the search for
+    /// its revision.
+    pub compaction_changes_max: usize,
+    /// The least by which the history must exceed its share of the quota before the leader slows
+    /// down writes, in bytes.
+    pub backlog_bytes_min: u64,
 }
 
 /// Bounds on the store's history. It is compacted when either is exceeded.
@@ -241,6 +262,9 @@ impl Default for Limits {
             uncommitted_bytes_max: 64 << 20,
             append_bytes_max: 1 << 20,
             append_entries_max: 4_096,
+            batch_entries_max: 512,
+            held_messages_max: 1_024,
+            forwarded_bytes_max: 16 << 20,
             inflight_messages_max: 64,
             inflight_bytes_max: 8 << 20,
             writes_max: 4,
@@ -256,10 +280,15 @@ impl Default for Limits {
             small_reply_bytes_max: 16 << 10,
             reply_window_bytes: 8 << 20,
             reply_bytes_max: 2_047 << 20,
+            scans_max: 8,
+            extra_items_max: 1 << 17,
+            prefetch_keys_min: 4_096,
             watches_max: 200_000,
             watch_window_bytes: 960 << 10,
             watch_work_max: 16_384,
             history_retention: Retention::default(),
+            compaction_changes_max: 32_768,
+            backlog_bytes_min: 4 << 20,
         }
     }
 }

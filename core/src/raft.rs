@@ -208,7 +208,7 @@ impl Raft {
             is_loading: snapshot.is_some(),
             snapshot,
             role: Role::Follower(Follower::without_leader(now, now)),
-            outbox: Outbox::default(),
+            outbox: Outbox::new(config.limits.held_messages_max),
             disk: Disk::default(),
             incarnations: Incarnations::default(),
             leader_heard_at: now,

@@ -366,7 +366,7 @@ impl Store {
     ) -> Result<Reply, ReadError> {
         Ok(match read {
             Read::Range(range) => Reply::Range(self.read_range(range, budget)?),
-            Read::Txn(txn) => Reply::Txn(self.read_txn(txn, budget)?),
+            Read::Txn(txn) => Reply::Txn(self.read_txn(txn, limits, budget)?),
             Read::History { key, before } => {
                 Reply::History(self.history(key, *before, limits, budget)?)
             }

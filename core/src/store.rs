@@ -36,7 +36,7 @@ pub use mvcc::{Budget, ReadError};
 
 use crate::bytes::Bytes;
 use crate::collections::cow_map::CowMap;
-use crate::config::Retention;
+use crate::config::Limits;
 use crate::error::Error;
 use crate::id::{ClaimId, Index, LeaseId, Revision};
 use crate::time::{ClusterTime, micros};
@@ -53,12 +53,6 @@ use std::sync::Arc;
 
 /// The most leases that one tick ends. The next tick follows at once if more have expired.
 const EXPIRIES_MAX: usize = 1_000;
-
-/// The most changes that one automatic compaction covers, which bounds the search for its revision.
-const AUTO_COMPACTION_CHANGES_MAX: usize = 32_768;
-
-/// A store with fewer keys fits into the CPU cache, so prefetching would only cost time.
-const PREFETCH_KEYS_MIN: usize = 4_096;
 
 /// How many leading bytes of a value to prefetch. The hardware prefetcher handles the rest.
 const PREFETCH_BYTES: usize = 512;
@@ -228,8 +222,8 @@ impl Store {
 
     /// Loads keys that are about to be read or written into the CPU cache. In a large store, a
     /// lookup otherwise spends most of its time on one cache miss after another.
-    pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
-        if self.len() < PREFETCH_KEYS_MIN {
+    pub(crate) fn prefetch<'a>(&self, limits: &Limits, keys: impl Iterator<Item = &'a [u8]>) {
+        if self.len() < limits.prefetch_keys_min {
             return;
         }
         let keys: Vec<Key> = keys.map(Key::new).collect();
@@ -260,11 +254,12 @@ impl Store {
         self.leases.next_tick()
     }
 
-    /// The revision to compact to, if the history exceeds `retention` at `now` or the quota.
+    /// The revision to compact to, if the history exceeds its retention at `now` or the quota.
     ///
     /// A limit must be exceeded by a tenth before it triggers a compaction, so that compactions are
     /// batched.
-    pub fn compaction_target(&self, retention: Retention, now: ClusterTime) -> Option<Revision> {
+    pub fn compaction_target(&self, limits: &Limits, now: ClusterTime) -> Option<Revision> {
+        let retention = limits.history_retention;
         // The size of the history is accurate only once earlier compactions are collected.
         if self.has_garbage(self.compact_revision()) {
             return None;
@@ -279,7 +274,7 @@ impl Store {
         if !exceeds(age(changes.peek()?.1.time), age_max) && !exceeds(bytes, bytes_max) {
             return None;
         }
-        let excess = changes.take(AUTO_COMPACTION_CHANGES_MAX).take_while(|(_, change)| {
+        let excess = changes.take(limits.compaction_changes_max).take_while(|(_, change)| {
             let is_excess = bytes > bytes_max || age(change.time) > age_max;
             bytes = bytes.saturating_sub(change.garbage_bytes() as u64);
             is_excess

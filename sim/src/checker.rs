@@ -29,6 +29,7 @@ mod promises;
 mod queries;
 mod responses;
 mod state;
+mod validity;
 mod view;
 mod violation;
 mod watches;
@@ -56,7 +57,9 @@ use crate::linearizability::certificate::Effect;
 use crate::sometimes::Sometimes;
 use raft_core::collections::chunked_vec::ChunkedVec;
 use raft_core::config::{Limits, Timing};
-use raft_core::id::{EntryId, Incarnation, Index, NodeId, Revision, Term, Ticket, WriteSeq};
+use raft_core::id::{
+    EntryId, Incarnation, Index, LeaseId, NodeId, Revision, Term, Ticket, WriteSeq,
+};
 use raft_core::raft::disk::Durable;
 use raft_core::raft::event::Event;
 use raft_core::raft::membership::Configuration;
@@ -143,7 +146,7 @@ impl Checker {
             votes: BTreeMap::new(),
             chains: Chains::default(),
             committed: ChunkedVec::default(),
-            reference: Reference::new(),
+            reference: Reference::new(limits.clone()),
             responses: Responses::default(),
             watches: Watches::default(),
             watch_access: WatchAccess::default(),
@@ -395,6 +398,12 @@ impl Checker {
     pub fn have_watches_caught_up(&self, node: NodeId) -> bool {
         let model = &self.reference.model;
         self.watches.have_caught_up(node, model.state(self.applied(node)).revision, model)
+    }
+
+    /// The committed leases that have this time to live, in seconds.
+    pub(crate) fn leases_with_ttl(&self, ttl: u64) -> impl Iterator<Item = LeaseId> {
+        let leases = self.reference.model.state(self.committed()).leases.iter();
+        leases.filter(move |(_, lease)| lease.ttl == ttl).map(|(id, _)| *id)
     }
 
     /// Records that a node's disk has synced all writes up to `seq`.

@@ -5,6 +5,7 @@ mod counters;
 mod data_loss;
 mod driver;
 mod fault_atlas;
+mod fuzz_client;
 mod liveness;
 mod operator;
 mod scripted_clients;
@@ -39,6 +40,7 @@ use crate::queue::{Event, Key, Queue};
 use crate::random::{Purpose, Random};
 use crate::sometimes::{Point, Sometimes};
 use crate::trace::{Trace, TraceEvent};
+use crate::workload::fuzz_client::FuzzClient;
 use crate::workload::lock_client::{LockClient, LockClientId};
 use crate::workload::scripted_watcher::ScriptedWatcher;
 use crate::workload::{ClientAction, PendingOperation, ResponseOutcome, Workload};
@@ -72,6 +74,7 @@ pub struct Sim {
     /// The lock clients with their timers.
     lock_clients: [(LockClient, Option<Key>); 2],
     operator: Operator,
+    fuzz_client: FuzzClient,
     targeted: Targeted,
     client_timers: Vec<Option<Key>>,
     clocks: Clocks,
@@ -142,6 +145,7 @@ impl Sim {
         }
         checker.set_clock_skew(Some(options.clock_skew_ppm));
         nodes.iter().for_each(|node| checker.on_wipe(node.id, node.incarnation()));
+        let fuzz = options.store().and_then(|store| store.fuzz);
         let mut sim = Self {
             coverage: Coverage::new(nodes.len(), options.limits.clone(), &options.timing),
             checker,
@@ -153,6 +157,7 @@ impl Sim {
             watcher: ScriptedWatcher::default(),
             lock_clients: LockClientId::ALL.map(|id| (LockClient::new(id), None)),
             operator: Operator::default(),
+            fuzz_client: FuzzClient::new(seed, fuzz.unwrap_or_default()),
             targeted: Targeted::new(seed),
             workload,
             random: Random::new(seed, Purpose::Schedule),
@@ -176,6 +181,9 @@ impl Sim {
             what_if: None,
         };
         sim.bootstrap(commands);
+        if fuzz.is_some() {
+            sim.queue.at(sim.now, Event::FuzzClient);
+        }
         sim
     }
 
@@ -410,6 +418,7 @@ impl Sim {
             Event::LockClient(id) => self.poll_lock_client(id),
             Event::AcknowledgeWatch => self.acknowledge_watch(),
             Event::Command(command) => self.execute(*command),
+            Event::FuzzClient => self.wake_fuzz_client(),
             Event::LivenessCheck => self.check_liveness(),
         }
     }

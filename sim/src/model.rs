@@ -7,6 +7,7 @@
 mod access;
 mod keys;
 mod sessions;
+pub(crate) mod validity;
 
 pub(crate) use keys::contains;
 
@@ -14,11 +15,12 @@ use crate::model::access::Rules;
 use crate::model::keys::{Claims, Draft, Keys};
 use crate::model::sessions::Sessions;
 use raft_core::collections::chunked_vec::ChunkedVec;
+use raft_core::config::Limits;
 use raft_core::error::Error;
 use raft_core::id::{Index, LeaseId, Revision};
 use raft_core::request::{Reply, Response};
 use raft_core::store::auth::Caller;
-use raft_core::store::command::{Command, History, LeaseList, Read, Write};
+use raft_core::store::command::{Command, History, LeaseList, Read, StoreHash, Write};
 use raft_core::store::lease::LeaseInfo;
 use raft_core::store::range::{Item, KeyRange};
 use raft_core::store::txn::{Op, OpResult, Receipt, Target, Txn, TxnResult};
@@ -35,6 +37,9 @@ pub(crate) const LEASE_GAP_MAX_US: u64 = SECOND_US;
 /// What a report of a lease's remaining time deducts for the time since the last command.
 const LEASE_REPORT_MARGIN_US: u64 = SECOND_US / 2;
 
+/// The most leases that one tick ends.
+pub(crate) const EXPIRIES_MAX: usize = 1_000;
+
 const TTL_MIN: u64 = 2;
 
 /// What the quota counts for a key apart from its bytes, and for a lease.
@@ -44,6 +49,8 @@ const LEASE_BYTES: usize = 128;
 /// Every state that the committed log has passed through.
 #[derive(Clone, Debug)]
 pub(crate) struct Model {
+    /// The model uses only the limits on requests and results, which are equal on all nodes.
+    pub(crate) limits: Limits,
     /// The keys at each revision, and the changes that led to them. Revision 0 is a placeholder.
     revisions: ChunkedVec<Arc<(Keys, Box<[KeyChange]>)>>,
     /// The state after each entry, by log index.
@@ -74,8 +81,9 @@ pub(crate) struct Lease {
 }
 
 impl Model {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(limits: Limits) -> Self {
         Self {
+            limits,
             revisions: ChunkedVec::from_iter([Arc::default(), Arc::default()]),
             states: ChunkedVec::from_iter([State { revision: Revision(1), ..State::default() }]),
             sessions: Sessions::default(),
@@ -168,7 +176,7 @@ impl Model {
                 return Ok(Reply::Txn(TxnResult { receipt, ..result }));
             }
             Write::Grant { id, ttl } => {
-                let id = id.unwrap_or(unused_id);
+                let id = id.filter(|id| id.0 != 0).unwrap_or(unused_id);
                 if state.leases.contains_key(&id) {
                     return Err(Error::LeaseExists);
                 }
@@ -185,7 +193,7 @@ impl Model {
                 let mut expired: Vec<LeaseId> = state.leases.keys().copied().collect();
                 expired.retain(|id| state.leases[id].left_us <= 0);
                 expired.sort_by_key(|id| state.leases[id].left_us);
-                expired.into_iter().for_each(|id| self.end_lease(state, id));
+                expired.into_iter().take(EXPIRIES_MAX).for_each(|id| self.end_lease(state, id));
             }
             Write::Compact { revision } if *revision <= state.compacted => {
                 return Err(Error::Compacted { compact_revision: state.compacted });
@@ -288,7 +296,7 @@ impl Model {
                     OpResult::Delete { revision: draft.revision(), deleted, previous }
                 }
                 Op::Claim { key, id } => {
-                    if draft.keys.contains_key(key) {
+                    if draft.keys.get(key).is_some() {
                         Arc::make_mut(&mut draft.claims).insert(key.clone(), *id);
                     }
                     OpResult::Claim
@@ -299,6 +307,37 @@ impl Model {
         Ok(TxnResult { revision: draft.revision(), succeeded, results, receipt: None })
     }
 
+    /// How many of `items` fit into one page. The first always does.
+    fn page_length(&self, items: &[Item]) -> usize {
+        let mut bytes = 0;
+        let fitting = items.iter().take(self.limits.list_keys_max).take_while(|item| {
+            bytes += item.key.len() + item.value.as_ref().map_or(0, |value| value.len());
+            bytes <= self.limits.list_bytes_max
+        });
+        fitting.count().max(1)
+    }
+
+    /// Whether a node may give `response` where `expected` is correct. It may omit the result of a
+    /// transaction whose ranges return far more items than there are keys, and must withhold a reply
+    /// that is too large.
+    pub(crate) fn allows(&self, expected: &Response, response: &Response) -> bool {
+        let bytes = expected.as_ref().map_or(0, |reply| reply.size().memory());
+        let is_too_large = bytes > self.limits.reply_bytes_max;
+        let is_write = matches!(expected, Ok(Reply::Txn(TxnResult { receipt: Some(_), .. })));
+        match (expected, response) {
+            (Ok(Reply::Txn(txn)), Err(Error::ResultOmitted { revision, succeeded })) => {
+                let extra = range_items(txn).saturating_sub(2 * self.keys(txn.revision).len());
+                (txn.revision, txn.succeeded) == (*revision, *succeeded)
+                    && (extra > self.limits.extra_items_max || (is_too_large && is_write))
+            }
+            _ if is_too_large => !is_write && matches!(response, Err(Error::TooLarge { .. })),
+            (Ok(Reply::Hash(expected)), Ok(Reply::Hash(found))) => {
+                *expected == StoreHash { hash: 0, ..*found }
+            }
+            _ => expected == response,
+        }
+    }
+
     /// The correct response to the `read` of `caller` after entry `index`.
     pub(crate) fn read_as(&self, caller: &Caller, index: Index, read: &Read) -> Response {
         let state = self.state(index);
@@ -307,9 +346,6 @@ impl Model {
     }
 
     /// The correct response to a permitted `read` after entry `index`.
-    ///
-    /// # Panics
-    /// For a hash, which simulated clients do not request.
     pub(crate) fn read(&self, index: Index, read: &Read) -> Response {
         let state = self.state(index);
         let (revision, current) = (state.revision, self.keys(state.revision));
@@ -325,8 +361,11 @@ impl Model {
                 let items = changes.map(|change| &change.item).filter(|item| item.key == *key);
                 let items = items.chain(self.keys(state.compacted).get(key));
                 let is_shown = |item: &&Item| before.is_none_or(|it| item.mod_revision < it);
-                let items = items.filter(is_shown).cloned().collect();
-                Reply::History(History { items, next: None, compact_revision: state.compacted })
+                let mut items: Vec<Item> = items.filter(is_shown).cloned().collect();
+                let length = self.page_length(&items);
+                let next = (length < items.len()).then(|| items[length - 1].mod_revision);
+                items.truncate(length);
+                Reply::History(History { items, next, compact_revision: state.compacted })
             }
             Read::Lease { id, keys } => {
                 let Lease { ttl, left_us } = state.lease(*id)?;
@@ -340,11 +379,24 @@ impl Model {
                 Reply::Leases(LeaseList { revision, ids: state.leases.keys().copied().collect() })
             }
             Read::Auth(query) => Reply::Auth(state.rules.describe(query)?),
-            Read::Hash { .. } => {
-                unreachable!("no client requests {read:?}")
-            }
+            Read::Hash { revision: at } => Reply::Hash(StoreHash {
+                revision,
+                hashed_revision: state.readable(at.unwrap_or(revision))?,
+                compact_revision: state.compacted,
+                // The value depends on the store's encoding. The checker compares it across nodes.
+                hash: 0,
+            }),
         })
     }
+}
+
+fn range_items(txn: &TxnResult) -> usize {
+    let items = |result: &OpResult| match result {
+        OpResult::Range(range) => range.items.len(),
+        OpResult::Txn(nested) => range_items(nested),
+        _ => 0,
+    };
+    txn.results.iter().map(items).sum()
 }
 
 /// What an item counts for against the quota. A deleted one counts for nothing.

@@ -1,14 +1,19 @@
 //! The configuration of a run. Fields ending in `_ppm` are rates in parts per million.
 
+mod limits;
+
 use crate::random::{Purpose, Random};
 use crate::workload::requests::TTL_MAX;
-use raft_core::config::{Limits, Retention, Timing};
+use raft_core::config::{Limits, Timing};
 use raft_core::id::NodeId;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// Maximum number of nodes in the playground, including spares.
 pub const PLAYGROUND_NODES_MAX: u64 = 9;
+
+/// Fraction of the seeds with a fuzz client that are large. Each costs as much as several others.
+const LARGE_PPM: u32 = 100_000;
 
 /// Everything that defines a run, apart from the commands issued during it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -247,6 +252,22 @@ pub struct StoreOptions {
     /// Makes the first client an administrator, who turns authentication on and keeps changing the
     /// permissions. The others then act as random users.
     pub has_auth: bool,
+    /// A further client that sends requests and watches of every shape, valid or not.
+    pub fuzz: Option<FuzzOptions>,
+}
+
+/// Controls the fuzz client.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FuzzOptions {
+    /// Probability that a key, range or number in a request is an unusual one.
+    pub unusual_ppm: u32,
+    /// Maximum number of watches.
+    pub watches: u8,
+    /// Number of leases that the client grants at once.
+    pub leases: u16,
+    /// Number of further keys, which the client writes and deletes in bulk. A seed that has any is
+    /// called large.
+    pub bulk_keys: u16,
 }
 
 impl Options {
@@ -309,13 +330,15 @@ impl Options {
         let clock_skew_ppm = random.pick(&[0, 1_000, 50_000, 200_000]);
         let timing = timing(random, clock_skew_ppm);
         let network = network(random, &timing);
+        let store_random = &mut Random::new(seed, Purpose::StoreOptions);
+        let has_store_clients = store_random.chance(500_000);
         let options = Self {
             seed,
             nodes: random.pick(&[1, 2, 3, 3, 3, 4, 5, 5, 5, 6, 7]),
             spares: random.pick(&[0, 0, 1, 2, 3]),
             spares_run: true,
             known_incarnations: random.chance(300_000),
-            limits: limits(random),
+            limits: limits::draw(random, store_random, has_store_clients),
             input_delay_max: random.pick(&[
                 Duration::ZERO,
                 Duration::from_micros(200),
@@ -332,11 +355,37 @@ impl Options {
             load_max: timing.election_timeout_max * random.pick(&[0, 0, 1, 5]),
             timing,
         };
-        options
-            .with_targeted_faults()
-            .with_store_clients()
-            .with_auth_and_state_checks()
-            .with_timely_messages()
+        let mut options = options.with_targeted_faults();
+        if has_store_clients {
+            options = options.with_store_clients(store_random);
+        }
+        options.with_auth_and_state_checks().with_fuzz_client().with_timely_messages()
+    }
+
+    /// Adds the fuzz client to half of the seeds with store clients, and makes some of those large.
+    fn with_fuzz_client(mut self) -> Self {
+        let random = &mut Random::new(self.seed, Purpose::FuzzOptions);
+        let store = self.workload.as_mut().and_then(|workload| workload.store.as_mut());
+        let Some(store) = store.filter(|_| random.chance(500_000)) else { return self };
+        let fuzz = store.fuzz.insert(FuzzOptions {
+            unusual_ppm: random.pick(&[20_000, 100_000, 300_000]),
+            watches: random.pick(&[2, 2, 6, 24]),
+            leases: 3,
+            bulk_keys: 0,
+        });
+        // Its entries have several KiB, and each must cross a link within an election timeout.
+        self.network.kib_time /= 8;
+        if random.chance(LARGE_PPM) {
+            (fuzz.bulk_keys, fuzz.leases) =
+                random.pick(&[(300, 1_050), (600, 80), (1_600, 10), (1_600, 80), (3_600, 10)]);
+            fuzz.watches = random.pick(&[6, 200]);
+            store.quota_bytes = store.quota_bytes.map(|it| it * u64::from(fuzz.bulk_keys) / 10);
+            store.think_max = store.think_max.max(self.timing.election_timeout_max);
+            store.limits_differ = false;
+            self.network.kib_time /= 16;
+            self.limits = limits::enlarge(self.limits, random);
+        }
+        self
     }
 
     /// Limits one AppendEntries to what a slow link carries in half an election timeout.
@@ -353,28 +402,14 @@ impl Options {
         self
     }
 
-    /// Bounds the history, and for half of the seeds replaces some clients with store clients.
-    fn with_store_clients(mut self) -> Self {
-        let random = &mut Random::new(self.seed, Purpose::StoreOptions);
+    /// Replaces some clients with store clients.
+    fn with_store_clients(mut self, random: &mut Random) -> Self {
         let (Some(faults), Some(workload)) = (&mut self.faults, &mut self.workload) else {
             return self;
         };
-        let has_store_clients = random.chance(500_000);
-        // Snapshots contain the history, so a long one would dominate the run.
-        let bytes = Some(random.pick(&[500, 2 << 10, 6 << 10]));
-        self.limits.history_retention = Retention { age: None, bytes };
-        if !has_store_clients {
-            return self;
-        }
         let Timing { heartbeat_interval, election_timeout_max, .. } = self.timing;
         self.limits.history_retention.age =
             random.pick(&[None, None, Some(election_timeout_max * 2)]);
-        self.limits.inline_work_max = random.pick(&[1, 2, 8, 2_048]);
-        self.limits.watch_window_bytes = random.pick(&[1, 300, 2 << 10, 1 << 20]);
-        self.limits.query_jobs_max = random.pick(&[1, 2]);
-        self.limits.small_reply_bytes_max = random.pick(&[300, 1_000, 16 << 10]);
-        self.limits.reply_window_bytes = random.pick(&[1, 2_000, 8 << 20]);
-        self.limits.watch_work_max = random.pick(&[1, 3, 16_384]);
         // The leases must have time to run out, even on a slow clock.
         faults.recovery_timeout += Duration::from_secs(2 * TTL_MAX);
         if !faults.targeted.snapshot_over_conflict {
@@ -389,6 +424,7 @@ impl Options {
             limits_differ: random.chance(500_000),
             quota_bytes: random.pick(&[None, None, None, Some(1_500), Some(3_000)]),
             has_auth: false,
+            fuzz: None,
         });
         self
     }
@@ -478,28 +514,6 @@ fn timing(random: &mut Random, clock_skew_ppm: u32) -> Timing {
         // Read leases are safe only if the configured drift bound covers the actual skew.
         read_lease_drift_percent: random.pick(&[None, Some(clock_skew_ppm.div_ceil(10_000))]),
         state_check_interval: None,
-    }
-}
-
-fn limits(random: &mut Random) -> Limits {
-    Limits {
-        sessions_max: random.pick(&[4, 8, 1_000, 1_000]),
-        promotion_lag_max: random.pick(&[0, 5, 4_096]),
-        requests_max: random.pick(&[2, 64, 1_024]),
-        uncommitted_bytes_max: random.pick(&[2 << 10, 64 << 10, 1 << 20]),
-        append_bytes_max: random.pick(&[100, 1 << 10, 64 << 10]),
-        append_entries_max: random.pick(&[1, 2, 16, 1_024]),
-        inflight_messages_max: random.pick(&[1, 2, 8, 64]),
-        inflight_bytes_max: random.pick(&[256, 4 << 10, 1 << 20]),
-        writes_max: random.pick(&[1, 2, 4, 16]),
-        write_bytes_max: random.pick(&[100, 1 << 10, 8 << 20]),
-        apply_entries_max: random.pick(&[1, 4, 64, 4_096]),
-        snapshot_log_bytes: random.pick(&[4 << 10, 64 << 10, 1 << 20]),
-        snapshot_log_entries: random.pick(&[5, 20, 100, 500]),
-        log_keep_entries: random.pick(&[0, 1, 5, 50]),
-        log_keep_bytes: random.pick(&[200, 16 << 20]),
-        snapshot_chunk_bytes: random.pick(&[128, 1 << 10, 16 << 10]),
-        ..Limits::default()
     }
 }
 

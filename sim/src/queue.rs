@@ -38,6 +38,8 @@ pub(crate) enum Event {
     Command(Box<Command>),
     /// A recovery period or the stability phase ends.
     LivenessCheck,
+    /// The fuzz client's timer.
+    FuzzClient,
 }
 
 /// Identifies a scheduled event by its time and a sequence number.

@@ -187,6 +187,7 @@ const OPTION_SIMPLIFICATIONS: &[fn(&mut Options)] = &[
 /// Simplifications of the workload, tried in order.
 const WORKLOAD_SIMPLIFICATIONS: &[fn(&mut WorkloadOptions)] = &[
     |workload| workload.store = None,
+    |workload| workload.store.iter_mut().for_each(|store| store.fuzz = None),
     |workload| workload.store.iter_mut().for_each(|store| store.has_auth = false),
     |workload| workload.store.iter_mut().for_each(|store| store.watchers = store.watchers.min(1)),
     |workload| workload.store.iter_mut().for_each(|store| store.clients = store.clients.min(1)),

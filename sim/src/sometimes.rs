@@ -233,6 +233,37 @@ points! {
     WatchSplitRevision: "a revision was split over several watch responses",
     WatchProgress: "a watch reported its progress",
 
+    // Invalid requests, each with only this flaw.
+    RejectedEmptyKey: "a request named the empty key",
+    RejectedDuplicatePut: "a transaction could put a key twice",
+    RejectedPutAndDelete: "a transaction could put and delete the same key",
+    RejectedLongList: "a transaction had too many comparisons or operations",
+    RejectedDeepNesting: "transactions were nested too deeply",
+    RejectedManyTxns: "a request had too many nested transactions",
+    RejectedOverlap: "too many ranges of a transaction covered the same key",
+    RejectedTooLarge: "a request, name or address was too long",
+    RejectedWriteInRead: "a transaction with writes was sent as a read",
+    RejectedLeaderOnly: "a client sent a command that only leaders propose",
+    RejectedLongTtl: "a lease's time to live was too long",
+    RejectedAddress: "a member's address had invalid characters",
+    RejectedEmptyWatch: "a watch had an empty range",
+    RejectedWatchId: "a watch had the ID of a running one",
+
+    // Sizes and limits.
+    ManyKeys: "the store grew to 1,000 keys, which take three levels of its tree",
+    ManyKeysFreed: "a store was compacted after 1,000 or more keys had shrunk to a quarter",
+    LongHistory: "a history of 1,000 or more changes was compacted",
+    LargeRevision: "one revision changed 500 or more keys",
+    LargeSnapshotInstalled: "an installed snapshot had 512 or more keys",
+    ManyLeases: "the store had 64 leases",
+    TickFull: "a tick ended as many leases as it may",
+    ManyWatches: "a stream had 64 watches",
+    WatchesFull: "a watch was rejected because its node had too many",
+    HistoryPaged: "the versions of a key did not fit into one page",
+    ResultOmitted: "the result of a transaction was omitted because of its size",
+    ReplyTooLarge: "a read failed because its reply was too large",
+    HashesCompared: "the hash of the same history was read twice",
+
     // Users, roles and permissions.
     AuthDisabled: "authentication was turned off again",
     UserWrote: "a user other than root changed keys while authentication was on",

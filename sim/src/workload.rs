@@ -10,6 +10,7 @@
 
 pub(crate) mod access;
 pub(crate) mod attempt;
+pub(crate) mod fuzz_client;
 pub mod lock_client;
 pub(crate) mod requests;
 pub mod scripted_watcher;

@@ -9,15 +9,12 @@ use crate::id::{NodeId, WriteSeq};
 use crate::injected::{Bug, injected};
 use crate::raft::message::Message;
 
-/// The maximum number of held messages, which bounds memory use while the disk hangs. Further
-/// messages are dropped. Raft tolerates that like any message loss: peers retry.
-const HELD_MAX: usize = 1024;
-
 /// Messages that are ready to send, and messages that wait for a disk write.
 #[derive(Clone, Debug, Default)]
 pub struct Outbox {
     ready: Vec<(NodeId, Message)>,
     held: Queue<WriteSeq, (NodeId, Message)>,
+    held_max: usize,
     /// The write that contains the latest change of term or vote.
     required: WriteSeq,
     /// The latest completed write.
@@ -25,6 +22,11 @@ pub struct Outbox {
 }
 
 impl Outbox {
+    /// Creates an outbox that holds up to `held_max` messages, and drops further ones.
+    pub fn new(held_max: usize) -> Self {
+        Self { held_max, ..Self::default() }
+    }
+
     /// Holds all further messages until write `seq` is durable.
     pub fn hold_until(&mut self, seq: WriteSeq) {
         self.required = seq;
@@ -39,7 +41,7 @@ impl Outbox {
     pub fn send(&mut self, to: NodeId, message: Message) {
         if self.is_open() || injected(Bug::VotesBeforeDurable) {
             self.ready.push((to, message));
-        } else if self.held.len() < HELD_MAX {
+        } else if self.held.len() < self.held_max {
             self.held.push(self.required, (to, message));
         }
     }
@@ -66,9 +68,9 @@ mod tests {
 
     #[test]
     fn held_messages_are_bounded_while_the_disk_hangs() {
-        let mut outbox = Outbox::default();
+        let mut outbox = Outbox::new(4);
         outbox.hold_until(WriteSeq(1));
-        for _ in 0..2 * HELD_MAX {
+        for _ in 0..8 {
             let message = Message {
                 term: Term(1),
                 cluster_incarnation: Incarnation(1),
@@ -79,6 +81,6 @@ mod tests {
         }
         assert!(outbox.take().next().is_none());
         outbox.persisted(WriteSeq(1));
-        assert_eq!(outbox.take().count(), HELD_MAX);
+        assert_eq!(outbox.take().count(), 4);
     }
 }

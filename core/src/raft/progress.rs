@@ -11,9 +11,6 @@ use crate::id::{EntryId, Incarnation, Index, Round, StreamId};
 use crate::time::Instant;
 use std::time::Duration;
 
-/// A straggler's batch is sent early once it has this many entries.
-const BATCH_ENTRIES_MAX: u64 = 512;
-
 /// A follower is backlogged when more than `append_bytes_max / BACKLOG_DIVISOR` bytes are in
 /// flight. By default that is 64 KiB, which takes about one election timeout at 2 Mbit/s.
 const BACKLOG_DIVISOR: usize = 16;
@@ -144,7 +141,7 @@ impl Progress {
         let unsent = last.next().0.saturating_sub(self.next_index.0);
         let is_batching = self.is_straggler
             && self.announce_until <= self.sent_all_at
-            && (1..BATCH_ENTRIES_MAX).contains(&unsent);
+            && (1..config.limits.batch_entries_max).contains(&unsent);
         let deadline = || self.sent_all_at + config.timing.batch_delay;
         (is_batching && self.can_send(&config.limits)).then(deadline)
     }

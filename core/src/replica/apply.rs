@@ -55,10 +55,13 @@ impl Replica {
     fn prefetch_from(&self, first: Index) {
         let indexes = (first.0..=self.raft.commit_index().0).take(Store::PREFETCH_BATCH);
         let entries = indexes.filter_map(|index| self.raft.log().entry(Index(index)));
-        self.store.prefetch(entries.filter_map(|entry| match &entry.payload {
-            Payload::Command(bytes) => Command::peek_key(bytes),
-            Payload::Noop | Payload::Configuration(_) => None,
-        }));
+        self.store.prefetch(
+            &self.config.limits,
+            entries.filter_map(|entry| match &entry.payload {
+                Payload::Command(bytes) => Command::peek_key(bytes),
+                Payload::Noop | Payload::Configuration(_) => None,
+            }),
+        );
     }
 
     /// Records that entry `id` has been applied. Its size counts only now, because a snapshot taken

@@ -85,7 +85,7 @@ impl Query {
                 store.read(read, limits, budget)
             }
             Self::TxnResult(txn, outcome, receipt) => {
-                let mut result = store.txn_result(txn, *outcome, budget)?;
+                let mut result = store.txn_result(txn, *outcome, limits, budget)?;
                 result.receipt = Some(*receipt);
                 Ok(Reply::Txn(result))
             }

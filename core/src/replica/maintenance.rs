@@ -41,7 +41,6 @@ impl Replica {
         }
         let sessions_max = u32::try_from(self.config.limits.sessions_max).unwrap_or(u32::MAX);
         let settings = Settings { cluster_version: self.next_cluster_version(), sessions_max };
-        let retention = self.config.limits.history_retention;
         let write = if settings != self.store.settings() {
             Some(Write::Configure(settings))
         } else if let Some(bytes) = self.next_quota() {
@@ -50,7 +49,7 @@ impl Replica {
             Some(Write::Tick)
         } else {
             self.store
-                .compaction_target(retention, time)
+                .compaction_target(&self.config.limits, time)
                 .map(|revision| Write::Compact { revision })
         };
         let command = write.map(|write| Command { session: None, write, caller: Caller::Node });

@@ -18,14 +18,6 @@ use crate::store::watch::WatchRequest;
 /// The backpressure response when too many requests are pending.
 const OVERLOADED: Error = Error::Overloaded { retry_after_ms: 50 };
 
-/// The maximum number of scans (reads of more than one key) served per call to `effects`. Each can
-/// take 1 ms to build and as long again to send, so serving them all at once would delay
-/// heartbeats.
-const SCANS_MAX: usize = 8;
-
-/// The maximum total size of the forwarded writes in flight, in bytes.
-const FORWARDED_BYTES_MAX: usize = 16 << 20;
-
 impl Replica {
     /// Handles a request from a client, or one forwarded by a peer.
     pub(super) fn on_request(&mut self, origin: Origin, caller: Caller, request: Request) {
@@ -142,7 +134,7 @@ impl Replica {
         }
         match request {
             Request::Write { write, .. }
-                if self.store.has_compaction_backlog() && write.can_put() =>
+                if self.store.has_compaction_backlog(&self.config.limits) && write.can_put() =>
             {
                 self.respond(origin, Err(OVERLOADED));
             }
@@ -172,7 +164,9 @@ impl Replica {
     fn forward(&mut self, leader: NodeId, ticket: Ticket, command: Command, count_replicas: bool) {
         let Command { session, write, caller } = command;
         let bytes = write.size();
-        if self.pending.forwarded_bytes() > FORWARDED_BYTES_MAX.saturating_sub(bytes) {
+        if self.pending.forwarded_bytes()
+            > self.config.limits.forwarded_bytes_max.saturating_sub(bytes)
+        {
             return self.reply(ticket, Err(OVERLOADED));
         }
         let deadline = self.now + self.config.timing.request_timeout;
@@ -294,7 +288,10 @@ impl Replica {
         for count in 0.. {
             if count % Store::PREFETCH_BATCH == 0 {
                 let batch = ready.as_slice().iter().take(Store::PREFETCH_BATCH);
-                self.store.prefetch(batch.filter_map(|(_, it)| it.read.as_ref()?.key()));
+                self.store.prefetch(
+                    &self.config.limits,
+                    batch.filter_map(|(_, it)| it.read.as_ref()?.key()),
+                );
             }
             let Some((origin, read)) = ready.next() else { break };
             if read.read.as_ref().is_none_or(Read::is_point_read) {
@@ -303,7 +300,7 @@ impl Replica {
                 self.pending.add_scan(origin, read);
             }
         }
-        for (origin, read) in self.pending.take_scans(SCANS_MAX) {
+        for (origin, read) in self.pending.take_scans(self.config.limits.scans_max) {
             self.serve_read(origin, read);
         }
     }

@@ -9,6 +9,7 @@
 //! delete therefore frees space at once.
 
 use crate::bytes::Bytes;
+use crate::config::Limits;
 use crate::store::Store;
 use crate::store::failure::Failure;
 
@@ -21,9 +22,6 @@ const LEASE_BYTES: u64 = 128;
 
 /// The history may always take this fraction of the quota, so that watches work in a full store.
 const HISTORY_DIVISOR: u64 = 16;
-
-/// The least by which the history must exceed its share before writes are slowed down, in bytes.
-const BACKLOG_BYTES_MIN: u64 = 4 << 20;
 
 impl Store {
     /// The replicated quota in bytes, or `None` if no leader has set one.
@@ -71,10 +69,10 @@ impl Store {
     }
 
     /// Whether writes add history faster than compaction frees it.
-    pub(crate) fn has_compaction_backlog(&self) -> bool {
+    pub(crate) fn has_compaction_backlog(&self, limits: &Limits) -> bool {
         let Some(quota) = self.quota else { return false };
         let excess = self.history_bytes().saturating_sub(self.history_bytes_max());
         // The changes of the current revision cannot be freed before there is another one.
-        excess > BACKLOG_BYTES_MIN.max(quota / 8) && self.mvcc.floor() < self.revision()
+        excess > limits.backlog_bytes_min.max(quota / 8) && self.mvcc.floor() < self.revision()
     }
 }

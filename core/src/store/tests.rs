@@ -2,7 +2,7 @@ use super::command::Condition;
 use super::range::{KeyRange, Range};
 use super::txn::{Compare, Delete, Op, OpResult, Put, Relation, Target, Txn, TxnResult};
 use super::*;
-use crate::config::Limits;
+use crate::config::Retention;
 use crate::id::{ClientId, Sequence};
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ impl Fixture {
         let txn = txn.into();
         txn.validate()?;
         let Outcome::Txn(outcome) = self.write(Write::Txn(txn.clone()))? else { panic!() };
-        Budget::unlimited(|budget| self.store.txn_result(&txn, outcome, budget))
+        Budget::unlimited(|budget| self.store.txn_result(&txn, outcome, &Limits::default(), budget))
     }
 
     /// The keys and values at `revision`, as `key=value`.
@@ -199,7 +199,12 @@ fn history_is_compacted_by_age_and_by_size() {
     }
     let target = |age: Option<u64>, bytes| {
         let retention = Retention { age: age.map(Duration::from_secs), bytes };
-        it.store.compaction_target(retention, it.time).map(|revision| revision.0)
+        it.store
+            .compaction_target(
+                &Limits { history_retention: retention, ..Limits::default() },
+                it.time,
+            )
+            .map(|revision| revision.0)
     };
     assert_eq!((target(None, None), target(Some(9), Some(100_000))), (None, None));
     assert_eq!(target(Some(5), None), Some(5), "the newest change older than 5 s");
@@ -224,7 +229,8 @@ fn a_full_store_rejects_only_the_writes_that_add_to_it() {
     it.txn(delete(key("a"))).unwrap();
     it.txn(put("c", "")).unwrap();
     let unlimited = Retention { age: None, bytes: None };
-    assert_eq!(it.store.compaction_target(unlimited, it.time), Some(Revision(5)));
+    let limits = Limits { history_retention: unlimited, ..Limits::default() };
+    assert_eq!(it.store.compaction_target(&limits, it.time), Some(Revision(5)));
 }
 
 #[test]
@@ -288,7 +294,9 @@ fn single_key_results_need_neither_the_history_nor_an_up_to_date_store() {
         let Ok(Outcome::Txn(outcome)) = outcome else { panic!() };
         let receipt = Some(outcome.receipt(Index(1), None));
         for store in [&it.store, &Store::default()] {
-            let result = Budget::unlimited(|budget| store.txn_result(&txn, outcome, budget));
+            let result = Budget::unlimited(|budget| {
+                store.txn_result(&txn, outcome, &Limits::default(), budget)
+            });
             let written = result.and_then(|result| TxnResult { receipt, ..result }.written());
             assert_eq!(written.map(|it| (it.revision.0, it.existed)), expected, "{txn:?}");
         }

@@ -8,6 +8,7 @@
 //! The other nodes never evaluate the reads, and sessions and peer messages carry no values.
 
 use crate::bytes::Bytes;
+use crate::config::Limits;
 use crate::error::Error;
 use crate::id::{ClaimId, Index, LeaseId, Revision};
 use crate::store::Store;
@@ -42,9 +43,6 @@ pub const OVERLAP_MAX: usize = 16;
 
 /// More comparisons and operations than any valid request has, including the nested ones.
 pub const ELEMENTS_MAX: usize = 3 * OPERATIONS_MAX * TXNS_MAX;
-
-/// The ranges of one transaction may return each key twice, and this many items more.
-const EXTRA_ITEMS_MAX: usize = 1 << 17;
 
 /// Executes `success` if all comparisons hold, and `failure` otherwise.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -687,14 +685,19 @@ impl Store {
     }
 
     /// Evaluates a read-only transaction at the current revision.
-    pub(crate) fn read_txn(&self, txn: &Txn, budget: &mut Budget) -> Result<TxnResult, ReadError> {
+    pub(crate) fn read_txn(
+        &self,
+        txn: &Txn,
+        limits: &Limits,
+        budget: &mut Budget,
+    ) -> Result<TxnResult, ReadError> {
         let mut plan = Plan::default();
         self.choose_branches(txn, &mut plan, budget)?;
         self.check_plan(&plan)?;
         let Plan { path, conflict, .. } = plan;
         let outcome =
             TxnOutcome { revision: self.revision(), changed: false, path, replaced: 0, conflict };
-        self.txn_result(txn, outcome, budget)
+        self.txn_result(txn, outcome, limits, budget)
     }
 
     /// Derives the result of `txn`, which was applied with the given outcome. The receipt is left
@@ -709,6 +712,7 @@ impl Store {
         &self,
         txn: &Txn,
         outcome: TxnOutcome,
+        limits: &Limits,
         budget: &mut Budget,
     ) -> Result<TxnResult, ReadError> {
         let TxnOutcome { revision, changed, path, replaced, .. } = outcome;
@@ -718,7 +722,7 @@ impl Store {
             return Ok(TxnResult { revision, succeeded, results: vec![delete], receipt: None });
         }
         let position = Position::start_of(if changed { revision } else { revision.next() });
-        let items_left = 2 * self.mvcc.index().len() + EXTRA_ITEMS_MAX;
+        let items_left = limits.extra_items_max.saturating_add(2 * self.mvcc.index().len());
         let mut replay = Replay { path, position, changed, is_ahead, items_left, outcome };
         self.replay(txn, &mut replay, budget)
     }

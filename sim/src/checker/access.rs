@@ -37,7 +37,7 @@ pub(super) fn check_restored(node: NodeId, applied: Index, store: &Store, model:
     let state = model.state(applied);
     for name in state.rules.users() {
         let caller = Caller::User { name: name.clone(), password_revision: None };
-        for key in model.keys(state.revision).keys() {
+        for key in model.keys(state.revision).values().map(|item| &item.key) {
             let keys = KeyRange::Key(key.clone());
             let found = store.auth().require_read(&caller, &keys);
             ensure(found == state.rules.may_see(&caller, &keys), Property::Access, || {
@@ -72,7 +72,11 @@ pub(super) fn record_coverage(model: &Model, sometimes: &mut Sometimes) {
 
 /// Who has requested the watches of all nodes.
 #[derive(Clone, Debug, Default)]
-pub(super) struct WatchAccess(BTreeMap<(Ticket, WatchId), Requested>);
+pub(super) struct WatchAccess {
+    requested: BTreeMap<(Ticket, WatchId), Requested>,
+    /// Kept apart, because a request may name the ID of a running watch.
+    created: BTreeMap<(Ticket, WatchId), Requested>,
+}
 
 #[derive(Clone, Debug)]
 struct Requested {
@@ -95,20 +99,25 @@ impl WatchAccess {
         match request {
             WatchRequest::Create { id, watch } => {
                 let (caller, keys) = (caller.clone(), watch.keys.clone());
-                self.0.insert((stream, *id), Requested { node, caller, keys, earliest: applied });
+                self.requested
+                    .insert((stream, *id), Requested { node, caller, keys, earliest: applied });
             }
-            WatchRequest::Close => self.0.retain(|(ticket, _), _| *ticket != stream),
+            WatchRequest::Close => {
+                self.requested.retain(|(ticket, _), _| *ticket != stream);
+                self.created.retain(|(ticket, _), _| *ticket != stream);
+            }
             _ => {}
         }
     }
 
     /// Forgets the watches that a node lost in a crash.
     pub(super) fn on_start(&mut self, node: NodeId) {
-        self.0.retain(|_, requested| requested.node != node);
+        self.requested.retain(|_, watch| watch.node != node);
+        self.created.retain(|_, watch| watch.node != node);
     }
 
     pub(super) fn check(
-        &self,
+        &mut self,
         view: &View<'_>,
         (stream, response): &(Ticket, WatchResponse),
         model: &Model,
@@ -116,7 +125,10 @@ impl WatchAccess {
     ) -> Check {
         // A request is judged when the node handles it, and a running watch by the current state.
         let (id, is_running, verdict) = match &response.event {
-            WatchEvent::Created { id } => (id, false, Ok(())),
+            WatchEvent::Created { id } => {
+                self.created.extend(self.requested.remove_entry(&(*stream, *id)));
+                (id, false, Ok(()))
+            }
             WatchEvent::Rejected { id, error } if is_denial(error) => {
                 sometimes.hit(Point::WatchDenied);
                 (id, false, Err(error.clone()))
@@ -128,7 +140,8 @@ impl WatchAccess {
             }
             _ => return Ok(()),
         };
-        let Some(Requested { node, caller, keys, earliest }) = self.0.get(&(*stream, *id)) else {
+        let watches = if is_running || verdict.is_ok() { &self.created } else { &self.requested };
+        let Some(Requested { node, caller, keys, earliest }) = watches.get(&(*stream, *id)) else {
             return Ok(());
         };
         let first = if is_running { view.applied } else { *earliest };

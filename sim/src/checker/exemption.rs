@@ -32,6 +32,8 @@ pub(crate) enum Exemption {
     /// The time at which a lease ends is not checked once a command has set a clock, because leases
     /// rely on a bound on clock drift.
     ClockSetByCommand,
+    /// A tick that ends as many leases as it may leaves the other expired ones to the next tick.
+    FullTick,
 
     /// A leader may serve a read without a new confirmation while it holds a read lease. The lease
     /// is measured on the leader's clock; if that drifts too far, the read is reported as stale.

@@ -9,7 +9,7 @@
 use crate::checker::exemption::Exemption;
 use crate::checker::violation::{Check, Property, ensure};
 use crate::clock::TRUE_RATE_PPM;
-use crate::model::{LEASE_GAP_MAX_US, Model};
+use crate::model::{EXPIRIES_MAX, LEASE_GAP_MAX_US, Model};
 use crate::sometimes::{Point, Sometimes};
 use raft_core::id::{LeaseId, Term};
 use raft_core::request::Reply;
@@ -86,6 +86,8 @@ impl Leases {
                 })?;
             }
             (Write::Tick, _) => {
+                let is_full = self.renewals.len() == state.leases.len() + EXPIRIES_MAX;
+                sometimes.hit_if(is_full, Point::TickFull);
                 for (id, renewal) in &self.renewals {
                     let Renewal { ttl_us, served_us, counted_us, .. } = *renewal;
                     let has_ended = !state.leases.contains_key(id);
@@ -93,6 +95,7 @@ impl Leases {
                         served_us + drift(served_us) + ROUNDING_US >= ttl_us
                     } else {
                         counted_us <= ttl_us + TICK_LAG_MAX_US
+                            || Exemption::FullTick.applies_if(is_full)
                     };
                     ensure(is_on_time || is_exempt, Property::Lease, || {
                         let verb = if has_ended { "ends" } else { "does not end" };

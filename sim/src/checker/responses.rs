@@ -3,21 +3,27 @@
 
 use crate::checker::access::{is_denial, property_of};
 use crate::checker::exemption::Exemption;
+use crate::checker::validity;
 use crate::checker::view::View;
 use crate::checker::violation::{Check, CheckFailure, Property, ensure};
 use crate::model::Model;
+use crate::model::validity::request_flaws;
 use crate::sometimes::{Point, Sometimes};
 use raft_core::error::Error;
-use raft_core::id::{Index, NodeId, Ticket};
+use raft_core::id::{Index, NodeId, Revision, Ticket};
 use raft_core::request::{Consistency, Reply, Request, Response};
 use raft_core::store::auth::Caller;
-use raft_core::store::command::Read;
+use raft_core::store::command::{Read, StoreHash};
 use raft_core::store::txn::{Txn, TxnResult};
 use std::collections::BTreeMap;
 
-/// The reads and writes that nodes have received and not yet answered.
+/// The requests that nodes have received and not yet answered.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Responses(BTreeMap<Ticket, Pending>);
+pub(super) struct Responses {
+    pending: BTreeMap<Ticket, Pending>,
+    /// The checksum that any node has reported for the history between two revisions.
+    hashes: BTreeMap<(Revision, Revision), u32>,
+}
 
 #[derive(Clone, Debug)]
 struct Pending {
@@ -43,9 +49,9 @@ impl Responses {
             Request::Read { consistency: Consistency::Linearizable, .. } => model.last(),
             // A retry has an entry of its own too, for which the model repeats the first response.
             Request::Write { .. } => model.last().next(),
-            Request::Status | Request::Change { .. } | Request::Transfer { .. } => return,
+            Request::Status | Request::Change { .. } | Request::Transfer { .. } => applied,
         };
-        self.0.insert(
+        self.pending.insert(
             ticket,
             Pending { node, caller: caller.clone(), request: request.clone(), earliest },
         );
@@ -53,7 +59,15 @@ impl Responses {
 
     /// Forgets the requests that a node lost in a crash.
     pub(super) fn on_start(&mut self, node: NodeId) {
-        self.0.retain(|_, pending| pending.node != node);
+        self.pending.retain(|_, pending| pending.node != node);
+    }
+
+    fn check_hash(&mut self, node: NodeId, found: &StoreHash, sometimes: &mut Sometimes) -> Check {
+        let known = self.hashes.insert((found.compact_revision, found.hashed_revision), found.hash);
+        sometimes.hit_if(known.is_some(), Point::HashesCompared);
+        ensure(known.is_none_or(|hash| hash == found.hash), Property::SameState, || {
+            format!("node {node} reports {found:?}, but that history had the hash {known:?}")
+        })
     }
 
     pub(super) fn check(
@@ -63,11 +77,30 @@ impl Responses {
         model: &Model,
         sometimes: &mut Sometimes,
     ) -> Check {
-        let Some(Pending { node, caller, request, earliest }) = self.0.remove(ticket) else {
+        let Some(Pending { node, caller, request, earliest }) = self.pending.remove(ticket) else {
             return Ok(());
         };
         if matches!(response, Err(error) if error.is_retriable() || *error == Error::DiskFull) {
             return Ok(());
+        }
+        let flaws = request_flaws(&request, &model.limits);
+        // The limit on a reply is no verdict on the request. The model's response decides it below.
+        let is_reply_too_large = matches!(response, Err(Error::TooLarge { limit, .. })
+            if *limit == model.limits.reply_bytes_max as u64);
+        sometimes.hit_if(is_reply_too_large, Point::ReplyTooLarge);
+        let error = response.as_ref().err().filter(|_| !is_reply_too_large);
+        ensure(validity::agrees(&flaws, error, sometimes), Property::Model, || {
+            format!(
+                "node {node} misjudges a request with the flaws {flaws:?}: node {node} answers \
+                 {request:?} with {response:?}"
+            )
+        })?;
+        match response {
+            _ if !flaws.is_empty() => return Ok(()),
+            Ok(Reply::Hash(hash)) => self.check_hash(node, hash, sometimes)?,
+            Ok(Reply::History(page)) => sometimes.hit_if(page.next.is_some(), Point::HistoryPaged),
+            Err(Error::ResultOmitted { .. }) => sometimes.hit(Point::ResultOmitted),
+            _ => {}
         }
         let positions = |latest: Index| (earliest.0..=latest.0).map(Index);
         let wrong = |expected: Option<Response>| CheckFailure {
@@ -86,7 +119,7 @@ impl Responses {
         match &request {
             Request::Read { read, consistency } => {
                 let expected = |at| model.read_as(&caller, at, read);
-                let at = positions(view.applied).rfind(|at| expected(*at) == *response);
+                let at = positions(view.applied).rfind(|at| model.allows(&expected(*at), response));
                 let at = at.ok_or_else(|| wrong(Some(expected(view.applied))))?;
                 sometimes.hit_if(response.as_ref().is_err_and(is_denial), Point::ReadDenied);
                 sometimes.hit_if(at < view.applied, Point::ReadJobOvertaken);
@@ -115,7 +148,7 @@ impl Responses {
                         .then_some((at, expected))
                 });
                 let first = entries.clone().next().map(|(_, expected)| expected);
-                let found = entries.find(|(_, expected)| **expected == response);
+                let found = entries.find(|(_, expected)| model.allows(expected, &response));
                 let (at, _) = found.ok_or_else(|| wrong(first.cloned()))?;
                 let Ok(reply) = &response else { return Ok(()) };
                 let revision = match reply {

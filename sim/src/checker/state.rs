@@ -26,11 +26,19 @@ use std::collections::BTreeMap;
 /// one more entry passes between two fingerprints.
 const REVISIONS_PER_SKIPPED_FINGERPRINT: u64 = 4;
 
+/// The same for keys and leases, and for the comparison of all keys with the model.
+const KEYS_PER_SKIPPED_CHECK: u64 = 32;
+
+/// A B+ tree of the store has at least three levels with this many entries.
+const DEEP_TREE: usize = 1_000;
+
 /// The state that results from the committed log.
 #[derive(Clone, Debug)]
 pub(super) struct Reference {
     pub(super) model: Model,
     store: Store,
+    /// The most keys that the store has had, and that the reference store therefore indexes.
+    keys_max: usize,
     /// The fingerprints of the reference store, by log index.
     fingerprints: ChunkedVec<Option<u64>>,
     /// The last executed write of every session, evicted or not.
@@ -40,9 +48,10 @@ pub(super) struct Reference {
 }
 
 impl Reference {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(limits: Limits) -> Self {
         Self {
-            model: Model::new(),
+            model: Model::new(limits),
+            keys_max: 0,
             store: Store::default(),
             fingerprints: ChunkedVec::from_iter([Some(fingerprint(&Store::default()))]),
             executed: BTreeMap::new(),
@@ -64,7 +73,9 @@ impl Reference {
             self.model.skip();
         }
         let retained = self.store.revision().0.saturating_sub(self.store.compact_revision().0);
-        let interval = 1 + retained / REVISIONS_PER_SKIPPED_FINGERPRINT;
+        let interval = 1
+            + retained / REVISIONS_PER_SKIPPED_FINGERPRINT
+            + (self.keys_max + self.store.lease_count()) as u64 / KEYS_PER_SKIPPED_CHECK;
         let is_due = self.model.last().0.is_multiple_of(interval);
         self.fingerprints.push(is_due.then(|| fingerprint(&self.store)));
         Ok(is_executed)
@@ -83,6 +94,7 @@ impl Reference {
         let chosen_id = if let Ok(Applied::Lease { id, .. }) = result { id } else { LeaseId::NONE };
         let (expected, is_executed) = self.model.apply(entry.time, command, chosen_id);
         access::record_coverage(&self.model, sometimes);
+        self.record_sizes(sometimes);
         let is_stale = matches!(expected, Err(Error::SessionExpired | Error::SequencePassed));
         sometimes.hit_if(!is_executed && !is_stale, Point::RetryDeduplicated);
         sometimes.hit_if(expected == Err(Error::SequencePassed), Point::SequencePassed);
@@ -117,17 +129,46 @@ impl Reference {
         Ok(is_executed)
     }
 
+    /// Records the coverage points for the size of the store after the model's last entry.
+    fn record_sizes(&mut self, sometimes: &mut Sometimes) {
+        let model = &self.model;
+        let (before, after) = (model.state(model.last().prev()), model.state(model.last()));
+        let keys = |revision| model.keys(revision).len();
+        let changes = |revision| model.changes(Revision(revision)).len();
+        self.keys_max = self.keys_max.max(keys(after.revision));
+        sometimes.hit_if(after.leases.len() >= 64 && before.leases.len() < 64, Point::ManyLeases);
+        if after.revision > before.revision {
+            let has_grown = keys(before.revision) < DEEP_TREE && keys(after.revision) >= DEEP_TREE;
+            sometimes.hit_if(has_grown, Point::ManyKeys);
+            sometimes.hit_if(changes(after.revision.0) >= 500, Point::LargeRevision);
+        }
+        if after.compacted > before.compacted {
+            let retained: usize = (before.compacted.0..=after.revision.0).map(changes).sum();
+            sometimes.hit_if(retained >= DEEP_TREE, Point::LongHistory);
+            let left = keys(after.compacted).max(keys(after.revision));
+            let has_shrunk = self.keys_max >= DEEP_TREE && left < self.keys_max / 4;
+            sometimes.hit_if(has_shrunk, Point::ManyKeysFreed);
+        }
+    }
+
     /// Every set and delete that changed its key, in order.
     pub(super) fn effects(&self) -> &ChunkedVec<Effect> {
         &self.effects
     }
 
-    /// Checks State Machine Safety: a node has the model's keys at the same index.
+    /// Checks State Machine Safety: a node has the model's keys at the same index. A large store is
+    /// compared in full only at intervals, and otherwise by the keys of its last revision.
     pub(super) fn check_keys(&self, node: NodeId, applied: Index, store: &Store) -> Check {
-        let keys = self.model.keys(self.model.state(applied).revision);
-        let mut items = store.items();
-        let is_same = keys.values().all(|item| items.next().as_ref() == Some(item));
-        ensure(is_same && items.next().is_none(), Property::StateMachineSafety, || {
+        let revision = self.model.state(applied).revision;
+        let keys = self.model.keys(revision);
+        let is_same = if applied.0.is_multiple_of(1 + keys.len() as u64 / KEYS_PER_SKIPPED_CHECK) {
+            let mut items = store.items();
+            keys.values().all(|item| items.next().as_ref() == Some(item)) && items.next().is_none()
+        } else {
+            let mut changed = self.model.changes(revision).iter().map(|change| &change.item.key);
+            store.len() == keys.len() && changed.all(|key| store.get(key).as_ref() == keys.get(key))
+        };
+        ensure(is_same, Property::StateMachineSafety, || {
             format!("the store of node {node} differs from the reference model at entry {applied}")
         })
     }

@@ -2,10 +2,13 @@
 //! or ends because they are compacted. A progress report is never ahead of a change still to come.
 
 use crate::checker::access::is_denial;
+use crate::checker::validity;
 use crate::checker::view::View;
 use crate::checker::violation::{Check, CheckFailure, Property, ensure};
+use crate::model::validity::watch_flaws;
 use crate::model::{Model, State, contains};
 use crate::sometimes::{Point, Sometimes};
+use raft_core::error::Error;
 use raft_core::id::{NodeId, Revision, Ticket};
 use raft_core::store::range::Item;
 use raft_core::store::watch::{KeyChange, Watch, WatchEvent, WatchId, WatchRequest, WatchResponse};
@@ -113,6 +116,9 @@ impl Stream {
         match event {
             WatchEvent::Created { id } => {
                 let (watch, before) = self.requested.remove(id).ok_or("starts unasked")?;
+                let flaws = watch_flaws(&watch, self.running.contains_key(id), &model.limits);
+                require(flaws.is_empty(), "starts although it is invalid")?;
+                sometimes.hit_if(self.running.len() == 63, Point::ManyWatches);
                 require(*revision >= before.revision, "starts before it was requested")?;
                 let first = watch.from_revision.unwrap_or(revision.next());
                 sometimes.hit_if(first == state.compacted, Point::WatchFromCompactedRevision);
@@ -127,8 +133,15 @@ impl Stream {
             }
             WatchEvent::Denied { id, .. } => _ = self.running.remove(id).ok_or(unknown)?,
             WatchEvent::Rejected { id, error } => {
-                let is_explained = error.is_retriable() || is_denial(error);
-                require(self.requested.remove(id).is_some() && is_explained, "is rejected")?;
+                let (watch, _) = self.requested.remove(id).ok_or("is rejected unasked")?;
+                let flaws = watch_flaws(&watch, self.running.contains_key(id), &model.limits);
+                let is_explained = error.is_retriable()
+                    || is_denial(error)
+                    || (!flaws.is_empty() && validity::agrees(&flaws, Some(error), sometimes));
+                require(is_explained, "is rejected")?;
+                // A node with running watches has loaded its snapshot, so this is the limit.
+                let is_full = matches!(error, Error::Overloaded { .. }) && !self.running.is_empty();
+                sometimes.hit_if(is_full, Point::WatchesFull);
             }
             WatchEvent::Changes { id, changes, partial } => {
                 let cursor = self.running.get_mut(id).ok_or(unknown)?;
@@ -177,12 +190,13 @@ impl Cursor {
     ) -> Option<((Revision, usize), &'a KeyChange)> {
         let Watch { keys, no_puts, no_deletes, .. } = &self.watch;
         let mut changes = (self.next.0.0..=last.0).map(Revision).flat_map(|revision| {
-            let numbered = model.changes(revision).iter().enumerate();
+            let passed = if revision == self.next.0 { self.next.1 } else { 0 };
+            let numbered = model.changes(revision).iter().enumerate().skip(passed);
             numbered.map(move |(number, change)| ((revision, number), change))
         });
-        changes.find(|(position, KeyChange { item, .. })| {
+        changes.find(|(_, KeyChange { item, .. })| {
             let is_filtered = if item.value.is_some() { no_puts } else { no_deletes };
-            *position >= self.next && !is_filtered && contains(keys, &item.key)
+            !is_filtered && contains(keys, &item.key)
         })
     }
 

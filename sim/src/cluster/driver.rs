@@ -10,6 +10,7 @@ use crate::queue::Event;
 use crate::random::mix;
 use crate::sometimes::Point;
 use crate::trace::TraceEvent;
+use crate::workload::fuzz_client::FuzzClient;
 use raft_core::config::Config;
 use raft_core::id::{NodeId, Process};
 use raft_core::raft::event::Event as RaftEvent;
@@ -194,6 +195,8 @@ impl Sim {
                     let StoreStatus { watches, leases, .. } = replica.status().store;
                     self.coverage.sometimes.hit_if(watches > 0, Point::SnapshotUnderWatches);
                     self.coverage.sometimes.hit_if(leases > 0, Point::SnapshotWithLeases);
+                    let is_large = replica.store().len() >= 512;
+                    self.coverage.sometimes.hit_if(is_large, Point::LargeSnapshotInstalled);
                     let has_auth = replica.store().auth().is_enabled();
                     self.coverage.sometimes.hit_if(has_auth, Point::SnapshotWithAuth);
                 }
@@ -226,6 +229,7 @@ impl Sim {
             self.queue.at(done_at, Event::JobDone(id, self.nodes[index].starts, job));
         }
         for (stream, response) in &effects.watch {
+            self.fuzz_client.on_watch_response(*stream, response);
             let watchers = self.store_clients.watchers.iter_mut();
             watchers.for_each(|watcher| watcher.on_response(*stream, response));
             if self.watcher.on_response(*stream, response) {
@@ -240,6 +244,9 @@ impl Sim {
             if self.nodes[index].replica().is_some_and(|it| it.large_reply(ticket).is_some()) {
                 let encoding = self.random.duration(Duration::ZERO, self.options.input_delay_max);
                 self.queue.at(self.now + encoding, Event::Release(id, ticket));
+            }
+            if FuzzClient::owns(ticket) {
+                continue;
             }
             let client = Endpoint::Client(self.workload.client_of(ticket));
             self.send(Endpoint::Node(id), client, Packet::Response { ticket, response })?;

@@ -156,10 +156,10 @@ impl Sim {
     /// Whether the leader will compact its history, now or when that ages within the run.
     pub(super) fn is_compaction_pending(&self) -> bool {
         self.leader().is_some_and(|leader| {
-            let mut retention = self.options.limits_of(leader.raft().id()).history_retention;
+            let mut limits = self.options.limits_of(leader.raft().id());
             let timeout = self.options.faults.as_ref().map(|faults| faults.recovery_timeout);
-            retention.age = retention.age.filter(|age| Some(*age) < timeout);
-            leader.store().compaction_target(retention, ClusterTime(u64::MAX)).is_some()
+            limits.history_retention.age.take_if(|age| Some(*age) >= timeout);
+            leader.store().compaction_target(&limits, ClusterTime(u64::MAX)).is_some()
         })
     }
 }

@@ -131,6 +131,7 @@ impl Rules {
             AuthChange::Disable if self.is_enabled => next.is_enabled = false,
             AuthChange::Disable => next.changes = self.changes,
             AuthChange::AddUser { user, .. } => {
+                require(!user.is_empty(), AuthError::EmptyUserName)?;
                 require(!self.users.contains_key(user), AuthError::UserExists)?;
                 next.users.insert(user.clone(), User { password_revision, roles: BTreeSet::new() });
             }
@@ -152,6 +153,7 @@ impl Rules {
                 require(next.user(user)?.roles.remove(role), AuthError::RoleNotGranted)?;
             }
             AuthChange::AddRole { role } => {
+                require(!role.is_empty(), AuthError::EmptyRoleName)?;
                 require(!self.roles.contains_key(role), AuthError::RoleExists)?;
                 next.roles.insert(role.clone(), Vec::new());
             }
@@ -162,7 +164,8 @@ impl Rules {
             }
             AuthChange::GrantPermission { role, permission } => {
                 let (access, keys) = (permission.access, without_prefix(&permission.keys));
-                require(contains(&keys, keys.start()), AuthError::InvalidRange)?;
+                let is_valid = !keys.start().is_empty() && contains(&keys, keys.start());
+                require(is_valid, AuthError::InvalidRange)?;
                 let all = next.roles.get_mut(role).ok_or(AuthError::RoleNotFound)?;
                 match all.iter_mut().find(|it| it.keys == keys) {
                     Some(existing) => existing.access = access,
@@ -249,16 +252,23 @@ fn covers(granted: &[&KeyRange], wanted: &KeyRange) -> bool {
         KeyRange::Between { end, .. } => Some(end.clone()),
         KeyRange::From(_) | KeyRange::Prefix(_) => None,
     });
-    let start = wanted.start().clone().max(FIRST_KEY.into());
+    let start = match wanted {
+        KeyRange::Key(key) => key.clone(),
+        _ => wanted.start().clone().max(FIRST_KEY.into()),
+    };
     let mut candidates = following.filter(|key| contains(wanted, key)).chain([start]);
     candidates.all(|key| granted.iter().any(|range| contains(range, &key)))
 }
 
-/// The range that a role stores for `keys`. Simulated clients use only ASCII.
+/// The range that a role stores for `keys`.
 fn without_prefix(keys: &KeyRange) -> KeyRange {
     let KeyRange::Prefix(start) = keys else { return keys.clone() };
-    match start.split_last() {
-        None => KeyRange::From(FIRST_KEY.into()),
+    let mut stem = &start[..];
+    while let [rest @ .., 0xff] = stem {
+        stem = rest;
+    }
+    match stem.split_last() {
+        None => KeyRange::From(start.clone().max(FIRST_KEY.into())),
         Some((last, rest)) => {
             KeyRange::Between { start: start.clone(), end: [rest, &[last + 1]].concat().into() }
         }

@@ -8,7 +8,33 @@ use raft_core::store::watch::KeyChange;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub(crate) type Keys = BTreeMap<Bytes, Item>;
+/// The items in key order. Copies share the items, and the list until one of them changes.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Keys(Arc<Vec<Arc<Item>>>);
+
+impl Keys {
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(crate) fn values(&self) -> impl Iterator<Item = &Item> {
+        self.0.iter().map(|item| &**item)
+    }
+
+    pub(crate) fn get(&self, key: &Bytes) -> Option<&Item> {
+        Some(&self.0[self.position(key).ok()?])
+    }
+
+    fn position(&self, key: &Bytes) -> Result<usize, usize> {
+        self.0.binary_search_by(|item| item.key.cmp(key))
+    }
+
+    /// Replaces or removes the item of `key`, and returns the previous one.
+    fn set(&mut self, key: &Bytes, item: Option<Item>) -> Option<Item> {
+        let old = self.position(key).map_or_else(|at| at..at, |at| at..at + 1);
+        Arc::make_mut(&mut self.0).splice(old, item.map(Arc::new)).next().map(Arc::unwrap_or_clone)
+    }
+}
 
 pub(super) type Claims = BTreeMap<Bytes, ClaimId>;
 
@@ -48,7 +74,7 @@ impl Draft {
             lease,
         };
         self.end_claim(key);
-        let previous = self.keys.insert(key.clone(), item.clone());
+        let previous = self.keys.set(key, Some(item.clone()));
         self.changes.push(KeyChange { item, previous: previous.clone() });
         previous
     }
@@ -58,7 +84,7 @@ impl Draft {
         let items: Vec<Item> = self.keys.values().filter(|it| is_selected(it)).cloned().collect();
         for item in &items {
             self.end_claim(&item.key);
-            let previous = self.keys.remove(&item.key);
+            let previous = self.keys.set(&item.key, None);
             let item = Item { mod_revision: self.base.next(), ..missing(item.key.clone()) };
             self.changes.push(KeyChange { item, previous });
         }
@@ -81,9 +107,9 @@ pub(crate) fn contains(range: &KeyRange, key: &Bytes) -> bool {
 }
 
 /// Evaluates `range` on `keys`, in a store whose current revision is `revision`.
-pub(super) fn range(keys: &Keys, range: &Range, revision: Revision) -> RangeResult {
+pub(super) fn range<'a>(keys: &'a Keys, range: &Range, revision: Revision) -> RangeResult {
     let in_range = keys.values().filter(|item| contains(&range.keys, &item.key));
-    let mut items: Vec<Item> = in_range.cloned().collect();
+    let mut items: Vec<&Item> = in_range.collect();
     let count = items.len() as u64;
     let is_within = |bounds: RevisionBounds, revision| {
         (bounds.min..=bounds.max.unwrap_or(Revision(u64::MAX))).contains(&revision)
@@ -93,21 +119,21 @@ pub(super) fn range(keys: &Keys, range: &Range, revision: Revision) -> RangeResu
             && is_within(range.mod_revision, item.mod_revision)
             && is_within(range.create_revision, item.create_revision)
     });
-    let field = |item: &Item| match range.sort_by {
-        SortBy::Key => (0, Some(item.key.clone())),
+    let field = |item: &&'a Item| match range.sort_by {
+        SortBy::Key => (0, Some(&item.key)),
         SortBy::Version => (item.version, None),
         SortBy::CreateRevision => (item.create_revision.0, None),
         SortBy::ModRevision => (item.mod_revision.0, None),
-        SortBy::Value => (0, item.value.clone()),
+        SortBy::Value => (0, item.value.as_ref()),
     };
     if range.descending {
         items.sort_by_key(|item| std::cmp::Reverse(field(item)));
     } else {
         items.sort_by_key(field);
     }
-    let limit = range.limit.map_or(usize::MAX, |limit| limit as usize);
+    let limit = range.limit.and_then(|limit| limit.try_into().ok()).unwrap_or(usize::MAX);
     let selected = items.len();
-    items.truncate(limit);
+    let mut items: Vec<Item> = items.into_iter().take(limit).cloned().collect();
     if range.keys_only {
         items.iter_mut().for_each(|item| item.value = None);
     }
@@ -122,32 +148,33 @@ pub(super) fn range(keys: &Keys, range: &Range, revision: Revision) -> RangeResu
 
 /// Whether `compare` holds for every key in its range, or for a missing key if there is none.
 pub(super) fn holds(keys: &Keys, claims: &Claims, compare: &Compare) -> bool {
-    let holds_for = |item: &Item| {
-        let lease = item.lease.map_or(0, |id| id.0);
-        let order = match (&compare.target, &item.value) {
-            (Target::Version(it), _) => item.version.cast_signed().cmp(it),
-            (Target::CreateRevision(it), _) => item.create_revision.0.cast_signed().cmp(it),
-            (Target::ModRevision(it), _) => item.mod_revision.0.cast_signed().cmp(it),
-            (Target::Lease(it), _) => lease.cast_signed().cmp(&it.0.cast_signed()),
-            (Target::Claim(it), _) => claims.get(&item.key).unwrap_or(&ClaimId(0)).cmp(it),
-            (Target::Value(it), Some(value)) => value.cmp(it),
-            (Target::Value(_), None) => return false,
-        };
-        match compare.relation {
-            Relation::Equal => order.is_eq(),
-            Relation::NotEqual => order.is_ne(),
-            Relation::Greater => order.is_gt(),
-            Relation::Less => order.is_lt(),
-        }
-    };
+    let holds_for = |item: &Item| holds_for(item, claims, compare);
     let mut items = keys.values().filter(|item| contains(&compare.keys, &item.key)).peekable();
     if items.peek().is_some() { items.all(holds_for) } else { holds_for(&missing(Bytes::new())) }
 }
 
 /// The `mod_revision` of the first existing key for which `compare` does not hold.
 pub(super) fn conflict(keys: &Keys, claims: &Claims, compare: &Compare) -> Option<Revision> {
-    let fails =
-        |item: &&Item| !holds(&Keys::from([(item.key.clone(), (*item).clone())]), claims, compare);
+    let fails = |item: &&Item| !holds_for(item, claims, compare);
     let mut items = keys.values().filter(|item| contains(&compare.keys, &item.key));
     items.find(fails).map(|item| item.mod_revision)
+}
+
+fn holds_for(item: &Item, claims: &Claims, compare: &Compare) -> bool {
+    let lease = item.lease.map_or(0, |id| id.0);
+    let order = match (&compare.target, &item.value) {
+        (Target::Version(it), _) => item.version.cast_signed().cmp(it),
+        (Target::CreateRevision(it), _) => item.create_revision.0.cast_signed().cmp(it),
+        (Target::ModRevision(it), _) => item.mod_revision.0.cast_signed().cmp(it),
+        (Target::Lease(it), _) => lease.cast_signed().cmp(&it.0.cast_signed()),
+        (Target::Claim(it), _) => claims.get(&item.key).unwrap_or(&ClaimId(0)).cmp(it),
+        (Target::Value(it), Some(value)) => value.cmp(it),
+        (Target::Value(_), None) => return false,
+    };
+    match compare.relation {
+        Relation::Equal => order.is_eq(),
+        Relation::NotEqual => order.is_ne(),
+        Relation::Greater => order.is_gt(),
+        Relation::Less => order.is_lt(),
+    }
 }

@@ -1,6 +1,8 @@
 //! Random callers, and the requests of an administrator who keeps changing their permissions.
 
+use crate::model::validity::NAME_BYTES_MAX;
 use crate::random::Random;
+use crate::workload::requests::unusual_keys;
 use raft_core::bytes::Bytes;
 use raft_core::store::auth::{
     Access, Auth, AuthChange, AuthQuery, Caller, Name, Permission, ROOT, Secret,
@@ -52,15 +54,18 @@ pub(super) fn setup() -> Vec<AuthChange> {
 /// Returns a change. Grants outnumber revocations, so that users keep some permissions.
 pub(super) fn change(random: &mut Random) -> AuthChange {
     let user = if random.below(16) == 0 { ROOT.into() } else { user(random) };
-    let (role, keys) = (role(random), keys(random));
+    let (user, role) = (or_unusual(user, random), or_unusual(role(random), random));
+    let keys = if random.below(6) == 0 { unusual_keys(random) } else { keys(random) };
+    let secret = Secret::new(&*or_unusual("secret".into(), random));
+    let password_hash = (random.below(4) > 0).then(|| secret.clone());
     match random.below(48) {
         0 => AuthChange::Disable,
-        1 => AuthChange::Enable { token_key: Secret::new("another key") },
+        1 => AuthChange::Enable { token_key: secret },
         2 => AuthChange::DeleteUser { user },
         3 => AuthChange::DeleteRole { role },
-        4..8 => AuthChange::AddUser { user, password_hash: Some(Secret::new("hash")) },
+        4..8 => AuthChange::AddUser { user, password_hash },
         8..12 => AuthChange::AddRole { role },
-        12..14 => AuthChange::SetPassword { user, password_hash: Some(Secret::new("new hash")) },
+        12..14 => AuthChange::SetPassword { user, password_hash },
         14..20 => AuthChange::GrantRole { user, role },
         20..24 => AuthChange::RevokeRole { user, role },
         24..34 => AuthChange::RevokePermission { role, keys },
@@ -74,8 +79,18 @@ pub(super) fn change(random: &mut Random) -> AuthChange {
 pub(super) fn query(random: &mut Random) -> AuthQuery {
     match random.below(5) {
         0 => random.pick(&[AuthQuery::Status, AuthQuery::Users, AuthQuery::Roles]),
-        1 | 2 => AuthQuery::User(user(random)),
-        _ => AuthQuery::Role(role(random)),
+        1 | 2 => AuthQuery::User(or_unusual(user(random), random)),
+        _ => AuthQuery::Role(or_unusual(role(random), random)),
+    }
+}
+
+/// Sometimes replaces `name` with one that is empty, as long as allowed, or too long in bytes.
+fn or_unusual(name: Name, random: &mut Random) -> Name {
+    match random.below(40) {
+        0 => "".into(),
+        1 => "n".repeat(NAME_BYTES_MAX).into(),
+        2 => "é".repeat(NAME_BYTES_MAX / 2 + 1).into(),
+        _ => name,
     }
 }
 

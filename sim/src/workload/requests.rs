@@ -1,8 +1,17 @@
 //! Random requests for the whole store: ranges, transactions, leases, compaction and watches.
+//!
+//! Some are invalid. Nothing here asks the store's own validation; the model is the judge.
 
+mod boundaries;
+mod bulk;
+
+use crate::model::contains;
+use crate::model::validity::conflict;
+use crate::options::FuzzOptions;
 use crate::random::Random;
 use raft_core::bytes::Bytes;
-use raft_core::id::{LeaseId, Revision};
+use raft_core::id::{ClaimId, LeaseId, Revision};
+use raft_core::store::Store;
 use raft_core::store::command::{Read, Write};
 use raft_core::store::range::{KeyRange, Range, RevisionBounds, SortBy};
 use raft_core::store::txn::{Compare, Delete, Op, Put, Relation, Target, Txn};
@@ -12,7 +21,11 @@ use raft_core::store::watch::Watch;
 /// linearizability check must know every write to its keys.
 const KEYS: [&str; 6] = ["a", "a/1", "a/2", "b", "b/1", "c"];
 
-/// The longest time to live that a client requests, in seconds.
+/// The empty key, the lowest and highest bytes, and the direct neighbours of other keys.
+const UNUSUAL_KEYS: [&[u8]; 9] =
+    [b"", b"\0", b"\0\0", b"a\0", b"a\xff", b"a\xff\xff", b"\xfe\xff", b"\xff", b"\xff\xff"];
+
+/// The longest time to live of a lease that is left to expire, in seconds.
 pub(crate) const TTL_MAX: u64 = 3;
 
 /// Generates requests near the state that a client has last seen, so that most of them succeed and
@@ -23,32 +36,77 @@ pub(super) struct Generator<'a> {
     pub(super) compacted: Revision,
     /// The client's lease, if it has one.
     pub(super) lease: Option<LeaseId>,
+    pub(super) options: FuzzOptions,
 }
 
-impl Generator<'_> {
+impl<'a> Generator<'a> {
+    /// A generator with a few ordinary keys, for a client that has last seen `store`.
+    pub(super) fn new(random: &'a mut Random, store: &Store, lease: Option<LeaseId>) -> Self {
+        let (revision, compacted) = (store.revision(), store.compact_revision());
+        Self { random, revision, compacted, lease, options: FuzzOptions::default() }
+    }
+
+    fn is_unusual(&mut self) -> bool {
+        self.random.chance(self.options.unusual_ppm)
+    }
+
+    fn is_bulk(&mut self) -> bool {
+        self.options.bulk_keys > 0 && !self.one_in(8)
+    }
+
+    /// A number at which an addition or a conversion may overflow.
+    fn extreme(&mut self) -> u64 {
+        self.random.pick(&[0, 0, 1, 1 << 32, (1 << 63) - 1, 1 << 63, u64::MAX - 1, u64::MAX])
+    }
+
+    /// A number in `min..=max`, unless it is an unusual one.
+    fn number(&mut self, min: u64, max: u64) -> u64 {
+        if self.is_unusual() { self.extreme() } else { self.random.between(min, max) }
+    }
+
     fn one_in(&mut self, count: u64) -> bool {
         self.random.below(count) == 0
     }
 
     fn key(&mut self) -> Bytes {
-        self.random.pick(&KEYS).into()
+        if self.is_unusual() {
+            unusual_key(self.random)
+        } else if self.is_bulk() {
+            self.bulk_key()
+        } else {
+            self.random.pick(&KEYS).into()
+        }
     }
 
     /// There are few values, so that comparisons hold and sorting has ties.
     fn value(&mut self) -> Bytes {
+        if self.is_unusual() {
+            return unusual_key(self.random);
+        }
         self.random.pick(&["", "x", "y", "a value that is a little longer"]).into()
     }
 
+    /// A range without any key of the single-key clients or of a lock.
     fn writable_keys(&mut self) -> KeyRange {
+        if self.is_unusual() {
+            let keys = unusual_keys(self.random);
+            // No unusual bound lies among those keys, so a range has all of them or none.
+            if !contains(&keys, &"key".into()) {
+                return keys;
+            }
+        }
         match self.random.below(3) {
             0 => KeyRange::Key(self.key()),
-            1 => KeyRange::Prefix(self.key()),
+            1 => KeyRange::Prefix(self.key().max("\0".into())),
+            _ if self.is_bulk() => self.bulk_range(40),
             _ => KeyRange::Between { start: self.key(), end: self.random.pick(&["b", "d"]).into() },
         }
     }
 
     fn keys(&mut self) -> KeyRange {
         match self.random.below(5) {
+            _ if self.is_unusual() => unusual_keys(self.random),
+            0 | 1 if self.is_bulk() => self.bulk_range(100),
             0 => KeyRange::Prefix(Bytes::new()),
             1 => KeyRange::From(self.key()),
             _ => self.writable_keys(),
@@ -59,12 +117,12 @@ impl Generator<'_> {
         let (oldest, newest) = (self.compacted.0, self.revision.0);
         let between = self.random.between(oldest, newest);
         let choices = [oldest.saturating_sub(2), oldest, between, between, newest, newest + 1];
-        Revision(self.random.pick(&choices).max(1))
+        Revision(if self.is_unusual() { self.extreme() } else { self.random.pick(&choices).max(1) })
     }
 
     /// The client's own lease, or one of the IDs that all clients compete for.
     fn lease(&mut self) -> LeaseId {
-        let shared = LeaseId(self.random.between(1, 2));
+        let shared = LeaseId(self.number(1, 2));
         self.lease.filter(|_| !self.one_in(8)).unwrap_or(shared)
     }
 
@@ -78,25 +136,27 @@ impl Generator<'_> {
         Range {
             keys: self.keys(),
             revision: self.one_in(4).then(|| self.revision()),
-            limit: self.one_in(2).then(|| self.random.between(1, 3)),
+            limit: self.one_in(2).then(|| self.number(1, 3)),
             sort_by: self.random.pick(&[Key, Key, Version, CreateRevision, ModRevision, Value]),
             descending: self.one_in(3),
             keys_only: self.one_in(6),
             count_only: self.one_in(10),
             mod_revision: self.bounds(),
             create_revision: self.bounds(),
-            bytes_max: self.one_in(4).then(|| self.random.below(12)),
+            bytes_max: self.one_in(4).then(|| self.number(0, 11)),
             skip_count: self.one_in(4),
         }
     }
 
     fn compare(&mut self) -> Compare {
         use Relation::{Equal, Greater, Less, NotEqual};
-        let target = match self.random.below(5) {
-            0 => Target::Version(self.random.below(3).cast_signed()),
-            1 => Target::CreateRevision(self.random.pick(&[0, self.compacted.0.cast_signed()])),
+        let target = match self.random.below(6) {
+            0 => Target::Version(self.number(0, 2).cast_signed()),
+            1 if self.one_in(2) => Target::CreateRevision(0),
+            1 => Target::CreateRevision(self.revision().0.cast_signed()),
             2 => Target::ModRevision(self.revision().0.cast_signed()),
             3 => Target::Value(self.value()),
+            4 => Target::Claim(ClaimId(self.number(0, 2))),
             _ => Target::Lease(if self.one_in(2) { self.lease() } else { LeaseId::NONE }),
         };
         let relation = self.random.pick(&[Equal, NotEqual, Greater, Less]);
@@ -109,34 +169,41 @@ impl Generator<'_> {
             key: self.key(),
             value: (!self.one_in(16)).then(|| self.value()),
             lease: has_lease.then(|| self.lease()),
-            keep_lease: !has_lease && self.one_in(12),
+            keep_lease: (!has_lease || self.is_unusual()) && self.one_in(12),
             previous: self.one_in(2),
         }
     }
 
     fn operations(&mut self, depth: u32, may_write: bool) -> Vec<Op> {
         let count = self.random.between(u64::from(depth == 0), 4 - u64::from(depth));
-        let operation = |_| match self.random.below(8) {
+        let mut operations = Vec::new();
+        for _ in 0..if self.is_unusual() { count / 2 } else { count } {
+            let op = self.operation(depth, may_write);
+            // With so few keys, most transactions would otherwise write one of them twice.
+            if self.one_in(12) || operations.iter().all(|other| conflict(other, &op).is_none()) {
+                operations.push(op);
+            }
+        }
+        operations
+    }
+
+    fn operation(&mut self, depth: u32, may_write: bool) -> Op {
+        match self.random.below(8) {
             0..3 if may_write => Op::Put(self.put()),
             3 if may_write => {
                 Op::Delete(Delete { keys: self.writable_keys(), previous: self.one_in(2) })
             }
             4 if depth < 2 => Op::Txn(self.txn(depth + 1, may_write)),
+            5 if may_write => Op::Claim { key: self.key(), id: ClaimId(self.number(1, 2)) },
             _ => Op::Range(self.range()),
-        };
-        (0..count).map(operation).collect()
+        }
     }
 
     fn txn(&mut self, depth: u32, may_write: bool) -> Txn {
-        loop {
-            let txn = Txn {
-                compare: (0..self.random.below(3)).map(|_| self.compare()).collect(),
-                success: self.operations(depth, may_write),
-                failure: self.operations(depth, may_write),
-            };
-            if txn.validate().is_ok() {
-                return txn;
-            }
+        Txn {
+            compare: (0..self.random.below(3)).map(|_| self.compare()).collect(),
+            success: self.operations(depth, may_write),
+            failure: self.operations(depth, may_write),
         }
     }
 
@@ -145,7 +212,8 @@ impl Generator<'_> {
             0 => Read::History { key: self.key(), before: self.one_in(3).then(|| self.revision()) },
             1 => Read::Lease { id: self.lease(), keys: !self.one_in(4) },
             2 if self.one_in(2) => Read::Leases,
-            2..5 => Read::Txn(self.txn(0, false)),
+            2 => Read::Hash { revision: self.one_in(2).then(|| self.revision()) },
+            3..5 => Read::Txn(self.txn(0, false)),
             _ => Read::Range(self.range()),
         }
     }
@@ -170,18 +238,65 @@ impl Generator<'_> {
             Op::Put(self.put())
         };
         let compare = self.one_in(4).then(|| self.compare()).into_iter().collect();
-        let txn = Txn { compare, success: vec![op], failure: Vec::new() };
-        if txn.validate().is_ok() { Write::Txn(txn) } else { self.write() }
+        Write::Txn(Txn { compare, success: vec![op], failure: Vec::new() })
+    }
+
+    /// A write in one of the shapes that have a compact encoding, or one that narrowly misses them:
+    /// compare a key, put or delete it, and otherwise read it.
+    pub(super) fn single_key_write(&mut self) -> Write {
+        let key = self.key();
+        let [compared, deleted, read] = [(); 3].map(|()| {
+            if self.one_in(8) { self.writable_keys() } else { KeyRange::Key(key.clone()) }
+        });
+        let mut compare = Compare { keys: compared, ..self.compare() };
+        compare.relation = self.random.pick(&[Relation::Equal, compare.relation]);
+        let write = match self.random.below(4) {
+            0 => Op::Delete(Delete { keys: deleted, previous: self.one_in(2) }),
+            1 => Op::Put(Put { key, ..self.put() }),
+            _ => Op::Put(Put::new(key, self.value())),
+        };
+        let read =
+            if self.one_in(4) { Range { keys: read, ..self.range() } } else { Range::new(read) };
+        Write::Txn(Txn {
+            compare: (!self.one_in(4)).then_some(compare).into_iter().collect(),
+            success: vec![write],
+            failure: self.one_in(2).then_some(Op::Range(read)).into_iter().collect(),
+        })
     }
 
     pub(super) fn watch(&mut self) -> Watch {
         let keys = self.keys();
+        // Only the fuzz client watches an empty range, because the others insist on their watches.
+        let is_kept = self.options.unusual_ppm > 0 || contains(&keys, keys.start());
         Watch {
-            keys: if keys.is_empty() { KeyRange::Prefix(Bytes::new()) } else { keys },
+            keys: if is_kept { keys } else { KeyRange::Prefix(Bytes::new()) },
             from_revision: (!self.one_in(3)).then(|| self.revision()),
             previous: self.one_in(2),
             no_puts: self.one_in(8),
             no_deletes: self.one_in(8),
         }
+    }
+}
+
+/// A binary key, or a long one. Long keys differ only at their end, and have lengths on both sides
+/// of what the store keeps inline.
+fn unusual_key(random: &mut Random) -> Bytes {
+    if random.below(3) > 0 {
+        return Bytes::copy_from_slice(random.pick(&UNUSUAL_KEYS));
+    }
+    let any = random.between(1, 130) as usize;
+    let mut key = vec![b'b'; random.pick(&[15, 16, 21, 22, any])];
+    key.push(random.pick(&[0, b'b', 0xff]));
+    key.into()
+}
+
+/// Any kind of range with unusual bounds. It may be empty or reversed.
+pub(super) fn unusual_keys(random: &mut Random) -> KeyRange {
+    let start = unusual_key(random);
+    match random.below(5) {
+        0 => KeyRange::Key(start),
+        1 => KeyRange::Prefix(start),
+        2 => KeyRange::From(start),
+        _ => KeyRange::Between { start, end: unusual_key(random) },
     }
 }

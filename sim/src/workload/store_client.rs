@@ -77,14 +77,12 @@ impl StoreClient {
         if self.request.is_none() {
             let store = replica.store();
             let lease = self.lease.map(|(id, _)| id);
-            let (revision, compacted) = (store.revision(), store.compact_revision());
             self.caller = match self.role {
                 Role::Anonymous => Caller::Anonymous,
                 Role::Administrator(_) if random.below(8) > 0 => access::root(),
                 Role::User | Role::Administrator(_) => access::caller(store.auth(), random),
             };
-            let mut request =
-                self.next_request(now, Generator { random, revision, compacted, lease });
+            let mut request = self.next_request(now, Generator::new(random, store, lease));
             if let Request::Write { session, .. } = &mut request
                 && random.below(8) > 0
             {

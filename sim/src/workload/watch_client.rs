@@ -81,8 +81,7 @@ impl WatchClient {
             (4..8, _) => requests.push(WatchRequest::Progress { id: None }),
             (8..10, id) => requests.push(WatchRequest::Progress { id }),
             _ if self.watches.len() < WATCHES => {
-                let (revision, compacted) = (store.revision(), store.compact_revision());
-                let mut generator = Generator { random, revision, compacted, lease: None };
+                let mut generator = Generator::new(random, store, None);
                 let watch = self.interrupted.pop().unwrap_or_else(|| generator.watch());
                 self.last_id += 1;
                 self.watches

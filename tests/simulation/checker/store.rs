@@ -1,6 +1,7 @@
 //! The checker detects wrong behaviour of the store that the bugs in tests/store-bugs do not cause.
 
 use crate::checker::fixture::{Fixture, Node, entry, set, violated, written};
+use raft_core::error::Error;
 use raft_core::id::{Index, LeaseId, NodeId, Revision, Ticket};
 use raft_core::raft::message::{Entry, Payload};
 use raft_core::replica::Effects;
@@ -9,6 +10,7 @@ use raft_core::store::Store;
 use raft_core::store::auth::Caller;
 use raft_core::store::command::{Command, Condition, Read, Settings, Write};
 use raft_core::store::range::RangeResult;
+use raft_core::store::txn::{Op, Put};
 use raft_core::time::{ClusterTime, Instant};
 use raft_sim::checker::{Check, Property};
 
@@ -76,4 +78,22 @@ fn a_follower_must_apply_a_write_before_it_acknowledges_it_and_then_read_it() {
     cluster.checker.on_request(NodeId(2), Ticket(3), &Caller::Anonymous, &read);
     let empty = RangeResult { revision: Revision(1), items: Vec::new(), count: 0, more: false };
     assert_eq!(violated(cluster.step(node, &respond(3, Ok(Reply::Range(empty))))), Property::Model);
+}
+
+#[test]
+fn a_wrong_verdict_on_validity_is_detected_in_both_directions() {
+    let answer = |key: &'static str, error: Error| {
+        let mut cluster = Fixture::new();
+        let write = Write::Txn(Op::Put(Put::new(key.into(), "v".into())).into());
+        let request = Request::Write { session: None, write, count_replicas: false };
+        cluster.checker.on_request(NodeId(2), Ticket(1), &Caller::Anonymous, &request);
+        let effects = Effects { reply: vec![(Ticket(1), Err(error))], ..Effects::default() };
+        cluster.step(Node::new(2, 2, &[]), &effects)
+    };
+    let invalid = || Error::Invalid { reason: String::new() };
+    answer("", invalid()).unwrap();
+    answer("k", Error::OutcomeUnknown).unwrap();
+    assert_eq!(violated(answer("k", invalid())), Property::Model);
+    assert_eq!(violated(answer("", Error::OutcomeUnknown)), Property::Model);
+    assert_eq!(violated(answer("", Error::DuplicateKey)), Property::Model);
 }

@@ -1,4 +1,5 @@
 use super::*;
+use crate::config::Limits;
 use crate::id::Index;
 use crate::store::command::{Command, Outcome};
 use crate::store::{Budget, Store};
@@ -25,7 +26,10 @@ fn execute(store: &mut Store, request: Request) -> Reply {
     };
     txn.validate().unwrap();
     let Outcome::Txn(outcome) = apply(store, Write::Txn(txn.clone())) else { unreachable!() };
-    Reply::Txn(Budget::unlimited(|budget| store.txn_result(&txn, outcome, budget)).unwrap())
+    Reply::Txn(
+        Budget::unlimited(|budget| store.txn_result(&txn, outcome, &Limits::default(), budget))
+            .unwrap(),
+    )
 }
 
 /// Executes up to `calls` of the recipe's calls, and returns the step after them.

@@ -130,7 +130,7 @@ fn cached_response_reveals_nothing_to_a_forged_retry() {
     let (Ok(Outcome::Txn(outcome)), Write::Txn(forged)) = (executed, put("a", true, None)) else {
         panic!("the put has failed");
     };
-    let result = store.txn_result(&forged, outcome, &mut Budget(9)).unwrap();
+    let result = store.txn_result(&forged, outcome, &Limits::default(), &mut Budget(9)).unwrap();
     assert!(matches!(result.results[..], [OpResult::Put { previous: None, .. }]));
 }
 

@@ -1,0 +1,88 @@
+//! How a seed varies the replicas' size limits.
+
+use crate::random::Random;
+use raft_core::config::{Limits, Retention};
+
+/// Draws the limits of a run. A seed without store clients leaves those of the store and of the
+/// request path at their defaults.
+///
+/// The result names every field, so that a new limit does not compile until it has its choices.
+/// Give it to `vary!`: another draw from `raft` would change the runs that the page shows.
+pub(super) fn draw(raft: &mut Random, store: &mut Random, has_store_clients: bool) -> Limits {
+    let default = Limits::default();
+    // Snapshots contain the history, so a long one would dominate a small run.
+    let history_bytes = store.pick(&[500, 2 << 10, 6 << 10]);
+    macro_rules! vary {
+        ($field:ident: $($low:expr),+) => {
+            if has_store_clients { store.pick(&[$($low,)+ default.$field]) } else { default.$field }
+        };
+    }
+    Limits {
+        sessions_max: raft.pick(&[4, 8, 1_000, 1_000]),
+        promotion_lag_max: raft.pick(&[0, 5, 4_096]),
+        requests_max: raft.pick(&[2, 64, 1_024]),
+        uncommitted_bytes_max: raft.pick(&[2 << 10, 64 << 10, 1 << 20]),
+        append_bytes_max: raft.pick(&[100, 1 << 10, 64 << 10]),
+        append_entries_max: raft.pick(&[1, 2, 16, 1_024]),
+        inflight_messages_max: raft.pick(&[1, 2, 8, 64]),
+        inflight_bytes_max: raft.pick(&[256, 4 << 10, 1 << 20]),
+        writes_max: raft.pick(&[1, 2, 4, 16]),
+        write_bytes_max: raft.pick(&[100, 1 << 10, 8 << 20]),
+        apply_entries_max: raft.pick(&[1, 4, 64, 4_096]),
+        snapshot_log_bytes: raft.pick(&[4 << 10, 64 << 10, 1 << 20]),
+        snapshot_log_entries: raft.pick(&[5, 20, 100, 500]),
+        log_keep_entries: raft.pick(&[0, 1, 5, 50]),
+        log_keep_bytes: raft.pick(&[200, 16 << 20]),
+        snapshot_chunk_bytes: raft.pick(&[128, 1 << 10, 16 << 10]),
+        // The age depends on the timing, so the caller chooses it.
+        history_retention: Retention { age: None, bytes: Some(history_bytes) },
+        // A single-key client sends up to two values of 1,000 bytes.
+        request_bytes_max: vary!(request_bytes_max: 2_100, 3_000),
+        list_keys_max: vary!(list_keys_max: 1, 3),
+        list_bytes_max: vary!(list_bytes_max: 1, 50),
+        members_max: vary!(members_max: 4, 7),
+        address_bytes_max: vary!(address_bytes_max: 16),
+        inline_work_max: vary!(inline_work_max: 1, 2, 8),
+        watches_max: vary!(watches_max: 16),
+        watch_window_bytes: vary!(watch_window_bytes: 1, 300, 2 << 10),
+        watch_work_max: vary!(watch_work_max: 1, 3, 40),
+        batch_entries_max: vary!(batch_entries_max: 2, 4),
+        held_messages_max: vary!(held_messages_max: 12),
+        forwarded_bytes_max: vary!(forwarded_bytes_max: 100, 2 << 10),
+        query_jobs_max: vary!(query_jobs_max: 1),
+        small_reply_bytes_max: vary!(small_reply_bytes_max: 300, 1_000),
+        reply_window_bytes: vary!(reply_window_bytes: 1, 2_000),
+        reply_bytes_max: vary!(reply_bytes_max: 8 << 10),
+        scans_max: vary!(scans_max: 1, 2),
+        extra_items_max: vary!(extra_items_max: 4, 100),
+        prefetch_keys_min: vary!(prefetch_keys_min: 0),
+        compaction_changes_max: vary!(compaction_changes_max: 8),
+        backlog_bytes_min: vary!(backlog_bytes_min: 0, 1 << 10),
+    }
+}
+
+/// Raises the limits under which thousands of keys could not be written, sent, watched or compacted
+/// within a run.
+pub(super) fn enlarge(limits: Limits, random: &mut Random) -> Limits {
+    let history_bytes = random.pick(&[32 << 10, 256 << 10, 1 << 20]);
+    Limits {
+        history_retention: Retention { bytes: Some(history_bytes), ..limits.history_retention },
+        request_bytes_max: limits.request_bytes_max.max(32 << 10),
+        reply_bytes_max: limits.reply_bytes_max.max(128 << 10),
+        requests_max: limits.requests_max.max(2_048),
+        append_entries_max: limits.append_entries_max.max(16),
+        append_bytes_max: limits.append_bytes_max.max(1 << 10),
+        write_bytes_max: limits.write_bytes_max.max(1 << 10),
+        uncommitted_bytes_max: limits.uncommitted_bytes_max.max(128 << 10),
+        inflight_bytes_max: limits.inflight_bytes_max.max(32 << 10),
+        snapshot_log_bytes: limits.snapshot_log_bytes.max(64 << 10),
+        snapshot_log_entries: limits.snapshot_log_entries.max(100),
+        snapshot_chunk_bytes: random.pick(&[16 << 10, 128 << 10]),
+        inline_work_max: random.pick(&[100, 2_048]),
+        watches_max: limits.watches_max.max(100),
+        watch_window_bytes: random.pick(&[64 << 10, 1 << 20]),
+        watch_work_max: random.pick(&[500, 16_384]),
+        compaction_changes_max: limits.compaction_changes_max.max(200),
+        ..limits
+    }
+}
