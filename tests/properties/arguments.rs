@@ -112,7 +112,7 @@ fn client(line: &[OsString]) {
     match raft_cli::testing::parse(line.to_vec()) {
         Ok(raft_cli::testing::Parsed::Command(_)) => {}
         Ok(raft_cli::testing::Parsed::Print(text)) => {
-            assert!(!text.to_string().is_empty(), "{line:?}")
+            assert!(!text.to_string().is_empty(), "{line:?}");
         }
         Err(error) => assert_usage_error(&error, line),
     }

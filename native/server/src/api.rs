@@ -7,18 +7,18 @@
 //! [`hosts`] keeps out foreign web pages, and [`observers`]
 //! streams status reports. [`methods`] times the requests, and [`monitoring`] serves the metrics.
 
-pub mod admission;
-pub mod auth;
-pub mod backup;
-pub mod etcd;
-pub mod hosts;
-pub mod http;
-pub mod methods;
-pub mod monitoring;
-pub mod observers;
-pub mod page;
-pub mod server;
-pub mod websocket;
+pub(crate) mod admission;
+pub(crate) mod auth;
+pub(crate) mod backup;
+pub(crate) mod etcd;
+pub(crate) mod hosts;
+pub(crate) mod http;
+pub(crate) mod methods;
+pub(crate) mod monitoring;
+pub(crate) mod observers;
+pub(crate) mod page;
+pub(crate) mod server;
+pub(crate) mod websocket;
 
 use crate::inbox::{Hold, Responder, WatchStream};
 use crate::net::limits::{Capacity, ConnectionLimits};

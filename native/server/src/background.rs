@@ -13,7 +13,7 @@ const NICE: i32 = 5;
 ///
 /// # Errors
 /// The operating system cannot create another thread.
-pub fn spawn<T: Send + 'static>(
+pub(crate) fn spawn<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
@@ -24,7 +24,7 @@ pub fn spawn<T: Send + 'static>(
 }
 
 /// Lowers the priority of the calling thread. Best effort; does nothing outside Linux.
-pub fn lower_priority() {
+pub(crate) fn lower_priority() {
     // On Linux, setpriority(2) affects the calling thread and not the whole process.
     #[cfg(target_os = "linux")]
     let _ = rustix::process::setpriority_process(None, NICE);

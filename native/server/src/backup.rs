@@ -3,7 +3,7 @@
 //! A running node, the data directory of a stopped one and an import from etcd all give the same
 //! [format](mod@format). This module touches no files and no sockets.
 
-pub mod format;
+pub(crate) mod format;
 
 use format::Checksum;
 use raft_core::id::{ClusterId, Incarnation, Index, NodeId, Revision};

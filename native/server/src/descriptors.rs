@@ -25,7 +25,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 static SHORTAGE: Notify = Notify::const_new();
 
 /// Raises the soft limit on open files to the hard limit, and returns the limit in effect.
-pub fn raise_limit() -> usize {
+pub(crate) fn raise_limit() -> usize {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let bounded = |limit: Option<u64>| limit.map_or(LIMIT_MAX, |limit| limit.min(LIMIT_MAX));
     let is_set = |wanted: &u64| {
@@ -37,7 +37,7 @@ pub fn raise_limit() -> usize {
 }
 
 /// Whether `error` means that no descriptor is left. If so, logs it.
-pub fn have_run_out(error: &io::Error) -> bool {
+pub(crate) fn have_run_out(error: &io::Error) -> bool {
     static THROTTLE: Throttle = Throttle::new();
     let have_run_out = matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE));
     if have_run_out && THROTTLE.allows() {
@@ -53,7 +53,7 @@ pub fn have_run_out(error: &io::Error) -> bool {
 ///
 /// # Errors
 /// Any other error of `open`.
-pub fn retry<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+pub(crate) fn retry<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         match open() {
             Err(error) if have_run_out(&error) => {
@@ -66,6 +66,6 @@ pub fn retry<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
 }
 
 /// Resolves when [`retry`] is waiting for a descriptor.
-pub async fn shortage() {
+pub(crate) async fn shortage() {
     SHORTAGE.notified().await;
 }

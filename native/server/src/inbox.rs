@@ -2,7 +2,8 @@
 
 mod responder;
 
-pub use responder::{Answer, Hold, Ready, Replies, Responder};
+pub use responder::Responder;
+pub(crate) use responder::{Answer, Hold, Ready, Replies};
 
 use crate::storage::recovery::RecoveryError;
 use raft_core::config::{Limits, Timing};
@@ -22,7 +23,7 @@ use tokio::sync::{mpsc, oneshot};
 ///
 /// A full queue applies backpressure: connections stop reading, so senders slow down and memory
 /// use stays bounded.
-pub const INBOX_CAPACITY: usize = 256;
+pub(crate) const INBOX_CAPACITY: usize = 256;
 
 /// A watch stream acknowledges responses in steps of this many bytes. It must be below the
 /// replica's `watch_window_bytes`.

@@ -11,8 +11,6 @@
 //! exits the process. Its one change to the process is to raise the soft limit on open files.
 //! [`Hooks`] and [`command_line`] have what the `raft-kv` binary needs in addition.
 
-#![allow(unreachable_pub)]
-
 #[cfg(injected_bugs)]
 compile_error!("a real node must not be built with `--cfg injected_bugs`");
 

@@ -3,10 +3,10 @@
 //! The parts of a node record here from their own threads. Whatever happens per request or per
 //! write is an atomic addition; the locks are taken a few times per second.
 
-pub mod histogram;
-pub mod history;
-pub mod peers;
-pub mod requests;
+pub(crate) mod histogram;
+pub(crate) mod history;
+pub(crate) mod peers;
+pub(crate) mod requests;
 
 use histogram::Histogram;
 use history::SharedHistory;

@@ -1,5 +1,5 @@
 //! The listener, and the limits on accepted connections and their memory.
 
-pub mod limits;
-pub mod listener;
-pub mod meter;
+pub(crate) mod limits;
+pub(crate) mod listener;
+pub(crate) mod meter;

@@ -5,18 +5,18 @@
 //! that talks to the driver through the [inbox](crate::inbox). Peer and WebSocket connections
 //! share the driver's thread; HTTP and gRPC have the threads of the [`Server`].
 
-pub mod bootstrap;
+pub(crate) mod bootstrap;
 mod certificates;
-pub mod control;
-pub mod driver;
+pub(crate) mod control;
+pub(crate) mod driver;
 mod init;
-pub mod loader;
+pub(crate) mod loader;
 mod memory;
 mod monitor;
-pub mod resources;
+pub(crate) mod resources;
 mod restored;
 mod systemd;
-pub mod transcript;
+pub(crate) mod transcript;
 
 use crate::api::Api;
 use crate::api::server::Server;

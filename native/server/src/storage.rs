@@ -7,19 +7,19 @@
 //! on memory and disk space. [`backup`] reads and writes backup files, and [`export`] and
 //! [`restore`] convert between them and data directories.
 
-pub mod backup;
-pub mod bootstrap_marker;
-pub mod capacity;
-pub mod config_file;
-pub mod datadir;
-pub mod diverged;
-pub mod export;
-pub mod identity;
+pub(crate) mod backup;
+pub(crate) mod bootstrap_marker;
+pub(crate) mod capacity;
+pub(crate) mod config_file;
+pub(crate) mod datadir;
+pub(crate) mod diverged;
+pub(crate) mod export;
+pub(crate) mod identity;
 mod live_files;
 mod name;
 mod preallocate;
-pub mod process;
-pub mod recovery;
-pub mod restore;
-pub mod superseded;
-pub mod writer;
+pub(crate) mod process;
+pub(crate) mod recovery;
+pub(crate) mod restore;
+pub(crate) mod superseded;
+pub(crate) mod writer;

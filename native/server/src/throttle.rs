@@ -8,16 +8,16 @@ const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Limits one kind of log line to one every 10 seconds.
 #[derive(Debug, Default)]
-pub struct Throttle(Mutex<Option<Instant>>);
+pub(crate) struct Throttle(Mutex<Option<Instant>>);
 
 impl Throttle {
     /// Creates a throttle that allows the first line at once.
-    pub const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self(Mutex::new(None))
     }
 
     /// Whether the line may be logged now. If so, it counts as logged.
-    pub fn allows(&self) -> bool {
+    pub(crate) fn allows(&self) -> bool {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let is_due = last.is_none_or(|last| last.elapsed() >= INTERVAL);
         if is_due {

@@ -12,13 +12,13 @@
 //! - With TLS, [`authenticate`] checks the certificate of an inbound peer.
 //! - [`handshake`] opens every connection, and [`probe`] contacts the peers before startup.
 
-pub mod accept;
-pub mod authenticate;
-pub mod dial;
-pub mod handshake;
-pub mod links;
-pub mod probe;
-pub mod registry;
+pub(crate) mod accept;
+pub(crate) mod authenticate;
+pub(crate) mod dial;
+pub(crate) mod handshake;
+pub(crate) mod links;
+pub(crate) mod probe;
+pub(crate) mod registry;
 
 use crate::fatal::Fatal;
 use crate::inbox::Inbox;
@@ -42,10 +42,10 @@ use tokio::sync::{SetOnce, watch};
 pub const PEER_PATH: &str = "/v1/peer";
 
 /// How often the dialing side pings, so that both sides detect a dead connection.
-pub const PING_INTERVAL: Duration = Duration::from_secs(2);
+pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A peer connection is closed after this long without traffic: 3 missed pings.
-pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(6);
+pub(crate) const SILENCE_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// A node's current term, and the leader of that term if it is known.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 /// What the handshake of a connection has established.
 #[derive(Clone, Debug)]
-pub enum Channel {
+pub(crate) enum Channel {
     /// The connection does not use TLS.
     Plaintext,
     /// The connection uses TLS, and the client has presented this certificate or none.
@@ -19,12 +19,12 @@ pub enum Channel {
 
 impl Channel {
     /// Describes an accepted connection.
-    pub fn of(stream: &Stream) -> Self {
+    pub(crate) fn of(stream: &Stream) -> Self {
         if stream.is_encrypted() { Self::Tls(stream.remote_certificate()) } else { Self::Plaintext }
     }
 
     /// Describes the client at `ip` for authentication.
-    pub fn remote(&self, api: &Api, ip: IpAddr) -> Remote {
+    pub(crate) fn remote(&self, api: &Api, ip: IpAddr) -> Remote {
         let certificate = self.certificate();
         Remote {
             ip,
@@ -37,7 +37,7 @@ impl Channel {
     }
 
     /// The client's verified certificate.
-    pub fn certificate(&self) -> Option<&RemoteCertificate> {
+    pub(crate) fn certificate(&self) -> Option<&RemoteCertificate> {
         match self {
             Self::Plaintext => None,
             Self::Tls(certificate) => certificate.as_ref(),
@@ -50,7 +50,7 @@ impl Channel {
 /// # Errors
 /// [`Error::Denied`] if the node uses TLS and the connection does not, or lacks the certificate
 /// that the path requires. [`Error::Incomplete`] if a starting node cannot tell yet.
-pub fn check(api: &Api, channel: &Channel, path: &str) -> Result<(), Error> {
+pub(crate) fn check(api: &Api, channel: &Channel, path: &str) -> Result<(), Error> {
     // This is read before the users, which the driver publishes first.
     let is_starting = api.node.is_starting.load(Ordering::Acquire);
     let reason = match channel {

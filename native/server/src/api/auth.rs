@@ -25,11 +25,11 @@ use std::sync::atomic::Ordering;
 use token::{Claims, Tokens};
 
 /// The header in which etcd's gRPC clients send their token. Others use `Authorization`.
-pub const TOKEN_HEADER: &str = "token";
+pub(crate) const TOKEN_HEADER: &str = "token";
 
 /// The most bytes that a caller without a log-in may send in one call or WebSocket message. A
 /// log-in fits. More is answered with the error that asks for a log-in, and is not decoded.
-pub const ANONYMOUS_BYTES_MAX: usize = 8 << 10;
+pub(crate) const ANONYMOUS_BYTES_MAX: usize = 8 << 10;
 
 /// A read that costs nothing but its consistency.
 const PROBE: Read = Read::Auth(AuthQuery::Status);
@@ -267,7 +267,7 @@ impl Authenticator {
 }
 
 /// The credentials in a request's headers. Malformed ones count as a token, which is invalid.
-pub fn credentials(headers: &HeaderMap) -> Option<Credentials> {
+pub(crate) fn credentials(headers: &HeaderMap) -> Option<Credentials> {
     let value = headers.get(TOKEN_HEADER).or_else(|| headers.get(AUTHORIZATION))?.as_bytes();
     let after = |scheme: &str| {
         let (start, rest) = value.split_at_checked(scheme.len())?;

@@ -30,7 +30,7 @@ const BACKUPS_MAX: usize = 2;
 const CHUNKS_AHEAD: usize = 2;
 
 /// A backup is abandoned if its client accepts no chunk for this long.
-pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The response to a backup beyond [`BACKUPS_MAX`].
 const BUSY: Error = Error::Overloaded { retry_after_ms: 5_000 };
@@ -47,7 +47,7 @@ impl Default for Backups {
 
 /// A running backup. Dropping it stops the encoding and frees the clone of the store.
 #[derive(Debug)]
-pub struct BackupStream {
+pub(crate) struct BackupStream {
     /// The revision of the backup.
     pub revision: Revision,
     chunks: mpsc::Receiver<(Vec<u8>, u64)>,
@@ -59,7 +59,7 @@ impl BackupStream {
     /// # Errors
     /// That of a linearizable read, [`Error::Auth`] unless `caller` is an administrator, or
     /// [`Error::Overloaded`] if too many backups are running.
-    pub async fn start(api: &Api, caller: &Caller) -> Result<Self, Error> {
+    pub(crate) async fn start(api: &Api, caller: &Caller) -> Result<Self, Error> {
         let range = Range { count_only: true, ..Range::new(KeyRange::Key("\0".into())) };
         api.call(caller, Read::Range(range).into()).await?;
         let (sender, snapshot) = oneshot::channel();
@@ -87,7 +87,7 @@ impl BackupStream {
     }
 
     /// The next chunk of the file and the number of bytes after it, or `None` at the end.
-    pub async fn next(&mut self) -> Option<(Vec<u8>, u64)> {
+    pub(crate) async fn next(&mut self) -> Option<(Vec<u8>, u64)> {
         self.chunks.recv().await
     }
 }

@@ -63,7 +63,7 @@ use tonic::{Code, Status};
 use tower_service::Service;
 
 /// The routes of the etcd API: the gRPC paths, `/version`, `/health`, `/v3/*` and `/v3beta/*`.
-pub fn router(api: Arc<Api>) -> Router {
+pub(crate) fn router(api: Arc<Api>) -> Router {
     let backend = Backend::new(api);
     // The generated servers have the same methods, but no trait in common.
     macro_rules! services {
@@ -91,7 +91,7 @@ pub fn router(api: Arc<Api>) -> Router {
 }
 
 /// The response to a gRPC call that is rejected before it is routed.
-pub fn rejection(error: Error) -> Response {
+pub(crate) fn rejection(error: Error) -> Response {
     errors::status(error).into_http()
 }
 

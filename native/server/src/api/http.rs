@@ -4,11 +4,11 @@
 mod body;
 mod keys;
 mod preconditions;
-pub mod query;
-pub mod response;
+pub(crate) mod query;
+pub(crate) mod response;
 mod watch;
 
-pub use body::{discard_request, read_request};
+pub(crate) use body::{discard_request, read_request};
 
 use crate::api::auth::{self, Remote};
 use crate::api::{Api, monitoring, page};
@@ -41,7 +41,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const GRPC_UNIMPLEMENTED: u16 = 12;
 
 /// The routes of this API, except for the page, which is the [`fallback`].
-pub fn router(api: Arc<Api>) -> Router {
+pub(crate) fn router(api: Arc<Api>) -> Router {
     let read_only = |route: MethodRouter<Arc<Api>>| route.fallback(reject_method);
     Router::new()
         .route("/v1/kv/", any(serve_key))
@@ -57,7 +57,7 @@ pub fn router(api: Arc<Api>) -> Router {
 }
 
 /// Handles a request that matches no route: a file of the page, or an error.
-pub async fn fallback(request: Request<Body>) -> HttpResponse {
+pub(crate) async fn fallback(request: Request<Body>) -> HttpResponse {
     if is_grpc(&request) {
         let mut response = content("application/grpc", Body::empty());
         response.headers_mut().insert("grpc-status", GRPC_UNIMPLEMENTED.into());
@@ -72,7 +72,7 @@ pub async fn fallback(request: Request<Body>) -> HttpResponse {
 }
 
 /// Whether the request is a gRPC call.
-pub fn is_grpc<B>(request: &Request<B>) -> bool {
+pub(crate) fn is_grpc<B>(request: &Request<B>) -> bool {
     let content_type = request.headers().get(header::CONTENT_TYPE);
     request.version() == hyper::Version::HTTP_2
         && content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))

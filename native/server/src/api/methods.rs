@@ -142,7 +142,7 @@ impl Drop for Timer<'_> {
 /// Records the responses of one flush of a WebSocket connection. Pipelined requests are read and
 /// answered in batches, so consecutive ones with equal measurements are recorded together.
 #[derive(Debug)]
-pub struct Batch<'a> {
+pub(crate) struct Batch<'a> {
     now: Instant,
     /// The series, start time and outcome of the last responses, and their number.
     run: Option<(&'a Series, Instant, Outcome, u64)>,
@@ -150,12 +150,12 @@ pub struct Batch<'a> {
 
 impl<'a> Batch<'a> {
     /// Creates a batch of responses that are sent at `now`.
-    pub fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         Self { now, run: None }
     }
 
     /// Adds the response to a request that was read at `started_at`.
-    pub fn add(&mut self, series: &'a Series, started_at: Instant, outcome: Outcome) {
+    pub(crate) fn add(&mut self, series: &'a Series, started_at: Instant, outcome: Outcome) {
         match &mut self.run {
             Some((last, at, result, count))
                 if std::ptr::eq(*last, series) && (*at, *result) == (started_at, outcome) =>

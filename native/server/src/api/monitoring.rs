@@ -33,20 +33,20 @@ use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::Message;
 
 /// Prometheus's text format, which more tools read than OpenMetrics.
-pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// How long a scrape waits for the driver. After that it leaves out what only the driver knows.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The body of `/metrics`.
-pub async fn metrics(api: Arc<Api>) -> String {
+pub(crate) async fn metrics(api: Arc<Api>) -> String {
     let status = status(&api).await;
     render(api, status)
 }
 
 /// What a WebSocket client can ask about the node.
 #[derive(Clone, Copy, Debug)]
-pub enum Query {
+pub(crate) enum Query {
     /// The history since a cursor.
     History(Option<Cursor>),
     /// The settings and metrics.
@@ -55,7 +55,7 @@ pub enum Query {
 
 /// Builds the response to `query` on another thread, because it can be large and the caller shares
 /// its thread with the driver. Returns `None` during shutdown.
-pub async fn answer(api: &Arc<Api>, query: Query, encoding: Encoding) -> Option<Message> {
+pub(crate) async fn answer(api: &Arc<Api>, query: Query, encoding: Encoding) -> Option<Message> {
     let status = if matches!(query, Query::Diagnostics) { status(api).await } else { None };
     let _permit = api.reporting.acquire().await.ok()?;
     let api = api.clone();

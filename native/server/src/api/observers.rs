@@ -96,7 +96,7 @@ impl Observers {
 }
 
 /// Waits for the next report. Never resolves without a subscription.
-pub async fn next_report(subscription: &mut Option<Subscription>) -> StatusReport {
+pub(crate) async fn next_report(subscription: &mut Option<Subscription>) -> StatusReport {
     loop {
         let Some(Subscription { receiver, missed }) = subscription else { return pending().await };
         match receiver.recv().await {

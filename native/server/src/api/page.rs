@@ -12,7 +12,7 @@ const SERVED_HTML_TAG: &str = "<html lang=\"en\" data-served-by-node>";
 
 /// A file of the page.
 #[derive(Debug, PartialEq, Eq)]
-pub struct File {
+pub(crate) struct File {
     /// The value of the `Content-Type` header.
     pub content_type: &'static str,
     /// The response body.
@@ -23,7 +23,7 @@ pub struct File {
 
 /// Looks up a file by URL path; `/` is `index.html`. Returns the gzipped variant if there is one
 /// and the client accepts it.
-pub fn file(path: &str, accepts_gzip: bool) -> Option<File> {
+pub(crate) fn file(path: &str, accepts_gzip: bool) -> Option<File> {
     let name = if path == "/" { "index.html" } else { path.strip_prefix('/')? };
     let plain = embedded(name)?;
     let content_type = match name.rsplit_once('.')?.1 {

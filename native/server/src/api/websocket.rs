@@ -7,7 +7,7 @@
 mod large;
 mod turns;
 
-pub use turns::Turns;
+pub(crate) use turns::Turns;
 
 use crate::api::auth::{ANONYMOUS_BYTES_MAX, Remote};
 use crate::api::methods::Batch;
@@ -91,10 +91,10 @@ const WATCHER_SEND_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
 /// The read buffer size of a client connection. It is small because there can be many connections,
 /// and because it is zeroed before every read.
-pub const CLIENT_READ_BUFFER_BYTES: usize = 8 << 10;
+pub(crate) const CLIENT_READ_BUFFER_BYTES: usize = 8 << 10;
 
 /// Serves a client connection, from the handshake until it closes.
-pub async fn serve_client(
+pub(crate) async fn serve_client(
     api: &Arc<Api>,
     permit: &ConnectionPermit,
     remote: &Remote,

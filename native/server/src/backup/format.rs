@@ -50,7 +50,7 @@ impl fmt::Display for Checksum {
 
 /// Why a file cannot be used as a backup.
 #[derive(Debug)]
-pub enum FormatError {
+pub(crate) enum FormatError {
     /// The file does not start like a backup.
     NotABackup,
     /// The file is a database or snapshot of etcd.
@@ -77,7 +77,7 @@ impl From<io::Error> for FormatError {
 }
 
 /// The bytes of a backup file, encoded one chunk at a time.
-pub struct Chunks {
+pub(crate) struct Chunks {
     header: Option<Vec<u8>>,
     encoder: Encoder,
     snapshot_bytes: u64,
@@ -88,7 +88,7 @@ pub struct Chunks {
 
 impl Chunks {
     /// Encodes the whole state once to measure it, which may take seconds.
-    pub fn new(backup: Backup) -> Self {
+    pub(crate) fn new(backup: Backup) -> Self {
         let mut encoder = Encoder::new(backup.snapshot, CHUNK_BYTES);
         let mut snapshot_bytes = 0;
         loop {
@@ -112,12 +112,12 @@ impl Chunks {
     }
 
     /// The length of the file in bytes.
-    pub fn total_bytes(&self) -> u64 {
+    pub(crate) fn total_bytes(&self) -> u64 {
         file_bytes(self.snapshot_bytes)
     }
 
     /// The number of bytes that have not been yielded yet.
-    pub fn remaining_bytes(&self) -> u64 {
+    pub(crate) fn remaining_bytes(&self) -> u64 {
         self.total_bytes() - self.position
     }
 }
@@ -154,7 +154,10 @@ fn file_bytes(snapshot_bytes: u64) -> u64 {
 ///
 /// # Errors
 /// Any [`FormatError`] except `Unsupported`.
-pub fn verify(file: &mut (impl Read + Seek), progress: &Progress) -> Result<Checksum, FormatError> {
+pub(crate) fn verify(
+    file: &mut (impl Read + Seek),
+    progress: &Progress,
+) -> Result<Checksum, FormatError> {
     let actual = file.seek(SeekFrom::End(0))?;
     let header = read_header(file)?;
     if header[BBOLT_MAGIC_OFFSET..].starts_with(&BBOLT_MAGIC) && !header.starts_with(MAGIC) {
@@ -184,7 +187,7 @@ pub fn verify(file: &mut (impl Read + Seek), progress: &Progress) -> Result<Chec
 ///
 /// # Errors
 /// Any [`FormatError`]. No input causes a panic.
-pub fn decode(
+pub(crate) fn decode(
     file: &mut (impl Read + Seek),
     progress: &Progress,
 ) -> Result<(Backup, Checksum), FormatError> {

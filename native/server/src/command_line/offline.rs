@@ -38,7 +38,7 @@ Reads and checks everything that a restore or a start would. Exits with 0 only i
 
 /// A subcommand of `raft-kv`.
 #[derive(Clone, Debug, Subcommand)]
-pub enum Command {
+pub(crate) enum Command {
     /// Write a backup file from the data directory of a stopped node
     #[command(after_help = EXPORT_EXAMPLES)]
     Export {
@@ -68,7 +68,7 @@ pub enum Command {
 
 /// The arguments of `raft-kv restore`.
 #[derive(Clone, Debug, Args)]
-pub struct Restore {
+pub(crate) struct Restore {
     /// The backup file, the same on every node
     file: PathBuf,
     /// This node's id: its 1-based position in --cluster
@@ -106,7 +106,7 @@ impl Command {
     ///
     /// # Errors
     /// A file or directory is unusable. No backup or data directory has then been completed.
-    pub fn run(self) -> Result<(), StartupError> {
+    pub(crate) fn run(self) -> Result<(), StartupError> {
         let (Self::Export { json, .. }
         | Self::Restore(Restore { json, .. })
         | Self::Inspect { json, .. }) = self;

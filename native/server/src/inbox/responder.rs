@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
 /// A response, with its share of the reply window if it is large.
-pub type Answer = (Response, Option<Hold>);
+pub(crate) type Answer = (Response, Option<Hold>);
 
 /// Where the response to one request goes.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub struct Replies {
 }
 
 /// A request's ID and its response. A large response also has its size and its charge.
-pub type Ready = (u64, Response, Option<Box<(ReplySize, Charge)>>);
+pub(crate) type Ready = (u64, Response, Option<Box<(ReplySize, Charge)>>);
 
 impl Responder {
     /// The replica's input for the request.
@@ -48,7 +48,7 @@ impl Responder {
     pub fn send(self, response: Response, hold: Option<Hold>) {
         match (self, hold) {
             (Self::Call(sender) | Self::Attempt(sender), hold) => {
-                drop(sender.send((response, hold)))
+                drop(sender.send((response, hold)));
             }
             (Self::Socket(id, replies), None) => drop(replies.ready.try_send((id, response, None))),
             (Self::Socket(id, replies), Some(hold)) => {

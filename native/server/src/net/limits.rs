@@ -12,7 +12,7 @@
 mod anonymous;
 mod buffers;
 
-pub use buffers::{Charge, UNCHARGED_BYTES_MAX};
+pub(crate) use buffers::{Charge, UNCHARGED_BYTES_MAX};
 
 use crate::descriptors;
 use crate::throttle::Throttle;

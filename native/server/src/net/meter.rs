@@ -18,7 +18,7 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 const COPIES: usize = 2;
 
 /// The state of one connection's input.
-pub struct Meter {
+pub(crate) struct Meter {
     usage: Usage,
     /// The incomplete header of the next fragment.
     header: Vec<u8>,
@@ -38,7 +38,7 @@ pub struct Meter {
 
 impl Meter {
     /// Creates the meter of a connection, of which `read` has been read already.
-    pub fn new(usage: Usage, read: Vec<u8>) -> Self {
+    pub(crate) fn new(usage: Usage, read: Vec<u8>) -> Self {
         let mut meter = Self {
             usage,
             header: Vec::new(),
@@ -57,19 +57,19 @@ impl Meter {
 
     /// Charges for a large message that is sent or fits the buffer. The connection has made
     /// progress, so the charge gets a new deadline.
-    pub fn renew(&mut self, bytes: usize) {
+    pub(crate) fn renew(&mut self, bytes: usize) {
         self.capacity = self.capacity.max(bytes);
         drop(std::mem::take(&mut self.charge));
         self.charge = self.usage.force_charge(COPIES * self.capacity);
     }
 
     /// Whether the library's buffers have grown.
-    pub fn has_large_buffers(&self) -> bool {
+    pub(crate) fn has_large_buffers(&self) -> bool {
         self.capacity > 0
     }
 
     /// Whether the library holds no input, so that its buffers can be replaced.
-    pub fn is_between_messages(&self) -> bool {
+    pub(crate) fn is_between_messages(&self) -> bool {
         self.is_drained
             && self.header.is_empty()
             && self.remaining == 0
@@ -150,19 +150,19 @@ impl Gate for Meter {
 }
 
 /// Creates the socket of an accepted connection, whose messages `meter` charges for.
-pub async fn accept(mut stream: Stream, meter: Meter, config: WebSocketConfig) -> Socket {
+pub(crate) async fn accept(mut stream: Stream, meter: Meter, config: WebSocketConfig) -> Socket {
     stream.gate = Some(Box::new(meter));
     Socket::from_raw_socket(stream, Role::Server, Some(config)).await
 }
 
 /// The meter of an [accepted](accept) connection.
-pub fn of(socket: &mut Socket) -> Option<&mut Meter> {
+pub(crate) fn of(socket: &mut Socket) -> Option<&mut Meter> {
     let gate: &mut dyn Any = socket.get_mut().gate.as_deref_mut()?;
     gate.downcast_mut()
 }
 
 /// Stops charging for the connection's messages, unless some input is held back.
-pub fn remove(socket: &mut Socket) {
+pub(crate) fn remove(socket: &mut Socket) {
     if of(socket).is_some_and(|meter| meter.held.is_empty()) {
         socket.get_mut().gate = None;
     }
@@ -170,7 +170,7 @@ pub fn remove(socket: &mut Socket) {
 
 /// Replaces the buffers of an [accepted](accept) socket with small ones. It must be flushed, and
 /// [between messages](Meter::is_between_messages).
-pub async fn shrink(mut socket: Socket) -> Socket {
+pub(crate) async fn shrink(mut socket: Socket) -> Socket {
     let config = *socket.get_config();
     if let Some(meter) = of(&mut socket) {
         (meter.capacity, meter.charge) = (0, Charge::default());

@@ -40,7 +40,7 @@ const PROBE_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The result of a successful bootstrap.
 #[derive(Debug)]
-pub struct Bootstrapped {
+pub(crate) struct Bootstrapped {
     /// The data directory and the recovered state.
     pub opened: Opened,
     /// Identifies this process in its hellos.
@@ -55,7 +55,7 @@ pub struct Bootstrapped {
 
 /// Why a running node gives up its data directory and restarts as a new incarnation.
 #[derive(Debug)]
-pub struct DataLoss {
+pub(crate) struct DataLoss {
     /// A human-readable reason.
     pub reason: String,
     /// The restored cluster to join instead of the directory's own, if any.
@@ -78,7 +78,7 @@ struct KnownCluster {
 /// # Errors
 /// The directory is unusable or belongs to another node or cluster, the node's id or address is in
 /// use, or no `--join` address responds.
-pub async fn bootstrap(
+pub(crate) async fn bootstrap(
     options: &NodeOptions,
     connect: &ConnectOptions,
     data_loss: Option<&DataLoss>,
@@ -371,7 +371,7 @@ fn addresses_of(members: &[(NodeId, String)]) -> Vec<String> {
 ///
 /// # Errors
 /// The operating system provides none.
-pub fn random() -> Result<u64, StartupError> {
+pub(crate) fn random() -> Result<u64, StartupError> {
     getrandom::u64().map_err(|error| {
         StartupError::other(format!("cannot get random numbers ({error}); see getrandom(2)"))
     })

@@ -48,7 +48,7 @@ use tracing::{info, warn};
 
 /// Owns the replica, feeds it inputs and executes its effects.
 #[derive(Debug)]
-pub struct Driver {
+pub(crate) struct Driver {
     node: Arc<LocalNode>,
     api: Arc<Api>,
     replica: Replica,
@@ -77,7 +77,7 @@ pub struct Driver {
 
 impl Driver {
     /// Creates the driver and starts dialing the peers.
-    pub fn new(
+    pub(crate) fn new(
         api: Arc<Api>,
         replica: Replica,
         clock: Clock,
@@ -114,7 +114,7 @@ impl Driver {
     }
 
     /// Attaches the loader, whose priority the driver lowers once another node is the leader.
-    pub fn with_loader(self, loader: Option<SnapshotLoader>) -> Self {
+    pub(crate) fn with_loader(self, loader: Option<SnapshotLoader>) -> Self {
         Self { loader, ..self }
     }
 
@@ -122,7 +122,7 @@ impl Driver {
     ///
     /// The port must already be listening: scripts take the first line printed here as the signal
     /// that they can connect.
-    pub async fn run(mut self, mut inbound: Inputs, mut disk: watch::Receiver<DiskState>) {
+    pub(crate) async fn run(mut self, mut inbound: Inputs, mut disk: watch::Receiver<DiskState>) {
         self.console.print(self.transcript.waiting_line());
         let mut batch = Vec::with_capacity(INBOX_CAPACITY);
         let timer = tokio::time::sleep_until(self.clock.timer(self.replica.deadline()));

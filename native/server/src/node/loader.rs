@@ -15,7 +15,7 @@ use tracing::info;
 
 /// A handle to the thread that loads the snapshot and sends it to the driver.
 #[derive(Debug)]
-pub struct SnapshotLoader {
+pub(crate) struct SnapshotLoader {
     is_low_priority: Arc<AtomicBool>,
 }
 
@@ -24,7 +24,7 @@ impl SnapshotLoader {
     ///
     /// # Errors
     /// The operating system cannot create another thread.
-    pub fn start(snapshot: StoredSnapshot, inbox: Inbox, fatal: Fatal) -> io::Result<Self> {
+    pub(crate) fn start(snapshot: StoredSnapshot, inbox: Inbox, fatal: Fatal) -> io::Result<Self> {
         let is_low_priority = Arc::new(AtomicBool::new(false));
         let flag = is_low_priority.clone();
         let adjust_priority = move || {
@@ -47,7 +47,7 @@ impl SnapshotLoader {
     }
 
     /// Lowers the thread's priority. For when another node is the leader and serves most clients.
-    pub fn lower_priority(&self) {
+    pub(crate) fn lower_priority(&self) {
         self.is_low_priority.store(true, Ordering::Relaxed);
     }
 }

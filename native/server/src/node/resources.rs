@@ -29,24 +29,24 @@ const DISK_INTERVAL: Duration = Duration::from_secs(2);
 /// The store gets only a quarter, because it is in memory twice while a snapshot is saved or
 /// received, and because the log may grow as large as the latest snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MemoryPlan {
+pub(crate) struct MemoryPlan {
     bytes: usize,
 }
 
 impl MemoryPlan {
     /// Plans for a process that may use `memory_bytes`.
-    pub fn new(memory_bytes: u64) -> Self {
+    pub(crate) fn new(memory_bytes: u64) -> Self {
         let bytes = memory_bytes.saturating_sub(BASE_BYTES).max(DIVIDED_BYTES_MIN);
         Self { bytes: usize::try_from(bytes).unwrap_or(usize::MAX) }
     }
 
     /// The default quota in bytes. It is a whole number of MiB.
-    pub fn quota_bytes(self) -> u64 {
+    pub(crate) fn quota_bytes(self) -> u64 {
         (self.bytes as u64 / 4) >> 20 << 20
     }
 
     /// The default limits of the replica, lowered where they would take too much of the memory.
-    pub fn limits(self) -> Limits {
+    pub(crate) fn limits(self) -> Limits {
         let default = Limits::default();
         let (log_bytes, queue_bytes) = (self.bytes / 16, self.bytes / 32);
         let entries = |bytes: usize| bytes as u64 / 128;
@@ -64,7 +64,7 @@ impl MemoryPlan {
     }
 
     /// What the connections may use. `clients_max` overrides the default number of clients.
-    pub fn capacity(self, clients_max: Option<usize>) -> Capacity {
+    pub(crate) fn capacity(self, clients_max: Option<usize>) -> Capacity {
         Capacity {
             clients_max: clients_max.unwrap_or(self.bytes / 4 / CONNECTION_BYTES),
             streams_max: self.bytes / 8 / CONNECTION_BYTES,

@@ -9,13 +9,13 @@ use raft_core::raft::membership::Configuration;
 use tracing::{error, info, warn};
 
 /// The first two lines that a node prints.
-pub fn banner(node: NodeId, addresses: &[String]) -> [String; 2] {
+pub(crate) fn banner(node: NodeId, addresses: &[String]) -> [String; 2] {
     [format!("Node {node} starting..."), format!("Cluster: [{}]", addresses.join(", "))]
 }
 
 /// The state needed to print each change of role, leader or membership exactly once.
 #[derive(Debug)]
-pub struct Transcript {
+pub(crate) struct Transcript {
     node: NodeId,
     incarnation: Incarnation,
     /// This node's membership in the latest configuration.
@@ -42,7 +42,7 @@ enum Membership {
 
 impl Transcript {
     /// Creates the transcript of a node that starts with `configuration`.
-    pub fn new(identity: &Identity, configuration: &Configuration) -> Self {
+    pub(crate) fn new(identity: &Identity, configuration: &Configuration) -> Self {
         let Identity { node, incarnation, .. } = *identity;
         let membership = Membership::of(node, incarnation, configuration);
         Self {
@@ -58,7 +58,7 @@ impl Transcript {
     }
 
     /// The line for a node that knows no leader.
-    pub fn waiting_line(&self) -> String {
+    pub(crate) fn waiting_line(&self) -> String {
         match self.membership {
             Membership::NonMember => "[LEARNER] Waiting to be added...".to_owned(),
             _ => format!("[{}] Waiting for leader...", self.role()),
@@ -66,7 +66,7 @@ impl Transcript {
     }
 
     /// Processes one batch of events: calls `print` for each transcript line, and logs diagnostics.
-    pub fn record(&mut self, events: &[Event], mut print: impl FnMut(String)) {
+    pub(crate) fn record(&mut self, events: &[Event], mut print: impl FnMut(String)) {
         for (index, event) in events.iter().enumerate() {
             if let Some(line) = self.record_event(event, &events[index + 1..]) {
                 print(line);

@@ -105,7 +105,7 @@ impl Drop for PartialBackup {
 ///
 /// # Errors
 /// The file is unreadable, damaged, of another version, or not a backup.
-pub fn read(path: &Path, progress: &Progress) -> Result<(Backup, Verified), StartupError> {
+pub(crate) fn read(path: &Path, progress: &Progress) -> Result<(Backup, Verified), StartupError> {
     let decode = || {
         // Opening a FIFO would block, so check the type first.
         let metadata = fs::metadata(path)?;

@@ -19,7 +19,7 @@ const MARKER: &str = "bootstrap";
 ///
 /// # Errors
 /// The directory cannot be read or written.
-pub fn create(dir: &Path) -> Result<bool, StartupError> {
+pub(crate) fn create(dir: &Path) -> Result<bool, StartupError> {
     match fs::read_to_string(dir.join(IDENTITY)) {
         Ok(text) if Identity::decode(&text).is_ok_and(|identity| identity.segment == 0) => {}
         Ok(_) => return Ok(false),
@@ -34,7 +34,7 @@ pub fn create(dir: &Path) -> Result<bool, StartupError> {
 }
 
 /// Whether `dir` is marked.
-pub fn exists(dir: &Path) -> bool {
+pub(crate) fn exists(dir: &Path) -> bool {
     dir.join(MARKER).is_file()
 }
 
@@ -42,7 +42,7 @@ pub fn exists(dir: &Path) -> bool {
 ///
 /// # Errors
 /// The directory cannot be written.
-pub fn remove(dir: &Path) -> io::Result<()> {
+pub(crate) fn remove(dir: &Path) -> io::Result<()> {
     match fs::remove_file(dir.join(MARKER)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed.and_then(|()| File::open(dir)?.sync_all()),

@@ -10,7 +10,7 @@ const MEMORY_BYTES_DEFAULT: u64 = 8 << 30;
 
 /// The memory that the process may use, in bytes: the least of the physical memory, the limits of
 /// its control groups and its resource limits.
-pub fn memory_bytes() -> u64 {
+pub(crate) fn memory_bytes() -> u64 {
     let read = |path: &Path| fs::read_to_string(path).ok();
     // Thread stacks and allocators reserve much more address space than they use.
     let address_space = getrlimit(Resource::As).current.map(|bytes| bytes / 2);
@@ -21,7 +21,7 @@ pub fn memory_bytes() -> u64 {
 
 /// The bytes that an unprivileged process can still write to the file system of `path`. Blocks for
 /// as long as that file system does.
-pub fn free_disk_bytes(path: &Path) -> Option<u64> {
+pub(crate) fn free_disk_bytes(path: &Path) -> Option<u64> {
     statvfs(path).ok().map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 

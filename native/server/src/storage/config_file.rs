@@ -11,7 +11,7 @@ const BYTES_MAX: u64 = 1 << 20;
 ///
 /// # Errors
 /// The file is unreadable, is not UTF-8, or is larger than 1 MiB.
-pub fn read(path: &Path) -> io::Result<String> {
+pub(crate) fn read(path: &Path) -> io::Result<String> {
     let mut text = String::new();
     if File::open(path)?.take(BYTES_MAX + 1).read_to_string(&mut text)? as u64 > BYTES_MAX {
         return Err(io::Error::other("the file is larger than 1 MiB"));

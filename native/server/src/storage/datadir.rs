@@ -189,7 +189,7 @@ pub(super) fn create_private(path: &Path) -> io::Result<File> {
     descriptors::retry(|| options.open(path))
 }
 /// Whether `error` means that the disk is full or a quota is exceeded.
-pub fn is_full(error: &io::Error) -> bool {
+pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
@@ -211,7 +211,7 @@ pub(super) fn retry_if_full(
 
 /// Writes zeros to the byte range `from..to`. Later writes to that range neither allocate blocks
 /// nor change the file's length, so their fsync needs no metadata update.
-pub fn fill_with_zeros(file: &mut File, from: u64, to: u64) -> io::Result<()> {
+pub(crate) fn fill_with_zeros(file: &mut File, from: u64, to: u64) -> io::Result<()> {
     static ZEROS: [u8; 64 << 10] = [0; 64 << 10];
     file.seek(SeekFrom::Start(from))?;
     let mut remaining = to.saturating_sub(from);

@@ -12,7 +12,7 @@ use tracing::error;
 const MARKER: &str = "diverged";
 
 /// Durably marks `dir`, and logs what the operator has to do.
-pub fn mark(dir: &Path) {
+pub(crate) fn mark(dir: &Path) {
     if let Err(error) = create_marker(dir, MARKER) {
         error!(%error, "cannot mark the data directory as diverged; do not restart this node");
     }
@@ -23,7 +23,7 @@ pub fn mark(dir: &Path) {
 ///
 /// # Errors
 /// It is marked.
-pub fn check(dir: &Path) -> Result<(), StartupError> {
+pub(crate) fn check(dir: &Path) -> Result<(), StartupError> {
     if dir.join(MARKER).is_file() {
         return Err(StartupError::other(format!(
             "an earlier run found that this node's state differs from the majority's; {}",

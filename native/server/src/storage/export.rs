@@ -27,7 +27,7 @@ use std::path::Path;
 ///
 /// # Errors
 /// The directory is in use, unreadable, corrupt, diverged, of another version, or holds no state.
-pub fn read(path: &Path, progress: &Progress) -> Result<(NodeId, Backup), StartupError> {
+pub(crate) fn read(path: &Path, progress: &Progress) -> Result<(NodeId, Backup), StartupError> {
     diverged::check(path).map_err(|_| {
         corrupt(path, "its state differs from the majority's, as its file `diverged` records")
     })?;
@@ -84,7 +84,7 @@ pub fn read(path: &Path, progress: &Progress) -> Result<(NodeId, Backup), Startu
 }
 
 /// Whether `file` would be an entry of `directory`.
-pub fn is_inside(file: &Path, directory: &Path) -> bool {
+pub(crate) fn is_inside(file: &Path, directory: &Path) -> bool {
     parent(file).canonicalize().is_ok_and(|it| directory.canonicalize().is_ok_and(|dir| dir == it))
 }
 

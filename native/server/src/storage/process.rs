@@ -3,7 +3,7 @@
 use std::fs;
 
 /// The resident memory of the process in bytes.
-pub fn resident_bytes() -> Option<u64> {
+pub(crate) fn resident_bytes() -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
     let value = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     let kibibytes: u64 = value.split_whitespace().next()?.parse().ok()?;
@@ -11,6 +11,6 @@ pub fn resident_bytes() -> Option<u64> {
 }
 
 /// The number of open file descriptors. `None` if there is none left to count them with.
-pub fn open_files() -> Option<u64> {
+pub(crate) fn open_files() -> Option<u64> {
     Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64)
 }

@@ -11,9 +11,10 @@ mod format;
 mod listing;
 mod state;
 
-pub use format::unsupported_error;
+pub(crate) use format::unsupported_error;
 pub(super) use state::READ_CHUNK_BYTES;
-pub use state::{RecoveredState, RecoveryError, StoredSnapshot};
+pub(crate) use state::RecoveredState;
+pub use state::{RecoveryError, StoredSnapshot};
 
 use crate::error::StartupError;
 use crate::storage::datadir::{DataDir, io_error, retry_if_full};

@@ -43,7 +43,7 @@ pub(super) fn check_finished(path: &Path) -> Result<(), StartupError> {
 ///
 /// # Errors
 /// It holds anything else, or cannot be read.
-pub fn check_target(path: &Path) -> Result<(), StartupError> {
+pub(crate) fn check_target(path: &Path) -> Result<(), StartupError> {
     let mut entries = match fs::read_dir(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries.map_err(|error| io_error("read", path, &error))?,
@@ -63,7 +63,7 @@ pub fn check_target(path: &Path) -> Result<(), StartupError> {
 ///
 /// # Errors
 /// As for [`check_target`], or the directory is in use or cannot be written.
-pub fn create(
+pub(crate) fn create(
     path: &Path,
     identity: &Identity,
     snapshot: Snapshot,

@@ -16,7 +16,7 @@ const MARKER: &str = "superseded";
 
 /// Durably marks `dir`, because node `by` belongs to an older cluster. Returns the error to exit
 /// with.
-pub fn mark(dir: &Path, by: NodeId) -> StartupError {
+pub(crate) fn mark(dir: &Path, by: NodeId) -> StartupError {
     if let Err(error) = create_marker(dir, MARKER) {
         error!(%error, "cannot mark the data directory as superseded; do not restart this node");
     }
@@ -27,7 +27,7 @@ pub fn mark(dir: &Path, by: NodeId) -> StartupError {
 ///
 /// # Errors
 /// It is marked.
-pub fn check(dir: &Path) -> Result<(), StartupError> {
+pub(crate) fn check(dir: &Path) -> Result<(), StartupError> {
     if dir.join(MARKER).is_file() {
         return Err(refusal(dir, "an earlier run found an older cluster"));
     }

@@ -51,7 +51,7 @@ const PAGE_BYTES: u64 = 4 << 10;
 
 /// The writer's progress, as reported to the driver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DiskState {
+pub(crate) struct DiskState {
     /// Every write up to this one is durable.
     pub durable: WriteSeq,
     /// Whether the disk is full, so that only the preallocated reserve is left.
@@ -60,7 +60,7 @@ pub struct DiskState {
 
 /// A handle to the writer thread.
 #[derive(Debug)]
-pub struct WriterHandle {
+pub(crate) struct WriterHandle {
     queue: SyncSender<Job>,
     /// The commit index for the next sync marker.
     commit: Arc<AtomicU64>,
@@ -81,17 +81,17 @@ impl WriterHandle {
     ///
     /// # Panics
     /// If the core exceeds its limit on writes in flight.
-    pub fn write(&self, write: Write) {
+    pub(crate) fn write(&self, write: Write) {
         self.enqueue(Job::Write(Box::new(write)));
     }
 
     /// Sets the index up to which entries are committed and durable, for the next sync marker.
-    pub fn set_commit(&self, commit: Index) {
+    pub(crate) fn set_commit(&self, commit: Index) {
         self.commit.store(commit.0, Ordering::Relaxed);
     }
 
     /// Deletes the quarantined files in the background. Must be called at most once.
-    pub fn remove_quarantined(&self) {
+    pub(crate) fn remove_quarantined(&self) {
         self.enqueue(Job::RemoveQuarantined);
     }
 
@@ -110,7 +110,7 @@ impl WriterHandle {
 ///
 /// # Errors
 /// The current segment cannot be opened, or a thread cannot be spawned.
-pub fn start(
+pub(crate) fn start(
     dir: DataDir,
     wal: Wal,
     current: Option<u64>,
@@ -545,7 +545,7 @@ impl Failure {
 }
 
 /// The error for a failed attempt to `verb` the file at `path`.
-pub fn disk_error(verb: &str, path: &Path, error: &io::Error) -> StartupError {
+pub(crate) fn disk_error(verb: &str, path: &Path, error: &io::Error) -> StartupError {
     let path = path.display();
     let line = format!("cannot {verb} {path} ({error}); check the disk, then start the node again");
     StartupError::other(line)

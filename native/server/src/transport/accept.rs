@@ -21,7 +21,7 @@ use tracing::debug;
 
 /// The read buffer size of an inbound peer connection. It is large enough to read a batch of
 /// entries in few calls, but no larger, because it is zeroed before every read.
-pub const READ_BUFFER_BYTES: usize = 64 << 10;
+pub(crate) const READ_BUFFER_BYTES: usize = 64 << 10;
 
 /// After a frame of this size the task yields to the driver, so that the disk starts writing
 /// these entries while the next ones are still arriving.
@@ -29,7 +29,11 @@ const LARGE_FRAME_BYTES: usize = 512 << 10;
 
 /// Serves an inbound peer connection, from the handshake until it closes. Calls `on_admitted` once
 /// the remote side has been accepted as a peer.
-pub async fn serve_peer(node: Arc<LocalNode>, mut socket: Socket, on_admitted: impl FnOnce()) {
+pub(crate) async fn serve_peer(
+    node: Arc<LocalNode>,
+    mut socket: Socket,
+    on_admitted: impl FnOnce(),
+) {
     let certificate = socket.get_ref().connection().remote_certificate();
     let error = match node.receive_hello(&mut socket).await {
         Ok((hello @ Hello { version, .. }, Encoding::Binary)) => {

@@ -27,7 +27,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 ///
 /// # Errors
 /// [`Error::Denied`] if the certificate does not prove that the remote side is `peer`.
-pub async fn check_peer(
+pub(crate) async fn check_peer(
     node: &LocalNode,
     peer: &PeerId,
     certificate: Option<RemoteCertificate>,

@@ -35,7 +35,7 @@ const BACKOFF_MAX: Duration = Duration::from_millis(250);
 
 /// The longest delay between connection attempts, jitter included. An empty node waits for it
 /// before it bootstraps a cluster, so a longer one would slow down every first start.
-pub const REDIAL_DELAY_MAX: Duration = BACKOFF_MAX.saturating_mul(3).checked_div(2).unwrap();
+pub(crate) const REDIAL_DELAY_MAX: Duration = BACKOFF_MAX.saturating_mul(3).checked_div(2).unwrap();
 
 /// The read buffer size of an outbound connection. It is small because only a welcome, pongs and a
 /// goodbye arrive here, and because it is zeroed on every poll, which precedes every send.
@@ -57,7 +57,7 @@ const BULK_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 const BULK_VALUE_BYTES: usize = 16 << 10;
 
 /// Envelopes for one peer, and the time after which forwarded requests among them are stale.
-pub type Batch = (Vec<Envelope>, Instant);
+pub(crate) type Batch = (Vec<Envelope>, Instant);
 
 /// A connection after its handshake, and its protocol version.
 type Connection = (Socket, u8);
@@ -81,7 +81,7 @@ impl Outgoing {
 
 /// The addresses at which a peer may be reachable.
 #[derive(Clone, Debug)]
-pub struct PeerAddress {
+pub(crate) struct PeerAddress {
     /// The address with which the link was created, normally from the configuration.
     pub address: String,
     /// The address that the peer advertised in its latest hello.
@@ -99,7 +99,7 @@ impl PeerAddress {
 
 /// Runs the main connection to peer `to`: sends the batches from `queue` and reconnects forever.
 /// Logs each connect and each outage once, rather than every failed attempt.
-pub async fn run_main(
+pub(crate) async fn run_main(
     node: Arc<LocalNode>,
     to: NodeId,
     peer: PeerAddress,
@@ -139,7 +139,7 @@ pub async fn run_main(
 
 /// Runs the bulk connection to peer `to`, which is opened on demand and closed when idle. If
 /// messages are lost, the core retransmits them or times out.
-pub async fn run_bulk(
+pub(crate) async fn run_bulk(
     node: Arc<LocalNode>,
     to: NodeId,
     peer: PeerAddress,

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 const HELLO_BYTES_MAX: u64 = 16 << 10;
 
 /// Builds the hello that a node with this identity sends to peer `to`.
-pub fn hello(
+pub(crate) fn hello(
     identity: &Identity,
     start: StartId,
     address: &str,

@@ -28,7 +28,7 @@ const NON_MEMBERS_MAX: usize = 16;
 
 /// The outbound links of a node.
 #[derive(Debug)]
-pub struct Links {
+pub(crate) struct Links {
     node: Arc<LocalNode>,
     links: BTreeMap<NodeId, Link>,
     /// When to next check for expired and failed links.
@@ -50,12 +50,12 @@ struct Link {
 
 impl Links {
     /// Creates an empty set of links.
-    pub fn new(node: &Arc<LocalNode>) -> Self {
+    pub(crate) fn new(node: &Arc<LocalNode>) -> Self {
         Self { node: node.clone(), links: BTreeMap::new(), next_sweep: Instant::now() }
     }
 
     /// Opens links to the members of `configuration`. Links to former members expire after a while.
-    pub fn set_members(&mut self, configuration: &Configuration) {
+    pub(crate) fn set_members(&mut self, configuration: &Configuration) {
         for (id, link) in &mut self.links {
             if !configuration.members.contains_key(id) {
                 link.expires_at.get_or_insert_with(|| Instant::now() + NON_MEMBER_TTL);
@@ -76,7 +76,7 @@ impl Links {
     }
 
     /// Handles a peer's hello: makes sure that there is a link on which to respond.
-    pub fn peer_connected(&mut self, id: NodeId, address: &str) {
+    pub(crate) fn peer_connected(&mut self, id: NodeId, address: &str) {
         let expires_at = Instant::now() + NON_MEMBER_TTL;
         match self.links.get_mut(&id) {
             // A member may have moved, in a configuration that this node has not received yet.
@@ -97,7 +97,7 @@ impl Links {
 
     /// Queues the envelopes, as one batch per recipient and connection. Never blocks: a batch is
     /// dropped if its queue is full.
-    pub fn send(&mut self, mut envelopes: Vec<Envelope>) {
+    pub(crate) fn send(&mut self, mut envelopes: Vec<Envelope>) {
         let now = Instant::now();
         self.sweep(now);
         let stale_at = now + self.node.inbox.timing().request_timeout / 2;

@@ -17,13 +17,13 @@ use tokio::time::timeout;
 
 /// How long a peer has to respond. Running peers need milliseconds, and startup must not wait
 /// long for those that are down.
-pub const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sends `hello` concurrently to every resolved address of every peer.
 ///
 /// Returns one item per response: `Ok` for a welcome, or the rejection. Unreachable addresses are
 /// left out. A probe leaves no trace in the peer's registry.
-pub async fn probe_peers(
+pub(crate) async fn probe_peers(
     hello: &Hello,
     peers: &[(NodeId, String)],
     options: &ConnectOptions,

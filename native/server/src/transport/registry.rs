@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, oneshot};
 
 /// A process that was active within this time counts as alive. Peers ping more often than this.
-pub const ALIVE_TIMEOUT: Duration = SILENCE_TIMEOUT.checked_div(2).unwrap();
+pub(crate) const ALIVE_TIMEOUT: Duration = SILENCE_TIMEOUT.checked_div(2).unwrap();
 
 /// Maximum number of peers tracked. It exceeds any cluster's size; further peers are rejected.
 const PEERS_MAX: usize = 64;

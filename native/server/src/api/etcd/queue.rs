@@ -92,7 +92,7 @@ impl Backend {
             match recipe.advance(reply.take())? {
                 Step::Call(request) => reply = Some(self.api.call(&self.caller, request).await?.0),
                 Step::Wait(watches) => {
-                    _ = next_changes(&mut self.open_watches(watches).await).await?
+                    _ = next_changes(&mut self.open_watches(watches).await).await?;
                 }
                 Step::Done(output) => return Ok(output),
             }

@@ -27,7 +27,10 @@ const DISCARD_CHUNK_TIMEOUT: Duration = Duration::from_secs(1);
 /// # Errors
 /// The body is too large, malformed or late, or its sender has not logged in and it exceeds
 /// [`ANONYMOUS_BYTES_MAX`].
-pub async fn read_request(request: Request<Body>, limit: usize) -> Result<(Parts, Bytes), Error> {
+pub(crate) async fn read_request(
+    request: Request<Body>,
+    limit: usize,
+) -> Result<(Parts, Bytes), Error> {
     let login_error = Remote::of(request.extensions()).login_error.clone();
     let limit = if login_error.is_some() { limit.min(ANONYMOUS_BYTES_MAX) } else { limit };
     let too_large =
@@ -53,7 +56,7 @@ pub async fn read_request(request: Request<Body>, limit: usize) -> Result<(Parts
 
 /// Reads and drops an unwanted request. A client whose connection is closed while it is still
 /// sending would never see the error response.
-pub async fn discard_request(request: Request<Body>) {
+pub(crate) async fn discard_request(request: Request<Body>) {
     // With `Expect: 100-continue`, reading the body would prompt the client to send it.
     if !request.headers().contains_key(header::EXPECT) {
         discard(request.into_body()).await;

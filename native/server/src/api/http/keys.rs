@@ -238,7 +238,7 @@ async fn comparisons(
         None => {}
         Some(Tags::Any) => all.extend(Condition::Absent.compare(key)),
         Some(Tags::Revisions(listed)) => {
-            all.extend(listed.iter().copied().filter_map(is_at).map(not))
+            all.extend(listed.iter().copied().filter_map(is_at).map(not));
         }
     }
     Ok(all)

@@ -11,7 +11,7 @@ use raft_net::websocket::invalid;
 /// The query parameters of a request. Each accessor consumes its parameter, and [`Query::finish`]
 /// rejects the rest, so that a misspelled condition is never ignored.
 #[derive(Debug)]
-pub struct Query {
+pub(crate) struct Query {
     parameters: Vec<(String, Bytes)>,
     /// The names that have been asked for.
     known: Vec<&'static str>,
@@ -22,7 +22,7 @@ impl Query {
     ///
     /// # Errors
     /// A value has invalid percent-encoding.
-    pub fn parse(uri: &Uri) -> Result<Self, Error> {
+    pub(crate) fn parse(uri: &Uri) -> Result<Self, Error> {
         let parts = uri.query().unwrap_or_default().split('&').filter(|part| !part.is_empty());
         let parameter = |part: &str| {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
@@ -36,7 +36,7 @@ impl Query {
     ///
     /// # Errors
     /// The parameter is repeated. This applies to all accessors.
-    pub fn bytes(&mut self, name: &'static str) -> Result<Option<Bytes>, Error> {
+    pub(crate) fn bytes(&mut self, name: &'static str) -> Result<Option<Bytes>, Error> {
         self.known.push(name);
         let mut found = self.parameters.extract_if(.., |(other, _)| other == name);
         match (found.next(), found.next()) {
@@ -49,7 +49,7 @@ impl Query {
     ///
     /// # Errors
     /// It has a value other than `true` or `false`.
-    pub fn flag(&mut self, name: &'static str) -> Result<bool, Error> {
+    pub(crate) fn flag(&mut self, name: &'static str) -> Result<bool, Error> {
         let value = self.parsed(name, "give it alone, or as true or false", |text| {
             if text.is_empty() { Some(true) } else { text.parse().ok() }
         })?;
@@ -60,7 +60,7 @@ impl Query {
     ///
     /// # Errors
     /// It has another value.
-    pub fn positive(&mut self, name: &'static str) -> Result<Option<u64>, Error> {
+    pub(crate) fn positive(&mut self, name: &'static str) -> Result<Option<u64>, Error> {
         self.parsed(name, "give a number above 0", |text| text.parse().ok().filter(|n| *n > 0))
     }
 
@@ -68,7 +68,7 @@ impl Query {
     ///
     /// # Errors
     /// As for [`Query::positive`].
-    pub fn revision(&mut self, name: &'static str) -> Result<Option<Revision>, Error> {
+    pub(crate) fn revision(&mut self, name: &'static str) -> Result<Option<Revision>, Error> {
         Ok(self.positive(name)?.map(Revision))
     }
 
@@ -76,7 +76,7 @@ impl Query {
     ///
     /// # Errors
     /// The ID is malformed.
-    pub fn lease(&mut self) -> Result<Option<LeaseId>, Error> {
+    pub(crate) fn lease(&mut self) -> Result<Option<LeaseId>, Error> {
         self.parsed("lease", "give a lease ID of up to 16 hex digits", |text| {
             u64::from_str_radix(text, 16).ok().map(LeaseId).filter(|id| *id != LeaseId::NONE)
         })
@@ -86,7 +86,7 @@ impl Query {
     ///
     /// # Errors
     /// It has another value.
-    pub fn consistency(&mut self) -> Result<Consistency, Error> {
+    pub(crate) fn consistency(&mut self) -> Result<Consistency, Error> {
         let value = self.parsed("consistency", "use linearizable or local", |text| match text {
             "linearizable" => Some(Consistency::Linearizable),
             "local" => Some(Consistency::Local),
@@ -99,7 +99,7 @@ impl Query {
     ///
     /// # Errors
     /// A condition is malformed, or there is more than one.
-    pub fn condition(&mut self) -> Result<Condition, Error> {
+    pub(crate) fn condition(&mut self) -> Result<Condition, Error> {
         let revision = |text: &str| text.parse().ok().map(Revision);
         let conditions = [
             self.flag("if_absent")?.then_some(Condition::Absent),
@@ -118,7 +118,7 @@ impl Query {
     ///
     /// # Errors
     /// A parameter is unknown, or does not apply to this request.
-    pub fn finish(self) -> Result<(), Error> {
+    pub(crate) fn finish(self) -> Result<(), Error> {
         let Some((name, _)) = self.parameters.first() else { return Ok(()) };
         let known = self.known.join(", ");
         Err(invalid(&format!("unknown parameter {name} for this request; use only {known}")))
@@ -140,7 +140,7 @@ impl Query {
 ///
 /// # Errors
 /// A `%` is not followed by two hexadecimal digits.
-pub fn unescape(text: &str) -> Result<Bytes, Error> {
+pub(crate) fn unescape(text: &str) -> Result<Bytes, Error> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.bytes();
     let digit = |byte: Option<u8>| byte.and_then(|byte| char::from(byte).to_digit(16));

@@ -8,10 +8,10 @@ use raft_core::request::Reply;
 use raft_net::websocket::invalid;
 
 /// A response with any body.
-pub type HttpResponse = hyper::Response<Body>;
+pub(crate) type HttpResponse = hyper::Response<Body>;
 
 /// A `200 OK` response.
-pub fn content(content_type: &'static str, body: impl Into<Body>) -> HttpResponse {
+pub(crate) fn content(content_type: &'static str, body: impl Into<Body>) -> HttpResponse {
     let mut response = HttpResponse::new(body.into());
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
@@ -21,7 +21,7 @@ pub fn content(content_type: &'static str, body: impl Into<Body>) -> HttpRespons
 }
 
 /// A response with a JSON body.
-pub fn json(status: StatusCode, value: &impl serde::Serialize) -> HttpResponse {
+pub(crate) fn json(status: StatusCode, value: &impl serde::Serialize) -> HttpResponse {
     let bytes = serde_json::to_vec(value).expect("responses always encode");
     let mut response = content("application/json", bytes);
     *response.status_mut() = status;
@@ -29,7 +29,7 @@ pub fn json(status: StatusCode, value: &impl serde::Serialize) -> HttpResponse {
 }
 
 /// The response for an error of the store.
-pub fn rejection(error: &Error) -> HttpResponse {
+pub(crate) fn rejection(error: &Error) -> HttpResponse {
     let status = match error {
         Error::Invalid { .. }
         | Error::ClusterMismatch { .. }

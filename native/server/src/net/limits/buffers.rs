@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use tracing::warn;
 
 /// Buffers up to this size are not charged. The limits on connections and streams bound them.
-pub const UNCHARGED_BYTES_MAX: usize = 16 << 10;
+pub(crate) const UNCHARGED_BYTES_MAX: usize = 16 << 10;
 
 /// A charge is overdue after this time, plus the time to transfer its bytes.
 const GRACE: Duration = Duration::from_secs(1);

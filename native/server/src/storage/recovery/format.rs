@@ -19,7 +19,7 @@ const MIGRATION: &str = "to move its data, run `raft-cli backup` or `raft-kv exp
     has the steps, also for 0.1";
 
 /// The error for a file or directory of another version.
-pub fn unsupported_error(path: &Path, format: Unsupported) -> StartupError {
+pub(crate) fn unsupported_error(path: &Path, format: Unsupported) -> StartupError {
     let (age, advice) = if format.found < format.supported {
         ("an older", MIGRATION)
     } else {
