@@ -20,6 +20,7 @@ mod full_disk;
 #[path = "../common/harness.rs"]
 mod harness;
 mod http;
+mod http2;
 mod incarnations;
 mod limits;
 mod load;
@@ -30,6 +31,8 @@ mod readme;
 mod retries;
 mod runbook;
 mod startup;
+#[cfg(target_os = "linux")]
+mod terminal;
 mod tls;
 mod versions;
 mod watches;

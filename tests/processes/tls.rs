@@ -30,7 +30,7 @@ use tokio_tungstenite::tungstenite::{self, Message};
 use tonic::Code;
 use tonic::transport::Channel;
 
-fn start(nodes: usize) -> Cluster {
+pub(crate) fn start(nodes: usize) -> Cluster {
     let mut cluster = Cluster::with_size(nodes, 0);
     cluster.use_tls();
     (1..=nodes as u64).for_each(|id| cluster.start_node(id));
@@ -65,7 +65,7 @@ fn presenting(cluster: &Cluster, own: Option<&Issued>) -> Connector {
     Connector::new(&PemFiles { ca, own }).unwrap()
 }
 
-fn as_root(cluster: &Cluster) -> Connector {
+pub(crate) fn as_root(cluster: &Cluster) -> Connector {
     let files = CertificatePaths::in_directory(cluster.certs_dir()).read_for_client();
     Connector::new(&files.unwrap()).unwrap()
 }

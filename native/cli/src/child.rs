@@ -1,14 +1,17 @@
 //! Child processes, and the signals that `raft-cli` handles or forwards to them.
 
+mod terminal;
+
 use super::error::CliError;
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use std::ffi::{OsStr, OsString};
 use std::future::poll_fn;
-use std::io::{self, IsTerminal as _};
+use std::io;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{self, Command, ExitStatus};
 use std::task::Poll;
 use std::time::Duration;
+use terminal::Terminal;
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::timeout;
 
@@ -16,12 +19,17 @@ use tokio::time::timeout;
 const HANDLED: [Signal; 6] =
     [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
 
-/// Receives the [`HANDLED`] signals.
+/// Receives a set of signals.
 pub(super) struct Signals(Vec<(Signal, unix::Signal)>);
 
 impl Signals {
+    /// Starts receiving the [`HANDLED`] signals.
     pub(super) fn install() -> Result<Self, CliError> {
-        let streams = HANDLED.into_iter().map(|signal| Ok((signal, listen(signal)?)));
+        Self::of(&HANDLED)
+    }
+
+    fn of(signals: &[Signal]) -> Result<Self, CliError> {
+        let streams = signals.iter().map(|&signal| Ok((signal, listen(signal)?)));
         streams.collect::<Result<_, _>>().map(Self)
     }
 
@@ -48,49 +56,97 @@ fn listen(signal: Signal) -> Result<unix::Signal, CliError> {
 /// A child process that can be signalled together with its descendants.
 pub(super) struct Child {
     process: process::Child,
-    exits: unix::Signal,
-    has_own_group: bool,
+    /// Signalled when the process ends or is stopped.
+    changes: unix::Signal,
+    job_signals: Signals,
+    terminal: Option<Terminal>,
+}
+
+/// What has happened to a [`Child`].
+pub(super) enum Event {
+    /// It has ended with this [`exit_code`].
+    Exited(u8),
+    /// It waits for [`Child::resume`]. `raft-cli` may have been suspended with it for any time.
+    Paused,
 }
 
 impl Child {
-    /// Starts `command` in its own process group, unless standard input is a terminal: only the
-    /// foreground group may read from that.
+    /// Starts `command` in its own process group, and shares the controlling terminal with it.
     pub(super) fn spawn(mut command: Command) -> Result<Self, CliError> {
-        let (exits, has_own_group) = (listen(Signal::CHILD)?, !io::stdin().is_terminal());
-        if has_own_group {
-            command.process_group(0);
-        }
+        let (changes, device) = (listen(Signal::CHILD)?, terminal::open_device());
+        let job_signals = Signals::of(if device.is_some() { &terminal::SIGNALS } else { &[] })?;
+        command.process_group(0);
         let process = command.spawn().map_err(|error| cannot_run(command.get_program(), &error))?;
-        Ok(Self { process, exits, has_own_group })
+        let terminal = device.map(|device| Terminal::share(device, Pid::from_child(&process)));
+        Ok(Self { process, changes, job_signals, terminal })
     }
 
-    /// Waits for the process to end, and returns its [`exit_code`]. Cancel safe.
-    pub(super) async fn wait(&mut self) -> u8 {
+    /// Waits for the next event. Cancel safe.
+    pub(super) async fn next(&mut self) -> Event {
         loop {
-            match self.process.try_wait() {
-                Ok(Some(status)) => return exit_code(status),
-                Ok(None) => self.exits.recv().await,
-                Err(_) => return 1,
-            };
+            let Ok(status) = self.process.try_wait() else { return Event::Exited(1) };
+            if let Some(status) = status {
+                if let Some(terminal) = &self.terminal
+                    && status.signal() == Some(Signal::INT.as_raw())
+                {
+                    terminal.command_interrupted();
+                }
+                return Event::Exited(exit_code(status));
+            }
+            if let Some(signal) = self.stopped_by()
+                && let Some(terminal) = &mut self.terminal
+                && terminal.command_stopped(signal).await
+            {
+                return Event::Paused;
+            }
+            tokio::select! {
+                _ = self.changes.recv() => {}
+                signal = self.job_signals.next() => self.forward(signal),
+            }
         }
     }
 
-    /// Sends a signal to the process group, or else to the process if it is still running.
-    pub(super) fn signal(&mut self, signal: Signal) {
-        let pid = Pid::from_child(&self.process);
-        if self.has_own_group {
-            let _ = kill_process_group(pid, signal);
-        } else if matches!(self.process.try_wait(), Ok(None)) {
-            let _ = kill_process(pid, signal);
+    /// Continues the process group after [`Event::Paused`].
+    pub(super) fn resume(&self) {
+        if let Some(terminal) = &self.terminal {
+            terminal.resume();
+        }
+    }
+
+    /// Passes a signal that `raft-cli` has received on to the process group.
+    pub(super) fn forward(&mut self, signal: Signal) {
+        match &mut self.terminal {
+            Some(terminal) => terminal.received(signal),
+            None => self.signal(signal),
         }
     }
 
     /// Sends SIGTERM, and SIGKILL to whatever is left after the process ends or `grace` passes.
+    /// A paused process does not run again.
     pub(super) async fn stop(mut self, grace: Duration) {
         self.signal(Signal::TERM);
-        let _ = timeout(grace, self.wait()).await;
+        if self.stopped_by().is_none() {
+            let _ = timeout(grace, self.wait()).await;
+        }
         self.signal(Signal::KILL);
         self.wait().await;
+    }
+
+    async fn wait(&mut self) {
+        while matches!(self.process.try_wait(), Ok(None)) {
+            self.changes.recv().await;
+        }
+    }
+
+    fn signal(&self, signal: Signal) {
+        let _ = kill_process_group(Pid::from_child(&self.process), signal);
+    }
+
+    /// The signal that has stopped the process, if it is stopped now.
+    fn stopped_by(&self) -> Option<Signal> {
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        let status = waitid(WaitId::Pid(Pid::from_child(&self.process)), options).ok()??;
+        Signal::from_named_raw(status.stopping_signal()?)
     }
 }
 

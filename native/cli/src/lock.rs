@@ -1,6 +1,6 @@
 //! `raft-cli lock` and `elect`: hold a lock or a leadership, usually while a command runs.
 
-use super::child::{self, Child, Signals, killed_by};
+use super::child::{self, Child, Event, Signals, killed_by};
 use super::error::CliError;
 use super::output::{Output, escape};
 use super::values::{bytes, ttl};
@@ -156,15 +156,18 @@ async fn hold(
         tokio::select! {
             // If both are ready, the command may have run without the lock.
             biased;
-            () = &mut is_lost => {
-                // The lease counts as lost a fifth of its time early; half of that is the grace.
-                child.stop(lease.ttl() / 10).await;
-                return Err(lost("and the command was stopped"));
-            }
-            code = child.wait() => return Err(CliError::Exit(code)),
-            signal = signals.next() => child.signal(signal),
+            () = &mut is_lost => break,
+            signal = signals.next() => child.forward(signal),
+            event = child.next() => match event {
+                Event::Exited(code) => return Err(CliError::Exit(code)),
+                Event::Paused if lease.is_lost() => break,
+                Event::Paused => child.resume(),
+            },
         }
     }
+    // The lease counts as lost a fifth of its time early; half of that is the grace.
+    child.stop(lease.ttl() / 10).await;
+    Err(lost("and the command was stopped"))
 }
 
 fn lost(when: &str) -> CliError {

@@ -4,8 +4,14 @@
 //! A connection that upgrades to WebSocket moves to the driver's thread, which saves peers and
 //! pipelining clients two thread switches per message.
 
+mod authority;
 mod body;
+mod frame;
+mod http2;
+mod refusals;
+mod resets;
 mod stream;
+mod unread;
 
 use crate::api::admission::{self, Channel};
 use crate::api::auth::Remote;
@@ -21,6 +27,7 @@ use axum::Router;
 use axum::body::Body;
 use body::ChargedBody;
 use futures_util::FutureExt as _;
+use http2::Http2Filter;
 use hyper::body::{Body as _, Incoming, SizeHint};
 use hyper::header::{self, HeaderValue};
 use hyper::service::service_fn;
@@ -33,6 +40,7 @@ use raft_core::replica::Availability;
 use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, PEER_FRAME_BYTES_MAX};
 use raft_net::tls::Stream;
 use raft_net::websocket::{self, HANDSHAKE_TIMEOUT, Socket, invalid};
+use refusals::{Refusal, RefusalLog, Throttles};
 use std::convert::Infallible;
 use std::future::pending;
 use std::io;
@@ -44,12 +52,12 @@ use std::time::Duration;
 use stream::SharedStream;
 use tokio::net::TcpStream;
 use tokio::runtime::{self, Runtime};
-use tokio::sync::{SetOnce, watch};
+use tokio::sync::{Semaphore, SetOnce, watch};
 use tokio::time::{sleep, timeout};
 use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tower_service::Service;
-use tracing::debug;
+use unread::Unread;
 
 /// The name of the threads that serve HTTP.
 pub const THREAD_NAME: &str = "http";
@@ -119,6 +127,8 @@ impl Server {
             router: api.router(),
             driver,
             builder: builder(api.limits.capacity()),
+            throttles: Throttles::default(),
+            discards: Arc::new(Semaphore::new(api.limits.capacity().streams_max / 2)),
         });
         let _context = http.enter();
         listener.serve(&api.limits, move |stream, permit| {
@@ -171,6 +181,7 @@ fn builder(capacity: Capacity) -> auto::Builder<TokioExecutor> {
     builder
         .http2()
         .auto_date_header(false)
+        .max_frame_size(frame::PAYLOAD_BYTES_MAX as u32)
         .max_header_list_size(HEAD_BYTES_MAX as u32)
         .max_concurrent_streams(u32::try_from(streams_max).unwrap_or(u32::MAX))
         .max_send_buf_size(SEND_BUFFER_BYTES)
@@ -189,6 +200,9 @@ struct Shared {
     /// The driver's runtime.
     driver: runtime::Handle,
     builder: auto::Builder<TokioExecutor>,
+    throttles: Throttles,
+    /// One permit for each failed gRPC call that may wait for the rest of its request.
+    discards: Arc<Semaphore>,
 }
 
 /// What the requests of one connection share.
@@ -197,6 +211,7 @@ struct Connection {
     permit: Arc<ConnectionPermit>,
     /// How many requests in a row were refused because too many were in flight.
     refusals: AtomicUsize,
+    log: RefusalLog,
     channel: Channel,
     remote: Remote,
     /// Set once the connection may carry a response that takes unlimited time, such as a watch.
@@ -208,7 +223,7 @@ struct Connection {
 /// Performs the TLS handshake if both sides use TLS, and finds out whether HTTP/2 follows.
 ///
 /// A plaintext client of a node with TLS gets this far, so that it can be told what is wrong.
-async fn negotiate(api: &Api, tcp: TcpStream) -> io::Result<(Stream, bool)> {
+async fn negotiate(api: &Api, tcp: TcpStream, log: &RefusalLog) -> io::Result<(Stream, bool)> {
     let mut start = [0; 3];
     tcp.peek(&mut start).await?;
     let Some(tls) = api.node.tls.as_ref().filter(|_| start[0] == TLS_HANDSHAKE) else {
@@ -218,10 +233,9 @@ async fn negotiate(api: &Api, tcp: TcpStream) -> io::Result<(Stream, bool)> {
     tcp.set_nodelay(true)?;
     // An unavailable node refuses HTTP/2, but must stay reachable for probes and browsers.
     let prefers_http1 = api.node.is_unavailable();
-    let stream = tls
-        .accept(tcp, prefers_http1)
-        .await
-        .inspect_err(|error| debug!(%error, "TLS handshake failed"))?;
+    let stream = tls.accept(tcp, prefers_http1).await.inspect_err(|error| {
+        log.warn(Refusal::Handshake, format_args!("{error}; check both sides' certificates"));
+    })?;
     let is_http2 = stream.negotiated_http2();
     Ok((stream, is_http2))
 }
@@ -230,7 +244,8 @@ async fn negotiate(api: &Api, tcp: TcpStream) -> io::Result<(Stream, bool)> {
 async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: Arc<ConnectionPermit>) {
     let limits = &shared.api.limits;
     let Ok(address) = stream.peer_addr() else { return };
-    let negotiated = timeout(HANDSHAKE_TIMEOUT, negotiate(&shared.api, stream)).await;
+    let log = RefusalLog { throttles: shared.throttles.clone(), client: address };
+    let negotiated = timeout(HANDSHAKE_TIMEOUT, negotiate(&shared.api, stream, &log)).await;
     let Ok(Ok((stream, is_http2))) = negotiated else { return };
     // A gRPC client keeps using a node for as long as it can connect, whatever errors it gets.
     if is_http2 && shared.api.node.is_unavailable() {
@@ -242,12 +257,14 @@ async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: Arc<Co
     if is_grpc_client {
         permit.admit_as_client();
     }
-    let Ok(stream) = SharedStream::new(stream) else { return };
+    let filter = is_http2.then(|| Http2Filter::new(log.clone()));
+    let Ok(stream) = SharedStream::new(stream, filter) else { return };
     let client_closed = stream.closed();
     let connection = Arc::new(Connection {
         shared: shared.clone(),
         permit,
         remote: channel.remote(&shared.api, address.ip()),
+        log,
         channel,
         refusals: AtomicUsize::new(0),
         has_streams: SetOnce::new_with(is_http2.then_some(())),
@@ -272,7 +289,7 @@ async fn serve_connection(shared: Arc<Shared>, stream: TcpStream, permit: Arc<Co
         client_closed.await;
     };
     tokio::select! {
-        _ = serving.as_mut() => return,
+        result = serving.as_mut() => return connection.log.closed(result),
         () = never_admitted => if !is_http2 && unanswered.is_closed() { return },
         () = abandoned => return,
         () = too_old => {}
@@ -315,6 +332,7 @@ impl Connection {
         let (is_http2, is_grpc) = (request.version() == Version::HTTP_2, http::is_grpc(&request));
         let timer = self.shared.api.methods.start(&request);
         let mut request = request.map(Body::new);
+        let unread = is_grpc.then(|| Unread::of(&mut request, self.shared.discards.clone()));
         let usage = self.permit.usage().clone();
         request.extensions_mut().insert(usage.clone());
         let (admitted, size) = (self.admit(&request), request.body().size_hint());
@@ -338,14 +356,21 @@ impl Connection {
             Ok((in_use, charge)) => (in_use, charge, Ok(())),
             Err(error) => (usage.start(), Charge::default(), Err(error)),
         };
-        let response = match admitted.and_then(|()| self.upgrade(&mut request)) {
+        let upgraded = admitted.and_then(|()| self.upgrade(&mut request));
+        let response = match upgraded.inspect_err(|error| self.log.rejected(error)) {
             Ok(Some(switching)) => switching,
             Ok(None) => self.shared.router.clone().call(request).await?,
-            // gRPC clients show only a gRPC status, not the body of an HTTP error.
-            Err(error @ Error::Denied { .. }) if is_grpc => {
-                tonic::Status::unauthenticated(error.to_string()).into_http()
+            Err(error) if is_grpc => {
+                // `unread` discards the body only once it is dropped.
+                drop(request);
+                match error {
+                    // gRPC clients show only a gRPC status, not the body of an HTTP error.
+                    Error::Denied { .. } => {
+                        tonic::Status::unauthenticated(error.to_string()).into_http()
+                    }
+                    error => etcd::rejection(error),
+                }
             }
-            Err(error) if is_grpc => etcd::rejection(error),
             Err(error) => {
                 if self.permit.is_client() || is_http2 {
                     http::discard_request(request).await;
@@ -358,7 +383,8 @@ impl Connection {
         }
         let in_use = Arc::new(in_use);
         let mut response = response.map(|body| Body::new(ChargedBody { body, usage, in_use }));
-        if is_grpc {
+        if let Some(unread) = unread {
+            unread.discarded().await;
             return Ok(response);
         }
         if response.body().size_hint().exact().is_none() {

@@ -297,7 +297,8 @@ impl ConnectionPermit {
             warn!(
                 "all {clients_max} client connections are in use, so idle ones are closed and new \
                  ones may be served only briefly; raise --max-connections and the limit on open \
-                 files, or close clients"
+                 files, or close clients (the latest is {})",
+                activity.source
             );
         }
         if pending.by_id.contains_key(&activity.id)

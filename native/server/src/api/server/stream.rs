@@ -1,12 +1,13 @@
 //! A connection that can be checked for a disconnect while hyper owns it.
 
+use super::http2::Http2Filter;
 use futures_util::FutureExt as _;
 use raft_net::tls::Stream;
 use socket2::{SockRef, TcpKeepalive};
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::time::sleep;
@@ -19,46 +20,49 @@ const KEEPALIVE: Duration = Duration::from_secs(15);
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// An accepted connection. Only its own task takes the lock.
-pub(super) struct SharedStream(Arc<Mutex<Stream>>);
+pub(super) struct SharedStream {
+    stream: Arc<Mutex<Stream>>,
+    http2: Option<Http2Filter>,
+}
 
 impl SharedStream {
     /// Sets the socket's options and wraps it.
-    pub(super) fn new(stream: Stream) -> io::Result<Self> {
+    pub(super) fn new(stream: Stream, http2: Option<Http2Filter>) -> io::Result<Self> {
         // Responses are small and clients wait for them, so Nagle's algorithm only adds latency.
         stream.tcp().set_nodelay(true)?;
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
         SockRef::from(stream.tcp()).set_tcp_keepalive(&keepalive)?;
-        Ok(Self(Arc::new(Mutex::new(stream))))
+        Ok(Self { stream: Arc::new(Mutex::new(stream)), http2 })
     }
 
     /// Resolves some time after the client has closed its side, or the connection has failed.
     pub(super) fn closed(&self) -> impl Future<Output = ()> + use<> {
-        let stream = Arc::downgrade(&self.0);
+        let stream = Arc::downgrade(&self.stream);
         async move {
             loop {
                 sleep(CHECK_INTERVAL).await;
-                if !stream.upgrade().is_some_and(|stream| Self(stream).is_open()) {
+                if !stream.upgrade().is_some_and(|stream| is_open(&lock(&stream))) {
                     return;
                 }
             }
         }
     }
 
-    fn is_open(&self) -> bool {
-        // Peeking would not do: a TLS client sends a last record before it closes.
-        let ready = self.lock().tcp().ready(Interest::READABLE).now_or_never();
-        ready.is_none_or(|ready| ready.is_ok_and(|ready| !ready.is_read_closed()))
-    }
-
     /// Unwraps the connection and registers it with the calling task's runtime.
     pub(super) fn move_to_current_runtime(self) -> io::Result<Stream> {
-        let stream = Arc::into_inner(self.0).ok_or(ErrorKind::ResourceBusy)?;
+        let stream = Arc::into_inner(self.stream).ok_or(ErrorKind::ResourceBusy)?;
         stream.into_inner().unwrap_or_else(PoisonError::into_inner).move_to_current_runtime()
     }
+}
 
-    fn lock(&self) -> MutexGuard<'_, Stream> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+fn lock(stream: &Mutex<Stream>) -> MutexGuard<'_, Stream> {
+    stream.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn is_open(stream: &Stream) -> bool {
+    // Peeking would not do: a TLS client sends a last record before it closes.
+    let ready = stream.tcp().ready(Interest::READABLE).now_or_never();
+    ready.is_none_or(|ready| ready.is_ok_and(|ready| !ready.is_read_closed()))
 }
 
 impl AsyncRead for SharedStream {
@@ -67,7 +71,12 @@ impl AsyncRead for SharedStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.lock()).poll_read(context, buffer)
+        let Self { stream, http2 } = self.get_mut();
+        let stream = &mut *lock(stream);
+        match http2 {
+            Some(filter) => filter.poll_read(Pin::new(stream), context, buffer),
+            None => Pin::new(stream).poll_read(context, buffer),
+        }
     }
 }
 
@@ -77,7 +86,7 @@ impl AsyncWrite for SharedStream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *self.lock()).poll_write(context, bytes)
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
@@ -85,7 +94,12 @@ impl AsyncWrite for SharedStream {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *self.lock()).poll_write_vectored(context, slices)
+        let Self { stream, http2 } = self.get_mut();
+        let count = ready!(Pin::new(&mut *lock(stream)).poll_write_vectored(context, slices))?;
+        if let Some(filter) = http2 {
+            filter.wrote(slices, count);
+        }
+        Poll::Ready(Ok(count))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -93,10 +107,10 @@ impl AsyncWrite for SharedStream {
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.lock()).poll_flush(context)
+        Pin::new(&mut *lock(&self.stream)).poll_flush(context)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.lock()).poll_shutdown(context)
+        Pin::new(&mut *lock(&self.stream)).poll_shutdown(context)
     }
 }

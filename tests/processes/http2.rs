@@ -1,0 +1,136 @@
+//! HTTP/2 frames that tonic's client cannot send, and the warnings about refused clients.
+
+use crate::harness::{Cluster, WAIT_TIMEOUT};
+use crate::load::block_on;
+use crate::tls;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tonic::codegen::Service as _;
+
+const DATA: u8 = 0;
+const HEADERS: u8 = 1;
+const RST_STREAM: u8 = 3;
+const SETTINGS: u8 = 4;
+const END_STREAM: u8 = 1;
+const END_HEADERS: u8 = 4;
+
+/// A gRPC message with a `RangeRequest` for the key `a`.
+const RANGE: &[u8] = b"\0\0\0\0\x03\x0a\x01a";
+
+struct Client<S>(S);
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
+    async fn new(mut socket: S) -> Self {
+        socket.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
+        let mut client = Self(socket);
+        client.send(SETTINGS, 0, 0, &[]).await;
+        client
+    }
+
+    async fn send(&mut self, kind: u8, flags: u8, stream: u8, payload: &[u8]) {
+        let head = [0, 0, payload.len().try_into().unwrap(), kind, flags, 0, 0, 0, stream];
+        self.0.write_all(&[&head, payload].concat()).await.unwrap();
+    }
+
+    async fn start_call(&mut self, stream: u8, method: &str, header: [&str; 2]) {
+        let mut block = Vec::new();
+        for field in [
+            [":method", "POST"],
+            [":scheme", "http"],
+            [":path", &format!("/etcdserverpb.{method}")],
+            [":authority", "#initially=[a:1;b:2]"],
+            ["content-type", "application/grpc"],
+            header,
+        ] {
+            // An HPACK literal.
+            block.push(0);
+            for text in field {
+                block.push(text.len() as u8);
+                block.extend(text.bytes());
+            }
+        }
+        self.send(HEADERS, END_HEADERS, stream, &block).await;
+    }
+
+    /// The types of the frames up to the end of a stream. A reset of another stream counts too.
+    async fn response(&mut self) -> Vec<u8> {
+        let (mut kinds, mut head) = (Vec::new(), [0; 9]);
+        loop {
+            timeout(WAIT_TIMEOUT, self.0.read_exact(&mut head)).await.unwrap().unwrap();
+            let [_, high, low, kind, flags, .., stream] = head;
+            self.0.read_exact(&mut vec![0; u16::from_be_bytes([high, low]).into()]).await.unwrap();
+            if stream != 0 {
+                kinds.push(kind);
+                if kind == RST_STREAM || flags & END_STREAM != 0 {
+                    return kinds;
+                }
+            }
+        }
+    }
+
+    async fn range(&mut self, stream: u8, header: [&str; 2]) -> Vec<u8> {
+        self.start_call(stream, "KV/Range", header).await;
+        self.send(DATA, END_STREAM, stream, RANGE).await;
+        self.response().await
+    }
+}
+
+fn wait_for_warning(cluster: &Cluster, what: &str, reason: &str) {
+    let start = format!("refused {what} from 127.");
+    cluster.diagnostics(1).wait_for(&start, |line| line.contains(&start) && line.contains(reason));
+}
+
+async fn check_calls(cluster: &Cluster, socket: impl AsyncRead + AsyncWrite + Unpin) {
+    let mut client = Client::new(socket).await;
+    assert_eq!(client.range(1, ["te", "trailers"]).await, [HEADERS, DATA, HEADERS]);
+    assert_eq!(client.range(3, ["origin", "https://#initially=[a:1;b:2]"]).await, [HEADERS]);
+    wait_for_warning(cluster, "a request", "");
+    for stream in [5, 7] {
+        client.start_call(stream, "KV/Range", [":path", "/again"]).await;
+        assert_eq!(client.response().await, [RST_STREAM]);
+    }
+    wait_for_warning(cluster, "an HTTP/2 stream", "PROTOCOL_ERROR");
+    client.send(DATA, 0, 0, &[]).await;
+    wait_for_warning(cluster, "a connection", "PROTOCOL_ERROR");
+    let lines = cluster.diagnostics(1).all();
+    assert_eq!(lines.iter().filter(|line| line.contains("HTTP/2 stream")).count(), 1);
+}
+
+#[test]
+fn any_authority_is_served_and_refusals_are_logged() {
+    let (plain, secure) = (Cluster::start_with_size(1, 0), tls::start(1));
+    block_on(async {
+        check_calls(&plain, TcpStream::connect(plain.address(1)).await.unwrap()).await;
+        let uri = format!("http://{}", secure.address(1)).parse().unwrap();
+        check_calls(&secure, tls::as_root(&secure).call(uri).await.unwrap().into_inner()).await;
+
+        let mut socket = TcpStream::connect(secure.address(1)).await.unwrap();
+        socket.write_all(b"\x16 is not followed by TLS").await.unwrap();
+        wait_for_warning(&secure, "a TLS handshake", "corrupt message");
+    });
+}
+
+#[test]
+fn early_error_follows_the_request_without_a_reset() {
+    let cluster = Cluster::start_with_size(1, 0);
+    block_on(async {
+        let mut client = Client::new(TcpStream::connect(cluster.address(1)).await.unwrap()).await;
+        let (plain, foreign) = (["te", "trailers"], ["origin", "http://evil.example"]);
+        for (stream, method, header) in [
+            (1, "KV/Range", foreign),
+            (3, "KV/Range", ["grpc-encoding", "gzip"]),
+            (5, "KV/Unknown", plain),
+            (7, "Unknown/Range", plain),
+        ] {
+            client.start_call(stream, method, header).await;
+            // The body is late, as it is behind a proxy.
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            client.send(DATA, END_STREAM, stream, RANGE).await;
+            assert_eq!(client.response().await, [HEADERS], "{method}");
+        }
+        client.start_call(9, "Watch/Watch", foreign).await;
+        assert_eq!(client.response().await, [HEADERS], "the request never ends");
+    });
+}
