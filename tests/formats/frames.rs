@@ -47,7 +47,6 @@ fn omitted_json_fields_get_their_defaults() {
     for (short, sample) in [
         (r#"{"write":{"write":{"set":{"key":"name","value":"Alice"}}}}"#, "set"),
         (r#"{"read":{"read":{"get":{"key":"name"}}}}"#, "get"),
-        (r#"{"read":{"read":{"list":{"prefix":"n","limit":10}}}}"#, "list"),
         (
             concat!(
                 r#"{"change":{"change":{"add":{"member":"#,

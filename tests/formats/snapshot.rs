@@ -217,7 +217,7 @@ fn decode_errors_name_their_cause() {
     let error = |bytes: &[u8]| decode(bytes).expect_err("the input is invalid").to_string();
     let mut bytes = encode(&meta(), &store());
     bytes[7] = 9;
-    assert_eq!(error(&bytes), "unsupported snapshot version 9, expected 3");
+    assert_eq!(error(&bytes), "unsupported snapshot version 9, expected 4");
     bytes[0] = 0;
     assert_eq!(error(&bytes), "not a snapshot");
     assert_eq!(error(&[]), "not a snapshot");

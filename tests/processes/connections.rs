@@ -99,6 +99,26 @@ fn hello_of_a_newer_version_is_welcomed_at_this_version() {
 }
 
 #[test]
+fn older_peer_is_rejected_but_its_probe_learns_this_version() {
+    let cluster = Cluster::start_with_size(1, 0);
+    let ours = Some(ClusterId::of(cluster.addresses()));
+    block_on(async {
+        for quota_bytes in [None, Some(1 << 30)] {
+            let mut socket = dial(cluster.address(1), PEER_PATH).await;
+            let peer = Some(PeerId { quota_bytes, ..peer_id(2, 1) });
+            let hello = Frame::Hello(Hello { version: VERSION_MIN - 1, cluster: ours, peer });
+            socket.send(Message::Binary(hello.encode().into())).await.unwrap();
+            if quota_bytes.is_some() {
+                assert_goodbye(&mut socket, "an older peer", "version_mismatch").await;
+            } else {
+                let Some(Frame::Welcome(welcome)) = next_frame(&mut socket).await else { panic!() };
+                assert_eq!(welcome.version, VERSION_MIN);
+            }
+        }
+    });
+}
+
+#[test]
 fn invalid_peer_handshakes_are_rejected_with_a_reason() {
     let cluster = Cluster::start();
     let ours = Some(ClusterId::of(cluster.addresses()));

@@ -1,7 +1,7 @@
 //! Applies committed entries to the store, and responds to the writes that proposed them.
 
 use crate::error::Error;
-use crate::id::{EntryId, Index, Ticket};
+use crate::id::{EntryId, Index};
 use crate::raft::message::{Entry, Payload};
 use crate::replica::jobs::{Done, Job, JobResult, Query};
 use crate::replica::pending::{Origin, PendingCount};

@@ -8,6 +8,7 @@ use raft_core::store::range::Item;
 use raft_core::store::txn::{OpResult, Txn, TxnResult};
 use raft_core::wire::CLIENT_FRAME_BYTES_MAX;
 use raft_server::EXIT_USAGE;
+use serde_json::{Value, json};
 use std::io::{self, Write};
 
 pub(super) const EXAMPLES: &str = r#"Example:
@@ -39,8 +40,11 @@ pub(super) async fn run(client: &Client, output: &Output) -> Result<(), CliError
         CliError::Other { code: "invalid", message, exit_code: EXIT_USAGE }
     })?;
     let result = client.txn(txn).await?;
-    let printed =
-        if output.json { output.json(&result) } else { print(|out| describe(&result, 0, out)) };
+    let printed = if output.json {
+        output.json(&without_receipts(json!(result)))
+    } else {
+        print(|out| describe(&result, 0, out))
+    };
     // The exit code must report a failed comparison even if standard output is closed.
     if !result.succeeded {
         let message = "comparison failed: the \"failure\" operations were executed instead; read \
@@ -49,6 +53,18 @@ pub(super) async fn run(client: &Client, output: &Output) -> Result<(), CliError
         return Err(CliError::Other { code: "condition_failed", message, exit_code: 4 });
     }
     Ok(printed?)
+}
+
+/// Receipts belong to the wire protocol, and are no part of this command's output.
+fn without_receipts(value: Value) -> Value {
+    match value {
+        Value::Array(elements) => elements.into_iter().map(without_receipts).collect(),
+        Value::Object(mut fields) => {
+            fields.remove("receipt");
+            fields.into_iter().map(|(name, field)| (name, without_receipts(field))).collect()
+        }
+        other => other,
+    }
 }
 
 /// Writes a line for the transaction, and below it one for each operation and each item.
