@@ -26,8 +26,8 @@ use std::sync::Arc;
 /// What [`WatchResponse::size`] counts for a response apart from its events.
 const RESPONSE_OVERHEAD_BYTES: usize = 64;
 
-/// A lagging watch gets this fraction of [`Limits::watch_work_max`] before the next one's turn.
-const CATCH_UP_DIVISOR: usize = 16;
+/// The most changes that one lagging watch examines before it is the next one's turn.
+const CATCH_UP_SLICE: usize = 1_024;
 
 /// The keys of all watches may have this many bytes for each watch that the node allows.
 const KEY_BYTES_PER_WATCH: usize = 256;
@@ -593,7 +593,7 @@ impl Watchers {
                 changes.take_while(|it| *it.0 < self.cursor).enumerate()
             {
                 let is_full = stream.unacknowledged_bytes >= limits.watch_window_bytes;
-                if is_full || seen == limits.watch_work_max.div_ceil(CATCH_UP_DIVISOR) {
+                if is_full || seen == CATCH_UP_SLICE.min(limits.watch_work_max) {
                     next = *position;
                     break;
                 }
