@@ -15,7 +15,7 @@ use clap::{ArgGroup, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 use raft_core::config::Timing;
 use raft_core::store::command::CLUSTER_VERSION_MAX;
-use raft_core::wire::{VERSION, VERSION_MIN};
+use raft_core::wire::VERSION;
 use raft_net::address::{Address, Addresses, parse_bind_address};
 use retention::Bound;
 use sources::Settings;
@@ -159,11 +159,6 @@ struct Args {
     /// checks off. The leader's value applies
     #[arg(long, value_name = "SECS", default_value_t = STATE_CHECK_SECONDS)]
     state_check_interval: u32,
-
-    /// For tests of upgrades: act as a build that speaks protocol versions up to this one
-    #[arg(long, hide = true, default_value_t = VERSION)]
-    #[arg(value_parser = clap::value_parser!(u8).range(VERSION_MIN as i64..=VERSION as i64))]
-    test_protocol_version: u8,
 
     /// For tests of upgrades: act as a build that supports cluster versions up to this one
     #[arg(long, hide = true, default_value_t = CLUSTER_VERSION_MAX)]
@@ -322,10 +317,7 @@ pub fn parse(command_line: impl IntoIterator<Item = OsString>) -> Result<Parsed,
         quota_bytes: args.quota,
         connections_max: args.max_connections.map(|count| count as usize),
         allowed_hosts: args.allow_host,
-        versions: SupportedVersions {
-            protocol: args.test_protocol_version,
-            cluster: args.test_cluster_version,
-        },
+        versions: SupportedVersions { protocol: VERSION, cluster: args.test_cluster_version },
         ..default
     };
     options.validate()?;
