@@ -9,7 +9,7 @@ use crate::id::Ticket;
 use crate::replica::Replica;
 use crate::replica::jobs::{Job, Query};
 use crate::request::{Reply, ReplySize};
-use crate::store::{ReadError, Store};
+use crate::store::{Budget, ReadError, Store};
 use std::collections::BTreeMap;
 
 /// The queries that could not be answered at once. They are served in the order of their tickets.
@@ -73,6 +73,15 @@ impl Replica {
     pub(super) fn run_query(&mut self, ticket: Ticket, query: Query) {
         if self.is_abandoned(ticket) {
             return self.calls.cancel(ticket, false);
+        }
+        // Only a node that is behind may acknowledge a write that it has not applied, so this
+        // result must not wait until the node serves again. It reads no keys.
+        if matches!(&query, Query::TxnResult(_, it, _) if it.revision > self.store.revision()) {
+            let run = |budget: &mut Budget| query.run(&self.store, &self.config.limits, budget);
+            return match Budget::unlimited(run) {
+                Ok((reply, size)) => self.send_result(ticket, reply, size),
+                Err(error) => self.reply(ticket, Err(error)),
+            };
         }
         let has_room = self.has_room_for_reply() && self.queries.awaiting_window.is_empty();
         self.run_inline(ticket, Deferred { query, store: None }, has_room);
