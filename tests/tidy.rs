@@ -29,7 +29,7 @@ fn the_store_does_not_import_raft_the_replica_or_the_formats() {
 fn packages_depend_on_each_other_in_one_direction() {
     // Each directory, and the packages that it may use, without the prefix `raft-`.
     let allowed = [
-        ("bench", "core etcd-api net client cli"),
+        ("bench", "core etcd-api net client cli launcher"),
         ("bench/core", "core"),
         ("core", ""),
         ("sim", "core"),
@@ -40,7 +40,9 @@ fn packages_depend_on_each_other_in_one_direction() {
         ("native/cli", "core etcd-api net client server"),
         ("native", "core client server cli"),
         ("web", "core sim"),
-        ("tests", "core etcd-api sim net client server cli"),
+        ("tests", "core etcd-api sim net client server cli launcher site"),
+        ("tests/launcher", ""),
+        ("tests/site", ""),
         ("xtask", ""),
     ];
     for (package, allowed) in allowed {

@@ -1,13 +1,13 @@
 //! A local three-node cluster of raft-kv or etcd, with fresh data directories on a real disk.
 
+use raft_launcher::{Port, Process, http, member_flags};
 use rustix::fs::{statfs, sync};
 use serde_json::Value;
 use std::fs;
-use std::io::{self, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// Cluster size.
@@ -46,8 +46,8 @@ pub(crate) struct Cluster {
     programs: Programs,
     dir: PathBuf,
     /// Each node's client port and peer port. raft-kv uses only the first.
-    ports: [(u16, u16); NODES],
-    nodes: [Option<Child>; NODES],
+    ports: [(Port, Port); NODES],
+    nodes: [Option<Process>; NODES],
 }
 
 impl System {
@@ -78,7 +78,7 @@ impl Cluster {
         }
         // Flush dirty pages, so that this cluster does not pay for the previous one's writes.
         sync();
-        let ports = free_ports().map_err(failed)?;
+        let ports = [(); NODES].map(|()| (Port::claim(), Port::claim()));
         let mut cluster =
             Self { system, programs: programs.clone(), dir, ports, nodes: [const { None }; NODES] };
         for node in 0..NODES {
@@ -94,31 +94,30 @@ impl Cluster {
             System::RaftKv => self.raft_kv_command(node),
             System::Etcd => self.etcd_command(node),
         };
-        let log = fs::File::options()
-            .create(true)
-            .append(true)
-            .open(self.dir.join(format!("node-{node}.log")))
-            .map_err(|error| format!("cannot write a log ({error})"))?;
-        let stderr_log =
-            log.try_clone().map_err(|error| format!("cannot write a log ({error})"))?;
-        let child = command.stdin(Stdio::null()).stdout(log).stderr(stderr_log).spawn();
-        let child = child.map_err(|error| format!("cannot start {command:?} ({error})"))?;
-        self.nodes[node] = Some(child);
+        let log = self.dir.join(format!("node-{node}.log"));
+        self.nodes[node] = Some(Process::spawn_logged(&mut command, &log)?);
         Ok(())
+    }
+
+    fn data_dir(&self, node: usize) -> PathBuf {
+        self.dir.join(format!("data-{node}"))
     }
 
     fn raft_kv_command(&self, node: usize) -> Command {
         let mut command = Command::new(&self.programs.ours);
-        command.args(["--id", &(node + 1).to_string(), "--cluster", &self.addresses().join(",")]);
-        command.arg("--data-dir").arg(self.dir.join(format!("data-{node}")));
+        command.args(member_flags(
+            node as u64 + 1,
+            &self.addresses().join(","),
+            &self.data_dir(node),
+        ));
         command
     }
 
     fn etcd_command(&self, node: usize) -> Command {
-        let url = |port: u16| format!("http://127.0.0.1:{port}");
+        let url = |port: &Port| format!("http://127.0.0.1:{}", port.number());
         let members: Vec<String> =
-            (0..NODES).map(|other| format!("node-{other}={}", url(self.ports[other].1))).collect();
-        let (client, peer) = (url(self.ports[node].0), url(self.ports[node].1));
+            (0..NODES).map(|other| format!("node-{other}={}", url(&self.ports[other].1))).collect();
+        let (client, peer) = (url(&self.ports[node].0), url(&self.ports[node].1));
         let mut command = Command::new(&self.programs.etcd);
         command
             .args(["--name", &format!("node-{node}"), "--initial-cluster", &members.join(",")])
@@ -126,14 +125,14 @@ impl Cluster {
             .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
             // The benchmarks would exceed the default quota of 2 GiB.
             .args(["--log-level", "error", "--quota-backend-bytes", "8589934592", "--data-dir"])
-            .arg(self.dir.join(format!("data-{node}")));
+            .arg(self.data_dir(node));
         command
     }
 
     /// Each node's client address.
     pub(crate) fn addresses(&self) -> Vec<String> {
         let host = if self.system == System::RaftKv { "localhost" } else { "127.0.0.1" };
-        self.ports.iter().map(|(port, _)| format!("{host}:{port}")).collect()
+        self.ports.iter().map(|(port, _)| format!("{host}:{}", port.number())).collect()
     }
 
     /// Waits for a leader and returns its index.
@@ -155,12 +154,17 @@ impl Cluster {
         }
     }
 
-    fn is_leader(&self, node: usize) -> bool {
-        let status = match self.system {
-            System::RaftKv => http_json(self.ports[node].0, "GET", "/v1/status", ""),
-            System::Etcd => http_json(self.ports[node].0, "POST", "/v3/maintenance/status", "{}"),
+    /// A node's status in its system's own format, or `None` if it does not respond.
+    fn status(&self, node: usize) -> Option<Value> {
+        let (line, body) = match self.system {
+            System::RaftKv => ("GET /v1/status", ""),
+            System::Etcd => ("POST /v3/maintenance/status", "{}"),
         };
-        let Ok(status) = status else { return false };
+        http::json(&self.addresses()[node], line, body, RESPONSE_TIMEOUT).ok()
+    }
+
+    fn is_leader(&self, node: usize) -> bool {
+        let Some(status) = self.status(node) else { return false };
         match self.system {
             System::RaftKv => status["role"] == "leader",
             System::Etcd => {
@@ -182,40 +186,32 @@ impl Cluster {
     /// Returns a closure, which any thread can run, that writes to `node` over HTTP and returns
     /// whether the write was acknowledged.
     pub(crate) fn write_to(&self, node: usize) -> impl FnOnce() -> bool + Send + use<> {
-        let (system, port) = (self.system, self.ports[node].0);
-        move || match system {
-            System::RaftKv => http_json(port, "PUT", "/v1/kv/trial", "1").is_ok(),
+        let address = self.addresses().swap_remove(node);
+        let (line, body) = match self.system {
+            System::RaftKv => ("PUT /v1/kv/trial", "1"),
             // "trial" and "1" in base64.
-            System::Etcd => {
-                let put = r#"{"key":"dHJpYWw=","value":"MQ=="}"#;
-                http_json(port, "POST", "/v3/kv/put", put).is_ok()
-            }
-        }
+            System::Etcd => ("POST /v3/kv/put", r#"{"key":"dHJpYWw=","value":"MQ=="}"#),
+        };
+        move || http::json(&address, line, body, RESPONSE_TIMEOUT).is_ok()
     }
 
     /// A node's applied index, or `None` if it does not respond.
     pub(crate) fn applied(&self, node: usize) -> Option<u64> {
+        let status = self.status(node)?;
         match self.system {
-            System::RaftKv => {
-                http_json(self.ports[node].0, "GET", "/v1/status", "").ok()?["applied_index"]
-                    .as_u64()
-            }
-            System::Etcd => {
-                let status =
-                    http_json(self.ports[node].0, "POST", "/v3/maintenance/status", "{}").ok()?;
-                status["raftAppliedIndex"].as_str()?.parse().ok()
-            }
+            System::RaftKv => status["applied_index"].as_u64(),
+            System::Etcd => status["raftAppliedIndex"].as_str()?.parse().ok(),
         }
     }
 
     /// A raft-kv node's snapshot index, or `None` if it does not respond.
     pub(crate) fn snapshot(&self, node: usize) -> Option<u64> {
-        http_json(self.ports[node].0, "GET", "/v1/status", "").ok()?["snapshot_index"].as_u64()
+        self.status(node)?["snapshot_index"].as_u64()
     }
 
     /// Whether a raft-kv node's only snapshot file is the complete snapshot at `index`.
     pub(crate) fn has_only_snapshot(&self, node: usize, index: u64) -> bool {
-        let files = fs::read_dir(self.dir.join(format!("data-{node}"))).into_iter().flatten();
+        let files = fs::read_dir(self.data_dir(node)).into_iter().flatten();
         let names = files.flatten().filter_map(|file| file.file_name().into_string().ok());
         let snapshots: Vec<String> = names.filter(|name| name.starts_with("snapshot-")).collect();
         matches!(&snapshots[..], [only] if only.ends_with(&format!("{index:016x}.snap")))
@@ -224,7 +220,7 @@ impl Cluster {
     /// Each node's disk usage in bytes.
     pub(crate) fn stored_bytes(&self) -> Result<Vec<u64>, String> {
         let stored = |node| {
-            let dir = self.dir.join(format!("data-{node}"));
+            let dir = self.data_dir(node);
             disk_usage(&dir).map_err(|error| format!("cannot read {} ({error})", dir.display()))
         };
         (0..NODES).map(stored).collect()
@@ -232,7 +228,7 @@ impl Cluster {
 
     /// The process IDs of the running nodes.
     pub(crate) fn pids(&self) -> Vec<u32> {
-        self.nodes.iter().flatten().map(Child::id).collect()
+        self.nodes.iter().flatten().map(Process::id).collect()
     }
 
     /// Total CPU time of the running nodes since they started.
@@ -266,10 +262,7 @@ impl Cluster {
 
     /// Kills a node with SIGKILL.
     pub(crate) fn kill(&mut self, node: usize) {
-        if let Some(mut child) = self.nodes[node].take() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+        self.nodes[node] = None;
     }
 }
 
@@ -296,40 +289,4 @@ fn disk_usage(dir: &Path) -> io::Result<u64> {
             if metadata.is_dir() { disk_usage(&entry.path())? } else { metadata.blocks() * 512 };
     }
     Ok(bytes)
-}
-
-/// Finds ports that are currently free.
-fn free_ports() -> io::Result<[(u16, u16); NODES]> {
-    let mut listeners = Vec::new();
-    let mut port = || {
-        let listener = TcpListener::bind(("127.0.0.1", 0))?;
-        let port = listener.local_addr()?.port();
-        listeners.push(listener);
-        Ok::<u16, io::Error>(port)
-    };
-    let mut ports = [(0, 0); NODES];
-    for pair in &mut ports {
-        *pair = (port()?, port()?);
-    }
-    Ok(ports)
-}
-
-/// Sends an HTTP request and parses the JSON response. Any status but 200 is an error.
-fn http_json(port: u16, method: &str, path: &str, body: &str) -> io::Result<Value> {
-    let mut stream = TcpStream::connect(("127.0.0.1", port))?;
-    stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
-    // With HTTP/1.0 the response is not chunked and ends when the connection closes.
-    let length = body.len();
-    write!(
-        stream,
-        "{method} {path} HTTP/1.0\r\nHost: localhost:{port}\r\n\
-         Content-Length: {length}\r\n\r\n{body}"
-    )?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response)?;
-    let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
-    match head.split(' ').nth(1) {
-        Some("200") => serde_json::from_str(body).map_err(io::Error::other),
-        _ => Err(io::Error::other(response)),
-    }
 }

@@ -1,7 +1,7 @@
 //! A cluster of real node processes, each with its own volume and its own `/etc/hosts`.
 
 use crate::certificates;
-use crate::links::{Links, PORT, free_addresses, write_hosts};
+use crate::links::{Links, PORT, write_hosts};
 use crate::machine::{Machine, run, tracer};
 use crate::node::{EXIT_TIMEOUT, Node, wait_for_exit};
 use crate::random::Random;
@@ -10,10 +10,11 @@ use raft_client::ConnectOptions;
 use raft_core::id::{Index, NodeId};
 use raft_core::raft::event::RoleName;
 use raft_core::request::Status;
-use rustix::process::{Pid, Signal, kill_process};
+use raft_launcher::{Port, Process};
+use rustix::process::{Signal, kill_process};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::Command;
 use std::time::Duration;
 use tokio::task::{JoinHandle, spawn_blocking, spawn_local};
 use tokio::time::{Instant, sleep};
@@ -53,7 +54,9 @@ pub(crate) struct Cluster {
     /// The desired membership.
     pub(crate) members: BTreeSet<usize>,
     nodes: Vec<Node>,
-    tracers: Vec<Child>,
+    /// Empty if the nodes have a network of their own.
+    _ports: Vec<Port>,
+    tracers: Vec<Process>,
     starvers: Vec<JoinHandle<()>>,
 }
 
@@ -68,6 +71,7 @@ impl Cluster {
         random: &mut Random,
     ) -> Result<Self, String> {
         let all = initial_size + SPARES;
+        let mut ports = Vec::new();
         let (links, addresses) = if machine.has_links {
             let links = Links::start(all, random).await;
             let links = links.map_err(|error| format!("cannot open the links: {error}"))?;
@@ -76,7 +80,8 @@ impl Cluster {
             run(Command::new("mount").arg("--bind").arg(hosts).arg("/etc/hosts"))?;
             (Some(links), (1..=all).map(|node| format!("node{node}:{PORT}")).collect())
         } else {
-            (None, free_addresses(all))
+            ports.resize_with(all, Port::claim);
+            (None, ports.iter().map(Port::address).collect::<Vec<_>>())
         };
         let create =
             |id| Node::create(dir, id, &addresses, initial_size, machine, has_leases, random);
@@ -87,8 +92,17 @@ impl Cluster {
             nodes.iter_mut().for_each(|node| node.use_tls(certificates::directory(dir, node.id)));
         }
         let (members, tracers, starvers) = ((1..=initial_size).collect(), Vec::new(), Vec::new());
-        let mut cluster =
-            Self { addresses, options, links, initial_size, members, nodes, tracers, starvers };
+        let mut cluster = Self {
+            addresses,
+            options,
+            links,
+            initial_size,
+            members,
+            nodes,
+            _ports: ports,
+            tracers,
+            starvers,
+        };
         cluster.ids().into_iter().try_for_each(|id| cluster.start(id))?;
         cluster.await_recovery().await?;
         Ok(cluster)
@@ -131,7 +145,7 @@ impl Cluster {
     /// Alternates SIGSTOP and SIGCONT until the cluster is healed, so the node runs 10 % of the
     /// time.
     pub(crate) fn starve(&mut self, id: usize) {
-        let Some(process) = self.node(id).process.as_ref().map(Pid::from_child) else { return };
+        let Some(process) = self.node(id).process.as_ref().map(Process::pid) else { return };
         self.starvers.push(spawn_local(async move {
             while kill_process(process, Signal::STOP).is_ok() {
                 sleep(STARVE_INTERVAL * 9 / 10).await;
@@ -190,8 +204,8 @@ impl Cluster {
         let node = self.node_mut(id);
         let Some(process) = &node.process else { return Ok(()) };
         node.may_exit = inject.contains("error=");
-        let tracer = tracer(process.id(), inject).spawn();
-        self.tracers.push(tracer.map_err(|error| format!("strace: {error}"))?);
+        let tracer = Process::spawn(&mut tracer(process.id(), inject))?;
+        self.tracers.push(tracer);
         Ok(())
     }
 
@@ -222,10 +236,10 @@ impl Cluster {
         self.links.iter().for_each(Links::heal);
         self.starvers.drain(..).for_each(|starver| starver.abort());
         self.nodes.iter().for_each(|node| node.signal(Signal::CONT));
-        for mut tracer in std::mem::take(&mut self.tracers) {
+        for tracer in std::mem::take(&mut self.tracers) {
             // Use SIGTERM: after SIGKILL, strace would leave the node stuck in a system call.
-            let _ = kill_process(Pid::from_child(&tracer), Signal::TERM);
-            wait_for_exit(&mut tracer).await;
+            tracer.signal(Signal::TERM);
+            wait_for_exit(tracer).await;
         }
         for node in &mut self.nodes {
             node.volume.free_space();
@@ -332,8 +346,8 @@ impl Cluster {
     pub(crate) async fn stop_all(&mut self) -> Result<(), String> {
         self.nodes.iter().for_each(|node| node.signal(Signal::TERM));
         for node in &mut self.nodes {
-            let Some(mut process) = node.process.take() else { continue };
-            match wait_for_exit(&mut process).await {
+            let Some(process) = node.process.take() else { continue };
+            match wait_for_exit(process).await {
                 Some(status) if status.success() => {}
                 Some(status) => {
                     let last_line = node.last_output_line();

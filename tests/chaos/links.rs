@@ -275,14 +275,6 @@ pub(crate) fn write_hosts(dir: &Path, nodes: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns free localhost addresses, for machines on which the proxies are not available.
-pub(crate) fn free_addresses(nodes: usize) -> Vec<String> {
-    // Stay below the ephemeral port range.
-    let is_free = |port: &u16| std::net::TcpListener::bind(("localhost", *port)).is_ok();
-    let free = (20_000..30_000).filter(is_free);
-    free.take(nodes).map(|port| format!("localhost:{port}")).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

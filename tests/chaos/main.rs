@@ -28,6 +28,8 @@ use crate::faults::Fault;
 use crate::history::Counts;
 use crate::machine::Machine;
 use crate::random::Random;
+use clap::Parser;
+use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -37,30 +39,33 @@ use tokio::signal::ctrl_c;
 use tokio::task::LocalSet;
 use tokio::time::Instant;
 
-const USAGE: &str =
-    "usage: chaos --minutes M [--seed S] [--nodes 3|5] [--tls yes|no] [--only TEXT]";
-
 /// Maximum time spent on one cluster: long enough for snapshots, short enough for frequent audits.
 const EPISODE: Duration = Duration::from_secs(120);
 
+/// Runs real nodes under real faults. `cargo xtask help chaos` has the details.
+#[derive(Parser)]
 struct Options {
+    /// How long to run.
+    #[arg(long = "minutes", value_name = "M", value_parser = minutes)]
     duration: Duration,
+    /// Fixes the sequence of faults. Random by default.
+    #[arg(long, default_value_t = getrandom::u32().unwrap_or_default().into())]
+    #[arg(hide_default_value = true)]
     seed: u64,
+    /// The initial size of every cluster.
+    #[arg(long)]
+    #[arg(value_parser = PossibleValuesParser::new(["3", "5"]).try_map(|n| n.parse::<usize>()))]
     nodes: Option<usize>,
     /// Whether clusters use TLS. By default, every other one does.
+    #[arg(long, value_parser = PossibleValuesParser::new(["yes", "no"]).map(|tls| tls == "yes"))]
     tls: Option<bool>,
     /// Restricts the run to faults whose names contain this text.
+    #[arg(long, value_name = "TEXT", default_value = "")]
     only: String,
 }
 
 fn main() -> ExitCode {
-    let options = match Options::parse(env::args().skip(1).collect()) {
-        Ok(options) => options,
-        Err(error) => {
-            eprintln!("error: {error}; {USAGE}");
-            return ExitCode::from(2);
-        }
-    };
+    let options = Options::parse();
     machine::isolate();
     match run(&options) {
         Ok(()) => ExitCode::SUCCESS,
@@ -71,41 +76,10 @@ fn main() -> ExitCode {
     }
 }
 
-impl Options {
-    fn parse(arguments: Vec<String>) -> Result<Self, String> {
-        let mut options = Self {
-            duration: Duration::ZERO,
-            seed: getrandom::u32().map_err(|error| error.to_string())?.into(),
-            nodes: None,
-            tls: None,
-            only: String::new(),
-        };
-        for pair in arguments.chunks(2) {
-            let [flag, value] = pair else { return Err(format!("{} has no value", pair[0])) };
-            let invalid = || format!("invalid value for {flag}: {value}");
-            match flag.as_str() {
-                "--minutes" => {
-                    let minutes: f64 = value.parse().map_err(|_| invalid())?;
-                    options.duration =
-                        Duration::try_from_secs_f64(minutes * 60.0).map_err(|_| invalid())?;
-                }
-                "--seed" => options.seed = value.parse().map_err(|_| invalid())?,
-                "--nodes" => {
-                    let nodes = value.parse().ok().filter(|nodes| [3, 5].contains(nodes));
-                    options.nodes = Some(nodes.ok_or_else(invalid)?);
-                }
-                "--tls" if value == "yes" || value == "no" => options.tls = Some(value == "yes"),
-                "--tls" => return Err(invalid()),
-                "--only" => options.only = value.clone(),
-                _ => return Err(format!("unknown flag {flag}")),
-            }
-        }
-        if options.duration.is_zero() {
-            Err("--minutes is required and must be positive".to_owned())
-        } else {
-            Ok(options)
-        }
-    }
+fn minutes(text: &str) -> Result<Duration, &'static str> {
+    let minutes = text.parse::<f64>().ok().filter(|minutes| *minutes > 0.0);
+    let duration = minutes.and_then(|minutes| Duration::try_from_secs_f64(minutes * 60.0).ok());
+    duration.ok_or("expected a positive number")
 }
 
 fn run(options: &Options) -> Result<(), String> {

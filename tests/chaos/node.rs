@@ -3,13 +3,14 @@
 use crate::machine::{Machine, clock_offset_prefix, run};
 use crate::random::Random;
 use crate::volume::Volume;
-use rustix::process::{Pid, Signal, kill_process};
+use raft_launcher::{Process, binary, join_flags, member_flags};
+use rustix::process::Signal;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -31,7 +32,7 @@ const CLOCK_SECONDS_MAX: u64 = 100_000_000;
 pub(crate) struct Node {
     pub(crate) id: usize,
     pub(crate) volume: Volume,
-    pub(crate) process: Option<Child>,
+    pub(crate) process: Option<Process>,
     /// An injected fault allows the node to exit.
     pub(crate) may_exit: bool,
     pub(crate) is_without_power: bool,
@@ -42,8 +43,8 @@ pub(crate) struct Node {
     /// The exit status of the last process, if it exited without being killed.
     exit: Option<ExitStatus>,
     /// The flags for starting as an initial member, and for joining an existing cluster.
-    bootstrap_flags: [String; 2],
-    join_flags: [String; 4],
+    bootstrap_flags: Vec<OsString>,
+    join_flags: Vec<OsString>,
     /// The node is not an initial member, or has been removed since, so it must join.
     must_join: bool,
     /// The file that collects its standard output and standard error.
@@ -71,14 +72,13 @@ impl Node {
             command.extend(unshare.map(OsString::from));
             command.push(dir.join(format!("hosts-{id}")).into());
         }
-        command.push(node_binary()?.into());
-        command.extend(["--id".into(), id.to_string().into()]);
-        command.extend(["--data-dir".into(), data_dir(&volume).into()]);
+        command.push(binary("raft-kv").into());
         if has_leases {
             command.extend(["--lease-reads".into(), LEASE_DRIFT_PERCENT.into()]);
         }
         let own = addresses[id - 1].clone();
         let others: Vec<String> = addresses.iter().filter(|at| **at != own).cloned().collect();
+        let data = data_dir(&volume);
         Ok(Self {
             id,
             volume,
@@ -88,8 +88,8 @@ impl Node {
             command,
             clocks: machine.has_clocks.then(|| random.fork()),
             exit: None,
-            bootstrap_flags: ["--cluster".to_owned(), addresses[..initial_size].join(",")],
-            join_flags: ["--join".to_owned(), others.join(","), "--listen".to_owned(), own],
+            bootstrap_flags: member_flags(id as u64, &addresses[..initial_size].join(","), &data),
+            join_flags: join_flags(id as u64, &others.join(","), &own, &data),
             must_join: id > initial_size,
             output: dir.join(format!("node-{id}.txt")),
         })
@@ -105,9 +105,6 @@ impl Node {
     }
 
     pub(crate) fn start(&mut self) -> Result<(), String> {
-        let output = File::options().create(true).append(true).open(&self.output);
-        let output = output.map_err(|error| format!("{}: {error}", self.output.display()))?;
-        let stderr = output.try_clone().map_err(|error| error.to_string())?;
         let clock =
             self.clocks.as_mut().map(|random| clock_offset_prefix(random.below(CLOCK_SECONDS_MAX)));
         let argv =
@@ -116,32 +113,27 @@ impl Node {
         let mut command = Command::new(argv[0]);
         let flags = if self.must_join { &self.join_flags[..] } else { &self.bootstrap_flags[..] };
         command.args(&argv[1..]).args(flags);
-        command.stdin(Stdio::null()).stdout(output).stderr(stderr);
         // A separate process group keeps Ctrl-C from the node. This program stops the nodes itself.
-        let process = command.process_group(0).spawn();
-        self.process = Some(process.map_err(|error| format!("cannot start a node: {error}"))?);
+        self.process = Some(Process::spawn_logged(command.process_group(0), &self.output)?);
         Ok(())
     }
 
     /// Sends SIGKILL and waits for the process to exit.
     pub(crate) fn kill(&mut self) {
         self.exit = None;
-        if let Some(mut process) = self.process.take() {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
+        self.process = None;
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
         if let Some(process) = &self.process {
-            let _ = kill_process(Pid::from_child(process), signal);
+            process.signal(signal);
         }
     }
 
     /// Returns the exit status if the process has exited without being killed.
     pub(crate) fn exit_status(&mut self) -> Option<ExitStatus> {
         if let Some(process) = &mut self.process {
-            self.exit = process.try_wait().ok().flatten();
+            self.exit = process.exit_status();
         }
         self.exit
     }
@@ -237,27 +229,13 @@ fn flip(path: &Path, end_bytes: u64, random: &mut Random) -> std::io::Result<()>
 }
 
 /// Waits for a process to exit. Kills it and returns `None` on timeout.
-pub(crate) async fn wait_for_exit(process: &mut Child) -> Option<ExitStatus> {
+pub(crate) async fn wait_for_exit(mut process: Process) -> Option<ExitStatus> {
     let deadline = Instant::now() + EXIT_TIMEOUT;
     while Instant::now() < deadline {
-        if let Ok(Some(status)) = process.try_wait() {
+        if let Some(status) = process.exit_status() {
             return Some(status);
         }
         sleep(POLL_INTERVAL).await;
     }
-    let _ = process.kill();
-    let _ = process.wait();
     None
-}
-
-/// Returns the path of the `raft-kv` binary next to this executable.
-fn node_binary() -> Result<PathBuf, String> {
-    let this = std::env::current_exe()
-        .map_err(|error| format!("cannot locate this executable: {error}"))?;
-    let path = this.with_file_name("raft-kv");
-    if path.exists() {
-        Ok(path)
-    } else {
-        Err(format!("{} is missing; build it with `cargo build`", path.display()))
-    }
 }

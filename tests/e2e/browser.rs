@@ -1,12 +1,12 @@
 //! A minimal WebDriver client (<https://www.w3.org/TR/webdriver2/>) for Chromium. The protocol is
-//! JSON over HTTP; a client library would add dozens of crates and an async runtime.
+//! JSON over HTTP; client libraries add dozens of crates and lack Chromium's own commands.
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use raft_launcher::{Port, Process, http, wait_until};
 use serde_json::{Value, json};
 use std::fs;
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
@@ -42,8 +42,8 @@ pub(crate) struct Browser {
 
 /// A `chromedriver` process. Dropping it stops the process and its browser.
 struct Driver {
-    process: Child,
-    port: u16,
+    _process: Process,
+    port: Port,
 }
 
 impl Browser {
@@ -249,7 +249,7 @@ impl Browser {
     /// A screenshot of the viewport, encoded as PNG.
     pub(crate) fn png(&self) -> Vec<u8> {
         let response = self.devtools("Page.captureScreenshot", json!({ "format": "png" }));
-        decode_base64(response["data"].as_str().expect("the screenshot is a base64 string"))
+        BASE64_STANDARD.decode(response["data"].as_str().expect("a string")).expect("base64")
     }
 
     /// Sends a Chrome DevTools Protocol command.
@@ -271,9 +271,7 @@ impl Browser {
 
     fn post(&self, path: &str, body: Value) -> Value {
         let path = format!("/session/{}{path}", self.session);
-        self.driver
-            .command("POST", &path, Some(body))
-            .unwrap_or_else(|error| panic!("{path}: {error}"))
+        self.driver.command("POST", &path, Some(body)).unwrap_or_else(|error| panic!("{error}"))
     }
 }
 
@@ -288,64 +286,20 @@ impl Drop for Browser {
 
 impl Driver {
     fn start() -> Self {
-        let mut process = Command::new("chromedriver")
-            .arg("--port=0")
-            .stdout(Stdio::piped())
-            .stderr(Stdio::inherit())
-            .spawn()
-            .expect("cannot start chromedriver; install Chromium and its driver");
-        // The driver prints the port that it chose, and little else.
-        let lines = BufReader::new(process.stdout.take().expect("piped")).lines();
-        let port = lines.map_while(Result::ok).find_map(|line| {
-            let port = line.rsplit_once("on port ")?.1.trim_end_matches('.');
-            port.parse().ok().filter(|port| *port != 0)
-        });
-        Self { process, port: port.expect("chromedriver prints its port") }
+        let port = Port::claim();
+        let mut command = Command::new("chromedriver");
+        command.arg(format!("--port={}", port.number())).stdout(Stdio::null());
+        let process = Process::spawn(&mut command).expect("install Chromium and its driver");
+        let driver = Self { _process: process, port };
+        wait_until("chromedriver responds", || driver.command("GET", "/status", None).is_ok());
+        driver
     }
 
-    /// Sends one command on a new connection. Returns the response's `value` or its error message.
+    /// Sends one command, and returns the response's `value`.
     fn command(&self, method: &str, path: &str, body: Option<Value>) -> Result<Value, String> {
         let body = body.map_or_else(String::new, |body| body.to_string());
-        let (status, response) =
-            self.request(method, path, &body).map_err(|error| error.to_string())?;
-        let response: Value =
-            serde_json::from_slice(&response).map_err(|error| format!("{status}: {error}"))?;
-        if status.contains(" 200 ") {
-            Ok(response["value"].clone())
-        } else {
-            Err(response["value"]["message"].to_string())
-        }
-    }
-
-    /// Performs one HTTP request, and returns the response's status line and body.
-    fn request(&self, method: &str, path: &str, body: &str) -> io::Result<(String, Vec<u8>)> {
-        let mut stream = TcpStream::connect(("127.0.0.1", self.port))?;
-        stream.set_read_timeout(Some(COMMAND_TIMEOUT))?;
-        write!(
-            stream,
-            "{method} {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\n\
-             Content-Length: {}\r\n\r\n{body}",
-            body.len()
-        )?;
-        let mut reader = BufReader::new(stream);
-        let mut status = String::new();
-        reader.read_line(&mut status)?;
-        // The driver keeps the connection open, so only Content-Length marks the end of the body.
-        let mut length = 0;
-        loop {
-            let mut line = String::new();
-            if reader.read_line(&mut line)? == 0 || line == "\r\n" {
-                break;
-            }
-            if let Some((name, value)) = line.split_once(':')
-                && name.eq_ignore_ascii_case("content-length")
-            {
-                length = value.trim().parse().unwrap_or_default();
-            }
-        }
-        let mut body = vec![0; length];
-        reader.read_exact(&mut body)?;
-        Ok((status, body))
+        let line = format!("{method} {path}");
+        Ok(http::json(&self.port.address(), &line, &body, COMMAND_TIMEOUT)?["value"].take())
     }
 }
 
@@ -353,25 +307,5 @@ impl Drop for Driver {
     fn drop(&mut self) {
         // A graceful shutdown closes the driver's browsers. Killing it would leave them running.
         let _ = self.command("GET", "/shutdown", None);
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
-}
-
-/// Decodes base64. The input is not validated.
-fn decode_base64(text: &str) -> Vec<u8> {
-    let digit = |symbol: u8| match symbol {
-        b'A'..=b'Z' => symbol - b'A',
-        b'a'..=b'z' => symbol - b'a' + 26,
-        b'0'..=b'9' => symbol - b'0' + 52,
-        b'+' => 62,
-        _ => 63,
-    };
-    let group = |symbols: &[u8]| {
-        let unpadded = symbols.iter().filter(|symbol| **symbol != b'=').count();
-        let bits =
-            symbols.iter().fold(0, |bits: u32, symbol| bits << 6 | u32::from(digit(*symbol)));
-        bits.to_be_bytes().into_iter().skip(1).take(unpadded - 1)
-    };
-    text.as_bytes().chunks(4).flat_map(group).collect()
 }

@@ -1,9 +1,9 @@
 //! The Cluster tab against three real nodes.
 
-use crate::harness::{Cluster, wait_until};
 use crate::imports::drop_file;
 use crate::page::{Page, TIMEOUT};
 use crate::{Scenario, scenarios};
+use raft_launcher::{Cluster, wait_until};
 use std::fs;
 
 pub(crate) const MAIN: &[Scenario] = scenarios![

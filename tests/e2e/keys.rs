@@ -1,8 +1,8 @@
 //! The key browser and the log-in, against three real nodes.
 
-use crate::harness::{Cluster, Node, cli_command, wait_until};
 use crate::page::{Page, TIMEOUT};
 use crate::{Scenario, scenarios};
+use raft_launcher::{Cluster, Node, cli_command, wait_until};
 use std::fs::{self, File};
 
 pub(crate) const MAIN: &[Scenario] = scenarios![

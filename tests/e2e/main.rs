@@ -20,9 +20,6 @@ mod budget;
 mod cluster;
 mod embedding;
 mod exports;
-#[path = "../common/harness.rs"]
-#[expect(dead_code, reason = "the process tests use the rest of the harness")]
-mod harness;
 mod imports;
 mod keyboard;
 mod keys;
@@ -32,7 +29,6 @@ mod parity;
 mod sandbox;
 mod screenshots;
 mod seed_search;
-mod site;
 mod states;
 
 use libtest_mimic::{Arguments, Trial};

@@ -2,8 +2,8 @@
 
 use crate::axe;
 use crate::browser::Browser;
-use crate::site::Site;
 use std::env;
+use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -16,13 +16,17 @@ const NOTABLE_EVENTS_MAX: usize = 30;
 /// A web server for the page, and a browser that shows it.
 pub(crate) struct Page {
     pub(crate) browser: Browser,
-    site: Site,
+    site: SocketAddr,
 }
 
 impl Page {
     pub(crate) fn start() -> Self {
-        let dist = Path::new(env!("CARGO_MANIFEST_DIR")).join("../web/dist");
-        Self { site: Site::serve(&dist), browser: Browser::start() }
+        let is_built = Path::new(raft_site::DIST).join("raft_web_bg.wasm").is_file();
+        assert!(is_built, "the page is not built; run `cargo xtask web`");
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let site = listener.local_addr().expect("its address");
+        std::thread::spawn(|| raft_site::serve(listener).expect("serve the page"));
+        Self { site, browser: Browser::start() }
     }
 
     /// Leaves the page, and undoes the previous scenario's changes to the browser.
@@ -39,7 +43,7 @@ impl Page {
     /// fragment alone does not reload the page.
     pub(crate) fn open(&self, path: &str) {
         self.browser.open("about:blank");
-        self.browser.open(&self.site.url(path));
+        self.browser.open(&format!("http://{}{path}", self.site));
         self.browser.wait_for("html[data-tab]", TIMEOUT);
     }
 

@@ -1,9 +1,9 @@
 //! Makes the pictures for `cargo xtask web --screenshots`.
 
-use crate::harness::{Cluster, WAIT_TIMEOUT, cli_command};
 use crate::page::{self, Page};
 use crate::states::{DARK, FORCED, WIDE, visit_every_state};
 use crate::{Scenario, scenarios};
+use raft_launcher::{Cluster, WAIT_TIMEOUT, cli_command};
 use std::fs::File;
 use std::io::Cursor;
 use std::path::{Path, PathBuf};

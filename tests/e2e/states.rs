@@ -2,8 +2,8 @@
 //! possible a state is defined by a step count, so that it is the same on every machine.
 
 use crate::browser::key::ESCAPE;
-use crate::harness::{Cluster, WAIT_TIMEOUT};
 use crate::page::{Page, TIMEOUT};
+use raft_launcher::{Cluster, WAIT_TIMEOUT};
 
 /// A run with a leader, a committed write, a crashed node, and a write in flight at step 159.
 pub(crate) const BUSY: &str = "/#sandbox/v1.seed=2.nodes=5\

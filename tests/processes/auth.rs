@@ -2,7 +2,7 @@
 
 use crate::connections::{Socket, connect_client, next_frame};
 use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, binary, cli_command, wait_until};
-use crate::http::http_request;
+use crate::http::call;
 use crate::load::{block_on, get_request, set_request};
 use futures_util::{SinkExt as _, stream};
 use raft_client::{Client, ClientError, ConnectOptions, Login};
@@ -74,11 +74,9 @@ fn authentication_stays_off_while_root_could_not_log_in() {
 
 /// Returns the status and the body of the response.
 fn http(address: &str, line: &str, authorization: Option<&str>, body: &str) -> (u16, String) {
-    let header = authorization.map(|value| format!("\r\nAuthorization: {value}"));
-    let request = format!("{line} HTTP/1.1\r\nHost: {address}{}", header.unwrap_or_default());
-    let response = http_request(address, &request, body.as_bytes());
-    let (head, body) = response.split_once("\r\n\r\n").unwrap();
-    (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+    let header = authorization.map(|value| format!("Authorization: {value}"));
+    let (status, _, body) = call(address, line, &header.unwrap_or_default(), body);
+    (status, body)
 }
 
 /// Logs ann in at a node that knows that authentication is on.

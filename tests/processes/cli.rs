@@ -324,17 +324,3 @@ fn is_one_line_error(stderr: &str) -> bool {
     let line = stderr.strip_suffix('\n').unwrap_or_default();
     line.starts_with("error: ") && line.contains("; ") && !line.contains('\n')
 }
-
-impl CommandOutput {
-    /// Asserts success and parses standard output as one JSON object.
-    pub(crate) fn json(&self) -> Value {
-        assert_eq!((self.code, self.stderr.as_str()), (0, ""), "{self:?}");
-        serde_json::from_str(&self.stdout).unwrap_or_else(|error| panic!("{error}: {self:?}"))
-    }
-
-    /// Asserts that standard output is empty and parses standard error as one JSON object.
-    fn json_error(&self) -> Value {
-        assert_eq!(self.stdout, "", "{self:?}");
-        serde_json::from_str(&self.stderr).unwrap_or_else(|error| panic!("{error}: {self:?}"))
-    }
-}

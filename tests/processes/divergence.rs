@@ -2,7 +2,7 @@
 
 use crate::files::files;
 use crate::harness::{Cluster, CommandOutput, wait_until};
-use crate::http::{call_json, http_request};
+use crate::http::{call, call_json};
 use crate::load::{block_on, set};
 use raft_client::Client;
 use raft_core::id::Index;
@@ -61,16 +61,9 @@ fn leader_with_an_altered_snapshot_stops_until_its_data_is_replaced() {
         status(&cluster, 3)["state_check"]["result"] == "diverged"
     });
     cluster.diagnostics(3).wait_for("the remedy", |line| line.contains("--no-bootstrap"));
-    let get = |path: &str| {
-        let address = cluster.address(3);
-        http_request(address, &format!("GET {path} HTTP/1.1\r\nHost: {address}"), b"")
-    };
-    for path in ["/readyz", "/v1/kv/key?consistency=local"] {
-        let response = get(path);
-        assert!(
-            response.starts_with("HTTP/1.1 503") && response.contains("diverged"),
-            "{response}"
-        );
+    for line in ["GET /readyz", "GET /v1/kv/key?consistency=local"] {
+        let (status, _, body) = call(cluster.address(3), line, "", "");
+        assert!(status == 503 && body.contains("diverged"), "{status} {body}");
     }
     for id in 1..=3 {
         wait_until("the alarm names node 3", || {

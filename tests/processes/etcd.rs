@@ -1,7 +1,7 @@
 //! The etcd API, over gRPC and JSON.
 
 use crate::harness::{Cluster, WAIT_TIMEOUT, wait_until};
-use crate::http::http_request;
+use crate::http;
 use crate::load::block_on;
 use futures_util::future::join_all;
 use futures_util::stream;
@@ -70,10 +70,8 @@ fn assert_fails<T>(result: Result<T, Status>, code: Code, text: &str) {
 
 /// Posts to the gateway, and returns the HTTP status and the body.
 fn post(address: &str, path: &str, body: &str) -> (u16, String) {
-    let request = format!("POST /v3/{path} HTTP/1.1\r\nHost: {address}");
-    let response = http_request(address, &request, body.as_bytes());
-    let (head, body) = response.split_once("\r\n\r\n").unwrap();
-    (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+    let (status, _, body) = http::call(address, &format!("POST /v3/{path}"), "", body);
+    (status, body)
 }
 
 #[test]
@@ -273,8 +271,7 @@ fn the_gateway_speaks_the_json_of_etcd_and_shares_keys_with_the_other_apis() {
         (status, serde_json::from_str::<Value>(&body).unwrap())
     };
     assert_eq!(call("kv/put", r#"{"key":"YQ==","value":"Yg=="}"#).1["header"]["revision"], "2");
-    let get = format!("GET /v1/kv/a HTTP/1.1\r\nHost: {address}");
-    assert!(http_request(address, &get, b"").ends_with("\r\n\r\nb"));
+    assert_eq!(http::call(address, "GET /v1/kv/a", "", "").2, "b");
     assert_eq!(
         call("kv/range", r#"{"key":"YQ","keysOnly":true}"#).1["kvs"],
         json!([{ "key": "YQ==", "create_revision": "2", "mod_revision": "2", "version": "1" }])

@@ -1,7 +1,7 @@
 //! Crashes and pauses under load. No acknowledged write is lost and every history is linearizable.
 
 use crate::harness::{Cluster, wait_until};
-use crate::http::http_request;
+use crate::http::call;
 use crate::load::Load;
 
 /// Requests that must succeed between two faults, so that each fault hits a working cluster.
@@ -78,9 +78,7 @@ fn nothing_is_acknowledged_without_a_quorum_and_service_resumes_with_one() {
         assert_eq!(status.code, 0, "{status:?}");
         let line = "  No quorum: 1 of 3 nodes responded; requests wait until a majority is up\n";
         assert!(status.stdout.ends_with(line), "{status:?}");
-        let address = cluster.address(survivor);
-        let ready = http_request(address, &format!("GET /readyz HTTP/1.1\r\nHost: {address}"), &[]);
-        assert!(ready.starts_with("HTTP/1.1 503 "), "{ready}");
+        assert_eq!(call(cluster.address(survivor), "GET /readyz", "", "").0, 503);
 
         dead.iter().for_each(|id| cluster.start_node(*id));
         cluster.leader();

@@ -1,6 +1,6 @@
 //! The HTTP API: keys, health probes, errors and graceful shutdown.
 
-use crate::harness::{Cluster, wait_until};
+use crate::harness::{Cluster, WAIT_TIMEOUT, http, wait_until};
 use rustix::process::{Signal, kill_process};
 use serde_json::{Value, json};
 use std::io::{Read as _, Write as _};
@@ -10,7 +10,8 @@ use std::time::Duration;
 /// Longer than a node's timeout for the first request on a connection.
 const IDLE: Duration = Duration::from_secs(6);
 
-/// Sends a request with `Connection: close` and returns the whole response.
+/// Writes a whole request before it reads the response, and reads until the connection closes.
+/// Tests that do not depend on this use [`call`].
 pub(crate) fn http_request(address: &str, request: &str, body: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     write!(stream, "{request}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n", body.len())
@@ -37,11 +38,7 @@ fn put_get_delete_and_conditional_writes() {
     cluster.leader();
     let address = cluster.address(1);
     let http_request = |method: &str, path: &str, body: &str| {
-        let request = format!("{method} /v1/kv/{path} HTTP/1.1\r\nHost: {address}");
-        let response = http_request(address, &request, body.as_bytes());
-        let (head, body) = response.split_once("\r\n\r\n").unwrap();
-        let status = head.split(' ').nth(1).unwrap().parse::<u16>().unwrap();
-        (status, head.to_ascii_lowercase(), body.to_owned())
+        call(address, &format!("{method} /v1/kv/{path}"), "", body)
     };
     let revision = |response: (u16, String, String), existed: bool| {
         let body: Value = serde_json::from_str(&response.2).unwrap();
@@ -100,13 +97,11 @@ fn connection_may_be_idle_between_requests() {
 fn health_probes_accept_any_host_header() {
     let cluster = Cluster::start();
     let address = cluster.address(1);
-    let http_request = |path: &str| {
-        http_request(address, &format!("GET {path} HTTP/1.1\r\nHost: db.example:8001"), &[])
-    };
-    for path in ["/livez", "/readyz"] {
-        wait_until(path, || http_request(path).starts_with("HTTP/1.1 200 OK"));
+    let status = |line| call(address, line, "Host: db.example:8001", "").0;
+    for line in ["GET /livez", "GET /readyz"] {
+        wait_until(line, || status(line) == 200);
     }
-    assert!(http_request("/v1/status").starts_with("HTTP/1.1 403 Forbidden"));
+    assert_eq!(status("GET /v1/status"), 403);
 }
 
 #[test]
@@ -135,18 +130,22 @@ fn client_can_read_an_error_sent_before_its_body_is_consumed() {
 }
 
 /// Sends a request with further header lines. Returns the status, the lowercased head and the body.
-pub(crate) fn call(address: &str, line: &str, headers: &str, body: &str) -> (u16, String, String) {
-    let request = format!("{line} HTTP/1.1\r\nHost: {address}\r\n{headers}");
-    let response = http_request(address, request.trim_end(), body.as_bytes());
-    let (head, body) = response.split_once("\r\n\r\n").unwrap();
-    (head[9..12].parse().unwrap(), head.to_ascii_lowercase(), body.to_owned())
+pub(crate) fn call(
+    address: &str,
+    line: &str,
+    headers: &str,
+    body: impl AsRef<[u8]>,
+) -> (u16, String, String) {
+    let mut response = http::send(address, line, headers, body.as_ref(), WAIT_TIMEOUT).unwrap();
+    let body = response.body_mut().with_config().read_to_string().unwrap();
+    let headers = response.headers().iter();
+    let head = headers.map(|(name, value)| format!("\r\n{name}: {}", value.to_str().unwrap()));
+    (response.status().as_u16(), head.collect::<String>().to_ascii_lowercase(), body)
 }
 
 /// Sends a request that must succeed, and returns its JSON body.
 pub(crate) fn call_json(address: &str, line: &str, body: &str) -> Value {
-    let (status, _, body) = call(address, line, "", body);
-    assert_eq!(status, 200, "{line}: {body}");
-    serde_json::from_str(&body).unwrap()
+    http::json(address, line, body, WAIT_TIMEOUT).unwrap()
 }
 
 #[test]
@@ -211,10 +210,8 @@ fn ttl_grants_a_lease_that_expires_and_that_other_keys_can_share() {
 #[test]
 fn post_may_name_any_host_unless_it_comes_from_a_page() {
     let cluster = Cluster::start_with_size(1, 0);
-    let is_denied = |headers: &str| {
-        let request = format!("POST /v3/kv/put HTTP/1.1\r\n{headers}");
-        http_request(cluster.address(1), &request, b"{}").starts_with("HTTP/1.1 403")
-    };
+    let is_denied =
+        |headers: &str| call(cluster.address(1), "POST /v3/kv/put", headers, "{}").0 == 403;
     assert!(!is_denied("Host: etcd:2379"));
     assert!(is_denied("Host: evil.example\r\nOrigin: http://evil.example"));
     assert!(is_denied(&format!("Host: {}\r\nOrigin: http://evil.example", cluster.address(1))));

@@ -3,7 +3,7 @@
 
 use crate::files::{copy, files, flip_a_bit, segments, write_a_few};
 use crate::harness::{Cluster, CommandOutput, is_committed, join_command, wait_until};
-use crate::http::http_request;
+use crate::http::call;
 use crate::load::{Load, block_on, write_enough_for_snapshot};
 use crate::membership::start_joining;
 use crate::startup::assert_startup_error;
@@ -172,7 +172,7 @@ fn empty_node_with_no_bootstrap_serves_nothing_until_it_is_refilled() {
     for id in [2, 3] {
         start_joining(&mut cluster, id);
         assert_eq!(cluster.cli(["member", "add", cluster.address(id)]).code, 0);
-        wait_until("the new node is ready", || readiness(&cluster, id).contains("200 OK"));
+        wait_until("the new node is ready", || readiness(&cluster, id).0 == 200);
     }
     wait_until("node 2 knows of node 3's vote", || {
         let list = cluster.cli(["--cluster", cluster.address(2), "member", "list"]);
@@ -186,18 +186,19 @@ fn empty_node_with_no_bootstrap_serves_nothing_until_it_is_refilled() {
     let local = cluster.cli(["--timeout", "1", "get", "name", "--local"]);
     assert_eq!((local.code, local.stdout.as_str()), (5, ""), "{local:?}");
     let unready = readiness(&cluster, 1);
-    assert!(unready.contains(" 503 ") && unready.contains("not_admitted"), "{unready}");
+    assert!(unready.0 == 503 && unready.1.contains("not_admitted"), "{unready:?}");
 
     [2, 3].into_iter().for_each(|id| cluster.start_node(id));
-    wait_until("node 1 is ready", || readiness(&cluster, 1).contains("200 OK"));
+    wait_until("node 1 is ready", || readiness(&cluster, 1).0 == 200);
     // Ready means that another node can go.
     cluster.kill(2);
     assert_eq!(cluster.cli(["get", "name", "--local"]).stdout, "Alice\n");
     assert_eq!(cluster.cli(["--timeout", "60", "set", "name", "Bob"]).code, 0);
 }
 
-fn readiness(cluster: &Cluster, id: u64) -> String {
-    http_request(cluster.address(id), "GET /readyz HTTP/1.1\r\nHost: localhost", &[])
+fn readiness(cluster: &Cluster, id: u64) -> (u16, String) {
+    let (status, _, body) = call(cluster.address(id), "GET /readyz", "", "");
+    (status, body)
 }
 
 /// Returns a cluster in which node 1 is down and its data directory was restored from a backup

@@ -2,7 +2,7 @@
 
 use crate::connections::connect_client;
 use crate::harness::{Cluster, is_committed, wait_until};
-use crate::http::http_request;
+use crate::http::call;
 use crate::load::block_on;
 use futures_util::future::join_all;
 use raft_etcd_api::etcdserverpb::kv_client::KvClient;
@@ -20,10 +20,8 @@ const QUOTA_BYTES: u64 = 84 << 20;
 
 /// Sends a request to node 1, and returns the status code and the body of the response.
 fn ask(cluster: &Cluster, request: &str, body: &[u8]) -> (u16, String) {
-    let head = format!("{request} HTTP/1.1\r\nHost: localhost");
-    let response = http_request(cluster.address(1), &head, body);
-    let (head, body) = response.split_once("\r\n\r\n").unwrap();
-    (head[9..12].parse().unwrap(), body.to_owned())
+    let (status, _, body) = call(cluster.address(1), request, "", body);
+    (status, body)
 }
 
 fn status(cluster: &Cluster) -> Value {
@@ -197,17 +195,15 @@ fn watches_in_every_slot_do_not_lock_out_the_operator() {
 #[test]
 fn other_host_names_can_be_allowed() {
     let cluster = start_with_flags(["--allow-host", "kv.example.test"]);
-    let get = |headers| {
-        http_request(cluster.address(1), &format!("GET /v1/status HTTP/1.1\r\n{headers}"), b"")
-    };
+    let get = |headers| call(cluster.address(1), "GET /v1/status", headers, "");
     for headers in [
         "Host: localhost:9001",
         "Host: kv.example.test",
         "Host: localhost\r\nOrigin: https://kv.example.test",
     ] {
-        assert!(get(headers).starts_with("HTTP/1.1 200"), "{headers}");
+        assert_eq!(get(headers).0, 200, "{headers}");
     }
-    let refusal = get("Host: other.example.test:8001");
+    let refusal = get("Host: other.example.test:8001").2;
     assert!(refusal.contains("--allow-host other.example.test"), "{refusal}");
 }
 

@@ -17,8 +17,6 @@ mod faults;
 mod files;
 mod fsync;
 mod full_disk;
-#[path = "../common/harness.rs"]
-mod harness;
 mod http;
 mod http2;
 mod incarnations;
@@ -36,3 +34,5 @@ mod terminal;
 mod tls;
 mod versions;
 mod watches;
+
+use raft_launcher as harness;

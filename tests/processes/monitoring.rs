@@ -1,7 +1,7 @@
 //! Metrics, JSON logs, the nodes' history, and the commands `doctor`, `bundle` and `status -v`.
 
 use crate::harness::{Cluster, CommandOutput, WAIT_TIMEOUT, wait_until};
-use crate::http::http_request;
+use crate::http::call;
 use crate::load::block_on;
 use raft_client::{ConnectOptions, node_history};
 use raft_core::id::NodeId;
@@ -13,9 +13,7 @@ use std::fs;
 
 /// Sends a request, and returns the response's body.
 fn http(cluster: &Cluster, id: u64, request: &str, body: &[u8]) -> String {
-    let address = cluster.address(id);
-    let response = http_request(address, &format!("{request} HTTP/1.1\r\nHost: {address}"), body);
-    response.split_once("\r\n\r\n").unwrap().1.to_owned()
+    call(cluster.address(id), request, "", body).2
 }
 
 /// The value of a series, which is given with all its labels.

@@ -1,7 +1,7 @@
 //! Watches and large responses, over server-sent events and WebSocket.
 
 use crate::connections::{Socket, connect_client, next_frame};
-use crate::harness::{Cluster, wait_until};
+use crate::harness::{Cluster, WAIT_TIMEOUT, http, wait_until};
 use crate::http::{call, call_json};
 use crate::load::block_on;
 use futures_util::SinkExt;
@@ -14,22 +14,19 @@ use raft_core::store::txn::{Delete, Op};
 use raft_core::store::watch::{Watch, WatchEvent, WatchRequest};
 use raft_core::wire::{CLIENT_FRAME_BYTES_MAX, Frame};
 use serde_json::Value;
-use std::io::{BufRead, BufReader, Lines, Write as _};
-use std::net::TcpStream;
+use std::io::{BufRead, BufReader, Lines};
 use tokio_tungstenite::tungstenite::Message;
 
 /// A stream of server-sent events.
-struct Events(Lines<BufReader<TcpStream>>);
+struct Events(Lines<Box<dyn BufRead>>);
 
 impl Events {
-    /// Uses HTTP/1.0, which has no chunked encoding.
     fn open(address: &str, path: &str, headers: &str) -> Self {
-        let mut stream = TcpStream::connect(address).unwrap();
-        write!(stream, "GET /v1/watch/{path} HTTP/1.0\r\nHost: {address}\r\n{headers}\r\n")
-            .unwrap();
-        let mut events = Self(BufReader::new(stream).lines());
-        let head = events.block();
-        assert!(head[0].contains(" 200 "), "{head:?}");
+        let line = format!("GET /v1/watch/{path}");
+        let response = http::send(address, &line, headers, b"", WAIT_TIMEOUT).unwrap();
+        assert_eq!(response.status(), 200);
+        let body: Box<dyn BufRead> = Box::new(BufReader::new(response.into_body().into_reader()));
+        let mut events = Self(body.lines());
         assert_eq!(events.block()[0], "event: progress");
         events
     }

@@ -5,11 +5,9 @@ use crate::tools;
 use flate2::{Compression, write::GzEncoder};
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::io::{self, Write};
 use std::num::NonZeroU64;
 use std::path::Path;
-use std::time::Duration;
 
 pub(crate) const HELP: &str = "\
 usage: cargo xtask web [--dist | --budget | --screenshots | --serve [PORT]]
@@ -207,51 +205,7 @@ fn file_names(dir: &Path) -> Result<Vec<String>> {
     Ok(entries.iter().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect())
 }
 
-/// Serves web/dist on localhost, one request at a time, for development.
 fn serve(port: u16) -> Result {
     build(Profile::Quick)?;
-    let listener = TcpListener::bind(("localhost", port)).map_err(|error| {
-        format!("cannot serve on port {port}: {error}; choose another with --serve PORT")
-    })?;
-    eprintln!("Serving the page at http://localhost:{port}/ until Ctrl-C");
-    for stream in listener.incoming().flatten() {
-        // An error here means that the browser closed the connection.
-        let _ = respond(stream);
-    }
-    Ok(())
-}
-
-fn respond(mut stream: TcpStream) -> io::Result<()> {
-    const REQUEST_BYTES_MAX: u64 = 16 << 10;
-    // Browsers open spare connections. An idle one must not block the next request.
-    stream.set_read_timeout(Some(Duration::from_secs(1)))?;
-    let mut request = BufReader::new(stream.try_clone()?.take(REQUEST_BYTES_MAX)).lines();
-    let first = request.next().transpose()?.unwrap_or_default();
-    // Read the headers, because closing a socket with unread data resets the connection.
-    while request.next().transpose()?.is_some_and(|line| !line.is_empty()) {}
-
-    let path = first.split(' ').nth(1).unwrap_or("/");
-    let path = path.split('?').next().unwrap_or(path).trim_start_matches('/');
-    let wanted = if path.is_empty() { "index.html" } else { path };
-    // Opening only listed names rules out path traversal.
-    let known = file_names(Path::new(DIST)).unwrap_or_default().iter().any(|name| name == wanted);
-    let body = if known { fs::read(Path::new(DIST).join(wanted)).ok() } else { None };
-    let (status, body) = match body {
-        Some(body) => ("200 OK", body),
-        None => ("404 Not Found", b"no such file\n".to_vec()),
-    };
-    let kind = match wanted.rsplit('.').next() {
-        Some("html") => "text/html; charset=utf-8",
-        Some("css") => "text/css",
-        Some("js") => "text/javascript",
-        Some("wasm") => "application/wasm",
-        _ => "application/octet-stream",
-    };
-    write!(
-        stream,
-        "HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {}\r\n\
-         Cache-Control: no-store\r\nConnection: close\r\n\r\n",
-        body.len()
-    )?;
-    stream.write_all(&body)
+    run::run(&mut cargo(["run", "--package", "raft-site", "--", &format!("localhost:{port}")]))
 }

@@ -1,0 +1,262 @@
+//! A cluster on localhost, whose nodes a test starts, observes, pauses, kills and restarts.
+
+use crate::commands::{cli_command, join_command, node_command};
+use crate::lines::Lines;
+use crate::port::Port;
+use crate::process::{CommandOutput, Node};
+use crate::wait_until;
+use rustix::process::Signal;
+use std::ffi::OsStr;
+use std::fmt::Write as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use tempfile::TempDir;
+
+/// A cluster of node processes. Dropping it kills the nodes and deletes their data.
+pub struct Cluster {
+    dir: TempDir,
+    /// The addresses of the initial members, followed by those of nodes that may join.
+    addresses: Vec<String>,
+    initial_members: usize,
+    /// Extra command-line flags for every node.
+    flags: Vec<String>,
+    has_tls: bool,
+    /// The `NAME:PASSWORD` with which `raft-cli` logs in.
+    user: Option<String>,
+    _ports: Vec<Port>,
+    nodes: Vec<Option<Node>>,
+}
+
+impl Cluster {
+    /// Starts three nodes and waits until they are ready.
+    pub fn start() -> Self {
+        Self::start_with_size(3, 0)
+    }
+
+    /// Reserves addresses and an empty directory for three nodes, without starting them.
+    pub fn prepare() -> Self {
+        Self::with_size(3, 0)
+    }
+
+    /// Reserves addresses and an empty directory for `initial_members` initial members and
+    /// `joiners` nodes that join later, without starting any.
+    pub fn with_size(initial_members: usize, joiners: usize) -> Self {
+        let nodes = initial_members + joiners;
+        let ports: Vec<Port> = (0..nodes).map(|_| Port::claim()).collect();
+        Self {
+            dir: tempfile::tempdir().expect("a temporary directory"),
+            addresses: ports.iter().map(Port::address).collect(),
+            initial_members,
+            flags: Vec::new(),
+            has_tls: false,
+            user: None,
+            _ports: ports,
+            nodes: (0..nodes).map(|_| None).collect(),
+        }
+    }
+
+    /// Like [`Cluster::with_size`], but also starts the initial members and waits until they are
+    /// ready.
+    pub fn start_with_size(initial_members: usize, joiners: usize) -> Self {
+        let mut cluster = Self::with_size(initial_members, joiners);
+        for id in 1..=initial_members as u64 {
+            cluster.start_node(id);
+        }
+        cluster.wait_until_ready();
+        cluster.leader();
+        cluster
+    }
+
+    pub fn addresses(&self) -> &[String] {
+        &self.addresses
+    }
+
+    pub fn address(&self, id: u64) -> &str {
+        &self.addresses[id as usize - 1]
+    }
+
+    pub fn running_addresses(&self) -> Vec<String> {
+        self.running().iter().map(|id| self.address(*id).to_owned()).collect()
+    }
+
+    /// Returns the initial members' addresses, formatted for `--cluster`.
+    pub fn list(&self) -> String {
+        self.addresses[..self.initial_members].join(",")
+    }
+
+    pub fn data_dir(&self, id: u64) -> PathBuf {
+        self.dir.path().join(format!("node-{id}"))
+    }
+
+    /// Returns the parent of the nodes' data directories.
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// Returns the command that starts node `id`, as an initial member or as a joining node.
+    pub fn command(&self, id: u64) -> Command {
+        let mut command = if id as usize <= self.initial_members {
+            node_command(id, &self.list(), &self.data_dir(id))
+        } else {
+            join_command(id, &self.list(), self.address(id), &self.data_dir(id))
+        };
+        command.args(&self.flags);
+        command
+    }
+
+    /// Adds flags for every node that is started from now on.
+    pub fn add_flags<const N: usize>(&mut self, flags: [&str; N]) {
+        self.flags.extend(flags.map(str::to_owned));
+    }
+
+    /// Creates certificates for `localhost`. Nodes that are started from now on use them, and so
+    /// does [`Cluster::cli`].
+    pub fn use_tls(&mut self) {
+        let dir = self.certs_dir();
+        let mut init = cli_command();
+        let created = CommandOutput::run(init.args(["certs", "init"]).arg(&dir).arg("localhost"));
+        assert_eq!(created.code, 0, "{created:?}");
+        self.add_flags(["--certs-dir", dir.to_str().expect("a UTF-8 path")]);
+        self.has_tls = true;
+    }
+
+    /// Returns the directory in which [`Cluster::use_tls`] creates the certificates.
+    pub fn certs_dir(&self) -> PathBuf {
+        self.dir.path().join("certs")
+    }
+
+    pub fn start_node(&mut self, id: u64) {
+        self.start_as(id, self.command(id));
+    }
+
+    /// Starts node `id` with a custom command.
+    pub fn start_as(&mut self, id: u64, mut command: Command) {
+        let slot = &mut self.nodes[id as usize - 1];
+        assert!(slot.is_none(), "node {id} is already running");
+        *slot = Some(Node::spawn(&mut command));
+    }
+
+    pub fn node(&self, id: u64) -> &Node {
+        self.nodes[id as usize - 1].as_ref().expect("the node is running")
+    }
+
+    /// Returns the standard output of node `id` since it was last started.
+    pub fn lines(&self, id: u64) -> &Lines {
+        &self.node(id).lines
+    }
+
+    /// Returns the standard error of node `id` since it was last started.
+    pub fn diagnostics(&self, id: u64) -> &Lines {
+        &self.node(id).diagnostics
+    }
+
+    /// Kills a node with SIGKILL and waits for it to exit.
+    pub fn kill(&mut self, id: u64) {
+        drop(self.nodes[id as usize - 1].take().expect("the node is running"));
+    }
+
+    /// Sends SIGTERM to a node and waits for it to exit. Returns its exit code and standard output.
+    pub fn terminate(&mut self, id: u64) -> (i32, Vec<String>) {
+        self.node(id).signal(Signal::TERM);
+        let (code, lines, _) = self.wait_for_exit(id);
+        (code, lines)
+    }
+
+    /// Waits for a node to exit. Returns its exit code, standard output and standard error.
+    pub fn wait_for_exit(&mut self, id: u64) -> (i32, Vec<String>, Vec<String>) {
+        let mut node = self.nodes[id as usize - 1].take().expect("the node is running");
+        (node.wait(), node.lines.all(), node.diagnostics.all())
+    }
+
+    pub fn running(&self) -> Vec<u64> {
+        (1..).zip(&self.nodes).filter(|(_, node)| node.is_some()).map(|(id, _)| id).collect()
+    }
+
+    /// Waits until there is a leader that all other running nodes follow and have recently
+    /// responded to, and returns its ID.
+    pub fn leader(&self) -> u64 {
+        let mut leader = None;
+        wait_until("all nodes follow one leader", || {
+            let report = self.report();
+            let Some(id) = report["leader"].as_u64() else { return false };
+            let nodes = report["nodes"].as_array().expect("a list of nodes");
+            let status = |id: u64| {
+                let node = nodes.iter().find(|node| node["node"] == id);
+                node.map(|node| node["status"].clone()).unwrap_or_default()
+            };
+            let heard_from = |other: u64| {
+                let status = status(id);
+                let followers = status["followers"].as_array().into_iter().flatten();
+                let mut matching = followers.filter(|follower| follower["node"] == other);
+                matching
+                    .any(|follower| follower["last_contact_ms"].as_u64().is_some_and(|ms| ms < 100))
+            };
+            let mut others = self.running().into_iter().filter(|other| *other != id);
+            leader = others
+                .all(|other| status(other)["leader"] == id && heard_from(other))
+                .then_some(id);
+            leader.is_some()
+        });
+        leader.expect("wait_until found a leader")
+    }
+
+    /// Waits until all running nodes are ready. A new cluster accepts writes slightly earlier,
+    /// before its leader has recorded the members' incarnations.
+    pub fn wait_until_ready(&self) {
+        wait_until("all nodes are ready", || {
+            let report = self.report();
+            let nodes = report["nodes"].as_array().expect("a list of nodes");
+            let is_ready = |node: &serde_json::Value| {
+                node["status"]["not_ready"].as_array().is_some_and(Vec::is_empty)
+            };
+            self.running()
+                .into_iter()
+                .all(|id| nodes.iter().any(|node| node["node"] == id && is_ready(node)))
+        });
+    }
+
+    /// Returns the parsed output of `raft-cli --json status`.
+    pub fn report(&self) -> serde_json::Value {
+        let status = self.cli(["--json", "status"]);
+        serde_json::from_str(&status.stdout).unwrap_or_else(|error| panic!("{error}: {status:?}"))
+    }
+
+    /// Runs `raft-cli` with the addresses of this cluster.
+    pub fn cli<A: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = A>) -> CommandOutput {
+        CommandOutput::run(cli_command().envs(self.environment()).args(arguments))
+    }
+
+    /// Makes [`Cluster::cli`] log in with `NAME:PASSWORD`.
+    pub fn log_in_as(&mut self, user: &str) {
+        self.user = Some(user.to_owned());
+    }
+
+    /// The variables with which `raft-cli` reaches this cluster.
+    pub fn environment(&self) -> Vec<(&'static str, std::ffi::OsString)> {
+        let mut variables = vec![("RAFT_CLUSTER", self.list().into())];
+        variables.extend(self.has_tls.then(|| ("RAFT_CERTS_DIR", self.certs_dir().into())));
+        variables.extend(self.user.as_ref().map(|user| ("RAFT_USER", user.into())));
+        variables
+    }
+
+    /// Returns the output of all running nodes, for failure messages.
+    pub fn transcript(&self) -> String {
+        let mut text = String::new();
+        for id in self.running() {
+            let Node { lines, diagnostics, .. } = self.node(id);
+            for line in lines.all().iter().chain(&diagnostics.all()) {
+                let _ = writeln!(text, "Node {id}: {line}");
+            }
+        }
+        text
+    }
+}
+
+/// Prints the nodes' output if the test is failing.
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("{}", self.transcript());
+        }
+    }
+}

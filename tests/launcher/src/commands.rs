@@ -1,0 +1,60 @@
+//! The command lines of `raft-kv` and `raft-cli`.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// Returns the flags of an initial member. `list` has all their addresses, separated by commas.
+pub fn member_flags(id: u64, list: &str, data_dir: &Path) -> Vec<OsString> {
+    flags(id, &["--cluster", list], data_dir)
+}
+
+/// Returns the flags of a node that joins the cluster at the addresses in `join`.
+pub fn join_flags(id: u64, join: &str, listen: &str, data_dir: &Path) -> Vec<OsString> {
+    flags(id, &["--join", join, "--listen", listen], data_dir)
+}
+
+fn flags(id: u64, addresses: &[&str], data_dir: &Path) -> Vec<OsString> {
+    let mut flags = vec!["--id".into(), id.to_string().into()];
+    flags.extend(addresses.iter().map(OsString::from));
+    flags.extend(["--data-dir".into(), data_dir.into()]);
+    flags
+}
+
+/// Returns the `raft-kv` command for an initial member.
+pub fn node_command(id: u64, list: &str, data_dir: &Path) -> Command {
+    let mut command = Command::new(binary("raft-kv"));
+    command.args(member_flags(id, list, data_dir));
+    command
+}
+
+/// Returns the `raft-kv` command for a node that joins an existing cluster.
+pub fn join_command(id: u64, join: &str, listen: &str, data_dir: &Path) -> Command {
+    let mut command = Command::new(binary("raft-kv"));
+    command.args(join_flags(id, join, listen, data_dir));
+    command
+}
+
+/// Returns a `raft-cli` command with no flags.
+pub fn cli_command() -> Command {
+    let mut command = Command::new(binary("raft-cli"));
+    for name in ["CLUSTER", "CERTS_DIR", "CA_FILE", "CERT_FILE", "KEY_FILE", "USER", "PASSWORD"] {
+        command.env_remove(format!("RAFT_{name}"));
+    }
+    command
+}
+
+/// Returns the path of a workspace binary. Cargo sets `CARGO_BIN_EXE_*` only within the binary's
+/// own package, so the path is derived from the shared target directory.
+pub fn binary(name: &str) -> PathBuf {
+    let this = std::env::current_exe().expect("the path of this program");
+    // Programs are in target/PROFILE, and tests in its subdirectory deps.
+    let profile_dir = this.ancestors().skip(1).find(|dir| !dir.ends_with("deps"));
+    let path = profile_dir
+        .expect("a parent directory")
+        .join(name)
+        .with_extension(std::env::consts::EXE_EXTENSION);
+    let build = "cargo build -p raft-native --bins --examples";
+    assert!(path.exists(), "{} is missing; run `{build}` first", path.display());
+    path
+}
