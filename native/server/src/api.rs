@@ -29,6 +29,7 @@ use backup::Backups;
 use hosts::AllowedHosts;
 use methods::Methods;
 use observers::Observers;
+use page::Page;
 use raft_core::error::Error;
 use raft_core::request::{Consistency, Reply, Request, Resources};
 use raft_core::store::auth::Caller;
@@ -50,6 +51,8 @@ pub struct Api {
     pub hosts: AllowedHosts,
     /// Whether TLS clients without a certificate are served.
     pub allow_anonymous: bool,
+    /// The files of the web page.
+    pub page: Page,
     /// The connection limits and the shutdown signal.
     pub limits: Arc<ConnectionLimits>,
     /// The clients that receive status reports.
@@ -80,6 +83,7 @@ impl Api {
             node,
             hosts,
             allow_anonymous: false,
+            page: Page::default(),
             limits,
             observers: Observers::default(),
             turns: Turns::default(),
@@ -128,6 +132,8 @@ impl Api {
 
     /// The routes of all APIs, for HTTP/1.1 and HTTP/2 alike.
     fn router(self: &Arc<Self>) -> Router {
-        http::router(self.clone()).merge(etcd::router(self.clone())).fallback(http::fallback)
+        let page = self.page;
+        let fallback = move |request| http::fallback(page, request);
+        http::router(self.clone()).merge(etcd::router(self.clone())).fallback(fallback)
     }
 }

@@ -33,6 +33,7 @@ mod throttle;
 mod transport;
 
 pub use api::hosts::HostPattern;
+pub use api::page::Page;
 pub use embed::Node;
 pub use error::{EXIT_IDENTITY, EXIT_OTHER, EXIT_USAGE, StartupError};
 pub use node::control::{Console, Hooks};

@@ -169,6 +169,7 @@ async fn run_incarnation(
     });
     let mut api = Api::new(node.clone(), &addresses, plan.capacity(options.connections_max));
     api.allow_anonymous = matches!(options.security, Security::Tls { allow_anonymous: true, .. });
+    api.page = control.hooks.page;
     api.hosts.set_names(options.allowed_hosts.clone());
     let api = Arc::new(api);
     let has_quarantined_files = opened.has_quarantined_files;

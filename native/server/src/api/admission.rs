@@ -1,7 +1,7 @@
 //! Which connections a node with TLS serves.
 
+use crate::api::Api;
 use crate::api::auth::Remote;
-use crate::api::{Api, page};
 use crate::transport::PEER_PATH;
 use raft_core::error::Error;
 use raft_net::tls::{RemoteCertificate, Stream};
@@ -64,7 +64,7 @@ pub(crate) fn check(api: &Api, channel: &Channel, path: &str) -> Result<(), Erro
         Channel::Tls(_) if path == PEER_PATH => {
             "a peer needs a node certificate; issue one with raft-cli certs node"
         }
-        Channel::Tls(_) if serves_clients_without_certificate(api) || is_public(path) => {
+        Channel::Tls(_) if serves_clients_without_certificate(api) || is_public(api, path) => {
             return Ok(());
         }
         // Authentication may turn out to be on.
@@ -85,7 +85,7 @@ fn serves_clients_without_certificate(api: &Api) -> bool {
 }
 
 /// Whether `path` is a health probe, the version or a file of the page. They reveal no data.
-fn is_public(path: &str) -> bool {
+fn is_public(api: &Api, path: &str) -> bool {
     matches!(path, "/livez" | "/readyz" | "/health" | "/version" | "/grpc.health.v1.Health/Check")
-        || page::file(path, false).is_some()
+        || api.page.file(path, false).is_some()
 }

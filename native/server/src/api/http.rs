@@ -11,7 +11,8 @@ mod watch;
 pub(crate) use body::{discard_request, read_request};
 
 use crate::api::auth::{self, Remote};
-use crate::api::{Api, monitoring, page};
+use crate::api::page::Page;
+use crate::api::{Api, monitoring};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
@@ -57,13 +58,13 @@ pub(crate) fn router(api: Arc<Api>) -> Router {
 }
 
 /// Handles a request that matches no route: a file of the page, or an error.
-pub(crate) async fn fallback(request: Request<Body>) -> HttpResponse {
+pub(crate) async fn fallback(page: Page, request: Request<Body>) -> HttpResponse {
     if is_grpc(&request) {
         let mut response = content("application/grpc", Body::empty());
         response.headers_mut().insert("grpc-status", GRPC_UNIMPLEMENTED.into());
         return response;
     }
-    let response = page(request.uri().path(), accepts_gzip(request.headers()));
+    let response = page_file(page, request.uri().path(), accepts_gzip(request.headers()));
     if response.status().is_success() && !matches!(*request.method(), Method::GET | Method::HEAD) {
         return reject_method(request).await;
     }
@@ -164,8 +165,8 @@ const PAGE_CSP: &str = "default-src 'none'; script-src 'self' 'wasm-unsafe-eval'
      connect-src 'self' ws: wss: http: https:; base-uri 'none'; form-action 'none'; \
      frame-ancestors 'none'";
 
-fn page(path: &str, accepts_gzip: bool) -> HttpResponse {
-    let Some(file) = page::file(path, accepts_gzip) else {
+fn page_file(page: Page, path: &str, accepts_gzip: bool) -> HttpResponse {
+    let Some(file) = page.file(path, accepts_gzip) else {
         let message = "no such page; try /, /v1/kv/KEY, /v1/watch/KEY, /v1/status, /metrics, \
                        /livez or /readyz";
         return error_response(StatusCode::NOT_FOUND, "no_such_page", message);

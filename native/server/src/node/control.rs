@@ -1,5 +1,6 @@
 //! What a running node shares with the program that started it.
 
+use crate::api::page::Page;
 use crate::fatal::Fatal;
 use std::fmt;
 use std::sync::Arc;
@@ -17,6 +18,8 @@ pub struct Hooks {
     pub console: Console,
     /// Whether the node reports its readiness and status to systemd, if `NOTIFY_SOCKET` is set.
     pub notifies_systemd: bool,
+    /// The web page that the node serves at `/`.
+    pub page: Page,
     /// Makes the allocator return free memory to the system. It is called every 5 s: with `false`
     /// on the driver's thread, where it must be quick, and then with `true` on another thread.
     pub release_memory: Option<fn(bool)>,

@@ -7,11 +7,13 @@ mod console;
 
 use console::{Console, print_fatal};
 use raft_server::command_line::{self, Parsed};
-use raft_server::{Hooks, Node, NodeOptions, StartupError};
+use raft_server::{Hooks, Node, NodeOptions, Page, StartupError};
 use std::process::ExitCode;
 use std::{env, io};
 use tokio::runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+
+include!(concat!(env!("OUT_DIR"), "/page.rs"));
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -63,6 +65,7 @@ async fn serve(options: NodeOptions, console: Console) -> Result<(), StartupErro
     let hooks = Hooks {
         console: raft_server::Console::new(move |line| console.print(line)),
         notifies_systemd: true,
+        page: Page(PAGE),
         release_memory: Some(|force| mi_collect(force)),
     };
     let node = Node::spawn(options, hooks)?;

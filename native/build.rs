@@ -1,5 +1,5 @@
 //! Embeds the web page in the binary: every file of `web/dist`, or a placeholder if it is not
-//! built.
+//! built. The server library does not embed it, so that a new page rebuilds only this package.
 
 use std::path::Path;
 use std::{env, fs, io};
@@ -17,7 +17,7 @@ Run <code>cargo xtask web</code>, then build it again.</p>
 fn main() -> io::Result<()> {
     let root = env::var("CARGO_MANIFEST_DIR").map_err(io::Error::other)?;
     let out = env::var("OUT_DIR").map_err(io::Error::other)?;
-    let (web, out) = (Path::new(&root).join("../../web"), Path::new(&out));
+    let (web, out) = (Path::new(&root).join("../web"), Path::new(&out));
     let dist = web.join("dist");
     // Cargo reruns the script on every build if the path does not exist.
     let tracked = if dist.exists() { &dist } else { &web };
@@ -42,5 +42,5 @@ fn main() -> io::Result<()> {
         format!("    ({name:?}, include_bytes!({file:?})),\n")
     });
     let table = lines.collect::<String>();
-    fs::write(out.join("page.rs"), format!("const FILES: &[(&str, &[u8])] = &[\n{table}];\n"))
+    fs::write(out.join("page.rs"), format!("static PAGE: &[(&str, &[u8])] = &[\n{table}];\n"))
 }
