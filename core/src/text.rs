@@ -6,7 +6,7 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::Cow;
-use std::fmt;
+use std::fmt::{self, Write as _};
 
 /// The JSON form of bytes that are not valid UTF-8.
 #[derive(Serialize, Deserialize)]
@@ -131,6 +131,26 @@ pub fn display(bytes: &[u8]) -> String {
         Ok(utf8) => utf8.to_owned(),
         Err(_) => format!("0x{}", base16(bytes)),
     }
+}
+
+/// Formats bytes in the notation that `raft-cli` and the page share. The characters that
+/// `needs_escape` selects become `\\`, `\t`, `\n`, `\r`, `\x1B` or `\u{202e}`, and bytes that are
+/// not UTF-8 become `\xFF`.
+pub fn escape(bytes: &[u8], needs_escape: impl Fn(char) -> bool) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        for c in chunk.valid().chars() {
+            match c {
+                _ if !needs_escape(c) => text.push(c),
+                '\\' | '\t' | '\n' | '\r' | '\u{80}'.. => text.extend(c.escape_default()),
+                _ => _ = write!(text, "\\x{:02X}", u32::from(c)),
+            }
+        }
+        for byte in chunk.invalid() {
+            _ = write!(text, "\\x{byte:02X}");
+        }
+    }
+    text
 }
 
 #[cfg(test)]

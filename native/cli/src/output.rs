@@ -8,7 +8,6 @@ use raft_core::store::range::Item;
 use raft_core::store::txn::ReplicaCount;
 use serde::Serialize;
 use serde_json::{Value, json};
-use std::fmt::Write as _;
 use std::io::{self, BufWriter, IsTerminal, StdoutLock, Write};
 use std::process::ExitCode;
 
@@ -201,25 +200,7 @@ pub(super) fn quota_use(store: &StoreStatus) -> Option<String> {
 
 /// Escapes bytes unambiguously, so that the result contains no tabs or line breaks.
 pub(super) fn escape(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            match character {
-                '\\' => text.push_str("\\\\"),
-                '\t' => text.push_str("\\t"),
-                '\n' => text.push_str("\\n"),
-                '\r' => text.push_str("\\r"),
-                control if control.is_ascii_control() => {
-                    let _ = write!(text, "\\x{:02X}", u32::from(control));
-                }
-                other => text.push(other),
-            }
-        }
-        for byte in chunk.invalid() {
-            let _ = write!(text, "\\x{byte:02X}");
-        }
-    }
-    text
+    raft_core::text::escape(bytes, |c| c == '\\' || c.is_ascii_control())
 }
 
 #[cfg(test)]

@@ -1,5 +1,7 @@
 //! Shows untrusted bytes as text in which nothing is invisible or reorders its surroundings.
 
+use raft_core::text::escape;
+
 /// How much of a key or value a label shows.
 const LABEL_BYTES_MAX: usize = 200;
 
@@ -14,24 +16,6 @@ fn is_hidden(c: char) -> bool {
 
 fn needs_escape_in_text(c: char) -> bool {
     is_hidden(c) && !matches!(c, '\n' | '\t')
-}
-
-fn escape(bytes: &[u8], needs_escape: fn(char) -> bool) -> String {
-    let mut text = String::new();
-    for chunk in bytes.utf8_chunks() {
-        for c in chunk.valid().chars() {
-            match c {
-                _ if !needs_escape(c) => text.push(c),
-                '\\' => text.push_str("\\\\"),
-                _ if c.is_ascii() => text += &format!("\\x{:02x}", c as u8),
-                _ => text += &format!("\\u{{{:x}}}", u32::from(c)),
-            }
-        }
-        for byte in chunk.invalid() {
-            text += &format!("\\x{byte:02x}");
-        }
-    }
-    text
 }
 
 /// A whole key on one line. [`parse_key`] reverses this.
@@ -72,7 +56,7 @@ pub(super) fn char_start(bytes: &[u8], index: usize) -> usize {
     (index.saturating_sub(3)..=index).rfind(is_start).unwrap_or(index)
 }
 
-/// Parses a typed key with the escapes `\\`, `\xNN` and `\u{N}`.
+/// Parses a typed key with the escapes `\\`, `\t`, `\n`, `\r`, `\xNN` and `\u{N}`.
 pub(super) fn parse_key(text: &str) -> Result<Vec<u8>, &'static str> {
     let (mut bytes, mut rest) = (Vec::new(), text);
     while let Some((literal, escaped)) = rest.split_once('\\') {
@@ -96,8 +80,9 @@ fn parse_escape<'a>(text: &'a str, bytes: &mut Vec<u8>) -> Option<&'a str> {
         bytes.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
         Some(rest)
     } else {
-        bytes.push(b'\\');
-        text.strip_prefix('\\')
+        let (name, rest) = text.split_at_checked(1)?;
+        bytes.push(b"\\\t\n\r"[r"\tnr".find(name)?]);
+        Some(rest)
     }
 }
 
@@ -130,8 +115,8 @@ mod tests {
 
     #[test]
     fn control_and_bidirectional_characters_are_escaped() {
-        assert_eq!(key("é\u{202e}\n\\\u{200b}".as_bytes()), r"é\u{202e}\x0a\\\u{200b}");
-        assert_eq!(text(b"a\r\n\\\xff"), "a\\x0d\n\\\\xff");
+        assert_eq!(key("é\u{202e}\n\\\u{200b}".as_bytes()), r"é\u{202e}\n\\\u{200b}");
+        assert_eq!(text(b"a\r\n\\\xff"), "a\\r\n\\\\xFF");
     }
 
     #[test]
@@ -145,7 +130,7 @@ mod tests {
 
     #[test]
     fn malformed_input_is_rejected() {
-        for text in ["\\", r"\n", r"\x4", r"\x4é", r"\x  ", r"\u{d800}", r"\u{41"] {
+        for text in ["\\", r"\q", r"\x4", r"\x4é", r"\x  ", r"\u{d800}", r"\u{41"] {
             assert!(parse_key(text).is_err(), "{text}");
         }
         assert_eq!((parse_hex("abc"), parse_hex("0g")), (None, None));

@@ -26,11 +26,11 @@ fn tree_groups_keys_by_slash() {
     let keys: [&[u8]; 9] =
         [b"\0", b"/x", b"a", b"a/", b"a//c", b"a/b", b"a0", b"\xff/\xff", b"\xff\xff"];
     let mut browser = Fixture::new(&keys);
-    assert_eq!(rows(&browser), [r"\x00", "/", "a", "a/", "a0", r"\xff/", r"\xff\xff"]);
+    assert_eq!(rows(&browser), [r"\x00", "/", "a", "a/", "a0", r"\xFF/", r"\xFF\xFF"]);
     browser.click("a/");
     assert_eq!(rows(&browser), ["a/", "a//", "a/b"]);
     browser.perform(Action::Browse(vec![0xff].into()));
-    assert_eq!(rows(&browser), [r"\xff/", r"\xff\xff"]);
+    assert_eq!(rows(&browser), [r"\xFF/", r"\xFF\xFF"]);
     assert_eq!(browser.watches.len(), 1, "the watches of earlier prefixes are canceled");
 }
 
