@@ -282,11 +282,13 @@ fn the_gateway_speaks_the_json_of_etcd_and_shares_keys_with_the_other_apis() {
     assert_eq!(call("maintenance/downgrade", "{}").0, 501);
 
     // Each message of a stream is one chunk and one line. An unknown lease has no `TTL`.
-    let (status, chunks) = post(address, "lease/keepalive", r#"{"ID":5} {"ID":"6"}"#);
+    let request = format!("POST /v3/lease/keepalive HTTP/1.1\r\nHost: {address}");
+    let chunks = http::http_request(address, &request, br#"{"ID":5} {"ID":"6"}"#);
+    assert!(chunks.starts_with("HTTP/1.1 200"), "{chunks}");
     let messages = chunks.split("\r\n").filter(|chunk| chunk.ends_with("}\n"));
     let results = messages.map(|chunk| {
         let result = &serde_json::from_str::<Value>(chunk).unwrap()["result"];
         json!([result["ID"], result["TTL"]])
     });
-    assert_eq!((status, results.collect()), (200, json!([["5", null], ["6", null]])));
+    assert_eq!(results.collect::<Value>(), json!([["5", null], ["6", null]]));
 }

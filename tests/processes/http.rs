@@ -10,7 +10,7 @@ use std::time::Duration;
 /// Longer than a node's timeout for the first request on a connection.
 const IDLE: Duration = Duration::from_secs(6);
 
-/// Writes a whole request before it reads the response, and reads until the connection closes.
+/// Writes a whole request before it reads the response, and returns that without decoding it.
 /// Tests that do not depend on this use [`call`].
 pub(crate) fn http_request(address: &str, request: &str, body: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
