@@ -80,6 +80,8 @@
 //!   promote 1 4, remove 1 3, replace 1 3 4
 //!                                the other membership changes; all accept a final `dry_run`
 //!   transfer 1 2                 transfers leadership; the target is optional
+//!   set 1 x 5 call=true          the node retries the request, as for etcd's clients
+//!   done 1 3                     cancels the script's third request, or releases its reply
 //!
 //! Watches (on the node's stream 1, or on `stream=2`)
 //!   watch 1 k* id=2 from=3       creates a watch; by default watch 1, from the next revision
@@ -88,6 +90,7 @@
 //!
 //! Inspection (of the listed nodes, or of all)
 //!   status                       role, term, leader and indexes
+//!   availability                 whether the node keeps its clients
 //!   logs                         entry terms as in Figure 7: `|` is the commit index, `(2)` is
 //!                                not yet durable, `[5]` is compacted up to index 5
 //!   log, store, members          the entries; the keys; the configuration

@@ -7,6 +7,7 @@ use crate::load::block_on;
 use raft_client::{Client, Scan};
 use raft_core::error::Error;
 use raft_core::id::Revision;
+use raft_core::request::{Request, Status};
 use raft_core::store::range::KeyRange;
 use raft_core::store::txn::{Op, Put, Txn};
 use raft_core::store::watch::Watch;
@@ -290,4 +291,48 @@ fn observer_sees_the_next_candidate_after_the_leader_crashes() {
     assert_eq!(second.wait(), 0);
     assert_eq!(observer.lines.all(), ["first", "second"]);
     assert_eq!(ok(&cluster, &["list"]), "");
+}
+
+#[test]
+fn clones_share_one_connection_and_an_unread_watch_delays_nothing() {
+    let cluster = Cluster::start_with_size(1, 0);
+    block_on(async {
+        let client = client(&cluster);
+        let lease = client.lease(60).await.unwrap();
+        let mut unread = client.watch(Watch::new(KeyRange::Prefix("k".into()))).await.unwrap();
+        // This is several times what the client buffers for a watch.
+        let writers = (0..64).map(|number| {
+            let client = client.clone();
+            tokio::spawn(async move { client.set(format!("k{number}"), vec![0; 256 << 10]).await })
+        });
+        for writer in writers.collect::<Vec<_>>() {
+            writer.await.unwrap().unwrap();
+        }
+        let status: Status = client.call(Request::Status).await.unwrap();
+        assert_eq!((status.resources.connections, lease.is_lost()), (1, false));
+
+        let mut revisions = Vec::new();
+        while revisions.len() < 64 {
+            revisions.extend(unread.next().await.unwrap().iter().map(|it| it.item.mod_revision.0));
+        }
+        assert_eq!(revisions, (2..66).collect::<Vec<_>>());
+    });
+}
+
+#[test]
+fn cancelled_lock_call_leaves_the_queue() {
+    let cluster = Cluster::start_with_size(1, 0);
+    block_on(async {
+        let client = client(&cluster);
+        let (holder, quitter) =
+            (client.lease(600).await.unwrap(), client.lease(600).await.unwrap());
+        let _held = client.lock("lock", &holder).await.unwrap();
+        let mut queue = client.watch(Watch::new(KeyRange::Prefix("lock/".into()))).await.unwrap();
+        let joined = tokio::select! {
+            result = client.lock("lock", &quitter) => panic!("{result:?}"),
+            changes = queue.next() => changes.unwrap().remove(0).item,
+        };
+        let left = tokio::time::timeout(WAIT_TIMEOUT, queue.next()).await.unwrap().unwrap();
+        assert_eq!((&left[0].item.key, &left[0].item.value), (&joined.key, &None));
+    });
 }

@@ -271,6 +271,9 @@ impl<'a> Args<'a> {
             ("snapshot_log_bytes", &mut limits.snapshot_log_bytes),
             ("inline_work_max", &mut limits.inline_work_max),
             ("watch_window_bytes", &mut limits.watch_window_bytes),
+            ("small_reply_bytes_max", &mut limits.small_reply_bytes_max),
+            ("reply_window_bytes", &mut limits.reply_window_bytes),
+            ("reply_bytes_max", &mut limits.reply_bytes_max),
             ("watch_work_max", &mut limits.watch_work_max),
         ] {
             *limit = self.named(name)?.unwrap_or(*limit);

@@ -149,13 +149,21 @@ impl Cluster {
         Ok(())
     }
 
-    /// Sends a client request to a node.
-    pub(crate) fn request(&mut self, id: NodeId, request: Request) -> Result<(), String> {
+    /// Sends a client request to a node, which retries it if it `is_call`.
+    pub(crate) fn request(
+        &mut self,
+        id: NodeId,
+        request: Request,
+        is_call: bool,
+    ) -> Result<(), String> {
         let ticket = Ticket(self.requests.len() as u64 + 1);
         self.requests.insert(ticket, request.clone());
         // A transfer is sent as at shutdown, when it must work even while the snapshot is loading.
         let is_transfer = matches!(request, Request::Transfer { .. });
         let caller = if is_transfer { Caller::Node } else { Caller::Anonymous };
+        if is_call {
+            return self.step(id, Input::Call { ticket, caller, request });
+        }
         self.step(id, Input::Client { ticket, caller, request })
     }
 

@@ -59,12 +59,17 @@ fn execute(cluster: &mut Cluster, group: &str) -> Result<(), String> {
             "set" | "delete" | "get" | "list" | "add" | "promote" | "remove" | "replace"
             | "transfer" | "range" | "txn" | "compact" | "grant" | "renew" | "revoke" | "lease" => {
                 let id = args.node()?;
-                cluster.request(id, args.request(name)?)?;
+                let is_call = args.named("call")?.unwrap_or(false);
+                cluster.request(id, args.request(name)?, is_call)?;
+            }
+            "done" => {
+                let (id, ticket) = (args.node()?, Ticket(parse(args.word("a request's number")?)?));
+                cluster.step(id, Input::Release(ticket))?;
             }
             "watch" | "progress" | "acknowledge" => watch(cluster, name, &mut args)?,
             "lead" => lead(cluster, args.node()?, duration(args.word("a duration")?)?)?,
             "status" | "logs" | "log" | "store" | "members" | "incarnations" | "deadline"
-            | "ready" | "history" => {
+            | "ready" | "history" | "availability" => {
                 inspect(cluster, name, &args.nodes()?);
             }
             other => return Err(format!("unknown command: {other}")),
@@ -262,6 +267,7 @@ fn inspect(cluster: &mut Cluster, name: &str, named: &[NodeId]) {
             [] => vec!["ready".to_owned()],
             reasons => vec![format!("not ready: {reasons:?}")],
         },
+        "availability" => vec![format!("{:?}", replica.availability())],
         "history" => vec![show::history(replica)],
         "logs" => vec![show::terms(replica)],
         "log" => show::entries(replica.raft().log()),
